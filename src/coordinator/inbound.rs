@@ -106,7 +106,12 @@ impl Service for Inbound {
             }
             Call::Verify { timeout } => self.coordinator.verify_for_peer(timeout, reply),
             Call::SendCopy { id } => {
-                let Some((node, reply)) = self.coordinator.leading(reply) else { return };
+                let sender = match self.coordinator.member().filter(|it| it.serves_repair_of(&id)) {
+                    Some(replica) if replica.is_idle() => Some((replica, reply)),
+                    Some(_) => return reply.send(not_ready("the replica is behind")),
+                    None => self.coordinator.leading(reply),
+                };
+                let Some((node, reply)) = sender else { return };
                 if let Some(finding) = node.shared().damage.finding() {
                     return reply.send(not_ready(&finding));
                 }

@@ -88,7 +88,7 @@ impl Fatal {
     }
 
     /// The file was checked, and has this damage.
-    pub(super) fn damaged(found: &str) -> Fatal {
+    pub(crate) fn damaged(found: &str) -> Fatal {
         Fatal { sqlite_code: Some(code::SQLITE_CORRUPT), ..Fatal::new(found) }
     }
 

@@ -61,6 +61,7 @@ pub mod tables;
 pub mod tokens;
 pub(crate) mod transfer;
 pub mod version;
+mod wal_damage;
 mod writer;
 
 pub use crate::command::Outcome;

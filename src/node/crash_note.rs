@@ -1,12 +1,11 @@
 //! A note that a process leaves for the next one: which entry it was applying when it ended, and
 //! how often a process has ended at that entry.
 //!
-//! The applier writes it, and the next start reads it. It costs nothing in normal operation. If the
-//! file exists at a start, the last process did not stop in order. If an entry ended it, that is
-//! one of the first entries that are not applied, because each batch is a transaction. So these are
-//! applied one by one, and the note names each before it is applied. If the process ends again, the
-//! note names the entry. The file is not synced: it must survive the end of the process, not a
-//! power cut.
+//! The applier writes it, and the next start reads it. If the file exists at a start, the last
+//! process did not stop in order. If an entry ended it, that is one of the first entries that are
+//! not applied, because each batch is a transaction. So these are applied one by one, and the note
+//! names each before it is applied. If the process ends again, the note names the entry. The file
+//! is not synced: it must survive the end of the process, not a power cut.
 //!
 //! The file: version u32, state u32, noted entry (index u64, term u64), ends at it u64, boot u64,
 //! acknowledged u64, all little-endian, and a checksum u64 of the bytes before it. A file that
@@ -47,7 +46,7 @@ struct Note {
     /// Identifies the current run of the machine.
     boot: u64,
     /// Entries up to here may have been acknowledged although the database lacks them: the machine
-    /// was restarted, or the process ended while it squashed SQLite's WAL.
+    /// was restarted, the process ended while it squashed SQLite's WAL, or that is damaged.
     acknowledged: Index,
 }
 
@@ -140,7 +139,7 @@ impl CrashNote {
 
     /// The entry that must not be applied before the other nodes were asked.
     pub fn suspect(&self) -> Option<Suspect> {
-        let is_acknowledged = |entry: LogId| entry.index <= self.note.acknowledged;
+        let is_acknowledged = |entry: LogId| self.may_be_acknowledged(entry.index);
         self.ends_before.filter(|suspect| {
             suspect.ends
                 >= if is_acknowledged(suspect.entry) { ENDS_MAX_ACKNOWLEDGED } else { ENDS_MAX }
@@ -175,6 +174,18 @@ impl CrashNote {
         self.note =
             Note { state: State::Squashed, entry: applied, ends: 0, acknowledged, ..self.note };
         self.write().is_ok()
+    }
+
+    /// Clients have the results up to `applied`. After a kill, SQLite drops the commits behind a
+    /// damaged frame of its WAL without a word, and only this note shows that they are missing.
+    pub(crate) fn answered(&mut self, applied: Index) {
+        self.note.acknowledged = self.note.acknowledged.max(applied);
+        let _ = self.write();
+    }
+
+    /// Whether a client may have heard the result of this entry, which the database lacks.
+    pub(crate) fn may_be_acknowledged(&self, entry: Index) -> bool {
+        entry <= self.note.acknowledged
     }
 
     fn write(&self) -> io::Result<()> {

@@ -245,6 +245,7 @@ pub(crate) fn assemble(
     } else if let Some(lack) = writer.lack() {
         return Err(OpenError::Setup(lack.to_owned()));
     }
+    state.damage.log_kept_after.store(found.first.index.0, Ordering::Release);
     state.copy.hashes.begin_at(writer.applied().id.index);
     state.digests.extend(writer.digests());
     let installed = writer.installed_snapshot()?.map_or(Index(0), |installed| installed.index);

@@ -29,6 +29,10 @@ const CHECKSUM_BYTES: usize = 32;
 /// One snapshot at a time: two would write the same file.
 static RECEIVING: Mutex<()> = Mutex::new(());
 
+pub(super) fn is_receiving() -> bool {
+    RECEIVING.is_locked()
+}
+
 /// Receives a snapshot and has it taken over.
 ///
 /// # Errors

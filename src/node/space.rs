@@ -297,9 +297,17 @@ pub(crate) fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
         }
     }
     log::info!(target: "ferrolite", "the disk has space again: starting again");
-    log::logger().flush();
-    let error = disk::replace_process();
-    log::error!(target: "ferrolite", "the program cannot be started again: {error}");
+    restart();
+}
+
+/// Starts the program again, in this process. Returns if that fails, or if the program is no server
+/// (see [`watch_for_end`]).
+pub(crate) fn restart() {
+    if DISK.get().is_some() {
+        log::logger().flush();
+        let error = disk::replace_process();
+        log::error!(target: "ferrolite", "the program cannot be started again: {error}");
+    }
 }
 
 #[cfg(test)]

@@ -3,18 +3,28 @@
 //! Prevents: a wrong answer, a repair that needs an operator or costs the quorum, a single node
 //! that stops for one bad page, and the repair of a healthy node.
 
-use crate::support::group::{Group, LIMIT, execute_until_done};
-use crate::support::poll;
+use crate::support::group::{Group, LIMIT, applied, execute_until_done, status};
+use crate::support::{needs, poll};
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::FileExt;
+use std::process::Command;
 
 const READ: &str = "SELECT substr(v, 1, 14) FROM t WHERE id = 100";
 const WRITE: &str = "UPDATE t SET n = n + 1 WHERE id = 100";
 
 /// After the load, 2 MB of rows are in the database files and not in the `-wal` files.
 fn filled(name: &str, count: usize) -> Group {
-    let group = Group::for_failover(name, count, &[]);
+    fill(Group::for_failover(name, count, &[]))
+}
+
+fn with_replica(name: &str) -> Group {
+    let mut group = Group::start(name, 1, &[]);
+    group.add(&["-raft-non-voter"]);
+    fill(group)
+}
+
+fn fill(group: Group) -> Group {
     let fill = "WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 2000) \
         INSERT INTO t SELECT i, 0, printf('price%05d=100', i) || hex(randomblob(450)) FROM s";
     let create = "CREATE TABLE t(id INTEGER PRIMARY KEY, n, v)";
@@ -127,13 +137,26 @@ fn two_damaged_voters_serve_until_the_healthy_one_returns() {
 #[test]
 fn a_member_that_cannot_open_its_database_rejoins_without_a_flag() {
     let mut group = filled("damage-start", 3);
-    poll("the voters", LIMIT, || group.data(0).join("other-voters").exists().then_some(()));
     group.stop(0);
     let _ = fs::remove_file(group.data(0).join("db.sqlite-wal"));
     fs::write(group.data(0).join("db.sqlite"), [7; 8192]).expect("writable");
     group.spawn(0);
     await_repair(&group, 0);
     group.wait_voters(3);
+}
+
+#[test]
+fn a_member_that_is_damaged_in_its_first_second_rejoins() {
+    let mut group = Group::start("damage-young", 2, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
+    group.add(&[]);
+    group.kill(2);
+    let _ = fs::remove_file(group.data(2).join("db.sqlite-wal"));
+    fs::write(group.data(2).join("db.sqlite"), [7; 8192]).expect("writable");
+    group.spawn(2);
+    group.node(2).wait_raised("repaired");
+    group.wait_voters(3);
+    group.assert_equal_copies(&["t"]);
 }
 
 #[test]
@@ -224,4 +247,199 @@ fn a_bad_frame_of_the_wal_file_is_repaired() {
     group.node(0).client().post("/verify", "").expect("an answer");
     await_repair(&group, victim);
     group.assert_equal_copies(&["t"]);
+}
+
+#[test]
+fn the_only_voter_that_reads_a_bad_page_is_repaired_by_its_read_replica() {
+    let mut group = with_replica("damage-replica-read");
+    flip(&group, 0);
+    send(&group, 0, "/db/query", READ);
+    await_repair(&group, 0);
+    execute_until_done(group.node(0), WRITE);
+    group.kill(0);
+    group.restart(0);
+    group.assert_equal_copies(&["t"]);
+    assert_eq!(group.node(0).number("SELECT sum(n) FROM t"), 1);
+    assert_eq!(group.node(1).has_alarm("repaired"), Some(false));
+}
+
+#[test]
+fn a_write_that_needs_a_bad_page_of_the_only_voter_waits_for_a_read_replica() {
+    let mut group = with_replica("damage-replica-write");
+    group.stop(1);
+    flip(&group, 0);
+    send(&group, 0, "/db/query", READ);
+    execute_until_done(group.node(0), "INSERT INTO other VALUES(1)");
+    poll("the write", LIMIT, || {
+        (!send(&group, 0, "/db/execute", WRITE).contains("no write can be stored")).then_some(())
+    });
+    group.node(0).wait_for_log("nothing more is applied");
+    group.kill(0);
+    group.spawn(0);
+    group.spawn(1);
+    await_repair(&group, 0);
+    execute_until_done(group.node(0), "INSERT INTO other VALUES(2)");
+    group.assert_equal_copies(&["t", "other"]);
+    assert_eq!(group.node(0).number("SELECT sum(n) FROM t"), 1);
+}
+
+#[test]
+fn a_damaged_read_replica_repairs_nobody() {
+    let group = with_replica("damage-replica-both");
+    (0..2).for_each(|at| flip(&group, at));
+    send(&group, 0, "/db/query", READ);
+    group.node(1).wait_raised("damaged");
+    execute_until_done(group.node(0), "INSERT INTO other VALUES(1)");
+    assert!(send(&group, 0, "/db/query", READ).contains("table t"));
+    assert_eq!(group.node(0).has_alarm("repaired"), Some(false));
+}
+
+/// Takes about a second, and then changes the row with the price.
+const SLOW_WRITE: &str = "UPDATE t SET n = n + (WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL \
+    SELECT i + 1 FROM s WHERE i < 2000000) SELECT min(i) FROM s) WHERE id = 100";
+
+#[test]
+fn a_single_node_fails_a_write_that_a_crash_has_left_unanswered() {
+    let mut group = filled("damage-unanswered", 1);
+    let before = applied(group.node(0));
+    group.node(0).execute_in_background(&json!([SLOW_WRITE.replace("2000000", "2e9")]).to_string());
+    poll("the entry", LIMIT, || {
+        let commit = status(group.node(0), "store.raft.commit_index").as_u64()?;
+        (commit > before).then_some(())
+    });
+    group.kill(0);
+    flip(&group, 0);
+    group.restart(0);
+    group.node(0).wait_for_log("because it needs a damaged page");
+    group.node(0).execute(r#"["INSERT INTO other VALUES(1)"]"#);
+}
+
+#[test]
+fn a_single_node_shows_no_past_if_a_bad_frame_has_set_it_back() {
+    let mut group = filled("damage-set-back", 1);
+    group.node(0).execute(&json!([SLOW_WRITE]).to_string());
+    group.node(0).execute(r#"["INSERT INTO other VALUES(1)"]"#);
+    group.kill(0);
+    flip_in(&group, 0, "db.sqlite-wal");
+    group.restart(0);
+    assert_eq!(group.node(0).number("SELECT sum(n) FROM t"), 1);
+}
+
+#[test]
+fn a_single_node_computes_a_bad_frame_again_from_its_log() {
+    let group = filled("damage-frame-replay", 1);
+    group.node(0).execute(&json!([WRITE, "INSERT INTO other VALUES(1)"]).to_string());
+    flip_in(&group, 0, "db.sqlite-wal");
+    let _ = group.node(0).client().post("/verify", "");
+    group.node(0).wait_for_log("to compute it from the log");
+    group.node(0).wait_for_alarms("db.sqlite-wal was damaged");
+    execute_until_done(group.node(0), WRITE);
+    assert!(send(&group, 0, "/db/query", READ).contains("=100"));
+    assert_eq!(group.node(0).number("SELECT sum(n) FROM t"), 2);
+    assert_eq!(group.node(0).has_alarm("damaged"), Some(false));
+    fs::remove_file(group.data(0).join("db.sqlite-wal.damaged")).expect("it is kept");
+    group.node(0).wait_cleared("repaired");
+}
+
+#[test]
+fn a_bad_frame_that_the_log_has_is_not_given_up_if_the_node_cannot_start_again() {
+    let mut group = filled("damage-frame-stuck", 1);
+    group.node(0).execute(&json!([WRITE, "INSERT INTO other VALUES(1)"]).to_string());
+    fs::create_dir(group.data(0).join("db.sqlite-wal.damaged")).expect("no copy can be kept");
+    flip_in(&group, 0, "db.sqlite-wal");
+    let _ = group.node(0).client().post("/verify", "");
+    group.node(0).wait_for_log("and restart this node");
+    group.stop(0);
+    group.restart(0);
+    assert!(send(&group, 0, "/db/query", READ).contains("=100"));
+    assert_eq!(group.node(0).number("SELECT sum(n) FROM t"), 1);
+}
+
+#[test]
+fn a_bad_frame_that_the_log_no_longer_has_costs_only_its_page() {
+    let mut group = fill(Group::start("damage-frame-old", 1, &["-raft-wal-segment-size=65536"]));
+    group.node(0).execute(&json!([WRITE]).to_string());
+    let oldest = *group.node(0).log_segments().iter().max().expect("a segment");
+    let large = json!([["INSERT INTO other VALUES(length(?))", "x".repeat(40_000)]]).to_string();
+    poll("a shorter log", LIMIT, || {
+        group.node(0).execute(&large);
+        group.node(0).client().post("/snapshot", "").expect("an answer");
+        group.node(0).log_segments().iter().all(|it| *it > oldest).then_some(())
+    });
+    let rows = group.node(0).number("SELECT count(*) FROM other");
+    flip_in(&group, 0, "db.sqlite-wal");
+    let _ = group.node(0).client().post("/verify", "");
+    group.node(0).wait_for_log("its damaged pages are lost");
+    for round in 1..=2 {
+        group.node(0).execute(r#"["INSERT INTO other VALUES(1)"]"#);
+        assert!(send(&group, 0, "/db/execute", WRITE).contains("table t"));
+        assert!(send(&group, 0, "/db/query", READ).contains("table t"));
+        group.kill(0);
+        group.restart(0);
+        assert_eq!(group.node(0).number("SELECT count(*) FROM other"), rows + round);
+    }
+}
+
+#[test]
+fn a_bad_page_of_idempotency_keys_fails_only_the_requests_that_need_it() {
+    let mut group = Group::start("damage-keys", 1, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
+    let insert = |group: &Group, key: u32| {
+        let sql = format!("INSERT INTO t VALUES(1) RETURNING printf('price%05d=100', {key})");
+        let (headers, body) = ([("Idempotency-Key", &*key.to_string())], json!([sql]).to_string());
+        let reply = group.node(0).client().call("POST", "/db/execute", &headers, body.as_bytes());
+        reply.expect("an answer").text()
+    };
+    (0..300).for_each(|key| assert!(insert(&group, key).contains("=100")));
+    group.stop(0);
+    flip(&group, 0);
+    group.restart(0);
+    let error = insert(&group, 100);
+    assert!(error.contains("may have been applied") && !error.contains("=900"), "{error}");
+    assert!(insert(&group, 300).contains("=100"));
+    assert_eq!(group.node(0).number("SELECT count(*) FROM t"), 301);
+}
+
+#[test]
+fn a_damaged_small_file_does_not_keep_a_node_from_starting() {
+    let mut group = Group::start("damage-small", 1, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);
+    group.node(0).client().post("/verify", "").expect("an answer");
+    let dir = group.data(0);
+    let identity = || {
+        let text = fs::read_to_string(dir.join("node-identity")).expect("it is there");
+        text.lines().take(4).collect::<Vec<_>>().join("\n")
+    };
+    let first = identity();
+    assert!(first.contains("incarnation") && first.contains("cluster"), "{first}");
+    let mut restart_after = |name: &str, change: &dyn Fn(Vec<u8>) -> Vec<u8>| {
+        group.kill(0);
+        fs::write(dir.join(name), change(fs::read(dir.join(name)).expect(name))).expect("writable");
+        group.restart(0);
+        group.node(0).execute(r#"["INSERT INTO t VALUES(1)"]"#);
+        assert_eq!(identity(), first);
+        group.node(0).has_alarm("repaired")
+    };
+    let replaced = |from: &'static str, to: &'static str| {
+        move |bytes| String::from_utf8(bytes).expect("text").replace(from, to).into_bytes()
+    };
+    assert_eq!(restart_after("node-identity", &|same| same), Some(false));
+    restart_after("last-build", &replaced(r#""level":"#, r#""level":9"#));
+    for name in ["database-hash", "applying", "last-build", "last-scrub", "last-verify"] {
+        assert_eq!(restart_after(name, &|bytes| vec![0xff; bytes.len()]), Some(false), "{name}");
+    }
+    assert_eq!(restart_after("node-identity", &replaced(r#""n1""#, r#""n3""#)), Some(true));
+}
+
+/// `.ci/full damage` runs a thousand.
+#[test]
+fn a_few_cases_of_the_campaign_pass() {
+    needs!("python3");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fault/damage.py");
+    let server = ["--server", env!("CARGO_BIN_EXE_ferrolite")];
+    let output =
+        Command::new("python3").arg(script).args(server).args(["--seeds", "0..8"]).output();
+    let output = output.expect("python3 is installed");
+    let said = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
 }

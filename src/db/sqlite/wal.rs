@@ -95,6 +95,11 @@ impl<'a> Wal<'a> {
         FRAME_HEADER_BYTES + self.header.page_bytes()
     }
 
+    /// The pages of the frames behind this one.
+    pub fn pages_after(&self, frame: u32) -> Option<Vec<u32>> {
+        (frame + 1..=self.frames()).map(|frame| self.index.page_of(frame)).collect()
+    }
+
     /// The commits after `kept` that no checkpoint has reached. `None`: there are none, or they
     /// have more than `frames_max` frames.
     pub fn tail(&self, kept: WalPosition, frames_max: u32) -> Option<Tail> {

@@ -1,6 +1,7 @@
 //! What the applier does when it meets proven damage. That is no result of the entry, because other
 //! replicas apply it. So it halts until a snapshot replaces the database. Only a node without other
 //! members may let the entry fail, and only if nobody can have heard that it succeeded.
+//! `damaged_wal` goes first if the damage is in the `-wal` file.
 
 use super::schedule::Batch;
 use super::{Applier, Effect};
@@ -35,9 +36,32 @@ impl Applier {
         self.effects.push(Effect::Report(RaftInput::Applied));
     }
 
+    /// A batch is answered, and the `-wal` file was squashed or checkpointed with this result.
+    pub(super) fn after_tidy(&mut self, tidied: Result<(), Fatal>) {
+        if self.state.has_other_voters() {
+            return tidied.unwrap_or_else(|fatal| self.halt_or_stop(&fatal));
+        }
+        self.note.answered(self.writer.applied().id.index);
+        if let Err(fatal) = &tidied {
+            self.require_damage(fatal);
+        }
+        let outcome = match self.mend_wal() {
+            Ok(true) => Ok(()),
+            Ok(false) => tidied,
+            Err(fatal) => Err(fatal),
+        };
+        outcome.unwrap_or_else(|fatal| self.halt_or_stop(&fatal));
+    }
+
     pub(super) fn batch_failed(&mut self, mut batch: Batch, fatal: &Fatal) {
         self.require_damage(fatal);
-        if !fatal.is_damage() || !self.is_alone() || self.writer.start_over().is_err() {
+        self.writer.abandon_transaction();
+        let may_go_on = fatal.is_damage()
+            && !self.state.has_other_voters()
+            && self.mend_wal().is_ok()
+            && self.writer.start_over().is_ok()
+            && self.is_alone();
+        if !may_go_on {
             self.schedule.put_back(batch);
             return self.halt_or_stop(fatal);
         }
@@ -51,8 +75,7 @@ impl Applier {
         }
         let Some((last, _)) = batch.items.last() else { return };
         let (id, item) = &batch.items[0];
-        // An entry from before the start has no client here, and may have been acknowledged.
-        let is_unanswered = batch.waiters[0].is_some();
+        let is_unanswered = batch.waiters[0].is_some() || !self.note.may_be_acknowledged(id.index);
         if id.index > self.singly_to {
             self.singly_to = last.index;
         } else if is_unanswered && let Some(outcome) = self.fail_entry(*id, item) {
@@ -79,8 +102,15 @@ impl Applier {
         if self.state.unarchived_skips() >= UNARCHIVED_SKIPS_MAX {
             return None;
         }
-        let report = self.state.damage_report()?;
-        let outcome = self.writer.skip(id, Some(item.open(id).ok()?.command()?)).ok()?;
+        let mut report = self.state.damage_report()?;
+        let outcome = match self.writer.skip(id, Some(item.open(id).ok()?.command()?)) {
+            // The damage is among the keys of earlier requests, which other writes do not need.
+            Err(fatal) if fatal.is_damage() => {
+                report += ". An earlier attempt of this request may have been applied";
+                self.writer.start_over().and_then(|()| self.writer.skip(id, None)).ok()?
+            }
+            skipped => skipped.ok()?,
+        };
         // The log does not hold this decision, so a replay must not meet the entry again.
         self.writer.commit_full().ok()?;
         log::warn!(target: "store", "entry {id} has failed, because it needs a damaged page");

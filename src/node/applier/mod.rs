@@ -3,6 +3,7 @@
 //! channel: `node::applier_thread` drives them, in the server and in the simulator.
 
 mod damage;
+mod damaged_wal;
 mod input;
 mod schedule;
 
@@ -81,6 +82,8 @@ pub(crate) struct Applier {
     owes_caught_up: bool,
     /// Entries up to here are applied one by one, to find those that need a damaged page.
     singly_to: Index,
+    /// The damaged pages at the last look at the `-wal` file.
+    wal_checked_for: Vec<u32>,
 }
 
 impl Applier {
@@ -101,6 +104,7 @@ impl Applier {
             note,
             owes_caught_up: false,
             singly_to: Index(0),
+            wal_checked_for: Vec::new(),
         }
     }
 
@@ -238,9 +242,8 @@ impl Applier {
         let has_space = || self.state.space.level() == space::Level::Ample;
         let squashed = self.writer.squash_wal(|| has_space() && self.note.may_set_back(last));
         let is_pinned = self.state.copy.pins.is_any();
-        if let Err(fatal) = squashed.and_then(|()| self.writer.tidy_up(is_pinned)) {
-            self.halt_or_stop(&fatal);
-        }
+        let tidied = squashed.and_then(|()| self.writer.tidy_up(is_pinned));
+        self.after_tidy(tidied);
     }
 
     /// For the divergence check: hashes the database as it is after exactly this entry.

@@ -292,6 +292,7 @@ impl Consensus {
             RaftInput::Purged { purged_to, log_bytes } => {
                 self.log.bytes = log_bytes;
                 self.log.purged_to = purged_to;
+                self.state.damage.log_kept_after.store(purged_to.index.0, Ordering::Release);
                 self.replica.purged(purged_to);
                 self.state.applying.purged(purged_to.index);
             }

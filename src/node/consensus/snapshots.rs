@@ -5,7 +5,7 @@ use super::{Consensus, Effect, ReceivedSnapshot};
 use crate::node::applier::ApplierInput;
 use crate::node::space::Level;
 use crate::node::wal_thread::{LOG_BYTES_KEPT, LOG_BYTES_KEPT_TIGHT, WalInput};
-use raft::{Index, LogId, NodeId, SnapshotMeta};
+use raft::{Index, LogId, NodeId, SnapshotMeta, Standing, Suffrage};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -37,6 +37,8 @@ pub(super) struct Snapshots {
     /// Peers to which a snapshot could not be sent, and the time until which they wait.
     resting: BTreeMap<NodeId, Instant>,
     extra_transfer_from: Instant,
+    /// The snapshot that is being installed is from a read replica (`damage::from_replica`).
+    is_from_replica: bool,
 }
 
 impl Snapshots {
@@ -47,6 +49,7 @@ impl Snapshots {
             catching_up: BTreeMap::new(),
             resting: BTreeMap::new(),
             extra_transfer_from: now,
+            is_from_replica: false,
         }
     }
 
@@ -109,7 +112,9 @@ impl Consensus {
             let Some(peer) = next else { return };
             self.snapshots.transfers_wanted.remove(&peer);
             let address = self.address_of(&peer);
-            if !self.replica.is_leader() || address.is_empty() {
+            let repairs_leader = self.replica.leader() == Some(&peer)
+                && matches!(self.replica.standing(), Standing::Member(Suffrage::NonVoter));
+            if !(self.replica.is_leader() || repairs_leader) || address.is_empty() {
                 continue;
             }
             log::info!(target: "store", "sending a snapshot of the database to node {peer} at {address}");
@@ -160,6 +165,14 @@ impl Consensus {
 
     /// A complete snapshot has arrived. The applier takes it over if the replica agrees.
     pub(super) fn snapshot_arrived(&mut self, snapshot: ReceivedSnapshot) {
+        let last = self.replica.last();
+        if self.state.damage.is_proven()
+            && self.is_sole_voter()
+            && (snapshot.meta.last, self.replica.handed_over()) == (last, last.index)
+        {
+            self.snapshots.is_from_replica = true;
+            return self.send_applier(ApplierInput::Install(Box::new(snapshot)));
+        }
         let mut offered = self.replica.offer_snapshot(&snapshot.meta);
         // In an idle cluster, the snapshot for a repair ends where the damaged replica stands.
         if matches!(offered, Err(raft::SnapshotError::Stale))
@@ -191,7 +204,9 @@ impl Consensus {
         // seem to be lost.
         self.log.database_durable = meta.last;
         self.pending.pass(meta.last.index, &mut self.effects);
-        self.replica.snapshot_installed(meta);
+        if !std::mem::take(&mut self.snapshots.is_from_replica) {
+            self.replica.snapshot_installed(meta);
+        }
     }
 
     /// Drops the log that neither the database nor a peer needs any more.
@@ -217,6 +232,7 @@ impl Consensus {
                 Level::Ample => LOG_BYTES_KEPT,
                 _ => LOG_BYTES_KEPT_TIGHT,
             };
+            self.state.damage.log_kept_after.store(needless.0, Ordering::Release);
             let purge = WalInput::Purge { kept_from, needless, archived, bytes_kept };
             self.effects.push(Effect::Log(purge));
         }

@@ -1,9 +1,10 @@
 //! What is known about damage in this node's database file. `scrub` looks for it, and `repair` gets
-//! sound pages from the leader.
+//! sound pages from the leader. The only voter gets them `from_replica`.
 //!
 //! Only two things prove damage: a page that fails its checksum, and a failed integrity check of
 //! tables and indexes. SQLITE_CORRUPT alone does not, because a client can provoke it with SQL.
 
+mod from_replica;
 pub(crate) mod repair;
 pub(super) mod scrub;
 
@@ -27,7 +28,8 @@ const ADVICE_MEMBER: &str = "This node repairs itself as soon as a healthy node 
 const ADVICE_ALONE: &str = "No other voter can repair it, and old backups are kept. Stop the node, run \
      ferrolite restore BACKUP NEW_DIRECTORY on a sound disk, and start it there. Without a backup, \
      GET /db/backup?fmt=sql&noleader saves what can be read";
-const ADVICE_REPLICA: &str = "Or stop it, and run ferrolite recover on a read replica";
+const ADVICE_REPLICA: &str =
+    "This node repairs itself as soon as it reaches a read replica with an equal, sound database";
 
 /// Any thread may use it.
 #[derive(Default)]
@@ -42,6 +44,10 @@ pub(crate) struct Damage {
     wants_scrub: AtomicBool,
     wants_integrity_check: AtomicBool,
     repair_thread: OnceLock<Thread>,
+    /// The only voter takes no writes while it fetches the pages of a read replica.
+    is_fetching: AtomicBool,
+    /// The log has all entries after this index, and no purge that is under way takes one of them.
+    pub(super) log_kept_after: AtomicU64,
 }
 
 #[derive(Default)]
@@ -96,6 +102,10 @@ impl Damage {
     /// Something could not be read. The scrub and the integrity check find out why.
     pub fn suspect(&self) {
         self.wants_integrity_check.store(true, Ordering::Release);
+    }
+
+    pub(super) fn pages(&self) -> Vec<u32> {
+        self.found.lock().pages.clone()
     }
 
     pub(super) fn ask_for_scrub(&self) {
@@ -165,7 +175,7 @@ impl SharedState {
         Some(match self.has_other_voters() {
             true => format!("{finding}. {ADVICE_MEMBER}"),
             false if self.raft.members.lock().len() > 1 => {
-                format!("{finding}. {ADVICE_ALONE}. {ADVICE_REPLICA}")
+                format!("{finding}. {ADVICE_REPLICA}. Otherwise: {ADVICE_ALONE}")
             }
             false => format!("{finding}. {ADVICE_ALONE}"),
         })
@@ -174,8 +184,9 @@ impl SharedState {
     /// Why the only voter takes no writes now.
     pub(super) fn damage_refusal(&self) -> Option<String> {
         let report = self.damage_report().filter(|_| !self.has_other_voters())?;
-        let refuses =
-            self.damage.is_halted() || self.unarchived_skips() >= UNARCHIVED_SKIPS_MAX / 2;
+        let refuses = self.damage.is_halted()
+            || self.damage.is_fetching.load(Ordering::Acquire)
+            || self.unarchived_skips() >= UNARCHIVED_SKIPS_MAX / 2;
         refuses.then(|| format!("no write can be stored: {report}"))
     }
 

@@ -5,6 +5,8 @@
 //! while a leader promises one. Otherwise it serves what it can and may be elected, because the
 //! checksums keep its answers right.
 
+use super::from_replica::FromReplica;
+use crate::command::Action;
 use crate::db::transfer::swap::dir_of;
 use crate::net::NetHandle;
 use crate::net::call::{Call, CallAnswer};
@@ -16,12 +18,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between two requests for a snapshot, and between the first transfers of the leadership.
-const ATTEMPT_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const ATTEMPT_INTERVAL: Duration = Duration::from_secs(5);
 /// If all voters are damaged, they must not pass the leadership around all the time.
 const TRANSFER_INTERVAL_MAX: Duration = Duration::from_secs(300);
-const CONTACT_MS_MAX: u64 = 3000;
+pub(super) const CONTACT_MS_MAX: u64 = 3000;
 /// The Raft addresses of the other voters, for a start that cannot read them in the database.
 pub(crate) const VOTERS_FILE: &str = "other-voters";
 
@@ -41,7 +43,7 @@ pub(in crate::node) fn run(node: &NodeHandle, net: &NetHandle, own_id: &str) {
         if state.review_damage(database) {
             let repair = repair.get_or_insert_with(|| {
                 log::error!(target: "store", "{}", state.damage_report().unwrap_or_default());
-                Repair { ask_at: Instant::now(), transferred_at: Instant::now(), transfers: 0 }
+                Repair::new(Instant::now())
             });
             repair.step(node, net, own_id);
         } else if repair.take().is_some() {
@@ -67,11 +69,28 @@ struct Repair {
     ask_at: Instant,
     transferred_at: Instant,
     transfers: u32,
+    /// The damaged pages for which the applier was last woken.
+    told: Vec<u32>,
+    from_replica: FromReplica,
 }
 
 impl Repair {
+    fn new(now: Instant) -> Repair {
+        let from_replica = FromReplica::new(now);
+        Repair { ask_at: now, transferred_at: now, transfers: 0, told: Vec::new(), from_replica }
+    }
+
     fn step(&mut self, node: &NodeHandle, net: &NetHandle, own_id: &str) {
         let now = Instant::now();
+        if node.is_leader() && !node.shared().has_other_voters() {
+            await_snapshot(node, false);
+            let pages = node.shared().damage.pages();
+            if std::mem::replace(&mut self.told, pages) != self.told {
+                // After each entry the applier sees to damage in the -wal file.
+                let _ = node.submit(Action::Barrier).recv_timeout(ASK_TIMEOUT);
+            }
+            return self.from_replica.step(node, net, own_id);
+        }
         let Some((_, leader)) = node.known_leader().filter(|(id, _)| id != own_id) else {
             await_snapshot(node, false);
             self.ask_at = now;

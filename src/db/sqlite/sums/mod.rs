@@ -44,6 +44,8 @@ static OPEN: Mutex<Vec<Weak<Sums>>> = Mutex::new(Vec::new());
 thread_local! {
     /// The page that has last failed its checksum on this thread.
     pub(crate) static LAST_DAMAGED: Cell<Option<u32>> = const { Cell::new(None) };
+    /// The checkpoint on this thread copies damaged frames too (`db::wal_damage`).
+    pub(crate) static KEEPS_DAMAGED_FRAMES: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The checksum of a page. A page in the wrong place has another.

@@ -258,6 +258,10 @@ unsafe extern "C" fn read(
                 database.last_frame.set(if this.is_wal { at as u64 } else { 0 });
                 return rc;
             }
+            Finding::Differs(_) if this.is_wal && super::KEEPS_DAMAGED_FRAMES.get() => {
+                database.last_frame.set(at as u64);
+                return rc;
+            }
             _ if !is_repeated => this.evict(at as u64, bytes as u64),
             Finding::Misled => break BAD_INDEX,
             Finding::Differs(page) => {

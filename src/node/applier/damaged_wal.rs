@@ -1,0 +1,59 @@
+//! What the only voter does about a damaged frame of its `-wal` file. The frame cannot stay: it
+//! fails every checkpoint, and after a crash SQLite would drop all commits behind it.
+//!
+//! If the log can compute those commits again, the process starts anew, as after a power cut.
+//! Otherwise a checkpoint moves the damage into the database file, where it costs only its page.
+
+use super::{Applier, READERS_GRACE};
+use crate::db::Fatal;
+use crate::db::transfer::swap::dir_of;
+use crate::node::space;
+use crate::sys::durable;
+use raft::Index;
+use std::sync::atomic::Ordering;
+
+impl Applier {
+    /// Returns whether the `-wal` file was damaged. It is sound afterwards.
+    pub(super) fn mend_wal(&mut self) -> Result<bool, Fatal> {
+        if !self.state.damage.is_proven() {
+            return Ok(false);
+        }
+        let pages = self.state.damage.pages();
+        let is_news = std::mem::replace(&mut self.wal_checked_for, pages) != self.wal_checked_for;
+        if !is_news || !self.writer.is_wal_broken() {
+            return Ok(false);
+        }
+        if self.writer.applied_before_break().is_some_and(|it| self.can_replay_after(it)) {
+            self.start_again();
+            // No page is given up while a start can bring it back.
+            let why = "the -wal file is damaged: close other programs that use the database, and restart this node";
+            return Err(Fatal::damaged(why));
+        }
+        log::error!(target: "store", "the log cannot replace the damaged -wal file, so its damaged pages are lost");
+        self.state.copy.pins.clear();
+        self.readers.hold(READERS_GRACE);
+        let emptied = self.writer.checkpoint_despite_damage();
+        self.readers.reopen_if(true);
+        self.state.copy.pins.allow();
+        self.state.damage.ask_for_scrub();
+        // An entry that has failed gets another try.
+        (self.wal_checked_for, self.singly_to) = (Vec::new(), Index(0));
+        emptied.map(|()| true)
+    }
+
+    /// The log does not know which entries this node has let fail.
+    fn can_replay_after(&self, applied: Index) -> bool {
+        applied.0 >= self.state.damage.log_kept_after.load(Ordering::Acquire)
+            && self.state.applier.skipped.lock().iter().all(|id| id.index <= applied)
+    }
+
+    /// Returns only if that cannot be done.
+    fn start_again(&mut self) {
+        let kept = dir_of(self.writer.file()).join(durable::damaged_name("db.sqlite-wal"));
+        // With the note, the next start applies all of this again before it serves.
+        if self.writer.keep_broken_wal(&kept) && self.note.may_set_back(self.writer.applied().id) {
+            log::error!(target: "store", "the -wal file is damaged: starting again, to compute it from the log");
+            space::restart();
+        }
+    }
+}
