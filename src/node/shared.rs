@@ -44,6 +44,8 @@ pub(crate) struct SharedState {
     pub write_lock: WriteLockState,
     /// From the flags, at the start.
     pub transaction_mode: Mutex<TransactionMode>,
+    /// `-metered-link`, from the start.
+    pub is_metered: AtomicBool,
     pub result_mismatch: ResultMismatch,
     pub replica_mismatch: ReplicaMismatch,
     /// The applier writes them.

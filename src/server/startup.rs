@@ -22,6 +22,7 @@ use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Used as a limit when there is none: ten years.
@@ -115,6 +116,7 @@ impl Startup<'_> {
         self.cluster.watch_histories(Watched { node: node.handle(), was_unused, restores });
         *node.handle().shared().write_lock.times.lock() = self.config.write_lock_times;
         *node.handle().shared().transaction_mode.lock() = self.config.transaction_mode;
+        node.handle().shared().is_metered.store(self.config.metered_link, Ordering::Relaxed);
         node.handle().shared().applying.set_timeout(self.config.write_timeout);
         self.coordinator
             .watch_clock(node.handle(), self.net.handle(), last_write_us)

@@ -177,7 +177,7 @@ impl Checker {
         self.comparison.poll(node, &**peers, now);
         let follows_deviation = self.follow_up.poll(node, &**peers, now);
         let Some((_, since)) = self.leads.filter(|_| !node.is_quarantined()) else { return };
-        watch.ask(node, &**peers, &reachable);
+        watch.ask(node, &**peers, &reachable, now);
         if self.check.is_some() {
             return;
         }

@@ -6,9 +6,16 @@ use crate::db::digest::{Digest, Mark};
 use crate::net::call::{Call, CallAnswer};
 use crate::node::NodeHandle;
 use crate::node::shared::SharedState;
-use raft::{Index, Member};
+use raft::{Index, Member, Suffrage};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Between two questions to a read replica, of which there may be many.
+const PAUSE_REPLICA: Duration = Duration::from_secs(5);
+/// On a metered link, where a question may need a new connection of some kilobytes.
+const PAUSE_METERED: Duration = Duration::from_secs(3600);
 
 /// The answer to [`Call::Digests`].
 pub(super) struct Evidence {
@@ -17,6 +24,7 @@ pub(super) struct Evidence {
     pub sender: Option<String>,
     /// See [`has_last_hash`].
     has_hash: Option<bool>,
+    is_metered: bool,
 }
 
 /// Whether this replica has its hash at the entry where its digest began. `false`: that entry was
@@ -33,11 +41,22 @@ impl Evidence {
         let mut marks: Vec<_> = first.into_iter().chain(state.digests.upto(index)).collect();
         marks.sort_by_key(|mark| mark.index);
         marks.dedup();
-        Evidence { marks, sender: state.origin.sender(), has_hash: has_last_hash(state) }
+        let is_metered = state.is_metered.load(Ordering::Relaxed);
+        Evidence {
+            marks,
+            sender: state.origin.sender(),
+            has_hash: has_last_hash(state),
+            is_metered,
+        }
     }
 
     pub fn encode(&self) -> CallAnswer {
-        let answer = json!({"digests": Mark::to_json(&self.marks), "sender": self.sender, "has_hash": self.has_hash});
+        let answer = json!({
+            "digests": Mark::to_json(&self.marks),
+            "sender": self.sender,
+            "has_hash": self.has_hash,
+            "metered": self.is_metered,
+        });
         CallAnswer::Stream(answer.to_string().into_bytes())
     }
 
@@ -45,8 +64,8 @@ impl Evidence {
         let CallAnswer::Stream(bytes) = answer else { return None };
         let answer: Value = serde_json::from_slice(bytes).ok()?;
         let sender = answer["sender"].as_str().map(str::to_owned);
-        let has_hash = answer["has_hash"].as_bool();
-        Some(Evidence { marks: Mark::from_json(&answer["digests"])?, sender, has_hash })
+        let (has_hash, is_metered) = (answer["has_hash"].as_bool(), answer["metered"] == true);
+        Some(Evidence { marks: Mark::from_json(&answer["digests"])?, sender, has_hash, is_metered })
     }
 }
 
@@ -59,6 +78,8 @@ struct Watched {
     question: Question,
     /// The leader's mark that the question is about.
     asked: Option<Mark>,
+    asked_at: Option<Instant>,
+    is_metered: bool,
     /// The leader's digest at the last comparison.
     compared: Option<Digest>,
     has_agreed: bool,
@@ -74,17 +95,29 @@ struct Watched {
 
 impl Watch {
     /// `reachable` are the other members that answer heartbeats.
-    pub fn ask(&mut self, node: &NodeHandle, peers: &dyn Peers, reachable: &[Member]) {
+    pub fn ask(
+        &mut self,
+        node: &NodeHandle,
+        peers: &dyn Peers,
+        reachable: &[Member],
+        now: Instant,
+    ) {
         let since = node.leads_from();
         let Some(own) = node.shared().digests.newest().filter(|it| it.index >= since) else {
             return;
         };
         for member in reachable {
             let watched = self.0.entry(member.id.to_string()).or_default();
-            if !watched.question.is_open() && watched.compared != Some(own.digest) {
+            let pause = match member.suffrage {
+                Suffrage::NonVoter if watched.is_metered => PAUSE_METERED,
+                Suffrage::NonVoter => PAUSE_REPLICA,
+                _ => Duration::ZERO,
+            };
+            let is_due = watched.asked_at.is_none_or(|at| now >= at + pause);
+            if is_due && !watched.question.is_open() && watched.compared != Some(own.digest) {
                 let call = Call::Digests { since, index: own.index };
                 watched.question = Question::ask(peers, &member.address, call);
-                watched.asked = Some(own);
+                (watched.asked, watched.asked_at) = (Some(own), Some(now));
             }
         }
     }
@@ -136,6 +169,7 @@ impl Watch {
 impl Watched {
     fn compare(&mut self, node: &NodeHandle, id: &str, asked: Mark, evidence: &Evidence) {
         let (state, term_start) = (node.shared(), node.leads_from());
+        self.is_metered = evidence.is_metered || state.is_metered.load(Ordering::Relaxed);
         for mark in &evidence.marks {
             // A check or a load has dealt with the earlier digests.
             if mark.index < self.checked.max(asked.digest.since) {

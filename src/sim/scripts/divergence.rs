@@ -10,6 +10,7 @@ use crate::sim::files::Image;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
 use raft::Index;
+use std::sync::atomic::Ordering;
 
 /// Changes one row on a sound replica, and two where [`World::falsify`] has been.
 const REVEAL: &str = "UPDATE t SET n = n + 10 WHERE n < 10";
@@ -126,6 +127,24 @@ fn another_result_shows_in_seconds_and_is_repaired() {
     assert!(world.now - written < secs(5));
     assert_eq!((world.healed_rows(), world.snapshots), (vec![11], 1));
     assert!(world.node(leader).unwrap().shared().last_repair.outdates(Index(1)));
+}
+
+#[test]
+fn a_read_replica_is_compared_less_often_and_least_on_a_metered_link() {
+    for is_metered in [false, true] {
+        let setup = Setup { verifies: true, replicas: 1, ..Setup::voters(1) };
+        let (mut world, voter, replica) = cluster(setup);
+        world.write(voter, "INSERT INTO t VALUES(1)");
+        world.falsify(replica);
+        world.node(replica).unwrap().shared().is_metered.store(is_metered, Ordering::Relaxed);
+        world.write(voter, "CREATE TABLE u(n)");
+        world.run_for(secs(6));
+        world.write(voter, REVEAL);
+        world.run_for(secs(10));
+        assert_eq!(world.snapshots, u64::from(!is_metered));
+        world.hosts[voter].clock.skip(secs(3600));
+        assert_eq!((world.healed_rows(), world.snapshots), (vec![11], 1));
+    }
 }
 
 #[test]
