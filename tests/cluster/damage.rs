@@ -284,6 +284,28 @@ fn a_write_that_needs_a_bad_page_of_the_only_voter_waits_for_a_read_replica() {
 }
 
 #[test]
+fn a_read_replica_that_was_found_to_differ_repairs_nobody_even_after_restarts() {
+    let mut group = with_replica("damage-replica-differs");
+    group.stop(1);
+    let outside = rusqlite::Connection::open(group.data(1).join("db.sqlite")).expect("it opens");
+    outside.execute("DELETE FROM t WHERE id > 1900", []).expect("nobody else uses it");
+    drop(outside);
+    group.restart(1);
+    poll("the difference to be found", LIMIT, || {
+        let reply = group.node(0).client().post("/verify", "").ok()?;
+        (reply.status == 200 && reply.json()["equal"] == false).then_some(())
+    });
+    (0..2).for_each(|at| group.stop(at));
+    flip(&group, 0);
+    group.restart(0);
+    send(&group, 0, "/db/query", READ);
+    group.spawn(1);
+    group.node(0).wait_for_log("because its replica has diverged");
+    assert_eq!(group.node(0).number("SELECT max(id) FROM t"), 2000);
+    assert_eq!(group.node(0).has_alarm("repaired"), Some(false));
+}
+
+#[test]
 fn a_damaged_read_replica_repairs_nobody() {
     let group = with_replica("damage-replica-both");
     (0..2).for_each(|at| flip(&group, at));

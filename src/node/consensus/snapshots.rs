@@ -204,7 +204,9 @@ impl Consensus {
         // seem to be lost.
         self.log.database_durable = meta.last;
         self.pending.pass(meta.last.index, &mut self.effects);
-        if !std::mem::take(&mut self.snapshots.is_from_replica) {
+        if std::mem::take(&mut self.snapshots.is_from_replica) {
+            self.state.signals.verify_wanted.store(true, Ordering::Release);
+        } else {
             self.replica.snapshot_installed(meta);
         }
     }

@@ -6,7 +6,7 @@
 use super::repair::{ASK_TIMEOUT, ATTEMPT_INTERVAL, CONTACT_MS_MAX};
 use crate::net::NetHandle;
 use crate::net::call::{Call, CallAnswer};
-use crate::node::{NodeHandle, snapshot_in};
+use crate::node::{NodeHandle, snapshot_in, verify};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -41,9 +41,18 @@ impl FromReplica {
             return;
         }
         let replica = &replicas[self.attempts as usize % replicas.len()];
-        state.damage.is_fetching.store(true, Ordering::Release);
-        fetch(node, net, own_id, &replica.address);
-        state.damage.is_fetching.store(false, Ordering::Release);
+        let ask = |call| net.call_wait(&replica.address, call, ASK_TIMEOUT).ok();
+        match verify::is_known_to_differ(state, ask) {
+            Some(false) => {
+                state.damage.is_fetching.store(true, Ordering::Release);
+                fetch(node, net, own_id, &replica.address);
+                state.damage.is_fetching.store(false, Ordering::Release);
+            }
+            Some(true) => {
+                log::warn!(target: "store", "node {} cannot repair this one, because its replica has diverged", replica.id);
+            }
+            None => {}
+        }
         (self.attempts, self.ended_at) = (self.attempts + 1, Instant::now());
     }
 }
@@ -72,7 +81,8 @@ impl NodeHandle {
     /// Whether this node is a read replica that may send a snapshot to the node `id`.
     pub(crate) fn serves_repair_of(&self, id: &str) -> bool {
         let is_replica = !self.shared().raft.status.lock().voter;
-        is_replica && !self.is_quarantined() && self.known_leader().is_some_and(|it| it.0 == id)
+        let may_differ = self.is_quarantined() || self.shared().replica_mismatch.alarm().is_some();
+        is_replica && !may_differ && self.known_leader().is_some_and(|it| it.0 == id)
     }
 
     /// Whether it has applied its whole log.

@@ -32,6 +32,7 @@ pub(crate) use origin::Origin;
 pub(super) use origin::SENDER_FILE;
 pub(crate) use repair::LastRepair;
 pub(super) use report::majority;
+pub(super) use watch::is_known_to_differ;
 
 use super::upgrade::Roster;
 use super::{NodeError, NodeHandle};

@@ -69,6 +69,27 @@ impl Evidence {
     }
 }
 
+/// Compares the last hash and the digests with those of another member. Both are on disk, so a
+/// restart forgets no difference. `None`: it has not answered.
+pub(in crate::node) fn is_known_to_differ(
+    state: &SharedState,
+    ask: impl Fn(Call) -> Option<CallAnswer>,
+) -> Option<bool> {
+    if let Some((index, own)) = state.copy.hashes.newest() {
+        match ask(Call::Hash { index })? {
+            CallAnswer::Hash(None) => return None,
+            CallAnswer::Hash(Some(hash)) if hash != own => return Some(true),
+            _ => {}
+        }
+    }
+    let Some(own) = state.digests.newest() else { return Some(false) };
+    let marks =
+        Evidence::decode(&ask(Call::Digests { since: own.index, index: own.index })?)?.marks;
+    let agrees = |mark: &Mark| state.digests.at(mark.index)?.agrees_with(mark.digest);
+    let mut current = marks.iter().filter(|mark| mark.digest.since == own.digest.since);
+    Some(current.any(|mark| agrees(mark) == Some(false)))
+}
+
 /// What the leader has learned in its term.
 #[derive(Default)]
 pub(super) struct Watch(BTreeMap<String, Watched>);
