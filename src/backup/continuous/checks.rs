@@ -22,6 +22,8 @@ pub(crate) struct Checks {
     /// The last entry up to which the writes had the cluster's results, and the first mismatch.
     results_right_at: Index,
     results_wrong_at: Option<Index>,
+    /// Entries that failed for a crash or a damaged page. The node may have kept a part of them.
+    skipped: Vec<Index>,
     /// The first and last write that the cluster applied with another engine, and that engine.
     foreign: Option<(Index, Index, String)>,
 }
@@ -64,6 +66,10 @@ impl Checks {
         self.expected.extend(marks.iter().map(|mark| (mark.index, mark.digest)));
     }
 
+    pub fn note_skipped(&mut self, index: Index) {
+        self.skipped.push(index);
+    }
+
     /// The restore has computed these digests.
     pub fn compare_digests(&mut self, digests: impl Iterator<Item = (LogId, Digest)>) {
         for (LogId { index, .. }, digest) in digests {
@@ -75,14 +81,25 @@ impl Checks {
         }
     }
 
-    fn other_results(&self) -> Option<String> {
+    /// What to say about a mismatch of digests, and whether it fails the restore.
+    fn other_results(&self) -> Option<(String, bool)> {
         let (wrong_at, right_at) =
             (self.results_wrong_at?, self.results_right_at.max(self.right_at));
-        Some(format!(
+        // No other restore could do better, and the client was told that the request had failed.
+        if let Some(skipped) = self.skipped.iter().find(|it| right_at < **it && **it <= wrong_at) {
+            let text = format!(
+                "The request of entry {skipped} had failed, and the node may have kept some of its statements. This \
+                 restore has none of them. It has the later writes, whose results cannot be compared."
+            );
+            return Some((text, false));
+        }
+        let text = format!(
             "Writes between entries {} and {wrong_at} had other results in this restore than in the cluster. The last \
              state with the cluster's results is -to-index {right_at}.",
             right_at.next()
-        ))
+        );
+        // Another SQLite may count or draw differently, and still have the same content.
+        Some((text, self.foreign.is_none()))
     }
 
     /// The cluster applied this write with another engine.
@@ -104,16 +121,15 @@ impl Checks {
                 right_at.next().max(*first)
             )
         });
-        // Another SQLite may count or draw differently, and still have the same content.
-        let warning = self.foreign.as_ref().and(self.other_results());
-        let warning = warning.map(|text| format!("Attention: {text}"));
+        let warning = self.other_results().filter(|(_, fails)| !fails);
+        let warning = warning.map(|(text, _)| format!("Attention: {text}"));
         checked.into_iter().chain(unchecked).chain(warning).collect()
     }
 
     /// Why the restored database is not the one that the cluster had.
     pub fn difference(&self) -> Option<String> {
         let Some(wrong_at) = self.wrong_at else {
-            return self.other_results().filter(|_| self.foreign.is_none());
+            return self.other_results().filter(|(_, fails)| *fails).map(|(text, _)| text);
         };
         let right_at = self.right_at;
         let mut text =
@@ -164,5 +180,19 @@ mod tests {
         checks.computed.insert(Index(10), [1; 32]);
         checks.compare(Index(10), &[1; 32]);
         assert_eq!(checks.summary(), ["Content hashes that match: 1, the last at entry 10."]);
+    }
+
+    #[test]
+    fn the_kept_part_of_a_failed_request_is_a_warning() {
+        let digest = |value| Digest { since: Index(1), value };
+        let id = |index| LogId { index: Index(index), term: raft::Term(1) };
+        for (skipped, fails) in [(5, true), (6, false), (8, false), (9, true)] {
+            let mut checks = Checks::from_base(Index(3));
+            checks.expect(&[5, 8].map(|at| Mark { index: Index(at), digest: digest(at) }));
+            checks.note_skipped(Index(skipped));
+            checks.compare_digests([(id(5), digest(5)), (id(8), digest(0))].into_iter());
+            assert_eq!(checks.difference().is_some(), fails, "{skipped}");
+            assert_eq!(checks.summary().concat().contains("kept some of its statements"), !fails);
+        }
     }
 }

@@ -195,6 +195,7 @@ impl Replay {
             self.flush()?;
             let command = Command::decode(&entry.payload).ok();
             self.database.skip(entry.id, command.as_ref()).map_err(fatal)?;
+            self.checks.note_skipped(entry.id.index);
             self.checks.compare_digests(self.database.digests());
             return Ok(());
         }
