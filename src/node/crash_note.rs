@@ -86,6 +86,8 @@ pub struct CrashNote {
     careful_to: Index,
     /// How often the process has ended at the first entry that is applied.
     ends_before: Option<Suspect>,
+    /// The database lacks entries that the last process had shown, and no power was cut.
+    pub(crate) has_lost_commits: bool,
 }
 
 impl CrashNote {
@@ -132,7 +134,11 @@ impl CrashNote {
         let file = Arc::new(file);
         *OPEN.lock() = Some(Arc::clone(&file));
         let careful_to = if ended { Index(applied.0 + CAREFUL_ENTRIES) } else { applied };
-        let note = CrashNote { path, file, note, careful_to, ends_before };
+        let has_lost_commits = (before.state, before.ends, before.boot)
+            == (State::Running, 0, boot)
+            && boot != BOOT_UNKNOWN
+            && before.entry.index > applied;
+        let note = CrashNote { path, file, note, careful_to, ends_before, has_lost_commits };
         note.write()?;
         Ok(note)
     }
@@ -181,6 +187,14 @@ impl CrashNote {
     pub(crate) fn answered(&mut self, applied: Index) {
         self.note.acknowledged = self.note.acknowledged.max(applied);
         let _ = self.write();
+    }
+
+    /// The same on a node with other voters, where only reads of level none could miss them.
+    pub(crate) fn shown(&mut self, applied: LogId) {
+        if self.note.entry.index <= applied.index {
+            self.note = Note { state: State::Running, entry: applied, ends: 0, ..self.note };
+            let _ = self.write();
+        }
     }
 
     /// Whether a client may have heard the result of this entry, which the database lacks.

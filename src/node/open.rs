@@ -279,7 +279,7 @@ pub(crate) fn assemble(
     };
     let awaits_data =
         writer.applied().changed.0 == 0 && !super::retire::list(&options.data_dir).is_empty();
-    let is_set_back = is_sole_voter && !bounds.is_whole || awaits_data;
+    let is_set_back = is_sole_voter && !bounds.is_whole || note.has_lost_commits || awaits_data;
     state.is_set_back.store(is_set_back, Ordering::Relaxed);
     let clock = EntryClock::new(writer.applied().time_us, random::u64()?);
     let handle = NodeHandle {

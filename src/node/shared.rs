@@ -31,7 +31,8 @@ pub(crate) struct SharedState {
     pub change_list: ChangeList,
     /// The only voter has started with a database that may lack what it had shown, as after a power
     /// cut. It needs nobody to catch up, so no read is served before. The same holds for the
-    /// empty database of a node that has set its data aside. The start writes it.
+    /// empty database of a node that has set its data aside, and for one whose damaged `-wal` file
+    /// has lost commits. The start writes it.
     pub is_set_back: AtomicBool,
     /// The applier writes it.
     pub key_retention: Mutex<KeyRetention>,

@@ -348,6 +348,31 @@ fn a_single_node_shows_no_past_if_a_bad_frame_has_set_it_back() {
 }
 
 #[test]
+fn a_member_shows_no_past_if_a_bad_frame_has_set_it_back() {
+    let mut group = filled("damage-member-set-back", 3);
+    let victim = group.follower();
+    for sql in [WRITE, "INSERT INTO other VALUES(1)", "INSERT INTO other VALUES(2)"] {
+        execute_until_done(group.node(0), sql);
+        group.assert_equal_copies(&[]);
+    }
+    (0..3).for_each(|at| group.kill(at));
+    flip_in(&group, victim, "db.sqlite-wal");
+    group.spawn(victim);
+    poll("its store", LIMIT, || {
+        let reply = group.node(victim).client().get("/status?key=store.raft.applied_index").ok()?;
+        (reply.status == 200 && reply.json().is_u64()).then_some(())
+    });
+    let read = json!(["SELECT sum(n) FROM t"]).to_string();
+    let sum = |group: &Group| {
+        let reply = group.node(victim).client().post("/db/query?level=none", &read);
+        reply.expect("an answer").text()
+    };
+    assert!(!sum(&group).contains("[[0]]"));
+    (0..3).filter(|at| *at != victim).for_each(|at| group.spawn(at));
+    poll("the write", LIMIT, || sum(&group).contains("[[1]]").then_some(()));
+}
+
+#[test]
 fn a_single_node_computes_a_bad_frame_again_from_its_log() {
     let group = filled("damage-frame-replay", 1);
     group.node(0).execute(&json!([WRITE, "INSERT INTO other VALUES(1)"]).to_string());

@@ -39,6 +39,9 @@ impl Applier {
     /// A batch is answered, and the `-wal` file was squashed or checkpointed with this result.
     pub(super) fn after_tidy(&mut self, tidied: Result<(), Fatal>) {
         if self.state.has_other_voters() {
+            if tidied.is_ok() {
+                self.note.shown(self.writer.applied().id);
+            }
             return tidied.unwrap_or_else(|fatal| self.halt_or_stop(&fatal));
         }
         self.note.answered(self.writer.applied().id.index);
