@@ -118,6 +118,10 @@ pub(crate) fn scan_closed(database: &Path) -> io::Result<Vec<u32>> {
 /// What a page belongs to: "table t" or "index i". It may read the whole database. `None`: the
 /// page is free, or another damaged page hides it.
 pub(crate) fn describe(database: &Path, page: u32) -> Option<String> {
+    // No search can begin without it.
+    if page == 1 {
+        return Some("table sqlite_schema".to_owned());
+    }
     let connection = Connection::open(database, Access::ReadOnly, Some(checking_vfs())).ok()?;
     LAST_DAMAGED.set(None);
     let has_failed_there = || LAST_DAMAGED.take() == Some(page);
