@@ -428,6 +428,26 @@ fn a_bad_frame_that_the_log_no_longer_has_costs_only_its_page() {
 }
 
 #[test]
+fn a_bad_frame_that_another_program_has_checkpointed_costs_only_its_page() {
+    let mut group = filled("damage-frame-copied", 1);
+    group.node(0).execute(&json!([WRITE]).to_string());
+    group.node(0).execute(r#"["INSERT INTO other VALUES(1)"]"#);
+    flip_in(&group, 0, "db.sqlite-wal");
+    let outside = rusqlite::Connection::open(group.data(0).join("db.sqlite")).expect("it opens");
+    poll("a whole checkpoint", LIMIT, || {
+        let frames = |row: &rusqlite::Row| Ok((row.get::<_, i64>(1)?, row.get::<_, i64>(2)?));
+        let (all, copied) = outside.query_row("PRAGMA wal_checkpoint", [], frames).ok()?;
+        (all > 0 && all == copied).then_some(())
+    });
+    drop(outside);
+    group.stop(0);
+    group.restart(0);
+    group.node(0).execute(r#"["INSERT INTO other VALUES(2)"]"#);
+    assert!(send(&group, 0, "/db/query", READ).contains("table t"));
+    assert_eq!(group.node(0).number("SELECT sum(x) FROM other"), 3);
+}
+
+#[test]
 fn a_bad_page_of_idempotency_keys_fails_only_the_requests_that_need_it() {
     let mut group = Group::start("damage-keys", 1, &[]);
     group.node(0).execute(r#"["CREATE TABLE t(x)"]"#);

@@ -12,7 +12,8 @@
 use super::side_file::UNKNOWN;
 use super::state::State;
 use super::vfs::Handle;
-use super::{Shared, Sums, sum_of};
+use super::wal_file::WalFile;
+use super::{Paths, Shared, Sums, sum_of};
 use crate::db::sqlite::wal_index::{Header, Index};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -65,7 +66,8 @@ impl Sums {
         }
         let state = &mut shared.state;
         let is_confirmed = (state.adopt(header) || state.extend(&self.paths, index, header))
-            && (header.frames() == 0 || is_backfilled(state, database, header, backfilled));
+            && (header.frames() == 0
+                || is_backfilled(state, &self.paths, database, header, backfilled));
         if is_confirmed {
             state.follow_checkpoints(header, backfilled);
         } else if index.has(&header) {
@@ -152,7 +154,13 @@ impl Shared {
 
 /// Whether the database file has the frames up to `end`. A checkpoint leaves out pages that have a
 /// later frame, or that the database no longer has.
-fn is_backfilled(state: &State, database: &Handle, header: Header, end: u32) -> bool {
+fn is_backfilled(
+    state: &State,
+    paths: &Paths,
+    database: &Handle,
+    header: Header,
+    end: u32,
+) -> bool {
     if end <= state.checkpointed || end > state.committed {
         return end <= state.committed;
     }
@@ -164,6 +172,14 @@ fn is_backfilled(state: &State, database: &Handle, header: Header, end: u32) -> 
             || frame.is_copied
             || frame.sum == UNKNOWN
             || database.read_unverified(frame.page, &mut content)
-                && sum_of(frame.page, &content) == frame.sum
+                && (sum_of(frame.page, &content) == frame.sum || is_frame(paths, number, &content))
+    })
+}
+
+/// Another program copies a damaged frame as it is. That damages its page, and not the index.
+fn is_frame(paths: &Paths, number: u32, content: &[u8]) -> bool {
+    WalFile::open(&paths.wal).is_some_and(|mut wal| {
+        wal.skip(number - 1, [0; 2]);
+        wal.advance() && wal.content() == content
     })
 }
