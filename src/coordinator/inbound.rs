@@ -22,6 +22,17 @@ use raft::{Envelope, Incarnation, Index, LogId, NodeId, Suffrage, Term};
 use std::sync::Arc;
 use std::time::Duration;
 
+const TEXT_UNLOGGED_FAILURES: &str = "the only node is damaged, and has let writes fail that a new \
+    member would apply. Restore it from a backup first";
+
+/// A new member would replay the log, which does not hold those decisions.
+fn has_unlogged_failures(node: &NodeHandle) -> bool {
+    let state = node.shared();
+    state.damage.is_proven()
+        && node.members().len() == 1
+        && !state.applier.skipped.lock().is_empty()
+}
+
 /// The handler of calls from other nodes.
 pub struct Inbound {
     coordinator: Arc<Coordinator>,
@@ -133,6 +144,9 @@ impl Service for Inbound {
                     Some(node) => verify::answer(node, &call.call),
                     None => not_ready("store not open"),
                 });
+            }
+            Call::Join(_) if self.coordinator.member().is_some_and(has_unlogged_failures) => {
+                reply.send(refused(TEXT_UNLOGGED_FAILURES));
             }
             probe @ Call::Fate { .. } if probe == readiness::PROBE => {
                 self.coordinator.read_index_for_peer(ReadLevel::Weak, reply)

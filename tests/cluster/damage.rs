@@ -178,6 +178,20 @@ fn a_single_node_fails_only_what_needs_the_page() {
 }
 
 #[test]
+fn a_single_node_that_has_failed_a_write_admits_nobody_who_would_apply_it() {
+    let mut group = filled("damage-join", 1);
+    flip(&group, 0);
+    assert!(send(&group, 0, "/db/execute", WRITE).contains("table t"));
+    let join = format!("-join={}", group.raft_address(0));
+    group.launches.push(group.launch(1, &[&join]));
+    group.nodes.push(None);
+    group.spawn(1);
+    group.node(1).wait_for_log("Restore it from a backup first");
+    group.node(0).execute(r#"["INSERT INTO other VALUES(1)"]"#);
+    assert_eq!(status(group.node(0), "store.nodes").as_array().map(Vec::len), Some(1));
+}
+
+#[test]
 fn a_single_node_never_fails_a_write_that_it_has_acknowledged() {
     let mut group = filled("damage-replay", 1);
     group.stop(0);
