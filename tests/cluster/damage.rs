@@ -442,6 +442,24 @@ fn a_bad_frame_that_the_log_no_longer_has_costs_only_its_page() {
 }
 
 #[test]
+fn a_stop_copies_no_page_out_of_a_wal_file_with_a_bad_frame() {
+    let mut group = filled("damage-frame-stop", 1);
+    // A checkpoint would copy the page of row 1 before it meets the bad one.
+    let early = "UPDATE t SET n = n + 1 WHERE id = 1";
+    [WRITE, early, early].iter().for_each(|sql| execute_until_done(group.node(0), sql));
+    flip_in(&group, 0, "db.sqlite-wal");
+    group.stop(0);
+    // With that, the checksums are unknown and cannot notice pages that are too new.
+    let outside = rusqlite::Connection::open(group.data(0).join("db.sqlite")).expect("it opens");
+    outside.query_row("SELECT count(*) FROM other", [], |_| Ok(())).expect("it is read");
+    drop(outside);
+    group.restart(0);
+    assert_eq!(group.node(0).number("SELECT sum(n) FROM t"), 3);
+    assert!(send(&group, 0, "/db/query", READ).contains("=100"));
+    assert_eq!(group.node(0).has_alarm("damaged"), Some(false));
+}
+
+#[test]
 fn a_bad_frame_that_another_program_has_checkpointed_costs_only_its_page() {
     let mut group = filled("damage-frame-copied", 1);
     group.node(0).execute(&json!([WRITE]).to_string());

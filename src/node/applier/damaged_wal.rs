@@ -41,6 +41,31 @@ impl Applier {
         emptied.map(|()| true)
     }
 
+    /// At a stop: whether the `-wal` file stays as after a kill. A checkpoint would end at its
+    /// damaged frame, and leave pages of different commits in the database file.
+    pub(super) fn leaves_broken_wal(&mut self) -> bool {
+        if !self.writer.is_wal_broken() {
+            return false;
+        }
+        let can_replay =
+            self.writer.applied_before_break().is_some_and(|it| self.can_replay_after(it));
+        let may_lose_page = !can_replay && !self.state.damage.is_halted();
+        if may_lose_page && self.writer.checkpoint_despite_damage().is_ok() {
+            log::error!(target: "store", "the log cannot replace the damaged -wal file, so its damaged pages are lost");
+            return false;
+        }
+        log::error!(target: "store", "the -wal file is damaged: the next start computes it from the log");
+        let _ = self.writer.connection().set_checkpoint_on_close(false);
+        self.keep_wal();
+        self.note.may_set_back(self.writer.applied().id);
+        true
+    }
+
+    fn keep_wal(&self) -> bool {
+        let kept = dir_of(self.writer.file()).join(durable::damaged_name("db.sqlite-wal"));
+        self.writer.keep_broken_wal(&kept)
+    }
+
     /// The log does not know which entries this node has let fail.
     fn can_replay_after(&self, applied: Index) -> bool {
         applied.0 >= self.state.damage.log_kept_after.load(Ordering::Acquire)
@@ -49,9 +74,8 @@ impl Applier {
 
     /// Returns only if that cannot be done.
     fn start_again(&mut self) {
-        let kept = dir_of(self.writer.file()).join(durable::damaged_name("db.sqlite-wal"));
         // With the note, the next start applies all of this again before it serves.
-        if self.writer.keep_broken_wal(&kept) && self.note.may_set_back(self.writer.applied().id) {
+        if self.keep_wal() && self.note.may_set_back(self.writer.applied().id) {
             log::error!(target: "store", "the -wal file is damaged: starting again, to compute it from the log");
             space::restart();
         }

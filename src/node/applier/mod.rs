@@ -457,7 +457,7 @@ impl Applier {
             self.commit_full();
         }
         // The note must stay, as after a crash: acknowledged entries may not be applied.
-        if self.state.damage.is_halted() {
+        if self.leaves_broken_wal() || self.state.damage.is_halted() {
             return;
         }
         // So that the database file of a stopped node is complete without its WAL.
