@@ -7,6 +7,7 @@ use super::repair::{ASK_TIMEOUT, ATTEMPT_INTERVAL, CONTACT_MS_MAX};
 use crate::net::NetHandle;
 use crate::net::call::{Call, CallAnswer};
 use crate::node::{NodeHandle, snapshot_in, verify};
+use raft::Member;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -41,24 +42,15 @@ impl FromReplica {
             return;
         }
         let replica = &replicas[self.attempts as usize % replicas.len()];
-        let ask = |call| net.call_wait(&replica.address, call, ASK_TIMEOUT).ok();
-        match verify::is_known_to_differ(state, ask) {
-            Some(false) => {
-                state.damage.is_fetching.store(true, Ordering::Release);
-                fetch(node, net, own_id, &replica.address);
-                state.damage.is_fetching.store(false, Ordering::Release);
-            }
-            Some(true) => {
-                log::warn!(target: "store", "node {} cannot repair this one, because its replica has diverged", replica.id);
-            }
-            None => {}
-        }
+        state.damage.is_fetching.store(true, Ordering::Release);
+        fetch(node, net, own_id, replica);
+        state.damage.is_fetching.store(false, Ordering::Release);
         (self.attempts, self.ended_at) = (self.attempts + 1, Instant::now());
     }
 }
 
 /// Returns when the node is repaired, or no snapshot is on its way.
-fn fetch(node: &NodeHandle, net: &NetHandle, own_id: &str, address: &str) {
+fn fetch(node: &NodeHandle, net: &NetHandle, own_id: &str, replica: &Member) {
     let (state, until) = (node.shared(), Instant::now() + ATTEMPT_INTERVAL);
     loop {
         std::thread::sleep(POLL_INTERVAL);
@@ -68,10 +60,24 @@ fn fetch(node: &NodeHandle, net: &NetHandle, own_id: &str, address: &str) {
         if snapshot_in::is_receiving() {
             continue;
         }
+        if Instant::now() >= until {
+            return;
+        }
+        // Only the results of all writes tell whether the replica has what clients were told.
+        if !node.is_idle() && !state.damage.is_halted() {
+            continue;
+        }
+        let ask = |call| net.call_wait(&replica.address, call, ASK_TIMEOUT).ok();
+        match verify::is_known_to_differ(state, ask) {
+            None => continue,
+            Some(false) => {}
+            Some(true) => {
+                return log::warn!(target: "store", "node {} cannot repair this one, because its replica has diverged", replica.id);
+            }
+        }
         // A replica that is behind refuses, or sends a snapshot that is not accepted.
-        let ask = || net.call_wait(address, Call::SendCopy { id: own_id.to_owned() }, ASK_TIMEOUT);
-        if Instant::now() >= until || !matches!(ask(), Ok(CallAnswer::Done | CallAnswer::Failed(_)))
-        {
+        let answer = ask(Call::SendCopy { id: own_id.to_owned() });
+        if !matches!(answer, Some(CallAnswer::Done | CallAnswer::Failed(_))) {
             return;
         }
     }

@@ -70,7 +70,7 @@ impl Evidence {
 }
 
 /// Compares the last hash and the digests with those of another member. Both are on disk, so a
-/// restart forgets no difference. `None`: it has not answered.
+/// restart forgets no difference. `None`: it has not answered, or is behind.
 pub(in crate::node) fn is_known_to_differ(
     state: &SharedState,
     ask: impl Fn(Call) -> Option<CallAnswer>,
@@ -85,9 +85,11 @@ pub(in crate::node) fn is_known_to_differ(
     let Some(own) = state.digests.newest() else { return Some(false) };
     let marks =
         Evidence::decode(&ask(Call::Digests { since: own.index, index: own.index })?)?.marks;
-    let agrees = |mark: &Mark| state.digests.at(mark.index)?.agrees_with(mark.digest);
-    let mut current = marks.iter().filter(|mark| mark.digest.since == own.digest.since);
-    Some(current.any(|mark| agrees(mark) == Some(false)))
+    // One that has restarted beyond this entry has no digest to compare.
+    let Some(newest) = marks.last() else { return Some(false) };
+    let agrees = state.digests.at(newest.index).and_then(|it| it.agrees_with(newest.digest));
+    // A halted applier may be so far back that the other has only an earlier landmark left.
+    (newest.index == own.index || state.damage.is_halted()).then_some(agrees == Some(false))
 }
 
 /// What the leader has learned in its term.
