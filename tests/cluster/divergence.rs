@@ -17,8 +17,8 @@ const REVEAL: &str = "DELETE FROM t WHERE x LIKE 'WRONG%'";
 
 fn group(name: &str, flags: &[&str]) -> Group {
     let group = Group::start(name, 3, flags);
-    group.node(0).execute(r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]"#);
-    group.node(0).execute(r#"["INSERT INTO t VALUES(1, 'value-number-0007'), (2, 'other')"]"#);
+    let rows = "INSERT INTO t VALUES(1, 'value-number-0007'), (2, 'other')";
+    group.node(0).execute(&json!(["CREATE TABLE t(id INTEGER PRIMARY KEY, x)", rows]).to_string());
     group
 }
 
@@ -52,6 +52,12 @@ fn the_result_that_a_client_was_told_is_kept_and_backed_up() {
     let dir = TempDir::new("divergence-backups");
     let (flag, place) = configure(dir.path(), &json!({}));
     let mut group = group("divergence-leader", &[&flag]);
+    // A base backup from before the first write is renewed at once, which a sound node must do.
+    poll("a base backup with the table", LIMIT, || {
+        let written = status(group.node(group.leader()), "store.db_applied_index").as_u64()?;
+        let base = status(group.node(group.leader()), "continuous_backups.copy_index").as_u64()?;
+        (base >= written).then_some(())
+    });
     let victim = group.follower();
     falsify(&mut group, victim);
     let to_victim = json!({ "id": format!("n{}", victim + 1) }).to_string();
