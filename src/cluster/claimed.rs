@@ -40,7 +40,9 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The file exists but cannot be used.
 pub fn read(data_dir: &Path) -> io::Result<Option<Claimant>> {
-    let Some(text) = durable::read(data_dir, CLAIM_FILE, FILE_BYTES_MAX)? else { return Ok(None) };
+    let Some(text) = durable::read_unsealed(data_dir, CLAIM_FILE, FILE_BYTES_MAX)? else {
+        return Ok(None);
+    };
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
     let field = |name: &str| value[name].as_str();
     let claim = || {

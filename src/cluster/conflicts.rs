@@ -79,7 +79,8 @@ impl Conflict {
 
 /// A file that is damaged, or not of the cluster `own`, counts as none.
 fn read_list(data_dir: &Path, file: &str, own: ClusterId) -> Vec<Value> {
-    let text = durable::read(data_dir, file, FILE_BYTES_MAX).ok().flatten().unwrap_or_default();
+    let text =
+        durable::read_unsealed(data_dir, file, FILE_BYTES_MAX).ok().flatten().unwrap_or_default();
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
     let list = value["list"].as_array().filter(|_| parse_cluster(&value["cluster"]) == Some(own));
     list.cloned().unwrap_or_default()

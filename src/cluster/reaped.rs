@@ -169,7 +169,8 @@ impl Context<'_> {
     }
 
     fn saved_records(&self) -> Vec<Record> {
-        let list = durable::read(&self.settings.data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
+        let list =
+            durable::read_unsealed(&self.settings.data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
         list.and_then(|list| self.records_in(&list)).unwrap_or_default()
     }
 

@@ -87,7 +87,8 @@ impl Superseded {
     }
 
     pub fn read(data_dir: &Path) -> Result<Option<Superseded>, StoreError> {
-        let text = durable::read(data_dir, FILE, FILE_BYTES_MAX).map_err(named(data_dir))?;
+        let text =
+            durable::read_unsealed(data_dir, FILE, FILE_BYTES_MAX).map_err(named(data_dir))?;
         let parse = |text: String| {
             let value: Value = serde_json::from_str(&text).ok()?;
             Some(Superseded {

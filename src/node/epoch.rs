@@ -182,7 +182,7 @@ impl Epoch {
     /// The epoch in the file, of whichever cluster. A damaged file counts as none: the cluster then
     /// supersedes no other, and an operator is asked instead.
     pub fn read_any(dir: &Path) -> Option<Epoch> {
-        let text = durable::read(dir, FILE, FILE_BYTES_MAX).ok()??;
+        let text = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX).ok()??;
         Epoch::from_json(&serde_json::from_str(&text).ok()?)
     }
 

@@ -107,7 +107,7 @@ pub(super) fn finish(data_dir: &Path) -> io::Result<()> {
 
 /// The directory that a mark names, if the mark is there.
 fn marked_dir(data_dir: &Path, mark: &str) -> io::Result<Option<PathBuf>> {
-    match durable::read(data_dir, mark, 1024)? {
+    match durable::read_unsealed(data_dir, mark, 1024)? {
         Some(name) if name.is_empty() => Err(io::Error::other(format!(
             "{} is damaged: write the name of the directory into it whose files were being moved",
             data_dir.join(mark).display()

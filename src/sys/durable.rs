@@ -33,7 +33,7 @@ pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     sync(dir)
 }
 
-/// As [`replace`], with a seal by which [`read`] notices damage.
+/// As [`replace`], with a seal by which [`read_unsealed`] notices damage.
 pub(crate) fn replace_sealed(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     replace(dir, name, sealed(text).as_bytes())
 }
@@ -90,12 +90,27 @@ pub fn remove(dir: &Path, name: &str) -> io::Result<()> {
     }
 }
 
-/// The text in the file `name` in `dir`; `None` if there is no such file. A file that is not UTF-8
-/// or does not fit its seal reads as empty, as if it were truncated.
+/// The content of the file `name` in `dir`; `None` if there is no such file.
 ///
 /// # Errors
-/// The file cannot be read, or is longer than `bytes_max`.
+/// The file cannot be read, is longer than `bytes_max`, or is not UTF-8.
 pub fn read(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>> {
+    read_with(dir, name, bytes_max, |path| std::fs::read_to_string(path))
+}
+
+/// As [`read`], without the seal. A file that is not UTF-8 or does not fit its seal reads as empty,
+/// as if it were truncated.
+pub(crate) fn read_unsealed(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>> {
+    let text = |bytes: Vec<u8>| unsealed(&bytes).unwrap_or_default().to_owned();
+    read_with(dir, name, bytes_max, |path| std::fs::read(path).map(text))
+}
+
+fn read_with(
+    dir: &Path,
+    name: &str,
+    bytes_max: u64,
+    read: impl FnOnce(&Path) -> io::Result<String>,
+) -> io::Result<Option<String>> {
     let path = dir.join(name);
     match std::fs::metadata(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -103,7 +118,7 @@ pub fn read(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>
         Ok(meta) if meta.len() > bytes_max => {
             Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large"))
         }
-        Ok(_) => std::fs::read(&path).map(|it| Some(unsealed(&it).unwrap_or_default().to_owned())),
+        Ok(_) => read(&path).map(Some),
     }
     .map_err(naming(&path))
 }

@@ -92,8 +92,8 @@ impl History {
     /// # Errors
     /// The file cannot be read or written.
     pub fn open(dir: &Path, now: &Fingerprint, applied: Index) -> io::Result<History> {
-        let mut parts =
-            durable::read(dir, FILE, FILE_BYTES_MAX)?.map_or_else(Vec::new, |text| parse(&text));
+        let mut parts = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX)?
+            .map_or_else(Vec::new, |text| parse(&text));
         if parts.last().is_none_or(|(_, fingerprint)| fingerprint != now) {
             parts.push((applied, now.clone()));
             parts.drain(..parts.len().saturating_sub(KEPT_MAX));

@@ -27,7 +27,7 @@ pub(crate) struct LastBuild {
 impl LastBuild {
     /// A damaged file is like none: the database names its level too.
     pub fn read(dir: &Path) -> Option<LastBuild> {
-        let text = durable::read(dir, FILE, FILE_BYTES_MAX).ok()??;
+        let text = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX).ok()??;
         let found: Value = serde_json::from_str(&text).ok()?;
         Some(LastBuild {
             version: found["version"].as_str()?.to_owned(),

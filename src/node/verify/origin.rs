@@ -19,7 +19,7 @@ pub(crate) struct Origin {
 
 impl Origin {
     pub fn open(data_dir: &Path) -> Origin {
-        let sender = durable::read(data_dir, SENDER_FILE, 4096).ok().flatten();
+        let sender = durable::read_unsealed(data_dir, SENDER_FILE, 4096).ok().flatten();
         Origin { dir: data_dir.to_owned(), sender: Mutex::new(sender), ..Origin::default() }
     }
 
