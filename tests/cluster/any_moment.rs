@@ -151,6 +151,7 @@ fn kill_during_upload(group: &mut Group, dir: &Path) -> (usize, bool) {
 /// another one. (The log is kept for the backups, so a node that was away needs no copy.)
 fn replace_a_copy(group: &mut Group) {
     let victim = group.follower();
+    let before = set_aside(group);
     // If the node still had to load a file, that would replace the wrong row.
     poll("the node to have everything", LIMIT, || has_all(group, victim).then_some(()));
     group.stop(victim);
@@ -164,11 +165,24 @@ fn replace_a_copy(group: &mut Group) {
         let report = Some(reply).filter(|reply| reply.status == 200)?.json();
         (report["missing"] == json!([])).then_some(report)
     };
-    let found = || verify().filter(|report| report["equal"] == json!(false));
-    let report = poll("the wrong copy to be found", LIMIT, found);
-    assert_eq!(report["diverged"], json!([format!("n{}", victim + 1)]), "{report}");
-    let healed = || verify().filter(|report| report["equal"] == json!(true));
-    poll("the wrong copy to be replaced", LIMIT, healed);
+    // A check that the leader has begun by itself may find it before any of ours.
+    poll("the wrong copy to be replaced", LIMIT, || {
+        let report = verify()?;
+        let is_equal = report["equal"] == json!(true);
+        let diverged = if is_equal { json!([]) } else { json!([format!("n{}", victim + 1)]) };
+        assert_eq!(report["diverged"], diverged, "{report}");
+        is_equal.then_some(())
+    });
+    let repaired = Vec::from_iter(set_aside(group).difference(&before).map(|(node, _)| *node));
+    assert_eq!(repaired, [victim]);
+}
+
+/// The databases that repairs have replaced, each with its node.
+fn set_aside(group: &Group) -> BTreeSet<(usize, String)> {
+    let names = |at| std::fs::read_dir(group.data(at)).expect("a data directory").flatten();
+    let all = (0..group.nodes.len()).flat_map(|at| names(at).map(move |it| (at, it.file_name())));
+    let all = all.map(|(at, name)| (at, name.to_string_lossy().into_owned()));
+    all.filter(|(_, name)| name.starts_with("diverged-")).collect()
 }
 
 /// Restores each of the moments, by its index and by its time.
