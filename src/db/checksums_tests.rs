@@ -1,7 +1,7 @@
 //! Damage never gives a wrong value, and a sound database is never called damaged.
 
 use super::checksums::{damaged_pages, describe, has_unknown, scan_closed, scrub};
-use super::sqlite::{Access, Connection, SqliteError, checking_vfs, code};
+use super::sqlite::{Access, Connection, SqliteError, checking_vfs, code, pages};
 use super::tests::{Node, Scratch};
 use super::transfer::swap::with_suffix;
 use super::transfer::tests::copied;
@@ -29,17 +29,17 @@ fn directory(image: &Image) -> Scratch {
     scratch
 }
 
-fn below(seed: &mut u64, limit: usize) -> usize {
+pub(super) fn below(seed: &mut u64, limit: usize) -> usize {
     *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     (*seed >> 33) as usize % limit
 }
 
-fn seeds(usually: u64) -> std::ops::Range<u64> {
+pub(super) fn seeds(usually: u64) -> std::ops::Range<u64> {
     0..std::env::var("FERROLITE_CASES").map_or(usually, |count| count.parse().unwrap())
 }
 
 /// All its rows are in the database file.
-fn filled() -> Node {
+pub(super) fn filled() -> Node {
     let mut node = Node::new();
     node.execute(&[
         "CREATE TABLE t(id INTEGER PRIMARY KEY, k, v)",
@@ -55,20 +55,27 @@ fn stopped(node: Node) -> Scratch {
     node.scratch
 }
 
-fn change(node: &mut Node, seed: &mut u64) {
+pub(super) fn change(node: &mut Node, seed: &mut u64) {
     let (first, value) = (below(seed, 300) + 1, below(seed, 1 << 30));
     let rows = format!("id BETWEEN {first} AND {first} + 30");
     node.execute(&[&format!("UPDATE t SET v = printf('%0200d', {value}) WHERE {rows}")]);
 }
 
 fn content(path: &Path) -> Result<Vec<String>, SqliteError> {
-    let connection = Connection::open(path, Access::ReadOnly, Some(checking_vfs()))?;
+    rows(&Connection::open(path, Access::ReadOnly, Some(checking_vfs()))?)
+}
+
+fn cached_content(path: &Path) -> Result<Vec<String>, SqliteError> {
+    rows(&pages::open_cached(path)?)
+}
+
+pub(super) fn rows(connection: &Connection) -> Result<Vec<String>, SqliteError> {
     connection.set_busy_timeout_ms(60_000);
     connection.query_texts("SELECT id || k || v FROM t INDEXED BY i ORDER BY upper(k)")
 }
 
 /// As another program opens it.
-fn outside(path: &Path) -> Connection {
+pub(super) fn outside(path: &Path) -> Connection {
     Connection::open(path, Access::ReadWrite, None).unwrap()
 }
 
@@ -81,7 +88,7 @@ fn flip(path: &Path, text: &str) -> u32 {
     at as u32 / 4096 + 1
 }
 
-fn found(path: &Path) -> Vec<u32> {
+pub(super) fn found(path: &Path) -> Vec<u32> {
     assert!(scrub(path, &mut |_| true).unwrap().is_complete);
     damaged_pages(path)
 }
@@ -238,7 +245,7 @@ fn a_power_cut_in_a_checkpoint_or_a_restart_of_the_wal_keeps_all_sums() {
     }
 }
 
-const OUTSIDE: [&str; 8] = [
+pub(super) const OUTSIDE: [&str; 8] = [
     "SELECT count(*) FROM t",
     "PRAGMA wal_checkpoint",
     "PRAGMA wal_checkpoint(RESTART)",
@@ -359,6 +366,8 @@ fn seeded_damage_to_the_index_never_gives_a_wrong_value() {
             node.writer.checkpoint().unwrap();
         }
         (0..4).for_each(|_| change(&mut node, seed));
+        // In every second case the shared cache has all pages, so that no file is read.
+        let content = if case % 2 == 0 { content } else { cached_content };
         let (right, mut bytes) = (content(&path), index_bytes(&path));
         let frames = bytes[16..20].to_vec();
         match case % 5 {

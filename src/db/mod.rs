@@ -97,6 +97,8 @@ mod checksums_tests;
 #[cfg(test)]
 mod hash_tests;
 #[cfg(test)]
+mod shared_cache_tests;
+#[cfg(test)]
 mod tables_tests;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -30,8 +30,10 @@ pub(crate) struct Shares {
     pub(crate) source: &'static str,
     /// The page cache of the connection that applies the log.
     pub(crate) writer_cache_bytes: usize,
-    /// The page caches of all read connections.
+    /// The private page caches of all read connections.
     pub(crate) read_cache_bytes: usize,
+    /// The page cache behind them, which reads and transactions share.
+    pub(crate) page_cache_bytes: usize,
     /// All open transactions together: changed pages, journals and page caches.
     pub(crate) transaction_bytes: usize,
     /// Queued writes.
@@ -55,7 +57,8 @@ impl Shares {
             total_bytes,
             source,
             writer_cache_bytes: unit + 2 * eighth,
-            read_cache_bytes: unit + eighth,
+            read_cache_bytes: unit / 2 + eighth / 8,
+            page_cache_bytes: unit / 2 + eighth / 8 * 7,
             transaction_bytes: 2 * unit + 2 * eighth,
             // A batch of the queue must fit into a log entry.
             queue_bytes: lesser(unit, 16 * MIB),
@@ -84,11 +87,12 @@ impl Shares {
     }
 
     /// The shares by name, and their use where it is counted.
-    pub(crate) fn list(&self, large_used: usize) -> [(&'static str, usize, Option<usize>); 7] {
+    pub(crate) fn list(&self, large_used: usize) -> [(&'static str, usize, Option<usize>); 8] {
         [
             ("program", PROGRAM_BYTES, None),
             ("writer_cache", self.writer_cache_bytes, None),
             ("read_caches", self.read_cache_bytes, None),
+            ("page_cache", self.page_cache_bytes, Some(PAGE_CACHE_USED.load(Ordering::Relaxed))),
             ("transactions", self.transaction_bytes, None),
             ("queue", self.queue_bytes, None),
             ("common", self.common_bytes, Some(COMMON_USED.load(Ordering::Relaxed))),
@@ -109,6 +113,8 @@ const fn lesser(a: usize, b: usize) -> usize {
 
 static SHARES: OnceLock<Shares> = OnceLock::new();
 static COMMON_USED: AtomicUsize = AtomicUsize::new(0);
+/// The shared page cache counts its bytes here.
+pub(crate) static PAGE_CACHE_USED: AtomicUsize = AtomicUsize::new(0);
 
 /// The shares of this process. Those of the standard budget, unless a server has set another.
 #[inline]

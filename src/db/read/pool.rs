@@ -62,8 +62,8 @@ impl Default for ReaderOptions {
         ReaderOptions {
             connections_max: 256,
             foreign_keys: false,
-            // Each write empties these caches, so larger ones gain little.
-            cache_kib: (budget::get().read_cache_bytes / 16 / 1024).clamp(1024, 8192) as u32,
+            // It serves for sorts, and for pages that the shared cache lacks.
+            cache_kib: (budget::get().read_cache_bytes / 8 / 1024).clamp(1024, 8192) as u32,
             read_time_max: Duration::from_secs(120),
         }
     }

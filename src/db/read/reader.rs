@@ -21,8 +21,8 @@ use crate::db::session::statement as of_session;
 use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
 use crate::db::sqlite::{
-    Access, Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError,
-    StatementCache, Step, checking_vfs, code, read_files, sharing_descriptors,
+    Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError, StatementCache, Step,
+    code, pages, read_files, sums,
 };
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Leading};
@@ -188,9 +188,7 @@ impl Reader {
     /// # Errors
     /// The file is missing, is no database, or cannot be opened now.
     pub fn open(path: &Path, options: &ConnectionOptions) -> Result<Reader, SqliteError> {
-        let connection =
-            sharing_descriptors(|| Connection::open(path, Access::ReadOnly, Some(checking_vfs())));
-        Reader::on(connection?, options)
+        Reader::on(pages::open_cached(path)?, options)
     }
 
     /// Uses a connection that has not served clients yet.
@@ -472,7 +470,9 @@ impl Reader {
             {
                 return Err(Failure::ReadsCatalogue);
             }
-            self.run(&mut parts, &sql.parameters, form, started, sink)
+            let mut run = || self.run(&mut parts, &sql.parameters, form, started, sink);
+            // A check is about the file.
+            if checks_content { sums::without_cache(run) } else { run() }
         });
         self.put_back(parts);
         outcome

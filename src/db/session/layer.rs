@@ -80,6 +80,7 @@ impl Layer {
     ) -> Result<Layer, Fatal> {
         fatal::forget_failures();
         let (source, snapshot) = PageReader::open(path).map_err(failed)?;
+        source.use_cache();
         let source = Arc::new(Mutex::new(source));
         let shared = Arc::clone(&source);
         let read = Box::new(move |page, out: &mut [u8]| shared.lock().read(page, out));

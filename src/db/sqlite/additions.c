@@ -1,7 +1,7 @@
 //! What SQLite has no interface for. `build.rs` compiles this file behind `sqlite3.c`, so the build
 //! fails if a new SQLite no longer fits.
 
-// The next four functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.
+// The next five functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.
 typedef struct {
     int schema_version;
     u32 pages;
@@ -12,6 +12,11 @@ typedef struct {
 void ferrolite_shrink(sqlite3 *db) {
     sqlite3_db_config(db, SQLITE_DBCONFIG_LOOKASIDE, (void *)0, 0, 0);
     sqlite3BtreeSetCacheSize(db->aDb[0].pBt, 2);
+}
+
+// Any limit makes SQLite ask the VFS for the address of a page before it reads a copy.
+void ferrolite_fetch_pages(sqlite3 *db) {
+    sqlite3PagerSetMmapLimit(sqlite3BtreePager(db->aDb[0].pBt), 1);
 }
 
 int ferrolite_hold_snapshot(sqlite3 *db, FerroliteSnapshot *snapshot) {

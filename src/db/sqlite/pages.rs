@@ -24,12 +24,22 @@ pub(crate) struct Snapshot {
     pub page_bytes: u32,
 }
 
+/// Opens a connection that only reads, through the page cache that all such connections share.
+pub(crate) fn open_cached(path: &Path) -> Result<Connection, SqliteError> {
+    let reader = sharing_descriptors(|| PageReader::connect(path))?;
+    reader.use_cache();
+    Ok(reader.0)
+}
+
 impl PageReader {
+    fn connect(path: &Path) -> Result<PageReader, SqliteError> {
+        Connection::open(path, Access::ReadOnly, Some(checking_vfs())).map(PageReader)
+    }
+
     /// Opens the database and holds its newest state. All page readers share their descriptors.
     pub fn open(path: &Path) -> Result<(PageReader, Snapshot), SqliteError> {
         sharing_descriptors(|| {
-            let mut reader =
-                PageReader(Connection::open(path, Access::ReadOnly, Some(checking_vfs()))?);
+            let mut reader = PageReader::connect(path)?;
             reader.0.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
             // SAFETY: the connection is open, and has run nothing.
             unsafe { ferrolite_shrink(reader.0.db) };
@@ -54,15 +64,24 @@ impl PageReader {
         self.0.file(control).map(|file| unsafe { handle(file) })
     }
 
+    fn database(&self) -> &Handle {
+        self.handle(ffi::SQLITE_FCNTL_FILE_POINTER).expect("it is open")
+    }
+
     pub fn sums(&self) -> Arc<Sums> {
-        Arc::clone(&self.handle(ffi::SQLITE_FCNTL_FILE_POINTER).expect("it is open").sums)
+        Arc::clone(&self.database().sums)
+    }
+
+    /// From now on it reads through the shared page cache, so it no longer checks the disk.
+    pub fn use_cache(&self) {
+        self.database().cache_use.turn_on();
+        // SAFETY: the connection is open, and uses no page at the moment.
+        unsafe { ferrolite_fetch_pages(self.0.db) };
     }
 
     /// Drops a part of the database file from the kernel's cache, and with its start the WAL.
     pub fn evict(&self, offset: u64, bytes: u64) {
-        if let Some(database) = self.handle(ffi::SQLITE_FCNTL_FILE_POINTER) {
-            database.evict(offset, bytes);
-        }
+        self.database().evict(offset, bytes);
         if let Some(wal) = self.handle(ffi::SQLITE_FCNTL_JOURNAL_POINTER).filter(|_| offset == 0) {
             wal.evict(0, 0);
         }
@@ -78,6 +97,7 @@ impl PageReader {
 
 // See `additions.c`.
 unsafe extern "C" {
+    fn ferrolite_fetch_pages(db: *mut ffi::sqlite3);
     fn ferrolite_shrink(db: *mut ffi::sqlite3);
     fn ferrolite_hold_snapshot(db: *mut ffi::sqlite3, snapshot: *mut Snapshot) -> c_int;
     fn ferrolite_release_snapshot(db: *mut ffi::sqlite3) -> c_int;

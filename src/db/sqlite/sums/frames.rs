@@ -1,5 +1,6 @@
 //! This process's own index of the WAL: the page and the sum of each frame. Frames count from 1.
 
+use super::cache::{Version, new_stamp};
 use super::side_file::UNKNOWN;
 use std::collections::BTreeMap;
 
@@ -11,6 +12,14 @@ pub(super) struct Frame {
     pub is_copied: bool,
     /// The frame before it with the same page, or 0.
     previous: u32,
+    stamp: u64,
+}
+
+impl Frame {
+    /// It identifies the content only once the frame is committed.
+    pub fn version(&self) -> Version {
+        Version { page: self.page, sum: self.sum, stamp: self.stamp }
+    }
 }
 
 #[derive(Default)]
@@ -35,7 +44,7 @@ impl Frames {
 
     pub fn push(&mut self, page: u32, sum: u32) {
         let previous = self.newest.insert(page, self.count() + 1).unwrap_or(0);
-        self.all.push(Frame { page, sum, is_copied: false, previous });
+        self.all.push(Frame { page, sum, is_copied: false, previous, stamp: new_stamp() });
     }
 
     /// A frame gets this page. If it had another, the frames from there on were rolled back.

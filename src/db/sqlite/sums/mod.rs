@@ -11,6 +11,8 @@
 //! - While the database is open, the WAL's index shows the commits and checkpoints of others. It
 //!   can be damaged too: see `review`.
 
+mod cache;
+mod cached_reads;
 mod frames;
 mod review;
 pub(crate) mod side_file;
@@ -19,6 +21,8 @@ pub(super) mod vfs;
 pub(crate) mod wal_file;
 
 use super::wal_index::{Header, Index};
+use cache::Cache;
+pub(crate) use cached_reads::without_cache;
 use parking_lot::{Mutex, RwLock};
 use review::Trust;
 use side_file::UNKNOWN;
@@ -98,26 +102,32 @@ struct Shared {
     has_other_writer: bool,
 }
 
-/// What a read has given.
-struct Read {
+/// Where a connection reads.
+#[derive(Clone, Copy)]
+struct Place {
     is_wal: bool,
     offset: u64,
+    /// What the connection takes for the last commit, with the frames it has added since.
+    snapshot: Header,
+}
+
+/// What a read has given.
+struct Read {
+    place: Place,
     bytes: usize,
     crc: u32,
     /// The page that the frame's header names, if that was read too.
     page: Option<u32>,
-    /// What the reading connection takes for the last commit, with the frames it has added since.
-    snapshot: Header,
 }
 
 impl Read {
     /// `None`: it is neither a page nor a frame.
-    fn of(is_wal: bool, offset: u64, bytes: &[u8], snapshot: Header) -> Option<Read> {
-        let is_frame = is_wal && !bytes.len().is_power_of_two();
+    fn of(place: Place, bytes: &[u8]) -> Option<Read> {
+        let is_frame = place.is_wal && !bytes.len().is_power_of_two();
         let content = bytes.get(if is_frame { FRAME_HEADER_BYTES } else { 0 }..)?;
         (content.len() >= 512).then(|| {
             let page = is_frame.then(|| wal_file::word(bytes, 0));
-            Read { is_wal, offset, bytes: content.len(), crc: crc_of(content), page, snapshot }
+            Read { place, bytes: content.len(), crc: crc_of(content), page }
         })
     }
 
@@ -128,19 +138,17 @@ impl Read {
     fn judge(&self, state: &State, index: &Index<'_>) -> Finding {
         match state.commit {
             None => Finding::Accepted,
-            Some(_) if self.is_wal => self.judge_frame(state, index),
+            Some(_) if self.place.is_wal => self.judge_frame(state, index),
             Some(_) => self.judge_page(state),
         }
     }
 
     fn judge_frame(&self, state: &State, index: &Index<'_>) -> Finding {
-        let number = state.frame_at(self.offset).map_or(0, |(number, _)| number);
+        let number = state.frame_at(self.place.offset).map_or(0, |(number, _)| number);
         let Some(frame) = state.frames.get(number) else { return Finding::Misled };
         // SQLite looks up pages in the index. Whole frames are read by their position.
-        let is_wanted = self.page.is_some()
-            || index.page_of(number) == Some(frame.page)
-                && state.frames.version(frame.page, state.end_of(&self.snapshot)).map(|it| it.0)
-                    == Some(number);
+        let is_wanted =
+            self.page.is_some() || state.is_in_snapshot(number, &self.place.snapshot, index);
         let is_known = frame.sum != UNKNOWN && self.bytes == state.table.page_bytes as usize;
         match is_known && frame.sum != self.sum(frame.page) {
             _ if !is_wanted => Finding::Misled,
@@ -150,8 +158,8 @@ impl Read {
     }
 
     fn judge_page(&self, state: &State) -> Finding {
-        let page = (self.offset / self.bytes as u64) as u32 + 1;
-        let (sum, end) = (self.sum(page), state.end_of(&self.snapshot));
+        let page = (self.place.offset / self.bytes as u64) as u32 + 1;
+        let (sum, end) = (self.sum(page), state.end_of(&self.place.snapshot));
         let version = state.frames.version(page, end);
         let expected = version.map_or_else(|| state.table.get(page), |(_, frame)| frame.sum);
         let is_later = |(number, frame): (u32, &frames::Frame)| number > end && frame.sum == sum;
@@ -182,6 +190,7 @@ pub(crate) struct Sums {
     paths: Paths,
     inode: Option<u64>,
     shared: RwLock<Shared>,
+    cache: Cache,
     /// Held while the side file is written, so that reads need not wait. It is taken first.
     saving: Mutex<()>,
     /// A process that only reads leaves the side file alone.
@@ -206,8 +215,8 @@ impl Sums {
         let (inode, mut open) = (paths.inode(), OPEN.lock());
         open.retain(|sums| sums.strong_count() > 0);
         let sums = Sums::among(&open, &paths, inode).unwrap_or_else(|| {
-            let (shared, saving, has_writer) = Default::default();
-            let sums = Arc::new(Sums { paths, inode, shared, saving, has_writer });
+            let (shared, cache, saving, has_writer) = Default::default();
+            let sums = Arc::new(Sums { paths, inode, shared, cache, saving, has_writer });
             open.push(Arc::downgrade(&sums));
             sums
         });
@@ -361,7 +370,10 @@ impl Sums {
         }
         let (end, record) = state.unsaved();
         let mut records = vec![record];
-        records.extend(next.map(|(salt, page_bytes)| state.begin_generation(salt, page_bytes)));
+        if let Some((salt, page_bytes)) = next {
+            let settle = |frame: &frames::Frame| self.cache.settle(frame.version(), load);
+            records.push(state.begin_generation(salt, page_bytes, settle));
+        }
         drop(shared);
         // The name belongs to another database once this one is replaced.
         if self.paths.inode() != self.inode {

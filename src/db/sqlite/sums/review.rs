@@ -9,13 +9,14 @@
 //! Otherwise SQLite has to rebuild the index from the WAL. That is no verdict, and harms no sound
 //! database, so it also serves for what another program has done and the record cannot follow.
 
+use super::cache::new_stamp;
 use super::side_file::UNKNOWN;
 use super::state::State;
 use super::vfs::Handle;
 use super::wal_file::WalFile;
 use super::{Paths, Shared, Sums, sum_of};
 use crate::db::sqlite::wal_index::{Header, Index};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Whether the index may be used.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -147,8 +148,7 @@ impl Sums {
 
 impl Shared {
     fn replace(&mut self, state: State) {
-        static LOADS: AtomicU64 = AtomicU64::new(1);
-        (self.state, self.load) = (state, LOADS.fetch_add(1, Relaxed));
+        (self.state, self.load) = (state, new_stamp());
     }
 }
 

@@ -1,6 +1,6 @@
 //! The sum that each page of the database file and each frame of the WAL must have.
 
-use super::frames::Frames;
+use super::frames::{Frame, Frames};
 use super::side_file::{self, End, Table, UNKNOWN};
 use super::wal_file::{FRAME_HEADER_BYTES, HEADER_BYTES, Salt, WalFile, word};
 use super::{Paths, sum_of};
@@ -169,6 +169,14 @@ impl State {
         }
     }
 
+    /// Whether the index has the right page for a frame, and the snapshot no later frame of it.
+    pub fn is_in_snapshot(&self, number: u32, snapshot: &Header, index: &Index<'_>) -> bool {
+        self.frames.get(number).is_some_and(|frame| {
+            let version = self.frames.version(frame.page, self.end_of(snapshot));
+            version.is_some_and(|it| it.0 == number) && index.page_of(number) == Some(frame.page)
+        })
+    }
+
     pub fn learn(&mut self, page: u32, sum: u32, page_bytes: usize) {
         if self.table.page_bytes == 0 {
             self.table.page_bytes = page_bytes as u32;
@@ -186,13 +194,20 @@ impl State {
     }
 
     /// All commits are in the database file, and the WAL starts again. Gives the record for that.
-    pub fn begin_generation(&mut self, salt: Salt, page_bytes: u32) -> Vec<u8> {
+    /// `settle` gets the last frame of each page.
+    pub fn begin_generation(
+        &mut self,
+        salt: Salt,
+        page_bytes: u32,
+        settle: impl Fn(&Frame),
+    ) -> Vec<u8> {
         self.checkpoint_to(self.committed);
         let frames = mem::take(&mut self.frames);
         let mut runs: Vec<Range<u32>> = Vec::new();
         if let Some(commit) = self.commit.filter(|_| self.committed > 0) {
             let pages = commit.database_pages();
-            for (_, frame) in frames.changed(0, self.committed).filter(|it| it.1.page <= pages) {
+            let changed = frames.changed(0, self.committed).inspect(|(_, frame)| settle(frame));
+            for (_, frame) in changed.filter(|it| it.1.page <= pages) {
                 self.table.set(frame.page, frame.sum);
                 match runs.last_mut() {
                     Some(run) if run.end == frame.page => run.end += 1,

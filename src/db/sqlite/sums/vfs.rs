@@ -2,8 +2,10 @@
 //!
 //! It acts only on connections that share the index of a WAL.
 
+use super::cache::Page;
+use super::cached_reads::CacheUse;
 use super::review::Trust;
-use super::{Finding, Read, Sums, wal_file};
+use super::{Finding, Place, Read, Sums, wal_file};
 use crate::db::sqlite::vfs::{Default, register_changed};
 use crate::db::sqlite::wal_index::{Block, Header, Index};
 use crate::db::sqlite::writeback::descriptor;
@@ -66,6 +68,7 @@ pub(in crate::db::sqlite) struct Handle {
     /// Of a read since the write transaction began. It must not commit, even if SQLite has passed
     /// over the error, as it does for statistics and in `integrity_check`.
     failure: Cell<Option<c_int>>,
+    pub cache_use: CacheUse,
 }
 
 impl Handle {
@@ -80,6 +83,24 @@ impl Handle {
     pub(super) fn snapshot(&self) -> Option<Header> {
         // SAFETY: the pager outlives its files, and only this thread uses it.
         unsafe { ferrolite_wal_header(self.pager).as_ref().copied() }
+    }
+
+    /// `None`: reads are not verified now.
+    fn place(&self, offset: i64) -> Option<(Place, Index<'_>)> {
+        // SAFETY: the database is open for as long as its WAL.
+        let is_recovering = unsafe { handle(self.database) }.is_recovering.get();
+        let index = self.index().filter(|_| !is_recovering)?;
+        Some((
+            Place { is_wal: self.is_wal, offset: offset as u64, snapshot: self.snapshot()? },
+            index,
+        ))
+    }
+
+    fn cached(&self, offset: i64, bytes: c_int) -> Option<Page> {
+        // SAFETY: as above.
+        let is_on = unsafe { handle(self.database) }.cache_use.is_on();
+        let (place, index) = is_on.then(|| self.place(offset))??;
+        self.sums.cached(&place, bytes as usize, &index)
     }
 
     /// Reads a page of the database file. This must be its handle.
@@ -160,6 +181,9 @@ fn methods_for(original: &'static sqlite3_io_methods) -> &'static sqlite3_io_met
         xWrite: Some(write),
         xTruncate: Some(truncate),
         xFileSize: Some(file_size),
+        xFileControl: Some(control),
+        xFetch: Some(fetch),
+        xUnfetch: Some(unfetch),
         xDeviceCharacteristics: Some(characteristics),
         xShmMap: original.xShmMap.map(|_| shm_map as _),
         xShmLock: original.xShmLock.map(|_| shm_lock as _),
@@ -204,6 +228,7 @@ unsafe extern "C" fn open(
             last_frame: Cell::new(0),
             is_recovering: Cell::new(false),
             failure: Cell::new(None),
+            cache_use: CacheUse::default(),
         });
         (*file).pMethods = methods_for(original);
         rc
@@ -243,19 +268,29 @@ unsafe extern "C" fn read(
 ) -> c_int {
     // SAFETY: SQLite calls this on an open file of ours that no other thread uses.
     let (this, database) = unsafe { (handle(file), handle(handle(file).database)) };
+    // SAFETY: the arguments come from SQLite.
+    let pass = || unsafe { this.original.xRead.expect(HAS_IT)(file, data, bytes, at) };
+    if let Some(page) = this.cached(at, bytes) {
+        // SAFETY: the page and the buffer have this size.
+        unsafe { ptr::copy_nonoverlapping(page.as_ptr(), data.cast(), bytes as usize) };
+        return ffi::SQLITE_OK;
+    }
+    let Some((place, index)) = this.place(at) else { return pass() };
     let mut is_repeated = false;
     let failure = loop {
-        // SAFETY: the arguments come from SQLite.
-        let rc = unsafe { this.original.xRead.expect(HAS_IT)(file, data, bytes, at) };
-        let is_filled = matches!(rc, ffi::SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ);
-        let index = this.index().filter(|_| is_filled && !database.is_recovering.get());
-        let Some((index, snapshot)) = index.zip(this.snapshot()) else { return rc };
+        let rc = pass();
+        if !matches!(rc, ffi::SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ) {
+            return rc;
+        }
         // SAFETY: the buffer has this size. A short read fills the rest with zeros.
         let content = unsafe { slice::from_raw_parts(data.cast(), bytes as usize) };
-        let Some(read) = Read::of(this.is_wal, at as u64, content, snapshot) else { return rc };
+        let Some(read) = Read::of(place, content) else { return rc };
         match this.sums.judge(&read, database, &index) {
             Finding::Accepted | Finding::Unknown(_) => {
                 database.last_frame.set(if this.is_wal { at as u64 } else { 0 });
+                if database.cache_use.is_on() && rc == ffi::SQLITE_OK {
+                    this.sums.cache(&read, &index, content, &database.cache_use);
+                }
                 return rc;
             }
             Finding::Differs(_) if this.is_wal && super::KEEPS_DAMAGED_FRAMES.get() => {
@@ -273,6 +308,41 @@ unsafe extern "C" fn read(
     };
     database.failure.set(Some(failure));
     failure
+}
+
+/// SQLite's interface for mapped files lets it read a cached page without a copy. If it gets no
+/// address, it calls `read`.
+unsafe extern "C" fn fetch(
+    file: *mut sqlite3_file,
+    at: i64,
+    bytes: c_int,
+    out: *mut *mut c_void,
+) -> c_int {
+    // SAFETY: as in `read`. SQLite never writes to a fetched page.
+    unsafe {
+        let this = handle(file);
+        let address = this.cached(at, bytes).map_or(ptr::null(), |page| this.cache_use.lend(page));
+        *out = address.cast_mut().cast();
+    }
+    ffi::SQLITE_OK
+}
+
+unsafe extern "C" fn unfetch(file: *mut sqlite3_file, _at: i64, address: *mut c_void) -> c_int {
+    // SAFETY: as in `read`.
+    unsafe { handle(file) }.cache_use.take_back(address.cast());
+    ffi::SQLITE_OK
+}
+
+/// The file itself is never mapped, because its pages would not be verified.
+unsafe extern "C" fn control(file: *mut sqlite3_file, what: c_int, argument: *mut c_void) -> c_int {
+    // SAFETY: as in `read`. The argument of this operation is a size, which is also the result.
+    unsafe {
+        if what == ffi::SQLITE_FCNTL_MMAP_SIZE {
+            argument.cast::<i64>().write(0);
+            return ffi::SQLITE_OK;
+        }
+        handle(file).original.xFileControl.expect(HAS_IT)(file, what, argument)
+    }
 }
 
 unsafe extern "C" fn write(
@@ -404,6 +474,7 @@ unsafe extern "C" fn shm_lock(
     // SQLite needs a reader's lock for a snapshot, a checkpoint and a restart of the WAL. It has
     // read the header by then, and begins anew if the lock is busy.
     if first >= FIRST_READ_LOCK && !this.is_recovering.get() {
+        this.cache_use.begin_snapshot();
         match this.review() {
             Trust::Sound => {}
             Trust::Lost => return BAD_INDEX,

@@ -1,0 +1,117 @@
+//! A read through the shared page cache gives what a read of the files gives.
+
+use super::checksums::damaged_pages;
+use super::checksums_tests::{OUTSIDE, below, change, filled, found, outside, rows, seeds};
+use super::sqlite::pages::open_cached;
+use super::sqlite::{Connection, code, sums};
+use super::tests::Node;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Its own cache is so small that nearly every page comes from the shared one.
+fn cached(path: &Path) -> Connection {
+    let connection = open_cached(path).unwrap();
+    connection.set_busy_timeout_ms(60_000);
+    connection.execute("PRAGMA cache_size = 1").unwrap();
+    connection
+}
+
+/// Flips a bit of the page that has this text, and gives the page.
+fn rot(node: &Node, text: &str) -> u32 {
+    let file = std::fs::File::options().write(true).open(node.scratch.file()).unwrap();
+    let bytes = std::fs::read(node.scratch.file()).unwrap();
+    let at = memchr::memmem::rfind(&bytes, text.as_bytes()).unwrap();
+    file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
+    at as u32 / 4096 + 1
+}
+
+#[test]
+fn a_cached_page_outlives_commits_and_checkpoints_and_hides_no_damage_from_checks() {
+    let mut node = filled();
+    let path = node.scratch.file();
+    node.execute(&["CREATE TABLE other(x)", "UPDATE t SET v = 'rewritten' WHERE id = 150"]);
+    let right = rows(&cached(&path)).unwrap();
+    for _ in 0..2 {
+        node.writer.checkpoint().unwrap();
+        node.execute(&["INSERT INTO other VALUES(1)"]);
+    }
+    // One page was cached from the database file, and one from the WAL.
+    let pages = [rot(&node, "key010"), rot(&node, "rewritten")];
+    assert_eq!(rows(&cached(&path)).unwrap(), right);
+    assert!(damaged_pages(&path).is_empty());
+    let uncached = sums::without_cache(|| rows(&cached(&path)));
+    assert_eq!(uncached.unwrap_err().code, code::SQLITE_IOERR_DATA);
+    assert_eq!(found(&path), pages);
+}
+
+#[test]
+fn a_damaged_page_is_never_cached() {
+    let node = filled();
+    rot(&node, "key010");
+    for _ in 0..2 {
+        assert_eq!(rows(&cached(&node.scratch.file())).unwrap_err().code, code::SQLITE_IOERR_DATA);
+    }
+}
+
+#[test]
+fn old_and_new_snapshots_are_right_across_squashes_checkpoints_and_other_programs() {
+    for case in seeds(10) {
+        let (mut node, seed) = (filled(), &mut (case + 1));
+        let path = node.scratch.file();
+        let (reader, mut held) = (cached(&path), Vec::new());
+        for step in 0..150 {
+            match below(seed, 16) {
+                0..=1 => outside(&path).execute(OUTSIDE[below(seed, OUTSIDE.len())]).unwrap(),
+                2..=3 if held.is_empty() => node.writer.checkpoint().unwrap(),
+                4 => {
+                    let old = cached(&path);
+                    old.execute("BEGIN; SELECT 1 FROM t").unwrap();
+                    held.push((old, rows(&outside(&path))));
+                }
+                5..=6 => held.clear(),
+                7 => {
+                    for _ in 0..40 {
+                        change(&mut node, seed);
+                        node.writer.squash_wal(|| true).unwrap();
+                    }
+                }
+                _ => change(&mut node, seed),
+            }
+            if below(seed, 3) > 0 {
+                assert!(rows(&reader) == rows(&outside(&path)), "case {case}, step {step}");
+                assert!(held.iter().all(|(old, right)| rows(old) == *right), "{case}, {step}");
+            }
+        }
+        assert!(found(&path).is_empty());
+    }
+}
+
+#[test]
+fn concurrent_readers_see_whole_commits_and_never_go_back() {
+    let (mut node, is_done) = (filled(), AtomicBool::new(false));
+    let path = node.scratch.file();
+    let set = |round: u64| format!("UPDATE t SET v = printf('%0200d', {round}) WHERE id % 40 = 1");
+    node.execute(&[&set(0)]);
+    let read = || {
+        let (reader, mut last) = (cached(&path), String::new());
+        while !is_done.load(Ordering::Relaxed) {
+            let values = reader.query_texts("SELECT DISTINCT v FROM t WHERE id % 40 = 1").unwrap();
+            assert!(values.len() == 1 && values[0] >= last, "{values:?} after {last}");
+            last.clone_from(&values[0]);
+            std::thread::sleep(std::time::Duration::from_micros(300));
+        }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(read);
+        scope.spawn(read);
+        for round in seeds(1500) {
+            node.execute(&[&set(round)]);
+            node.writer.squash_wal(|| true).unwrap();
+            if round % 100 == 0 {
+                node.writer.checkpoint().unwrap();
+            }
+        }
+        is_done.store(true, Ordering::Relaxed);
+    });
+}
