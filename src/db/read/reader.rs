@@ -196,6 +196,7 @@ impl Reader {
         connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
         connection.harden(options.foreign_keys)?;
         limits::set_all(&connection, 0);
+        connection.keep_plans();
         let cache_kib = options.cache_kib;
         connection.execute(&format!(
             "PRAGMA query_only=1; PRAGMA synchronous=0; PRAGMA cache_size=-{cache_kib}"

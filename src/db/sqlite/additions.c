@@ -163,6 +163,20 @@ void ferrolite_authorize_all(sqlite3 *db) {
     db->ferrolite.bAuthAll = 1;
 }
 
+void ferrolite_keep_plans(sqlite3 *db) {
+    db->ferrolite.bKeepPlans = 1;
+}
+
+// Whether the planner need not look at the parameter that a column of an index must equal. ANALYZE
+// samples the most frequent values, and none of them is four times as frequent as the others.
+static int ferrolite_is_any_value_alike(sqlite3 *db, Index *index, int column, Expr *value) {
+    if (!db->ferrolite.bKeepPlans || !value || value->op != TK_VARIABLE) return 0;
+    for (int at = 0; at < index->nSample; at++) {
+        if (index->aSample[at].anEq[column] / 4 >= index->aAvgEq[column]) return 0;
+    }
+    return 1;
+}
+
 void ferrolite_set_random(sqlite3 *db, u64 (*random)(void)) {
     db->ferrolite.xRandom = random;
 }

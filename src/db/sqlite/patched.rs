@@ -7,6 +7,7 @@ use std::ffi::c_int;
 
 unsafe extern "C" {
     fn ferrolite_authorize_all(db: *mut sqlite3);
+    fn ferrolite_keep_plans(db: *mut sqlite3);
     fn ferrolite_set_random(db: *mut sqlite3, random: extern "C" fn() -> u64);
     fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32, c_int) -> c_int);
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
@@ -37,6 +38,13 @@ impl Connection {
     pub(crate) fn authorize_all_reads(&self) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_authorize_all(self.db) }
+    }
+
+    /// After ANALYZE, SQLite compiles `column = ?` again for each value, to estimate its rows. With
+    /// this it does so only if the statistics show that some values are much more frequent.
+    pub(crate) fn keep_plans(&self) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_keep_plans(self.db) }
     }
 
     /// Takes random rowids from `random`. These no longer depend on chance, PRAGMAs or earlier
@@ -120,5 +128,34 @@ impl PreparedStatement {
     pub(crate) fn is_expired(&self) -> bool {
         // SAFETY: the statement is open.
         unsafe { sqlite3_expired(self.raw()) != 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Step;
+    use super::*;
+    use crate::command::ValueRef;
+
+    #[test]
+    fn a_statement_is_compiled_again_only_for_the_values_of_a_skewed_column() {
+        let connection = Connection::in_memory().unwrap();
+        let sql =
+            "CREATE TABLE t AS WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 5000)
+                   SELECT n, n % 500 AS even, max(n - 4900, 0) AS skewed FROM s;
+                   CREATE INDEX a ON t(even); CREATE INDEX b ON t(skewed); ANALYZE";
+        connection.execute(sql).unwrap();
+        connection.keep_plans();
+        for (column, rows, compiled) in [("even", [10, 10], 0), ("skewed", [4900, 1], 2)] {
+            let sql = format!("SELECT count(n) FROM t WHERE {column} = ?");
+            let mut statement = connection.prepare_internal(&sql).unwrap();
+            for (value, rows) in (0..).zip(rows) {
+                statement.bind(1, ValueRef::Integer(value)).unwrap();
+                assert_eq!(statement.step(), Ok(Step::Row));
+                assert_eq!(statement.column_integer(0), Some(rows));
+                statement.reset();
+            }
+            assert_eq!(statement.times_reprepared(), compiled, "{column}");
+        }
     }
 }
