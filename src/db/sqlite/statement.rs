@@ -168,9 +168,11 @@ impl PreparedStatement {
         // self`. The accessor matches the type, so no conversion invalidates a pointer that was
         // returned before.
         unsafe {
-            match ffi::sqlite3_column_type(self.raw(), i) {
-                ffi::SQLITE_INTEGER => ValueRef::Integer(ffi::sqlite3_column_int64(self.raw(), i)),
-                ffi::SQLITE_FLOAT => ValueRef::Real(ffi::sqlite3_column_double(self.raw(), i)),
+            // Only what may allocate goes through the statement, which then remembers a failure.
+            let value = ffi::sqlite3_column_value(self.raw(), i);
+            match ffi::sqlite3_value_type(value) {
+                ffi::SQLITE_INTEGER => ValueRef::Integer(ffi::sqlite3_value_int64(value)),
+                ffi::SQLITE_FLOAT => ValueRef::Real(ffi::sqlite3_value_double(value)),
                 ffi::SQLITE_TEXT => {
                     let bytes = ffi::sqlite3_column_text(self.raw(), i);
                     ValueRef::Text(bytes_of(bytes.cast(), ffi::sqlite3_column_bytes(self.raw(), i)))

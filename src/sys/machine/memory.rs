@@ -10,7 +10,8 @@ pub(super) fn configure_allocator() {
     // SAFETY: mallopt only sets parameters of the allocator, and no other thread allocates yet.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 2);
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 256 * 1024);
+        // Larger blocks take a fault for each page, which a response of 1,000 rows should not.
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 512 * 1024);
         libc::mallopt(libc::M_TRIM_THRESHOLD, 1024 * 1024);
     }
 }
