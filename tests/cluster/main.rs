@@ -11,6 +11,7 @@ mod alarms;
 mod any_moment;
 mod auth;
 mod backups;
+mod cached_reads;
 mod changes;
 mod clocks;
 mod damage;
