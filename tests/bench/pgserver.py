@@ -10,7 +10,7 @@ from typing import Any
 import rig
 from rig import Failed, free_port
 
-PROGRAMS = ("initdb", "pg_ctl", "postgres", "psql", "pgbench", "pg_basebackup")
+PROGRAMS = ("initdb", "pg_ctl", "postgres", "psql")
 
 
 def add_argument(parser: argparse.ArgumentParser) -> None:
@@ -28,13 +28,12 @@ def version(programs: str | None) -> str:
 
 
 class Server:
-    """A data directory, which is a copy of the server at `primary_port` if this is a standby, and the processes that serve it."""
+    """A data directory, which is new or a copy of `source`, and the processes that serve it."""
 
-    def __init__(self, programs: str, data: str, primary_port: int | None = None) -> None:
+    def __init__(self, programs: str, data: str, *initdb_flags: str, source: str = "") -> None:
         self.programs, self.data, self.port = programs, data, free_port()
         self.name = os.path.basename(data)
         self.address = ["-h", "127.0.0.1", "-p", str(self.port), "-U", "bench"]
-        self.pgbench = [self.program("pgbench"), *self.address, "postgres"]
         os.mkdir(data, 0o700)
         self.how: dict[str, Any] = {"cwd": data}
         # PostgreSQL refuses to run as root.
@@ -42,14 +41,19 @@ class Server:
             os.chmod(os.path.dirname(data), 0o711)
             shutil.chown(data, "nobody")
             self.how["user"] = "nobody"
-        if primary_port:
-            source = ["-h", "127.0.0.1", "-p", str(primary_port), "-U", "bench"]
-            rig.output(self.program("pg_basebackup"), *source, "--no-sync", "--checkpoint=fast", "-R", "-D", data, **self.how)
+        if source:
+            rig.output("cp", "--archive", source + "/.", data)
         else:
-            rig.output(self.program("initdb"), "--no-sync", "--auth=trust", "--username=bench", data, **self.how)
+            rig.output(self.program("initdb"), "--no-sync", "--auth=trust", "--username=bench", *initdb_flags, data, **self.how)
 
     def program(self, name: str) -> str:
         return os.path.join(self.programs, name)
+
+    def follow(self, port: int) -> None:
+        """Makes it a standby of the server with the same source."""
+        rig.output("touch", "standby.signal", **self.how)
+        with open(os.path.join(self.data, "postgresql.auto.conf"), "a") as file:
+            file.write(f"primary_conninfo = 'host=127.0.0.1 port={port} user=bench'\n")
 
     def start(self, *settings: str) -> None:
         always = ("listen_addresses=127.0.0.1", f"port={self.port}", "unix_socket_directories=", f"cluster_name={self.name}")
@@ -81,8 +85,8 @@ class Server:
 
 
 @contextlib.contextmanager
-def running(programs: str, data: str, primary_port: int | None = None) -> Iterator[Server]:
-    server = Server(programs, data, primary_port)
+def running(programs: str, data: str) -> Iterator[Server]:
+    server = Server(programs, data)
     try:
         server.start()
         yield server

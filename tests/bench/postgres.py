@@ -1,285 +1,205 @@
 #!/usr/bin/env python3
-"""Ferrolite beside PostgreSQL and beside the machine's limits, as Markdown tables.
+"""Ferrolite beside PostgreSQL on an application's work: reads, transactions and inserts, on one node and on three.
 
-    postgres.py --server target/release/ferrolite [--postgres BIN_DIR] [--other BIN] [--only insert,read,...] [--seconds 2] [--rounds 3]
+    postgres.py --server target/release/ferrolite [--postgres BIN_DIR] [--only ROWS] [--nodes 1,3] [--json FILE]
 
-Needs wrk and PostgreSQL 14 or newer (Debian: wrk postgresql), and for `large` root and 8 GB of disk. Data goes to $TMPDIR.
-
-  insert   a durable insert on one node
-  three    the same on three nodes; PostgreSQL has two streaming standbys with ANY 1
-  read     a read by a random primary key
-  indexes  an insert into a table with two indexes on random values
-  large    reads and inserts at random keys, in a database ten times larger than --memory. That limit is a cgroup and includes the page
-           cache. PostgreSQL's shared_buffers is a quarter of it
-  limits   a bare fdatasync that overwrites a block, and a constant HTTP answer
-
-Otherwise both have default settings. They get the same tables and SQL over TCP on loopback, from wrk and from pgbench with prepared
-statements, with the same number of threads. Every response is checked, and every copy of a table must have the acknowledged rows.
-
-The contenders take turns, and figures are medians of the rounds. A turn begins when all servers are idle and the disk is synced. It is
-repeated if another contender works meanwhile, as in a checkpoint or an autovacuum. Progress goes to the standard error.
+Needs rustc and PostgreSQL 14 or newer, and root for the rows beyond memory. Data goes to $TMPDIR. docs/performance.md has the method, and
+publish.py writes the figures of several runs there. The TPC-C rows follow the public specification, but are no audited run.
 """
 import argparse
 import concurrent.futures
 import contextlib
+import fnmatch
+import functools
+import json
 import os
-import statistics
+import shlex
+import signal
+import subprocess
 import sys
 import tempfile
 import time
 
 import pgserver
 import rig
-from bench import fdatasync_rate
-from contenders import Contender, Ferrolite, Load, Postgres, Result
 from rig import Failed
+from versus import report
+from versus.cases import SUMS, Case, cases
+from versus.data import Data
+from versus.servers import Contender, Ferrolite, Postgres
 
-PARTS = ["insert", "three", "read", "indexes", "large", "limits"]
-CLIENTS = (1, 16, 64)
-ANY_NUMBER = (2**31 - 2, 1)
-# The keys of the large table are this far apart, so that random keys fit between them.
-GAP = 1 << 24
-LARGE_ROW_BYTES = 500
-IDLE_CORES = 0.05
-TITLES = {"insert": "durable insert, one node", "three": "durable insert, three nodes", "read": "read by key, one node",
-          "indexes": "insert, two indexes", "large read": "read by key, large database", "large insert": "insert at a random key, large database"}
-CONSTANT = Load("constant HTTP answer")
+WARM_UP_S = 0.5
+IDLE_CORES = 0.15
+BEGAN = time.monotonic()
 
 
 def progress(text: str) -> None:
-    print(text, file=sys.stderr, flush=True)
+    print(f"{time.monotonic() - BEGAN:4.0f} s  {text}", file=sys.stderr, flush=True)
 
 
-class Race:
-    """Runs loads, and keeps their figures."""
+def generator_command(options: argparse.Namespace, contender: Contender, case: Case) -> list[str]:
+    is_postgres = isinstance(contender, Postgres)
+    arguments = {"protocol": "postgres" if is_postgres else "hrana" if case.begin or case.is_hrana else "http", "port": contender.port,
+                 "workload": case.workload, "clients": case.clients, "pause_us": round(case.pause_ms * 1e3), "beside": case.beside,
+                 "begin": case.begin and ("BEGIN" if is_postgres else case.begin), "large_rows": case.data.large_rows,
+                 "warm_us": round(WARM_UP_S * min(case.stretch, 2) * 1e6), "measure_us": round(options.seconds * case.stretch * 1e6)}
+    return [options.generator, *(f"{name}={value}" for name, value in arguments.items() if value)]
 
-    def __init__(self, options: argparse.Namespace) -> None:
-        self.options = options
-        self.results: dict[tuple[str, str, int], list[Result]] = {}
-        self.memory: dict[tuple[str, str], tuple[int, int]] = {}
-        self.syncs: list[float] = []
-        self.notes: list[str] = []
-        self.disturbed = 0
-        self.contenders: list[Contender] = []
-        # The least and the most rows that the table can have.
-        self.rows: dict[Contender, tuple[int, int]] = {}
 
-    def start(self, stack: contextlib.ExitStack, part: str) -> None:
-        """Each part has new servers, so that none leaves work or memory to the next."""
-        members = 3 if part == "three" else 1
-        self.contenders = [Ferrolite(stack, "Ferrolite", self.options.server, members)]
-        if self.options.other:
-            self.contenders.append(Ferrolite(stack, "other build", self.options.other, members))
-        if part != "limits":
-            self.contenders.append(Postgres(stack, self.options.postgres, members))
-
-    def create(self, table: str, columns: str, *more: str, rows: int = 0, fill: str = "") -> None:
-        """`fill` is the rest of an INSERT that selects from the numbers `i`."""
-        def create(contender: Contender) -> None:
-            for sql in (f"CREATE TABLE {table} ({contender.key_column}, {columns})", *more):
-                contender.execute(sql)
-            for first in range(1, rows + 1, 20_000):
-                numbers = f"SELECT CAST({first} AS BIGINT) UNION ALL SELECT i + 1 FROM n WHERE i < {min(first + 19_999, rows)}"
-                contender.execute(f"WITH RECURSIVE n(i) AS ({numbers}) INSERT INTO {table} {fill} FROM n")
-            contender.finish_loading()
-            check_rows(contender, table, rows, rows)
-            self.rows[contender] = (rows, rows)
-
-        # Not a `with`, which would finish the loading after a signal.
-        pool = concurrent.futures.ThreadPoolExecutor()
+def turn(options: argparse.Namespace, contender: Contender, case: Case) -> report.Figures:
+    """Runs a case, and checks that each member has what was acknowledged."""
+    total = SUMS.get(case.beside or case.workload)
+    contender.lead()
+    before = contender.number(total) if total else 0
+    with subprocess.Popen(generator_command(options, contender, case), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as generator:
+        assert generator.stdout
         try:
-            list(pool.map(create, self.contenders))
+            start, end = (generator.stdout.readline() and contender.cpu_seconds() or 0 for _ in range(2))
+            line, memory = generator.stdout.readline(), contender.pss_bytes()
         finally:
-            pool.shutdown(wait=False)
+            generator.kill()
+    if not line:
+        raise Failed(f"{contender.name}: {case.name} has failed")
+    main, beside = json.loads(line)
+    if total:
+        if (grown := contender.number(total) - before) != (added := main["added"] + beside["added"]):
+            raise Failed(f"{contender.name}: {total} has grown by {grown}, but {added} was acknowledged")
+        if options.nodes != ["1"]:
+            contender.wait_for(total, before + added, "acknowledged writes")
+    if any(group.kills() for group in contender.groups):
+        raise Failed(f"{contender.name} ran out of memory: raise --memory")
+    seconds, completed = options.seconds * case.stretch, max(main["completed"], 1)
+    return {"rate": main["completed"] / seconds, "p99_ms": main["p99_ms"], "cpu_us": (end - start) / completed * 1e6, "memory_mb": memory / 1e6,
+            "retries": main["retries"] / completed, "writes_beside": beside["completed"] / seconds}
 
-    def cpu_seconds(self, but: Contender | None = None) -> float:
-        return sum(contender.cpu_seconds() for contender in self.contenders if contender is not but)
 
-    def settle(self) -> None:
-        def is_idle() -> bool:
-            before = self.cpu_seconds()
-            time.sleep(0.25)
-            return self.cpu_seconds() - before <= IDLE_CORES * 0.25
+def settle(contenders: list[Contender]) -> None:
+    """Waits until no server has work left that would slow another."""
+    def is_idle() -> bool:
+        before = sum(contender.cpu_seconds() for contender in contenders)
+        time.sleep(0.1)
+        return sum(contender.cpu_seconds() for contender in contenders) - before <= IDLE_CORES * 0.1
 
-        rig.wait_until(is_idle, "the servers are still busy without a load")
-        rig.output("sync", "--file-system", tempfile.gettempdir())
+    rig.wait_until(is_idle, "the servers are still busy without a load", 120)
+    rig.output("sync", "--file-system", tempfile.gettempdir())
 
-    def generate(self, contender: Contender, load: Load, clients: int, seconds: int) -> Result:
-        result = contender.generate(load, clients, min(clients, self.options.threads), seconds)
-        if load.inserts_into:
-            # A generator can stop with a request in flight on each connection.
-            least, most = self.rows[contender]
-            self.rows[contender] = (least + result.requests, most + result.requests + clients)
-        return result
 
-    def turn(self, contender: Contender, load: Load, clients: int) -> None:
-        for _ in range(3):
-            self.settle()
-            before = self.cpu_seconds(but=contender)
-            result = self.generate(contender, load, clients, self.options.seconds)
-            if self.cpu_seconds(but=contender) - before <= IDLE_CORES * self.options.seconds:
-                break
-            progress("another contender was working")
-        else:
-            self.disturbed += 1
-        self.results.setdefault((load.title, contender.name, clients), []).append(result)
-        progress(f"{load.title}, {clients} connection(s), {contender.name}: {result.rate:.0f}/s, p99 {result.p99_ms:.2f} ms")
+def delayed(stack: contextlib.ExitStack, options: argparse.Namespace, port: int) -> int:
+    """Returns a port that leads to `port`, with a delay in both directions."""
+    listen = rig.free_port()
+    command = [options.generator, f"listen={listen}", f"port={port}", f"delay_us={options.round_trip * 500}"]
+    relay = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
+    stack.callback(relay.kill)
+    if not relay.stdout or not relay.stdout.readline():
+        raise Failed("the relay did not start")
+    return listen
 
-    def weigh(self, contender: Contender, load: Load) -> None:
-        """Has a turn of its own, because reading the memory maps slows the server."""
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            running = pool.submit(self.generate, contender, load, max(CLIENTS), 2)
-            time.sleep(1.5)
-            busy = contender.pss_bytes()
-            running.result()
-        self.settle()
-        self.memory[load.title, contender.name] = (busy, contender.pss_bytes())
 
-    def measure(self, load: Load, warm_up: int = 1) -> None:
-        contenders = list(self.contenders)
+def check(contender: Contender, data: Data) -> None:
+    for name, sql in data.conditions.items():
+        if rows := contender.number(sql):
+            raise Failed(f"{contender.name}: {rows} rows break {name}")
+
+
+def measure(options: argparse.Namespace, contenders: list[Contender], chosen: list[Case], members: int, rows: list[report.Row]) -> None:
+    """Runs the cases of one data set on new clusters."""
+    data = chosen[0].data
+    with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor() as pool:
         for contender in contenders:
-            self.generate(contender, load, 16, warm_up)
-        for _ in range(self.options.rounds):
-            for clients in CLIENTS:
-                for contender in contenders:
-                    self.turn(contender, load, clients)
-            contenders.reverse()
+            contender.groups = [rig.MemoryGroup(stack, data.memory_mib << 20) for _ in range(members) if data.memory_mib]
+        route = functools.partial(delayed, stack, options) if options.round_trip and members > 1 else None
+        progress(f"{data.name}, {members} node(s)")
+        list(pool.map(lambda contender: contender.start(stack, contender.prepare(options.data, data), members, route), contenders))
         for contender in contenders:
-            if load.sql:
-                self.weigh(contender, load)
-            if load.inserts_into:
-                check_rows(contender, load.inserts_into, *self.rows[contender])
+            for member, group in enumerate(contender.groups):
+                contender.restart(member, group)
+        if options.hold:
+            for contender in contenders:
+                print(f"{contender.name}, process {contender.parents()[0]}:", flush=True)
+                print(*(shlex.join(generator_command(options, contender, case)) + " </dev/null" for case in chosen), sep="\n", flush=True)
+            signal.pause()
+        # Cases that differ only for Ferrolite share PostgreSQL's figures.
+        results: dict[tuple[str, ...], report.Figures] = {}
+        for case in chosen:
+            figures = {}
+            for contender in contenders:
+                if (key := tuple(generator_command(options, contender, case))) not in results:
+                    if case is chosen[0]:
+                        for sql in data.warm_up:
+                            contender.number(sql)
+                    settle(contenders)
+                    results[key] = turn(options, contender, case)
+                figures[contender.name] = results[key]
+            rows.append({"name": case.name, "group": case.group, "title": case.title, "nodes": members, "figures": figures})
+            progress(f"{case.name}: " + "; ".join(f"{name} {report.summary(each)}" for name, each in figures.items()))
+        list(pool.map(lambda contender: check(contender, data), contenders))
 
 
-def check_rows(contender: Contender, table: str, least: int, most: int) -> None:
-    count = f"SELECT count(*) FROM {table}"
-    if not least <= (rows := contender.number(count)) <= most:
-        raise Failed(f"{contender.name}: {table} has {rows} rows after {least} acknowledged inserts")
-    for member in range(1, contender.members):
-        def has_rows(member: int = member) -> bool:
-            # A standby may not even have the table yet.
-            with contextlib.suppress(Failed):
-                return contender.number(count, member) >= rows
-            return False
-
-        rig.wait_until(has_rows, f"{contender.name}: a replica lacks rows of {table}")
-
-
-def inserts(race: Race, part: str) -> None:
-    race.create("t", "name TEXT")
-    race.measure(Load(TITLES[part], "INSERT INTO t (name) VALUES (?)", (ANY_NUMBER,)))
-
-
-def reads(race: Race) -> None:
-    rows = race.options.rows
-    race.create("t", "name TEXT", rows=rows, fill="(id, name) SELECT i, 'name ' || i")
-    race.measure(Load(TITLES["read"], "SELECT name FROM t WHERE id = ?", ((rows, 1),)))
-
-
-def indexes(race: Race) -> None:
-    race.create("t", "a INTEGER, b TEXT", "CREATE INDEX t_a ON t (a)", "CREATE INDEX t_b ON t (b)", rows=race.options.rows,
-                fill="(a, b) SELECT i * 1327217885 % 2147483647, CAST(i * 889516852 % 2147483647 AS TEXT)")
-    race.measure(Load(TITLES["indexes"], "INSERT INTO t (a, b) VALUES (?, ?)", (ANY_NUMBER, ANY_NUMBER)))
-
-
-def large(race: Race, groups: list[rig.MemoryGroup]) -> None:
-    limit = groups[0].limit
-    rows, padded = race.options.times * limit // LARGE_ROW_BYTES, f"format('%{LARGE_ROW_BYTES}s', CAST({{}} AS TEXT))"
-    progress(f"loading {rows:,} rows")
-    began = time.monotonic()
-    race.create("t", "name TEXT", rows=rows, fill=f"(id, name) SELECT i * {GAP}, {padded.format('i')}")
-    progress(f"loaded in {time.monotonic() - began:.0f} s")
-    sizes = {contender.name: contender.database_bytes() for contender in race.contenders}
-    if min(sizes.values()) < race.options.times * limit:
-        raise Failed(f"a database is too small: {sizes}")
-    try:
-        for contender, group in zip(race.contenders, groups):
-            contender.restart_in(group)
-        race.measure(Load(TITLES["large read"], "SELECT name FROM t WHERE id = ?", ((rows, GAP),)), warm_up=3 * race.options.seconds)
-        race.measure(Load(TITLES["large insert"], f"INSERT INTO t (id, name) VALUES (?, {padded.format('?')})", ((rows * GAP, 1), ANY_NUMBER)))
-    finally:
-        if killed := [contender.name for contender, group in zip(race.contenders, groups) if group.kills()]:
-            raise Failed(f"{' and '.join(killed)} ran out of memory within {race.options.memory} MiB: raise --memory")
-    # Counting the rows has read more than the limit. A group that is not full then has not been charged for the page cache.
-    if any(group.used() < limit / 2 for group in groups):
-        raise Failed(f"the page cache is not within the memory limit: the groups use {[group.used() for group in groups]} bytes")
-    race.notes.append(f"The large database has {rows:,} rows of {LARGE_ROW_BYTES} bytes: "
-                      + ", ".join(f"{name} {size / 2**20:,.0f} MiB" for name, size in sizes.items())
-                      + f". Each server may use {race.options.memory} MiB with its page cache; shared_buffers is {limit // 4 >> 20} MiB.")
-
-
-def limits(race: Race) -> None:
-    race.measure(CONSTANT)
-    with tempfile.TemporaryDirectory() as folder:
-        race.settle()
-        race.syncs = [fdatasync_rate(folder, 1) for _ in range(race.options.rounds)]
-
-
-def report(race: Race, version: str) -> None:
-    def median(title: str, name: str, clients: int, figure: str) -> float:
-        return statistics.median(getattr(result, figure) for result in race.results[title, name, clients])
-
-    def rates(title: str, name: str, clients: int) -> str:
-        ours, theirs = (median(title, who, clients, "rate") for who in (name, "PostgreSQL"))
-        return f"**{ours / theirs:.2f}** ({ours:,.0f} / {theirs:,.0f})"
-
-    options, head = race.options, list(map(str, CLIENTS))
-    builds = {"Ferrolite": "", "other build": ", other build"} if options.other else {"Ferrolite": ""}
-    lines = [(title, name, title + suffix) for title in TITLES.values() for name, suffix in builds.items()
-             if (title, name) in race.memory and (title, "PostgreSQL") in race.memory]
-    if not lines and not race.syncs:
-        return
-    print(f"{version}, {len(os.sched_getaffinity(0))} cores, up to {options.threads} generator thread(s), "
-          f"medians of {options.rounds} round(s) of {options.seconds} s.")
-    if lines:
-        print("\nRequests per second: the ratio (Ferrolite / PostgreSQL).")
-        rig.table(["connections", *head], [[label, *(rates(title, name, clients) for clients in CLIENTS)] for title, name, label in lines])
-        print("\nLatency p99 in ms, and memory in MB (PSS of all processes of all nodes, without the page cache): Ferrolite / PostgreSQL.")
-        rig.table(["connections", *head, f"memory with {max(CLIENTS)}", "memory afterwards"], [[
-            label, *(" / ".join(f"{median(title, who, clients, 'p99_ms'):.2f}" for who in (name, "PostgreSQL")) for clients in CLIENTS),
-            *(f"{ours / 1e6:.0f} / {theirs / 1e6:.0f}" for ours, theirs in zip(race.memory[title, name], race.memory[title, "PostgreSQL"])),
-        ] for title, name, label in lines])
-    if race.syncs:
-        syncs = statistics.median(race.syncs)
-        rig.table(["limits, per second", *head], [
-            ["bare `fdatasync`", f"{syncs:,.0f} ({1e6 / syncs:.0f} us)", "", ""],
-            *([CONSTANT.title + suffix, *(f"{median(CONSTANT.title, name, clients, 'rate'):,.0f}" for clients in CLIENTS)]
-              for name, suffix in builds.items())])
-    if race.disturbed:
-        race.notes.append(f"In {race.disturbed} turn(s), another contender used more than {IDLE_CORES:.0%} of a core in all three tries.")
-    for note in race.notes:
-        print(f"\n{note}")
+def arguments() -> argparse.Namespace:
+    parser = rig.arguments(__doc__)
+    pgserver.add_argument(parser)
+    parser.add_argument("--baseline", type=rig.program, metavar="BIN", help="another build of Ferrolite to compare with")
+    parser.add_argument("--no-postgres", action="store_true", help="leave PostgreSQL out")
+    parser.add_argument("--only", default="reads,transactions,inserts", metavar="ROWS",
+                        help="groups (default: %(default)s; also: more), rows or patterns of rows: " + " ".join(case.name for case in cases(0, 0, 0)))
+    parser.add_argument("--nodes", type=rig.some_of(["1", "3"]), default=["1", "3"], metavar="1,3")
+    parser.add_argument("--seconds", type=float, default=1.5, help="for a row; TPC-C takes four times that, and rows beyond memory twice")
+    parser.add_argument("--json", metavar="FILE", help="write the figures there too")
+    parser.add_argument("--data", type=os.path.abspath, metavar="DIR", help="keep the loaded data there, and use it again")
+    parser.add_argument("--hold", action="store_true", help="start the servers, print the generator's commands, and wait for Ctrl-C")
+    parser.add_argument("--generator", type=rig.program, metavar="BIN", help="a build of load/main.rs (default: build it)")
+    parser.add_argument("--pause", type=float, default=2, metavar="MS", help="before each statement of a transaction")
+    parser.add_argument("--round-trip", type=rig.positive, metavar="MS", help="between the nodes")
+    parser.add_argument("--cache", type=rig.positive, default=2048, metavar="MIB", help="Ferrolite's -memory-budget and PostgreSQL's shared_buffers")
+    parser.add_argument("--memory", type=rig.positive, default=128, metavar="MIB", help="for each server of the rows beyond memory, with its page cache")
+    parser.add_argument("--times", type=rig.positive, default=5, help="how much larger than that their data is")
+    parser.add_argument("--flags", type=shlex.split, default=[], help="for Ferrolite, as --flags='-busy-poll 0'")
+    parser.add_argument("--settings", type=shlex.split, default=[], help="for PostgreSQL, as --settings='work_mem=8MB'")
+    return parser.parse_args()
 
 
 def main() -> None:
-    parser = rig.arguments(__doc__)
-    pgserver.add_argument(parser)
-    parser.add_argument("--other", type=rig.program, metavar="BIN", help="a second build to measure")
-    parser.add_argument("--only", type=rig.some_of(PARTS), default=PARTS, metavar=",".join(PARTS))
-    parser.add_argument("--seconds", type=rig.positive, default=2, help="of a turn")
-    parser.add_argument("--rounds", type=rig.positive, default=3)
-    parser.add_argument("--threads", type=int, choices=(1, 2, 4, 8, 16), default=2, help="of each load generator")
-    parser.add_argument("--rows", type=rig.positive, default=100_000, help="in the tables of `read` and `indexes`")
-    parser.add_argument("--memory", type=rig.positive, default=256, help="MiB for each server of `large`")
-    parser.add_argument("--times", type=rig.positive, default=10, help="how much larger than that its database is")
-    options = parser.parse_args()
-    rig.need("wrk", "wrk")
-    version = pgserver.version(options.postgres)
+    options = arguments()
+    every, chosen = cases(options.memory, options.times, options.pause), set()
+    for pattern in options.only.split(","):
+        if not (names := {case.name for case in every if pattern == case.group or fnmatch.fnmatch(case.name, pattern)}):
+            raise Failed(f"no row matches {pattern!r}: see --help")
+        chosen |= names
+    by_data: dict[str, list[Case]] = {}
+    for case in every:
+        if case.name in chosen:
+            by_data.setdefault(case.data.name, []).append(case)
+            if case.data.memory_mib:
+                rig.need_root("for the rows beyond memory; choose others with --only")
     rig.need_disk()
-    race = Race(options)
-    with contextlib.ExitStack() as outer:
-        # Made first, so that a machine without cgroups fails at once.
-        groups = [rig.MemoryGroup(outer, options.memory << 20) for _ in range(3 if options.other else 2) if "large" in options.only]
-        parts = {"insert": lambda: inserts(race, "insert"), "three": lambda: inserts(race, "three"), "read": lambda: reads(race),
-                 "indexes": lambda: indexes(race), "large": lambda: large(race, groups), "limits": lambda: limits(race)}
+    contenders: list[Contender] = [Ferrolite(name, program, options.cache, options.flags)
+                                   for name, program in {"Ferrolite": options.server, "baseline": options.baseline}.items() if program]
+    run: report.Run = {"postgres": "", "cores": len(os.sched_getaffinity(0)), "rows": []}
+    if not options.no_postgres:
+        run["postgres"] = pgserver.version(options.postgres)
+        contenders.append(Postgres("PostgreSQL", options.postgres, options.cache, options.settings))
+    with tempfile.TemporaryDirectory() as folder:
+        options.data = options.data or folder
+        os.makedirs(options.data, exist_ok=True)
+        # PostgreSQL runs as another user.
+        os.chmod(folder, 0o711)
+        if not options.generator:
+            rig.need("rustc", "rustc")
+            options.generator = os.path.join(folder, "load")
+            rig.output("rustc", "--edition=2024", "-O", "-o", options.generator, os.path.join(os.path.dirname(os.path.abspath(__file__)), "load", "main.rs"))
         try:
-            for part in options.only:
-                with contextlib.ExitStack() as stack:
-                    race.start(stack, part)
-                    parts[part]()
+            for some in by_data.values():
+                for members in options.nodes:
+                    measure(options, contenders, some, int(members), run["rows"])
         finally:
             # A failure does not cost the figures before it.
-            report(race, version)
+            for other in contenders[1:] if run["rows"] else ():
+                print(f"\nBeside {other.name}:\n\n{report.tables([run], other.name)}")
+            if any(row["name"].startswith("tpcc") for row in run["rows"]):
+                print("\nThe TPC-C rows are no audited run, and not comparable with published TPC-C results.")
+        if options.json:
+            with open(options.json, "w") as file:
+                json.dump(run, file, indent=1)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What the benchmarks share: arguments, wrk, and nodes, file systems and cgroups that are gone afterwards, also after a failure."""
+"""What the benchmarks share: arguments, and nodes, file systems and cgroups that are gone afterwards, also after a failure."""
 import argparse
 import contextlib
 import os
@@ -94,15 +94,6 @@ def wait_until(condition: Callable[[], bool], otherwise: str, limit_s: float = 6
         if time.monotonic() > deadline:
             raise Failed(f"{otherwise} after {limit_s} s")
         time.sleep(0.05)
-
-
-def wrk(node: Node, path: str, script: str, threads: int, clients: int, seconds: int, *arguments: object) -> str:
-    """Returns wrk's output. A script reports a wrong response by printing `failure: `."""
-    text = output("wrk", f"-t{threads}", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", script,
-                  f"http://127.0.0.1:{node.port}{path}", "--", *map(str, arguments))
-    if re.search("failure: |Non-2xx|Socket errors", text):
-        raise Failed(f"{text[:2000]}\n{node.tail()}")
-    return text
 
 
 @contextlib.contextmanager

@@ -1,0 +1,78 @@
+"""The data sets. Both servers get the same SQL, which computes the same rows. load/requests.rs knows their values."""
+import dataclasses
+import random
+import string
+from collections.abc import Iterator
+
+# Stands for the type of a key that the server assigns.
+SERIAL = "{serial}"
+LETTERS = "".join(random.Random(1).choices(string.ascii_letters + string.digits, k=1000))
+EVENTS = f"CREATE TABLE events (id {SERIAL}, name TEXT)"
+GAP = 1 << 36
+
+
+@dataclasses.dataclass(frozen=True)
+class Data:
+    name: str
+    statements: list[str]
+    # Queries for the number of rows that break a rule.
+    conditions: dict[str, str] = dataclasses.field(default_factory=dict)
+    # Queries that bring the data into a server's cache.
+    warm_up: tuple[str, ...] = ()
+    # Above 0, each server runs in a cgroup of this size.
+    memory_mib: int = 0
+    large_rows: int = 0
+
+
+def number(salt: int, low: int, high: int, of: str = "i") -> str:
+    """A pseudo-random function of the row's number."""
+    mixed = f"(({of}) * {48271 + 7919 * salt} % 2147483647 + {1_000_003 * salt})"
+    return f"({mixed} * {mixed} % 2147483647 % {high - low + 1} + {low})"
+
+
+def text(salt: int, shortest: int, longest: int = 0) -> str:
+    length = f"CAST({number(salt + 50, shortest, longest)} AS INTEGER)" if longest else shortest
+    return f"substr('{LETTERS[:100 + max(shortest, longest)]}', CAST({number(salt, 1, 100)} AS INTEGER), {length})"
+
+
+def fill(table: str, rows: int, columns: str, rest: str = "", step: int = 50_000) -> Iterator[str]:
+    """Inserts a row for each `i` from 1."""
+    for first in range(1, rows + 1, step):
+        numbers = f"SELECT CAST({first} AS BIGINT) UNION ALL SELECT i + 1 FROM n WHERE i < {min(first + step - 1, rows)}"
+        yield f"WITH RECURSIVE n(i) AS ({numbers}) INSERT INTO {table} SELECT {columns} FROM n {rest}"
+
+
+ORDERS = Data("orders", [
+    EVENTS,
+    "CREATE TABLE customers (id INTEGER PRIMARY KEY, name TEXT, address TEXT)",
+    "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer INTEGER, amount INTEGER, note TEXT, created BIGINT, version INTEGER)",
+    *fill("customers", 20_000, f"i, {text(1, 20)}, {text(2, 60)}"),
+    *fill("orders", 500_000, f"i, i * 7919 % 20000 + 1, i * 31 % 9973, {text(1, 170)}, 1700000000 + 60 * i, 0"),
+    "CREATE INDEX orders_by_customer ON orders (customer, created)",
+], warm_up=("SELECT sum(amount) FROM orders WHERE customer > 0",))
+
+SMALL = Data("small", [
+    EVENTS,
+    f"CREATE TABLE indexed (id {SERIAL}, a INTEGER, b TEXT)",
+    "CREATE INDEX indexed_a ON indexed (a)",
+    "CREATE INDEX indexed_b ON indexed (b)",
+    *fill("indexed (a, b)", 100_000, f"{number(1, 1, 2**31 - 1)}, CAST({number(2, 1, 2**31 - 1)} AS TEXT)"),
+    "CREATE TABLE history (teller INTEGER, account INTEGER, amount INTEGER, at TIMESTAMP)",
+    *(sql for table, rows in {"own": 1000, "branches": 1, "tellers": 10, "accounts": 100_000}.items()
+      for sql in (f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, balance BIGINT, filler TEXT)", *fill(table, rows, f"i, 0, {text(1, 84)}"))),
+], {f"the balances of the {table}": f"SELECT count(*) WHERE (SELECT sum(balance) FROM {table}) <> (SELECT coalesce(sum(amount), 0) FROM history)"
+    for table in ("branches", "tellers", "accounts")})
+
+
+def rowids(memory_mib: int, times: int) -> Data:
+    rows = times * (memory_mib << 20) // 500
+    statements = [f"CREATE TABLE large (id {SERIAL}, name TEXT)", *fill("large", rows, f"i * {GAP}, {text(1, 500)}")]
+    return Data(f"rowids-{rows}", statements, memory_mib=memory_mib, large_rows=rows)
+
+
+def uuids(memory_mib: int, times: int) -> Data:
+    """A row takes about 200 bytes, a quarter of them in the index. Keys arrive in random order, which leaves the usual room in its pages."""
+    rows = times * (memory_mib << 20) // 200
+    key = "{hex}(" + number(1, 0, 65535) + "{hex end} || {hex}(" + number(2, 0, 65535) + "{hex end} || '-0000-4000-8000-' || (100000000000 + i)"
+    statements = ["CREATE TABLE large (id TEXT PRIMARY KEY, name TEXT)", *fill("large", rows, f"{key}, {text(3, 100)}", step=250_000)]
+    return Data(f"uuids-{rows}", statements, memory_mib=memory_mib, large_rows=rows)

@@ -1,0 +1,192 @@
+"""Ferrolite and PostgreSQL behind one interface. Each loads a data set once, and every cluster starts from a copy of that."""
+import abc
+import contextlib
+import os
+import shutil
+import tempfile
+from collections.abc import Sequence
+
+import pgserver
+import rig
+from rig import Failed
+
+from .data import SERIAL, Data
+
+
+class Contender(abc.ABC):
+    """One server or a cluster. The first member takes the load."""
+
+    dialect: tuple[tuple[str, str], ...]
+    port: int
+
+    def __init__(self, name: str, program: str, cache_mib: int, flags: Sequence[str]) -> None:
+        self.name, self.program, self.cache_mib, self.flags = name, program, cache_mib, flags
+        self.groups: list[rig.MemoryGroup] = []
+
+    @abc.abstractmethod
+    def load(self, folder: str, statements: list[str]) -> None:
+        """Leaves the data directory of a stopped server in `folder`/data."""
+
+    @abc.abstractmethod
+    def start(self, stack: contextlib.ExitStack, source: str, members: int, route: rig.Route | None) -> None: ...
+
+    @abc.abstractmethod
+    def restart(self, member: int, group: rig.MemoryGroup) -> None:
+        """Starts a member again within a memory limit, and with none of its files in the page cache."""
+
+    @abc.abstractmethod
+    def lead(self) -> None:
+        """Waits until the first member leads all others."""
+
+    @abc.abstractmethod
+    def number(self, sql: str, member: int = 0) -> int:
+        """Returns the result of a query on the member's own copy."""
+
+    @abc.abstractmethod
+    def parents(self) -> list[int]: ...
+
+    def prepare(self, kept: str, data: Data) -> str:
+        """Loads the data unless `kept` has it. Returns its directory."""
+        folder = os.path.join(kept, f"{data.name}-{self.name}")
+        if not os.path.exists(folder):
+            statements = data.statements
+            for general, own in self.dialect:
+                statements = [sql.replace(general, own) for sql in statements]
+            with tempfile.TemporaryDirectory(dir=kept) as partial:
+                self.load(partial, statements)
+                os.rename(os.path.join(partial, "data"), folder)
+        return folder
+
+    def wait_for(self, sql: str, expected: int, what: str) -> None:
+        """Waits until each member has the result."""
+        for member in range(len(self.parents())):
+            def has_it(member: int = member) -> bool:
+                # A new member may not even have the table yet.
+                with contextlib.suppress(Failed):
+                    return self.number(sql, member) == expected
+                return False
+
+            rig.wait_until(has_it, f"{self.name}: member {member + 1} lacks {what}", 300)
+
+    def processes(self) -> dict[int, list[str]]:
+        """Returns the fields of /proc/PID/stat after the name, for the servers and their children."""
+        parents, found = self.parents(), {}
+        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/stat") as file:
+                fields = file.read().rsplit(")", 1)[1].split()
+                if pid in parents or int(fields[1]) in parents:
+                    found[pid] = fields
+        return found
+
+    def cpu_seconds(self) -> float:
+        """Includes the children that have ended."""
+        return sum(int(ticks) for fields in self.processes().values() for ticks in fields[11:15]) / os.sysconf("SC_CLK_TCK")
+
+    def pss_bytes(self) -> int:
+        total = 0
+        for pid in self.processes():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/smaps_rollup") as file:
+                total += sum(int(line.split()[1]) * 1024 for line in file if line.startswith("Pss:"))
+        return total
+
+
+class Ferrolite(Contender):
+    dialect = ((SERIAL, "INTEGER PRIMARY KEY"), ("{hex}(", "format('%04x', "), ("{hex end}", ")"))
+
+    def launch(self, stack: contextlib.ExitStack, folders: list[str], route: rig.Route | None = None) -> None:
+        self.budget = f"-memory-budget={self.cache_mib}MB"
+        self.nodes = rig.cluster(stack, self.program, folders, [self.budget, *self.flags], route)
+        self.port = self.nodes[0].port
+
+    def stop(self, member: int) -> None:
+        if status := self.nodes[member].terminate(120):
+            raise Failed(f"a node stopped with status {status}\n{self.nodes[member].tail()}")
+
+    def load(self, folder: str, statements: list[str]) -> None:
+        with contextlib.ExitStack() as stack:
+            self.launch(stack, [os.path.join(folder, "data")])
+            with contextlib.closing(self.nodes[0].client()) as client:
+                for sql in (*statements, "ANALYZE"):
+                    client.execute([sql], "?timeout=120s")
+                # New members then get a copy, and need not run these statements.
+                client.call("POST", "/snapshot?trailing_logs=1")
+            self.stop(0)
+
+    def start(self, stack: contextlib.ExitStack, source: str, members: int, route: rig.Route | None) -> None:
+        folder = stack.enter_context(tempfile.TemporaryDirectory())
+        shutil.copytree(source, os.path.join(folder, "n0"))
+        self.launch(stack, [os.path.join(folder, f"n{number}") for number in range(members)], route)
+        with contextlib.closing(self.nodes[0].client()) as client:
+            client.execute(["CREATE TABLE started (id)"])
+        self.wait_for("SELECT count(*) FROM started", 0, "the data")
+
+    def restart(self, member: int, group: rig.MemoryGroup) -> None:
+        node = self.nodes[member]
+        self.stop(member)
+        rig.evict(node.data)
+        node.command.remove(self.budget)
+        with group.entered():
+            node.launch()
+        node.wait_until_ready()
+
+    def number(self, sql: str, member: int = 0) -> int:
+        with contextlib.closing(self.nodes[member].client()) as client:
+            return int(client.query(sql, level="none")[0][0])
+
+    def parents(self) -> list[int]:
+        return [node.proc.pid for node in self.nodes]
+
+    def lead(self) -> None:
+        def leads() -> bool:
+            with contextlib.closing(self.nodes[0].client()) as client:
+                if f'"127.0.0.1:{self.port}"'.encode() in client.call("GET", "/leader")[1].replace(b"http://", b""):
+                    return True
+                client.call("POST", "/leader?wait", '{"id":"n1"}')
+            return False
+
+        rig.wait_until(leads, f"{self.name}: the first node does not lead")
+
+
+class Postgres(Contender):
+    dialect = ((SERIAL, "BIGINT GENERATED BY DEFAULT AS IDENTITY PRIMARY KEY"), ("{hex}(", "lpad(to_hex("), ("{hex end}", "), 4, '0')"))
+
+    def settings(self, buffers_mib: int) -> list[str]:
+        """No checkpoint falls into a measurement, and the planner knows that no disk has to seek."""
+        return [f"shared_buffers={buffers_mib}MB", "max_wal_size=8GB", "checkpoint_timeout=1h", "random_page_cost=1.1", "jit=off", *self.flags]
+
+    def load(self, folder: str, statements: list[str]) -> None:
+        server = pgserver.Server(self.program, os.path.join(folder, "data"), "--locale=C")
+        try:
+            server.start(f"shared_buffers={self.cache_mib}MB", "fsync=off", "full_page_writes=off", "max_wal_size=64MB", "min_wal_size=32MB")
+            for sql in (*statements, "VACUUM (FREEZE, ANALYZE)"):
+                server.sql(sql)
+        finally:
+            server.stop("fast")
+
+    def start(self, stack: contextlib.ExitStack, source: str, members: int, route: rig.Route | None) -> None:
+        folder = stack.enter_context(tempfile.TemporaryDirectory())
+        self.servers = [pgserver.Server(self.program, os.path.join(folder, f"n{number}"), source=source) for number in range(members)]
+        self.port = self.servers[0].port
+        for standby in self.servers[1:]:
+            standby.follow(route(self.port) if route else self.port)
+        self.quorum = ["synchronous_standby_names='ANY 1 (n1, n2)'"] * (members > 1)
+        for server in self.servers:
+            stack.callback(server.stop)
+            server.start(*self.settings(self.cache_mib), *self.quorum)
+
+    def restart(self, member: int, group: rig.MemoryGroup) -> None:
+        server = self.servers[member]
+        server.stop("fast")
+        rig.evict(server.data)
+        with group.entered():
+            server.start(*self.settings(group.limit // 4 >> 20), *self.quorum)
+
+    def number(self, sql: str, member: int = 0) -> int:
+        return int(self.servers[member].sql(sql))
+
+    def parents(self) -> list[int]:
+        return [pid for server in self.servers if (pid := server.pid())]
+
+    def lead(self) -> None:
+        in_quorum = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND sync_state = 'quorum'"
+        rig.wait_until(lambda: self.number(in_quorum) == len(self.servers) - 1, "PostgreSQL's standbys are not synchronous")
