@@ -84,10 +84,10 @@ def settle(contenders: list[Contender]) -> None:
     rig.output("sync", "--file-system", tempfile.gettempdir())
 
 
-def delayed(stack: contextlib.ExitStack, options: argparse.Namespace, port: int) -> int:
+def delayed(stack: contextlib.ExitStack, generator: str, round_trip_ms: int, port: int) -> int:
     """Returns a port that leads to `port`, with a delay in both directions."""
     listen = rig.free_port()
-    command = [options.generator, f"listen={listen}", f"port={port}", f"delay_us={options.round_trip * 500}"]
+    command = [generator, f"listen={listen}", f"port={port}", f"delay_us={round_trip_ms * 500}"]
     relay = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
     stack.callback(relay.kill)
     if not relay.stdout or not relay.stdout.readline():
@@ -103,11 +103,11 @@ def check(contender: Contender, data: Data) -> None:
 
 def measure(options: argparse.Namespace, contenders: list[Contender], chosen: list[Case], members: int, rows: list[report.Row]) -> None:
     """Runs the cases of one data set on new clusters."""
-    data = chosen[0].data
+    data, round_trip_ms = chosen[0].data, chosen[0].round_trip_ms
     with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor() as pool:
         for contender in contenders:
             contender.groups = [rig.MemoryGroup(stack, data.memory_mib << 20) for _ in range(members) if data.memory_mib]
-        route = functools.partial(delayed, stack, options) if options.round_trip and members > 1 else None
+        route = functools.partial(delayed, stack, options.generator, round_trip_ms) if round_trip_ms else None
         progress(f"{data.name}, {members} node(s)")
         list(pool.map(lambda contender: contender.start(stack, contender.prepare(options.data, data), members, route), contenders))
         for contender in contenders:
@@ -149,7 +149,6 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--hold", action="store_true", help="start the servers, print the generator's commands, and wait for Ctrl-C")
     parser.add_argument("--generator", type=rig.program, metavar="BIN", help="a build of load/main.rs (default: build it)")
     parser.add_argument("--pause", type=float, default=2, metavar="MS", help="before each statement of a transaction")
-    parser.add_argument("--round-trip", type=rig.positive, metavar="MS", help="between the nodes")
     parser.add_argument("--cache", type=rig.positive, default=2048, metavar="MIB", help="Ferrolite's -memory-budget and PostgreSQL's shared_buffers")
     parser.add_argument("--memory", type=rig.positive, default=128, metavar="MIB", help="for each server of the rows beyond memory, with its page cache")
     parser.add_argument("--times", type=rig.positive, default=5, help="how much larger than that their data is")
@@ -165,10 +164,10 @@ def main() -> None:
         if not (names := {case.name for case in every if pattern == case.group or fnmatch.fnmatch(case.name, pattern)}):
             raise Failed(f"no row matches {pattern!r}: see --help")
         chosen |= names
-    by_data: dict[str, list[Case]] = {}
+    by_data: dict[tuple[str, int], list[Case]] = {}
     for case in every:
         if case.name in chosen:
-            by_data.setdefault(case.data.name, []).append(case)
+            by_data.setdefault((case.data.name, case.round_trip_ms), []).append(case)
             if case.data.memory_mib:
                 rig.need_root("for the rows beyond memory; choose others with --only")
     rig.need_disk()
@@ -190,7 +189,8 @@ def main() -> None:
         try:
             for some in by_data.values():
                 for members in options.nodes:
-                    measure(options, contenders, some, int(members), run["rows"])
+                    if members != "1" or not some[0].round_trip_ms:
+                        measure(options, contenders, some, int(members), run["rows"])
         finally:
             # A failure does not cost the figures before it.
             for other in contenders[1:] if run["rows"] else ():

@@ -18,8 +18,6 @@ from pynode import Failed, Node, free_port
 __all__ = ["Failed", "Node", "free_port"]
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)"
 INSERT = ["INSERT INTO t(name) VALUES(?)", "fiona"]
-# Takes the port of a server, and returns the port at which the other servers are to reach it.
-Route = Callable[[int], int]
 
 
 def run(main: Callable[[], None]) -> None:
@@ -105,14 +103,12 @@ def running(node: Node) -> Iterator[Node]:
         node.kill()
 
 
-def cluster(stack: contextlib.ExitStack, server: str, folders: list[str], flags: Sequence[str] = (), route: Route | None = None) -> list[Node]:
+def cluster(stack: contextlib.ExitStack, server: str, folders: list[str], flags: Sequence[str] = ()) -> list[Node]:
     """Starts a node in each data directory. The first one leads."""
     nodes: list[Node] = []
     for number, data in enumerate(folders, 1):
         join = ["-join", f"127.0.0.1:{nodes[0].raft_port}"] if nodes else []
         node = Node(server, "serve", data, ["-node-id", f"n{number}", *join, *flags])
-        if route:
-            node.command.insert(-1, f"-raft-adv-addr=127.0.0.1:{route(node.raft_port)}")
         # Messages go to a journal in real use, not to the device that is measured.
         node.log = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "log")
         nodes.append(stack.enter_context(running(node)))

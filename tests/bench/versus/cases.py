@@ -27,6 +27,8 @@ class Case:
     # A workload of which one more client sends 200 requests a second.
     beside: str = ""
     is_hrana: bool = False
+    # Between the nodes. Above 0, it runs only on three.
+    round_trip_ms: int = 0
     # Multiplies its time.
     stretch: int = 1
 
@@ -55,7 +57,10 @@ def cases(memory_mib: int, times: int, pause_ms: float) -> list[Case]:
         Case("insert-hrana", "more", "insert over Hrana, 16 connections", small, "insert", 16, is_hrana=True),
         *(Case(f"indexes-{n}", "more", f"two random indexes, {connections(n)}", small, "indexes", n) for n in (1, 64)),
         Case("own-insert", "more", "32 clients rewrite their own row and insert one", small, "own-insert", 32, CONCURRENT, pause_ms),
-        Case("own-insert-default", "more", "the same in the default mode", small, "own-insert", 32, IMMEDIATE, pause_ms),
+        Case("own-insert-10", "more", "the same with pauses of 10 ms", small, "own-insert", 32, CONCURRENT, 10),
+        Case("own-insert-default", "more", "the same with pauses of 10 ms, default mode", small, "own-insert", 32, IMMEDIATE, 10),
+        Case("own-insert-far", "more", "own row and insert, pauses of 10 ms, 50 ms between nodes and back", small, "own-insert", 32, CONCURRENT, 10,
+             round_trip_ms=50, stretch=2),
         Case("one-row", "more", "16 clients rewrite one row", small, "one-row", 16, CONCURRENT, pause_ms),
         Case("tpcb", "more", "TPC-B-like, 32 clients", small, "tpcb", 32, CONCURRENT, pause_ms),
         Case("tpcb-1", "more", "TPC-B-like, default mode, 1 client without pauses", small, "tpcb", 1, IMMEDIATE),
