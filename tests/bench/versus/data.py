@@ -66,13 +66,17 @@ SMALL = Data("small", [
 
 def rowids(memory_mib: int, times: int) -> Data:
     rows = times * (memory_mib << 20) // 500
-    statements = [f"CREATE TABLE large (id {SERIAL}, name TEXT)", *fill("large", rows, f"i * {GAP}, {text(1, 500)}")]
+    statements = [f"CREATE TABLE large (id {SERIAL}, name TEXT)", *fill("large", rows, f"i * {GAP}, '{LETTERS[:500]}'")]
     return Data(f"rowids-{rows}", statements, memory_mib=memory_mib, large_rows=rows)
 
 
 def uuids(memory_mib: int, times: int) -> Data:
-    """A row takes about 200 bytes, a quarter of them in the index. Keys arrive in random order, which leaves the usual room in its pages."""
+    """A row takes about 200 bytes, a quarter of them in the index.
+
+    Keys arrive in random order within a sliding window. That loads quickly, and leaves the usual room in the pages of the index.
+    """
     rows = times * (memory_mib << 20) // 200
-    key = "{hex}(" + number(1, 0, 65535) + "{hex end} || {hex}(" + number(2, 0, 65535) + "{hex end} || '-0000-4000-8000-' || (100000000000 + i)"
-    statements = ["CREATE TABLE large (id TEXT PRIMARY KEY, name TEXT)", *fill("large", rows, f"{key}, {text(3, 100)}", step=250_000)]
+    spacing = 2**32 // max(rows, 1)
+    key = f"{{hex}}((i * {spacing} + {number(1, 0, 20_000 * spacing)}) % {2**32}{{hex end}} || '-0000-4000-8000-' || (100000000000 + i)"
+    statements = ["CREATE TABLE large (id TEXT PRIMARY KEY, name TEXT)", *fill("large", rows, f"{key}, '{LETTERS[:100]}'", step=250_000)]
     return Data(f"uuids-{rows}", statements, memory_mib=memory_mib, large_rows=rows)
