@@ -28,7 +28,7 @@ from versus.cases import SUMS, Case, cases
 from versus.data import Data
 from versus.servers import Contender, Ferrolite, Postgres
 
-WARM_UP_S = 0.5
+WARM_UP_S = 0.4
 IDLE_CORES = 0.15
 BEGAN = time.monotonic()
 
@@ -51,10 +51,12 @@ def turn(options: argparse.Namespace, contender: Contender, case: Case) -> repor
     total = SUMS.get(case.beside or case.workload)
     contender.lead()
     before = contender.number(total) if total else 0
-    with subprocess.Popen(generator_command(options, contender, case), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as generator:
+    # Linux may share out CPU time by session. PostgreSQL has its own, so the generator must not be in Ferrolite's.
+    with subprocess.Popen(generator_command(options, contender, case), stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as generator:
         assert generator.stdout
         try:
-            start, end = (generator.stdout.readline() and contender.cpu_seconds() or 0 for _ in range(2))
+            # Its first two lines mark the start and the end.
+            (_, start, cpu_before), (_, end, cpu_after) = ((generator.stdout.readline(), time.monotonic(), contender.cpu_seconds()) for _ in range(2))
             line, memory = generator.stdout.readline(), contender.pss_bytes()
         finally:
             generator.kill()
@@ -69,7 +71,8 @@ def turn(options: argparse.Namespace, contender: Contender, case: Case) -> repor
     if any(group.kills() for group in contender.groups):
         raise Failed(f"{contender.name} ran out of memory: raise --memory")
     seconds, completed = options.seconds * case.stretch, max(main["completed"], 1)
-    return {"rate": main["completed"] / seconds, "p99_ms": main["p99_ms"], "cpu_us": (end - start) / completed * 1e6, "memory_mb": memory / 1e6,
+    cores = (cpu_after - cpu_before) / (end - start)
+    return {"rate": main["completed"] / seconds, "p99_ms": main["p99_ms"], "cpu_us": cores * seconds / completed * 1e6, "memory_mb": memory / 1e6,
             "retries": main["retries"] / completed, "writes_beside": beside["completed"] / seconds}
 
 
@@ -143,7 +146,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--only", default="reads,transactions,inserts", metavar="ROWS",
                         help="groups (default: %(default)s; also: more), rows or patterns of rows: " + " ".join(case.name for case in cases(0, 0, 0)))
     parser.add_argument("--nodes", type=rig.some_of(["1", "3"]), default=["1", "3"], metavar="1,3")
-    parser.add_argument("--seconds", type=float, default=1.5, help="for a row; TPC-C takes four times that, and rows beyond memory twice")
+    parser.add_argument("--seconds", type=float, default=1.25, help="for a row; TPC-C takes four times that, and rows beyond memory twice")
     parser.add_argument("--json", metavar="FILE", help="write the figures there too")
     parser.add_argument("--data", type=os.path.abspath, metavar="DIR", help="keep the loaded data there, and use it again")
     parser.add_argument("--hold", action="store_true", help="start the servers, print the generator's commands, and wait for Ctrl-C")

@@ -32,7 +32,9 @@ type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Single requests share these threads, which costs less than a thread for each connection.
 const THREADS: usize = 2;
-const BESIDE_INTERVAL: Duration = Duration::from_millis(5);
+/// Writes beside the load take turns on so many connections, so that a slow server gets no fewer.
+const WRITERS: u32 = 16;
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
 #[macro_export]
 macro_rules! ensure {
@@ -72,6 +74,18 @@ struct Tally {
 }
 
 impl Tally {
+    fn of(threads: Vec<thread::ScopedJoinHandle<Tally>>) -> Fallible<Tally> {
+        let mut all = Tally::default();
+        for thread in threads {
+            let tally = thread.join().map_err(|_| "a client has panicked")?;
+            all.latencies.extend(tally.latencies);
+            all.completed += tally.completed;
+            all.retries += tally.retries;
+            all.added += tally.added;
+        }
+        Ok(all)
+    }
+
     fn p99_ms(&mut self) -> f64 {
         self.latencies.sort();
         self.latencies.get(self.latencies.len() * 99 / 100).map_or(0.0, Duration::as_secs_f64) * 1e3
@@ -193,13 +207,14 @@ fn main() -> Fallible<()> {
     let (name, protocol, pause) = (text("workload")?, text("protocol")?, time("pause_us")?);
     let open = |_| Client::open(protocol, port, pause);
     let mut clients = (0..text("clients")?.parse()?).map(open).collect::<Fallible<Vec<_>>>()?;
-    let mut writer = text("beside").ok().map(|name| open(0).map(|it| (name, [it]))).transpose()?;
+    let beside = text("beside").unwrap_or_default();
+    let writers = (0..if beside.is_empty() { 0 } else { WRITERS }).map(open);
+    let mut writers = writers.collect::<Fallible<Vec<_>>>()?;
     let start = Instant::now() + time("warm_us")?;
     let large_rows = number("large_rows")? as i64;
     let plan = &Plan { start, end: start + time("measure_us")?, large_rows };
-    let (mut all, mut beside) = (Tally::default(), Tally::default());
-    thread::scope(|scope| -> Fallible<()> {
-        let mut threads = Vec::new();
+    let [mut all, mut written] = thread::scope(|scope| -> Fallible<_> {
+        let (mut threads, mut writing) = (Vec::new(), Vec::new());
         if let Ok(begin) = text("begin") {
             for (n, client) in (0..).zip(&mut clients) {
                 threads
@@ -211,27 +226,23 @@ fn main() -> Fallible<()> {
                 threads.push(scope.spawn(|| or_exit(plan.requests(name, some, Duration::ZERO))));
             }
         }
-        if let Some((name, writer)) = &mut writer {
-            scope.spawn(|| beside = or_exit(plan.requests(name, writer, BESIDE_INTERVAL)));
+        for (n, writer) in (0..).zip(writers.chunks_mut(1)) {
+            writing.push(scope.spawn(move || {
+                thread::sleep(WRITE_INTERVAL * n);
+                or_exit(plan.requests(beside, writer, WRITE_INTERVAL * WRITERS))
+            }));
         }
         for moment in [plan.start, plan.end] {
             thread::sleep(moment.saturating_duration_since(Instant::now()));
             writeln!(io::stdout())?;
         }
-        for thread in threads {
-            let tally = thread.join().map_err(|_| "a client has panicked")?;
-            all.latencies.extend(tally.latencies);
-            all.completed += tally.completed;
-            all.retries += tally.retries;
-            all.added += tally.added;
-        }
-        Ok(())
+        Ok([Tally::of(threads)?, Tally::of(writing)?])
     })?;
     let describe = |tally: &mut Tally| {
         let (p99, Tally { completed, retries, added, .. }) = (tally.p99_ms(), tally);
         format!(r#"{{"completed":{completed},"retries":{retries},"added":{added},"p99_ms":{p99}}}"#)
     };
-    writeln!(io::stdout(), "[{},{}]", describe(&mut all), describe(&mut beside))?;
+    writeln!(io::stdout(), "[{},{}]", describe(&mut all), describe(&mut written))?;
     io::stdin().read_line(&mut String::new())?;
     Ok(())
 }

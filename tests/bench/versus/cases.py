@@ -24,7 +24,7 @@ class Case:
     # Ferrolite's statement that begins an interactive transaction.
     begin: str = ""
     pause_ms: float = 0
-    # A workload of which one more client sends 200 requests a second.
+    # A workload of which other clients send 200 requests a second.
     beside: str = ""
     is_hrana: bool = False
     # Between the nodes. Above 0, it runs only on three.

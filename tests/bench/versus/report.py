@@ -23,6 +23,8 @@ class Run(TypedDict):
 
 GROUPS = ("reads", "transactions", "inserts", "more")
 NODES = {1: "one node", 3: "three nodes"}
+# Of the 200 writes a second that were sent beside the reads.
+WRITES_MIN = 180
 COLUMNS = {"rate": "per second", "p99_ms": "p99, ms", "cpu_us": "CPU, µs", "memory_mb": "memory, MB"}
 
 
@@ -56,7 +58,9 @@ def table(runs: list[Run], other: str, group: str) -> str:
             low, high = (f"{ratios(rows, other)[end]:.2f}" for end in (0, -1))
             medians = (" / ".join(rounded(statistics.median(row["figures"][name][column] for row in rows)) for name in ("Ferrolite", other))
                        for column in COLUMNS)
-            lines.append([title, str(nodes), f"**{low}**" if low == high else f"**{low} - {high}**", *medians])
+            writes = min(statistics.median(row["figures"][name]["writes_beside"] for row in rows) for name in ("Ferrolite", other))
+            lines.append([title + f" (only {writes:.0f} writes/s)" * (0 < writes < WRITES_MIN), str(nodes),
+                          f"**{low}**" if low == high else f"**{low} - {high}**", *medians])
     head = [group, "nodes", "ratio", *COLUMNS.values()]
     return "\n".join("| " + " | ".join(cells) + " |" for cells in (head, ["---"] * len(head), *lines)) if lines else ""
 
