@@ -10,6 +10,7 @@ GREY, WIN, LOSS = "#757d88", "#2f8fdd", "#e0742a"
 LABELS, PANEL, LINE = 350, 260, 19
 # Pixels for a factor of 2, and the factor at which bars are cut off.
 OCTAVE, FACTOR_MAX = 45, 4
+TICKS = {0.25: "≤ 0.25", 0.5: "0.5", 1: "1", 2: "2", 4: "≥ 4"}
 
 
 def text(x: float, y: float, content: str, anchor: str = "start", weight: str = "normal") -> str:
@@ -44,7 +45,7 @@ def svg(runs: list[Run]) -> str:
     for nodes, middle in middles.items():
         parts += [text(middle, 40, NODES[nodes], "middle", "bold"), text(middle - 8, 60, "slower", "end"), text(middle + 8, 60, "faster"),
                   f'<path d="M{middle} 52V{y + 14}" stroke="{GREY}"/>',
-                  *(text(middle + offset(ratio), y + 26, f"{ratio:g}", "middle") for ratio in (0.25, 0.5, 1, 2, 4))]
+                  *(text(middle + offset(ratio), y + 26, tick, "middle") for ratio, tick in TICKS.items())]
     size = f'viewBox="0 0 {LABELS + 2 * PANEL} {y + 40}" width="{LABELS + 2 * PANEL}" height="{y + 40}"'
     return "\n".join([f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12" fill="{GREY}">',
                       f"<title>{html.escape(title)}</title>", *parts, "</svg>\n"])
