@@ -266,15 +266,11 @@ impl Record {
 
     /// Overwrites rows 1 and 12 inside the open transaction.
     pub fn write(&self, connection: &Connection) -> Result<(), Fatal> {
-        let overwrite = |row, bytes: &[u8]| {
-            connection
-                .overwrite_blob(c"sqlite_ferrolite", c"value", row, bytes)
-                .map_err(|error| Fatal::sqlite("writing the applied row", &error))
-        };
-        if self.has_digest() {
-            overwrite(ROW_DIGEST, &self.digest.encode())?;
-        }
-        overwrite(ROW_RECORD, &self.encode())
+        let rows = [(ROW_RECORD, &self.encode()[..]), (ROW_DIGEST, &self.digest.encode()[..])];
+        let rows = if self.has_digest() { &rows[..] } else { &rows[..1] };
+        connection
+            .overwrite_blobs(c"sqlite_ferrolite", c"value", rows)
+            .map_err(|error| Fatal::sqlite("writing the applied row", &error))
     }
 
     pub(crate) fn has_digest(&self) -> bool {

@@ -511,31 +511,36 @@ impl Connection {
         rowid: i64,
         bytes: &[u8],
     ) -> Result<(), SqliteError> {
-        let length = c_int::try_from(bytes.len()).expect("an overwrite is short");
-        let mut blob = ptr::null_mut();
+        self.overwrite_blobs(table, column, &[(rowid, bytes)])
+    }
+
+    /// The same for several rows.
+    pub(crate) fn overwrite_blobs(
+        &self,
+        table: &CStr,
+        column: &CStr,
+        rows: &[(i64, &[u8])],
+    ) -> Result<(), SqliteError> {
+        let (table, column) = (table.as_ptr(), column.as_ptr());
+        let mut blob = ptr::null_mut::<ffi::sqlite3_blob>();
         // SAFETY: the names end with NUL. The handle is closed on every path (it is allowed to
         // close NULL).
         unsafe {
-            let open = ffi::sqlite3_blob_open(
-                self.db,
-                c"main".as_ptr(),
-                table.as_ptr(),
-                column.as_ptr(),
-                rowid,
-                1,
-                &mut blob,
-            );
-            if open != ffi::SQLITE_OK {
-                let error = SqliteError::last(self.db, open);
-                ffi::sqlite3_blob_close(blob);
-                return Err(error);
-            }
-            let write = ffi::sqlite3_blob_write(blob, bytes.as_ptr().cast(), length, 0);
-            let result = if write == ffi::SQLITE_OK {
-                Ok(())
-            } else {
-                Err(SqliteError::last(self.db, write))
-            };
+            let result = rows.iter().try_for_each(|&(rowid, bytes)| {
+                let length = c_int::try_from(bytes.len()).expect("an overwrite is short");
+                let mut rc = match blob.is_null() {
+                    true => {
+                        let main = c"main".as_ptr();
+                        ffi::sqlite3_blob_open(self.db, main, table, column, rowid, 1, &mut blob)
+                    }
+                    // Opening compiles a statement, and this does not.
+                    false => ffi::sqlite3_blob_reopen(blob, rowid),
+                };
+                if rc == ffi::SQLITE_OK {
+                    rc = ffi::sqlite3_blob_write(blob, bytes.as_ptr().cast(), length, 0);
+                }
+                if rc == ffi::SQLITE_OK { Ok(()) } else { Err(SqliteError::last(self.db, rc)) }
+            });
             let close = ffi::sqlite3_blob_close(blob);
             if result.is_ok() && close != ffi::SQLITE_OK {
                 Err(SqliteError::last(self.db, close))
