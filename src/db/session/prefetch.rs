@@ -14,7 +14,9 @@ use crate::db::{Item, slow};
 use crate::sys::clock;
 use crate::sys::machine::threads::disk_read_bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::Mutex;
 use raft::{Index, LogId};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{Builder, JoinHandle};
@@ -23,7 +25,10 @@ use std::thread::{Builder, JoinHandle};
 const THREADS: usize = 8;
 /// SQLite compiles deep expressions on the stack. Pages are touched only when used.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
-const WAITING_MAX: usize = 1024;
+/// Waking a thread and beginning a layer cost more than trying an entry.
+const ENTRIES_PER_THREAD: usize = 4;
+/// It bounds the changed pages of a layer, and the age of its snapshot.
+const ENTRIES_PER_LAYER: usize = 16;
 
 /// Larger writes are left to the applier: trying them would cost more than their reads.
 const ENTRY_BYTES_MAX: usize = 16 * 1024;
@@ -35,12 +40,14 @@ const SAMPLE_ENTRIES: u64 = 128;
 const ENTRY_READ_BYTES_MIN: u64 = 2048;
 
 type Payload = Arc<[u8]>;
+type Waiting = Mutex<VecDeque<Payload>>;
 
 /// Belongs to the applier's thread.
 pub(crate) struct Prefetch {
     readers: Arc<Readers>,
-    /// Created with the first thread.
-    queue: Option<(Sender<Payload>, Receiver<Payload>)>,
+    waiting: Arc<Waiting>,
+    /// Each message wakes a thread. Created with the first one.
+    calls: Option<(Sender<()>, Receiver<()>)>,
     threads: Vec<JoinHandle<()>>,
     is_on: bool,
     /// The last entry of the last batch. The rest of a batch may come again.
@@ -55,7 +62,8 @@ impl Prefetch {
     pub fn new(readers: Arc<Readers>) -> Prefetch {
         Prefetch {
             readers,
-            queue: None,
+            waiting: Arc::default(),
+            calls: None,
             threads: Vec::new(),
             is_on: false,
             seen: Index(0),
@@ -79,7 +87,7 @@ impl Prefetch {
 
     /// The applier is done with the entries.
     pub fn end(&self) {
-        self.queue.iter().flat_map(|(_, waiting)| waiting.try_iter()).for_each(drop);
+        self.waiting.lock().clear();
     }
 
     fn sample(&mut self, entries: u64) {
@@ -92,20 +100,23 @@ impl Prefetch {
     }
 
     fn try_ahead(&mut self, entries: &[(LogId, Item)]) {
-        let (queue, waiting) = self.queue.get_or_insert_with(|| bounded(WAITING_MAX));
+        let small = entries.iter().filter_map(|(_, item)| match item {
+            Item::Encoded(payload) if payload.len() <= ENTRY_BYTES_MAX => Some(Arc::clone(payload)),
+            _ => None,
+        });
+        self.waiting.lock().extend(small);
+        let wanted = self.waiting.lock().len().div_ceil(ENTRIES_PER_THREAD).min(THREADS);
+        let (call, calls) = self.calls.get_or_insert_with(|| bounded(THREADS));
         self.threads.retain(|thread| !thread.is_finished());
-        for _ in self.threads.len()..entries.len().min(THREADS) {
-            let (readers, waiting) = (Arc::clone(&self.readers), waiting.clone());
-            let read_bytes = Arc::clone(&self.read_bytes);
+        for _ in self.threads.len()..wanted {
+            let (readers, calls) = (Arc::clone(&self.readers), calls.clone());
+            let (waiting, read_bytes) = (Arc::clone(&self.waiting), Arc::clone(&self.read_bytes));
             let thread = Builder::new().name("prefetch".into()).stack_size(STACK_BYTES);
-            self.threads.extend(thread.spawn(move || work(&readers, &waiting, &read_bytes)).ok());
+            let work = move || work(&readers, &calls, &waiting, &read_bytes);
+            self.threads.extend(thread.spawn(work).ok());
         }
-        for (_, item) in entries {
-            if let Item::Encoded(payload) = item
-                && payload.len() <= ENTRY_BYTES_MAX
-            {
-                let _ = queue.try_send(Arc::clone(payload));
-            }
+        for _ in calls.len()..wanted {
+            let _ = call.try_send(());
         }
     }
 }
@@ -114,25 +125,34 @@ impl Prefetch {
 impl Drop for Prefetch {
     fn drop(&mut self) {
         self.end();
-        self.queue = None;
+        self.calls = None;
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
 
-fn work(readers: &Arc<Readers>, waiting: &Receiver<Payload>, read_bytes: &AtomicU64) {
+fn work(readers: &Arc<Readers>, calls: &Receiver<()>, waiting: &Waiting, read_bytes: &AtomicU64) {
     WRITE_BYTES_MAX.set(STATEMENT_BYTES_MAX);
     slow::IS_MUTED.set(true);
-    let mut counted = 0;
-    while let Ok(payload) = waiting.recv_timeout(SPARE_TIME) {
-        try_entry(readers, &payload);
+    let (mut counted, next) = (0, || waiting.lock().pop_front());
+    while calls.recv_timeout(SPARE_TIME).is_ok() {
+        while try_entries(readers, std::iter::from_fn(next).take(ENTRIES_PER_LAYER)).is_some() {}
         let before = std::mem::replace(&mut counted, disk_read_bytes());
         read_bytes.fetch_add(counted - before, Ordering::Relaxed);
     }
     readers.layers().close_spares(clock::now());
 }
 
-/// Gives the number of statements that have run without an error.
-fn try_entry(readers: &Arc<Readers>, payload: &[u8]) -> usize {
+/// They share a layer, and so the upper pages of the B-trees. Gives the number of statements that
+/// have run without an error, or nothing if there was no entry.
+fn try_entries(readers: &Arc<Readers>, payloads: impl Iterator<Item = Payload>) -> Option<usize> {
+    let (mut layer, mut count) = (None, None);
+    for payload in payloads {
+        *count.get_or_insert(0) += try_entry(readers, &mut layer, &payload);
+    }
+    count
+}
+
+fn try_entry(readers: &Arc<Readers>, layer: &mut Option<OpenLayer>, payload: &[u8]) -> usize {
     let Ok(Command { action, seed, unix_time_us, .. }) = Command::decode(payload) else { return 0 };
     let statements: Vec<Statement> = match action {
         Action::Execute(request) | Action::Request(request) => request.statements,
@@ -143,7 +163,10 @@ fn try_entry(readers: &Arc<Readers>, payload: &[u8]) -> usize {
     let state = SessionState { is_native: true, ..SessionState::default() };
     let start =
         Start { state, seed, vm_steps_max: STEPS_MAX, time_us: unix_time_us, is_new: false };
-    let Ok(mut layer) = OpenLayer::begin_validation(readers, start) else { return 0 };
+    if !layer.as_mut().is_some_and(|layer| layer.begin_next(start)) {
+        *layer = OpenLayer::begin_validation(readers, start).ok();
+    }
+    let Some(layer) = layer else { return 0 };
     let writes = statements.iter().filter(|it| tokens::leading(&it.sql) == Leading::Dml);
     writes.map_while(|statement| layer.run(statement).ok()).filter(Result::is_ok).count()
 }
@@ -173,11 +196,20 @@ mod tests {
     fn only_small_changes_of_rows_are_tried() {
         let (node, readers) = node();
         WRITE_BYTES_MAX.set(STATEMENT_BYTES_MAX);
-        let tried = |sql: &[&str]| try_entry(&readers, &payload(sql));
+        let tried = |sql: &[&str]| try_entry(&readers, &mut None, &payload(sql));
         assert_eq!(tried(&["INSERT INTO t VALUES(1, 1)", "DROP TABLE t", "UPDATE t SET x = 2"]), 2);
         assert_eq!(tried(&["INSERT INTO t VALUES(1, hex(zeroblob(4000000)))"]), 0);
         let endless = "INSERT INTO t(x) WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT n FROM c";
         assert_eq!(tried(&[endless]), 0);
+        assert_eq!(node.integer("SELECT count(*) FROM t"), 0);
+    }
+
+    #[test]
+    fn entries_share_a_layer_also_after_a_failure() {
+        let (node, readers) = node();
+        let sql = ["(1, 1)", "(1, 2)", "(2, 3)"].map(|row| format!("INSERT INTO t VALUES{row}"));
+        assert_eq!(try_entries(&readers, sql.iter().map(|sql| payload(&[sql]))), Some(2));
+        assert_eq!(try_entries(&readers, std::iter::empty()), None);
         assert_eq!(node.integer("SELECT count(*) FROM t"), 0);
     }
 
@@ -191,14 +223,14 @@ mod tests {
                 let id = LogId { term: Term(1), index: Index(index) };
                 (id, Item::Encoded(payload(&["INSERT INTO t(x) VALUES(1)"])))
             };
-            let entries: Vec<_> = (first..first + 20).map(entry).collect();
+            let entries: Vec<_> = (first..first + 40).map(entry).collect();
             prefetch.try_ahead(&entries);
             node.writer.apply_batch(&entries).unwrap();
             prefetch.end();
         }
         assert_eq!(prefetch.threads.len(), THREADS);
         drop(prefetch);
-        assert_eq!(node.integer("SELECT count(*) + max(id) FROM t"), 800);
+        assert_eq!(node.integer("SELECT count(*) + max(id) FROM t"), 1600);
     }
 
     #[test]
