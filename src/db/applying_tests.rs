@@ -229,3 +229,22 @@ fn inner_steps_and_many_short_statements_are_cancelled_alike_on_all_replicas_fro
 fn an_ordinary_bulk_request_needs_no_decision() {
     assert_eq!(lead(&mut replica(Level::FIFTH), &transaction(&[BEFORE; 4000])).1, []);
 }
+
+#[test]
+fn pages_that_are_written_before_the_log_is_durable_are_not_seen() {
+    use super::sqlite::{Access, Connection, bytes_written};
+    let (mut early, mut late) = (replica(Level::NEWEST), replica(Level::NEWEST));
+    let entries = entries(&early, vec![execute(&["INSERT INTO t(n) VALUES(zeroblob(200000))"])]);
+    let reader = Connection::open(&early.scratch.file(), Access::ReadOnly, None).unwrap();
+    let rows = || reader.query_integer("SELECT count(*) FROM t").unwrap();
+    let before = bytes_written();
+    let wait = || {
+        assert!(bytes_written() - before > 100_000);
+        assert_eq!(rows(), Some(1));
+    };
+    early.writer.expect_wait(true);
+    let outcomes = early.writer.apply_batch_when(&entries, &wait).unwrap();
+    assert_eq!(rows(), Some(2));
+    assert_eq!(outcomes, late.writer.apply_batch(&entries).unwrap());
+    assert!(early.writer.digests().eq(late.writer.digests()));
+}

@@ -232,6 +232,12 @@ impl Writer {
         Ok(outcomes)
     }
 
+    /// Says whether the next commit will have to wait for the log. If so, it first writes its pages
+    /// to the WAL, where nobody sees them yet, and has little left to do afterwards.
+    pub(crate) fn expect_wait(&mut self, is_expected: bool) {
+        self.applier.expects_wait = is_expected;
+    }
+
     /// Undoes what a failed call has left uncommitted, so that the database can be replaced.
     pub(crate) fn abandon_transaction(&mut self) {
         // SQLite may have rolled back already, and the observers are not used again.

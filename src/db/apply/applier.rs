@@ -55,6 +55,8 @@ pub struct Applier {
     pub deviation: Option<Index>,
     /// See [`Writer::digests`](crate::db::Writer::digests).
     pub(crate) digests: Vec<(LogId, Digest)>,
+    /// See [`Writer::expect_wait`](crate::db::Writer::expect_wait).
+    pub(crate) expects_wait: bool,
     /// This entry is known to need transactions of its own.
     pub(super) needs_alone: Option<LogId>,
     /// Foreign keys of a client's table point to our own table; see
@@ -276,6 +278,7 @@ impl Applier {
             extensions,
             deviation: None,
             digests: Vec::new(),
+            expects_wait: false,
             needs_alone: None,
             own_table_is_parent: connection
                 .query_integer(names_own_table.as_str())
@@ -453,6 +456,10 @@ impl Applier {
         let before = self.save_counters();
         self.with_foreign_keys_off(|applier| applier.observers.committing(&applier.connection))?;
         self.restore_counters(&before);
+        if std::mem::take(&mut self.expects_wait) {
+            // The page of the record remains for the frame that commits.
+            self.connection.flush_cache().map_err(|error| Fatal::sqlite(doing, &error))?;
+        }
         self.record.write(&self.connection)?;
         wait();
         if let Some(text) = try_run(&mut self.statements.commit, doing)? {

@@ -219,6 +219,7 @@ impl Applier {
         // if a log waits too long, the leader loses its leadership. Clients wait for the leader's
         // applier, so only followers pause.
         pace(!self.state.raft.is_leader.load(Ordering::Acquire));
+        self.writer.expect_wait(!self.state.gate.is_open());
         let supervised = Supervised::by(&self.state.applying);
         let outcomes = self.writer.apply_batch_when(items, await_log);
         drop(supervised);
