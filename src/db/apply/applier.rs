@@ -119,6 +119,9 @@ struct TransactionStatements {
     savepoint: PreparedStatement,
     release: PreparedStatement,
     rollback_to: PreparedStatement,
+    /// They set and release the client's first savepoint, which stands for its transaction.
+    client_begin: PreparedStatement,
+    client_commit: PreparedStatement,
     /// Changes no row, which makes `changes()` 0.
     reset_changes: PreparedStatement,
 }
@@ -133,6 +136,8 @@ impl TransactionStatements {
             savepoint: prepare("SAVEPOINT entry")?,
             release: prepare("RELEASE entry")?,
             rollback_to: prepare("ROLLBACK TO entry")?,
+            client_begin: prepare("SAVEPOINT client_0")?,
+            client_commit: prepare("RELEASE client_0")?,
             reset_changes: prepare(&format!(
                 "UPDATE {} SET id = id WHERE 0",
                 authorizer::RESERVED_TABLE
@@ -544,8 +549,12 @@ impl Applier {
             SavepointStep::Release => "RELEASE",
             SavepointStep::RollBackTo => "ROLLBACK TO",
         };
-        let moved = self.connection.execute(&format!("{verb} client_{number}"));
-        let refused = refusal("moving between savepoints", moved)?;
+        let doing = "moving between savepoints";
+        let refused = match (step, number) {
+            (SavepointStep::Set, 0) => try_run(&mut self.statements.client_begin, doing)?,
+            (SavepointStep::Release, 0) => try_run(&mut self.statements.client_commit, doing)?,
+            _ => refusal(doing, self.connection.execute(&format!("{verb} client_{number}")))?,
+        };
         self.connection.set_last_insert_rowid(rowid);
         if refused.is_none() {
             match step {
