@@ -31,6 +31,7 @@ pub(crate) enum Kind {
     IdleTransaction,
     /// A transaction that has asked for the write lock.
     AwaitsLock,
+    AwaitsStatementLock,
     /// Its COMMIT has been sent, and is registered as a write.
     Committing,
     /// The leader validates a commit, which the node of its client lists as a write.
@@ -106,7 +107,8 @@ struct Slot {
     is_cancelled: Arc<AtomicBool>,
     write: Option<WriteRef>,
     lock: Option<u64>,
-    release_lock: Option<Box<dyn FnOnce() + Send>>,
+    /// They free the write lock, and the locks of hot statements.
+    releasers: [Option<Box<dyn FnOnce() + Send>>; 2],
 }
 
 /// A registration, until it is dropped.
@@ -233,9 +235,9 @@ impl Registry {
             return Found::Write(slot.write.clone());
         }
         slot.is_cancelled.store(true, Ordering::Relaxed);
-        let release_lock = slot.release_lock.take();
+        let releasers = std::mem::take(&mut slot.releasers);
         drop(state);
-        release_lock.into_iter().for_each(|release| release());
+        releasers.into_iter().flatten().for_each(|release| release());
         Found::Cancelled
     }
 }
@@ -261,6 +263,7 @@ impl Slot {
                 | Kind::Write
                 | Kind::Transaction
                 | Kind::AwaitsLock
+                | Kind::AwaitsStatementLock
                 | Kind::Validation => true,
                 // It only waits to give its client the error.
                 Kind::IdleTransaction => !self.is_cancelled.load(Ordering::Relaxed),
@@ -325,7 +328,15 @@ impl Activity {
     pub fn locks(&self, id: u64, release: impl FnOnce() + Send + 'static) {
         self.update(|slot| {
             (slot.kind, slot.lock) = (Kind::AwaitsLock, Some(id));
-            slot.release_lock = Some(Box::new(release));
+            slot.releasers[0] = Some(Box::new(release));
+        });
+    }
+
+    /// The same for the lock of a hot statement.
+    pub fn locks_statement(&self, release: impl FnOnce() + Send + 'static) {
+        self.update(|slot| {
+            slot.kind = Kind::AwaitsStatementLock;
+            slot.releasers[1] = Some(Box::new(release));
         });
     }
 
@@ -343,7 +354,7 @@ impl Drop for Activity {
     fn drop(&mut self) {
         let state = &mut *self.registry.state.lock();
         let slot = &mut state.slots[self.at];
-        (slot.since, slot.release_lock) = (None, None);
+        (slot.since, slot.releasers) = (None, [None, None]);
         state.free.push(self.at);
         if state.free.len() > SLOTS_KEPT && state.free.len() == state.slots.len() {
             (state.slots, state.free) = (Vec::new(), Vec::new());

@@ -44,7 +44,9 @@ pub(super) fn operation(
         Call::StepDown { .. } => Some(Operation::StepDown),
         Call::Write(write) => Some(write_operation(write)?),
         Call::ReadIndex { purpose, .. } => Some((*purpose).into()),
-        Call::Turn { .. } | Call::HoldWriteLock { .. } => Some(Operation::Execute),
+        Call::Turn { .. } | Call::HoldWriteLock { .. } | Call::StatementLock { .. } => {
+            Some(Operation::Execute)
+        }
         Call::Verify { .. } => Some(Operation::Verify),
     })
 }

@@ -1,8 +1,11 @@
 //! The statements over which this node's transactions conflict. Any thread.
 //!
-//! A statement that keeps losing is hot for a while: concurrent transactions take the write lock
-//! before they run it, so that nobody starves. That is only advice, because the leader validates
-//! every commit. Statements are counted by their shape, which is their text without its values.
+//! A statement that has lost is hot for a while: concurrent transactions take its lock before they
+//! run it. If it keeps losing nevertheless, it starves, and they take the write lock too. That is
+//! only advice, because the leader validates every commit.
+//!
+//! A statement's shape is its text without its values. Its context is the shape of the first
+//! statement of its transaction, which tells most transactions that only read from those that lose.
 
 use crate::command::Statement;
 use crate::db::tokens::{Token, Tokens};
@@ -12,18 +15,23 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::{Duration, Instant};
 
-/// A statement is hot after so many losses with the same values, each soon after the one before.
-const LOSSES_MAX: u32 = 3;
-/// Some values differ in each retry, such as a time. So the shape as a whole and each single value
-/// have a score too: a loss adds to it, a commit takes 1 away, and at the maximum they are hot.
+/// A loss adds this to a score, and a commit takes 1 away.
 const LOSS_SCORE: u32 = 4;
-const SCORE_MAX: u32 = 6 * LOSS_SCORE;
+/// For a statement with all its values.
+const EXACT: Limits = Limits { hot: LOSS_SCORE, starving: 4 * LOSS_SCORE };
+/// Some values differ in each retry, such as a time. So the shape as a whole and each single value
+/// have a score too.
+const PARTIAL: Limits = Limits { hot: 3 * LOSS_SCORE, starving: 9 * LOSS_SCORE };
 const SCORED_VALUES_MAX: usize = 8;
-/// What "soon" means, and how long a statement stays hot: this time for a client's pause, and some
-/// times that of the transaction, whose retries may go to other nodes first.
+/// How long a score lasts: this time for a client's pause, and some times that of the transaction,
+/// whose retries may go to other nodes first.
 const PAUSE: Duration = Duration::from_secs(2);
 const DURATIONS: u32 = 8;
 const HOT_MAX: Duration = Duration::from_secs(120);
+/// See [`Heat::grace`]: this time, and twice that of the transaction.
+const GRACE: Duration = Duration::from_millis(100);
+/// See [`Conflicts::are_rare`].
+const WINS_MIN: u32 = 100;
 
 const STREAKS_MAX: usize = 1024;
 const SHAPES_MAX: usize = 50;
@@ -37,16 +45,52 @@ struct State {
     /// By the hashes of [`Keys`].
     streaks: BTreeMap<u64, Streak>,
     shapes: BTreeMap<String, Shape>,
-    /// Later, nothing is hot, and there is no streak.
+    /// Later, there is no streak.
     hot_until: Option<Instant>,
-    streaks_until: Option<Instant>,
+    /// Commits since the last loss.
+    wins: u32,
 }
 
-/// Losses in quick succession, or their score.
+/// The scores from which on a statement is hot, and starves.
+#[derive(Clone, Copy)]
+struct Limits {
+    hot: u32,
+    starving: u32,
+}
+
+/// Losses in quick succession.
 #[derive(Clone, Copy)]
 struct Streak {
-    count: u32,
+    score: u32,
     until: Instant,
+    starves_until: Instant,
+    /// Of the longest transaction that has lost.
+    duration: Duration,
+}
+
+/// What is known of a statement that has a streak.
+pub(crate) struct Heat {
+    pub keys: Keys,
+    /// `None`: it is not hot. A transaction that does not write within this time is unlike those
+    /// that have lost.
+    pub grace: Option<Duration>,
+    pub is_starving: bool,
+}
+
+/// A transaction that has committed or lost.
+pub(crate) struct Attempt<'a> {
+    pub context: u64,
+    /// The locks that it has asked for, and whether another transaction had each.
+    pub asked: &'a BTreeMap<u64, bool>,
+    /// Without its waits for locks.
+    pub duration: Duration,
+    pub now: Instant,
+}
+
+impl Attempt<'_> {
+    fn hot_time(&self) -> Duration {
+        (PAUSE + self.duration.saturating_mul(DURATIONS)).min(HOT_MAX)
+    }
 }
 
 struct Shape {
@@ -57,13 +101,15 @@ struct Shape {
 }
 
 /// What a statement is counted under.
-struct Keys {
+pub(crate) struct Keys {
     /// The start of its text, without comments, and with `?` for each literal.
     shape: String,
-    /// Its text with all parameters.
+    /// Its text with all parameters. Nodes that hash differently only miss each other's locks.
+    pub lock: u64,
+    /// The same in its context.
     exact: u64,
-    /// Its shape, and its shape with each of its first values.
-    scored: Vec<u64>,
+    /// Its shape, and its shape with each of its first values, in its context.
+    partial: Vec<u64>,
 }
 
 fn hash(value: impl Hash) -> u64 {
@@ -71,7 +117,12 @@ fn hash(value: impl Hash) -> u64 {
 }
 
 impl Keys {
-    fn of(statement: &Statement) -> Keys {
+    /// The context of the statements of a transaction that begins with `first`.
+    pub fn context(first: &Statement) -> u64 {
+        hash(split_literals(&first.sql).0)
+    }
+
+    fn of(statement: &Statement, context: u64) -> Keys {
         use crate::command::Value::{Blob, Integer, Null, Real, Text};
         let (shape, literals) = split_literals(&statement.sql);
         let parameters = statement.parameters.iter().map(|parameter| match &parameter.value {
@@ -81,16 +132,22 @@ impl Keys {
             Text(bytes) | Blob(bytes) => hash(bytes),
         });
         let values: Vec<u64> = parameters.chain(literals.into_iter().map(hash)).collect();
-        let of_shape = hash(&shape);
+        let of_shape = hash((&shape, context));
         let of_values = values.iter().take(SCORED_VALUES_MAX).enumerate();
-        let scored = of_values.map(|value| hash((of_shape, value))).chain([of_shape]).collect();
-        Keys { shape, exact: hash((&statement.sql, &values)), scored }
+        let partial = of_values.map(|value| hash((of_shape, value))).chain([of_shape]).collect();
+        let lock = hash((&statement.sql, &values));
+        Keys { shape, lock, exact: hash((lock, context)), partial }
+    }
+
+    fn all(&self) -> impl Iterator<Item = (u64, Limits)> {
+        [(self.exact, EXACT)].into_iter().chain(self.partial.iter().map(|key| (*key, PARTIAL)))
     }
 }
 
 /// The shape of a text, and its literals.
 fn split_literals(sql: &str) -> (String, Vec<&str>) {
-    let (mut tokens, mut shape, mut literals) = (Tokens::new(sql), String::new(), Vec::new());
+    let (mut tokens, mut literals) = (Tokens::new(sql), Vec::new());
+    let mut shape = String::with_capacity(sql.len().min(SHAPE_BYTES_MAX));
     let mut start = sql;
     while shape.len() < SHAPE_BYTES_MAX
         && let Some(token) = tokens.next()
@@ -126,66 +183,99 @@ fn evict<K: Ord + Clone, V>(map: &mut BTreeMap<K, V>, key: &K, max: usize, end: 
 }
 
 impl State {
-    /// Gives the count of the streak.
-    fn extend(&mut self, key: u64, more: u32, now: Instant, until: Instant) -> u32 {
-        evict(&mut self.streaks, &key, STREAKS_MAX, |it| it.until);
-        let streak = self.streaks.entry(key).or_insert(Streak { count: 0, until });
-        let earlier = if now < streak.until { streak.count } else { 0 };
-        *streak = Streak { count: earlier.saturating_add(more), until: until.max(streak.until) };
-        streak.count
+    fn streak(&mut self, key: u64, now: Instant) -> Option<&mut Streak> {
+        self.streaks.get_mut(&key).filter(|streak| now < streak.until)
     }
 
-    fn has_reached(&self, key: u64, count: u32, now: Instant) -> bool {
-        self.streaks.get(&key).is_some_and(|streak| streak.count >= count && now < streak.until)
+    /// Lets a streak last until then, or begins one.
+    fn extend(&mut self, key: u64, now: Instant, until: Instant) -> &mut Streak {
+        if self.streak(key, now).is_none() {
+            evict(&mut self.streaks, &key, STREAKS_MAX, |it| it.until);
+            let new = Streak { score: 0, until, starves_until: now, duration: Duration::ZERO };
+            self.streaks.insert(key, new);
+        }
+        let streak = self.streaks.get_mut(&key).expect("it is there");
+        streak.until = streak.until.max(until);
+        streak
+    }
+
+    fn note_hot(&mut self, shape: &str, until: Instant) {
+        self.hot_until = self.hot_until.max(Some(until));
+        if let Some(shape) = self.shapes.get_mut(shape) {
+            shape.hot_until = shape.hot_until.max(until);
+        }
     }
 }
 
 impl Conflicts {
-    /// A transaction that took `duration` has lost over this statement. With `needs_lock`, it
-    /// cannot win without the write lock.
-    pub fn lose(&self, statement: &Statement, needs_lock: bool, duration: Duration, now: Instant) {
-        let Keys { shape, exact, scored } = Keys::of(statement);
-        let until = now + (PAUSE + duration.saturating_mul(DURATIONS)).min(HOT_MAX);
+    /// A transaction has lost over this statement. With `needs_write_lock`, nothing else can help.
+    pub fn lose(&self, statement: &Statement, needs_write_lock: bool, attempt: &Attempt<'_>) {
+        let (keys, now) = (Keys::of(statement, attempt.context), attempt.now);
+        let (until, was_locked) =
+            (now + attempt.hot_time(), attempt.asked.contains_key(&keys.lock));
         let state = &mut *self.0.lock();
-        let losses = state.extend(exact, if needs_lock { LOSSES_MAX } else { 1 }, now, until);
-        let mut is_hot = losses >= LOSSES_MAX;
-        // One hot row must not make the statement hot for all other rows.
-        for key in scored.into_iter().filter(|_| losses == 1) {
-            is_hot |= state.extend(key, LOSS_SCORE, now, until) >= SCORE_MAX;
-        }
-        evict(&mut state.shapes, &shape, SHAPES_MAX, |it| it.last);
+        state.wins = 0;
+        evict(&mut state.shapes, &keys.shape, SHAPES_MAX, |it| it.last);
         let new = Shape { conflicts: 0, last: now, hot_until: now };
-        let shape = state.shapes.entry(shape).or_insert(new);
+        let shape = state.shapes.entry(keys.shape.clone()).or_insert(new);
         (shape.conflicts, shape.last) = (shape.conflicts + 1, now);
-        if is_hot {
-            shape.hot_until = shape.hot_until.max(until);
-            state.hot_until = state.hot_until.max(Some(until));
-        }
-        state.streaks_until = state.streaks_until.max(Some(until));
-    }
-
-    /// Whether [`Conflicts::win`] has any effect now.
-    pub fn has_streaks(&self, now: Instant) -> bool {
-        self.0.lock().streaks_until > Some(now)
-    }
-
-    /// A transaction with this statement has committed without the write lock.
-    pub fn win(&self, statement: &Statement) {
-        let (keys, mut state) = (Keys::of(statement), self.0.lock());
-        for key in keys.scored {
-            if let Some(streak) = state.streaks.get_mut(&key).filter(|it| it.count < SCORE_MAX) {
-                streak.count = streak.count.saturating_sub(1);
+        state.note_hot(&keys.shape, until);
+        // One hot row must not make the statement hot for all other rows.
+        let is_known = needs_write_lock || state.streak(keys.exact, now).is_some();
+        for (key, limits) in keys.all().take(if is_known { 1 } else { usize::MAX }) {
+            let streak = state.extend(key, now, until);
+            streak.duration = streak.duration.max(attempt.duration);
+            // Only a loss in spite of the statement's lock shows that the lock does not help.
+            let max = if was_locked { limits.starving } else { limits.hot.max(streak.score) };
+            streak.score = (streak.score + LOSS_SCORE).min(max);
+            if needs_write_lock || streak.score == limits.starving {
+                // Afterwards the statement's own lock gets another chance.
+                (streak.score, streak.starves_until) = (limits.hot, until);
+                state.extend(key, now, until + PAUSE);
+                state.note_hot(&keys.shape, until + PAUSE);
             }
         }
     }
 
-    pub fn is_hot(&self, statement: &Statement, now: Instant) -> bool {
-        if self.0.lock().hot_until <= Some(now) {
-            return false;
+    /// Whether so many transactions in a row have committed that it does not pay to look for a
+    /// conflict before the commit.
+    pub fn are_rare(&self) -> bool {
+        self.0.lock().wins >= WINS_MIN
+    }
+
+    /// A transaction with these statements has committed without the write lock.
+    pub fn win<'a>(&self, statements: impl Iterator<Item = &'a Keys>, attempt: &Attempt<'_>) {
+        let (state, now) = (&mut *self.0.lock(), attempt.now);
+        state.wins = state.wins.saturating_add(1);
+        for keys in statements {
+            // The lock has prevented a conflict, so what made the statement hot must last.
+            let was_contended = attempt.asked.get(&keys.lock) == Some(&true);
+            let is_known = state.streak(keys.exact, now).is_some();
+            for (key, limits) in keys.all() {
+                let Some(streak) = state.streak(key, now) else { continue };
+                let is_hot = streak.score >= limits.hot;
+                streak.score -= u32::from(streak.score != 0 && streak.score != limits.hot);
+                if is_hot && was_contended && (key == keys.exact || !is_known) {
+                    state.extend(key, now, now + attempt.hot_time());
+                    state.note_hot(&keys.shape, now + attempt.hot_time());
+                }
+            }
         }
-        let (keys, state) = (Keys::of(statement), self.0.lock());
-        state.has_reached(keys.exact, LOSSES_MAX, now)
-            || keys.scored.into_iter().any(|key| state.has_reached(key, SCORE_MAX, now))
+    }
+
+    /// `None`: the statement has no streak, so [`Conflicts::win`] need not hear of it.
+    pub fn heat(&self, statement: &Statement, context: u64, now: Instant) -> Option<Heat> {
+        if self.0.lock().hot_until <= Some(now) {
+            return None;
+        }
+        let (keys, mut state) = (Keys::of(statement, context), self.0.lock());
+        let streaks = keys.all().filter_map(|(key, limits)| {
+            let streak = state.streak(key, now)?;
+            let grace = (streak.score >= limits.hot).then(|| GRACE + 2 * streak.duration);
+            Some((now < streak.starves_until, grace))
+        });
+        let (is_starving, grace) = streaks.max()?;
+        Some(Heat { keys, grace, is_starving })
     }
 
     /// The shapes that have conflicted last, as `/db/activity` lists them.
@@ -212,61 +302,132 @@ mod tests {
         assert_eq!(shape(&"ä".repeat(999)).len(), SHAPE_BYTES_MAX);
     }
 
-    #[test]
-    fn a_row_that_keeps_losing_is_hot_for_a_while_and_other_rows_are_not() {
-        let (conflicts, start) = (Conflicts::default(), Instant::now());
-        let at = |seconds| start + Duration::from_secs(seconds);
-        for second in [0, 3, 6, 7, 8] {
-            assert!(!conflicts.is_hot(&read(1), at(second)));
-            conflicts.win(&read(1));
-            conflicts.lose(&read(1), false, Duration::ZERO, at(second));
+    /// Runs transactions of one statement each, which take the locks that it asks for.
+    struct Node {
+        conflicts: Conflicts,
+        now: Instant,
+    }
+
+    impl Node {
+        fn new() -> Node {
+            Node { conflicts: Conflicts::default(), now: Instant::now() }
         }
-        (0..20).for_each(|_| conflicts.lose(&read(1), false, Duration::ZERO, at(8)));
-        assert!(conflicts.is_hot(&read(1), at(9)) && !conflicts.is_hot(&read(2), at(9)));
+
+        /// `None`: cold. `Some(true)`: starving.
+        fn heat(&self, statement: &Statement) -> Option<bool> {
+            let heat = self.conflicts.heat(statement, 0, self.now)?;
+            heat.grace.map(|_| heat.is_starving)
+        }
+
+        fn end(&self, statement: &Statement, was_contended: bool, end: impl Fn(&Attempt<'_>)) {
+            let lock = self.heat(statement).map(|_| Keys::of(statement, 0).lock);
+            let asked = lock.map(|lock| (lock, was_contended)).into_iter().collect();
+            end(&Attempt { context: 0, asked: &asked, duration: Duration::ZERO, now: self.now });
+        }
+
+        fn lose(&self, statement: &Statement) {
+            self.end(statement, false, |attempt| self.conflicts.lose(statement, false, attempt));
+        }
+
+        fn win(&self, statement: &Statement, was_contended: bool) {
+            let keys = [Keys::of(statement, 0)];
+            self.end(statement, was_contended, |attempt| self.conflicts.win(keys.iter(), attempt));
+        }
+    }
+
+    #[test]
+    fn a_row_that_has_lost_is_hot_while_its_lock_is_contended_and_other_rows_are_not() {
+        let mut node = Node::new();
+        assert_eq!(node.heat(&read(1)), None);
+        let asked = &BTreeMap::new();
+        let unlocked = Attempt { context: 0, asked, duration: Duration::ZERO, now: node.now };
+        (0..25).for_each(|_| node.conflicts.lose(&read(1), false, &unlocked));
+        assert!(node.conflicts.heat(&read(1), 1, node.now).is_none(), "another context");
+        for was_contended in [true, true, true, false] {
+            node.now += PAUSE * 3 / 4;
+            assert_eq!((node.heat(&read(1)), node.heat(&read(2))), (Some(false), None));
+            node.win(&read(1), was_contended);
+        }
         let listed =
             json!({"sql": "SELECT n FROM t WHERE id = ?", "count": 25, "takes_lock": true});
-        assert_eq!(conflicts.list(at(9)), [listed]);
-        assert!(
-            !conflicts.is_hot(&read(1), at(10)) && conflicts.list(at(10))[0]["takes_lock"] == false
-        );
+        assert_eq!(node.conflicts.list(node.now), [listed]);
+        node.now += PAUSE / 4;
+        assert_eq!(node.heat(&read(1)), None);
+        assert_eq!(node.conflicts.list(node.now)[0]["takes_lock"], false);
+    }
+
+    #[test]
+    fn a_statement_that_keeps_losing_with_its_lock_starves_for_a_while() {
+        let mut node = Node::new();
+        for heat in [None, Some(false), Some(false), Some(false)] {
+            assert_eq!(node.heat(&read(1)), heat);
+            node.lose(&read(1));
+        }
+        for heat in [Some(true), Some(false), None] {
+            assert_eq!((node.heat(&read(1)), node.heat(&read(2))), (heat, None));
+            node.now += PAUSE;
+        }
+    }
+
+    #[test]
+    fn a_statement_that_mostly_wins_with_its_lock_does_not_starve() {
+        let node = Node::new();
+        for _ in 0..50 {
+            node.lose(&read(1));
+            (0..4).for_each(|_| node.win(&read(1), true));
+        }
+        assert_eq!(node.heat(&read(1)), Some(false));
     }
 
     #[test]
     fn a_statement_that_mostly_loses_is_hot_with_all_values_and_one_that_mostly_wins_is_not() {
-        for (wins, is_hot) in [(1, true), (4, false)] {
-            let (conflicts, now) = (Conflicts::default(), Instant::now());
-            for id in 0..50 {
-                conflicts.lose(&read(id), false, Duration::ZERO, now);
-                (0..wins).for_each(|_| conflicts.win(&read(id)));
+        for (wins, heat) in [(1, Some(false)), (4, None)] {
+            let node = Node::new();
+            for id in 0..8 {
+                node.lose(&read(id));
+                (0..wins).for_each(|_| node.win(&read(id), false));
             }
-            assert_eq!(conflicts.is_hot(&read(99), now), is_hot);
+            assert_eq!(node.heat(&read(99)), heat);
         }
     }
 
     #[test]
-    fn a_row_gets_hot_although_another_value_differs_in_each_retry() {
-        let (conflicts, now) = (Conflicts::default(), Instant::now());
+    fn a_row_starves_although_another_value_differs_in_each_retry() {
+        let node = Node::new();
         let read = |id: u32, time: u32| Statement {
             sql: format!("SELECT n FROM t WHERE id = {id} AND expires > {time} LIMIT 1"),
             parameters: Vec::new(),
         };
-        for time in 0..6 {
-            assert!(!conflicts.is_hot(&read(1, time), now));
-            conflicts.lose(&read(1, time), false, Duration::ZERO, now);
-            (2..50).for_each(|id| conflicts.win(&read(id, time)));
+        for time in 0..9 {
+            assert_eq!(node.heat(&read(1, time)), (time >= 3).then_some(false));
+            node.lose(&read(1, time));
+            (2..50).for_each(|id| node.win(&read(id, time), false));
         }
-        assert!(conflicts.is_hot(&read(1, 6), now) && !conflicts.is_hot(&read(2, 6), now));
+        assert_eq!((node.heat(&read(1, 9)), node.heat(&read(2, 9))), (Some(true), None));
+    }
+
+    #[test]
+    fn conflicts_are_rare_after_many_commits_in_a_row() {
+        let node = Node::new();
+        (1..WINS_MIN).for_each(|id| node.win(&read(id), false));
+        assert!(!node.conflicts.are_rare());
+        node.win(&read(0), false);
+        assert!(node.conflicts.are_rare());
+        node.lose(&read(0));
+        assert!(!node.conflicts.are_rare());
     }
 
     #[test]
     fn the_memory_is_bounded() {
-        let (conflicts, now) = (Conflicts::default(), Instant::now());
+        let (node, asked) = (Node::new(), &BTreeMap::new());
         for id in 0..1100 {
             let statement = Statement { sql: format!("DELETE FROM t{id}"), parameters: Vec::new() };
-            conflicts.lose(&statement, true, Duration::from_millis(id), now);
-            assert!(conflicts.is_hot(&statement, now));
+            let duration = Duration::from_millis(id);
+            let attempt = Attempt { context: 0, asked, duration, now: node.now };
+            node.conflicts.lose(&statement, true, &attempt);
+            assert_eq!(node.heat(&statement), Some(true));
         }
-        assert_eq!(conflicts.list(now).len(), SHAPES_MAX);
-        assert_eq!(conflicts.0.lock().streaks.len(), STREAKS_MAX);
+        assert_eq!(node.conflicts.list(node.now).len(), SHAPES_MAX);
+        assert_eq!(node.conflicts.0.lock().streaks.len(), STREAKS_MAX);
     }
 }

@@ -5,6 +5,7 @@
 //! that it knows. Before anything else, this node checks whether the clients in whose name the call
 //! is made may do it.
 
+use super::machine::lock_table::Pass;
 use super::machine::read::check_ready;
 use super::{Coordinator, Error, ReportStatus, access, log_fetch, readiness};
 use crate::activity::{Client, Kind};
@@ -111,6 +112,15 @@ impl Service for Inbound {
                 let Some((node, reply)) = self.coordinator.leading(reply) else { return };
                 node.hold_write_lock(id);
                 reply.send(CallAnswer::Done);
+            }
+            Call::StatementLock { id, step } => {
+                let Some((node, reply)) = self.coordinator.leading(reply) else { return };
+                let node = node.clone();
+                let passed = Box::new(move |Pass { index, was_contended }| {
+                    let term = node.term();
+                    reply.send(CallAnswer::StatementLock { term, index, was_contended });
+                });
+                self.coordinator.lock_statement_here(id, step, passed);
             }
             Call::Stream(request) => {
                 self.coordinator.stream_for_peer(call.callers.as_slice(), request, reply)

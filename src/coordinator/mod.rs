@@ -26,6 +26,7 @@ mod leader;
 mod leaderless;
 mod links;
 pub mod load;
+mod lock_queue;
 mod log_fetch;
 mod machine;
 pub mod options;
@@ -37,6 +38,7 @@ pub(crate) mod relay;
 mod restart;
 mod session;
 pub mod space;
+mod statement_locks;
 pub mod status;
 mod submit;
 mod temporary_tables;
@@ -178,6 +180,8 @@ pub struct Coordinator {
     watches_leader: Once,
     lag: readiness::Lag,
     conflicts: conflicts::Conflicts,
+    lock_queue: lock_queue::LockQueue,
+    statement_locks: statement_locks::StatementLocks,
     /// When a client of this node last received a whole backup.
     last_backup: Mutex<Option<SystemTime>>,
     /// For continuations, which outlive the call that made them.
@@ -209,6 +213,8 @@ impl Coordinator {
             watches_leader: Once::new(),
             lag: readiness::Lag::default(),
             conflicts: Default::default(),
+            lock_queue: Default::default(),
+            statement_locks: Default::default(),
             last_backup: Mutex::default(),
             me: me.clone(),
         })

@@ -9,7 +9,7 @@ use crate::command::Extensions;
 use raft::{ClusterId, Incarnation, Index, LogId, Membership, NodeId, Term};
 use std::time::Duration;
 
-pub(crate) use super::session_call::{ANY_LOCK_HOLDER, ReadCall, WriteLockStep};
+pub(crate) use super::session_call::{ANY_LOCK_HOLDER, ReadCall, StatementLockStep, WriteLockStep};
 #[doc(hidden)]
 pub use crate::released::net::call::*;
 
@@ -88,6 +88,8 @@ pub enum Call {
     /// Renews the write lock of a migration, which gives way to no write until its next renewal.
     /// From feature level 4 on.
     HoldWriteLock { id: u64 },
+    /// About the locks of a transaction's hot statements. For the leader, from feature level 5 on.
+    StatementLock { id: u64, step: StatementLockStep },
     /// Asks which history the node has. Both texts are JSON; see `cluster::neighbours`.
     History(String),
     /// Asks what the node runs, or cancels some of it. The text is JSON, as are the bytes of the
@@ -211,6 +213,13 @@ pub enum CallAnswer {
     /// and can do so for this time.
     WritesWait {
         left: Duration,
+    },
+    /// The transaction may go on with a snapshot that has `index`, which is committed as the leader
+    /// knew in `term` at the latest.
+    StatementLock {
+        term: Term,
+        index: Index,
+        was_contended: bool,
     },
     /// See [`Call::History`].
     History(String),

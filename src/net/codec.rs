@@ -30,6 +30,7 @@
 //!             Activity 19:  text
 //!             Read 20:      index u64, is step u8, timeout in milliseconds u64, key bytes, request bytes
 //!             HoldWriteLock 29:  id u64
+//!             StatementLock 30:  id u64, step u8 (1 take, 2 renew, 3 end), key or index u64
 //!             Stream 32:    bytes
 //! answer    = version u8 = 3, kind u8, body
 //! body      = Done 1:       nothing
@@ -47,13 +48,15 @@
 //!             Extensions 12: bytes, as in a log entry
 //!             WritesWait 13: left, in milliseconds u64
 //!             History 14:   text
+//!             StatementLock 15: term u64, index u64, was contended u8
 //!             Stream 32:    bytes
 //! fetch     = version u8 = 3, callers, what is wanted
 //! ```
 
 use super::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, Candidate, FailureKind, Fate, JoinRequest,
-    LeaderHint, NodeInfo, ReadCall, ReadLevel, ReadPurpose, Readmission, WriteCall, WriteLockStep,
+    LeaderHint, NodeInfo, ReadCall, ReadLevel, ReadPurpose, Readmission, StatementLockStep,
+    WriteCall, WriteLockStep,
 };
 use crate::auth::{Callers, Credentials};
 use crate::command::Extensions;
@@ -178,6 +181,15 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
             out.push(*step as u8);
         }
         Call::HoldWriteLock { id } => put_u64(tagged(out, 29), *id),
+        Call::StatementLock { id, step } => {
+            let (step, number) = match *step {
+                StatementLockStep::Take { key } => (1, key),
+                StatementLockStep::Renew => (2, 0),
+                StatementLockStep::End { index } => (3, index.0),
+            };
+            put_u64(tagged(out, 30), *id);
+            put_u64(tagged(out, step), number);
+        }
         Call::History(text) => put_text(tagged(out, 18), text)?,
         Call::Activity(text) => put_text(tagged(out, 19), text)?,
         Call::Read(ReadCall { index, is_step, timeout, key, request }) => {
@@ -259,6 +271,11 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
         CallAnswer::Readmissible { running } => put_millis(tagged(out, 11), *running),
         CallAnswer::Extensions(extensions) => put_bytes(tagged(out, 12), &extensions.encode()),
         CallAnswer::WritesWait { left } => put_millis(tagged(out, 13), *left),
+        CallAnswer::StatementLock { term, index, was_contended } => {
+            put_u64(tagged(out, 15), term.0);
+            put_u64(out, index.0);
+            out.push(u8::from(*was_contended));
+        }
         CallAnswer::History(text) => put_text(tagged(out, 14), text)?,
         CallAnswer::Stream(answer) => put_bytes(tagged(out, 32), answer),
         CallAnswer::Verified { report } => put_bytes(tagged(out, 9), report.as_bytes()),
@@ -425,6 +442,15 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
             },
         },
         29 => Call::HoldWriteLock { id: rest.u64()? },
+        30 => Call::StatementLock {
+            id: rest.u64()?,
+            step: match (rest.u8()?, rest.u64()?) {
+                (1, key) => StatementLockStep::Take { key },
+                (2, 0) => StatementLockStep::Renew,
+                (3, index) => StatementLockStep::End { index: Index(index) },
+                _ => return Err(CodecError("unknown step of a statement lock")),
+            },
+        },
         18 => Call::History(rest.string()?),
         19 => Call::Activity(rest.string()?),
         20 => Call::Read(ReadCall {
@@ -459,6 +485,11 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
     let answer = match rest.u8()? {
         1 => CallAnswer::Done,
         13 => CallAnswer::WritesWait { left: Duration::from_millis(rest.u64()?) },
+        15 => CallAnswer::StatementLock {
+            term: Term(rest.u64()?),
+            index: Index(rest.u64()?),
+            was_contended: rest.flag()?,
+        },
         14 => CallAnswer::History(rest.string()?),
         32 => CallAnswer::Stream(rest.bytes()?.to_vec()),
         2 => CallAnswer::Meta(NodeInfo {

@@ -89,6 +89,9 @@ fn plain_calls() -> Vec<Call> {
         Call::Stream(b"a request".to_vec()),
         Call::Extensions,
         Call::HoldWriteLock { id: u64::MAX },
+        Call::StatementLock { id: 1, step: StatementLockStep::Take { key: u64::MAX } },
+        Call::StatementLock { id: 2, step: StatementLockStep::Renew },
+        Call::StatementLock { id: 3, step: StatementLockStep::End { index: Index(4) } },
         Call::History("{}".to_owned()),
         Call::Activity("[]".to_owned()),
         Call::Read(ReadCall {
@@ -119,6 +122,7 @@ fn answers() -> Vec<CallAnswer> {
         CallAnswer::Done,
         CallAnswer::History("{}".to_owned()),
         CallAnswer::WritesWait { left: Duration::from_millis(1500) },
+        CallAnswer::StatementLock { term: Term(2), index: Index(3), was_contended: true },
         CallAnswer::Stream(b"an answer".to_vec()),
         CallAnswer::Meta(NodeInfo { cluster: Some(ClusterId(3)), ..meta.clone() }),
         CallAnswer::Meta(meta),

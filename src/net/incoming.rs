@@ -673,6 +673,7 @@ pub(crate) fn refuse_non_member(
         | Call::ShortOfSpace
         | Call::Turn { .. }
         | Call::HoldWriteLock { .. }
+        | Call::StatementLock { .. }
         | Call::Verify { .. } => match (theirs, ours) {
             (Some(theirs), Some(ours)) if theirs == ours => None,
             (_, None) => {

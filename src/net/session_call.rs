@@ -28,3 +28,14 @@ pub enum WriteLockStep {
     Renew = 2,
     End = 3,
 }
+
+/// What a transaction does with the locks of its hot statements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StatementLockStep {
+    /// The answer comes when the transaction may go on.
+    Take { key: u64 },
+    #[default]
+    Renew,
+    /// Releases all. What the transaction has written lies up to `index`.
+    End { index: Index },
+}

@@ -10,6 +10,7 @@ mod cluster;
 mod concurrent;
 mod descriptors;
 mod differential;
+mod hot;
 mod kit;
 mod large_reads;
 mod leaks;

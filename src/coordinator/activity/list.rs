@@ -75,6 +75,7 @@ impl Coordinator {
                 Kind::Write | Kind::Forwarded | Kind::Committing => "waiting",
                 Kind::Transaction => "in transaction",
                 Kind::AwaitsLock => "waiting for write lock",
+                Kind::AwaitsStatementLock => "waiting for statement lock",
                 Kind::IdleTransaction => "idle in transaction",
                 Kind::Validation => VALIDATING,
             };

@@ -1,5 +1,5 @@
-//! The side of a transaction in the write lock: whether its node renews the lease or gives the lock
-//! back. `node::consensus::write_lock` is the leader's side.
+//! The side of a transaction in a lock: whether its node renews the lease or gives the lock back.
+//! `node::consensus::write_lock` and `lock_table` are the leader's side.
 
 use std::time::{Duration, Instant};
 

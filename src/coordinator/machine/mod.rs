@@ -3,6 +3,7 @@
 //! next step. `coordinator::{submit, read, session}` carry the steps out.
 
 pub mod lease;
+pub mod lock_table;
 pub mod read;
 pub mod write;
 

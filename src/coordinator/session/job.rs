@@ -1,9 +1,10 @@
 //! One call of a session. It runs steps until it needs something from the cluster, asks for that,
 //! and goes on with the answer.
 
+use super::claim::Claim;
+use super::hot::Wanted;
 use super::progress::{Answer, Mailbox, Progress, Waiting};
 use super::transaction::{self, Transaction};
-use super::write_lock::WriteLock;
 use super::{Session, Stage};
 use crate::activity::Kind as ActivityKind;
 use crate::auth::Operation;
@@ -12,10 +13,12 @@ use crate::command::{
     self, Action, Batch, BatchResult, Code, Condition, Description, Request, RequestId,
     SessionState, SqlError, StatementResult, Step, StepResult, StepRows,
 };
+use crate::config::TransactionMode;
+use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
 use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Written, access};
-use crate::db::session::kind::{Control, Kind, depends_on_pragmas};
+use crate::db::session::kind::{Control, Kind, Mode, depends_on_pragmas};
 use crate::db::session::layers::rolled_back;
 use crate::db::session::statement::no_transaction;
 use crate::sys::clock;
@@ -60,6 +63,10 @@ enum Need {
     /// The permission to read for the snapshot of a transaction.
     Snapshot,
     WriteLock,
+    /// The lock of the next step, which is hot.
+    StatementLock {
+        key: u64,
+    },
     /// A log entry of the steps from the next one up to this one.
     Entry {
         end: usize,
@@ -77,6 +84,8 @@ pub enum Event {
     /// With the outcome, if it was a write.
     Answered(Result<Option<Written>, Error>),
     Permitted(ReadPermit),
+    /// The wait for the lock with this key is over.
+    Passed(u64, Pass),
     /// It is time to ask again.
     Paused,
     /// No answer will come: the node stops.
@@ -139,7 +148,7 @@ impl Job {
             need: Need::Permit,
             began,
         });
-        job.lock_of_request().inspect(|write_lock| write_lock.begin_request());
+        job.claims_of_request().for_each(Claim::begin_request);
         if let Stage::Open(transaction) = &mut job.session.stage {
             transaction.rowids = Default::default();
         }
@@ -171,12 +180,13 @@ impl Job {
                             self.election.end();
                             self.permit = Some(Ok(permit));
                         }
+                        Some(Event::Passed(key, pass)) => self.end_wait(Some((key, pass))),
                         Some(_) => self.take(Err(self.stopped())),
                         None => {}
                     }
                     match self.work() {
                         Ok(answer) => {
-                            self.lock_of_request().inspect(|write_lock| write_lock.end_request());
+                            self.claims_of_request().for_each(Claim::end_request);
                             if let Stage::Open(transaction) = &mut self.session.stage {
                                 transaction.activity.idles();
                                 transaction.pause(None);
@@ -214,10 +224,10 @@ impl Job {
 
     fn stopped(&self) -> Error {
         match self.need {
-            Need::Permit | Need::Applied(_) | Need::Snapshot | Need::WriteLock | Need::Rowids => {
-                Error::StoreNotOpen
+            Need::Entry { .. } | Need::Vacuum | Need::Commit | Need::Question => {
+                Error::OutcomeUnknown { why: "the node stops".to_owned(), key: None }
             }
-            _ => Error::OutcomeUnknown { why: "the node stops".to_owned(), key: None },
+            _ => Error::StoreNotOpen,
         }
     }
 
@@ -228,14 +238,26 @@ impl Job {
         }
     }
 
-    /// The write lock of the open transaction. A call that only keeps the transaction alive does
-    /// not end the silence of its client.
-    fn lock_of_request(&self) -> Option<&WriteLock> {
-        let Stage::Open(transaction) = &self.session.stage else { return None };
-        transaction
-            .write_lock
-            .as_ref()
-            .filter(|_| !self.steps.is_empty() || self.to_describe.is_some())
+    /// The locks of the open transaction. A call that only keeps the transaction alive does not end
+    /// the silence of its client.
+    fn claims_of_request(&self) -> impl Iterator<Item = &Claim> {
+        let is_request = !self.steps.is_empty() || self.to_describe.is_some();
+        let transaction = match &self.session.stage {
+            Stage::Open(transaction) if is_request => Some(transaction),
+            _ => None,
+        };
+        transaction.into_iter().flat_map(|transaction| transaction.claims())
+    }
+
+    fn end_wait(&mut self, passed: Option<(u64, Pass)>) {
+        let coordinator = Arc::clone(&self.session.coordinator);
+        let waited = self.transaction().hot.end_wait();
+        self.transaction().end_wait(&coordinator, passed);
+        if self.transaction().mode != Mode::Concurrent
+            && self.session.setting(&self.options.callers) == Some(TransactionMode::Standard)
+        {
+            coordinator.note_lock_wait(waited);
+        }
     }
 
     // ---- what the cluster is asked, and what it answers
@@ -254,9 +276,18 @@ impl Job {
             };
             return self.session.coordinator.permit_read(&self.options, Box::new(done));
         }
+        if let Need::StatementLock { key } = self.need {
+            let times =
+                self.session.coordinator.node().map(|it| *it.shared().write_lock.times.lock());
+            let wait_max = lock_wait_max(timeout).min(times.unwrap_or_default().wait);
+            self.transaction().pause(Some(wait_max.saturating_add(timeout)));
+            let passed = Box::new(move |pass| sender.send(Event::Passed(key, pass)));
+            let claim = self.transaction().hot.claim.as_ref().expect("it has queued");
+            return claim.take_statement_lock(key, wait_max, timeout, passed);
+        }
         let answered = move |answer| sender.send(Event::Answered(answer));
         let action = match self.need {
-            Need::Permit => unreachable!("see above"),
+            Need::Permit | Need::StatementLock { .. } => unreachable!("see above"),
             Need::Applied(index) => {
                 let done = Box::new(move |applied: Result<_, _>| answered(applied.map(|()| None)));
                 let timeout = self.options.linearizable_timeout;
@@ -272,11 +303,11 @@ impl Job {
                 return coordinator.permit_read(&options, done);
             }
             Need::WriteLock => {
-                let timeout = self.options.timeout;
+                self.transaction().pause(Some(lock_wait_max(timeout).saturating_add(timeout)));
                 let waits_until = clock::now() + lock_wait_max(timeout);
                 let done = Box::new(move |taken: Result<_, _>| answered(taken.map(|()| None)));
                 let write_lock = self.transaction().write_lock.as_ref().expect("it has queued");
-                return write_lock.take(waits_until, timeout, done);
+                return write_lock.take_write_lock(waits_until, timeout, done);
             }
             Need::Entry { end } => Action::Batch(self.entry(end)),
             Need::Vacuum => {
@@ -352,7 +383,9 @@ impl Job {
             (Need::Permit | Need::Applied(_), answer) => {
                 self.permit = Some(answer.map(|_| ReadPermit::default()).map_err(unavailable));
             }
-            (Need::Snapshot, Err(error)) => self.abort(unavailable(error)),
+            (Need::Snapshot | Need::StatementLock { .. }, Err(error)) => {
+                self.abort(unavailable(error))
+            }
             (Need::Rowids, Ok(written)) => {
                 self.transaction().rowids.receive(&written.expect("it is a write").results);
             }
@@ -362,9 +395,15 @@ impl Job {
             }
             (Need::Rowids, Err(Error::LeadershipLost)) => self.abort(Error::NotLeader.into()),
             (Need::Rowids, Err(error)) => self.abort(unavailable(error)),
-            (Need::Snapshot | Need::WriteLock, Ok(_)) => self.transaction().is_fresh = true,
-            (Need::WriteLock, Err(_)) => {
-                self.transaction().write_lock.iter().for_each(WriteLock::give_back)
+            (Need::Snapshot | Need::StatementLock { .. }, Ok(_)) => {
+                self.transaction().is_fresh = true
+            }
+            (Need::WriteLock, answer) => {
+                match answer {
+                    Ok(_) => self.transaction().is_fresh = true,
+                    Err(_) => self.transaction().write_lock.iter().for_each(Claim::give_back),
+                }
+                self.end_wait(None);
             }
             (Need::Entry { end }, answer) => match self.batch_result(answer) {
                 Ok(BatchResult { mut steps, state }) => {
@@ -400,6 +439,9 @@ impl Job {
             (Need::Commit, answer) => {
                 if let (Ok(_), Some(write_lock)) = (&answer, &self.transaction().write_lock) {
                     write_lock.stop_renewing();
+                }
+                if let (Ok(Some(written)), Some(claim)) = (&answer, &self.transaction().hot.claim) {
+                    claim.note_commit(written.raft_index);
                 }
                 let result = self.commit_result(answer);
                 self.end(result.as_ref().map_or_else(ending_of, |_| Ending::Committed));
@@ -733,12 +775,18 @@ impl Job {
             return Ok(done()?);
         }
         transaction.activity.runs(self.options.client(), &self.steps[at].statement.sql);
-        if transaction.needs_lock(coordinator, &self.steps[at].statement, kind, may_write) {
-            transaction.queue(coordinator, &self.options.callers);
-            return Err(Stop::Needs(Need::WriteLock));
-        }
-        if !transaction.is_fresh {
-            return Err(Stop::Needs(Need::Snapshot));
+        let wanted =
+            transaction.wanted_lock(coordinator, &self.steps[at].statement, kind, may_write);
+        let need = match wanted {
+            Some(Wanted::WriteLock) => Some(Need::WriteLock),
+            // Before a statement's lock, so that nobody waits for this round trip.
+            _ if !transaction.is_fresh => return Err(Stop::Needs(Need::Snapshot)),
+            Some(Wanted::StatementLock { key }) => Some(Need::StatementLock { key }),
+            None => None,
+        };
+        if let Some((wanted, need)) = wanted.zip(need) {
+            transaction.queue(coordinator, &self.options.callers, wanted, kind);
+            return Err(Stop::Needs(need));
         }
         let (statement, left) = (self.steps[at].statement.clone(), self.steps.len() - at);
         let (result, layer) = match transaction.run(

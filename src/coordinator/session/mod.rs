@@ -4,17 +4,19 @@
 //!   entry together, with their conditions (`job`).
 //! - A transaction that stays open runs on a private layer over a snapshot. Its COMMIT sends all
 //!   its steps and the digests of their results to the leader, which decides (`transaction`).
-//! - A transaction that writes takes the write lock, so that it does not conflict (`write_lock`). A
-//!   concurrent one reserves the rowids of its new rows instead (`rowids`).
+//! - A transaction that writes takes the write lock, so that it does not conflict (`claim`). A
+//!   concurrent one reserves the rowids of its new rows instead (`rowids`), and takes a lock only
+//!   for a statement that has conflicted (`hot`).
 //!
 //! SQL runs on the calling thread. For everything else a session gives [`Progress::Waits`].
 
+mod claim;
+mod hot;
 mod job;
 mod mode;
 mod progress;
 mod rowids;
 mod transaction;
-mod write_lock;
 
 pub use progress::{Answer, Progress, Ready, Waiting};
 

@@ -11,12 +11,15 @@ impl Session {
     /// The mode of the transaction that `sql` opens. `opener` is its BEGIN or SAVEPOINT.
     pub(super) fn mode_of(&self, opener: &Control, sql: &str, callers: &Callers) -> Mode {
         let written = if let Control::Begin(mode) = opener { *mode } else { Mode::Deferred };
-        let Some(node) = self.coordinator.node().ok().filter(|_| self.uses_transaction_mode) else {
-            return written;
-        };
+        self.setting(callers)
+            .map_or(written, |setting| resolve(setting, self.level(), written, sql))
+    }
+
+    /// `None`: neither the flag nor the user's mode applies to this session.
+    pub(super) fn setting(&self, callers: &Callers) -> Option<TransactionMode> {
+        let node = self.coordinator.node().ok().filter(|_| self.uses_transaction_mode)?;
         let of_node = || *node.shared().transaction_mode.lock();
-        let setting = self.access.transaction_mode(callers).unwrap_or_else(of_node);
-        resolve(setting, node.level(), written, sql)
+        Some(self.access.transaction_mode(callers).unwrap_or_else(of_node))
     }
 }
 

@@ -4,10 +4,12 @@
 //! It gets its layer only at the first statement after BEGIN. If it takes the write lock later than
 //! that, it moves to a new snapshot, and runs its reads again if anything was written in between.
 //! So what it writes cannot conflict. A concurrent transaction moves in the same way before its
-//! first write, so that a conflict shows early.
+//! first write, so that a conflict shows early, and when the lock of a hot statement has had another
+//! holder since its snapshot.
 
+use super::claim::{Claim, Locks};
+use super::hot::{HotLocks, Wanted};
 use super::rowids::Rowids;
-use super::write_lock::WriteLock;
 use crate::activity::Activity;
 use crate::auth::Callers;
 use crate::command::{
@@ -15,6 +17,7 @@ use crate::command::{
     Step, StepResult, StepRows,
 };
 use crate::coordinator::Coordinator;
+use crate::coordinator::machine::lock_table::Pass;
 use crate::db::session::kind::{Kind, Mode};
 use crate::db::session::layers::{Base, OpenLayer, Start, cancelled, timed_out};
 use crate::db::session::statement::conflict;
@@ -55,7 +58,6 @@ pub struct Transaction {
     work: Duration,
     /// What its SQL has left of `-db-write-timeout`, once it has asked for the write lock.
     time_left: Option<Duration>,
-    began: Instant,
     commit_waits_since: Option<Instant>,
     pub rowids: Rowids,
     /// A write has begun to run.
@@ -66,7 +68,10 @@ pub struct Transaction {
     number: u32,
     /// Without a layer, the transaction counts itself as open.
     layer: Result<OpenLayer, OpenTransaction>,
-    pub write_lock: Option<WriteLock>,
+    pub write_lock: Option<Claim>,
+    pub hot: HotLocks,
+    /// Its snapshot lacks what was written before it got a lock.
+    is_outdated: bool,
     /// This node has applied everything that the transaction must see.
     pub is_fresh: bool,
     pub ending: Ending,
@@ -107,7 +112,6 @@ impl Transaction {
             }),
             work: Duration::ZERO,
             time_left: None,
-            began: clock::now(),
             commit_waits_since: None,
             rowids: Rowids::default(),
             has_tried_write: false,
@@ -115,6 +119,8 @@ impl Transaction {
             number: 0,
             layer: Err(OpenTransaction::new()),
             write_lock: None,
+            hot: HotLocks::new(),
+            is_outdated: false,
             is_fresh: false,
             ending: Ending::RolledBack,
             activity,
@@ -164,32 +170,78 @@ impl Transaction {
         self.is_fresh = false;
     }
 
-    pub fn queue(&mut self, coordinator: &Arc<Coordinator>, callers: &Callers) {
-        self.leave_layer();
-        let write_lock = WriteLock::new(Arc::clone(coordinator), self.start.seed, callers.clone());
-        self.activity.locks(self.start.seed, write_lock.releaser());
-        self.write_lock = Some(write_lock);
-        self.time_left = coordinator.node().ok().and_then(|node| node.shared().applying.timeout());
+    /// Whether it is concurrent and has not written. Then it must not fail.
+    fn is_reader(&self) -> bool {
+        self.mode == Mode::Concurrent && !self.has_tried_write
     }
 
-    /// Whether it must ask for the write lock before it runs this step.
-    pub fn needs_lock(
-        &self,
+    pub fn claims(&self) -> impl Iterator<Item = &Claim> {
+        self.write_lock.iter().chain(&self.hot.claim)
+    }
+
+    /// The lock that it must ask for before it runs this step.
+    pub fn wanted_lock(
+        &mut self,
         coordinator: &Coordinator,
         statement: &Statement,
         kind: &Kind,
         may_write: bool,
-    ) -> bool {
-        self.write_lock.is_none()
-            && match self.mode {
-                Mode::Immediate => may_write,
-                Mode::Deferred => kind.writes(),
-                Mode::Concurrent => {
-                    *kind == Kind::Write && !changes_only_rows(&statement.sql)
-                        || self.rowids.are_unobtainable()
-                        || may_write && coordinator.conflicts.is_hot(statement, clock::now())
-                }
+    ) -> Option<Wanted> {
+        if self.write_lock.is_some() {
+            return None;
+        }
+        if self.mode == Mode::Concurrent && self.is_empty() {
+            self.hot.begin_with(statement);
+        }
+        let needs_write_lock = match self.mode {
+            Mode::Immediate => may_write,
+            Mode::Deferred => kind.writes(),
+            Mode::Concurrent => {
+                *kind == Kind::Write && !changes_only_rows(&statement.sql)
+                    || self.rowids.are_unobtainable()
             }
+        };
+        match needs_write_lock {
+            false if self.mode == Mode::Concurrent && may_write => {
+                self.hot.wanted(coordinator, statement)
+            }
+            needs_write_lock => needs_write_lock.then_some(Wanted::WriteLock),
+        }
+    }
+
+    /// Call it before the transaction asks for a lock, for a step of this kind.
+    pub fn queue(
+        &mut self,
+        coordinator: &Arc<Coordinator>,
+        callers: &Callers,
+        wanted: Wanted,
+        kind: &Kind,
+    ) {
+        let id = self.start.seed;
+        self.hot.begin_wait();
+        if wanted != Wanted::WriteLock {
+            let claim = self.hot.claim(coordinator, id, callers);
+            return self.activity.locks_statement(claim.releaser());
+        }
+        self.is_outdated = true;
+        if !self.is_reader() || kind.writes() {
+            self.leave_layer();
+        }
+        let write_lock = Claim::new(Locks::Write, Arc::clone(coordinator), id, callers.clone());
+        self.activity.locks(id, write_lock.releaser());
+        self.write_lock = Some(write_lock);
+        self.time_left = coordinator.node().ok().and_then(|node| node.shared().applying.timeout());
+    }
+
+    /// Its wait for a lock is over. A statement's lock comes with its key and its pass.
+    pub fn end_wait(&mut self, coordinator: &Coordinator, passed: Option<(u64, Pass)>) {
+        if let Some((key, pass)) = passed {
+            self.hot.note_pass(key, pass);
+            self.is_outdated |= pass.index > self.base.index;
+        }
+        if self.is_reader() {
+            self.hot.limit_reader(coordinator, self.write_lock.as_ref());
+        }
     }
 
     /// Whether its new rows get reserved rowids. The holder of the write lock needs none.
@@ -210,11 +262,14 @@ impl Transaction {
         ignores_rows: bool,
         steps_left: usize,
     ) -> Result<Option<(StepResult, &OpenLayer)>, SqlError> {
-        let deadline = self.time_left.and_then(|left| clock::now().checked_add(left));
+        let time_left = self.time_left.filter(|_| !self.is_reader() || kind.writes());
+        let deadline = time_left.and_then(|left| clock::now().checked_add(left));
         let _watching = self.activity.watch().until(deadline);
         let ran =
             self.run_on_layer(coordinator, callers, statement, kind, ignores_rows, steps_left);
-        self.time_left = deadline.map(|deadline| deadline.saturating_duration_since(clock::now()));
+        if let Some(deadline) = deadline {
+            self.time_left = Some(deadline.saturating_duration_since(clock::now()));
+        }
         if cancel::is_late() {
             self.leave_layer();
             return Err(timed_out());
@@ -231,11 +286,20 @@ impl Transaction {
         ignores_rows: bool,
         steps_left: usize,
     ) -> Result<Option<StepResult>, SqlError> {
-        if kind.writes() && self.may_have_outdated_reads(coordinator) {
-            self.layer = Err(OpenTransaction::new());
+        let is_outdated = std::mem::take(&mut self.is_outdated)
+            || kind.writes() && self.may_have_outdated_reads(coordinator);
+        if kind.writes() {
+            self.has_tried_write = true;
+            self.hot.note_write();
         }
-        self.has_tried_write |= kind.writes();
-        if self.layer().is_none() {
+        if is_outdated && self.is_reader() && self.layer().is_some() {
+            match self.catch_up(coordinator, callers) {
+                Ok(layer) => self.layer = Ok(layer),
+                // It can go on reading its old snapshot, but no lock would let it commit a write.
+                Err(_) => self.claims().for_each(Claim::give_back),
+            }
+        } else if is_outdated || self.layer().is_none() {
+            self.layer = Err(OpenTransaction::new());
             self.layer = Ok(self.catch_up(coordinator, callers)?);
         }
         let supply = (*kind == Kind::Write && self.reserves_rowids()).then(|| self.rowids.supply());
@@ -264,12 +328,13 @@ impl Transaction {
         Ok(Some(result))
     }
 
-    /// Whether a concurrent transaction has only read so far, and this replica has advanced since.
+    /// Whether a concurrent transaction has only read so far, and a write since may have hit that.
     fn may_have_outdated_reads(&self, coordinator: &Coordinator) -> bool {
         self.is_movable()
             && !self.is_empty()
             && !self.has_tried_write
             && coordinator.applied_index() > self.base.index
+            && !coordinator.conflicts.are_rare()
     }
 
     /// The leader has rejected the transaction over this step. If that is its COMMIT, no statement
@@ -277,21 +342,17 @@ impl Transaction {
     pub fn note_conflict(&self, coordinator: &Coordinator, step: usize) {
         let needs_lock = step + 1 == self.steps.len();
         let (blamed, mut at) = (if needs_lock { 1 } else { step }, 0..);
-        let (duration, now) = (clock::since(self.began), clock::now());
         let _ = self.steps.try_for_each(|step| {
             if at.next() == Some(blamed) {
-                coordinator.conflicts.lose(&step.statement, needs_lock, duration, now);
+                coordinator.conflicts.lose(&step.statement, needs_lock, &self.hot.attempt());
             }
             Ok(())
         });
     }
 
     pub fn note_commit(&self, coordinator: &Coordinator) {
-        if self.reserves_rowids() && coordinator.conflicts.has_streaks(clock::now()) {
-            let _ = self.steps.try_for_each(|step| {
-                coordinator.conflicts.win(&step.statement);
-                Ok(())
-            });
+        if self.reserves_rowids() {
+            self.hot.note_commit(coordinator);
         }
     }
 
@@ -315,8 +376,9 @@ impl Transaction {
             if step.is_read && reads_hold || layer.repeat(step)? && !layer.is_autocommit {
                 return Ok(());
             }
-            let duration = clock::since(self.began);
-            coordinator.conflicts.lose(&step.statement, false, duration, clock::now());
+            if self.has_tried_write {
+                coordinator.conflicts.lose(&step.statement, false, &self.hot.attempt());
+            }
             Err(conflict())
         })?;
         (self.base, layer.number) = (layer.base, self.number);

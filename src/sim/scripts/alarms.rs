@@ -80,7 +80,7 @@ fn two_leaders_lasts_a_day() {
 fn alarms_about_events_end_after_their_time() {
     use Alarm::{
         ChangesLost, Deviation, EntrySkipped, QueueDropped, TwoLeaders, TwoProcesses, UpgradeCheck,
-        VerdictVoided,
+        VerdictVoided, WriteLockQueue,
     };
     let all = [
         ChangesLost,
@@ -91,6 +91,7 @@ fn alarms_about_events_end_after_their_time() {
         TwoProcesses,
         UpgradeCheck,
         VerdictVoided,
+        WriteLockQueue,
     ];
     assert_eq!(all.len(), TABLE.iter().filter(|row| row.lasts.is_some()).count());
     let (mut world, at, _) = cluster(Setup::voters(1));

@@ -1,6 +1,6 @@
-//! Concurrent transactions: rowids from a sequence, early conflicts, and hot statements.
+//! Concurrent transactions: rowids from a sequence, early conflicts, and starvation.
 
-use super::kit::{Client, cluster, is_conflict, run_clients};
+use super::kit::{cluster, is_conflict};
 use crate::coordinator::Level;
 use crate::sim::client::{Stream, integers, options};
 use crate::sim::secs;
@@ -150,23 +150,10 @@ fn a_conflict_shows_at_the_first_write_if_it_is_known_by_then() {
 }
 
 #[test]
-fn clients_that_read_and_rewrite_one_row_take_the_lock_and_none_starves() {
-    let (mut world, leader, follower) = cluster(Setup::voters(3));
-    world.write(leader, INSERT);
-    let transaction = [BEGIN, "SELECT n FROM t", "UPDATE t SET n = $ + 1", "COMMIT"];
-    let client = |n: usize| Client::new(world.open_stream(n % 3), 20, &transaction);
-    let mut clients: Vec<_> = (0..16).map(client).collect();
-    run_clients(&mut world, &mut clients);
-    assert_eq!(world.read(follower, Level::Strong, "SELECT n FROM t"), [16 * 20]);
-    assert!(clients.iter().all(|it| it.losses_max <= 3));
-    assert!(clients.iter().map(|it| it.conflicts).sum::<usize>() < 60);
-}
-
-#[test]
-fn a_count_of_a_table_that_plain_writes_keep_changing_commits_at_the_fourth_attempt() {
+fn a_count_of_a_table_that_plain_writes_keep_changing_commits_at_the_fifth_attempt() {
     let (mut world, leader, follower) = cluster(Setup::voters(3));
     let stream = world.open_stream(follower);
-    let commits = [(); 4].map(|()| {
+    let commits = [(); 5].map(|()| {
         world.run_all(stream, &[BEGIN, "SELECT count(*) FROM t", "DELETE FROM t WHERE n = 1"]);
         let write = world.execute(leader, &[INSERT], options(Level::Weak));
         world.run_for(secs(1));
@@ -174,7 +161,7 @@ fn a_count_of_a_table_that_plain_writes_keep_changing_commits_at_the_fourth_atte
         world.rowid(write);
         commit.is_ok()
     });
-    assert_eq!(commits, [false, false, false, true]);
+    assert_eq!(commits, [false, false, false, false, true]);
 }
 
 #[test]

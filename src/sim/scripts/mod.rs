@@ -6,6 +6,7 @@ mod concurrent;
 mod divergence;
 mod failover;
 mod histories;
+mod hot;
 mod kit;
 mod leadership;
 mod long_writes;

@@ -83,6 +83,11 @@ alarms! {
     LongWrite("long_write", "store", None)
         "This node has been applying or validating one write for more than 5 s, and all others wait."
         => "[Find the statement](activity.md). Cancel it, or let it finish.";
+    WriteLockQueue("write_lock_queue", "store", Some(Duration::from_secs(600)))
+        "For 10 s, two or more transactions of this node waited for the write lock on average, and \
+         `-transaction-mode` is `standard`."
+        => "[Choose a mode](transactions.md#which-mode-to-choose): `concurrent` lets transactions \
+            overlap, and `exclusive` keeps the queue without the alarm.";
     QueueDropped("queue_dropped", "queue", DAY)
         "Queued writes were accepted and then dropped, or their outcome is unknown."
         => "Remove the cause that the alarm names, check the data, and send the writes again.";

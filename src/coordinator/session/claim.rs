@@ -1,4 +1,4 @@
-//! Asks the leader for the write lock, keeps it and gives it back: drives `machine::lease`.
+//! Asks the leader for locks, keeps them and gives them back: drives `machine::lease`.
 //!
 //! The timer renews the lease, so that no wait for this node counts as silence of the client.
 
@@ -7,9 +7,11 @@ use crate::command::Level;
 use crate::coordinator::access::error_of;
 use crate::coordinator::leader::Route;
 use crate::coordinator::machine::lease::Lease;
+use crate::coordinator::machine::lock_table::Pass;
+use crate::coordinator::statement_locks::Passed;
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::{Coordinator, Done, Error};
-use crate::net::call::{ANY_LOCK_HOLDER, Call, CallAnswer, WriteLockStep};
+use crate::net::call::{ANY_LOCK_HOLDER, Call, CallAnswer, StatementLockStep, WriteLockStep};
 use crate::sys::mutant::mutant;
 use crate::sys::{admission, clock};
 use parking_lot::Mutex;
@@ -20,10 +22,19 @@ use std::time::{Duration, Instant};
 /// For a call whose answer no client awaits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The write lock as a transaction has it, or has asked for it. Dropping it gives it back.
-pub struct WriteLock(Arc<Claim>);
+/// What a claim is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Locks {
+    Write,
+    /// All those of the transaction's hot statements.
+    Statements,
+}
 
-struct Claim {
+/// Locks as a transaction has them, or has asked for them. Dropping it gives them back.
+pub struct Claim(Arc<Shared>);
+
+struct Shared {
+    locks: Locks,
     coordinator: Arc<Coordinator>,
     id: u64,
     callers: Callers,
@@ -35,22 +46,45 @@ struct State {
     lease: Lease,
     /// Set as long as the leader may have the transaction on its list.
     renewal: Option<TimerKey>,
+    /// The log entry of its commit, which this node may not have applied yet.
+    committed: Index,
 }
 
-impl WriteLock {
-    pub fn new(coordinator: Arc<Coordinator>, id: u64, callers: Callers) -> WriteLock {
-        WriteLock(Arc::new(Claim { coordinator, id, callers, state: Mutex::default() }))
+impl Claim {
+    pub fn new(locks: Locks, coordinator: Arc<Coordinator>, id: u64, callers: Callers) -> Claim {
+        Claim(Arc::new(Shared { locks, coordinator, id, callers, state: Mutex::default() }))
+    }
+
+    fn queue(&self, waits_until: Instant) -> Arc<Shared> {
+        let mut state = self.0.state.lock();
+        state.lease.wait(waits_until);
+        self.0.renew_later(&mut state);
+        Arc::clone(&self.0)
+    }
+
+    /// `passed` runs when this node has applied what the earlier holders of `key` have written. It
+    /// may take `timeout` to get there. After `wait_max` the transaction goes on without locks.
+    pub fn take_statement_lock(
+        &self,
+        key: u64,
+        wait_max: Duration,
+        timeout: Duration,
+        passed: Passed,
+    ) {
+        let claim = self.queue(clock::now() + wait_max);
+        let passed = Box::new(move |pass: Pass| {
+            claim.state.lock().lease.resume();
+            claim.coordinator.when_applied(pass.index, timeout, Box::new(move |_| passed(pass)));
+        });
+        let step = (self.0.id, StatementLockStep::Take { key });
+        self.0.coordinator.lock_statement(step, &self.0.callers, wait_max + CALL_TIMEOUT, passed);
     }
 
     /// `done` runs when the transaction can begin: this node has applied everything before the
     /// lock, and is as fresh as for a linearizable read. It may take `timeout` to get there. At
     /// `waits_until` the transaction leaves the queue and begins without the lock.
-    pub fn take(&self, waits_until: Instant, timeout: Duration, done: Done<()>) {
-        let mut state = self.0.state.lock();
-        state.lease.wait(waits_until);
-        self.0.renew_later(&mut state);
-        drop(state);
-        let claim = Arc::clone(&self.0);
+    pub fn take_write_lock(&self, waits_until: Instant, timeout: Duration, done: Done<()>) {
+        let claim = self.queue(waits_until);
         let granted = move |index: Result<_, Error>| match index {
             Ok(index) => {
                 claim.state.lock().lease.resume();
@@ -105,13 +139,17 @@ impl WriteLock {
         self.0.state.lock().lease.pause(until, admission::overloads());
     }
 
-    /// The transaction goes on without the lock.
+    pub fn note_commit(&self, index: Index) {
+        self.0.state.lock().committed = index;
+    }
+
+    /// The transaction goes on without the locks.
     pub fn give_back(&self) {
         self.0.give_back();
     }
 
     /// Does the same later, on any thread.
-    pub fn releaser(&self) -> impl FnOnce() + Send + 'static {
+    pub fn releaser(&self) -> impl FnOnce() + Send + use<> {
         let claim = Arc::downgrade(&self.0);
         move || claim.upgrade().iter().for_each(|claim| claim.give_back())
     }
@@ -123,13 +161,13 @@ impl WriteLock {
     }
 }
 
-impl Drop for WriteLock {
+impl Drop for Claim {
     fn drop(&mut self) {
         self.give_back();
     }
 }
 
-impl Claim {
+impl Shared {
     fn give_back(&self) {
         if self.stop_renewing() {
             self.end();
@@ -144,7 +182,7 @@ impl Claim {
     fn renew_later(self: &Arc<Self>, state: &mut State) {
         let (timer, claim) = (self.coordinator.timer(), Arc::downgrade(self));
         let renewal = timer.at(state.lease.due_at(clock::now()), move || {
-            claim.upgrade().inspect(Claim::renew);
+            claim.upgrade().inspect(Shared::renew);
         });
         state.renewal.replace(renewal).inspect(|earlier| timer.cancel(*earlier));
     }
@@ -161,6 +199,9 @@ impl Claim {
         self.renew_later(&mut state);
         let is_migration = state.lease.is_migration(clock::now());
         drop(state);
+        if self.locks == Locks::Statements {
+            return self.notify(StatementLockStep::Renew);
+        }
         if is_migration && self.coordinator.node().is_ok_and(|node| node.level() >= Level::FOURTH) {
             return self.hold();
         }
@@ -183,7 +224,17 @@ impl Claim {
         }
     }
 
+    /// If the message is lost, the lease runs out.
+    fn notify(&self, step: StatementLockStep) {
+        let step = (self.id, step);
+        self.coordinator.lock_statement(step, &self.callers, CALL_TIMEOUT, Box::new(drop));
+    }
+
     fn end(&self) {
+        if self.locks == Locks::Statements {
+            let index = self.coordinator.applied_index().max(self.state.lock().committed);
+            return self.notify(StatementLockStep::End { index });
+        }
         self.coordinator.notify_leader(self.id, WriteLockStep::End, &self.callers, |_| {});
     }
 }

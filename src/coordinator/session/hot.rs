@@ -1,0 +1,133 @@
+//! The locks that a concurrent transaction takes for its hot statements (`conflicts`).
+//!
+//! It takes the lock of a statement before the write lock, and none after it. So the holder of the
+//! write lock waits for nobody, and no deadlock involves it.
+
+use super::claim::{Claim, Locks};
+use crate::auth::Callers;
+use crate::command::Statement;
+use crate::coordinator::Coordinator;
+use crate::coordinator::conflicts::{Attempt, Heat, Keys};
+use crate::coordinator::machine::lock_table::Pass;
+use crate::coordinator::timer::{TimerHandle, TimerKey};
+use crate::sys::clock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Each lock may cost a run of all earlier steps.
+const LOCKS_MAX: usize = 64;
+const WATCHED_MAX: usize = 4 * LOCKS_MAX;
+
+/// The lock that a statement needs first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    StatementLock { key: u64 },
+    WriteLock,
+}
+
+pub struct HotLocks {
+    pub claim: Option<Claim>,
+    /// The keys that it has asked for, and whether another transaction had each.
+    asked: BTreeMap<u64, bool>,
+    /// Its statements that have a streak, by the keys of their locks.
+    watched: BTreeMap<u64, Keys>,
+    /// What [`Keys::context`] gives for its first statement.
+    context: u64,
+    /// When it began, moved by the time that it has waited for locks.
+    began: Instant,
+    waits_since: Option<Instant>,
+    /// How long it keeps its locks unless it writes, and the job that takes them away.
+    grace: Duration,
+    reader_limit: Option<Limit>,
+}
+
+struct Limit(TimerHandle, TimerKey);
+
+impl Drop for Limit {
+    fn drop(&mut self) {
+        self.0.cancel(self.1);
+    }
+}
+
+impl HotLocks {
+    pub fn new() -> HotLocks {
+        HotLocks {
+            claim: None,
+            asked: BTreeMap::new(),
+            watched: BTreeMap::new(),
+            context: 0,
+            began: clock::now(),
+            waits_since: None,
+            grace: Duration::ZERO,
+            reader_limit: None,
+        }
+    }
+
+    pub fn begin_with(&mut self, first: &Statement) {
+        self.context = Keys::context(first);
+    }
+
+    pub fn wanted(&mut self, coordinator: &Coordinator, statement: &Statement) -> Option<Wanted> {
+        let Heat { keys, grace, is_starving } =
+            coordinator.conflicts.heat(statement, self.context, clock::now())?;
+        let key = keys.lock;
+        if self.watched.len() < WATCHED_MAX {
+            self.watched.insert(key, keys);
+        }
+        self.grace = self.grace.max(grace?);
+        if self.asked.len() < LOCKS_MAX && !self.asked.contains_key(&key) {
+            return Some(Wanted::StatementLock { key });
+        }
+        is_starving.then_some(Wanted::WriteLock)
+    }
+
+    /// The claim under which the transaction `id` asks for the locks of statements.
+    pub fn claim(&mut self, coordinator: &Arc<Coordinator>, id: u64, callers: &Callers) -> &Claim {
+        let new = || Claim::new(Locks::Statements, Arc::clone(coordinator), id, callers.clone());
+        self.claim.get_or_insert_with(new)
+    }
+
+    /// The transaction waits for a lock of either kind.
+    pub fn begin_wait(&mut self) {
+        self.reader_limit = None;
+        self.waits_since.get_or_insert_with(clock::now);
+    }
+
+    /// Gives the time that it has waited.
+    pub fn end_wait(&mut self) -> Duration {
+        let waited = self.waits_since.take().map(clock::since).unwrap_or_default();
+        self.began += waited;
+        waited
+    }
+
+    pub fn note_pass(&mut self, key: u64, pass: Pass) {
+        self.asked.insert(key, pass.was_contended);
+    }
+
+    /// Nobody can know whether a transaction that has only read will write. It loses its locks if
+    /// it takes much longer to do so than those that made its statements hot.
+    pub fn limit_reader(&mut self, coordinator: &Coordinator, write_lock: Option<&Claim>) {
+        if self.grace.is_zero() {
+            return;
+        }
+        let releasers: Vec<_> = self.claim.iter().chain(write_lock).map(Claim::releaser).collect();
+        let timer = coordinator.timer().clone();
+        let key = timer.after(self.grace, || releasers.into_iter().for_each(|release| release()));
+        self.reader_limit = Some(Limit(timer, key));
+    }
+
+    pub fn note_write(&mut self) {
+        self.reader_limit = None;
+    }
+
+    pub fn note_commit(&self, coordinator: &Coordinator) {
+        coordinator.conflicts.win(self.watched.values(), &self.attempt());
+    }
+
+    /// What `conflicts` must know of the transaction when it has won or lost.
+    pub fn attempt(&self) -> Attempt<'_> {
+        let (now, context) = (clock::now(), self.context);
+        Attempt { context, asked: &self.asked, duration: now - self.began, now }
+    }
+}
