@@ -343,12 +343,11 @@ impl NodeHandle {
     }
 
     fn send(&self, input: RaftInput) {
-        let sent = match input {
-            RaftInput::Propose { .. } => self.raft_tx.send_timeout_unless(
-                &self.state.raft.gathers,
-                input,
-                self.apply_timeout,
-            ),
+        let sent = match &input {
+            // Most reservations need no batch.
+            RaftInput::Propose { payload, .. } if !codec::is_reservation(payload) => self
+                .raft_tx
+                .send_timeout_unless(&self.state.raft.gathers, input, self.apply_timeout),
             _ => self.raft_tx.send_timeout(input, self.apply_timeout),
         };
         match sent {

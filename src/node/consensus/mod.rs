@@ -6,8 +6,8 @@
 //! any effect of the round is carried out.
 //!
 //! Reading order: `input`, `effects`, [`Consensus::round`]. Then the way of a write: `proposals`,
-//! `pending`, `dispatch`. Then `reads`, `write_lock` and `commits` (transactions),
-//! `decisions` (long statements), `peers`, `snapshots`, `admin`.
+//! `pending`, `dispatch`. Then `reads`, `write_lock`, `commits` and `rowid_cache`
+//! (transactions), `decisions` (long statements), `peers`, `snapshots`, `admin`.
 
 mod admin;
 mod commits;
@@ -21,6 +21,7 @@ pub(crate) mod pending;
 mod proposals;
 mod reads;
 pub(crate) mod replay;
+mod rowid_cache;
 mod skips;
 mod snapshots;
 #[cfg(test)]
@@ -79,6 +80,7 @@ pub(crate) struct Consensus {
     reads: reads::Reads,
     write_lock: write_lock::WriteLock,
     commits: commits::Commits,
+    rowid_cache: rowid_cache::RowidCache,
     peers: peers::Peers,
     snapshots: snapshots::Snapshots,
     /// Waits for the end of a transfer of the leadership that was begun here.
@@ -123,6 +125,7 @@ impl Consensus {
             reads: Default::default(),
             write_lock: Default::default(),
             commits: Default::default(),
+            rowid_cache: Default::default(),
             peers: peers::Peers::new(started, retires_when_removed),
             snapshots: snapshots::Snapshots::new(started),
             transferring: None,

@@ -158,6 +158,7 @@ impl Consensus {
         if self.proposals.len() + self.commits.len() >= HELD_MAX {
             return self.effects.answer(done, Err(NodeError::EnqueueTimeout));
         }
+        let Some((payload, done)) = self.reserve_from_cache(payload, done) else { return };
         let goes_first = codec::skipped(&payload).is_some()
             || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
         let held = Held { payload, done, since: self.now.at };
@@ -254,6 +255,7 @@ impl Consensus {
                     self.state.activity.logged(label, id);
                 }
                 self.commits.note_proposal(id, &payload);
+                self.rowid_cache.note_proposal(&payload);
                 let batch = self.proposals.batch.take().filter(|batch| batch.sent == now);
                 // The client of a concurrent transaction does not write again at once.
                 let returns =

@@ -112,6 +112,30 @@ fn marks_survive_failover_and_a_rename_and_end_with_their_table() {
 }
 
 #[test]
+fn a_busy_table_needs_few_entries_for_its_rowids_which_rise_nevertheless() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let streams = [leader, follower].map(|at| world.begin_with(at, INSERT).0);
+    let insert = |world: &mut World, n: usize| {
+        world.run(streams[n % 2], INSERT).unwrap().last_insert_rowid.unwrap()
+    };
+    let before = world.last_log_index(leader);
+    assert!((3..=200).all(|n| insert(&mut world, n) == n as i64));
+    assert!(world.last_log_index(leader) < before + 20);
+    let plain = world.insert(follower, INSERT);
+    assert!((201..=400).contains(&plain), "{plain}");
+    assert!((1..=40).all(|n| insert(&mut world, n) == plain + n as i64));
+
+    // A leader that was replaced without knowing it gives out nothing of what it has left.
+    world.pause(leader, secs(5));
+    world.run_for(secs(3));
+    let above = insert(&mut world, 1);
+    assert!(above > plain + 41 && insert(&mut world, 0) == above + 1, "{above}");
+    streams.into_iter().for_each(|stream| world.run_all(stream, &["COMMIT"]));
+    assert_eq!(world.read(follower, Level::Strong, "SELECT count(*) FROM t"), [243]);
+    world.assert_equal_replicas();
+}
+
+#[test]
 fn a_reservation_waits_for_the_write_lock_and_a_change_of_the_schema_takes_it() {
     let (mut world, leader, follower) = cluster(Setup::voters(3));
     let (holder, waiting) = (world.open_stream(leader), world.open_stream(follower));
