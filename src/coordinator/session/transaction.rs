@@ -4,8 +4,8 @@
 //! It gets its layer only at the first statement after BEGIN. If it takes the write lock later than
 //! that, it moves to a new snapshot, and runs its reads again if anything was written in between.
 //! So what it writes cannot conflict. A concurrent transaction moves in the same way before its
-//! first write, so that a conflict shows early, and when the lock of a hot statement has had another
-//! holder since its snapshot.
+//! first write, so that a conflict shows early, and when the lock of a hot statement has had
+//! another holder since its snapshot.
 
 use super::claim::{Claim, Locks};
 use super::hot::{HotLocks, Wanted};
