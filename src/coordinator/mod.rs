@@ -181,6 +181,7 @@ pub struct Coordinator {
     lag: readiness::Lag,
     conflicts: conflicts::Conflicts,
     lock_queue: lock_queue::LockQueue,
+    single_inserts: session::SingleInserts,
     statement_locks: statement_locks::StatementLocks,
     /// When a client of this node last received a whole backup.
     last_backup: Mutex<Option<SystemTime>>,
@@ -214,6 +215,7 @@ impl Coordinator {
             lag: readiness::Lag::default(),
             conflicts: Default::default(),
             lock_queue: Default::default(),
+            single_inserts: Default::default(),
             statement_locks: Default::default(),
             last_backup: Mutex::default(),
             me: me.clone(),

@@ -19,6 +19,7 @@ mod rowids;
 mod transaction;
 
 pub use progress::{Answer, Progress, Ready, Waiting};
+pub(super) use rowids::SingleInserts;
 
 use super::{Coordinator, ReadOptions};
 use crate::auth::AccessControl;

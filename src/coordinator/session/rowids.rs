@@ -1,10 +1,13 @@
-//! The rowids that a concurrent transaction has reserved and not used yet. Pure.
+//! The rowids that a concurrent transaction has reserved and not used yet.
 //!
 //! They serve only the request that has reserved them. An insert of a later request must get a
 //! larger rowid than every insert that was acknowledged in between.
+//!
+//! A write first runs to count the rowids that it needs, unless it keeps needing exactly one.
 
 use crate::command::{Reservation, RowidRange, StatementResult};
 use crate::db::session::RowidPool;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
 /// A write that still lacks rowids after so many reservations takes the write lock instead.
@@ -12,25 +15,76 @@ const ATTEMPTS_MAX: u32 = 4;
 /// The most writes for which one reservation provides.
 const WRITES_AHEAD_MAX: usize = 4096;
 
+/// The most texts in [`SingleInserts`], and the longest.
+const TEXTS_MAX: usize = 256;
+const TEXT_BYTES_MAX: usize = 2048;
+
+/// A wrong guess leaves a gap, so it takes so many runs in a row.
+const RUNS_MIN: u32 = 16;
+
+/// By text, the table of which a write of this node has used exactly one rowid, and how often.
+#[derive(Default)]
+pub(in crate::coordinator) struct SingleInserts(Mutex<BTreeMap<String, (String, u32)>>);
+
+impl SingleInserts {
+    pub fn table_of(&self, sql: &str) -> Option<String> {
+        self.0.lock().get(sql).filter(|(_, runs)| *runs >= RUNS_MIN).map(|(table, _)| table.clone())
+    }
+
+    pub fn note(&self, sql: &str, used: &[RowidRange]) {
+        let mut texts = self.0.lock();
+        let ([RowidRange { table, count: 1, .. }], ..=TEXT_BYTES_MAX) = (used, sql.len()) else {
+            return drop(texts.remove(sql));
+        };
+        if let Some((_, runs)) = texts.get_mut(sql).filter(|(known, _)| known == table) {
+            *runs = runs.saturating_add(1);
+            return;
+        }
+        // Texts with literals never come again, and must not stay for ever.
+        if texts.len() >= TEXTS_MAX {
+            texts.clear();
+        }
+        texts.insert(sql.to_owned(), (table.clone(), 1));
+    }
+}
+
 #[derive(Default)]
 pub struct Rowids {
     spare: Vec<RowidRange>,
     wanted: Reservation,
     /// The reservations of the current write.
     attempts: u32,
+    /// The current write has reserved in this table before it has run.
+    guess: Option<String>,
     /// How many rowids of each table the request has used.
     used: BTreeMap<String, u32>,
 }
 
 impl Rowids {
     pub fn supply(&self) -> RowidPool {
-        RowidPool::new(self.spare.clone())
+        let mut supply = RowidPool::new(self.spare.clone());
+        supply.is_guessed = self.guess.is_some();
+        supply
+    }
+
+    /// The write is likely to need one rowid of `table`. True: it must be reserved first.
+    pub fn guess(&mut self, table: String, steps_left: usize) -> bool {
+        let has_spare = self.spare.iter().any(|range| range.table == table);
+        if has_spare || self.attempts > 0 || self.guess.is_some() {
+            return false;
+        }
+        self.ask_for(vec![RowidRange { table: table.clone(), first: 0, count: 1 }], steps_left);
+        self.guess = Some(table);
+        true
     }
 
     /// The write has run. Gives the rowids that it has used.
     pub fn settle(&mut self, supply: RowidPool) -> Vec<RowidRange> {
         (self.spare, self.attempts) = (supply.available, 0);
-        self.spare.retain(|range| range.count > 0);
+        // Only its use shows that a guess lies above the rows of its table.
+        let unused =
+            self.guess.take().filter(|it| supply.used.iter().all(|used| used.table != *it));
+        self.spare.retain(|range| range.count > 0 && Some(&range.table) != unused.as_ref());
         for RowidRange { table, count, .. } in &supply.used {
             let used = self.used.entry(table.clone()).or_default();
             *used = used.saturating_add(*count);
@@ -40,6 +94,22 @@ impl Rowids {
 
     /// The write lacks rowids. `steps_left` includes it.
     pub fn want(&mut self, supply: RowidPool, steps_left: usize) {
+        // A guess may lie too low, so the write reserves all its rowids anew.
+        let mut missing = supply.missing;
+        if let Some(table) = self.guess.take() {
+            self.spare.retain(|range| range.table != table);
+            for used in supply.used.into_iter().filter(|used| used.table == table) {
+                match missing.iter_mut().find(|range| range.table == table) {
+                    Some(range) => range.count = range.count.saturating_add(used.count),
+                    None => missing.push(used),
+                }
+            }
+        }
+        self.ask_for(missing, steps_left);
+        self.attempts += 1;
+    }
+
+    fn ask_for(&mut self, missing: Vec<RowidRange>, steps_left: usize) {
         let later_writes = steps_left.clamp(1, WRITES_AHEAD_MAX) as u32 - 1;
         let more = |range: RowidRange| {
             // A request with many inserts reserves for ever more of them, but never more rowids
@@ -49,8 +119,7 @@ impl Rowids {
             let count = range.count.saturating_mul(1 << self.attempts).saturating_add(ahead);
             RowidRange { count, ..range }
         };
-        self.wanted = Reservation { wanted: supply.missing.into_iter().map(more).collect() };
-        self.attempts += 1;
+        self.wanted = Reservation { wanted: missing.into_iter().map(more).collect() };
     }
 
     pub fn reservation(&self) -> Reservation {
@@ -61,6 +130,7 @@ impl Rowids {
     pub fn receive(&mut self, results: &[StatementResult]) {
         match std::mem::take(&mut self.wanted).granted(results) {
             Some(ranges) => self.spare.extend(ranges),
+            None if self.guess.is_some() => {}
             // The table has changed or has no sequence.
             None => self.attempts = ATTEMPTS_MAX,
         }

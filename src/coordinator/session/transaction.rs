@@ -302,7 +302,14 @@ impl Transaction {
             self.layer = Err(OpenTransaction::new());
             self.layer = Ok(self.catch_up(coordinator, callers)?);
         }
-        let supply = (*kind == Kind::Write && self.reserves_rowids()).then(|| self.rowids.supply());
+        let needs_supply = *kind == Kind::Write && self.reserves_rowids();
+        if needs_supply
+            && let Some(table) = coordinator.single_inserts.table_of(&statement.sql)
+            && self.rowids.guess(table, steps_left)
+        {
+            return Ok(None);
+        }
+        let supply = needs_supply.then(|| self.rowids.supply());
         let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
         (layer.supply, layer.ignores_rows) = (supply, ignores_rows);
         let began = clock::now();
@@ -318,6 +325,9 @@ impl Transaction {
                 return Ok(None);
             }
             supply => step.rowids = supply.map(|supply| self.rowids.settle(supply)),
+        }
+        if let Some(used) = &step.rowids {
+            coordinator.single_inserts.note(&step.statement.sql, used);
         }
         if !*VALIDATES {
             step.digest = Observed::ANY;

@@ -16,6 +16,8 @@ pub(crate) struct RowidPool {
     pub missing: Vec<RowidRange>,
     /// The client has no result of the write yet.
     pub(super) is_first_run: bool,
+    /// `available` was reserved before the write has run, so it may lie below its table's rows.
+    pub is_guessed: bool,
     /// For each of `missing`, the last rowid that stood in.
     stand_ins: Vec<i64>,
 }
@@ -32,8 +34,9 @@ impl RowidPool {
 
     /// The next rowid for a table in which SQLite would choose `natural`.
     pub(super) fn take(&mut self, table: &str, natural: i64) -> i64 {
-        let Some(range) = self.available.iter_mut().find(|it| it.table == table && it.count > 0)
-        else {
+        let least = if self.is_guessed { natural } else { i64::MIN };
+        let fits = |it: &&mut RowidRange| it.table == table && it.count > 0 && it.first >= least;
+        let Some(range) = self.available.iter_mut().find(fits) else {
             if natural <= ROWID_MAX {
                 self.note_missing(table, natural);
             }

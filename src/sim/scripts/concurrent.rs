@@ -112,6 +112,35 @@ fn marks_survive_failover_and_a_rename_and_end_with_their_table() {
 }
 
 #[test]
+fn a_rowid_that_was_reserved_on_a_wrong_guess_does_no_harm() {
+    let (mut world, node, _) = cluster(Setup::voters(1));
+    world.write(node, "CREATE TABLE source AS SELECT 0 AS n");
+    let copy = "INSERT INTO t SELECT n + 1 FROM source";
+    let stream = world.open_stream(node);
+    // A plain write keeps the leader from reserving ahead, so only guesses leave gaps.
+    let last_after = |world: &mut World, before: &str| {
+        world.write(node, "DELETE FROM t WHERE 0");
+        world.run_all(stream, &[BEGIN, before]);
+        let last = world.run(stream, copy).unwrap().last_insert_rowid.unwrap();
+        world.run_all(stream, &["COMMIT"]);
+        last
+    };
+    assert!((1..=20).all(|id| last_after(&mut world, "SELECT 1") == id));
+    assert_eq!(last_after(&mut world, "INSERT INTO t(rowid) VALUES(21), (50)"), 51);
+    assert_eq!(last_after(&mut world, "INSERT INTO source VALUES(0), (0)"), 55);
+    assert_eq!(last_after(&mut world, "DELETE FROM source WHERE rowid > 1"), 56);
+    let rowids = world.read(node, Level::Strong, "SELECT rowid FROM t WHERE rowid > 19");
+    assert_eq!(rowids, [20, 21, 50, 51, 53, 54, 55, 56]);
+    assert!((57..=76).all(|id| last_after(&mut world, "SELECT 1") == id));
+    world.write(node, "DROP TABLE t; CREATE TABLE t(n PRIMARY KEY) WITHOUT ROWID");
+    world.run_all(stream, &[BEGIN, copy]);
+    let began = world.now;
+    world.write(node, "CREATE TABLE waits_for_no_lock(n)");
+    assert!(world.now - began < secs(1));
+    world.run_all(stream, &["COMMIT"]);
+}
+
+#[test]
 fn a_busy_table_needs_few_entries_for_its_rowids_which_rise_nevertheless() {
     let (mut world, leader, follower) = cluster(Setup::voters(3));
     let streams = [leader, follower].map(|at| world.begin_with(at, INSERT).0);
