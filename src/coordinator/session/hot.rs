@@ -13,6 +13,7 @@ use crate::coordinator::timer::{TimerHandle, TimerKey};
 use crate::sys::clock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Each lock may cost a run of all earlier steps.
@@ -40,6 +41,8 @@ pub struct HotLocks {
     /// How long it keeps its locks unless it writes, and the job that takes them away.
     grace: Duration,
     reader_limit: Option<Limit>,
+    /// See [`HotLocks::giving_way`].
+    has_given_way: Arc<AtomicBool>,
 }
 
 struct Limit(TimerHandle, TimerKey);
@@ -61,6 +64,7 @@ impl HotLocks {
             waits_since: None,
             grace: Duration::ZERO,
             reader_limit: None,
+            has_given_way: Arc::default(),
         }
     }
 
@@ -117,6 +121,20 @@ impl HotLocks {
         self.reader_limit = Some(Limit(timer, key));
     }
 
+    /// What ends the wait of a transaction whose snapshot keeps the WAL from restarting. The holder
+    /// of its lock could not commit, because the applier waits for that snapshot.
+    pub fn giving_way(&self) -> Option<Box<dyn FnOnce() + Send>> {
+        let (release, flag) = (self.claim.as_ref()?.releaser(), Arc::clone(&self.has_given_way));
+        Some(Box::new(move || {
+            flag.store(true, Ordering::Release);
+            release();
+        }))
+    }
+
+    pub fn has_given_way(&self) -> bool {
+        self.has_given_way.load(Ordering::Acquire)
+    }
+
     pub fn note_write(&mut self) {
         self.reader_limit = None;
     }
@@ -128,6 +146,9 @@ impl HotLocks {
     /// What `conflicts` must know of the transaction when it has won or lost.
     pub fn attempt(&self) -> Attempt<'_> {
         let (now, context) = (clock::now(), self.context);
-        Attempt { context, asked: &self.asked, duration: now - self.began, now }
+        // Then a conflict does not show that locks are useless.
+        static NONE: BTreeMap<u64, bool> = BTreeMap::new();
+        let asked = if self.has_given_way() { &NONE } else { &self.asked };
+        Attempt { context, asked, duration: now - self.began, now }
     }
 }

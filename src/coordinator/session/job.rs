@@ -283,7 +283,8 @@ impl Job {
             self.transaction().pause(Some(wait_max.saturating_add(timeout)));
             let passed = Box::new(move |pass| sender.send(Event::Passed(key, pass)));
             let claim = self.transaction().hot.claim.as_ref().expect("it has queued");
-            return claim.take_statement_lock(key, wait_max, timeout, passed);
+            claim.take_statement_lock(key, wait_max, timeout, passed);
+            return self.transaction().give_way_to_checkpoints();
         }
         let answered = move |answer| sender.send(Event::Answered(answer));
         let action = match self.need {

@@ -233,11 +233,22 @@ impl Transaction {
         self.time_left = coordinator.node().ok().and_then(|node| node.shared().applying.timeout());
     }
 
+    /// Call it when the transaction has asked for the lock of a statement.
+    pub fn give_way_to_checkpoints(&mut self) {
+        if self.is_reader()
+            && let (Ok(layer), Some(give_way)) = (&mut self.layer, self.hot.giving_way())
+        {
+            layer.when_snapshot_is_wanted(give_way);
+        }
+    }
+
     /// Its wait for a lock is over. A statement's lock comes with its key and its pass.
     pub fn end_wait(&mut self, coordinator: &Coordinator, passed: Option<(u64, Pass)>) {
         if let Some((key, pass)) = passed {
             self.hot.note_pass(key, pass);
-            self.is_outdated |= pass.index > self.base.index;
+            // A new snapshot would wait for the applier, which waits for the old one.
+            let can_move = !self.is_reader() || !self.hot.has_given_way();
+            self.is_outdated |= can_move && pass.index > self.base.index;
         }
         if self.is_reader() {
             self.hot.limit_reader(coordinator, self.write_lock.as_ref());

@@ -119,6 +119,8 @@ struct Held {
     long_read: Option<Arc<LongRead>>,
     /// See [`OpenLayer::offer_snapshot`].
     is_offered: bool,
+    /// See [`OpenLayer::when_snapshot_is_wanted`].
+    when_wanted: Option<Box<dyn FnOnce() + Send>>,
     used_at: Instant,
     /// How long its statements have run. `None` for a validation, which waits for no client.
     work: Option<Duration>,
@@ -129,6 +131,7 @@ struct Held {
 
 impl Held {
     fn release_if_offered(&mut self) {
+        self.when_wanted.take().into_iter().for_each(|hurry| hurry());
         if self.is_offered && self.long_read.take().is_some() {
             self.layer.release_snapshot();
         }
@@ -375,6 +378,7 @@ impl OpenLayer {
                 layer,
                 long_read: Some(long_read),
                 is_offered: false,
+                when_wanted: None,
                 used_at: clock::now(),
                 work: user.map(|_| Duration::ZERO),
                 statements: 0,
@@ -487,10 +491,21 @@ impl OpenLayer {
         }
     }
 
+    /// For a transaction that must keep its snapshot: until [`OpenLayer::claim_snapshot`], `hurry`
+    /// runs if the applier waits for that snapshot. It must not block or use the layer.
+    pub fn when_snapshot_is_wanted(&mut self, hurry: Box<dyn FnOnce() + Send>) {
+        if let Some(held) = self.slot.held.lock().as_mut() {
+            held.when_wanted = Some(hurry);
+        }
+        if self.readers.layers().wants_snapshots.load(Ordering::SeqCst) {
+            self.slot.held.lock().iter_mut().for_each(Held::release_if_offered);
+        }
+    }
+
     /// False: the snapshot is gone, and the transaction must move to another layer.
     pub fn claim_snapshot(&mut self) -> bool {
         self.slot.held.lock().as_mut().is_none_or(|held| {
-            held.is_offered = false;
+            (held.is_offered, held.when_wanted) = (false, None);
             held.long_read.is_some()
         })
     }

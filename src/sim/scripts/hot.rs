@@ -137,6 +137,26 @@ fn a_reader_keeps_its_snapshot_if_it_cannot_move() {
 }
 
 #[test]
+fn a_reader_stops_waiting_when_its_snapshot_keeps_the_wal_from_restarting() {
+    let (mut world, node, _) = two_rows(Setup::voters(1));
+    let reads = ["SELECT 1", READ[0]];
+    world.conflict(node, &reads);
+    let [holder, waiter] = [(); 2].map(|()| world.open_stream(node));
+    world.run_all(holder, &[BEGIN, reads[0], reads[1], BLIND]);
+    world.run_all(waiter, &[BEGIN, reads[0]]);
+    let read = world.pipeline(waiter, &READ[..1], options(Level::Weak));
+    world.run_for(ms(100));
+    assert!(!read.is_answered());
+    let took = world.time_of(|world| {
+        (0..4).for_each(|_| drop(world.write(node, "INSERT INTO log VALUES(zeroblob(10000000))")));
+        assert_eq!(world.number(read), 1);
+    });
+    assert!(took < secs(4), "{took:?}");
+    world.run_all(waiter, &["COMMIT"]);
+    world.run_all(holder, &["COMMIT"]);
+}
+
+#[test]
 fn a_reader_keeps_no_lock_for_longer_than_a_writer_would_need() {
     for losses in [1, 4] {
         let (mut world, _, node) = two_rows(Setup::voters(3));
