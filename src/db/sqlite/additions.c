@@ -177,6 +177,20 @@ static int ferrolite_is_any_value_alike(sqlite3 *db, Index *index, int column, E
     return 1;
 }
 
+// SQLite would compile the statement again if the planner has looked at any parameter. Mostly it has
+// only asked whether one is 0 or 1, and for all other values NULL gives the same answer.
+void ferrolite_clear_bindings(Vdbe *statement) {
+    int expired = statement->expired;
+    int is_kept = statement->db->ferrolite.bKeepPlans && statement->expmask == statement->smimask;
+    for (int at = 0; is_kept && at < statement->nVar; at++) {
+        Mem *value = statement->aVar + at;
+        int is_seen = statement->expmask >> MIN(at, 31) & 1;
+        is_kept = !(is_seen && value->flags & MEM_Int && (u64)value->u.i <= 1);
+    }
+    sqlite3_clear_bindings((sqlite3_stmt *)statement);
+    if (is_kept) statement->expired = expired;
+}
+
 void ferrolite_set_random(sqlite3 *db, u64 (*random)(void)) {
     db->ferrolite.xRandom = random;
 }

@@ -8,6 +8,7 @@ use std::ffi::c_int;
 unsafe extern "C" {
     fn ferrolite_authorize_all(db: *mut sqlite3);
     fn ferrolite_keep_plans(db: *mut sqlite3);
+    pub(super) fn ferrolite_clear_bindings(statement: *mut sqlite3_stmt);
     fn ferrolite_set_random(db: *mut sqlite3, random: extern "C" fn() -> u64);
     fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32, c_int) -> c_int);
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
@@ -40,8 +41,8 @@ impl Connection {
         unsafe { ferrolite_authorize_all(self.db) }
     }
 
-    /// After ANALYZE, SQLite compiles `column = ?` again for each value, to estimate its rows. With
-    /// this it does so only if the statistics show that some values are much more frequent.
+    /// SQLite compiles `column = ?` again for each execution, to estimate its rows. With this it
+    /// does so only for 0 and 1, or if ANALYZE has found some values to be much more frequent.
     pub(crate) fn keep_plans(&self) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_keep_plans(self.db) }
@@ -138,24 +139,30 @@ mod tests {
     use crate::command::ValueRef;
 
     #[test]
-    fn a_statement_is_compiled_again_only_for_the_values_of_a_skewed_column() {
+    fn a_statement_is_compiled_again_only_for_values_that_can_change_its_plan() {
         let connection = Connection::in_memory().unwrap();
-        let sql =
-            "CREATE TABLE t AS WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 5000)
-                   SELECT n, n % 500 AS even, max(n - 4900, 0) AS skewed FROM s;
-                   CREATE INDEX a ON t(even); CREATE INDEX b ON t(skewed); ANALYZE";
+        let sql = "CREATE TABLE t AS
+                   WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 5000)
+                   SELECT n, n % 500 AS even, n % 500 AS plain, max(n - 4900, 2) AS skewed FROM s;
+                   CREATE INDEX a ON t(even, n); CREATE INDEX b ON t(skewed); ANALYZE";
         connection.execute(sql).unwrap();
         connection.keep_plans();
-        for (column, rows, compiled) in [("even", [10, 10], 0), ("skewed", [4900, 1], 2)] {
-            let sql = format!("SELECT count(n) FROM t WHERE {column} = ?");
+        for (column, first, rows, compiled) in [
+            ("even", 2, [10, 10], 0),
+            ("plain", 2, [10, 10], 0),
+            ("plain", 1, [10, 10], 2),
+            ("skewed", 2, [4902, 1], 2),
+        ] {
+            let sql = format!("SELECT n FROM t WHERE {column} = ? ORDER BY n");
             let mut statement = connection.prepare_internal(&sql).unwrap();
-            for (value, rows) in (0..).zip(rows) {
+            for (value, rows) in (first..).zip(rows) {
                 statement.bind(1, ValueRef::Integer(value)).unwrap();
-                assert_eq!(statement.step(), Ok(Step::Row));
-                assert_eq!(statement.column_integer(0), Some(rows));
+                assert_eq!((0..).find(|_| statement.step() != Ok(Step::Row)), Some(rows));
                 statement.reset();
+                statement.clear_bindings();
             }
-            assert_eq!(statement.times_reprepared(), compiled, "{column}");
+            assert_eq!(statement.times_reprepared(), compiled, "{column} from {first}");
+            assert_eq!(statement.step(), Ok(Step::Done), "the parameter is NULL");
         }
     }
 }

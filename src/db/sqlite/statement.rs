@@ -81,7 +81,7 @@ impl PreparedStatement {
 
     pub fn clear_bindings(&mut self) {
         // SAFETY: the statement is open.
-        unsafe { ffi::sqlite3_clear_bindings(self.raw()) };
+        unsafe { super::patched::ferrolite_clear_bindings(self.raw()) };
     }
 
     /// Binds parameter `index` (from 1). The value is copied.
