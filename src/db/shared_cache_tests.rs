@@ -2,11 +2,15 @@
 
 use super::checksums::damaged_pages;
 use super::checksums_tests::{OUTSIDE, below, change, filled, found, outside, rows, seeds};
+use super::read::pool::{ReaderOptions, Readers};
+use super::session::layers::{OpenLayer, Start};
 use super::sqlite::pages::open_cached;
 use super::sqlite::{Connection, code, sums};
 use super::tests::Node;
+use crate::command::Statement;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Its own cache is so small that nearly every page comes from the shared one.
@@ -114,4 +118,19 @@ fn concurrent_readers_see_whole_commits_and_never_go_back() {
         }
         is_done.store(true, Ordering::Relaxed);
     });
+}
+
+#[test]
+fn a_check_in_a_transaction_reads_the_file() {
+    let node = filled();
+    let readers = Arc::new(Readers::open(&node.scratch.file(), ReaderOptions::default()));
+    rows(&cached(readers.path())).unwrap();
+    rot(&node, "key010");
+    let start =
+        Start { state: Default::default(), seed: 0, vm_steps_max: 0, time_us: 0, is_new: true };
+    let mut layer = OpenLayer::begin(&readers, "", start).unwrap();
+    let mut run = |sql: &str| layer.run(&Statement { sql: sql.to_owned(), parameters: Vec::new() });
+    run("SELECT v FROM t WHERE id = 200").unwrap().unwrap();
+    drop(run("PRAGMA quick_check"));
+    assert_eq!(damaged_pages(readers.path()).len(), 1);
 }

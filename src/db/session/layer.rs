@@ -16,6 +16,7 @@ use crate::db::policy::{context, shadow};
 use crate::db::spill::{Charge, Spill};
 use crate::db::sqlite::overlay::Overlay;
 use crate::db::sqlite::pages::PageReader;
+use crate::db::sqlite::sums;
 use crate::db::sqlite::{Interrupter, PreparedStatement, SqliteError, Step};
 use parking_lot::Mutex;
 use std::path::Path;
@@ -197,10 +198,11 @@ impl Layer {
         session.scope.used = Used { steps: session.scope.used.steps, ..Used::nothing() };
         let run = |applier: &mut Applier| {
             context::with(|c| c.now_us.set(Some(time_us)));
-            if kind::checks_integrity(&step.sql) {
-                shadow::refresh_full_text(&applier.connection)?;
+            if !kind::checks_integrity(&step.sql) {
+                return session.run_step(applier, step);
             }
-            session.run_step(applier, step)
+            shadow::refresh_full_text(&applier.connection)?;
+            sums::without_cache(|| session.run_step(applier, step))
         };
         let stepped = self.overlay.with_temporary_files(|| self.applier.in_context(run));
         if let Some(error) = self.overlay.spill_failure() {
