@@ -17,6 +17,7 @@ use crate::db::apply::restored_tables::RestoredTables;
 use crate::db::apply::rowids::{self, FullTables};
 use crate::db::apply::rules::Rules;
 use crate::db::apply::schema::SchemaMemory;
+use crate::db::apply::sequences::{self, LargestRowids};
 use crate::db::apply::statement_metrics::StatementMetrics;
 use crate::db::apply::step_budget;
 use crate::db::apply::written_tables::WrittenTables;
@@ -55,6 +56,8 @@ pub struct Applier {
     pub deviation: Option<Index>,
     /// See [`Writer::digests`](crate::db::Writer::digests).
     pub(crate) digests: Vec<(LogId, Digest)>,
+    /// See [`Writer::move_largest_rowids`](crate::db::Writer::move_largest_rowids).
+    pub(crate) largest_rowids: LargestRowids,
     /// See [`Writer::expect_wait`](crate::db::Writer::expect_wait).
     pub(crate) expects_wait: bool,
     /// This entry is known to need transactions of its own.
@@ -246,6 +249,7 @@ impl Applier {
         if rules.is_reproducible {
             connection.authorize_all_reads();
             connection.make_reproducible(functions::draw);
+            connection.set_write_hook(sequences::note_rowid);
         } else {
             connection.set_write_hook(rowids::on_write);
         }
@@ -283,6 +287,7 @@ impl Applier {
             extensions,
             deviation: None,
             digests: Vec::new(),
+            largest_rowids: Default::default(),
             expects_wait: false,
             needs_alone: None,
             own_table_is_parent: connection

@@ -14,9 +14,37 @@ use crate::db::own_table::{self, rowid_marks::Marks};
 use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use crate::db::table_info;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 const QUERIES_MAX: usize = 64;
+
+/// By table, the largest rowid of a row that was inserted or updated.
+pub(crate) type LargestRowids = BTreeMap<String, i64>;
+
+thread_local! {
+    static LARGEST: RefCell<Option<LargestRowids>> = const { RefCell::new(None) };
+}
+
+/// Runs `work`, and adds the rows that it writes to [`Applier::largest_rowids`].
+pub(super) fn noting_rowids<T>(db: &mut Applier, work: impl FnOnce(&mut Applier) -> T) -> T {
+    LARGEST.set(Some(std::mem::take(&mut db.largest_rowids)));
+    let result = work(db);
+    db.largest_rowids = LARGEST.take().unwrap_or_default();
+    result
+}
+
+/// The write hook from feature level 5 on.
+pub(super) fn note_rowid(table: &str, rowid: i64) {
+    LARGEST.with_borrow_mut(|all| all.iter_mut().for_each(|all| raise(all, table, rowid)));
+}
+
+pub(super) fn raise(all: &mut LargestRowids, table: &str, rowid: i64) {
+    match all.get_mut(table) {
+        Some(largest) => *largest = rowid.max(*largest),
+        None => _ = all.insert(table.to_owned(), rowid),
+    }
+}
 
 /// The allocator of rowids. It reads and prepares nothing before it has to.
 #[derive(Default)]

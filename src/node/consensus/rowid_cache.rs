@@ -2,8 +2,9 @@
 //!
 //! Ids must rise in the order of acknowledgement, and other inserts get theirs above all that are
 //! reserved. So the cache serves only a *run*: a time in one term in which nothing is proposed but
-//! reservations and concurrent commits. An answer from it waits for a quorum, like a linearizable
-//! read, because a newer leader may have given out larger ids. What is left after a run is a gap.
+//! reservations and concurrent commits, and no commit writes a rowid in or above the cache.
+//! An answer from it waits for a quorum, like a linearizable read, because a newer leader may have
+//! given out larger ids. What is left after a run is a gap.
 
 use super::Consensus;
 use crate::command::{Action, Command, Level, Reservation, RowidRange, codec};
@@ -39,6 +40,8 @@ struct Table {
     spare: Range<i64>,
     reservations: u32,
     is_filling: bool,
+    /// The largest rowid that a commit has written in the run.
+    largest: i64,
 }
 
 impl Table {
@@ -49,6 +52,21 @@ impl Table {
 }
 
 impl Cache {
+    fn end_run(&mut self) {
+        self.run += 1;
+        self.tables.clear();
+    }
+
+    /// Accounts for the commits that were applied. Their clients may have chosen rowids themselves.
+    fn follow(&mut self, written: &Mutex<BTreeMap<String, i64>>) {
+        for (name, rowid) in std::mem::take(&mut *written.lock()) {
+            self.tables.entry(name).and_modify(|table| table.largest = rowid.max(table.largest));
+        }
+        if self.tables.values().any(|it| !it.spare.is_empty() && it.largest >= it.spare.start) {
+            self.end_run();
+        }
+    }
+
     /// The first rowid of each range, if it has them all.
     fn take(&mut self, wanted: &[RowidRange]) -> Option<Vec<i64>> {
         let first = |it: &RowidRange| self.tables.get(&it.table)?.first_for(it);
@@ -70,8 +88,8 @@ impl Cache {
         RowidRange { count: wanted.count.saturating_add(ahead), ..wanted.clone() }
     }
 
-    /// Adds what the log has granted to a reservation of `run`. False: that run is over.
-    fn fill(&mut self, run: u64, granted: &[RowidRange], wanted: &[RowidRange]) -> bool {
+    /// Adds what the log has granted to a reservation of `run`.
+    fn fill(&mut self, run: u64, granted: &[RowidRange], wanted: &[RowidRange]) {
         for (granted, wanted) in granted.iter().zip(wanted) {
             let Some(table) = self.tables.get_mut(&granted.table) else { continue };
             if run != self.run {
@@ -84,7 +102,6 @@ impl Cache {
                 if is_adjacent { table.spare.start } else { granted.first }..granted.end();
             table.is_filling &= granted.count == wanted.count;
         }
-        run == self.run
     }
 }
 
@@ -98,9 +115,8 @@ impl RowidCache {
     }
 
     fn end_run(&mut self) {
-        let mut cache = self.shared.lock();
-        (self.is_in_run, cache.run) = (false, cache.run + 1);
-        cache.tables.clear();
+        self.is_in_run = false;
+        self.shared.lock().end_run();
     }
 }
 
@@ -126,7 +142,8 @@ impl Consensus {
         }
         rowids.is_in_run = true;
         let shared = Arc::clone(&rowids.shared);
-        let mut cache = shared.lock();
+        let (mut cache, state) = (shared.lock(), Arc::clone(&self.state));
+        cache.follow(&state.applier.largest_rowids);
         if let Some(firsts) = cache.take(&wanted) {
             let outcome = Reservation::outcome(firsts);
             self.read_index(Box::new(move |index| {
@@ -145,7 +162,9 @@ impl Consensus {
             let mut cache = shared.lock();
             match applied.as_mut().map(|it| (asked.granted(&it.outcome.results), it)) {
                 Ok((Some(granted), entry)) => {
-                    if cache.fill(run, &granted, &wanted) {
+                    cache.fill(run, &granted, &wanted);
+                    cache.follow(&state.applier.largest_rowids);
+                    if run == cache.run {
                         let firsts = cache.take(&wanted).unwrap_or_default();
                         entry.outcome.results = Reservation::outcome(firsts).results;
                     }
@@ -173,7 +192,7 @@ mod tests {
         cache.tables.insert("t".to_owned(), Table { reservations: 20, ..Table::default() });
         assert_eq!([(); 2].map(|()| cache.enlarge(&one[0]).count), [21, 1]);
         for (granted, first) in [(range(101, 21), 101), (range(122, 1), 102)] {
-            assert!(cache.fill(0, &[granted], &one));
+            cache.fill(0, &[granted], &one);
             assert_eq!(cache.take(&one), Some(vec![first]));
         }
         assert_eq!(cache.take(&[range(110, 2)]), Some(vec![110]), "above an explicit rowid");
@@ -184,7 +203,7 @@ mod tests {
         );
         assert_eq!(cache.take(&one), Some(vec![112]));
         cache.run += 1;
-        assert!(!cache.fill(0, &[range(123, 1)], &one));
+        cache.fill(0, &[range(123, 1)], &one);
         assert_eq!(cache.take(&one), None, "a larger rowid was given out");
     }
 }

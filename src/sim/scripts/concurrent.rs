@@ -237,3 +237,23 @@ fn a_transaction_that_has_written_lets_the_wal_restart_and_one_that_reads_keeps_
     assert_eq!(integers(&world.run(stream, "SELECT count(*) FROM big").unwrap().rows, 0), [6]);
     world.run_all(stream, &["COMMIT"]);
 }
+
+#[test]
+fn an_insert_on_an_old_snapshot_gets_a_rowid_above_one_that_another_client_has_chosen() {
+    for distance in [1, 5000] {
+        let (mut world, node, _) = cluster(Setup::voters(1));
+        let mut last = 0;
+        for _ in 0..110 {
+            let stream;
+            (stream, last) = world.begin_with(node, INSERT);
+            world.run_all(stream, &["COMMIT"]);
+        }
+        let old = world.open_stream(node);
+        world.run_all(old, &["BEGIN CONCURRENT", "SELECT 1"]);
+        let explicit = format!("INSERT INTO t(rowid) VALUES({})", last + distance);
+        let (stream, chosen) = world.begin_with(node, &explicit);
+        world.run_all(stream, &["COMMIT"]);
+        assert!(world.run(old, INSERT).unwrap().last_insert_rowid > Some(chosen));
+        world.run_all(old, &["COMMIT"]);
+    }
+}

@@ -7,10 +7,12 @@ use super::{SessionRun, Stepped, begin_entry};
 use crate::command::{Code, Commit, Outcome, SqlError};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::reserved_rowids::RowidPool;
+use crate::db::apply::sequences::{self, LargestRowids};
 use crate::db::fatal::Fatal;
 use crate::db::policy::context;
 use crate::db::session::statement::{conflict, has_digest};
 use crate::db::writer::Writer;
+use parking_lot::Mutex;
 use raft::Index;
 
 const TEXT_DEVIATES: &str = "outcome unknown: the transaction is in the log, but not all of its \
@@ -45,7 +47,7 @@ pub(crate) fn apply(
     let mut session = SessionRun::new(commit.state, 0, commit.seed, steps_max, is_alone);
     session.scope.used.bytes = session.scope.used.bytes.with_extra(u64::MAX);
     session.enter(db)?;
-    let agreement = session.run_commit(db, commit)?;
+    let agreement = sequences::noting_rowids(db, |db| session.run_commit(db, commit))?;
     session.leave(db)?;
     let Some(agreement) = agreement else { return Ok(None) };
     let agreement = match agreement {
@@ -109,6 +111,13 @@ impl SessionRun {
 }
 
 impl Writer {
+    /// Adds the rows that commits have written since the previous call.
+    pub(crate) fn move_largest_rowids(&mut self, to: &Mutex<LargestRowids>) {
+        for (table, rowid) in std::mem::take(&mut self.applier.largest_rowids) {
+            sequences::raise(&mut to.lock(), &table, rowid);
+        }
+    }
+
     /// The last entry since the previous call in which a write of a transaction had another result
     /// than its client has observed.
     pub(crate) fn take_deviation(&mut self) -> Option<Index> {
