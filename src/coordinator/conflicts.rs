@@ -4,6 +4,9 @@
 //! run it. If it keeps losing nevertheless, it starves, and they take the write lock too. That is
 //! only advice, because the leader validates every commit.
 //!
+//! A transaction that has taken such a lock and has not written shows that the statement does not
+//! tell writers from readers. It is then suspended: nobody takes locks for it until its next loss.
+//!
 //! A statement's shape is its text without its values. Its context is the shape of the first
 //! statement of its transaction, which tells most transactions that only read from those that lose.
 
@@ -66,6 +69,7 @@ struct Streak {
     starves_until: Instant,
     /// Of the longest transaction that has lost.
     duration: Duration,
+    is_suspended: bool,
 }
 
 /// What is known of a statement that has a streak.
@@ -101,6 +105,7 @@ struct Shape {
 }
 
 /// What a statement is counted under.
+#[derive(Clone)]
 pub(crate) struct Keys {
     /// The start of its text, without comments, and with `?` for each literal.
     shape: String,
@@ -191,7 +196,8 @@ impl State {
     fn extend(&mut self, key: u64, now: Instant, until: Instant) -> &mut Streak {
         if self.streak(key, now).is_none() {
             evict(&mut self.streaks, &key, STREAKS_MAX, |it| it.until);
-            let new = Streak { score: 0, until, starves_until: now, duration: Duration::ZERO };
+            let (duration, is_suspended) = (Duration::ZERO, false);
+            let new = Streak { score: 0, until, starves_until: now, duration, is_suspended };
             self.streaks.insert(key, new);
         }
         let streak = self.streaks.get_mut(&key).expect("it is there");
@@ -226,6 +232,7 @@ impl Conflicts {
             let streak = state.extend(key, now, until);
             streak.duration = streak.duration.max(attempt.duration);
             // Only a loss in spite of the statement's lock shows that the lock does not help.
+            let was_locked = std::mem::take(&mut streak.is_suspended) || was_locked;
             let max = if was_locked { limits.starving } else { limits.hot.max(streak.score) };
             streak.score = (streak.score + LOSS_SCORE).min(max);
             if needs_write_lock || streak.score == limits.starving {
@@ -271,11 +278,28 @@ impl Conflicts {
         let (keys, mut state) = (Keys::of(statement, context), self.0.lock());
         let streaks = keys.all().filter_map(|(key, limits)| {
             let streak = state.streak(key, now)?;
-            let grace = (streak.score >= limits.hot).then(|| GRACE + 2 * streak.duration);
-            Some((now < streak.starves_until, grace))
+            let is_hot = streak.score >= limits.hot && !streak.is_suspended;
+            let grace = is_hot.then(|| GRACE + 2 * streak.duration);
+            Some((is_hot && now < streak.starves_until, grace))
         });
         let (is_starving, grace) = streaks.max()?;
         Some(Heat { keys, grace, is_starving })
+    }
+
+    /// A transaction has taken the locks of these statements, and has only read.
+    pub fn suspend(&self, statements: &[Keys], now: Instant) {
+        let mut state = self.0.lock();
+        for (key, _) in statements.iter().flat_map(Keys::all) {
+            state.streak(key, now).into_iter().for_each(|streak| streak.is_suspended = true);
+        }
+    }
+
+    pub fn is_suspended(&self, keys: &Keys, now: Instant) -> bool {
+        let mut state = self.0.lock();
+        let hot = keys.all().filter_map(|(key, limits)| {
+            state.streak(key, now).filter(|it| it.score >= limits.hot).map(|it| it.is_suspended)
+        });
+        hot.min() == Some(true)
     }
 
     /// The shapes that have conflicted last, as `/db/activity` lists them.

@@ -38,11 +38,30 @@ pub struct HotLocks {
     /// When it began, moved by the time that it has waited for locks.
     began: Instant,
     waits_since: Option<Instant>,
-    /// How long it keeps its locks unless it writes, and the job that takes them away.
+    /// How long it keeps its locks unless it writes, from the age at which it got the first.
     grace: Duration,
+    locked_at: Option<Duration>,
+    /// The job that takes them away.
     reader_limit: Option<Limit>,
+    /// Set from its first lock to its first write.
+    reader: Option<Reader>,
     /// See [`HotLocks::giving_way`].
     has_given_way: Arc<AtomicBool>,
+}
+
+/// The hot statements of a transaction that has only read. If it ends so, they are suspended.
+struct Reader {
+    coordinator: Arc<Coordinator>,
+    statements: Vec<Keys>,
+}
+
+impl Drop for HotLocks {
+    /// The locks go afterwards, so their next holders see it.
+    fn drop(&mut self) {
+        if let Some(Reader { coordinator, statements }) = &self.reader {
+            coordinator.conflicts.suspend(statements, clock::now());
+        }
+    }
 }
 
 struct Limit(TimerHandle, TimerKey);
@@ -63,7 +82,9 @@ impl HotLocks {
             began: clock::now(),
             waits_since: None,
             grace: Duration::ZERO,
+            locked_at: None,
             reader_limit: None,
+            reader: None,
             has_given_way: Arc::default(),
         }
     }
@@ -110,15 +131,29 @@ impl HotLocks {
     }
 
     /// Nobody can know whether a transaction that has only read will write. It loses its locks if
-    /// it takes much longer to do so than those that made its statements hot.
+    /// it takes much longer to do so than those that made its statements hot, or if another has
+    /// just turned out to be a reader. So a queue of readers holds a writer up only once.
     pub fn limit_reader(&mut self, coordinator: &Coordinator, write_lock: Option<&Claim>) {
+        let (now, coordinator) = (clock::now(), coordinator.shared_self());
+        let locked = self.watched.iter().filter(|(key, _)| self.asked.contains_key(key));
+        let statements: Vec<Keys> = locked.map(|(_, keys)| keys.clone()).collect();
+        let claims = self.claim.iter().chain(write_lock);
         if self.grace.is_zero() {
             return;
+        } else if statements.iter().any(|keys| coordinator.conflicts.is_suspended(keys, now)) {
+            self.reader = None;
+            return claims.for_each(Claim::give_back);
         }
-        let releasers: Vec<_> = self.claim.iter().chain(write_lock).map(Claim::releaser).collect();
-        let timer = coordinator.timer().clone();
-        let key = timer.after(self.grace, || releasers.into_iter().for_each(|release| release()));
+        let releasers: Vec<_> = claims.map(Claim::releaser).collect();
+        let ends_at = self.began + *self.locked_at.get_or_insert(now - self.began) + self.grace;
+        let (timer, node, read) =
+            (coordinator.timer().clone(), Arc::downgrade(&coordinator), statements.clone());
+        let key = timer.at(ends_at, move || {
+            node.upgrade().inspect(|node| node.conflicts.suspend(&read, clock::now()));
+            releasers.into_iter().for_each(|release| release());
+        });
         self.reader_limit = Some(Limit(timer, key));
+        self.reader = Some(Reader { coordinator, statements });
     }
 
     /// What ends the wait of a transaction whose snapshot keeps the WAL from restarting. The holder
@@ -136,7 +171,7 @@ impl HotLocks {
     }
 
     pub fn note_write(&mut self) {
-        self.reader_limit = None;
+        (self.reader_limit, self.reader) = (None, None);
     }
 
     pub fn note_commit(&self, coordinator: &Coordinator) {

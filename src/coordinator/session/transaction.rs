@@ -68,8 +68,9 @@ pub struct Transaction {
     number: u32,
     /// Without a layer, the transaction counts itself as open.
     layer: Result<OpenLayer, OpenTransaction>,
-    pub write_lock: Option<Claim>,
+    /// It is dropped before the write lock, whose next holder must see what it has noted.
     pub hot: HotLocks,
+    pub write_lock: Option<Claim>,
     /// Its snapshot lacks what was written before it got a lock.
     is_outdated: bool,
     /// This node has applied everything that the transaction must see.

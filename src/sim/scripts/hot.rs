@@ -171,6 +171,42 @@ fn a_reader_keeps_no_lock_for_longer_than_a_writer_would_need() {
 }
 
 #[test]
+fn a_queue_of_readers_holds_a_writer_up_only_once() {
+    for (losses, first_ends) in [(1, false), (4, false), (1, true), (4, true)] {
+        let (mut world, _, node) = two_rows(Setup::voters(3));
+        (0..losses).for_each(|_| world.conflict(node, &READ[..1]));
+        let readers = [(); 12].map(|()| world.open_stream(node));
+        let reads = readers.map(|it| world.pipeline(it, &[BEGIN, READ[0]], options(Level::Weak)));
+        let took = world.time_of(|world| {
+            for (at, read) in reads.into_iter().enumerate() {
+                assert!(world.wait(read).iter().all(Result::is_ok));
+                if first_ends && at == 0 {
+                    world.run_all(readers[0], &["COMMIT"]);
+                }
+            }
+            let writer = world.open_stream(node);
+            world.run_all(writer, &[BEGIN, READ[0], BLIND, "COMMIT"]);
+        });
+        assert!(took < ms(600), "each grace has 100 ms; {losses} losses: {took:?}");
+    }
+}
+
+#[test]
+fn further_locks_give_a_reader_no_more_time() {
+    let (mut world, node, _) = two_rows(Setup::voters(1));
+    let read = |id: u32| format!("SELECT n FROM t WHERE rowid IN (1, {id})");
+    (1..=3).for_each(|id| world.conflict(node, &[&read(id)]));
+    let [reader, writer] = [(); 2].map(|()| world.open_stream(node));
+    world.run_all(reader, &[BEGIN, &read(1)]);
+    let waiting = world.pipeline(writer, &[BEGIN, &read(1)], options(Level::Weak));
+    for id in 2..8 {
+        world.run_for(ms(50));
+        world.run_all(reader, &[&read(id)]);
+    }
+    assert!(waiting.is_answered());
+}
+
+#[test]
 fn a_reader_that_begins_unlike_the_writers_waits_for_nobody() {
     let (mut world, node, _) = two_rows(Setup::voters(1));
     world.hold_row(node);
