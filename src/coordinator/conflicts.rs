@@ -115,6 +115,8 @@ pub(crate) struct Keys {
     exact: u64,
     /// Its shape, and its shape with each of its first values, in its context.
     partial: Vec<u64>,
+    /// Its shape in any context. The context may differ in each retry: a numbered savepoint.
+    anywhere: u64,
 }
 
 fn hash(value: impl Hash) -> u64 {
@@ -139,13 +141,15 @@ impl Keys {
         let values: Vec<u64> = parameters.chain(literals.into_iter().map(hash)).collect();
         let of_shape = hash((&shape, context));
         let of_values = values.iter().take(SCORED_VALUES_MAX).enumerate();
-        let partial = of_values.map(|value| hash((of_shape, value))).chain([of_shape]).collect();
+        let partial = [of_shape].into_iter().chain(of_values.map(|it| hash((of_shape, it))));
+        let (partial, anywhere) = (partial.collect(), hash(&shape));
         let lock = hash((&statement.sql, &values));
-        Keys { shape, lock, exact: hash((lock, context)), partial }
+        Keys { shape, lock, exact: hash((lock, context)), partial, anywhere }
     }
 
     fn all(&self) -> impl Iterator<Item = (u64, Limits)> {
-        [(self.exact, EXACT)].into_iter().chain(self.partial.iter().map(|key| (*key, PARTIAL)))
+        let partial = self.partial.iter().chain([&self.anywhere]).map(|key| (*key, PARTIAL));
+        [(self.exact, EXACT)].into_iter().chain(partial)
     }
 }
 
@@ -226,9 +230,13 @@ impl Conflicts {
         let shape = state.shapes.entry(keys.shape.clone()).or_insert(new);
         (shape.conflicts, shape.last) = (shape.conflicts + 1, now);
         state.note_hot(&keys.shape, until);
-        // One hot row must not make the statement hot for all other rows.
-        let is_known = needs_write_lock || state.streak(keys.exact, now).is_some();
-        for (key, limits) in keys.all().take(if is_known { 1 } else { usize::MAX }) {
+        // One hot row must not make the statement hot for all other rows, nor one context for all.
+        let scored = match [keys.exact, keys.partial[0]].map(|it| state.streak(it, now).is_some()) {
+            [is_known, _] if is_known || needs_write_lock => 1,
+            [_, true] => 1 + keys.partial.len(),
+            _ => usize::MAX,
+        };
+        for (key, limits) in keys.all().take(scored) {
             let streak = state.extend(key, now, until);
             streak.duration = streak.duration.max(attempt.duration);
             // Only a loss in spite of the statement's lock shows that the lock does not help.
@@ -366,7 +374,8 @@ mod tests {
         let asked = &BTreeMap::new();
         let unlocked = Attempt { context: 0, asked, duration: Duration::ZERO, now: node.now };
         (0..25).for_each(|_| node.conflicts.lose(&read(1), false, &unlocked));
-        assert!(node.conflicts.heat(&read(1), 1, node.now).is_none(), "another context");
+        let elsewhere = node.conflicts.heat(&read(1), 1, node.now);
+        assert!(elsewhere.is_none_or(|it| it.grace.is_none()), "hot in another context");
         for was_contended in [true, true, true, false] {
             node.now += PAUSE * 3 / 4;
             assert_eq!((node.heat(&read(1)), node.heat(&read(2))), (Some(false), None));
@@ -428,6 +437,19 @@ mod tests {
             (2..50).for_each(|id| node.win(&read(id, time), false));
         }
         assert_eq!((node.heat(&read(1, 9)), node.heat(&read(2, 9))), (Some(true), None));
+    }
+
+    #[test]
+    fn a_statement_starves_although_its_context_differs_in_each_retry() {
+        let (node, statement) = (Node::new(), read(1));
+        for context in 0..9 {
+            let heat = node.conflicts.heat(&statement, context, node.now).and_then(|it| it.grace);
+            assert_eq!(heat.is_some(), context >= 3);
+            let asked = &heat.map(|_| (Keys::of(&statement, 0).lock, false)).into_iter().collect();
+            let attempt = Attempt { context, asked, duration: Duration::ZERO, now: node.now };
+            node.conflicts.lose(&statement, false, &attempt);
+        }
+        assert!(node.conflicts.heat(&statement, 9, node.now).unwrap().is_starving);
     }
 
     #[test]
