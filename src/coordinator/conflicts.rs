@@ -11,7 +11,7 @@
 //! statement of its transaction, which tells most transactions that only read from those that lose.
 
 use crate::command::Statement;
-use crate::db::tokens::{Token, Tokens};
+use crate::db::tokens::{Token, Tokens, pieces};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -109,7 +109,8 @@ struct Shape {
 pub(crate) struct Keys {
     /// The start of its text, without comments, and with `?` for each literal.
     shape: String,
-    /// Its text with all parameters. Nodes that hash differently only miss each other's locks.
+    /// Its text without comments, with all parameters. Nodes that hash differently only miss each
+    /// other's locks.
     pub lock: u64,
     /// The same in its context.
     exact: u64,
@@ -143,7 +144,8 @@ impl Keys {
         let of_values = values.iter().take(SCORED_VALUES_MAX).enumerate();
         let partial = [of_shape].into_iter().chain(of_values.map(|it| hash((of_shape, it))));
         let (partial, anywhere) = (partial.collect(), hash(&shape));
-        let lock = hash((&statement.sql, &values));
+        let words = pieces(&statement.sql).filter_map(|(token, text)| token.map(|_| text));
+        let lock = words.fold(hash(&values), |lock, word| hash((lock, word)));
         Keys { shape, lock, exact: hash((lock, context)), partial, anywhere }
     }
 
@@ -332,6 +334,13 @@ mod tests {
         assert_eq!(shape(sql), "UPDATE \"t 1\" SET a = ?, b=x?, c = -?.? WHERE [d2] = :e");
         assert_eq!(shape("SELECT 1,'never closed ä"), "SELECT ?,?");
         assert_eq!(shape(&"ä".repeat(999)).len(), SHAPE_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_comment_does_not_change_the_lock() {
+        let traced = Statement { sql: format!("{} /* trace=7 */", read(1).sql), ..read(1) };
+        let [plain, traced, other] = [read(1), traced, read(2)].map(|it| Keys::of(&it, 0).lock);
+        assert!(plain == traced && plain != other);
     }
 
     /// Runs transactions of one statement each, which take the locks that it asks for.
