@@ -77,7 +77,7 @@ impl Claim {
             claim.coordinator.when_applied(pass.index, timeout, Box::new(move |_| passed(pass)));
         });
         let step = (self.0.id, StatementLockStep::Take { key });
-        self.0.coordinator.lock_statement(step, &self.0.callers, wait_max + CALL_TIMEOUT, passed);
+        self.0.coordinator.lock_statement(step, &self.0.callers, wait_max, passed);
     }
 
     /// `done` runs when the transaction can begin: this node has applied everything before the

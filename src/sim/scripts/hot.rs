@@ -2,7 +2,7 @@
 
 use super::kit::{Client, cluster, is_conflict, run_clients};
 use crate::command::{Level as FeatureLevel, StepResult};
-use crate::coordinator::Level;
+use crate::coordinator::{Level, ReadOptions};
 use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
@@ -235,6 +235,19 @@ fn the_lock_ends_with_its_stream_its_client_or_its_node() {
         assert!(took < time_max, "{took:?}");
         world.run_all(waiter, &[BLIND, "COMMIT"]);
     }
+}
+
+#[test]
+fn a_reader_waits_for_a_silent_leader_no_longer_than_its_timeout() {
+    let (mut world, leader, follower) = two_rows(Setup::voters(2));
+    world.conflict(follower, &[READ[1], READ[0]]);
+    let reader = world.open_stream(follower);
+    world.run_all(reader, &[BEGIN, READ[1]]);
+    world.pause(leader, secs(60));
+    let options = ReadOptions { timeout: ms(500), ..options(Level::Weak) };
+    let read = world.pipeline(reader, &READ[..1], options);
+    let took = world.time_of(|world| assert_eq!(world.number(read), 1));
+    assert!(took < ms(600), "{took:?}");
 }
 
 #[test]
