@@ -81,8 +81,11 @@ fn assert_serves_without_it(group: &Group) {
 #[test]
 fn a_node_restarts_despite_a_log_entry_that_crashes_it() {
     let mut group = group("deadly-one", 1, 0);
-    send_deadly(&group);
-    let ends = until_the_entry_is_past(&mut group, LIMIT);
+    // A single voter applies an entry while its log is written, so one crash may come first.
+    let ends = poll("the entry to reach the log", LIMIT, || {
+        send_deadly(&group);
+        Some(until_the_entry_is_past(&mut group, LIMIT)).filter(|ends| ends[0] > 1)
+    });
     assert!(ends[0] <= 3, "{ends:?}");
     group.node(0).wait_raised("entry_skipped");
     assert_serves_without_it(&group);
