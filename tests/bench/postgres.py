@@ -125,7 +125,7 @@ def measure(options: argparse.Namespace, contenders: list[Contender], chosen: li
         results: dict[tuple[str, ...], report.Figures] = {}
         for case in chosen:
             figures = {}
-            for contender in contenders:
+            for contender in contenders[::-1] if options.reverse else contenders:
                 if (key := tuple(generator_command(options, contender, case))) not in results:
                     if case is chosen[0]:
                         for sql in data.warm_up:
@@ -143,6 +143,7 @@ def arguments() -> argparse.Namespace:
     pgserver.add_argument(parser)
     parser.add_argument("--baseline", type=rig.program, metavar="BIN", help="another build of Ferrolite to compare with")
     parser.add_argument("--no-postgres", action="store_true", help="leave PostgreSQL out")
+    parser.add_argument("--reverse", action="store_true", help="measure Ferrolite last in each row, instead of first")
     parser.add_argument("--only", default="reads,transactions,inserts", metavar="ROWS",
                         help="groups (default: %(default)s; also: more), rows or patterns of rows: " + " ".join(case.name for case in cases(0, 0, 0)))
     parser.add_argument("--nodes", type=rig.some_of(["1", "3"]), default=["1", "3"], metavar="1,3")
