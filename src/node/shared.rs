@@ -18,6 +18,7 @@ use crate::db::applying::Applying;
 use crate::telemetry::alarms::Board;
 use parking_lot::Mutex;
 use raft::{Index, NodeId};
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -40,6 +41,8 @@ pub(crate) struct SharedState {
     pub stalled: Mutex<Vec<NodeId>>,
     /// The last entry that was made durable in the database file, and the bytes of the file then.
     pub database_size: Mutex<(Index, u64)>,
+    /// By table, the largest rowid that commits have written. `consensus::rowid_cache` empties it.
+    pub largest_rowids: Mutex<BTreeMap<String, i64>>,
     pub gate: Gate,
     pub damage: Damage,
     pub write_lock: WriteLockState,

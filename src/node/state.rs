@@ -91,8 +91,6 @@ pub struct ApplierState {
     pub created_us: AtomicI64,
     /// The last entries that were skipped instead of applied, oldest first.
     pub skipped: Mutex<Vec<LogId>>,
-    /// By table, the largest rowid that commits have written. `consensus::rowid_cache` empties it.
-    pub largest_rowids: Mutex<std::collections::BTreeMap<String, i64>>,
     /// The extensions of SQLite that are in force.
     pub extensions: Mutex<InForce>,
     /// Wakes the thread `extensions`: others are in force, or the node stops.

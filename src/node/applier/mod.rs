@@ -231,7 +231,7 @@ impl Applier {
         if let Some(index) = self.writer.take_deviation() {
             self.state.result_mismatch.note(index, now);
         }
-        self.writer.move_largest_rowids(&self.state.applier.largest_rowids);
+        self.writer.move_largest_rowids(&self.state.largest_rowids);
         self.publish(*last);
         metrics::APPLY_ENTRIES.record(outcomes.len() as u64);
         self.effects.push(Effect::Took(Work::Batch));

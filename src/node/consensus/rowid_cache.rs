@@ -143,7 +143,7 @@ impl Consensus {
         rowids.is_in_run = true;
         let shared = Arc::clone(&rowids.shared);
         let (mut cache, state) = (shared.lock(), Arc::clone(&self.state));
-        cache.follow(&state.applier.largest_rowids);
+        cache.follow(&state.largest_rowids);
         if let Some(firsts) = cache.take(&wanted) {
             let outcome = Reservation::outcome(firsts);
             self.read_index(Box::new(move |index| {
@@ -163,7 +163,7 @@ impl Consensus {
             match applied.as_mut().map(|it| (asked.granted(&it.outcome.results), it)) {
                 Ok((Some(granted), entry)) => {
                     cache.fill(run, &granted, &wanted);
-                    cache.follow(&state.applier.largest_rowids);
+                    cache.follow(&state.largest_rowids);
                     if run == cache.run {
                         let firsts = cache.take(&wanted).unwrap_or_default();
                         entry.outcome.results = Reservation::outcome(firsts).results;
