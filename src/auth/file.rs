@@ -1,4 +1,4 @@
-//! Reads the credentials file: a JSON array with one object for each user.
+//! Reads the credentials file: a JSON array with one object for each user, and for each of `roles`.
 //!
 //! ```json
 //! [{"username": "bob", "password": "secret", "perms": ["query", "execute"]}, {"username": "*", "perms": ["ready"]}]
@@ -9,20 +9,24 @@
 //! which entry they are about.
 
 use super::password::Password;
-use super::{ACTIVITY, CREDENTIAL_BYTES_MAX, Credentials, EVERYBODY, NAMES, Permissions};
+use super::roles::Role;
+use super::{CREDENTIAL_BYTES_MAX, Credentials, EVERYBODY, Permissions};
 use crate::config::TransactionMode;
 use crate::text::file::read_text;
 use crate::text::json_config::{Case, SettingsError, Text, from_value};
 use crate::text::lint::{is_comment, is_padded, is_variable, repeated_keys};
+use crate::text::time;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::io;
 use std::path::Path;
 
-const KEYS: [&str; 4] = ["username", "password", "perms", "transaction_mode"];
+const KEYS: [&str; 6] = ["username", "password", "perms", "roles", "expires", "transaction_mode"];
+
+const DAY_US: i64 = 24 * 60 * 60 * 1_000_000;
 const NOT_EXPANDED: &str = "variables of the environment are not expanded in this file";
 
 /// The content of the file.
@@ -37,7 +41,10 @@ pub(super) struct Entry {
     pub username: String,
     /// `None` if the entry has no password. Nobody can log in as this user then.
     pub password: Option<Password>,
-    pub permissions: Permissions,
+    /// Its own permissions together with its roles.
+    pub role: Role,
+    /// Microseconds since the Unix epoch.
+    pub expires_us: Option<i64>,
     pub transaction_mode: Option<TransactionMode>,
 }
 
@@ -95,9 +102,9 @@ impl CredentialFile {
             entries: Vec::with_capacity(items.len()),
             warnings: repeated_keys(bytes),
         };
-        let mut seen = HashSet::new();
-        for (number, item) in (1..).zip(&items) {
-            let entry = read_entry(number, item, &mut file.warnings)?;
+        let (roles, mut seen) = (read_roles(&items)?, HashSet::new());
+        for (number, item) in (1..).zip(&items).filter(|(_, item)| Role::in_entry(item).is_none()) {
+            let entry = read_entry(number, item, &roles, &mut file.warnings)?;
             if !seen.insert(entry.username.clone()) {
                 let here = location(number, Some(&entry.username));
                 file.warnings
@@ -165,10 +172,40 @@ struct Name {
 struct User {
     password: Option<String>,
     perms: Vec<String>,
+    roles: Vec<String>,
+    expires: Option<String>,
     transaction_mode: Option<String>,
 }
 
-fn read_entry(number: usize, item: &Value, warnings: &mut Vec<String>) -> Result<Entry, FileError> {
+fn read_roles(items: &[Value]) -> Result<HashMap<&str, Role>, FileError> {
+    let mut roles = HashMap::new();
+    for (number, item) in (1..).zip(items) {
+        let Some((name, members)) = Role::in_entry(item) else { continue };
+        let error = |problem| FileError::Entry { number, username: None, problem };
+        let name = name.as_str().filter(|name| !name.is_empty());
+        let name = name.ok_or_else(|| error(r#""role" is not a name"#.to_owned()))?;
+        let error = |problem: &str| error(format!("role {name:?}: {problem}"));
+        if roles.insert(name, Role::read(members).map_err(|it| error(&it))?).is_some() {
+            return Err(error("an earlier entry has the same name"));
+        }
+    }
+    Ok(roles)
+}
+
+/// A date means the end of that day in UTC.
+fn read_expiry(text: &str) -> Result<i64, String> {
+    let day = || time::parse_us(&format!("{text}T00:00:00Z"));
+    time::parse_us(text).or_else(|| Some(day()? + DAY_US)).ok_or_else(|| {
+        format!(r#""expires" must be a date such as 2027-06-30, or an RFC 3339 time, not {text:?}"#)
+    })
+}
+
+fn read_entry(
+    number: usize,
+    item: &Value,
+    roles: &HashMap<&str, Role>,
+    warnings: &mut Vec<String>,
+) -> Result<Entry, FileError> {
     let error = |problem: String| FileError::Entry { number, username: None, problem };
     let name: Name = read_keys(item, &KEYS[..1]).map_err(|cause| error(cause.into()))?;
     let username = name.username.0.ok_or(error(r#""username" is missing or empty"#.into()))?;
@@ -184,28 +221,38 @@ fn read_entry(number: usize, item: &Value, warnings: &mut Vec<String>) -> Result
     let mut warn = |mistake: &str| warnings.push(format!("{here}: {mistake}"));
     for (key, _) in item.as_object().into_iter().flatten() {
         if !is_comment(key) && !KEYS.iter().any(|known| known.eq_ignore_ascii_case(key)) {
-            let known = "username, password, perms and transaction_mode";
+            let known = "username, password, perms, roles, expires and transaction_mode";
             warn(&format!("{key:?} is ignored; the keys are {known}"));
         }
     }
     let mistakes = [lint_name(&username), lint_password(&username, user.password.as_deref())];
     mistakes.into_iter().flatten().for_each(&mut warn);
-    if user.perms.is_empty() && user.password.is_some() {
+    if user.perms.is_empty() && user.roles.is_empty() && user.password.is_some() {
         warn(r#"no "perms", so that this user may do no more than everybody"#);
     }
     let password = user.password.map(Password::parse).transpose();
     let password = password.map_err(|cause| error(cause.to_string()))?;
-    let mut permissions = Permissions::default();
+    let mut role = Role::default();
     for name in user.perms {
         match Permissions::from_name(&name) {
-            Some(more) => permissions = permissions.with(more),
-            None => {
-                let known = NAMES.map(|(name, _)| name).join(", ");
-                warn(&format!("there is no permission {name:?}; there are {known}, {ACTIVITY}"));
-            }
+            Some(more) => role.permissions = role.permissions.with(more),
+            None => warn(&Permissions::unknown(&name)),
         }
     }
-    Ok(Entry { username, password, permissions, transaction_mode })
+    for name in user.roles {
+        role.add(roles.get(&*name).ok_or_else(|| error(format!("there is no role {name:?}")))?);
+    }
+    if role.tables.is_some() && role.grants().is_none() {
+        warn("its grants on tables limit nothing, because it may query and execute");
+    }
+    let expires_us = user.expires.as_deref().map(read_expiry).transpose().map_err(error)?;
+    if expires_us.is_some() && username == EVERYBODY {
+        return Err(error("the entry for everybody cannot expire".to_owned()));
+    }
+    if expires_us.is_some_and(|at| at <= crate::sys::clock::wall_us()) {
+        warn("this user has expired");
+    }
+    Ok(Entry { username, password, role, expires_us, transaction_mode })
 }
 
 /// Reads the keys `names` of an entry, in upper or lower case.
@@ -225,7 +272,8 @@ fn read_keys<T: DeserializeOwned>(item: &Value, names: &[&str]) -> Result<T, Set
     }
     from_value(item, Case::Any).map_err(|error| match error {
         SettingsError::WrongType { key, .. } => {
-            let expected = if key == "perms" { "an array of strings" } else { "a string" };
+            let is_list = key == "perms" || key == "roles";
+            let expected = if is_list { "an array of strings" } else { "a string" };
             SettingsError::Invalid(format!("{key:?} is not {expected}"))
         }
         other => other,

@@ -1,9 +1,9 @@
 //! Access control: the users of the credentials file (`-auth`), their passwords and permissions.
 //!
 //! Reading order: `caller` (a client's credentials), `operation` (what nodes ask of each other),
-//! `password` and `file` (what the file holds), `memory` (what was checked lately), `attempts` (who
-//! guesses too much), this file (decides). All threads share it. When the file changes, all users
-//! are replaced at once.
+//! `password`, `file` and `roles` (what the file holds), `memory` (what was checked lately),
+//! `attempts` (who guesses too much), this file (decides). All threads share it. When the file
+//! changes, all users are replaced at once.
 //!
 //! Access is checked in two places: `http::front` checks a client's request, and
 //! `coordinator::inbound` checks what another node forwards. No password may reach the log, so that
@@ -15,6 +15,7 @@ mod file;
 mod memory;
 mod operation;
 pub(crate) mod password;
+mod roles;
 
 pub use attempts::Origin;
 pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials};
@@ -24,13 +25,15 @@ pub use operation::Operation;
 #[doc(hidden)]
 pub use crate::released::auth::*;
 
+use crate::command::Grants;
 use crate::config::TransactionMode;
-use crate::sys::random;
+use crate::sys::{clock, random};
 use attempts::Attempts;
 use memory::{Finding, Memory};
 use parking_lot::{Mutex, RwLock};
 use password::{Password, PasswordHash};
-use std::collections::HashMap;
+use roles::Role;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -90,17 +93,21 @@ impl Permission {
         NAMES.iter().find(|(known, _)| *known == name).map(|(_, permission)| *permission)
     }
 
-    fn bit(self) -> u16 {
+    fn bit(self) -> u32 {
         1 << self as u16
     }
 }
 
 /// A set of permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Permissions(u16);
+struct Permissions(u32);
 
 impl Permissions {
     const ACTIVITY: Permissions = Permissions(1 << 15);
+    /// The user has grants on tables.
+    const GRANTED: Permissions = Permissions(1 << 16);
+    /// The user expires at some time.
+    const EXPIRING: Permissions = Permissions(1 << 17);
 
     fn of(list: &[Permission]) -> Permissions {
         Permissions(list.iter().fold(0, |bits, permission| bits | permission.bit()))
@@ -109,6 +116,21 @@ impl Permissions {
     fn from_name(name: &str) -> Option<Permissions> {
         let permission = Permission::from_name(name).map(|it| Permissions(it.bit()));
         permission.or((name == ACTIVITY).then_some(Permissions::ACTIVITY))
+    }
+
+    fn unknown(name: &str) -> String {
+        let known = NAMES.map(|(name, _)| name).join(", ");
+        format!("there is no permission {name:?}; there are {known}, {ACTIVITY}")
+    }
+
+    fn has(self, mark: Permissions) -> bool {
+        self.0 & mark.0 != 0
+    }
+
+    /// Grants admit to all routes with SQL, where each statement is judged.
+    fn admit(self, needed: Permissions) -> bool {
+        let sql = Permissions::of(&[Permission::Query, Permission::Execute]);
+        self.include(needed) || self.has(Permissions::GRANTED) && self.with(sql).include(needed)
     }
 
     fn with(self, more: Permissions) -> Permissions {
@@ -140,6 +162,10 @@ struct User {
     /// `None` if nobody can log in as this user.
     password: Option<Secret>,
     permissions: Permissions,
+    /// With those of everybody.
+    grants: Option<Arc<Grants>>,
+    /// Microseconds since the Unix epoch.
+    expires_us: Option<i64>,
     transaction_mode: Option<TransactionMode>,
 }
 
@@ -152,6 +178,12 @@ enum Secret {
 /// The users of one version of the file.
 struct Users {
     everybody: Permissions,
+    everybodys_grants: Option<Arc<Grants>>,
+    /// The names that have had grants in any version since the start. Requests that were admitted
+    /// by grants may outlast them; those of all other users need no second check.
+    ever_restricted: HashSet<String>,
+    /// When users expire, in order.
+    expiries_us: Vec<i64>,
     /// That of the entry for everybody.
     transaction_mode: Option<TransactionMode>,
     named: HashMap<String, User>,
@@ -214,17 +246,22 @@ impl AccessControl {
     /// The operating system gives no random numbers. Nothing has changed then.
     pub fn replace(&self, file: &CredentialFile) -> io::Result<()> {
         if let Some(guard) = &self.guard {
-            let users = Arc::new(Users::of(file)?);
-            *guard.users.write() = users;
-            guard.version.fetch_add(1, Ordering::Release);
+            let mut users = Users::of(file)?;
+            let mut current = guard.users.write();
+            users.ever_restricted.extend(current.ever_restricted.iter().cloned());
+            guard.version.fetch_add(1 + current.expiries_us.len() as u64, Ordering::Release);
+            *current = Arc::new(users);
         }
         Ok(())
     }
 
-    /// Rises whenever the users are replaced. Whoever lets a client in for long must check it again
-    /// then.
+    /// Rises whenever the users are replaced, or one expires. Whoever lets a client in for long
+    /// must check it again then.
     pub fn version(&self) -> u64 {
-        self.guard.as_ref().map_or(0, |guard| guard.version.load(Ordering::Acquire))
+        let Some(guard) = &self.guard else { return 0 };
+        let users = guard.users.read();
+        let expired = users.expiries_us.partition_point(|at| *at <= clock::wall_us());
+        guard.version.load(Ordering::Acquire) + expired as u64
     }
 
     pub fn is_on(&self) -> bool {
@@ -233,6 +270,7 @@ impl AccessControl {
 
     /// Whether `caller` has all `needed` permissions. A caller with a wrong password still has the
     /// permissions of everybody. `origin` is the address of a client; `None` for another node.
+    /// Grants on tables stand for `query` and `execute` here; the coordinator enforces them.
     ///
     /// It may block for the time of some slow hashes, but only the first time for each caller.
     pub fn check(
@@ -266,12 +304,11 @@ impl AccessControl {
         if everybody.include(needed) {
             return Verdict::Permitted;
         }
-        if caller.is_anonymous() {
-            return Verdict::Refused;
-        }
-        match guard.authenticate(caller, origin) {
+        // Even if the grants of everybody admit it, its password counts as a guess.
+        let own = if caller.is_anonymous() { Ok(None) } else { guard.authenticate(caller, origin) };
+        match own {
             Err(wait) => Verdict::Later(wait),
-            Ok(Some(own)) if everybody.with(own).include(needed) => Verdict::Permitted,
+            Ok(own) if everybody.with(own.unwrap_or_default()).admit(needed) => Verdict::Permitted,
             Ok(_) => Verdict::Refused,
         }
     }
@@ -303,11 +340,30 @@ impl AccessControl {
 }
 
 impl Guard {
-    /// The permissions of the user whose name and password the caller has.
+    /// Whether a caller who has been admitted is a user.
+    fn is_known(&self, caller: &Credentials) -> bool {
+        !caller.is_anonymous() && matches!(self.authenticate(caller, None), Ok(Some(_)))
+    }
+
+    /// The permissions of the user whose name and password the caller has, unless it has expired.
     ///
     /// # Errors
     /// The password was not checked. The caller must wait for this time.
     fn authenticate(
+        &self,
+        caller: &Credentials,
+        origin: Option<Origin>,
+    ) -> Result<Finding, Duration> {
+        let has_expired = || {
+            let users = self.users.read();
+            let expires_us = users.named.get(caller.username()).and_then(|user| user.expires_us);
+            expires_us.is_some_and(|at| at <= clock::wall_us())
+        };
+        let finding = self.check_password(caller, origin)?;
+        Ok(finding.filter(|own| !(own.has(Permissions::EXPIRING) && has_expired())))
+    }
+
+    fn check_password(
         &self,
         caller: &Credentials,
         origin: Option<Origin>,
@@ -386,27 +442,43 @@ impl User {
 
 impl Users {
     fn of(file: &CredentialFile) -> io::Result<Users> {
+        // If two entries have the same name, the later one is valid.
+        let everybody = file.entries.iter().rfind(|entry| entry.username == EVERYBODY);
+        let common = everybody.map(|entry| entry.role.clone()).unwrap_or_default();
+        let mut distinct = HashSet::new();
+        let mut resolve = |own: &Role| {
+            let mut role = common.clone();
+            role.add(own);
+            let Some(grants) = role.grants().map(Arc::new) else { return (own.permissions, None) };
+            // Thousands of devices may have the same role.
+            distinct.insert(Arc::clone(&grants));
+            (own.permissions.with(Permissions::GRANTED), distinct.get(&grants).cloned())
+        };
+        let (permissions, everybodys_grants) = resolve(&common);
         let mut users = Users {
-            everybody: Permissions::default(),
-            transaction_mode: None,
+            everybody: permissions,
+            ever_restricted: everybodys_grants.iter().map(|_| EVERYBODY.to_owned()).collect(),
+            everybodys_grants,
+            expiries_us: file.entries.iter().filter_map(|entry| entry.expires_us).collect(),
+            transaction_mode: everybody.and_then(|entry| entry.transaction_mode),
             named: HashMap::new(),
             hashes: Vec::new(),
             memory: Memory::new(random::bytes()?),
             key: random::bytes()?,
         };
-        // If two entries have the same name, the later one is valid.
-        for entry in &file.entries {
-            if entry.username == EVERYBODY {
-                users.everybody = entry.permissions;
-                users.transaction_mode = entry.transaction_mode;
-                continue;
-            }
+        users.expiries_us.sort_unstable();
+        for entry in file.entries.iter().filter(|entry| entry.username != EVERYBODY) {
             let password = entry.password.as_ref().map(|password| match password {
                 Password::Plain(text) => Secret::Plain(blake3::hash(text.as_bytes())),
                 Password::Hashed(hash) => Secret::Hashed(hash.clone()),
             });
-            let (permissions, transaction_mode) = (entry.permissions, entry.transaction_mode);
-            let user = User { password, permissions, transaction_mode };
+            let (mut permissions, grants) = resolve(&entry.role);
+            let (expires_us, transaction_mode) = (entry.expires_us, entry.transaction_mode);
+            if expires_us.is_some() {
+                permissions = permissions.with(Permissions::EXPIRING);
+            }
+            users.ever_restricted.extend(grants.iter().map(|_| entry.username.clone()));
+            let user = User { password, permissions, grants, expires_us, transaction_mode };
             users.named.insert(entry.username.clone(), user);
         }
         let hashes = users.named.values().filter_map(|user| match &user.password {
