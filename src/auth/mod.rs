@@ -182,6 +182,7 @@ struct Users {
     /// The names that have had grants in any version since the start. Requests that were admitted
     /// by grants may outlast them; those of all other users need no second check.
     ever_restricted: HashSet<String>,
+    was_everybody_restricted: bool,
     /// When users expire, in order.
     expiries_us: Vec<i64>,
     /// That of the entry for everybody.
@@ -249,6 +250,7 @@ impl AccessControl {
             let mut users = Users::of(file)?;
             let mut current = guard.users.write();
             users.ever_restricted.extend(current.ever_restricted.iter().cloned());
+            users.was_everybody_restricted |= current.was_everybody_restricted;
             guard.version.fetch_add(1 + current.expiries_us.len() as u64, Ordering::Release);
             *current = Arc::new(users);
         }
@@ -457,7 +459,8 @@ impl Users {
         let (permissions, everybodys_grants) = resolve(&common);
         let mut users = Users {
             everybody: permissions,
-            ever_restricted: everybodys_grants.iter().map(|_| EVERYBODY.to_owned()).collect(),
+            ever_restricted: HashSet::new(),
+            was_everybody_restricted: everybodys_grants.is_some(),
             everybodys_grants,
             expiries_us: file.entries.iter().filter_map(|entry| entry.expires_us).collect(),
             transaction_mode: everybody.and_then(|entry| entry.transaction_mode),

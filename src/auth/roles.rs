@@ -6,7 +6,7 @@
 //!
 //! No other program reads roles, so every mistake in one is an error.
 
-use super::{AccessControl, Callers, Credentials, EVERYBODY, Operation, Permission, Permissions};
+use super::{AccessControl, Callers, Credentials, Operation, Permission, Permissions, Users};
 use crate::command::{Grants, Right, TableRights};
 use crate::text::lint::is_comment;
 use serde_json::{Map, Value};
@@ -93,6 +93,14 @@ fn read_tables(value: &Value) -> Result<TableRights, String> {
 pub(crate) struct Unauthorized;
 
 impl AccessControl {
+    /// False: if these callers were admitted, then by their permissions. It checks no password.
+    pub(crate) fn may_have_grants(&self, callers: &Callers) -> bool {
+        let Some(guard) = &self.guard else { return false };
+        let Users { ever_restricted, was_everybody_restricted, .. } = &**guard.users.read();
+        *was_everybody_restricted
+            || callers.as_slice().iter().any(|caller| ever_restricted.contains(caller.username()))
+    }
+
     /// The grants under which the statements of `callers` run, who were admitted to `operation`.
     /// `None`: their permissions allow every statement.
     pub(crate) fn grants(
@@ -100,15 +108,9 @@ impl AccessControl {
         callers: &Callers,
         operation: Operation,
     ) -> Result<Option<Arc<Grants>>, Unauthorized> {
-        let Some(guard) = &self.guard else { return Ok(None) };
-        {
-            let restricted = &guard.users.read().ever_restricted;
-            let is_among = |name| restricted.contains(name);
-            let mut names = callers.as_slice().iter().map(Credentials::username);
-            if restricted.is_empty() || !is_among(EVERYBODY) && !names.any(is_among) {
-                return Ok(None);
-            }
-        }
+        let Some(guard) = self.guard.as_ref().filter(|_| self.may_have_grants(callers)) else {
+            return Ok(None);
+        };
         let needed = Permissions::of(operation.permissions());
         let of_caller = |caller: &Credentials| {
             let users = Arc::clone(&guard.users.read());

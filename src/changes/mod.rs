@@ -12,6 +12,9 @@
 
 pub mod cdc;
 mod recent;
+mod visible;
+
+pub(crate) use visible::is_visible;
 
 use crate::command::Request;
 use crate::db::changes::{self, ChangesFound, Cursor, ListedChange};

@@ -6,7 +6,8 @@
 //! Layout, version 2 (integers little-endian; `len` is a u32):
 //! - version u8, action u8, unix_time_us i64, seed u64, flags u8 (1: a request id follows), then by
 //!   action
-//! - request id: key len u16 + bytes, issued_after u64, fingerprint u64
+//! - request id: key len u16 + bytes, issued_after u64, fingerprint u64; since feature level 5, with
+//!   flag 2 the key's owner u64, and with flag 4 the client's grants (see `grants`)
 //! - execute, request, script: flags u8 (1 transaction, 2 qualify columns, 4 queued), vm_steps_max
 //!   u64, statements len, each: sql len + UTF-8, parameters len, each: kind u8 (value kind, plus 16
 //!   when a name follows), name len + UTF-8, value
@@ -41,9 +42,6 @@ use std::time::Duration;
 
 const VERSION: u8 = 2;
 const VERSION_WITHOUT_IDS: u8 = 1;
-
-/// A request id follows.
-const FLAG_ID: u8 = 1;
 
 const FLAG_TRANSACTION: u8 = 1;
 const FLAG_QUALIFY: u8 = 2;
@@ -159,10 +157,14 @@ pub(crate) fn is_concurrent_commit(bytes: &[u8]) -> bool {
 /// The bytes of the action.
 fn behind_head(bytes: &[u8]) -> Option<Input<'_>> {
     let mut input = Input::new(bytes.get(SEED_RANGE.end..)?);
-    if input.u8().ok()? == FLAG_ID {
-        RequestId::decode(&mut input).ok()?;
-    }
+    RequestId::decode(&mut input).ok()?;
     Some(input)
+}
+
+/// Whether the bytes are a command whose key a client has chosen, and that names no user for it.
+pub(crate) fn lacks_owner(bytes: &[u8]) -> bool {
+    let id = RequestId::decode(&mut Input::new(bytes.get(SEED_RANGE.end..).unwrap_or_default()));
+    matches!(id, Ok(Some(id)) if id.is_from_client() && id.sender.owner.is_none())
 }
 
 /// Whether the bytes are an [`Action::Configure`]. Only the tag is checked.
@@ -214,10 +216,7 @@ impl Command {
         out.resize(SEED_RANGE.end, 0);
         match request {
             None => out.push(0),
-            Some(id) => {
-                out.push(FLAG_ID);
-                id.encode(&mut out);
-            }
+            Some(id) => id.encode(&mut out),
         }
         encode_action(&mut out, action);
         out
@@ -236,12 +235,8 @@ impl Command {
         let action = input.u8()?;
         let unix_time_us = input.i64()?;
         let seed = input.u64()?;
-        let flags = if version == VERSION_WITHOUT_IDS { 0 } else { input.u8()? };
-        let request = match flags {
-            0 => None,
-            FLAG_ID => Some(RequestId::decode(&mut input)?),
-            _ => return Err(DecodeError::Tag(flags)),
-        };
+        let request =
+            if version == VERSION_WITHOUT_IDS { None } else { RequestId::decode(&mut input)? };
         let action = decode_action(&mut input, action)?;
         input.end()?;
         Ok(Command { unix_time_us, seed, action, request })

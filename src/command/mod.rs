@@ -39,6 +39,7 @@ pub(crate) use decision::{Decision, Ending, StatementId};
 pub use extensions::{Extension, Extensions};
 pub(crate) use grants::{Grants, Right, TableRights};
 pub use outcome::{Outcome, Repeat};
+pub(crate) use request_id::Sender;
 pub use request_id::{KeyError, RequestId};
 pub(crate) use reservation::{Reservation, RowidRange};
 pub use result::{Column, ResultSink, SinkFull, StatementResult};

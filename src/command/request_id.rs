@@ -1,8 +1,9 @@
 //! The id of a request. A request that is sent several times with the same id is applied only once.
 
 use super::bytes::Input;
-use super::{Action, Batch, DecodeError, LoadCommit, LoadScript, SessionState, codec};
+use super::{Action, Batch, DecodeError, Grants, LoadCommit, LoadScript, SessionState, codec};
 use raft::Index;
+use std::sync::Arc;
 
 /// Most bytes of a key from a client (`Idempotency-Key`).
 pub const CLIENT_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 1;
@@ -15,6 +16,11 @@ const KEY_BYTES_MIN: usize = 2;
 const KIND_SERVER: u8 = 1;
 /// The key is from a client. Because of the kind, it is never equal to a key from a node.
 const KIND_CLIENT: u8 = 2;
+
+/// The flags of a command: a request id follows, then its owner, then its grants.
+const FLAG_ID: u8 = 1;
+const FLAG_OWNER: u8 = 2;
+const FLAG_GRANTS: u8 = 4;
 
 /// Begins the name of a transaction in a key. No key in a header has a line break.
 const TRANSACTION_MARK: &[u8] = b"\ntransaction ";
@@ -43,6 +49,16 @@ pub struct RequestId {
     /// Hash of the action. If a second request has the same key but another action, it is refused,
     /// because the stored outcome is not its own.
     pub fingerprint: u64,
+    pub(crate) sender: Sender,
+}
+
+/// What an entry says about its client (feature level 5), so that a replay needs no users.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sender {
+    /// Stands for the user who has chosen the key. No other user gets the stored outcome.
+    pub owner: Option<u64>,
+    /// `None`: the client may run every statement.
+    pub grants: Option<Arc<Grants>>,
 }
 
 /// Why a client's key is not valid.
@@ -81,7 +97,12 @@ impl RequestId {
         let mut whole = Vec::with_capacity(1 + key.len());
         whole.push(kind);
         whole.extend_from_slice(key);
-        RequestId { key: whole.into(), issued_after, fingerprint: fingerprint(action) }
+        let (key, sender) = (whole.into(), Sender::default());
+        RequestId { key, issued_after, fingerprint: fingerprint(action), sender }
+    }
+
+    pub(crate) fn sent_by(self, sender: Sender) -> RequestId {
+        RequestId { sender, ..self }
     }
 
     /// The key, beginning with its kind.
@@ -94,8 +115,8 @@ impl RequestId {
         let at = self.key.len().checked_sub(TRANSACTION_MARK.len() + size_of::<TransactionId>())?;
         let (of_client, name) = self.key.split_at(at);
         (at >= KEY_BYTES_MIN && name.starts_with(TRANSACTION_MARK)).then(|| {
-            let transaction = RequestId { key: [&[KIND_CLIENT], name].concat().into(), ..*self };
-            (transaction, RequestId { key: of_client.into(), ..*self })
+            let with_key = |key| RequestId { key, sender: self.sender.clone(), ..*self };
+            (with_key([&[KIND_CLIENT], name].concat().into()), with_key(of_client.into()))
         })
     }
 
@@ -109,15 +130,28 @@ impl RequestId {
         key.first() == Some(&KIND_CLIENT)
     }
 
+    /// Writes the flags of the command too.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let Sender { owner, grants } = &self.sender;
+        out.push(
+            FLAG_ID | owner.map_or(0, |_| FLAG_OWNER) | grants.as_ref().map_or(0, |_| FLAG_GRANTS),
+        );
         let length = u16::try_from(self.key.len()).expect("a key is short");
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&self.key);
         out.extend_from_slice(&self.issued_after.0.to_le_bytes());
         out.extend_from_slice(&self.fingerprint.to_le_bytes());
+        owner.iter().for_each(|owner| out.extend_from_slice(&owner.to_le_bytes()));
+        grants.iter().for_each(|grants| grants.encode(out));
     }
 
-    pub(super) fn decode(input: &mut Input<'_>) -> Result<RequestId, DecodeError> {
+    /// Reads the flags of a command, and the id that they announce.
+    pub(super) fn decode(input: &mut Input<'_>) -> Result<Option<RequestId>, DecodeError> {
+        let flags = match input.u8()? {
+            0 => return Ok(None),
+            flags if flags & !(FLAG_OWNER | FLAG_GRANTS) == FLAG_ID => flags,
+            flags => return Err(DecodeError::Tag(flags)),
+        };
         let length = usize::from(input.u16()?);
         let key = input.take(length)?;
         if !(KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&length) {
@@ -126,11 +160,11 @@ impl RequestId {
         if !matches!(key[0], KIND_SERVER | KIND_CLIENT) {
             return Err(DecodeError::Tag(key[0]));
         }
-        Ok(RequestId {
-            key: key.into(),
-            issued_after: Index(input.u64()?),
-            fingerprint: input.u64()?,
-        })
+        let (issued_after, fingerprint) = (Index(input.u64()?), input.u64()?);
+        let owner = (flags & FLAG_OWNER != 0).then(|| input.u64()).transpose()?;
+        let grants = (flags & FLAG_GRANTS != 0).then(|| Grants::decode(input)).transpose()?;
+        let sender = Sender { owner, grants: grants.map(Arc::new) };
+        Ok(Some(RequestId { key: key.into(), issued_after, fingerprint, sender }))
     }
 }
 

@@ -1,7 +1,8 @@
 //! SQL statements with their parameters, and the actions that log entries contain.
 
-use super::{Batch, Commit, Extensions, LoadScript, RequestId, Settings, Value};
+use super::{Batch, Commit, Extensions, Grants, LoadScript, RequestId, Settings, Value};
 use raft::{Index, LogId};
+use std::sync::Arc;
 
 /// A value for a placeholder in SQL. With a name, it is for `:name`, `@name` and `$name`. Without a
 /// name, or with an empty one, it is for the placeholder with its number. The number is the
@@ -178,4 +179,11 @@ pub struct Command {
     pub action: Action,
     /// The id that prevents a second execution. `None`: every entry with this command is executed.
     pub request: Option<RequestId>,
+}
+
+impl Command {
+    /// `None`: its client may run every statement.
+    pub(crate) fn grants(&self) -> Option<&Arc<Grants>> {
+        self.request.as_ref()?.sender.grants.as_ref()
+    }
 }

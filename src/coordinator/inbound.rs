@@ -41,7 +41,9 @@ pub struct Inbound {
 }
 
 impl Inbound {
+    /// From now on the coordinator also enforces the grants in `access`.
     pub fn new(coordinator: Arc<Coordinator>, access: Arc<AccessControl>) -> Arc<Inbound> {
+        coordinator.access.get_or_init(|| Arc::clone(&access));
         Arc::new(Inbound { coordinator, access })
     }
 
@@ -247,6 +249,13 @@ impl Coordinator {
 
     fn write_for_peer(&self, mut write: WriteCall, callers: &Callers, reply: AnswerSender) {
         let Some((node, reply)) = self.leading(reply) else { return };
+        match self.amend(&mut write.payload, callers) {
+            Ok(()) => {}
+            Err(Error::Unauthorized(_)) => {
+                return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
+            }
+            Err(error) => return reply.send(refused(&error.to_string())),
+        }
         if codec::is_load_commit(&write.payload) {
             vars::cluster::NUM_LOAD_REQ.add(1);
         }

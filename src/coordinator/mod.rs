@@ -20,6 +20,7 @@ mod decision_requests;
 mod delegated_read;
 pub mod error;
 mod external_service;
+mod grants;
 pub(crate) mod idempotency;
 pub mod inbound;
 mod leader;
@@ -70,6 +71,7 @@ pub use status::{ReportStatus, Service, StoreStatus};
 pub use verify::{ServeChecks, VerifyDone};
 pub use write::{ServeWrites, WriteDone, Written};
 
+use crate::auth::AccessControl;
 use crate::command::Statement;
 use crate::db;
 use crate::net::call::{Call, CallAnswer};
@@ -165,6 +167,7 @@ pub struct Coordinator {
     term: OnceLock<Term>,
     /// The node while it gets the data with which its cluster begins. It serves nobody yet.
     preparing: OnceLock<NodeHandle>,
+    access: OnceLock<Arc<AccessControl>>,
     net: OnceLock<NetHandle>,
     calls: OnceLock<Box<dyn Calls>>,
     verifier: OnceLock<VerifierHandle>,
@@ -201,6 +204,7 @@ impl Coordinator {
             recovering: Mutex::default(),
             term: OnceLock::new(),
             preparing: OnceLock::new(),
+            access: OnceLock::new(),
             net: OnceLock::new(),
             calls: OnceLock::new(),
             verifier: OnceLock::new(),

@@ -6,10 +6,12 @@
 use super::leader::{Leader, Route};
 use super::machine::read::{Read, Step, check_fresh, leader_level};
 use super::timer::TimerKey;
-use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose};
+use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose, Written};
 use crate::activity::Kind;
 use crate::auth::Callers;
-use crate::command::{Action, Code, Request, ResultSink, SqlError, Statement, StepResult};
+use crate::command::{
+    Action, Code, Request, Reservation, ResultSink, SqlError, Statement, StepResult,
+};
 use crate::db::ReadError;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
@@ -135,6 +137,7 @@ impl Coordinator {
     ) -> Result<(), Error> {
         let deadline = self.read_deadline(options);
         let node = self.node()?;
+        let _restriction = self.restrict_reads(&options.callers)?;
         let sql = request.statements.iter().map(|statement| statement.sql.as_str());
         let activity = node.shared().activity.begin(Kind::Read, options.client(), sql);
         let _watching = activity.watch();
@@ -161,6 +164,7 @@ impl Coordinator {
         options: &ReadOptions,
     ) -> StepResult {
         let node = self.readable_node()?;
+        let _restriction = self.restrict_reads(&options.callers)?;
         let activity = node.shared().activity.begin(Kind::Read, options.client(), [&*step.sql]);
         let _watching = activity.watch();
         let read = node.readers().step(step, response_bytes_max, self.read_deadline(options));
@@ -171,6 +175,26 @@ impl Coordinator {
             }
         }
         read?
+    }
+
+    /// A linearizable permit for the snapshot of a client who may write, but not read. The leader
+    /// would refuse it a read index. It answers an empty reservation with the same index.
+    pub(super) fn permit_writer(&self, options: &ReadOptions, done: PermitDone) {
+        let (me, timeout) = (self.shared_self(), options.linearizable_timeout);
+        let reserved = Box::new(move |written: Result<Written, Error>| match written {
+            Ok(Written { raft_index, .. }) => {
+                let permitted =
+                    |applied: Result<_, _>| done(applied.map(|()| ReadPermit::default()));
+                me.when_applied(raft_index, timeout, Box::new(permitted));
+            }
+            // Whatever has become of it, it changes nothing.
+            Err(Error::OutcomeUnknown { .. } | Error::LeadershipLost) => {
+                done(Err(Error::NotLeader))
+            }
+            Err(error) => done(Err(error)),
+        });
+        let options = ReadOptions { idempotency_key: None, ..options.clone() };
+        self.write_action(Action::Reserve(Reservation::default()), &options, false, reserved);
     }
 
     /// The end of a read that begins now.

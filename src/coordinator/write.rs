@@ -117,6 +117,10 @@ impl Coordinator {
         };
         let Some((_, done)) = self.route_for_write(options, done) else { return };
         let callers = options.callers.clone();
+        let id = match self.sender(&action, &callers, id.is_from_client()) {
+            Ok(sender) => id.sent_by(sender),
+            Err(error) => return done(Err(error)),
+        };
         Submission::new(self.shared_self(), action, id, callers, options.timeout, done).attempt();
     }
 
@@ -158,7 +162,9 @@ impl Coordinator {
             }
             // The common case: this node leads, and the client would not send the write again.
             // A draining node is about to hand over, and must then forward the write.
-            if options.idempotency_key.is_none() && !once && !self.is_draining() {
+            // Grants go into the log with the id of their request.
+            let is_plain = self.access.get().is_none_or(|it| !it.may_have_grants(&options.callers));
+            if options.idempotency_key.is_none() && !once && is_plain && !self.is_draining() {
                 let activity = activity::begin_write(node, options.client(), &action);
                 let (wait_max, label) = (lock_wait_max(options.timeout), activity.label());
                 return node.propose_within(action, wait_max, label, answer(activity, done));
@@ -188,7 +194,7 @@ impl Coordinator {
             // The id is new, so no entry up to the applied one can carry it.
             None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
         };
-        match id {
+        match id.and_then(|id| Ok(id.sent_by(self.sender(&action, &callers, key.is_some())?))) {
             Ok(id) => {
                 Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt()
             }

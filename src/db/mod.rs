@@ -75,6 +75,7 @@ pub use fatal::Fatal;
 pub use growth::{may_grow, statements_may_grow};
 pub use hash::{HashSource, LogicalHash};
 pub use own_table::extensions::InForce;
+pub(crate) use policy::grants::{Restriction, is_refusal};
 pub use policy::pragma::is_disallowed_pragma;
 pub use read::pool::{LongRead, ReadError, ReaderOptions, Readers};
 pub(crate) use read::reader::{TEXT_READ_CANCELLED, TEXT_READ_MEMORY};

@@ -9,6 +9,7 @@ use crate::activity::{Client, Kind};
 use crate::auth::Callers;
 use crate::command::{Code, Commit, Rejection, RequestId, SqlError};
 use crate::db::Readers;
+use crate::db::Restriction;
 use crate::db::session::layers::{SPARE_TIME, cancelled, timed_out};
 use crate::db::session::validation::Validation;
 use crate::sys::{cancel, clock};
@@ -74,10 +75,11 @@ pub(crate) fn validate(
         let client = Client { callers: &Callers::default(), key: None };
         let statements = commit.steps.iter().map(|step| step.statement.sql.as_str());
         let activity = state.activity.begin(Kind::Validation, client, statements);
-        request.inspect(|request| activity.sent_as(request));
+        let grants = request.inspect(|id| activity.sent_as(id)).and_then(|id| id.sender.grants);
         let optimistic = (!commit.has_asked_for_lock).then_some(TRANSACTION_TIME_MAX);
         let limit = optimistic.into_iter().chain(timeout).min();
         let _watching = activity.watch().until(limit.and_then(|limit| now.checked_add(limit)));
+        let _restriction = Restriction::to(grants.as_ref());
         let verdict = validation.judge(&commit);
         if !activity.commits() {
             // The layer may hold its effects, so the others need a new one.

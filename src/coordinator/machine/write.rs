@@ -193,7 +193,10 @@ impl Write {
         after: Index,
     ) -> Step {
         match random {
-            Ok(random) => self.request = RequestId::from_server(random, after, &self.action),
+            Ok(random) => {
+                let sender = std::mem::take(&mut self.request.sender);
+                self.request = RequestId::from_server(random, after, &self.action).sent_by(sender);
+            }
             Err(error) => return self.fail(error),
         }
         self.later(now, Error::Request("the leader keeps request ids for too short a time".into()))

@@ -6,12 +6,12 @@
 //!
 //! If another node leads, it is asked in the name of all clients in the batch. If the leader does
 //! not permit the batch to all of them, each client gets a batch of its own. So a client without
-//! the permission does not harm the writes of others.
+//! the permission does not harm the writes of others. The same happens if their grants differ.
 
 mod admission;
 mod thread;
 
-use crate::auth::Credentials;
+use crate::auth::{Credentials, Operation};
 use crate::command::{Parameter, Statement, Value};
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::{Coordinator, Done, Error};
@@ -122,7 +122,8 @@ impl QueueWrites for QueueHandle {
         timeout: Duration,
         done: QueueDone,
     ) {
-        if let Err(error) = self.coordinator.check_queued(&statements) {
+        let grants = || self.coordinator.grants_to_log(&caller.clone().into(), Operation::Execute);
+        if let Err(error) = self.coordinator.check_queued(&statements).and_then(|()| grants()) {
             return done(Err(error));
         }
         let deadline = Instant::now() + timeout;

@@ -10,7 +10,7 @@ use crate::activity::Kind as ActivityKind;
 use crate::auth::Operation;
 use crate::command::outcome::VALUES_BYTES_MAX;
 use crate::command::{
-    self, Action, Batch, BatchResult, Code, Condition, Description, Request, RequestId,
+    self, Action, Batch, BatchResult, Code, Condition, Description, Grants, Request, RequestId,
     SessionState, SqlError, StatementResult, Step, StepResult, StepRows,
 };
 use crate::config::TransactionMode;
@@ -18,6 +18,7 @@ use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
 use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Written, access};
+use crate::db::Restriction;
 use crate::db::session::kind::{Control, Kind, Mode, depends_on_pragmas};
 use crate::db::session::layers::rolled_back;
 use crate::db::session::statement::no_transaction;
@@ -300,6 +301,12 @@ impl Job {
                 if self.options.level == Level::None {
                     return coordinator.permit_read(&self.options, done);
                 }
+                if self.session.level() >= command::Level::FOURTH
+                    && self.session.access.is_on()
+                    && self.check_permitted(Operation::Query).is_err()
+                {
+                    return coordinator.permit_writer(&self.options, done);
+                }
                 let options = ReadOptions { level: Level::Linearizable, ..self.options.clone() };
                 return coordinator.permit_read(&options, done);
             }
@@ -580,9 +587,13 @@ impl Job {
         })
     }
 
-    fn check_permitted(&self, operation: Operation) -> Result<(), SqlError> {
-        if self.session.access.permits_all(&self.options.callers, operation) {
-            return Ok(());
+    /// Gives the grants by which each statement must be judged, if there are any.
+    fn check_permitted(&self, operation: Operation) -> Result<Option<Arc<Grants>>, SqlError> {
+        let (access, callers) = (&self.session.access, &self.options.callers);
+        if access.permits_all(callers, operation)
+            && let Ok(grants) = access.grants(callers, operation)
+        {
+            return Ok(grants);
         }
         let needed = match operation {
             Operation::Query => "permission query",
@@ -645,7 +656,7 @@ impl Job {
     fn step(&mut self, at: usize) -> Result<StepRows, Stop> {
         let kind = self.kinds[at].clone();
         let follows_failed_commit = std::mem::take(&mut self.session.state.has_failed_commit);
-        match &kind {
+        let grants = match &kind {
             // Clients expect that the transaction is still open then, as in SQLite.
             Kind::Control(Control::Rollback) if follows_failed_commit => return Ok(done()?),
             Kind::Control(_) => self
@@ -661,7 +672,8 @@ impl Job {
             }
             kind if kind.writes() => self.check_permitted(Operation::Execute)?,
             _ => self.check_permitted(Operation::Query)?,
-        }
+        };
+        let _restriction = Restriction::to(grants.as_ref());
         if let Stage::Open(transaction) = &self.session.stage
             && let Some(error) = transaction.ended()
         {
@@ -766,7 +778,8 @@ impl Job {
     }
 
     fn step_in_transaction(&mut self, at: usize, kind: &Kind) -> Result<StepRows, Stop> {
-        let may_write = self.check_permitted(Operation::Execute).is_ok();
+        let grants = self.check_permitted(Operation::Execute);
+        let may_write = grants.is_ok_and(|grants| grants.is_none_or(|it| it.allow_writes()));
         let Session { coordinator, stage: Stage::Open(transaction), state, .. } = &mut self.session
         else {
             unreachable!("the caller has checked");

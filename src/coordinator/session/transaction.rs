@@ -18,6 +18,7 @@ use crate::command::{
 };
 use crate::coordinator::Coordinator;
 use crate::coordinator::machine::lock_table::Pass;
+use crate::db;
 use crate::db::session::kind::{Kind, Mode};
 use crate::db::session::layers::{Base, OpenLayer, Start, cancelled, timed_out};
 use crate::db::session::statement::conflict;
@@ -195,7 +196,7 @@ impl Transaction {
             self.hot.begin_with(statement);
         }
         let needs_write_lock = match self.mode {
-            Mode::Immediate => may_write,
+            Mode::Immediate => true,
             Mode::Deferred => kind.writes(),
             Mode::Concurrent => {
                 *kind == Kind::Write && !changes_only_rows(&statement.sql)
@@ -203,9 +204,8 @@ impl Transaction {
             }
         };
         match needs_write_lock {
-            false if self.mode == Mode::Concurrent && may_write => {
-                self.hot.wanted(coordinator, statement)
-            }
+            _ if !may_write => None,
+            false if self.mode == Mode::Concurrent => self.hot.wanted(coordinator, statement),
             needs_write_lock => needs_write_lock.then_some(Wanted::WriteLock),
         }
     }
@@ -346,7 +346,10 @@ impl Transaction {
         }
         self.number = layer.number;
         self.work += clock::since(began);
-        self.steps.push(step, layer.spill())?;
+        // A refused statement has not run, and must not run under the grants of a later time.
+        if !result.as_ref().is_err_and(db::is_refusal) {
+            self.steps.push(step, layer.spill())?;
+        }
         Ok(Some(result))
     }
 

@@ -19,6 +19,7 @@ use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, EntryProgress};
 use crate::db::own_table::settings;
 use crate::db::policy::context;
+use crate::db::policy::grants::Restriction;
 use crate::db::session::kind::{self, Agreed};
 use raft::LogId;
 
@@ -72,6 +73,7 @@ impl Entry<'_> {
         if !matches!(command.action, Action::Configure(_)) {
             self.start(command, false)?;
         }
+        let _restriction = Restriction::to(command.grants());
         let (db, id) = (&mut *self.db, self.id);
         let applied = match &command.action {
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
@@ -251,6 +253,7 @@ impl Entry<'_> {
 
     /// Leaves the last transaction of the entry open.
     fn run_alone(&mut self, command: &Command) -> Result<Applied, Fatal> {
+        let _restriction = Restriction::to(command.grants());
         let (db, id) = (&mut *self.db, self.id);
         Ok(match &command.action {
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
@@ -330,6 +333,10 @@ impl Entry<'_> {
         let (id, progress) = (self.id, self.db.record.progress);
         supervision::entry_begins(id, command, self.db.rules);
         self.note_time(command.unix_time_us);
+        // A request that writes no row answers the numbers of the write before it, by any user.
+        if command.grants().is_some() && progress.statements == 0 {
+            (self.db.record.last_insert_id, self.db.record.rows_affected) = (0, 0);
+        }
         // A session puts its own in force, and a reservation needs none.
         if !matches!(command.action, Action::Batch(_) | Action::Commit(_) | Action::Reserve(_)) {
             self.db.switch_settings(progress.settings)?;

@@ -8,6 +8,7 @@ use crate::db::apply::observer::Observer;
 use crate::db::apply::rules::Rules;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::policy::context::{self, Noticed};
+use crate::db::policy::grants::Allowed;
 use crate::db::policy::settings::PragmaSettings;
 use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::identifier;
@@ -35,6 +36,7 @@ pub struct StatementInfo {
     /// The PRAGMAs under which it was compiled.
     pub flags: u64,
     pub was_cached: bool,
+    pub(crate) allowed: Allowed,
 }
 
 impl StatementInfo {

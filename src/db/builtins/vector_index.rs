@@ -5,7 +5,9 @@
 //! `vector_top_k` reads the definition of the index and scans the table, so its result is exact.
 
 use super::vector::{self, DIMENSIONS_MAX};
+use crate::command::Right;
 use crate::command::ValueRef;
+use crate::db::policy::grants;
 use crate::db::policy::work;
 use crate::db::quote::{identifier, literal};
 use crate::db::sqlite::{
@@ -167,6 +169,7 @@ fn metric_of_option(option: &str) -> Result<Option<&'static str>, SqliteError> {
 /// A vector index of the database.
 struct Index {
     definition: Definition,
+    table_name: String,
     /// The table, quoted and with its schema.
     table: String,
     /// The columns of the vector and of the key, quoted and with their table.
@@ -192,7 +195,14 @@ impl Index {
         let (column, key) = (qualified(&definition.column), qualified(&key_of(connection, &name)?));
         let vectors = connection.prepare_internal(&format!("SELECT {column} FROM {table}"))?;
         let dimensions = declared_dimensions(vectors.column_decl_type(0).unwrap_or_default())?;
-        Ok(Some(Index { definition, table, column, key, dimensions }))
+        Ok(Some(Index {
+            definition,
+            table_name: name.into_owned(),
+            table,
+            column,
+            key,
+            dimensions,
+        }))
     }
 }
 
@@ -245,8 +255,14 @@ fn search(
     work::charge(STEPS_PER_SEARCH)?;
     let name = String::from_utf8_lossy(name);
     let is_named = format!("{} COLLATE NOCASE IN (name, 'main.' || name)", literal(&name));
-    let Index { definition, table, column, key, dimensions } = Index::find(connection, &is_named)?
-        .ok_or_else(|| failed(&format!("no such vector index: {name}")))?;
+    let Index { definition, table_name, table, column, key, dimensions } =
+        Index::find(connection, &is_named)?
+            .ok_or_else(|| failed(&format!("no such vector index: {name}")))?;
+    // The name of the index may be a parameter, so this cannot be judged before.
+    if let Some(grants) = grants::in_force().filter(|grants| !grants.writes_freely()) {
+        grants::require(&grants, &table_name, Right::Read)
+            .map_err(|it| SqliteError::in_sql(&it.text))?;
+    }
     let query = vector::read(query)?;
     check_dimensions("search", query.len(), dimensions)?;
     let Definition { distance, condition, .. } = definition;

@@ -7,6 +7,7 @@ pub mod clock;
 pub mod context;
 pub mod functions;
 pub mod geopoly;
+pub(crate) mod grants;
 pub mod pragma;
 pub mod random;
 pub mod settings;

@@ -12,7 +12,7 @@ use crate::command::{
 use crate::db::bind::{BindError, Binder};
 use crate::db::extensions;
 use crate::db::limits;
-use crate::db::policy::work;
+use crate::db::policy::{grants, work};
 use crate::db::read::catalogue_overlay::CatalogueOverlay;
 use crate::db::read::pool::ReadError;
 use crate::db::read::step::StepSink;
@@ -102,6 +102,7 @@ struct Meta {
     /// EXPLAIN, or SQLite says that it changes nothing.
     is_read: bool,
     noticed: policy::Noticed,
+    allowed: grants::Allowed,
     columns: Vec<Column>,
     /// The columns with the names of their tables. They are computed when they are first needed.
     qualified: Option<Vec<Column>>,
@@ -457,6 +458,12 @@ impl Reader {
         let started = Instant::now();
         let mut parts = std::mem::take(&mut self.parts);
         let outcome = self.prepare(&sql.sql, &mut parts, false).and_then(|()| {
+            if let Some(grants) = grants::in_force() {
+                for Cached { statement, meta, .. } in parts.iter_mut().filter(|it| it.meta.is_read)
+                {
+                    grants::judge(&grants, &self.connection, statement, &mut meta.allowed)?;
+                }
+            }
             let is_any = |what: fn(&Meta) -> bool| parts.iter().any(|part| what(&part.meta));
             let checks_content = is_any(|meta| meta.noticed.checks_content);
             if checks_content && !is_schema_fresh {
@@ -700,7 +707,8 @@ impl Meta {
         let is_read =
             statement.is_explain() || statement.is_readonly() || noticed.reads_journal_mode;
         let columns = if is_read { read_columns(statement, false) } else { Vec::new() };
-        Meta { is_read, noticed, columns, qualified: None, of_session: None }
+        let allowed = grants::Allowed::default();
+        Meta { is_read, noticed, allowed, columns, qualified: None, of_session: None }
     }
 
     fn columns(&mut self, form: Form, statement: &PreparedStatement) -> &[Column] {

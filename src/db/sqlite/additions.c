@@ -313,3 +313,69 @@ static int sqlite3AnalysisLoad(sqlite3 *db, int schema) {
     db->flags ^= flipped;
     return rc;
 }
+
+// The rest is for `inspection.rs`.
+typedef struct {
+    sqlite3 *db;
+    void (*listen)(void *state, int action, int object, const char *name, const char *value);
+    void *state;
+} FerroliteInspection;
+
+// The numbers are those of `Object`.
+static int ferrolite_kind_of_table(sqlite3 *db, const char *name, const char *schema) {
+    Table *table = sqlite3FindTable(db, name, schema);
+    // The schema is reported as it is written, and SQLite finds some tables under any.
+    if (!table) table = sqlite3FindTable(db, name, "main");
+    if (table) return !IsView(table) && table->pSchema == db->aDb[0].pSchema;
+    return sqlite3HashFind(&db->aModule, name) ? 2 : 0;
+}
+
+static int ferrolite_inspector(
+    void *state, int action, const char *name, const char *more, const char *schema,
+    const char *within
+) {
+    FerroliteInspection *inspection = state;
+    int object = 0;
+    if (action == SQLITE_READ && within == ferrolite_in_foreign_key) return SQLITE_OK;
+    if (action == SQLITE_FUNCTION) {
+        FuncDef *function = sqlite3FindFunction(inspection->db, name = more, -2, SQLITE_UTF8, 0);
+        object = !function || function->funcFlags & SQLITE_FUNC_UNSAFE ? 3 : 0;
+    } else if (action == SQLITE_READ || action == SQLITE_INSERT || action == SQLITE_UPDATE
+               || action == SQLITE_DELETE) {
+        object = ferrolite_kind_of_table(inspection->db, name, schema);
+    }
+    inspection->listen(inspection->state, action, object, name, action == SQLITE_PRAGMA ? more : 0);
+    return action == SQLITE_PRAGMA ? SQLITE_IGNORE : SQLITE_OK;
+}
+
+static int ferrolite_is_inspected(Parse *parse) {
+    return parse->db->xAuth == ferrolite_inspector;
+}
+
+// The statement may delete rows, of which SQLite tells no authorizer.
+static void ferrolite_may_delete(Parse *parse, Table *table) {
+    if (!ferrolite_is_inspected(parse)) return;
+    int schema = sqlite3SchemaToIndex(parse->db, table->pSchema);
+    sqlite3AuthCheck(parse, SQLITE_DELETE, table->zName, 0, parse->db->aDb[schema].zDbSName);
+}
+
+// sqlite3_set_authorizer() would expire all prepared statements.
+int ferrolite_inspect(
+    sqlite3 *db, const char *sql, void (*listen)(void *, int, int, const char *, const char *),
+    void *state
+) {
+    FerroliteInspection inspection = {db, listen, state};
+    sqlite3_xauth authorizer = db->xAuth;
+    void *argument = db->pAuthArg;
+    u8 hears_all = db->ferrolite.bAuthAll;
+    db->xAuth = ferrolite_inspector;
+    db->pAuthArg = &inspection;
+    db->ferrolite.bAuthAll = 1;
+    sqlite3_stmt *statement = 0;
+    int rc = sqlite3_prepare_v2(db, sql, -1, &statement, 0);
+    sqlite3_finalize(statement);
+    db->xAuth = authorizer;
+    db->pAuthArg = argument;
+    db->ferrolite.bAuthAll = hears_all;
+    return rc;
+}

@@ -13,6 +13,7 @@ mod descriptors;
 mod error;
 mod extension;
 mod hooks;
+mod inspection;
 mod math;
 pub mod memory;
 mod message;
@@ -39,6 +40,7 @@ pub(crate) use descriptors::sharing_descriptors;
 pub use error::SqliteError;
 pub use extension::{Function, Library, replaced_collations};
 pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Volatility};
+pub(crate) use inspection::{Object, Use};
 pub(crate) use message::Message;
 pub(crate) use patched::Aftermath;
 pub use statement::{PreparedStatement, Step};
@@ -78,5 +80,7 @@ pub mod code {
         SQLITE_PRAGMA, SQLITE_READ, SQLITE_SAVEPOINT, SQLITE_SELECT, SQLITE_TRANSACTION,
         SQLITE_UPDATE,
     };
-    pub(crate) use rusqlite::ffi::{SQLITE_CONSTRAINT_DATATYPE, SQLITE_IOERR_DATA};
+    pub(crate) use rusqlite::ffi::{
+        SQLITE_CONSTRAINT_DATATYPE, SQLITE_IOERR_DATA, SQLITE_RECURSIVE,
+    };
 }

@@ -7,8 +7,8 @@
 
 use super::to_request;
 use crate::auth::{Credentials, Origin, Permission, Verdict};
-use crate::changes::{Basis, Follower, Next, is_foreign};
-use crate::command::{Request, Statement};
+use crate::changes::{Basis, Follower, Next, is_foreign, is_visible};
+use crate::command::{Grants, Request, Statement};
 use crate::coordinator::peers::NodeReport;
 use crate::coordinator::{Level, ReadOptions, ReadPurpose};
 use crate::db::changes::{Cursor, INDEX_END};
@@ -82,7 +82,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     api.backend.leader_report(timeout, Box::new(judge));
 }
 
-fn stream(feed: Box<dyn Feed>, rights: Rights) -> Response {
+fn stream(feed: impl Source, rights: Rights) -> Response {
     let feed = ResponseBody::Feed(Box::new(Guarded { feed, rights }));
     let answer = Response { body: feed, ..reply::empty(200) };
     let answer = reply::with(answer, headers::CONTENT_TYPE, headers::EVENTS);
@@ -133,6 +133,8 @@ struct Rights {
     needed: &'static [Permission],
     /// The version of the users that permit it.
     version: Option<u64>,
+    /// `None`: the client sees the changes of all tables.
+    grants: Option<Arc<Grants>>,
 }
 
 impl Rights {
@@ -142,7 +144,8 @@ impl Rights {
             None => &[Permission::Changes],
         };
         let (api, caller) = (Arc::clone(&call.api), call.caller.clone());
-        Rights { api, caller, origin: Origin::new(call.request.peer.ip()), needed, version: None }
+        let origin = Origin::new(call.request.peer.ip());
+        Rights { api, caller, origin, needed, version: None, grants: None }
     }
 
     /// Costs nothing until the users change.
@@ -152,6 +155,8 @@ impl Rights {
         if self.version == version {
             return Verdict::Permitted;
         }
+        // In this order: a user who is removed in between has no grants, but is refused.
+        self.grants = access.grants_on_changes(&self.caller);
         let verdict = access.check(&self.caller, Some(self.origin), self.needed);
         if verdict == Verdict::Permitted {
             self.version = version;
@@ -160,16 +165,21 @@ impl Rights {
     }
 }
 
+/// A [`Feed`] that learns what its client may read.
+trait Source: Send + 'static {
+    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell, grants: Option<&Grants>) -> FeedStep;
+}
+
 /// Ends when its client may no longer follow.
-struct Guarded {
-    feed: Box<dyn Feed>,
+struct Guarded<S> {
+    feed: S,
     rights: Rights,
 }
 
-impl Feed for Guarded {
+impl<S: Source> Feed for Guarded<S> {
     fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep {
         match self.rights.check() {
-            Verdict::Permitted => self.feed.next(out, bell),
+            Verdict::Permitted => self.feed.next(out, bell, self.rights.grants.as_deref()),
             Verdict::Refused => end(out, TEXT_REFUSED),
             Verdict::Later(wait) => FeedStep::Wait(wait),
         }
@@ -194,7 +204,7 @@ struct Changes {
 
 impl Changes {
     /// Polls the list once, so that a client learns with the status that it cannot follow.
-    fn of(call: ApiCall, mut follower: Follower, is_new: bool) -> Result<Box<dyn Feed>, Response> {
+    fn of(call: ApiCall, mut follower: Follower, is_new: bool) -> Result<Changes, Response> {
         let cursor = follower.cursor();
         // The leader begins the list when it has the flag and everything else runs.
         let is_list_coming = change_list::wanted(&call.api.config).is_some();
@@ -214,9 +224,7 @@ impl Changes {
             (false, false) => Values::Json,
         };
         let (tables, heard, knows_cursor) = (call.params.tables.clone(), None, false);
-        let changes =
-            Changes { follower, tables, values, is_new, is_list_coming, heard, knows_cursor };
-        Ok(Box::new(changes))
+        Ok(Changes { follower, tables, values, is_new, is_list_coming, heard, knows_cursor })
     }
 
     fn wants(&self, table: Option<&str>) -> bool {
@@ -227,8 +235,8 @@ impl Changes {
     }
 }
 
-impl Feed for Changes {
-    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep {
+impl Source for Changes {
+    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell, grants: Option<&Grants>) -> FeedStep {
         let now = Instant::now();
         if self.heard.is_none() {
             // The client sees at once that it is connected.
@@ -241,7 +249,8 @@ impl Feed for Changes {
             Next::Changes(changes) => {
                 self.is_new = false;
                 for listed in &changes {
-                    if self.wants(listed.change.table()) {
+                    let is_visible = grants.is_none_or(|it| is_visible(&listed.change, it));
+                    if is_visible && self.wants(listed.change.table()) {
                         write_cursor(out, listed.place);
                         out.extend_from_slice(b"data: ");
                         write_change(out, listed, self.values);
@@ -295,14 +304,14 @@ struct Answers {
 }
 
 impl Answers {
-    fn of(call: ApiCall, follower: Follower, sql: String) -> Box<dyn Feed> {
+    fn of(call: ApiCall, follower: Follower, sql: String) -> Answers {
         let request = to_request(&call, vec![Statement { sql, parameters: Vec::new() }]);
         // Every node answers from its own replica.
         let purpose = ReadPurpose::default();
         let options = ReadOptions { level: Level::None, ..super::read_options(&call, purpose) };
         let interval = call.params.interval.unwrap_or(INTERVAL_DEFAULT).max(INTERVAL_MIN);
         let now = Instant::now();
-        Box::new(Answers {
+        Answers {
             call,
             follower,
             request,
@@ -312,7 +321,7 @@ impl Answers {
             answered: now,
             heard: now,
             hash: None,
-        })
+        }
     }
 
     /// Answers the query from this node's replica.
@@ -326,8 +335,9 @@ impl Answers {
     }
 }
 
-impl Feed for Answers {
-    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep {
+impl Source for Answers {
+    /// Its query is judged like any read.
+    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell, _: Option<&Grants>) -> FeedStep {
         let now = Instant::now();
         let hub = &self.call.api.changes;
         if let Some(basis) = self.basis.filter(|basis| !hub.is_outdated(basis)) {

@@ -177,8 +177,10 @@ impl Consensus {
         }
         let candidate = Candidate::of(held)?;
         let current = self.base_needed(!candidate.commit.is_concurrent)..=self.replica.last().index;
-        let holds =
-            current.contains(&candidate.commit.base) || mutant!("commit_without_validation");
+        // Its statements were judged by the grants of their time, which may have changed since.
+        let is_restricted = candidate.request.as_ref().is_some_and(|id| id.sender.grants.is_some());
+        let holds = current.contains(&candidate.commit.base) && !is_restricted
+            || mutant!("commit_without_validation");
         let waiting = match !self.commits.is_window_open() && holds {
             true => self.propose_commit(candidate, Some(None)).err().flatten(),
             false => Some(candidate),

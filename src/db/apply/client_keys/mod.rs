@@ -9,7 +9,8 @@
 //! - One record for each key, numbered in log order from [`ROW_RECORD_FIRST`] on: 16 bytes of the
 //!   key's BLAKE3 hash, fingerprint u64, index u64, term u64, entry time i64, and the outcome until
 //!   the end, which is empty if it is not kept. The digest stands for the key, so that a long key
-//!   costs no more than a short one.
+//!   costs no more than a short one. From feature level 5 on, [`OWNER_FOLLOWS`] and a u64 that stands
+//!   for the key's user may precede the outcome.
 
 mod index;
 mod retention;
@@ -18,7 +19,7 @@ mod tests;
 
 pub(crate) use retention::KeyRetention;
 
-use crate::command::{Outcome, RequestId, ValueRef};
+use crate::command::{Outcome, Repeat, RequestId, ValueRef};
 use crate::db::apply::observer::EntryEnd;
 use crate::db::apply::request_ids::{
     CLIENT_IDS_KEPT_US, OUTCOME_BYTES_MAX, OUTCOMES_BYTES_MAX, SHORT_OUTCOME_BYTES_MAX,
@@ -40,12 +41,17 @@ pub(super) const ROW_FIRST: i64 = 1 << 52;
 const ROW_RECORD_FIRST: i64 = index::ROW_BEHIND;
 
 const VERSION: u8 = 1;
-/// All of a record but its outcome.
+/// No outcome begins with this byte.
+const OWNER_FOLLOWS: u8 = 0xff;
+/// All of a record but its owner and its outcome.
 const HEAD_BYTES: usize = 48;
 /// What SQLite and the index add to each record, roughly.
 const OVERHEAD_BYTES: u64 = 25;
 /// Long outcomes may take so much together for each key of the budget.
 const LONG_OUTCOME_BYTES_PER_KEY: u64 = 100;
+
+const TEXT_OTHER_USER: &str =
+    "the idempotency key was used before, by another user: this request was not applied";
 
 type Digest = [u8; 16];
 
@@ -116,6 +122,7 @@ struct KeyRecord<'a> {
     fingerprint: u64,
     entry: LogId,
     time_us: i64,
+    owner: Option<u64>,
     outcome: &'a [u8],
 }
 
@@ -127,6 +134,10 @@ impl<'a> KeyRecord<'a> {
         value.extend_from_slice(&self.entry.index.0.to_le_bytes());
         value.extend_from_slice(&self.entry.term.0.to_le_bytes());
         value.extend_from_slice(&self.time_us.to_le_bytes());
+        if let Some(owner) = self.owner {
+            value.push(OWNER_FOLLOWS);
+            value.extend_from_slice(&owner.to_le_bytes());
+        }
         value.extend_from_slice(self.outcome);
         value
     }
@@ -138,6 +149,10 @@ impl<'a> KeyRecord<'a> {
             fingerprint: input.u64().ok()?,
             entry: LogId { index: Index(input.u64().ok()?), term: Term(input.u64().ok()?) },
             time_us: input.i64().ok()?,
+            owner: match value.get(HEAD_BYTES) {
+                Some(&OWNER_FOLLOWS) => Some(input.u8().and_then(|_| input.u64()).ok()?),
+                _ => None,
+            },
             outcome: input.rest(),
         })
     }
@@ -247,7 +262,11 @@ impl ClientKeys {
         let (digest, mut answer) = (digest_of(id), None);
         for number in self.index.find(hash_of(&digest), &self.state.kept)? {
             self.records.read(number..number + 1, |_, record| {
-                if record.digest == digest {
+                let owners = record.owner.zip(id.sender.owner);
+                if record.digest == digest && owners.is_some_and(|(first, now)| first != now) {
+                    answer =
+                        Some(Outcome::error(TEXT_OTHER_USER, Repeat::OtherRequest(record.entry)));
+                } else if record.digest == digest {
                     let outcome = Some(record.outcome).filter(|bytes| !bytes.is_empty());
                     answer = Some(repeat_of(id, record.entry, record.fingerprint, outcome)?);
                 }
@@ -271,8 +290,8 @@ impl ClientKeys {
         let is_full = state.long_outcomes_bytes > allowed;
         let bytes_max = if is_full { SHORT_OUTCOME_BYTES_MAX } else { OUTCOME_BYTES_MAX };
         let outcome = outcome.and_then(|it| it.encode_timeless(bytes_max)).unwrap_or_default();
-        let (digest, fingerprint) = (digest_of(id), id.fingerprint);
-        let record = KeyRecord { digest, fingerprint, entry, time_us, outcome: &outcome };
+        let (digest, fingerprint, owner) = (digest_of(id), id.fingerprint, id.sender.owner);
+        let record = KeyRecord { digest, fingerprint, entry, time_us, owner, outcome: &outcome };
         let (number, value) = (state.kept.end, record.encode());
         own_table::write_row(&mut self.put, row_of(number), &value, "keeping the key of a client")?;
         state.kept.end += 1;

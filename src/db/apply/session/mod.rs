@@ -29,6 +29,7 @@ use crate::db::apply::statement::{
 use crate::db::apply::step_budget::STEPS_PER_PORTION;
 use crate::db::fatal::Fatal;
 use crate::db::policy::context::{self, Changes, Noticed};
+use crate::db::policy::grants;
 use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::db::session::kind::{self, Kind};
 use crate::db::session::statement;
@@ -248,9 +249,12 @@ impl SessionRun {
         let stepped = match kind {
             Kind::Control(control) => self.run_control(db, control)?,
             kind => {
-                self.has_written |= kind.writes();
                 let run = || self.run_step_statement(db, step, only_reads);
                 let stepped = slow::watched(&step.sql, true, run)?;
+                if matches!(&stepped, Stepped::Done(Err(error)) if grants::is_refusal(error)) {
+                    return Ok(stepped);
+                }
+                self.has_written |= kind.writes();
                 // A function of an extension can write inside a query, which must be logged then.
                 let has_effects = match db.rules.knows_effects {
                     true => self.scope.has_effects,
@@ -317,10 +321,16 @@ impl SessionRun {
         step: &Statement,
         only_reads: bool,
     ) -> Result<Stepped, Fatal> {
+        // These two run SQL of their own before their statement is judged.
+        let may_change_schema = || grants::in_force().is_none_or(|grants| grants.writes_freely());
         if let Some(alter) = AlterColumn::parse(&step.sql) {
-            return self.run_alter_column(db, step, &alter);
+            return match may_change_schema() {
+                true => self.run_alter_column(db, step, &alter),
+                false => Ok(Stepped::Done(Err(grants::schema_refusal().into()))),
+            };
         }
-        if let Some(drop) = DropTable::parse(&step.sql).filter(|_| db.pragmas.foreign_keys) {
+        let is_planned = |_: &DropTable| db.pragmas.foreign_keys && may_change_schema();
+        if let Some(drop) = DropTable::parse(&step.sql).filter(is_planned) {
             return self.run_drop_table(db, step, &drop);
         }
         let stepped = self.run_in_sqlite(db, step, only_reads)?;

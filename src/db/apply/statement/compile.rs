@@ -1,11 +1,12 @@
 //! Compiles a client's statement under the authorizer, or takes it from the cache.
 
 use super::{Compiled, Core};
+use crate::command::Grants;
 use crate::db::apply::result::Ran;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
-use crate::db::policy::{authorizer, shadow};
+use crate::db::policy::{authorizer, grants, shadow};
 use crate::db::session::kind::{self, Agreed};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code};
@@ -14,6 +15,30 @@ use crate::db::tokens::{self, Leading};
 impl Core<'_> {
     /// Takes the next statement from the script. Give an error to [`Core::compile_error`].
     pub fn compile(&mut self, script: &mut Script<'_>) -> Result<Option<Compiled>, SqliteError> {
+        let Some(grants) = grants::in_force() else { return self.compile_for_schema(script) };
+        let start = script.position();
+        let Some(mut compiled) = self.compile_for_schema(script)? else { return Ok(None) };
+        self.judge_grants(&grants, &mut compiled).inspect_err(|_| _ = script.resume(start))?;
+        Ok(Some(compiled))
+    }
+
+    fn judge_grants(&self, grants: &Grants, compiled: &mut Compiled) -> Result<(), SqliteError> {
+        // A client can bring its settings along in the state of its session.
+        let pragmas = &self.db.pragmas;
+        let is_lax =
+            pragmas.settings.unusual != 0 || pragmas.foreign_keys_usually && !pragmas.foreign_keys;
+        if is_lax && compiled.meta.dml && !grants.writes_freely() {
+            return Err(grants::needs_execute("a write under changed PRAGMAs"));
+        }
+        let _budget = Budget::begin();
+        let Compiled { statement, meta, .. } = compiled;
+        grants::judge(grants, &self.db.connection, statement, &mut meta.allowed)
+    }
+
+    fn compile_for_schema(
+        &mut self,
+        script: &mut Script<'_>,
+    ) -> Result<Option<Compiled>, SqliteError> {
         let is_session = self.scope.policy.is_session();
         if !self.db.rules.is_reproducible {
             return self.take(script, !is_session);
@@ -126,6 +151,7 @@ fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> Stat
     StatementInfo {
         flags,
         was_cached: false,
+        allowed: grants::Allowed::default(),
         is_local,
         leading,
         dml,

@@ -1,0 +1,85 @@
+//! Finds out under which grants the statements of a client run, and writes them into its log entry.
+//! Any thread.
+//!
+//! A read is judged by the credentials file of the node that runs it. A write is judged by what
+//! both the node that has received it and the leader grant. Replicas need only the entry.
+
+use super::{Coordinator, Error, access};
+use crate::auth::{Callers, Operation};
+use crate::command::{Action, Command, Grants, Level, Sender, codec};
+use crate::db::Restriction;
+use std::sync::Arc;
+
+impl Coordinator {
+    /// `None`: the permissions of the callers allow every statement.
+    pub(super) fn grants(
+        &self,
+        callers: &Callers,
+        operation: Operation,
+    ) -> Result<Option<Arc<Grants>>, Error> {
+        let Some(access) = self.access.get() else { return Ok(None) };
+        access.grants(callers, operation).map_err(|_| Error::Unauthorized(operation))
+    }
+
+    pub(super) fn restrict_reads(&self, callers: &Callers) -> Result<Option<Restriction>, Error> {
+        Ok(Restriction::to(self.grants(callers, Operation::Query)?.as_ref()))
+    }
+
+    /// The grants of a write, which only replicas at feature level 5 can enforce.
+    pub(super) fn grants_to_log(
+        &self,
+        callers: &Callers,
+        operation: Operation,
+    ) -> Result<Option<Arc<Grants>>, Error> {
+        let Some(grants) = self.grants(callers, operation)? else { return Ok(None) };
+        match self.node()?.level() {
+            level if level >= Level::FIFTH => Ok(Some(grants)),
+            level => Err(Error::Request(format!(
+                "a user with grants on tables can write from feature level {} on, and this node \
+                 is at level {level}: upgrade all nodes, without a lower -feature-level-max",
+                Level::FIFTH
+            ))),
+        }
+    }
+
+    /// What the log entry of this action must say about its client.
+    pub(super) fn sender(
+        &self,
+        action: &Action,
+        callers: &Callers,
+        has_key: bool,
+    ) -> Result<Sender, Error> {
+        let Some(access) = self.access.get().filter(|access| access.is_on()) else {
+            return Ok(Sender::default());
+        };
+        let grants = match action {
+            Action::Execute(_) | Action::Request(_) | Action::Batch(_) | Action::Commit(_) => {
+                self.grants_to_log(callers, access::of_action(action).expect("it is a client's"))?
+            }
+            _ => None,
+        };
+        let knows_owners = has_key && self.node()?.level() >= Level::FIFTH;
+        Ok(Sender { grants, owner: knows_owners.then(|| access.key_owner(callers)).flatten() })
+    }
+
+    /// Adds what this node's own file says to a write that another node has forwarded.
+    pub(super) fn amend(&self, payload: &mut Vec<u8>, callers: &Callers) -> Result<(), Error> {
+        let Some(access) = self.access.get() else { return Ok(()) };
+        if !access.may_have_grants(callers) && !codec::lacks_owner(payload) {
+            return Ok(());
+        }
+        let mut command = Command::decode(payload).map_err(|it| Error::Request(it.to_string()))?;
+        let Some(id) = &mut command.request else { return Ok(()) };
+        let own = self.sender(&command.action, callers, id.is_from_client())?;
+        let grants = match (own.grants, &id.sender.grants) {
+            (Some(own), Some(other)) if own != *other => Some(Arc::new(own.intersection(other))),
+            (own, other) => own.or_else(|| other.clone()),
+        };
+        let sender = Sender { grants, owner: id.sender.owner.or(own.owner) };
+        if sender != id.sender {
+            id.sender = sender;
+            *payload = command.encode();
+        }
+        Ok(())
+    }
+}
