@@ -23,20 +23,30 @@ const DELETE: &str = r#"["DELETE FROM ledger"]"#;
 /// Stands for the table where replicas are compared.
 const LEDGER: &str = "(SELECT rowid, round, writer, seq, part, length(filler) FROM ledger)";
 
-/// Writes until the node refuses.
-fn fill(node: &Node, round: u64) -> Round {
-    let load = Load::start(node.port(), round, WRITERS, FILLER_BYTES, &mut Rng::new(seed(round)));
-    let was_refused = || {
-        let reply = node.client().post("/db/execute", INSERT).expect("the node answers");
-        (reply.status == 507).then_some(())
-    };
-    load.until("the disk to be short", was_refused);
-    let round = load.finish(round);
-    for refusal in &round.refusals {
-        assert!(refusal.contains("507") && refusal.contains("is nearly full"), "{refusal}");
+/// Writes until the node refuses, and still does when the writers have stopped. A shortage can pass
+/// by itself, as when the node gives up its reserve; the writers then begin again.
+fn fill(node: &Node, first_round: u64) -> Round {
+    let is_refused =
+        || node.client().post("/db/execute", INSERT).expect("the node answers").status == 507;
+    let mut acknowledged = 0;
+    for number in (first_round..).step_by(100).take(20) {
+        let mut rng = Rng::new(seed(number));
+        let load = Load::start(node.port(), number, WRITERS, FILLER_BYTES, &mut rng);
+        load.until("the disk to be short", || {
+            (load.have_all_writers_ended() || is_refused()).then_some(())
+        });
+        let round = load.finish(number);
+        for refusal in &round.refusals {
+            assert!(refusal.contains("507") && refusal.contains("is nearly full"), "{refusal}");
+        }
+        acknowledged += round.acknowledged();
+        if is_refused() {
+            assert!(acknowledged > 50, "filled too early: {acknowledged} writes");
+            return round;
+        }
+        round.check(node);
     }
-    assert!(round.acknowledged() > 50, "filled too early: {} writes", round.acknowledged());
-    round
+    panic!("the disk is never short for long");
 }
 
 fn free_bytes(disk: &Path) -> u64 {

@@ -110,6 +110,11 @@ impl Load {
         }
     }
 
+    /// A writer ends at its first refusal.
+    pub fn have_all_writers_ended(&self) -> bool {
+        self.threads.iter().all(JoinHandle::is_finished)
+    }
+
     /// Tells the writers to stop after their current request, and waits for them.
     pub fn finish(self, number: u64) -> Round {
         self.stop.store(true, Ordering::Relaxed);
