@@ -96,6 +96,8 @@ mod applying_tests;
 #[cfg(test)]
 mod checksums_tests;
 #[cfg(test)]
+mod grants_tests;
+#[cfg(test)]
 mod hash_tests;
 #[cfg(test)]
 mod shared_cache_tests;

@@ -35,6 +35,7 @@ mod rejoining;
 mod remote;
 mod repairs;
 mod reserved;
+mod roles;
 mod serving;
 mod snapshots;
 mod space;
