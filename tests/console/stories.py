@@ -3,6 +3,7 @@
 Each story gets a new page of a browser. It fails if something is not there within some seconds, and also if the browser reports an
 error.
 """
+import base64
 import concurrent.futures
 import gzip
 import http.server
@@ -748,6 +749,66 @@ def a_user_signs_in(browser, server, folder):
         node.kill()
 
 
+def a_role_shows_only_its_tables(browser, server, folder):
+    users = os.path.join(folder, "roles.json")
+    with open(users, "w") as file:
+        json.dump([{"role": "guest", "tables": {"guestbook": ["insert"]}},
+                   {"role": "librarian", "tables": {"BOOK": ["read", "update"]}},
+                   {"username": "ada", "password": "a", "perms": ["all"]},
+                   {"username": "lin", "password": "l", "roles": ["librarian"]},
+                   {"username": "*", "perms": ["ui", "ready"], "roles": ["guest"]}], file)
+    node = Node(server, "serve", os.path.join(folder, "roles"), ["-auth", users])
+    node.start()
+    admin = node.client(headers={"Authorization": "Basic " + base64.b64encode(b"ada:a").decode()})
+    admin.execute(["CREATE TABLE guestbook (text)", "CREATE TABLE borrower (id INTEGER PRIMARY KEY, name TEXT)",
+                   "CREATE TABLE book (id INTEGER PRIMARY KEY, title TEXT, lent_to REFERENCES borrower (id))",
+                   "CREATE TABLE fine (book REFERENCES book (id))", "CREATE VIRTUAL TABLE letters USING fts5(text)",
+                   "CREATE VIEW titles AS SELECT title FROM book", "CREATE VIEW names AS SELECT name FROM borrower",
+                   "INSERT INTO borrower VALUES (7, 'Shevek')", "INSERT INTO book VALUES (1, 'The Dispossessed', 7)"])
+    context = browser.new_context()
+    page, problems = context.new_page(), []
+    page.on("pageerror", lambda error: problems.append(str(error)))
+    address = "http://127.0.0.1:%d/console/" % node.port
+    page.goto(address)
+    expect(page.get_by_text("There is no table that you may read")).to_be_visible()
+    page.get_by_role("button", name="Sign in").click()
+    page.get_by_label("Name").fill("lin")
+    page.get_by_label("Password").fill("l")
+    with page.expect_navigation():
+        page.locator("dialog").get_by_role("button", name="Sign in").click()
+    expect(page.locator("#tables a span")).to_have_text(["book", "titles"])
+    expect(page.locator("#tables a small")).to_have_text(["1", "1"])
+    expect(page.get_by_role("button", name="Sign in")).to_be_hidden()
+    table(page, "book")
+    expect(page.get_by_role("link", name="Open in borrower")).to_have_count(0)
+    page.get_by_text("The Dispossessed").click()
+    page.locator("#field-title").fill("Always Coming Home")
+    page.get_by_role("button", name="Save").click()
+    page.get_by_role("cell", name="Always Coming Home").click()
+    page.get_by_role("button", name="Delete row").click()
+    page.get_by_role("button", name="Delete", exact=True).click()
+    expect(page.get_by_text('permission denied for table book: the right "delete" is missing')).to_be_visible()
+    assert admin.query("SELECT title FROM book") == [["Always Coming Home"]]
+    for part, text in (("structure", "Definition"), ("profile", "Always Coming Home"), ("chart", "Edit as SQL")):
+        page.goto(address + "#/table/book/" + part)
+        page.reload()
+        expect(page.get_by_text(text).first).to_be_visible()
+        expect(page.get_by_text(re.compile("permission denied|refer(s|red) to"))).to_have_count(0)
+    page.goto(address + "#/table/borrower/structure")
+    expect(page.get_by_text('permission denied for table borrower: the right "read" is missing')).to_be_visible()
+    page.get_by_role("link", name="Query").click()
+    text = page.get_by_role("textbox", name="SQL")
+    text.press_sequentially("select title from bo")
+    expect(page.get_by_role("option", name="book")).to_be_visible()
+    expect(page.get_by_role("option", name="borrower")).to_have_count(0)
+    text.press("Tab")
+    text.press("Control+Enter")
+    expect(page.locator(".result")).to_contain_text("Always Coming Home")
+    assert problems == [], problems
+    context.close()
+    node.kill()
+
+
 def an_alarm_is_shown_until_it_ends(browser, server, folder):
     users = os.path.join(folder, "<b>users.json")
     valid = json.dumps([{"username": "*", "perms": ["all"]}])
@@ -875,10 +936,9 @@ def main(server, browser_path, only, pictures):
                 run(act.__name__, lambda: tell(act))
         if only in "a_page_of_another_site_can_do_nothing":
             run("a_page_of_another_site_can_do_nothing", lambda: a_page_of_another_site_can_do_nothing(browser, node))
-        if only in "a_user_signs_in":
-            run("a_user_signs_in", lambda: a_user_signs_in(browser, server, folder))
-        if only in "an_alarm_is_shown_until_it_ends":
-            run("an_alarm_is_shown_until_it_ends", lambda: an_alarm_is_shown_until_it_ends(browser, server, folder))
+        for act in (a_user_signs_in, a_role_shows_only_its_tables, an_alarm_is_shown_until_it_ends):
+            if only in act.__name__:
+                run(act.__name__, lambda: act(browser, server, folder))
         browser.close()
     return 1 if failed else 0
 

@@ -25,6 +25,8 @@ const access = {
 };
 
 export const isSignedIn = () => access.header !== null;
+/** Nobody has given a name yet, neither here nor to the browser. */
+export const isAnonymous = () => !isSignedIn() && !access.isBrowsers;
 export const onSignIn = (ask) => (access.ask = ask);
 
 export function signIn(name, password) {

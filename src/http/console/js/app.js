@@ -125,7 +125,7 @@ async function start() {
 // First, so that the node answers while the rest is prepared.
 start();
 prepareTheme(byId("theme"));
-prepareSignIn(byId("signout"));
+prepareSignIn(byId("signout"), byId("signin"));
 prepareImport();
 byId("keys").addEventListener("click", showKeys);
 addEventListener("hashchange", showPage);

@@ -2,7 +2,7 @@
 // quick with a thousand tables, because details and row counts are read only when somebody looks at
 // them.
 
-import { query, rowsOf } from "./api.js";
+import { ApiError, query, rowsOf } from "./api.js";
 import { name, quote, textOf } from "./values.js";
 
 /** Tables with more rows are not counted for the list: a count reads the whole table. */
@@ -26,24 +26,52 @@ export function schemaChanged() {
   for (const act of watchers) act();
 }
 
-/**
- * All tables and views, sorted by name: `{ name, kind, columns, hasRowid }`. Kinds: table, view,
- * virtual.
- */
-export function tables() {
-  list ??= rowsOf(`SELECT name, type, ncol, wr FROM pragma_table_list
-    WHERE schema = 'main' AND type <> 'shadow' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name COLLATE NOCASE`).then(
-    (rows) =>
-      rows.map(([table, kind, columns, isWithoutRowid]) => ({
-        name: textOf(table),
-        kind: textOf(kind),
-        columns: Number(columns),
-        hasRowid: textOf(kind) !== "view" && isWithoutRowid === "0",
-      })),
-  );
+// Another user may read other tables.
+addEventListener("signin", schemaChanged);
+
+/** Reads no row, but is refused if the user may not read the table. */
+const probe = (table) => `SELECT * FROM ${name(table)} LIMIT 0`;
+const isRefused = (result) => result.error?.startsWith("permission denied") ?? false;
+
+async function readList() {
+  const [listed, everything] = await query([
+    `SELECT name, type, ncol, wr FROM pragma_table_list
+    WHERE schema = 'main' AND type <> 'shadow' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name COLLATE NOCASE`,
+    // Only a user who may read every table may read this one, and then needs no other probe.
+    probe("dbstat"),
+  ]);
+  if (listed.error) throw new ApiError(listed.error);
+  const found = (listed.values ?? []).map(([table, kind, columns, isWithoutRowid]) => ({
+    name: textOf(table),
+    kind: textOf(kind),
+    columns: Number(columns),
+    hasRowid: textOf(kind) !== "view" && isWithoutRowid === "0",
+  }));
+  const isRestricted = isRefused(everything);
+  const hidden = new Set();
+  if (isRestricted && found.length > 0) {
+    const results = await query(found.map((table) => probe(table.name)));
+    for (const [at, table] of found.entries())
+      if (isRefused(results[at])) hidden.add(table.name.toLowerCase());
+  }
+  const isShown = (table) => !hidden.has(table.toLowerCase());
+  return { shown: found.filter((table) => isShown(table.name)), isShown, isRestricted };
+}
+
+function listing() {
+  list ??= readList();
   list.catch(() => (list = null));
   return list;
 }
+
+/**
+ * The tables and views that the user may read, sorted by name: `{ name, kind, columns, hasRowid }`.
+ * Kinds: table, view, virtual.
+ */
+export const tables = async () => (await listing()).shown;
+
+/** Whether the user may read only the tables that a role grants. */
+export const isRestricted = async () => (await listing()).isRestricted;
 
 /** What `countRows` has found before, even if rows have changed since. */
 export const lastCount = (table) => counts.get(table.name);
@@ -110,7 +138,10 @@ export async function describe(table) {
     `SELECT id, "table", "from", "to", on_delete, on_update FROM pragma_foreign_key_list(${text}) ORDER BY id, seq`,
     `SELECT sql FROM sqlite_schema WHERE name = ${text} AND type IN ('table', 'view')`,
     `SELECT name, sql FROM sqlite_schema WHERE type = 'trigger' AND tbl_name = ${text}`,
+    probe(table),
   ]);
+  if (isRefused(results.at(-1))) throw new ApiError(results.at(-1).error);
+  const { isShown } = await listing();
   const [kinds, columns, indexes, references, sql, triggers] = results.map(
     (result) => result.values ?? [],
   );
@@ -137,13 +168,15 @@ export async function describe(table) {
       columns: textOf(on),
       sql: textOf(definition),
     })),
-    references: references.map(([id, other, from, to, onDelete]) => ({
-      id: Number(id),
-      table: textOf(other),
-      from: textOf(from),
-      to: textOf(to),
-      onDelete: textOf(onDelete),
-    })),
+    references: references
+      .map(([id, other, from, to, onDelete]) => ({
+        id: Number(id),
+        table: textOf(other),
+        from: textOf(from),
+        to: textOf(to),
+        onDelete: textOf(onDelete),
+      }))
+      .filter((reference) => isShown(reference.table)),
     triggers: triggers.map(([trigger, definition]) => ({
       name: textOf(trigger),
       sql: textOf(definition),
@@ -172,23 +205,26 @@ export async function referencesTo(table) {
   const rows =
     await rowsOf(`SELECT l.name, f."from", f."to" FROM pragma_table_list l, pragma_foreign_key_list(l.name) f
     WHERE l.schema = 'main' AND l.type = 'table' AND f."table" = ${quote(table)} COLLATE NOCASE`);
-  return rows.map(([other, from, to]) => ({
-    table: textOf(other),
-    from: textOf(from),
-    to: textOf(to),
-  }));
+  const { isShown } = await listing();
+  return rows
+    .map(([other, from, to]) => ({ table: textOf(other), from: textOf(from), to: textOf(to) }))
+    .filter((reference) => isShown(reference.table));
 }
 
 /** The columns of all tables, as a map from names of tables to names of columns. For completion. */
 export function allColumns() {
-  all ??=
+  all ??= Promise.all([
     rowsOf(`SELECT l.name, group_concat(hex(c.name)) FROM pragma_table_list l, pragma_table_xinfo(l.name) c
-    WHERE l.schema = 'main' AND l.type <> 'shadow' GROUP BY l.name`).then(
-      (rows) =>
-        new Map(
-          rows.map(([table, columns]) => [textOf(table), textOf(columns).split(",").map(fromHex)]),
-        ),
-    );
+    WHERE l.schema = 'main' AND l.type <> 'shadow' GROUP BY l.name`),
+    listing(),
+  ]).then(
+    ([rows, { isShown }]) =>
+      new Map(
+        rows
+          .filter(([table]) => isShown(textOf(table)))
+          .map(([table, columns]) => [textOf(table), textOf(columns).split(",").map(fromHex)]),
+      ),
+  );
   all.catch(() => (all = null));
   return all;
 }

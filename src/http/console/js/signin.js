@@ -1,7 +1,8 @@
 // Asks for a name and a password when the node wants them.
 
-import { isSignedIn, onSignIn, signIn, signOut } from "./api.js";
+import { isAnonymous, isSignedIn, onSignIn, signIn, signOut } from "./api.js";
 import { dialog, h } from "./dom.js";
+import { isRestricted } from "./schema.js";
 
 let open = null;
 
@@ -61,11 +62,12 @@ function ask() {
   return open;
 }
 
-/** Shows a button to sign out while somebody is signed in. */
-export function prepareSignIn(button) {
+/** Shows a button to sign out while somebody is signed in, and one to sign in if that can help. */
+export function prepareSignIn(button, signInButton) {
   onSignIn(async () => {
     const isDone = await ask();
     button.hidden = !isSignedIn();
+    if (isDone) signInButton.hidden = true;
     return isDone;
   });
   button.hidden = !isSignedIn();
@@ -73,4 +75,10 @@ export function prepareSignIn(button) {
     signOut();
     location.reload();
   });
+  // If everybody has a role, the node refuses single statements and never asks for a password.
+  isRestricted().then(
+    (is) => (signInButton.hidden = !(is && isAnonymous())),
+    () => {},
+  );
+  signInButton.addEventListener("click", async () => (await ask()) && location.reload());
 }

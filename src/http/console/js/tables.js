@@ -5,7 +5,7 @@ import { execute } from "./api.js";
 import { empty, failure, h, say } from "./dom.js";
 import { lastQueries } from "./history.js";
 import { importButton } from "./import.js";
-import { countRows, lastCount, schemaChanged, tables, watchSchema } from "./schema.js";
+import { countRows, isRestricted, lastCount, schemaChanged, tables, watchSchema } from "./schema.js";
 import { ago, count, numberFormat } from "./values.js";
 
 const EXAMPLE = [
@@ -130,7 +130,17 @@ const short = numberFormat({ notation: "compact" });
 
 /** The first page. An empty database says how to begin. */
 export async function showStart(container) {
-  const all = await tables();
+  const [all, hasOnlyGrants] = await Promise.all([tables(), isRestricted()]);
+  if (all.length === 0 && hasOnlyGrants) {
+    container.replaceChildren(
+      empty(
+        "There is no table that you may read",
+        "Your roles decide which tables you see here.",
+        h("a", { class: "button", href: "#/query" }, "Write SQL"),
+      ),
+    );
+    return;
+  }
   if (all.length === 0) {
     container.replaceChildren(
       empty(
@@ -170,7 +180,9 @@ export async function showStart(container) {
       h(
         "p",
         {},
-        "Choose a table from the list. Or drop a CSV, JSON or xlsx file anywhere on this page, and it becomes a table.",
+        hasOnlyGrants
+          ? "Choose a table from the list. It has those that you may read."
+          : "Choose a table from the list. Or drop a CSV, JSON or xlsx file anywhere on this page, and it becomes a table.",
       ),
       h(
         "div",
