@@ -77,7 +77,7 @@ impl Https {
         self.server.files()
     }
 
-    /// Reads the files again. New connections use them.
+    /// Reads the files again. New connections use them, and those of a removed CA are closed.
     ///
     /// # Errors
     /// What is wrong. The old files then stay in force.

@@ -1,6 +1,8 @@
-//! Ends the calls whose deadline has passed, and drops old unfinished entries. The thread
-//! `net-clock` sleeps until the next deadline and never waits for a socket.
+//! Ends the calls whose deadline has passed and the connections of a removed key, and drops old
+//! unfinished entries. The thread `net-clock` sleeps until the next deadline and never waits for a
+//! socket.
 
+use super::renewal;
 use super::shared::NetState;
 use parking_lot::{Condvar, Mutex};
 use std::time::{Duration, Instant};
@@ -45,6 +47,9 @@ impl Clock {
                     state.next = None;
                     parking_lot::MutexGuard::unlocked(&mut state, || {
                         if let Some(next) = shared.partials.expire(now) {
+                            self.notice(next);
+                        }
+                        if let Some(next) = renewal::cut(shared, now) {
                             self.notice(next);
                         }
                         for link in shared.links.all() {

@@ -19,6 +19,8 @@ pub(super) const METERED: u32 = 1 << 4;
 pub(super) const STREAMS: u32 = 1 << 8;
 /// The node returns pings, and sends them while it prepares a fetch (`liveness`).
 pub(super) const PINGS: u32 = 1 << 10;
+/// A caller changes to a new connection when it is asked to (`renewal`).
+pub(super) const RENEWS: u32 = 1 << 11;
 
 /// Not sent, but concluded: no proxy or tunnel ends TCP between the nodes. The tags of hello and
 /// welcome hold the port of the caller as each end sees it, and they are equal.
@@ -26,7 +28,8 @@ pub(super) const DIRECT: u32 = 1 << 5;
 
 /// The bits that this node sends.
 pub(super) fn offered(shared: &NetState) -> u32 {
-    PINGS | STREAMS | PACED | DELTA | TIMED | if shared.traffic.is_metered() { METERED } else { 0 }
+    let metered = if shared.traffic.is_metered() { METERED } else { 0 };
+    RENEWS | PINGS | STREAMS | PACED | DELTA | TIMED | metered
 }
 
 /// Sets up a connection after the handshake with `peer`, which has sent the bits `theirs`.

@@ -11,6 +11,7 @@ use super::limits::STOP_MAX;
 use super::links::{self, Continuation};
 use super::outgoing::connect;
 use super::peer::PeerLanes;
+use super::renewal;
 use super::service::{CallError, NetError, NetIdentity, NetOptions, PeerLink, Service};
 use super::shared::NetState;
 use super::snapshot_out::{self, SnapshotSender};
@@ -62,6 +63,7 @@ impl Net {
         for listener in &listeners {
             listener.set_nonblocking(true)?;
         }
+        renewal::follow(&shared);
         let owner = Arc::clone(&shared);
         shared.threads.spawn("net-clock", move || owner.clock.run(&owner))?;
         let acceptor = NetAcceptor { shared: Arc::clone(&shared), service, listeners, stopped };

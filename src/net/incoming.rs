@@ -34,14 +34,25 @@ use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, NodeId};
 use rustix::event::{PollFd, PollFlags, poll};
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, PipeReader};
-use std::net::{TcpListener, TcpStream};
+use std::net::{IpAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The pause when there is no file descriptor or thread for a new connection.
 const BACK_OFF: Duration = Duration::from_millis(20);
+
+thread_local! {
+    static CALLING_ADDRESS: Cell<Option<IpAddr>> = const { Cell::new(None) };
+}
+
+/// Within a method of [`Service`]: where the connection of the other node comes from. Unlike its
+/// name, a node cannot choose that.
+pub(crate) fn calling_address() -> Option<IpAddr> {
+    CALLING_ADDRESS.get()
+}
 
 /// The state of the accept thread.
 pub struct NetAcceptor {
@@ -228,7 +239,8 @@ impl Drop for Seat {
 
 impl Connection {
     fn run(mut self) {
-        let remote = self.stream.remote().map_or("?".to_owned(), |remote| remote.ip().to_string());
+        CALLING_ADDRESS.set(self.stream.remote().map(|remote| remote.ip()));
+        let remote = calling_address().map_or("?".to_owned(), |remote| remote.to_string());
         let hello = match self.shake_hands() {
             Ok(hello) => hello,
             Err(Some(error)) => return self.shared.problems.warn(&remote, &error.to_string()),
@@ -238,6 +250,7 @@ impl Connection {
             return;
         }
         let from = hello.node_id.clone();
+        self.stream.serves(hello.lane);
         self.limit_connections(&from, hello.lane);
         let ended = match hello.lane {
             Lane::Control => self.messages(&hello, CONTROL_FRAME_BYTES_MAX),
@@ -250,7 +263,9 @@ impl Connection {
                 serve(&self.shared, &*self.service, from.clone(), &self.stream, &mut self.reader)
             }
         };
-        if hello.lane == Lane::Control && !self.shared.is_stopping() && self.was_last_of(&from) {
+        // After a cut by this node, a peer that has the new key connects again.
+        let is_cut = self.shared.is_stopping() || self.stream.cut_at().is_some();
+        if hello.lane == Lane::Control && !is_cut && self.was_last_of(&from) {
             self.service.disconnected(from.clone());
         }
         if let Err(error) = ended

@@ -21,6 +21,7 @@ use super::liveness::{Liveness, STALLED};
 use super::outgoing::{Connected, DialError, connect};
 use super::pacer::Pacer;
 use super::packed_call;
+use super::renewal::RENEW_TAG;
 use super::service::{CallError, PeerLink};
 use super::shared::NetState;
 use super::stream::Stream;
@@ -248,8 +249,9 @@ impl Link {
             let Some((stream, generation)) = self.connection(shared) else { continue };
             // The peer may have closed the connection before the reader notices. Data that is
             // written now would be lost.
-            if !stream.is_open() {
+            if stream.is_outdated() || !stream.is_open() {
                 self.detach(generation);
+                self.close_if_drained(&stream, generation);
                 continue;
             }
             self.take_batch(&mut batch);
@@ -419,6 +421,18 @@ impl Link {
         }
     }
 
+    /// Closes an outdated connection once the writer has left it and its calls are answered.
+    fn close_if_drained(&self, stream: &Stream, generation: u64) {
+        if !stream.is_outdated() {
+            return;
+        }
+        let state = self.state.lock();
+        let is_left = state.generation != generation || state.stream.is_none();
+        if is_left && state.calls.values().all(|it| it.stage != Stage::Written(generation)) {
+            stream.shutdown();
+        }
+    }
+
     fn fail_queued(&self, why: &str) {
         let mut finished = Finished::new();
         let mut state = self.state.lock();
@@ -532,6 +546,10 @@ impl Link {
             let next = reader.next_patiently(stream, Instant::now() + IDLE_IN_MAX, max, |_| true);
             let frame = match next {
                 Ok(frame) if frame.kind == FrameKind::Answer => frame,
+                Ok(frame) if frame.kind == FrameKind::KeepAlive && frame.tag == RENEW_TAG => {
+                    stream.set_outdated();
+                    continue;
+                }
                 Ok(frame) if frame.kind == FrameKind::KeepAlive => {
                     let mut state = self.state.lock();
                     // The tag 0 is that of a ping.
@@ -555,6 +573,7 @@ impl Link {
                     CallError::Unknown(format!("{} answers: {error}", self.address))
                 });
                 waiting.done.finish(outcome);
+                self.close_if_drained(stream, generation);
             }
         };
         stream.shutdown();

@@ -2,7 +2,8 @@
 //!
 //! Reading order: [`call`] and `session_call` (the calls between nodes), `service` (the interface
 //! to the rest of the node), `handle` (start, peers, stop). Then the bytes: `codec` (calls),
-//! `frame`, `handshake`, `stream` (creates all connections), `secure` (encrypts them). Then the
+//! `frame`, `handshake`, `stream` (creates all connections), `secure` (encrypts them), `renewal`
+//! (replaces them when the key changes). Then the
 //! threads: `peer` (outgoing Raft messages), `links` and `link` (outgoing calls), `incoming`
 //! (everything incoming), `names` (which process speaks for a node), `answers`, `snapshot_out`,
 //! `snapshot_in`, `fetch_out`, `fetch_in`. These use `transfer`, `batch_queue`, `clock`,
@@ -24,6 +25,7 @@
 //! |---|---|---|
 //! | `net-accept` | `incoming::NetAcceptor` | the listeners |
 //! | `net-clock` | `clock::Clock` | the next deadline of a call |
+//! | `net-renew` | each change of the key or the certificates | the sockets of callers |
 //! | `net-in` | each incoming connection | its socket, the service |
 //! | `call-out` | each incoming connection for calls | its answers, its socket |
 //! | `peer-<id>`, `bulk-<id>` | each lane of a peer | its queue, its socket |
@@ -63,6 +65,7 @@ mod outgoing;
 mod pacer;
 mod packed_call;
 mod peer;
+mod renewal;
 mod secure;
 mod service;
 pub(crate) mod session_call;
@@ -81,6 +84,7 @@ pub use handle::{Net, NetHandle};
 pub use hosts::Hosts;
 #[cfg(test)]
 pub(crate) use incoming::refuse_non_member;
+pub(crate) use incoming::calling_address;
 pub use links::Continuation;
 pub use service::{
     AnswerSender, CallError, Claimant, Feed, NetError, NetIdentity, NetOptions, PeerLink, Service,

@@ -20,6 +20,7 @@ use super::features::{PACED, PINGS, TIMED};
 use super::frame::{self, FrameError, FrameKind};
 use super::handshake::Lane;
 use super::limits::{
+    HANDSHAKE_MAX,
     BACK_OFF_MAX, BACK_OFF_MIN, BUFFER_KEPT_BYTES, BULK_FRAME_BYTES_MAX, BULK_QUEUE_BYTES_MAX,
     BULK_QUEUE_MAX, CONTROL_FRAME_BYTES_MAX, CONTROL_QUEUE_MAX, IDLE_OUT_MAX, RAFT_CONNECT_MAX,
     REFUSED_PAUSE, SLOW_CONNECT_EVERY, SLOW_CONNECT_MAX, WRITE_BATCH_BYTES, WRITE_STALL_MAX,
@@ -230,6 +231,7 @@ impl LaneOut {
         let mut direct = self.direct.lock();
         let now = Instant::now();
         if now >= direct.check_at
+            || stream.is_outdated()
             || (now.duration_since(direct.used) > CHECK_AFTER && !stream.is_open())
         {
             return false;
@@ -256,6 +258,7 @@ impl LaneOut {
             lane: self,
             shared,
             connected: None,
+            replaced: None,
             bulk: None,
             liveness: None,
 
@@ -329,6 +332,9 @@ struct Sender<'a> {
     lane: &'a LaneOut,
     shared: &'a NetState,
     connected: Option<Connected>,
+    /// An outdated connection, and when it is closed. If it ended before the peer has registered
+    /// the new one, the peer would take this node for dead and call an election.
+    replaced: Option<(Connected, Instant)>,
     bulk: Option<BulkSender>,
     liveness: Option<Liveness>,
     pause: Duration,
@@ -347,6 +353,12 @@ impl Sender<'_> {
         batch: &mut VecDeque<Out>,
         out: &mut Vec<u8>,
     ) -> bool {
+        let now = Instant::now();
+        self.replaced.take_if(|(_, until)| now >= *until);
+        if let Some(outdated) = self.connected.take_if(|it| it.stream.is_outdated()) {
+            self.disconnect(None);
+            self.replaced = Some((outdated, now + HANDSHAKE_MAX));
+        }
         let used = self.lane.direct.lock().used;
         if used.elapsed() > CHECK_AFTER
             && self.connected.as_ref().is_some_and(|connected| !connected.stream.is_open())
@@ -500,6 +512,7 @@ impl Sender<'_> {
 
     fn disconnect(&mut self, why: Option<String>) {
         (self.connected, self.bulk, self.liveness) = (None, None, None);
+        self.replaced.take_if(|(_, until)| Instant::now() >= *until);
         let mut status = self.lane.status.lock();
         status.stream = None;
         if why.is_some() {

@@ -76,6 +76,10 @@ impl Secure {
         &self.socket
     }
 
+    pub fn is_trusted(&self) -> bool {
+        self.tls.trusts(&self.session.lock())
+    }
+
     /// Makes the handshake. Stops at the deadline, or when `is_cancelled` returns true.
     ///
     /// # Errors
@@ -89,7 +93,9 @@ impl Secure {
             let wanted = {
                 let mut session = self.session.lock();
                 match session.handshake() {
-                    Ok(()) => return Ok(()),
+                    // The files may have changed since the handshake began.
+                    Ok(()) if self.tls.trusts(&session) => return Ok(()),
+                    Ok(()) => return Err(io::Error::other("its key or its CA was just removed")),
                     Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
                         return Err(self.tls.explain(self.has_called, error));
                     }

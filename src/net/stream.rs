@@ -5,6 +5,7 @@
 //! at most `IO_TICK`, so that callers can check their deadlines. `shutdown` ends both directions at
 //! once, from any thread.
 
+use super::handshake::Lane;
 use super::hosts::Hosts;
 use super::limits::{
     IO_TICK, KEEPALIVE_IDLE, KEEPALIVE_IDLE_METERED, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES,
@@ -25,7 +26,7 @@ use std::collections::HashMap;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::{AsFd, AsRawFd};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -48,6 +49,11 @@ pub struct Stream {
     agreed: OnceLock<(u32, Arc<PeerTraffic>)>,
     /// Held during `write_all`: the reading thread writes receipts between the frames of another.
     writing: Mutex<()>,
+    /// Of an incoming connection, after the handshake.
+    served_lane: OnceLock<Lane>,
+    /// See `renewal`.
+    is_outdated: AtomicBool,
+    cut_at: OnceLock<Instant>,
 }
 
 /// All open connections of this node, so that `stop` can end them.
@@ -86,6 +92,9 @@ impl Streams {
             received_bytes,
             agreed: OnceLock::new(),
             writing: Mutex::new(()),
+            served_lane: OnceLock::new(),
+            is_outdated: AtomicBool::new(false),
+            cut_at: OnceLock::new(),
         });
         open.streams.insert(number, Arc::downgrade(&stream));
         Ok(stream)
@@ -93,16 +102,13 @@ impl Streams {
 
     /// Ends every connection. New ones are refused from now on.
     pub fn close(&self) {
-        let streams: Vec<Arc<Stream>> = {
-            let mut open = self.open.lock();
-            open.is_closed = true;
-            open.streams.values().filter_map(Weak::upgrade).collect()
-        };
-        // Do this without the lock: this may drop the last reference of a stream, and that takes
-        // the lock.
-        for stream in streams {
-            stream.shutdown();
-        }
+        self.open.lock().is_closed = true;
+        self.all().iter().for_each(|stream| stream.shutdown());
+    }
+
+    /// A list of its own, because dropping the last reference of a stream takes the lock.
+    pub(super) fn all(&self) -> Vec<Arc<Stream>> {
+        self.open.lock().streams.values().filter_map(Weak::upgrade).collect()
     }
 
     /// The number of open connections, incoming and outgoing.
@@ -304,6 +310,39 @@ impl Stream {
             Socket::Plain(_) => Ok(()),
             Socket::Secure(secure) => secure.admit(deadline),
         }
+    }
+
+    /// False: its key or its CA is no longer in the files.
+    pub(super) fn is_trusted(&self) -> bool {
+        match &self.socket {
+            Socket::Plain(_) => true,
+            Socket::Secure(secure) => secure.is_trusted(),
+        }
+    }
+
+    pub(super) fn distrust(&self, cut_at: Instant) {
+        self.cut_at.get_or_init(|| cut_at);
+    }
+
+    pub(super) fn cut_at(&self) -> Option<Instant> {
+        self.cut_at.get().copied()
+    }
+
+    pub(super) fn set_outdated(&self) {
+        self.is_outdated.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether new work should go to a new connection.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn serves(&self, lane: Lane) {
+        self.served_lane.get_or_init(|| lane);
+    }
+
+    pub(super) fn served_lane(&self) -> Option<Lane> {
+        self.served_lane.get().copied()
     }
 
     /// Answers a node that does not encrypt, after [`Unsecured::Plain`].

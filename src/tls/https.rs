@@ -1,14 +1,17 @@
 //! HTTPS for the API: its certificate, and what it demands of clients.
 
 use super::chain::FirstToExpire;
+use super::clients::Clients;
 use super::error::SetupError;
 use super::material::{Certificate, CertificateFiles, ClientCheck, demand_client, set_common};
 use super::session::Session;
+use super::trust::Trust;
 use openssl::ssl::{AlpnError, Ssl, SslAcceptor, SslContext, SslMethod, SslMode, SslOptions};
 use parking_lot::RwLock;
 use std::io;
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The protocol that is offered to clients, as ALPN encodes it (RFC 7301).
 const HTTP_1_1: &[u8] = b"\x08http/1.1";
@@ -30,6 +33,7 @@ pub struct HttpsServer {
     files: CertificateFiles,
     clients: Option<ClientCheck>,
     current: RwLock<(SslContext, FirstToExpire)>,
+    open: Arc<Clients>,
 }
 
 impl HttpsServer {
@@ -42,7 +46,8 @@ impl HttpsServer {
         clients: Option<ClientCheck>,
     ) -> Result<HttpsServer, String> {
         let current = RwLock::new(context(&files, clients.as_ref())?);
-        Ok(HttpsServer { files, clients, current })
+        let open = Arc::new(Clients::new(trust(clients.as_ref())?));
+        Ok(HttpsServer { files, clients, current, open })
     }
 
     /// Starts the encryption of a new connection.
@@ -50,17 +55,25 @@ impl HttpsServer {
     /// # Errors
     /// There is no memory.
     pub fn accept(&self, socket: TcpStream) -> io::Result<Session> {
-        let ssl = Ssl::new(&self.current.read().0)?;
-        Session::accept(ssl, socket)
+        // The opposite order of a reload, so that the trust is never newer than the context.
+        let trust = self.clients.as_ref().map(|_| self.open.trust());
+        let session = Session::accept(Ssl::new(&self.current.read().0)?, socket)?;
+        let Some(trust) = trust else { return Ok(session) };
+        let open = Arc::clone(&self.open);
+        Ok(session.admitted_by(Box::new(move |socket, proof| open.add(socket, proof, &trust))))
     }
 
-    /// Reads the files again. New connections use them.
+    /// Reads the files again. New connections use them, and those of a removed CA are closed.
     ///
     /// # Errors
     /// What is wrong. The certificate that was in use stays in use.
     pub fn reload(&self) -> Result<(), String> {
         let new = context(&self.files, self.clients.as_ref())?;
+        let trust = trust(self.clients.as_ref())?;
         *self.current.write() = new;
+        if let closed @ 1.. = self.open.replace(trust) {
+            log::warn!(target: "http", "closed {closed} connections of clients whose CA was removed");
+        }
         Ok(())
     }
 
@@ -81,6 +94,10 @@ impl HttpsServer {
     pub fn days_left(&self) -> i64 {
         self.current.read().1.days_left()
     }
+}
+
+fn trust(clients: Option<&ClientCheck>) -> Result<Trust, SetupError> {
+    clients.map_or(Ok(Trust::Anybody), |check| Trust::authorities(check.authorities.as_deref()))
 }
 
 fn context(

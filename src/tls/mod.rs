@@ -8,6 +8,8 @@
 //! - `chain`: which of the certificates that a port needs expires first
 //! - `warnings`: warnings about certificates that others will refuse
 //! - `https`: the HTTP API as a server
+//! - `trust`: whether an open connection is still admitted after a reload
+//! - `clients`: the open HTTPS connections that have shown a certificate
 //! - `nodes`: connections between nodes, with certificates or with a cluster key
 //! - `key`: the cluster key
 //! - `advice`: what an operator should do when two nodes do not understand each other
@@ -19,6 +21,7 @@
 
 mod advice;
 mod chain;
+mod clients;
 pub mod digest;
 mod error;
 mod expiry;
@@ -32,6 +35,7 @@ mod session;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod trust;
 pub(crate) mod warnings;
 
 pub use expiry::Reminder;

@@ -9,13 +9,14 @@ use super::material::{
     Certificate, CertificateFiles, ClientCheck, authorities, demand_client, set_common, store_of,
 };
 use super::session::Session;
+use super::trust::{Trust, note_key};
 use crate::telemetry::vars;
 use openssl::error::ErrorStack;
 use openssl::ssl::{
     Ssl, SslAcceptor, SslConnector, SslContext, SslContextBuilder, SslMethod, SslOptions,
     SslVerifyMode, SslVersion,
 };
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::fmt;
 use std::io;
 use std::net::TcpStream;
@@ -50,6 +51,9 @@ pub struct NodeTls {
     credentials: Credentials,
     current: RwLock<Contexts>,
     reminder: Reminder,
+    /// Of the content of the files.
+    digest: Mutex<blake3::Hash>,
+    watchers: Mutex<Vec<Box<dyn Fn() + Send>>>,
 }
 
 enum Credentials {
@@ -61,6 +65,8 @@ struct Contexts {
     incoming: SslContext,
     outgoing: Outgoing,
     end: Option<FirstToExpire>,
+    callers: Trust,
+    called: Trust,
 }
 
 enum Outgoing {
@@ -83,8 +89,10 @@ impl NodeTls {
     }
 
     fn new(credentials: Credentials) -> Result<NodeTls, SetupError> {
+        let digest = Mutex::new(credentials.digest());
         let current = RwLock::new(credentials.read()?);
-        let tls = NodeTls { credentials, current, reminder: Reminder::default() };
+        let (reminder, watchers) = Default::default();
+        let tls = NodeTls { credentials, current, reminder, digest, watchers };
         tls.remind();
         Ok(tls)
     }
@@ -158,8 +166,13 @@ impl NodeTls {
     /// # Errors
     /// What is wrong. What was in use stays in use.
     pub fn reload(&self) -> Result<(), String> {
+        // First, so that a change in between counts at the next reload.
+        let digest = self.credentials.digest();
         let new = self.credentials.read()?;
         *self.current.write() = new;
+        if std::mem::replace(&mut *self.digest.lock(), digest) != digest {
+            self.watchers.lock().iter().for_each(|watcher| watcher());
+        }
         if let Credentials::Certificates(NodeCertificates { own, .. }) = &self.credentials {
             let CertificateFiles { certificate, key } = own;
             let (certificate, key) = (certificate.display(), key.display());
@@ -168,6 +181,18 @@ impl NodeTls {
         self.reminder.reset();
         self.remind();
         Ok(())
+    }
+
+    /// Calls `watcher` after each reload that finds other content in the files.
+    pub(crate) fn when_changed(&self, watcher: Box<dyn Fn() + Send>) {
+        self.watchers.lock().push(watcher);
+    }
+
+    /// False: the key or the CA with which the handshake was completed is no longer in the files.
+    pub(crate) fn trusts(&self, session: &Session) -> bool {
+        let current = self.current.read();
+        let trust = if session.has_called() { &current.called } else { &current.callers };
+        session.proof().is_none_or(|proof| trust.admits(&proof, &[]))
     }
 
     /// Whether a node that calls this one must prove that it belongs to the cluster.
@@ -180,16 +205,7 @@ impl NodeTls {
 
     /// The files that [`NodeTls::reload`] reads.
     pub fn files(&self) -> Vec<PathBuf> {
-        match &self.credentials {
-            Credentials::KeyFile(path) => vec![path.clone()],
-            Credentials::Certificates(settings) => {
-                let callers = settings.callers.as_ref().and_then(|check| check.authorities.clone());
-                let mut files = vec![settings.own.certificate.clone(), settings.own.key.clone()];
-                files.extend(settings.authorities.clone());
-                files.extend(callers.filter(|path| Some(path) != settings.authorities.as_ref()));
-                files
-            }
-        }
+        self.credentials.files()
     }
 
     /// Whole days until the certificate or its chain ends; negative if it has ended. `None` with a
@@ -236,6 +252,27 @@ impl fmt::Display for NodeTls {
 }
 
 impl Credentials {
+    fn files(&self) -> Vec<PathBuf> {
+        match self {
+            Credentials::KeyFile(path) => vec![path.clone()],
+            Credentials::Certificates(settings) => {
+                let callers = settings.callers.as_ref().and_then(|check| check.authorities.clone());
+                let mut files = vec![settings.own.certificate.clone(), settings.own.key.clone()];
+                files.extend(settings.authorities.clone());
+                files.extend(callers.filter(|path| Some(path) != settings.authorities.as_ref()));
+                files
+            }
+        }
+    }
+
+    fn digest(&self) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new();
+        for file in self.files() {
+            hasher.update(blake3::hash(&std::fs::read(file).unwrap_or_default()).as_bytes());
+        }
+        hasher.finalize()
+    }
+
     fn read(&self) -> Result<Contexts, SetupError> {
         match self {
             Credentials::KeyFile(path) => with_keys(path),
@@ -269,6 +306,14 @@ fn with_certificates(settings: &NodeCertificates) -> Result<Contexts, SetupError
         incoming: incoming.build().into_context(),
         outgoing: Outgoing::Certificates(Box::new(outgoing.build())),
         end: Some(FirstToExpire::find(&certificate.chain, &settings.own.certificate, ca_files)?),
+        callers: match settings.callers {
+            Some(_) => Trust::authorities(of_callers)?,
+            None => Trust::Anybody,
+        },
+        called: match settings.verifies {
+            true => Trust::authorities(settings.authorities.as_deref())?,
+            false => Trust::Anybody,
+        },
     })
 }
 
@@ -279,13 +324,14 @@ fn with_keys(path: &Path) -> Result<Contexts, SetupError> {
     let keys = ClusterKeys::load(path)?;
     let known: Vec<(String, [u8; 32])> =
         keys.all().iter().map(|key| (key.name(), key.for_tls())).collect();
+    let trust = || Trust::Keys(keys.all().iter().map(|key| key.name()).collect());
     let mut outgoing = Vec::new();
     for (name, secret) in known.clone() {
         let mut context = key_context(SslMethod::tls_client())?;
         // A node that shows a certificate instead is refused.
         context.set_verify(SslVerifyMode::PEER);
         context.set_verify_cert_store(store_of(&[], false)?)?;
-        context.set_psk_client_callback(move |_, _, name_buffer, secret_buffer| {
+        context.set_psk_client_callback(move |ssl, _, name_buffer, secret_buffer| {
             let (Some(name_to), Some(secret_to)) =
                 (name_buffer.get_mut(..=name.len()), secret_buffer.get_mut(..secret.len()))
             else {
@@ -294,18 +340,21 @@ fn with_keys(path: &Path) -> Result<Contexts, SetupError> {
             name_to[..name.len()].copy_from_slice(name.as_bytes());
             name_to[name.len()] = 0;
             secret_to.copy_from_slice(&secret);
+            note_key(ssl, &name);
             Ok(secret.len())
         });
         outgoing.push(context.build());
     }
     let mut incoming = key_context(SslMethod::tls_server())?;
-    incoming.set_psk_server_callback(move |_, name, buffer| {
+    incoming.set_psk_server_callback(move |ssl, name, buffer| {
         let secret = known.iter().find(|(known, _)| Some(known.as_bytes()) == name);
-        let (Some((_, secret)), true) = (secret, buffer.len() >= 32) else { return Ok(0) };
+        let (Some((name, secret)), true) = (secret, buffer.len() >= 32) else { return Ok(0) };
         buffer[..secret.len()].copy_from_slice(secret);
+        note_key(ssl, name);
         Ok(secret.len())
     });
-    Ok(Contexts { incoming: incoming.build(), outgoing: Outgoing::Keys(outgoing), end: None })
+    let (incoming, outgoing) = (incoming.build(), Outgoing::Keys(outgoing));
+    Ok(Contexts { incoming, outgoing, end: None, callers: trust(), called: trust() })
 }
 
 fn key_context(method: SslMethod) -> Result<SslContextBuilder, ErrorStack> {

@@ -12,13 +12,14 @@
 
 use super::error::{Fault, ProtocolError};
 use super::material;
+use super::trust::Proof;
 use openssl::ssl::{ErrorCode, ShutdownState, Ssl, SslRef, SslStream};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use std::cell::Cell;
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 
 /// Most bytes of one record (RFC 8446 section 5.1).
@@ -61,7 +62,11 @@ pub struct Session {
     held: usize,
     /// A write has failed. Nothing may follow the record that it has begun.
     is_broken: bool,
+    admit: Option<Admit>,
 }
+
+/// Has the last word when the handshake is complete.
+type Admit = Box<dyn FnOnce(&Arc<TcpStream>, Proof) -> bool + Send + Sync>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SessionState {
@@ -99,7 +104,20 @@ impl Session {
             records_left: HANDSHAKE_RECORDS_MAX,
         };
         let stream = SslStream::new(ssl, wire)?;
-        Ok(Session { stream, state, held: 0, is_broken: false })
+        Ok(Session { stream, state, held: 0, is_broken: false, admit: None })
+    }
+
+    pub(super) fn admitted_by(self, admit: Admit) -> Session {
+        Session { admit: Some(admit), ..self }
+    }
+
+    /// `None` until the handshake is complete.
+    pub(super) fn proof(&self) -> Option<Proof> {
+        self.is_open().then(|| Proof::of(self.stream.ssl()))
+    }
+
+    pub(super) fn has_called(&self) -> bool {
+        !self.stream.ssl().is_server()
     }
 
     pub fn socket(&self) -> &TcpStream {
@@ -138,6 +156,12 @@ impl Session {
         done?;
         if !flushed? {
             return Err(io::ErrorKind::WouldBlock.into());
+        }
+        if let Some(admit) = self.admit.take()
+            && !admit(&self.stream.get_ref().socket, Proof::of(self.stream.ssl()))
+        {
+            let _ = self.socket().shutdown(Shutdown::Both);
+            return Err(io::Error::other("its CA was removed during the handshake"));
         }
         self.state = SessionState::Open;
         self.stream.get_mut().records_left = EMPTY_RECORDS_MAX;
