@@ -1,6 +1,7 @@
 //! How this process was started: its name, its start time, and its command line without secrets.
 //! The log and `/status` show it.
 
+use crate::text::url::{HIDDEN, without_secrets};
 use std::time::{Instant, SystemTime};
 
 /// Facts about the running process.
@@ -19,9 +20,6 @@ pub struct Launch {
     /// The start time, to compute the uptime.
     pub started: Instant,
 }
-
-/// The text that replaces a secret.
-const HIDDEN: &str = "<hidden>";
 
 /// Flags whose value may be a JSON configuration with tokens and passwords.
 const INLINE_CONFIG_FLAGS: [&str; 1] = ["disco-config"];
@@ -42,8 +40,8 @@ impl Launch {
     }
 }
 
-/// Replaces everything that must not be logged: JSON configurations, and the user, password and
-/// query string of every URL.
+/// Replaces everything that must not be logged: JSON configurations, and the user, password,
+/// path and query string of every URL.
 fn hide_secrets(words: &[String]) -> Vec<String> {
     let mut hide_next = false;
     let mut out = Vec::with_capacity(words.len());
@@ -53,7 +51,7 @@ fn hide_secrets(words: &[String]) -> Vec<String> {
             (false, Some((flag, value))) if is_inline_config(flag) => {
                 format!("{flag}={}", hide_config(value))
             }
-            (false, _) => hide_url(word),
+            (false, _) => without_secrets(word),
         };
         hide_next = !hide_next && is_inline_config(word);
         out.push(hidden);
@@ -69,22 +67,6 @@ fn is_inline_config(word: &str) -> bool {
 /// Hides JSON, but shows the path of a configuration file.
 fn hide_config(value: &str) -> String {
     if value.contains('{') { HIDDEN.to_string() } else { value.to_string() }
-}
-
-/// `https://user:password@host/path?token=x` becomes `https://<hidden>@host/path?<hidden>`.
-fn hide_url(word: &str) -> String {
-    let Some((scheme, rest)) = word.split_once("://") else { return word.to_string() };
-    let authority_len = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let (authority, tail) = rest.split_at(authority_len);
-    let authority = match authority.rsplit_once('@') {
-        Some((_, host)) => format!("{HIDDEN}@{host}"),
-        None => authority.to_string(),
-    };
-    let tail = match tail.split_once('?') {
-        Some((path, _)) => format!("{path}?{HIDDEN}"),
-        None => tail.to_string(),
-    };
-    format!("{scheme}://{authority}{tail}")
 }
 
 #[cfg(test)]
@@ -105,6 +87,7 @@ mod tests {
             &[&format!("-disco-config={json}")],
             &["-cdc-config", "https://user:s3cret@example.com/x"],
             &["-cdc-config=https://s3cret@example.com"],
+            &["-cdc-config=https://example.com/hooks/s3cret"],
             &["-cdc-config=https://example.com/x?key=s3cret#y"],
         ] {
             assert!(!shown(words).contains("s3cret"), "{words:?}: {}", shown(words));
@@ -122,7 +105,7 @@ mod tests {
         }
         assert_eq!(
             shown(&["-cdc-config=https://a:b@c/d?e"]),
-            "-cdc-config=https://<hidden>@c/d?<hidden>"
+            "-cdc-config=https://<hidden>@c/<hidden>"
         );
     }
 }

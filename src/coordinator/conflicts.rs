@@ -11,10 +11,12 @@
 //! statement of its transaction, which tells most transactions that only read from those that lose.
 
 use crate::command::Statement;
+use crate::db::slow::without_values;
 use crate::db::tokens::{Token, Tokens, pieces};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::{Duration, Instant};
 
@@ -316,6 +318,26 @@ impl Conflicts {
     pub fn list(&self, now: Instant) -> Vec<Value> {
         let row = |(sql, shape): (&String, &Shape)| json!({"sql": sql, "count": shape.conflicts, "takes_lock": now < shape.hot_until});
         self.0.lock().shapes.iter().map(row).collect()
+    }
+
+    /// The same for monitors. A text in double quotes is a value unless it is one of the `names` of
+    /// the schema, which may block and are fetched only if needed.
+    pub fn list_without_values(
+        &self,
+        now: Instant,
+        names: impl FnOnce() -> Option<HashSet<String>>,
+    ) -> Vec<Value> {
+        let names = LazyCell::new(|| names().unwrap_or_default());
+        let mut sums: BTreeMap<String, (u64, bool)> = BTreeMap::new();
+        for row in self.list(now) {
+            let sql = row["sql"].as_str().unwrap_or_default();
+            let sql = if sql.contains('"') { without_values(sql, &names) } else { sql.to_owned() };
+            let (count, takes_lock) = sums.entry(sql).or_default();
+            *count += row["count"].as_u64().unwrap_or_default();
+            *takes_lock |= row["takes_lock"] == true;
+        }
+        let row = |(sql, (count, lock))| json!({"sql": sql, "count": count, "takes_lock": lock});
+        sums.into_iter().map(row).collect()
     }
 }
 

@@ -173,8 +173,9 @@ impl ReportStatus for Coordinator {
 
     fn services(&self) -> Vec<(&'static str, Value)> {
         let alarms = ("alarms", self.alarms_status());
-        let conflicts =
-            Some(self.conflicts.list(crate::sys::clock::now())).filter(|list| !list.is_empty());
+        let names = || self.node.get().and_then(|node| node.readers().names().ok());
+        let conflicts = self.conflicts.list_without_values(crate::sys::clock::now(), names);
+        let conflicts = Some(conflicts).filter(|list| !list.is_empty());
         let others = [alarms].into_iter().chain(conflicts.map(|list| ("conflicts", list.into())));
         let services = self.services.lock();
         services.iter().map(|(it, _)| (it.name(), it.status())).chain(others).collect()

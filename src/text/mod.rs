@@ -11,6 +11,7 @@ pub mod percent;
 pub(crate) mod script;
 pub mod size;
 pub mod time;
+pub(crate) mod url;
 
 use std::borrow::Cow;
 

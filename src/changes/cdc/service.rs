@@ -93,13 +93,7 @@ impl Cdc {
     fn sink(&self) -> String {
         match &self.settings.endpoint {
             Endpoint::Stdout => "stdout".to_owned(),
-            Endpoint::Http { url, .. } => {
-                let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-                let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-                let host = rest[..end].rsplit('@').next().unwrap_or_default();
-                let path = rest[end..].split(['?', '#']).next().unwrap_or_default();
-                format!("{scheme}://{host}{path}")
-            }
+            Endpoint::Http { url, .. } => crate::text::url::without_secrets(url),
         }
     }
 }

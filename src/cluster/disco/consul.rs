@@ -72,6 +72,7 @@ impl Consul {
         let (scheme, address) = match address.split_once("://") {
             Some(parts @ ("http" | "https", _)) => parts,
             Some(_) => {
+                let address = crate::text::url::without_secrets(&address);
                 let reason = format!("{address} is not supported: use host:port");
                 return Err(bad(SettingsError::Invalid(reason)));
             }

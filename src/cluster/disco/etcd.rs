@@ -5,6 +5,7 @@ use super::registry::{Entry, Key, REQUEST_TIME_MAX};
 use super::settings::{Settings, TlsKeys};
 use crate::client::{self, Client, ClientSettings, ErrorKind};
 use crate::text::json_config::{SettingsError, Text};
+use crate::text::url::without_secrets;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
@@ -166,7 +167,7 @@ impl Etcd {
         // Another service at this address must not pass for an etcd without the key.
         let answer =
             serde_json::from_str::<Value>(&text).ok().filter(|it| it["header"].is_object());
-        answer.ok_or_else(|| EtcdError::OtherService(endpoint.to_owned()))
+        answer.ok_or_else(|| EtcdError::OtherService(without_secrets(endpoint)))
     }
 }
 
