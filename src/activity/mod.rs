@@ -4,7 +4,7 @@
 //! Every request registers here, so slots and their buffers are reused, and nothing is formatted
 //! before somebody asks. Parameter values never get here.
 
-use crate::auth::Callers;
+use crate::auth::{Callers, Credentials};
 use crate::command::RequestId;
 use crate::sys::cancel::{self, Watching};
 use parking_lot::Mutex;
@@ -46,6 +46,12 @@ pub(crate) struct Client<'a> {
     pub key: Option<&'a [u8]>,
 }
 
+impl<'a> Client<'a> {
+    fn caller(&self) -> Option<&'a Credentials> {
+        self.callers.as_slice().first()
+    }
+}
+
 /// What identifies the log entry of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WriteRef {
@@ -67,10 +73,21 @@ pub(crate) struct Listed {
     pub lock: Option<u64>,
 }
 
+/// An activity with what is needed to check its permission again.
+pub(crate) struct Open {
+    pub serial: u64,
+    pub kind: Kind,
+    pub callers: Callers,
+    pub has_lock: bool,
+    pub write: Option<WriteRef>,
+}
+
 #[derive(Clone, Copy)]
 pub(crate) enum Target<'a> {
     Serial(u64),
     RequestOf(Client<'a>),
+    /// The same, but another node has checked the password.
+    RequestByName(Client<'a>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -101,8 +118,11 @@ struct Slot {
     since: Option<Instant>,
     kind: Kind,
     user: String,
+    password: String,
+    /// A batch of queued writes.
+    has_several_users: bool,
     sql: String,
-    /// A hash of the credentials and the key of the current request.
+    /// A hash of the user's name and the key of the current request.
     owner: Option<u64>,
     is_cancelled: Arc<AtomicBool>,
     write: Option<WriteRef>,
@@ -154,6 +174,9 @@ impl Registry {
             }
             slot.user.push_str(caller.username());
         }
+        slot.password.clear();
+        slot.password.push_str(client.caller().map_or("", Credentials::password));
+        slot.has_several_users = client.callers.as_slice().len() > 1;
         slot.sql.clear();
         for sql in statements {
             if !slot.sql.is_empty() {
@@ -171,8 +194,7 @@ impl Registry {
         // The keys for the parts of a request add a line to the client's.
         let key = client.key?;
         let key = &key[..memchr::memchr(b'\n', key).unwrap_or(key.len())];
-        let caller = client.callers.as_slice().first().map(|it| (it.username(), it.password()));
-        Some(self.hasher.hash_one((key, caller)))
+        Some(self.hasher.hash_one((key, client.caller().map(Credentials::username))))
     }
 
     /// A random number, which tells the serial numbers of this process from those of any other.
@@ -213,6 +235,25 @@ impl Registry {
         (listed.collect(), slots.len().saturating_sub(max))
     }
 
+    /// The activities of single users that have run for this time, and are not cancelled.
+    pub fn older_than(&self, age: Duration) -> Vec<Open> {
+        let is_old = |slot: &&Slot| {
+            slot.since.is_some_and(|since| since.elapsed() >= age)
+                && !slot.has_several_users
+                && !slot.is_cancelled.load(Ordering::Relaxed)
+        };
+        let open = |slot: &Slot| Open {
+            serial: slot.serial,
+            kind: slot.kind,
+            callers: Credentials::new(slot.user.clone(), slot.password.clone())
+                .unwrap_or_default()
+                .into(),
+            has_lock: slot.releasers.iter().any(Option::is_some),
+            write: slot.write.clone(),
+        };
+        self.state.lock().slots.iter().filter(is_old).map(open).collect()
+    }
+
     /// The validation that runs. There is one at a time.
     pub fn validation(&self) -> Option<Listed> {
         let is_it = |slot: &&Slot| slot.kind == Kind::Validation && slot.is_listed();
@@ -221,13 +262,15 @@ impl Registry {
 
     /// Cancels a read, a transaction or a validation, or finds a write.
     pub fn cancel(&self, target: Target<'_>) -> Found {
-        let (serial, owner) = match target {
-            Target::Serial(serial) => (Some(serial), None),
-            Target::RequestOf(client) => (None, self.owner(client)),
+        let (serial, owner, caller) = match target {
+            Target::Serial(serial) => (Some(serial), None, None),
+            Target::RequestOf(client) => (None, self.owner(client), client.caller()),
+            Target::RequestByName(client) => (None, self.owner(client), None),
         };
         let is_meant = |slot: &&mut Slot| {
             slot.is_listed()
                 && (serial == Some(slot.serial) || owner.is_some() && owner == slot.owner)
+                && caller.is_none_or(|caller| caller.password() == slot.password)
         };
         let mut state = self.state.lock();
         let Some(slot) = state.slots.iter_mut().find(is_meant) else { return Found::Nothing };
@@ -314,6 +357,8 @@ impl Activity {
         let owner = self.registry.owner(client);
         self.update(|slot| {
             (slot.kind, slot.owner) = (Kind::Transaction, owner);
+            // A WebSocket can change to a new password.
+            client.caller().map_or("", Credentials::password).clone_into(&mut slot.password);
             slot.sql.clear();
             append_sql(&mut slot.sql, sql);
         });

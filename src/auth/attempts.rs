@@ -9,6 +9,7 @@
 //! guesser for one name hinders the first login of few others. Names that do not exist are treated
 //! in the same way, which says nothing about the users in the file.
 
+use crate::telemetry::audit::{Line, User};
 use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -24,8 +25,19 @@ const SLOTS: usize = 1024;
 
 /// The address of a client, as far as it identifies one: a customer of a provider has a whole /64
 /// of IPv6.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Origin([u8; 16]);
+#[derive(Clone, Copy, Debug, Eq)]
+pub struct Origin {
+    network: [u8; 16],
+    address: IpAddr,
+    /// The credentials come through the node at this address.
+    is_node: bool,
+}
+
+impl PartialEq for Origin {
+    fn eq(&self, other: &Origin) -> bool {
+        (self.network, self.is_node) == (other.network, other.is_node)
+    }
+}
 
 impl Origin {
     pub fn new(address: IpAddr) -> Origin {
@@ -36,11 +48,24 @@ impl Origin {
         if address.to_canonical().is_ipv6() {
             bytes[8..].fill(0);
         }
-        Origin(bytes)
+        Origin { network: bytes, address, is_node: false }
+    }
+
+    pub(crate) fn of_node(address: IpAddr) -> Origin {
+        Origin { is_node: true, ..Origin::new(address) }
+    }
+
+    pub(super) fn is_node(self) -> bool {
+        self.is_node
+    }
+
+    pub(super) fn audit(self, event: &'static str, user: User<'_>) -> Line {
+        let line = Line::new(event, user, Some(self.address));
+        if self.is_node { line.word("via", "node") } else { line }
     }
 
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.network
     }
 }
 

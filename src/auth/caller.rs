@@ -37,6 +37,10 @@ impl Credentials {
         &self.password
     }
 
+    pub(crate) fn without_password(&self) -> Credentials {
+        Credentials { username: self.username.clone(), password: String::new() }
+    }
+
     /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
         self.username.len() + self.password.len()

@@ -43,7 +43,7 @@ impl Memory {
         hasher.update(&(name.len() as u64).to_le_bytes()).update(name);
         // Each part has a length that is known before it, so that two credentials never make the
         // same input.
-        hasher.update(&[u8::from(origin.is_some())]);
+        hasher.update(&[origin.map_or(0, |origin| 1 + u8::from(origin.is_node()))]);
         hasher.update(origin.as_ref().map_or(&[], Origin::as_bytes));
         hasher.update(caller.password().as_bytes());
         Fingerprint(hasher.finalize().into())

@@ -2,8 +2,8 @@
 //!
 //! Reading order: `caller` (a client's credentials), `operation` (what nodes ask of each other),
 //! `password`, `file` and `roles` (what the file holds), `memory` (what was checked lately),
-//! `attempts` (who guesses too much), this file (decides). All threads share it. When the file
-//! changes, all users are replaced at once.
+//! `attempts` (who guesses too much), this file (decides), `names` (audit lines). All threads share
+//! it. When the file changes, all users are replaced at once.
 //!
 //! Access is checked in two places: `http::front` checks a client's request, and
 //! `coordinator::inbound` checks what another node forwards. No password may reach the log, so that
@@ -13,6 +13,7 @@ mod attempts;
 mod caller;
 mod file;
 mod memory;
+mod names;
 mod operation;
 pub(crate) mod password;
 mod roles;
@@ -30,6 +31,7 @@ use crate::config::TransactionMode;
 use crate::sys::{clock, random};
 use attempts::Attempts;
 use memory::{Finding, Memory};
+use names::Refusal;
 use parking_lot::{Mutex, RwLock};
 use password::{Password, PasswordHash};
 use roles::Role;
@@ -191,6 +193,9 @@ struct Users {
     /// The slow hashes of all users.
     hashes: Vec<PasswordHash>,
     memory: Memory,
+    /// The wrong guesses through other nodes. They end with the file, because a node that was given
+    /// a new file earlier sends passwords that only seem wrong.
+    node_attempts: Attempts,
     key: [u8; blake3::KEY_LEN],
 }
 
@@ -271,8 +276,9 @@ impl AccessControl {
     }
 
     /// Whether `caller` has all `needed` permissions. A caller with a wrong password still has the
-    /// permissions of everybody. `origin` is the address of a client; `None` for another node.
-    /// Grants on tables stand for `query` and `execute` here; the coordinator enforces them.
+    /// permissions of everybody. `origin` is where the password comes from; `None` if it has
+    /// passed the rate limit before. Grants on tables stand for `query` and `execute` here; the
+    /// coordinator enforces them.
     ///
     /// It may block for the time of some slow hashes, but only the first time for each caller.
     pub fn check(
@@ -362,7 +368,11 @@ impl Guard {
             expires_us.is_some_and(|at| at <= clock::wall_us())
         };
         let finding = self.check_password(caller, origin)?;
-        Ok(finding.filter(|own| !(own.has(Permissions::EXPIRING) && has_expired())))
+        if finding.is_some_and(|own| own.has(Permissions::EXPIRING)) && has_expired() {
+            self.audit(caller, origin, Refusal::Expired);
+            return Ok(None);
+        }
+        Ok(finding)
     }
 
     fn check_password(
@@ -379,22 +389,26 @@ impl Guard {
             // The lock must be free during a slow hash.
             (Arc::clone(&users), fingerprint)
         };
-        self.may_guess(caller, origin)?;
+        let attempts = match origin.is_some_and(Origin::is_node) {
+            true => &users.node_attempts,
+            false => &self.attempts,
+        };
+        let is_client = origin.is_some_and(|origin| !origin.is_node());
+        self.may_guess(attempts, caller, origin)?;
         let finding = match users.compare_plain(caller) {
             Some(permissions) => Some(permissions),
             None => match users.slow_hash_for(caller) {
                 None => None,
                 Some(hash) => {
-                    let _slot = self.waiting_slot(origin)?;
-                    let permit =
-                        if origin.is_some() { &self.client_permit } else { &self.node_permit };
+                    let _slot = self.waiting_slot(is_client)?;
+                    let permit = if is_client { &self.client_permit } else { &self.node_permit };
                     let _permit = permit.lock();
                     // The same client may have sent several requests at the same time.
                     let now = Instant::now();
                     if let Some(finding) = users.memory.recall(&fingerprint, now) {
                         return Ok(finding);
                     }
-                    self.may_guess(caller, origin)?;
+                    self.may_guess(attempts, caller, origin)?;
                     let fits = hash.fits(caller.password());
                     users
                         .named
@@ -408,23 +422,30 @@ impl Guard {
         if finding.is_none()
             && let Some(origin) = origin
         {
-            self.attempts.failed(origin, caller.username(), now);
+            attempts.failed(origin, caller.username(), now);
+            self.audit(caller, Some(origin), Refusal::Credentials);
         }
         users.memory.remember(fingerprint, finding, now);
         Ok(finding)
     }
 
-    fn may_guess(&self, caller: &Credentials, origin: Option<Origin>) -> Result<(), Duration> {
+    fn may_guess(
+        &self,
+        attempts: &Attempts,
+        caller: &Credentials,
+        origin: Option<Origin>,
+    ) -> Result<(), Duration> {
         let wait =
-            origin.and_then(|origin| self.attempts.wait(origin, caller.username(), Instant::now()));
+            origin.and_then(|origin| attempts.wait(origin, caller.username(), Instant::now()));
+        let wait = wait.inspect(|_| self.audit(caller, origin, Refusal::RateLimit));
         wait.map_or(Ok(()), Err)
     }
 
     /// Other nodes always get a slot: they have one connection each.
-    fn waiting_slot(&self, origin: Option<Origin>) -> Result<WaitingSlot<'_>, Duration> {
+    fn waiting_slot(&self, is_client: bool) -> Result<WaitingSlot<'_>, Duration> {
         let slot = WaitingSlot(&self.waiting);
         let before = self.waiting.fetch_add(1, Ordering::Relaxed);
-        if origin.is_some() && before >= WAITING_MAX { Err(BUSY_WAIT) } else { Ok(slot) }
+        if is_client && before >= WAITING_MAX { Err(BUSY_WAIT) } else { Ok(slot) }
     }
 }
 
@@ -467,6 +488,7 @@ impl Users {
             named: HashMap::new(),
             hashes: Vec::new(),
             memory: Memory::new(random::bytes()?),
+            node_attempts: Attempts::new(random::bytes()?, Instant::now()),
             key: random::bytes()?,
         };
         users.expiries_us.sort_unstable();

@@ -39,8 +39,12 @@ impl NetAsk {
     /// Sends the password only with calls for which it is checked.
     fn with_credentials(&self, call: Call) -> CallWithCredentials {
         match call {
-            Call::Meta | Call::Readmit(_) | Call::Extensions => call.into(),
-            _ => call.in_name_of(self.user.get()),
+            Call::Join(_)
+            | Call::Notify(_)
+            | Call::Promise { .. }
+            | Call::Formed { .. }
+            | Call::Remove { .. } => call.in_name_of(self.user.get()),
+            _ => call.into(),
         }
     }
 }

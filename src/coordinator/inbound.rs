@@ -7,7 +7,7 @@
 
 use super::machine::lock_table::Pass;
 use super::machine::read::check_ready;
-use super::{Coordinator, Error, ReportStatus, access, log_fetch, readiness};
+use super::{Coordinator, Error, ReportStatus, access, log_fetch, peer_users, readiness};
 use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Level, codec};
@@ -50,7 +50,10 @@ impl Inbound {
     /// The answer to a call that is not permitted; `None`: it is permitted.
     fn refusal(&self, call: &CallWithCredentials) -> Option<CallAnswer> {
         match access::operation(&call.call, |id| self.coordinator.is_voter(id)) {
-            Ok(Some(operation)) if !self.access.permits_all(&call.callers, operation) => {
+            Ok(Some(operation)) if !peer_users::permits(&self.access, &call.callers, operation) => {
+                Some(CallAnswer::Failed(CallFailure::unauthorized()))
+            }
+            Ok(None) if !peer_users::may_guess(&self.access, call) => {
                 Some(CallAnswer::Failed(CallFailure::unauthorized()))
             }
             Ok(operation) => {
@@ -96,6 +99,7 @@ impl Service for Inbound {
         if let Some(refusal) = self.refusal(&call) {
             return reply.send(refusal);
         }
+        let reply = peer_users::audited(&self.access, &call, reply);
         match call.call {
             Call::Meta => reply.send(CallAnswer::Meta(self.coordinator.meta())),
             Call::Extensions => {
@@ -194,7 +198,7 @@ impl Service for Inbound {
         if let Some(request) = wanted.strip_prefix(log_fetch::PREFIX) {
             return self.coordinator.log_for_peer(&from, request, feed);
         }
-        if !self.access.permits_all(callers, Operation::Backup) {
+        if !peer_users::permits(&self.access, callers, Operation::Backup) {
             return Err(UNAUTHORIZED.to_owned());
         }
         self.coordinator.backup_for_peer(wanted, feed).map_err(|error| error.to_string())

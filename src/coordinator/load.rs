@@ -5,7 +5,7 @@
 use super::leader::Route;
 use super::machine::read::check_ready;
 use super::{Coordinator, Done, Error, ReadOptions, Written};
-use crate::auth::Callers;
+use crate::auth::{Callers, Operation};
 use crate::command::{Action, Extensions, Level};
 use crate::db::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
 use crate::db::{self, extensions};
@@ -193,6 +193,10 @@ impl Coordinator {
         key: Option<&[u8]>,
         timeout: Duration,
     ) -> Result<Written, Error> {
+        // Without callers it may be the node's own restore.
+        if !callers.as_slice().is_empty() && self.has_revoked(callers, Operation::Load) {
+            return Err(Error::Unauthorized(Operation::Load));
+        }
         let (done, done_rx) = oneshot::channel();
         self.submit(action, callers.clone(), key, timeout, done);
         done_rx.recv().unwrap_or_else(|_| Err(Error::Request("the node is stopping".to_owned())))

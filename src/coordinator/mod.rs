@@ -31,6 +31,7 @@ mod lock_queue;
 mod log_fetch;
 mod machine;
 pub mod options;
+mod peer_users;
 pub mod peers;
 pub mod queue;
 pub mod read;
@@ -175,6 +176,7 @@ pub struct Coordinator {
     log_server: OnceLock<log_fetch::LogServer>,
     relay: OnceLock<relay::RelayReceiver>,
     workers: OnceLock<delegated_read::Workers>,
+    users: OnceLock<Arc<crate::auth::AccessControl>>,
     /// The number of threads that cancel an activity.
     cancellations: AtomicUsize,
     /// What else this node does, for `/status`, and the alarm that each raises.
@@ -212,6 +214,7 @@ impl Coordinator {
             log_server: OnceLock::new(),
             relay: OnceLock::new(),
             workers: OnceLock::new(),
+            users: OnceLock::new(),
             cancellations: AtomicUsize::new(0),
             services: Mutex::default(),
             board: Board::default(),

@@ -38,6 +38,12 @@ impl Coordinator {
         assert!(self.relay.set(receiver).is_ok(), "a receiver is attached once");
     }
 
+    /// Whether a client's password goes to no node but the leader. Release 0.3.0 demands it, and
+    /// feature level 5 proves that no member runs that.
+    pub(crate) fn withholds_passwords(&self) -> bool {
+        self.node.get().is_none_or(|node| node.level() >= crate::command::Level::FIFTH)
+    }
+
     /// Sends `request` to the member `holder`. `done` runs on a thread of the network. A statement
     /// may run for long, so it gives up only if the holder has answered no probe for `timeout`.
     pub(crate) fn relay(

@@ -4,6 +4,7 @@
 //! `OPTIONS`, the query string, the path, the site, the permissions, the name of the node, the
 //! method. Nothing here reads a body.
 
+use super::audit;
 use super::basic;
 use super::engine::config::SCRATCH_BYTES_MAX;
 use super::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
@@ -12,6 +13,7 @@ use super::headers::{self, CommonHeaders};
 use super::https::Https;
 use super::params::{self, Flag, Params};
 use super::reply::{self, ApiReply};
+use super::revocation::{Admission, Needs};
 use super::router::{self, Route};
 use super::sites;
 use super::streams::{self, Streams};
@@ -154,6 +156,9 @@ impl Front {
             },
             false => access.check(&caller, Some(origin), route.permissions),
         };
+        if verdict == Verdict::Refused {
+            access.audit_refusal(&caller, origin);
+        }
         match verdict {
             Verdict::Permitted => {}
             Verdict::Refused if route.has_sessions() => {
@@ -217,7 +222,7 @@ fn dispatch(streams: &Arc<Streams>, route: &'static Route, call: ApiCall, reply:
     } else {
         // These need more of the coordinator than `Backend` offers.
         match route.path {
-            router::READYZ => readyz::check(call, reply, coordinator.is_draining()),
+            router::READYZ => readyz::check(call, reply, Some(coordinator)),
             router::METRICS => metrics::report(call, reply, coordinator.is_draining()),
             router::LOAD_PATH => load::serve(call, reply, Some(coordinator)),
             _ => (route.handle)(call, reply),
@@ -265,6 +270,8 @@ impl Handler for Front {
 
     fn handle(&self, request: HttpRequest, responder: Responder) {
         let started = Instant::now();
+        let access = &self.api.access;
+        let version = access.version();
         let HttpRequest { method, path, query, headers, .. } = &request;
         let admitted = self.admit(&HeadView {
             method,
@@ -279,11 +286,21 @@ impl Handler for Front {
             Err(refused) => refused.route,
         };
         let endpoint = route.map_or(&router::OTHER, |route| route.endpoint);
-        let reply = ApiReply::new(responder, self.common.clone(), endpoint, started);
+        if access.is_on()
+            && let Ok(Admitted { route, params, caller }) = &admitted
+            && let Some(needs) = Needs::of(route, params)
+        {
+            responder.guard(Admission::new(access, version, caller, needs));
+        }
+        let mut reply = ApiReply::new(responder, self.common.clone(), endpoint, started);
         match admitted {
             Err(refused) => reply.send(self.refuse(refused)),
             Ok(Admitted { route, params, caller }) => {
                 self.count(route, true);
+                if let Some(event) = audit::event(route, method) {
+                    let origin = Origin::new(request.peer.ip());
+                    reply.audit = audit::Pending::of(access.audit(event, &caller, origin));
+                }
                 let api = self.api.clone();
                 let call = ApiCall { api, request, params, caller, started, turn: None };
                 match &self.streams {

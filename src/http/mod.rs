@@ -10,12 +10,14 @@
 //! - `coordinator::Backend` lists what the handlers need from the node.
 //! - `results`, `exact`, `errors`, `reply` and `headers` make the answer.
 //!
-//! `https` encrypts the connections of the engine.
+//! `https` encrypts the connections of the engine. `revocation` ends the requests of removed users,
+//! and `audit` logs who has done what.
 //!
 //! All of it runs on the engine's workers. The API reaches SQLite and Raft only through that.
 //! From the modules `db` and `raft` it uses only a few data types, for the options of a backup, the
 //! status, and indexes of the log.
 
+mod audit;
 mod basic;
 pub mod engine;
 mod errors;
@@ -28,6 +30,7 @@ pub mod params;
 pub mod reply;
 mod results;
 mod returned_rows;
+pub(crate) mod revocation;
 mod rewrite;
 pub mod router;
 mod scan;

@@ -1,5 +1,6 @@
 //! Makes and sends the answers of the API.
 
+use super::audit::Pending;
 use super::engine::{Dialog, PROXY_BUFFERING, Responder, Response, ResponseBody};
 use super::headers::{self, CommonHeaders};
 use crate::telemetry::metrics::Endpoint;
@@ -14,6 +15,7 @@ pub struct ApiReply {
     /// Counts the answer.
     endpoint: &'static Endpoint,
     started: Instant,
+    pub(super) audit: Pending,
 }
 
 impl ApiReply {
@@ -23,32 +25,36 @@ impl ApiReply {
         endpoint: &'static Endpoint,
         started: Instant,
     ) -> ApiReply {
-        ApiReply { responder, common, endpoint, started }
+        ApiReply { responder, common, endpoint, started, audit: Pending::default() }
     }
 
     /// Sends an answer. Any thread may call it.
     pub fn send(self, mut response: Response) {
         self.common.add_to(&mut response);
         self.endpoint.answered(response.status, self.started.elapsed());
+        self.audit.answered(response.status);
         self.responder.send(response);
     }
 
     /// Runs `make` on a worker and sends its answer. For threads that must not block or do much
     /// work.
     pub fn send_with(self, make: impl FnOnce() -> Response + Send + 'static) {
-        let ApiReply { common, endpoint, started, .. } = self;
+        let ApiReply { common, endpoint, started, audit, .. } = self;
         self.responder.send_with(move || {
             let mut response = make();
             common.add_to(&mut response);
             endpoint.answered(response.status, started.elapsed());
+            audit.answered(response.status);
             response
         });
     }
 
     /// Runs `work` on a worker, which may answer or wait again.
     pub(super) fn resume(self, work: impl FnOnce(ApiReply) + Send + 'static) {
-        let ApiReply { responder, common, endpoint, started } = self;
-        responder.resume(move |responder| work(ApiReply { responder, common, endpoint, started }));
+        let ApiReply { responder, common, endpoint, started, audit } = self;
+        responder.resume(move |responder| {
+            work(ApiReply { responder, common, endpoint, started, audit })
+        });
     }
 
     pub(super) fn is_http_1_0(&self) -> bool {

@@ -2,12 +2,12 @@
 //!
 //! Reading order: [`call`] and `session_call` (the calls between nodes), `service` (the interface
 //! to the rest of the node), `handle` (start, peers, stop). Then the bytes: `codec` (calls),
-//! `frame`, `handshake`, `stream` (creates all connections), `secure` (encrypts them), `renewal`
-//! (replaces them when the key changes). Then the
+//! `frame`, `handshake`, `stream` (creates all connections), `secure` (encrypts them). Then the
 //! threads: `peer` (outgoing Raft messages), `links` and `link` (outgoing calls), `incoming`
 //! (everything incoming), `names` (which process speaks for a node), `answers`, `snapshot_out`,
-//! `snapshot_in`, `fetch_out`, `fetch_in`. These use `transfer`, `batch_queue`, `clock`,
-//! `outgoing`, `liveness`, `hosts`, `shared`, `error` and `limits`.
+//! `snapshot_in`, `fetch_out`, `fetch_in`, `renewal` (after a change of the key). These use
+//! `transfer`, `batch_queue`, `clock`, `outgoing`, `liveness`, `hosts`, `shared`, `error` and
+//! `limits`.
 //!
 //! For narrow links: `features` (what two nodes agree on), `window` and `pacer` (how fast bulk data
 //! goes), `chunks`, `bulk_out`, `bulk_in` and `packed_call` (its frames), `traffic` (the figures).
@@ -82,9 +82,9 @@ pub use call::{Call, CallAnswer, CallWithCredentials};
 pub use fetch_out::Fetched;
 pub use handle::{Net, NetHandle};
 pub use hosts::Hosts;
+pub(crate) use incoming::calling_address;
 #[cfg(test)]
 pub(crate) use incoming::refuse_non_member;
-pub(crate) use incoming::calling_address;
 pub use links::Continuation;
 pub use service::{
     AnswerSender, CallError, Claimant, Feed, NetError, NetIdentity, NetOptions, PeerLink, Service,

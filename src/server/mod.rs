@@ -344,7 +344,7 @@ fn start(
         queue: Arc::new(queue.clone()),
         config: Arc::new(config.base.clone()),
         launch: launch.clone(),
-        access,
+        access: Arc::clone(&access),
         changes: following.hub(),
         source: discovery,
         reloader: reloader.clone(),
@@ -355,6 +355,8 @@ fn start(
         .context("failed to start HTTP server")?;
     engine.prioritize(is_urgent);
     streams.attach(engine.executor());
+    crate::http::revocation::start(access, &coordinator, engine.executor())
+        .context("failed to start the thread for removed users")?;
     log::info!(target: "http", "service listening on {}", config.http.addr);
     log::info!(
         target: "http",

@@ -14,9 +14,8 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 /// Where a connection keeps the name of its cluster key.
-static KEY_NAME: LazyLock<Index<Ssl, String>> = LazyLock::new(|| {
-    Ssl::new_ex_index().expect("OpenSSL can keep one more value in a connection")
-});
+static KEY_NAME: LazyLock<Index<Ssl, String>> =
+    LazyLock::new(|| Ssl::new_ex_index().expect("OpenSSL can keep one more value in a connection"));
 
 pub(super) fn note_key(ssl: &mut SslRef, name: &str) {
     ssl.set_ex_data(*KEY_NAME, name.to_owned());

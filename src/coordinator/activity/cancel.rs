@@ -51,6 +51,8 @@ pub(crate) enum Wanted {
     Id(String),
     /// The request that the caller has sent with this `Idempotency-Key`.
     OwnKey(Box<[u8]>),
+    /// The same for a caller whose name proves nothing to other nodes.
+    KeyOnThisNode(Box<[u8]>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,13 +206,21 @@ impl Coordinator {
         node: &NodeHandle,
         wanted: &Wanted,
         callers: &Callers,
+        is_vouched: bool,
     ) -> Verdict {
         let target = match wanted {
             Wanted::Id(id) => {
                 let serial = id.strip_prefix(&self.id_prefix(node));
                 serial.and_then(|serial| serial.parse().ok()).map(Target::Serial)
             }
-            Wanted::OwnKey(key) => Some(Target::RequestOf(Client { callers, key: Some(key) })),
+            Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key) => {
+                let client = Client { callers, key: Some(key) };
+                Some(if is_vouched {
+                    Target::RequestByName(client)
+                } else {
+                    Target::RequestOf(client)
+                })
+            }
         };
         match target.map_or(Found::Nothing, |target| node.shared().activity.cancel(target)) {
             Found::Nothing => Verdict::NotRunning,
@@ -223,7 +233,7 @@ impl Coordinator {
 
     /// Asks the nodes that may have it. The first one that has it decides.
     fn cancel_on_its_node(&self, node: &NodeHandle, wanted: &Wanted, callers: &Callers) -> Verdict {
-        let mut verdict = self.cancel_here(node, wanted, callers);
+        let mut verdict = self.cancel_here(node, wanted, callers, false);
         if verdict != Verdict::NotRunning {
             return verdict;
         }
@@ -232,6 +242,7 @@ impl Coordinator {
             _ if *member.id.0 == *self.settings.node_id => false,
             Wanted::Id(id) => id.starts_with(&node_prefix(&member.id.0)),
             Wanted::OwnKey(_) => true,
+            Wanted::KeyOnThisNode(_) => false,
         });
         let (question, (tx, answers)) = (Question::Cancel(wanted.clone()), bounded(others.len()));
         for member in &others {

@@ -4,12 +4,13 @@
 
 mod cancel;
 mod list;
+mod revoke;
 
 pub(crate) use cancel::{Verdict, Wanted};
 
 use super::{Coordinator, ReadOptions, relay};
 use crate::activity::{Activity, Client, Kind, WriteRef};
-use crate::auth::{AccessControl, Callers, Operation};
+use crate::auth::{AccessControl, Callers, Credentials, Operation};
 use crate::command::Action;
 use crate::db::applying::Running;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, not_ready, refused};
@@ -24,7 +25,8 @@ pub(crate) const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// Begins the id of a statement that is being applied. No other id begins with it.
 const APPLYING: char = 'w';
 
-/// A question to another node. It travels as JSON.
+/// A question to another node. It travels as JSON, with a third element if it is vouched: the
+/// asking node has checked the password, and sends only the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Question {
     List,
@@ -34,33 +36,44 @@ enum Question {
 }
 
 impl Question {
-    fn encode(&self) -> String {
-        let question = match self {
+    fn encode(&self, is_vouched: bool) -> String {
+        let mut question = match self {
             Question::List => json!(["list", ""]),
             Question::Cancel(Wanted::Id(id)) => json!(["cancel", id]),
-            Question::Cancel(Wanted::OwnKey(key)) => json!(["cancel key", hex::encode(key)]),
+            Question::Cancel(Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key)) => {
+                json!(["cancel key", hex::encode(key)])
+            }
             Question::CancelWrite(name) => json!(["cancel write", name]),
         };
+        if let Some(parts) = question.as_array_mut().filter(|_| is_vouched) {
+            parts.push(true.into());
+        }
         question.to_string()
     }
 
-    fn decode(text: &str) -> Option<Question> {
+    fn decode(text: &str) -> Option<(Question, bool)> {
         let question: Value = serde_json::from_str(text).ok()?;
         let argument = question[1].as_str()?.to_owned();
-        Some(match question[0].as_str()? {
+        let is_vouched = question[2] == true;
+        let question = match question[0].as_str()? {
             "list" => Question::List,
             "cancel" => Question::Cancel(Wanted::Id(argument)),
             "cancel key" => Question::Cancel(Wanted::OwnKey(hex::decode(argument).ok()?.into())),
             "cancel write" => Question::CancelWrite(argument),
             _ => return None,
-        })
+        };
+        Some((question, is_vouched))
     }
 
-    fn is_permitted(&self, access: &AccessControl, callers: &Callers) -> bool {
+    fn is_permitted(&self, access: &AccessControl, callers: &Callers, is_vouched: bool) -> bool {
+        let name = callers.as_slice().first().map_or("", Credentials::username);
         match self {
+            Question::List | Question::Cancel(Wanted::Id(_)) if is_vouched => {
+                access.permits_activity_by_name(name)
+            }
             Question::List | Question::Cancel(Wanted::Id(_)) => access.permits_activity(callers),
             // It finds only what was sent with the same credentials.
-            Question::Cancel(Wanted::OwnKey(_)) => true,
+            Question::Cancel(_) => true,
             // The asking node has found the write among those of the caller.
             Question::CancelWrite(_) => {
                 access.permits_activity(callers) || access.permits_all(callers, Operation::Execute)
@@ -158,7 +171,13 @@ impl Coordinator {
                 Err(error) => Err(NoReport::Failed(CallError::into_text(error))),
             });
         });
-        let call = Call::Activity(question.encode()).in_name_of(callers.clone());
+        let is_for_leader = matches!(question, Question::CancelWrite(_));
+        let is_vouched = !is_for_leader && self.withholds_passwords();
+        let callers = match callers.as_slice().first() {
+            Some(caller) if is_vouched => caller.without_password().into(),
+            _ => callers.clone(),
+        };
+        let call = Call::Activity(question.encode(is_vouched)).in_name_of(callers);
         calls.call(address, call, timeout, answered);
     }
 
@@ -170,10 +189,10 @@ impl Coordinator {
         reply: AnswerSender,
     ) {
         let answer = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
-        let Some(question) = Question::decode(question) else {
+        let Some((question, is_vouched)) = Question::decode(question) else {
             return reply.send(refused("unknown question"));
         };
-        if !question.is_permitted(access, callers) {
+        if !question.is_permitted(access, callers, is_vouched) {
             return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
         }
         let node = match self.node() {
@@ -183,7 +202,7 @@ impl Coordinator {
         match question {
             Question::List => reply.send(answer(self.own_activity(node))),
             Question::Cancel(wanted) => {
-                reply.send(answer(self.cancel_here(node, &wanted, callers).encode()));
+                reply.send(answer(self.cancel_here(node, &wanted, callers, is_vouched).encode()));
             }
             Question::CancelWrite(name) => self.on_cancel_thread(
                 move |_, node| cancel::cancel_applying(node, &name),

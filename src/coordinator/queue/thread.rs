@@ -2,7 +2,7 @@
 
 use super::admission::Entrance;
 use super::{QueueOptions, Queued, Waiter};
-use crate::auth::Callers;
+use crate::auth::{Callers, Operation};
 use crate::command::Request;
 use crate::coordinator::{Coordinator, Error, ReadOptions, ServeWrites, Written};
 use crate::telemetry::alarms::Alarm;
@@ -181,6 +181,9 @@ impl QueueThread {
         if statements == 0 {
             // All of them only wait for what is before them, and that is written.
             return self.finish();
+        }
+        if self.coordinator.has_revoked(&callers, Operation::Execute) {
+            return self.settle(Err(Error::Unauthorized(Operation::Execute)));
         }
         vars::http::QUEUED_EXECUTIONS_NUM_STMTS_TX.add(statements as u64);
         let statements = Request::join(requests());

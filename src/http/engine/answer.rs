@@ -145,9 +145,9 @@ impl Conn {
         let QueuedStream { head, chunked, source } = *queued;
         worker.enter_handler();
         let shared = &worker.shared;
-        let socket = &mut self.socket;
+        let (socket, slot) = (&mut self.socket, shared.slots.at(self.token.index()));
         let send = AssertUnwindSafe(|| {
-            let mut writer = StreamWriter::new(socket, shared, chunked, &head);
+            let mut writer = StreamWriter::new(socket, shared, slot, chunked, &head);
             source(&mut writer)?;
             writer.finish()
         });
@@ -171,6 +171,7 @@ impl Conn {
 
     /// The answer was sent completely.
     pub(super) fn answer_sent(&mut self, worker: &mut Worker) -> NextStep {
+        worker.shared.guard(self.token, None);
         if self.mode.keep_alive {
             self.stage = ConnStage::Head(HeadScan::default(), None);
             return NextStep::Again;

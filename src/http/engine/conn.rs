@@ -14,8 +14,8 @@ use super::output::Output;
 use super::receive::Reading;
 use super::reply;
 use super::slots::{
-    ANSWERED, BROKEN, CUT, ConnToken, EVICT, HANGUP, LATE, NEVER, Phase, READABLE, RESUME, STOP,
-    Slot, WRITABLE,
+    ANSWERED, BROKEN, CUT, ConnToken, EVICT, HANGUP, LATE, NEVER, Phase, READABLE, RECHECK, RESUME,
+    STOP, Slot, WRITABLE,
 };
 use super::socket::Socket;
 use super::spare;
@@ -212,6 +212,14 @@ impl Conn {
         }
         if self.waits_for_permit() && signals & (STOP | HANGUP) != 0 {
             return NextStep::Close;
+        }
+        if signals & RECHECK != 0
+            && let Some(refusal) = self.refusal_of_upload(worker)
+        {
+            return match self.answer_and_close(worker, refusal) {
+                NextStep::Again => self.run_steps(worker, slot, |_, _, _| NextStep::Again),
+                step => step,
+            };
         }
         let may_close = signals & EVICT != 0 && self.is_idle()
             || signals & STOP != 0

@@ -19,6 +19,21 @@ impl Executor {
         Executor { shared: Some(Arc::downgrade(shared)) }
     }
 
+    pub fn has_stopped(&self) -> bool {
+        self.shared.as_ref().is_some_and(|it| it.upgrade().is_none_or(|shared| shared.is_ending()))
+    }
+
+    /// Ends the requests whose `Pass` is invalid, and if `with_uploads`, the uploads that are now
+    /// refused. Unlike the other methods, it may block.
+    pub fn check_passes(&self, with_uploads: bool) {
+        if let Some(shared) = self.shared.as_ref().and_then(Weak::upgrade) {
+            shared.check_passes();
+            if with_uploads {
+                shared.check_uploads();
+            }
+        }
+    }
+
     /// If the engine has stopped, `work` is dropped.
     pub fn run(&self, work: Work) {
         match self.shared.as_ref().map(Weak::upgrade) {

@@ -23,6 +23,7 @@
 //! - limits: `config`, `budget`; and where bodies and answers wait when they are large: `body`,
 //!   `output`
 //! - `server` starts and stops everything, and `drain` sends the clients away before a stop
+//! - `pass` ends the requests of clients that have lost their access
 //! - `executor` runs work that belongs to no connection
 //!
 //! With the cargo feature `tiny-http`, [`Engine`] is built on the crate of that name instead
@@ -46,6 +47,7 @@ mod intake;
 #[cfg(test)]
 mod no_memory_tests;
 mod output;
+mod pass;
 mod poller;
 mod pool;
 mod presence;
@@ -74,6 +76,7 @@ pub use feed::{Bell, Feed, FeedStep};
 pub use frames::fuzz_websocket;
 pub(crate) use frames::{Closing, accept, is_upgrade, write_text};
 pub use fuzz::{fuzz_head, fuzz_stream};
+pub(crate) use pass::Pass;
 pub(crate) use poller::Poller;
 pub(crate) use reply::PROXY_BUFFERING;
 #[cfg(not(feature = "tiny-http"))]

@@ -12,13 +12,13 @@ use super::presence::working_for;
 use super::responder::{Answer, run_handler};
 use super::slots::{ConnToken, NEVER, Phase, Slot};
 use super::worker::{InputBuffer, Worker};
-use super::{Body, HeadView, HttpRequest, Responder};
+use super::{Body, HeadView, HttpRequest, Responder, Response};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 /// A body that is arriving.
 pub(super) struct Reading {
-    head: Head,
+    pub head: Head,
     decoder: Decoder,
     sink: BodySink,
     /// Bytes received, including the sizes of chunks.
@@ -62,22 +62,7 @@ impl Conn {
             Framing::Length(length) => Decoder::Length(length),
             Framing::Chunked => Decoder::Chunked(Chunked::new(bytes_max)),
         };
-        let view = HeadView {
-            method: &head.method,
-            path: &head.path,
-            query: &head.query,
-            headers: &head.headers,
-            body_bytes: if let Framing::Length(length) = head.framing {
-                Some(length)
-            } else {
-                None
-            },
-            peer: self.peer(),
-        };
-        worker.enter_handler();
-        let early = catch_unwind(AssertUnwindSafe(|| handler.refuse_early(&view)));
-        worker.leave_handler();
-        match early {
+        match self.ask_early(worker, &head) {
             Ok(None) => {}
             Ok(Some(response)) => return self.answer_and_close(worker, response),
             Err(_) => {
@@ -109,6 +94,30 @@ impl Conn {
             intake: None,
         }));
         NextStep::Again
+    }
+
+    /// The error is a panic of the handler.
+    pub(super) fn ask_early(
+        &self,
+        worker: &mut Worker,
+        head: &Head,
+    ) -> std::thread::Result<Option<Response>> {
+        let view = HeadView {
+            method: &head.method,
+            path: &head.path,
+            query: &head.query,
+            headers: &head.headers,
+            body_bytes: if let Framing::Length(length) = head.framing {
+                Some(length)
+            } else {
+                None
+            },
+            peer: self.peer(),
+        };
+        worker.enter_handler();
+        let early = catch_unwind(AssertUnwindSafe(|| worker.shared.handler.refuse_early(&view)));
+        worker.leave_handler();
+        early
     }
 
     pub(super) fn step_body(

@@ -5,6 +5,7 @@
 //! its `Conn`, but no buffer.
 
 use super::conn::Conn;
+use super::pass::Held;
 use super::responder::Answer;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
@@ -28,6 +29,8 @@ pub const EVICT: u32 = 1 << 7;
 pub const STOP: u32 = 1 << 8;
 /// The time for the stop is over: close.
 pub const CUT: u32 = 1 << 9;
+/// The users have changed: ask again whether the body that arrives is wanted.
+pub const RECHECK: u32 = 1 << 10;
 /// A worker works on the connection.
 const OWNED: u32 = 1 << 31;
 
@@ -61,6 +64,7 @@ pub struct Slot {
     pub deadline_ms: AtomicU64,
     phase: AtomicU8,
     pub mailbox: Mutex<Option<Answer>>,
+    pub(super) pass: Mutex<Option<Held>>,
     pub conn: Mutex<Option<Box<Conn>>>,
 }
 
@@ -72,6 +76,7 @@ impl Slot {
             deadline_ms: AtomicU64::new(NEVER),
             phase: AtomicU8::new(Phase::Free as u8),
             mailbox: Mutex::new(None),
+            pass: Mutex::new(None),
             conn: Mutex::new(None),
         }
     }
@@ -195,6 +200,7 @@ impl Slots {
         let slot = self.at(token.index());
         slot.deadline_ms.store(NEVER, Ordering::Release);
         slot.set_phase(Phase::Free);
+        *slot.pass.lock() = None;
         let answer = {
             let mut mailbox = slot.mailbox.lock();
             slot.generation.fetch_add(1, Ordering::AcqRel);

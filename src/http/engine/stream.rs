@@ -8,6 +8,7 @@
 
 use super::config::Deadlines;
 use super::shared::EngineShared;
+use super::slots::{CUT, Slot};
 use super::socket::Socket;
 use std::io::{self, Write};
 
@@ -21,6 +22,7 @@ const POLL_INTERVAL_MS: u32 = 200;
 pub struct StreamWriter<'a> {
     socket: &'a mut Socket,
     shared: &'a EngineShared,
+    slot: &'a Slot,
     chunked: bool,
     /// A chunk that is not sent completely. At first the head of the answer is before it.
     pending: Vec<u8>,
@@ -42,6 +44,7 @@ impl<'a> StreamWriter<'a> {
     pub fn new(
         socket: &'a mut Socket,
         shared: &'a EngineShared,
+        slot: &'a Slot,
         chunked: bool,
         head: &[u8],
     ) -> StreamWriter<'a> {
@@ -52,6 +55,7 @@ impl<'a> StreamWriter<'a> {
         let mut writer = StreamWriter {
             socket,
             shared,
+            slot,
             chunked,
             chunk: 0,
             closed: false,
@@ -112,6 +116,12 @@ impl<'a> StreamWriter<'a> {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         self.failed = true;
+        if self.slot.has(CUT) {
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the node has closed the connection",
+            ));
+        }
         while self.sent < self.pending.len() {
             match self.socket.write(&self.pending[self.sent..], &[]) {
                 Ok(count) => {

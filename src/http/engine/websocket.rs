@@ -7,6 +7,7 @@ use super::config::count;
 use super::conn::{Conn, ConnStage, NextStep, SliceUsage, TransferWindow};
 use super::frames::{Closing, Incoming, MessageReader, write_ping};
 use super::output::{Output, Progress};
+use super::pass::Pass;
 use super::presence::working_for;
 use super::reply::{self, ReplyMode};
 use super::shared::{EngineShared, WorkerJob};
@@ -27,6 +28,7 @@ const MEMORY_POLL_MS: u64 = 100;
 const NO_MEMORY: &str = "busy with other large messages (-memory-budget)";
 /// Clients may rely on this text: a request that has no answer yet has not run.
 const STOPPING: &str = "the node is stopping";
+const REVOKED: &str = "the users of this node have changed: you are no longer authorized";
 
 /// During a drain, a client that is silent for this long is unlikely to be sending a request.
 const PAUSE_MS: u64 = 1_000;
@@ -67,6 +69,8 @@ pub enum DialogState {
     Full,
     /// It cannot go on, by a fault of the server.
     Failed,
+    /// The client has lost its access.
+    Revoked,
 }
 
 /// The way from other threads back to a connection. It stays valid when the connection has ended.
@@ -77,6 +81,11 @@ pub struct Line {
 }
 
 impl Line {
+    /// The connection ends when `pass` becomes invalid. Only for the methods of a [`Dialog`].
+    pub fn guard(&self, pass: Arc<dyn Pass>) {
+        self.shared.guard(self.token, Some(pass));
+    }
+
     /// Has [`Dialog::collect`] called.
     pub fn ring(&self) {
         self.shared.post(WorkerJob::Signal(self.token, RESUME));
@@ -153,6 +162,7 @@ impl Talking {
                 (DialogState::Failed, _) => {
                     return Err(Closing::new(Closing::INTERNAL, "internal error"));
                 }
+                (DialogState::Revoked, _) => return Err(Closing::new(Closing::POLICY, REVOKED)),
                 (DialogState::Full, _) | (DialogState::Busy, true) => return Ok(false),
                 (DialogState::Greeting, _) => STRANGER_BYTES_MAX,
                 _ => MESSAGE_BYTES_MAX

@@ -5,6 +5,7 @@
 
 use super::idempotency_key;
 use super::nodes::finish;
+use crate::auth::{Callers, Origin};
 use crate::coordinator::Coordinator;
 use crate::coordinator::activity::{ANSWER_TIME, Verdict, Wanted};
 use crate::http::engine::Response;
@@ -21,13 +22,17 @@ const TEXT_WAITING: &str = "this write cannot be cancelled yet: it waits for the
                             earlier writes, and will be applied. Cancel those, or cancel it once \
                             it is being applied";
 
-pub(in crate::http) fn handle(coordinator: &Coordinator, call: ApiCall, reply: ApiReply) {
+pub(in crate::http) fn handle(coordinator: &Coordinator, call: ApiCall, mut reply: ApiReply) {
     if call.request.method == "GET" {
         return list(coordinator, call, reply);
     }
     let path = params::decode_path(&call.request.path).unwrap_or_default();
     let wanted = match (path.strip_prefix(ACTIVITY_ID), idempotency_key(&call)) {
-        (Some(id), _) => Wanted::Id(id.to_owned()),
+        (Some(id), _) => {
+            reply.audit.add("id", id);
+            Wanted::Id(id.to_owned())
+        }
+        (None, Ok(Some(key))) if has_wrong_password(&call) => Wanted::KeyOnThisNode(key),
         (None, Ok(Some(key))) => Wanted::OwnKey(key),
         (None, Ok(None)) => {
             let text = "name an id in the path, or send the Idempotency-Key of your own request";
@@ -35,14 +40,17 @@ pub(in crate::http) fn handle(coordinator: &Coordinator, call: ApiCall, reply: A
         }
         (None, Err(answer)) => return reply.send(answer),
     };
-    let callers = call.caller.clone().into();
+    let callers = match wanted {
+        Wanted::Id(_) => vouched(&call),
+        _ => call.caller.clone().into(),
+    };
     coordinator.cancel_activity(wanted, callers, move |verdict| reply.send(response(verdict)));
 }
 
 fn list(coordinator: &Coordinator, call: ApiCall, reply: ApiReply) {
     let has_timeout = call.request.query.split('&').any(|pair| pair.starts_with("timeout="));
     let timeout = if has_timeout { call.params.timeout.min(TIMEOUT_MAX) } else { ANSWER_TIME };
-    let callers = call.caller.clone().into();
+    let callers = vouched(&call);
     let done = Box::new(move |document: Result<Value, _>| {
         reply.send_with(move || match document {
             Ok(document) => reply::json(finish(&call, document.to_string().into_bytes())),
@@ -50,6 +58,18 @@ fn list(coordinator: &Coordinator, call: ApiCall, reply: ApiReply) {
         });
     });
     coordinator.activity(&callers, timeout, done);
+}
+
+/// The user `*` lets such a client in.
+fn has_wrong_password(call: &ApiCall) -> bool {
+    let (access, origin) = (&call.api.access, Origin::new(call.request.peer.ip()));
+    access.is_on() && !call.caller.is_anonymous() && !access.knows(&call.caller, origin)
+}
+
+/// Other nodes get only the name, and believe it.
+fn vouched(call: &ApiCall) -> Callers {
+    let is_known = call.api.access.is_on() && !has_wrong_password(call);
+    if is_known { call.caller.clone().into() } else { Callers::default() }
 }
 
 fn response(verdict: Verdict) -> Response {

@@ -4,14 +4,16 @@
 //! Each check calls the next one when it has its result. Only the check of the database needs a
 //! worker, and not for long: while all others are busy, one spare worker answers all probes.
 
+use crate::auth::{Origin, Permission, Verdict};
 use crate::command::{Request, Statement, StatementResult};
 use crate::coordinator::readiness::READ_PATIENCE;
-use crate::coordinator::{Error, Level, ReadOptions, ReadPermit};
+use crate::coordinator::{Coordinator, Error, Level, ReadOptions, ReadPermit};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::headers;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
+use crate::telemetry::alarms::Raised;
 use raft::Index;
 use std::time::Duration;
 
@@ -28,20 +30,19 @@ struct ReadyCheck {
 }
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
-    check(call, reply, false);
+    check(call, reply, None);
 }
 
-/// `is_draining`: the node is about to stop.
-pub(crate) fn check(call: ApiCall, reply: ApiReply, is_draining: bool) {
+pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
     let mut check = ReadyCheck { call, reply, lines: Vec::new() };
     check.pass("node ok");
     if check.call.params.has(Flag::NoLeader) {
         return check.reply.send(answer(200, check.lines));
     }
     if check.call.params.has(Flag::Alarms) {
-        return check.alarms();
+        return check.alarms(coordinator);
     }
-    if is_draining {
+    if coordinator.is_some_and(Coordinator::is_draining) {
         return check.fail("node is stopping".to_owned());
     }
     let (backend, timeout) = (check.call.api.backend.clone(), check.call.params.timeout);
@@ -55,8 +56,19 @@ impl ReadyCheck {
 
     /// Answers with what an operator must look at. A load balancer should not ask for this: the
     /// node can serve nevertheless.
-    fn alarms(mut self) {
-        let alarms = self.call.api.backend.alarms();
+    ///
+    /// Details name users, files and hosts. So they need the permission that shows them in
+    /// `/status`, while `ready` is often given to everybody.
+    fn alarms(mut self, coordinator: Option<&Coordinator>) {
+        let ApiCall { api, caller, request, .. } = &self.call;
+        let origin = Some(Origin::new(request.peer.ip()));
+        let may_see = || api.access.check(caller, origin, &[Permission::Status]);
+        let alarms = match coordinator.filter(|_| may_see() != Verdict::Permitted) {
+            Some(coordinator) => {
+                coordinator.raised().iter().map(Raised::line_without_detail).collect()
+            }
+            None => api.backend.alarms(),
+        };
         if alarms.is_empty() {
             self.pass("no alarms");
             return self.reply.send(answer(200, self.lines));

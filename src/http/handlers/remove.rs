@@ -8,10 +8,11 @@ use crate::http::reply::{self, ApiReply};
 use crate::http::{errors, headers};
 use serde_json::Value;
 
-pub fn handle(mut call: ApiCall, reply: ApiReply) {
+pub fn handle(mut call: ApiCall, mut reply: ApiReply) {
     let Some(id) = node_id(&mut call) else {
         return reply.send(reply::empty(400));
     };
+    reply.audit.add("node", &id);
     let (backend, options) = (call.api.backend.clone(), admin_options(&call));
     let done = Box::new(move |outcome| reply.send_with(move || removed(&call, outcome)));
     backend.remove_node(&id, &options, done);

@@ -85,6 +85,15 @@ impl Registry {
         self.state.lock().held.keys().copied().collect()
     }
 
+    /// The user of a stream.
+    ///
+    /// # Errors
+    /// This node does not hold it. With the last baton that it is known to have used.
+    pub fn user_of(&self, id: &StreamId) -> Result<Credentials, Option<u32>> {
+        let state = self.state.lock();
+        state.held.get(id).map(|entry| entry.user.clone()).ok_or_else(|| state.last_spent(id))
+    }
+
     /// Uses up a baton of the kind `Free`.
     ///
     /// # Errors

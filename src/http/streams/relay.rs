@@ -4,10 +4,19 @@
 //! request = path, "\n", query, "\n", idempotency key, "\n", body
 //! answer  = status, "\n", content type, "\n", body
 //! ```
+//!
+//! From feature level 5 on, the password stays here. The holder has it from the request that began
+//! the stream, and gets a proof that this request has the same one. If the stream has ended, the
+//! forwarding node goes on, because that may take the password.
+//!
+//! ```text
+//! request = "@", stream id (16 bytes), proof (32 bytes), the request as above
+//! answer  = as above, or "@" and perhaps the sequence u32 of the last baton that was used
+//! ```
 
+use super::ticket::{StreamId, Ticket};
 use super::{Asked, Back, Streams};
 use crate::auth::Credentials;
-use crate::coordinator::relay::NodeTag;
 use crate::http::engine::{Response, ResponseBody};
 use crate::http::params::Params;
 use crate::http::{headers, reply};
@@ -15,40 +24,76 @@ use crate::net::{AnswerSender, CallAnswer, CallError};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// No path and no status begins with it.
+const VOUCHED: u8 = b'@';
+
+/// Why the holder has not served a request.
+pub(super) enum Unserved {
+    /// It no longer has the stream. This node's registry now gives the same refusal.
+    Ended,
+    Failed(CallError),
+}
+
 /// A request on its way to another node.
 pub(super) struct Request {
+    ticket: Ticket,
     caller: Credentials,
     bytes: Vec<u8>,
     timeout: Duration,
 }
 
 impl Request {
-    pub fn of(asked: &Asked) -> Request {
+    pub fn of(streams: &Streams, asked: &Asked, ticket: Ticket) -> Request {
         // The other node may wait for the write lock, and then for the log.
         let timeout =
             asked.params.timeout.saturating_mul(2).saturating_add(asked.params.db_timeout);
-        Request { caller: asked.caller.clone(), bytes: encode(asked), timeout }
+        let (mut caller, mut bytes) = (asked.caller.clone(), encode(asked));
+        if !caller.password().is_empty() && streams.coordinator.withholds_passwords() {
+            let proof = proof(&ticket.id, &caller);
+            bytes.splice(..0, [&[VOUCHED][..], &ticket.id, proof.as_bytes()].concat());
+            caller = caller.without_password();
+        }
+        Request { ticket, caller, bytes, timeout }
     }
 }
 
-/// Answers with what `holder` says. Without an answer from there, `failed` runs on a worker.
+fn proof(id: &StreamId, caller: &Credentials) -> blake3::Hash {
+    let mut hasher = blake3::Hasher::new_derive_key("ferrolite stream: proof of the password");
+    hasher.update(id).update(caller.password().as_bytes()).finalize()
+}
+
+/// The id and the proof of a request that comes without its password, and their length.
+fn vouched(bytes: &[u8]) -> Option<(StreamId, blake3::Hash, usize)> {
+    let (id, rest) = bytes.strip_prefix(&[VOUCHED])?.split_first_chunk()?;
+    let (proof, rest) = rest.split_first_chunk()?;
+    Some((*id, blake3::Hash::from_bytes(*proof), bytes.len() - rest.len()))
+}
+
+/// Answers with what the holder says. Without an answer from there, `failed` runs on a worker.
 pub(super) fn forward(
     streams: &Streams,
-    holder: NodeTag,
     request: Request,
     back: Back,
-    failed: impl FnOnce(CallError, Back) + Send + 'static,
+    failed: impl FnOnce(Unserved, Back) + Send + 'static,
 ) {
+    let (ticket, registry) = (request.ticket, Arc::clone(&streams.registry));
     streams.coordinator.relay(
-        holder,
+        ticket.holder,
         request.caller,
         request.bytes,
         request.timeout,
         move |answer| {
+            if let Ok([VOUCHED, spent @ ..]) = answer.as_deref() {
+                if let Ok(sequence) = spent.try_into().map(u32::from_le_bytes) {
+                    // An error means that this node knows it already.
+                    let _ = registry.spend(&Ticket { sequence, ..ticket });
+                }
+                return back.resume(move |back| failed(Unserved::Ended, back));
+            }
             let unreadable = || CallError::Unknown("its answer cannot be read".to_owned());
             match answer.and_then(|bytes| response(bytes).ok_or_else(unreadable)) {
                 Ok(response) => back.resume(move |back| back.send(response)),
-                Err(error) => back.resume(move |back| failed(error, back)),
+                Err(error) => back.resume(move |back| failed(Unserved::Failed(error), back)),
             }
         },
     );
@@ -57,10 +102,24 @@ pub(super) fn forward(
 /// Serves the request of another node on a worker.
 pub(super) fn receive(
     streams: Arc<Streams>,
-    caller: Credentials,
-    bytes: Vec<u8>,
+    mut caller: Credentials,
+    mut bytes: Vec<u8>,
     to: AnswerSender,
 ) {
+    if let Some((id, claimed, length)) = vouched(&bytes) {
+        bytes.drain(..length);
+        match streams.registry.user_of(&id) {
+            Ok(user) if user.username() == caller.username() && proof(&id, &user) == claimed => {
+                caller = user;
+            }
+            // Without the password, the caller is a stranger to the stream.
+            Ok(_) => {}
+            Err(spent) => {
+                let spent = spent.into_iter().flat_map(u32::to_le_bytes);
+                return to.send(CallAnswer::Stream([VOUCHED].into_iter().chain(spent).collect()));
+            }
+        }
+    }
     let executor = streams.executor.get().cloned().unwrap_or_default();
     Back::Node(to, executor).resume(move |back| match decode(caller, bytes) {
         Some(asked) => streams.serve(asked, back),
@@ -112,5 +171,5 @@ pub(super) fn fuzz(bytes: &[u8]) {
     if let Some(asked) = decode(Credentials::anonymous(), bytes.to_vec()) {
         assert_eq!(encode(&asked), bytes);
     }
-    let _ = response(bytes.to_vec());
+    let _ = (vouched(bytes), response(bytes.to_vec()));
 }

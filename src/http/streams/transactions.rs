@@ -6,6 +6,7 @@
 
 use super::hrana::Texts;
 use super::registry::{Lease, Refusal, SILENCE_MAX, Stream};
+use super::relay::Unserved;
 use super::ticket::{Kind, Ticket};
 use super::{Asked, Back, Streams, relay, when_done};
 use crate::command::request_id::commit_key;
@@ -76,9 +77,14 @@ pub(super) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
     if streams.is_elsewhere(ticket.holder, &back) {
         return exchange.forward(steps, back);
     }
-    match streams.registry.claim(&ticket, &exchange.asked.caller) {
+    continue_here(exchange, steps, back);
+}
+
+fn continue_here(exchange: Exchange, steps: Vec<Step>, back: Back) {
+    let Exchange { streams, ticket, verb, .. } = &exchange;
+    match streams.registry.claim(ticket, &exchange.asked.caller) {
         Ok((stream, lease)) => exchange.run(stream.session, Some(lease), steps, back),
-        Err(Refusal::Gone) if verb == Verb::Commit => exchange.inquire(steps, back),
+        Err(Refusal::Gone) if *verb == Verb::Commit => exchange.inquire(steps, back),
         Err(Refusal::Gone | Refusal::Stranger) => back.send(not_open()),
         Err(Refusal::Used) => {
             let text = "another request of this transaction is still running";
@@ -146,15 +152,16 @@ impl Exchange {
     }
 
     fn forward(self, steps: Vec<Step>, back: Back) {
-        let (streams, holder) = (Arc::clone(&self.streams), self.ticket.holder);
-        let request = relay::Request::of(&self.asked);
-        relay::forward(&streams, holder, request, back, move |error, back| match error {
+        let streams = Arc::clone(&self.streams);
+        let request = relay::Request::of(&streams, &self.asked, self.ticket);
+        relay::forward(&streams, request, back, move |why, back| match why {
+            Unserved::Ended => continue_here(self, steps, back),
             _ if self.verb == Verb::Commit => self.inquire(steps, back),
-            CallError::NotSent(why) => {
+            Unserved::Failed(CallError::NotSent(why)) => {
                 let text = format!("the node of this transaction cannot be reached: {why}");
                 back.send(failure(503, Code::UNAVAILABLE.name(), &text));
             }
-            CallError::Unknown(why) => {
+            Unserved::Failed(CallError::Unknown(why)) => {
                 let text =
                     format!("the node of this transaction gave no answer: {why} (outcome unknown)");
                 back.send(failure(502, Code::OUTCOME_UNKNOWN.name(), &text));

@@ -37,6 +37,14 @@ impl Raised {
     pub fn line(&self) -> String {
         format!("{}: {}", self.part, self.detail)
     }
+
+    pub fn line_without_detail(&self) -> String {
+        format!(
+            "{}: alarm {}; details need the permission status",
+            self.part,
+            self.alarm.row().name
+        )
+    }
 }
 
 type Provider = Arc<dyn Fn() -> Vec<String> + Send + Sync>;

@@ -11,6 +11,7 @@ use crate::coordinator::{Answer, Progress, ReadOptions, Session};
 use crate::http::engine::{self, Charge, Closing, Dialog, DialogState, DialogUsage, Line};
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
+use crate::http::revocation::{Admission, Needs};
 use crate::http::streams::{Streams, admission};
 use crate::http::{basic, sites};
 use crate::json::write_i64;
@@ -65,6 +66,7 @@ pub(in crate::http::streams) fn open(streams: &Arc<Streams>, call: ApiCall, repl
         options: call.params.read_options(),
         caller: call.caller,
         is_greeted: false,
+        admission: None,
         texts: Texts::new(&streams.texts),
         lanes: HashMap::new(),
         cursors: HashMap::new(),
@@ -79,6 +81,7 @@ struct Connection {
     caller: Credentials,
     options: ReadOptions,
     is_greeted: bool,
+    admission: Option<Arc<Admission>>,
     texts: Texts,
     lanes: HashMap<i32, Arc<Mutex<Lane>>>,
     /// The stream of each cursor.
@@ -149,7 +152,7 @@ impl Dialog for Connection {
             Closing::new(code, error.to_string())
         })?;
         let (id, stream, request) = match message {
-            Message::Hello { token } => return self.hello(token.as_deref()),
+            Message::Hello { token } => return self.hello(token.as_deref(), line),
             Message::Request { .. } if !self.is_greeted => {
                 return Err(broken("hello must come first"));
             }
@@ -187,6 +190,7 @@ impl Dialog for Connection {
         let outbox = self.shared.outbox.lock();
         match outbox.pending {
             _ if outbox.has_failed => DialogState::Failed,
+            _ if self.admission.as_ref().is_some_and(|it| it.is_revoked()) => DialogState::Revoked,
             _ if !self.is_greeted => DialogState::Greeting,
             _ if outbox.pending_bytes >= PENDING_BYTES_MAX => DialogState::Full,
             PENDING_MAX.. => DialogState::Full,
@@ -216,7 +220,8 @@ enum Next {
 }
 
 impl Connection {
-    fn hello(&mut self, token: Option<&str>) -> Result<(), Closing> {
+    fn hello(&mut self, token: Option<&str>, line: &Line) -> Result<(), Closing> {
+        let version = self.shared.streams.access.version();
         let caller = token.and_then(basic::of_token).unwrap_or_else(|| self.caller.clone());
         let fault = match admission(&self.shared.streams.access, &caller, self.origin) {
             Verdict::Permitted
@@ -225,6 +230,9 @@ impl Connection {
                 Fault::new("AUTH_JWT_INVALID", "a connection cannot change its user")
             }
             Verdict::Permitted => {
+                let admission =
+                    Admission::new(&self.shared.streams.access, version, &caller, Needs::Session);
+                line.guard(Arc::clone(self.admission.insert(admission)) as _);
                 self.options.callers = caller.clone().into();
                 (self.caller, self.is_greeted) = (caller, true);
                 engine::write_text(
@@ -233,7 +241,10 @@ impl Connection {
                 );
                 return Ok(());
             }
-            Verdict::Refused => Fault::unauthorized(&caller),
+            Verdict::Refused => {
+                self.shared.streams.access.audit_refusal(&caller, self.origin);
+                Fault::unauthorized(&caller)
+            }
             Verdict::Later(wait) => {
                 let seconds = wait.as_secs_f64().ceil();
                 let text = format!("too many passwords to check, try again in {seconds} s");

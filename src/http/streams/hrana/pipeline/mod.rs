@@ -102,7 +102,7 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
     };
     let elsewhere = ticket
         .filter(|ticket| ticket.kind == Kind::Held && streams.is_elsewhere(ticket.holder, &back))
-        .map(|ticket| (ticket.holder, relay::Request::of(&asked)));
+        .map(|ticket| relay::Request::of(streams, &asked, ticket));
     let pipeline = Pipeline {
         streams: Arc::clone(streams),
         form,
@@ -117,13 +117,14 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
         fault: None,
     };
     drop(asked.body);
-    let Some((holder, request)) = elsewhere else { return pipeline.open(requests, back) };
-    relay::forward(streams, holder, request, back, move |error, back| match error {
-        CallError::NotSent(why) => {
+    let Some(request) = elsewhere else { return pipeline.open(requests, back) };
+    relay::forward(streams, request, back, move |why, back| match why {
+        relay::Unserved::Ended => pipeline.open(requests, back),
+        relay::Unserved::Failed(CallError::NotSent(why)) => {
             let text = format!("The stream has expired: its node cannot be reached ({why})");
             pipeline.continue_lost(requests, text, back);
         }
-        CallError::Unknown(why) => {
+        relay::Unserved::Failed(CallError::Unknown(why)) => {
             let text = format!("the node of this stream gave no answer: {why} (outcome unknown)");
             back.send(Fault::new(Code::OUTCOME_UNKNOWN.name(), text).response(502));
         }

@@ -1,0 +1,62 @@
+//! Cancels what runs for users who have lost the permission for it.
+
+use super::{cancel, refs_of};
+use crate::activity::{Kind, Target};
+use crate::auth::{AccessControl, Callers, Operation};
+use crate::coordinator::Coordinator;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What is younger will probably end by itself, and is not worth a check.
+const AGE_MIN: Duration = Duration::from_secs(1);
+
+impl Coordinator {
+    /// From now on, work that outlasts a change of the users is checked again.
+    pub(crate) fn attach_users(&self, access: Arc<AccessControl>) {
+        assert!(self.users.set(access).is_ok(), "the users are attached once");
+    }
+
+    /// Whether callers who were let in for `operation` have lost it. May block for a slow hash.
+    pub(in crate::coordinator) fn has_revoked(
+        &self,
+        callers: &Callers,
+        operation: Operation,
+    ) -> bool {
+        self.users.get().is_some_and(|it| it.version() > 0 && !it.permits_all(callers, operation))
+    }
+
+    /// Cancels reads and transactions, and on the leader the write that is being applied.
+    pub(crate) fn cancel_revoked(&self) {
+        let Ok(node) = self.node() else { return };
+        let registry = &node.shared().activity;
+        for open in registry.older_than(AGE_MIN) {
+            let lost = |operation| self.has_revoked(&open.callers, operation);
+            match open.kind {
+                Kind::Validation | Kind::Committing => {}
+                // It may be the node's own. A client's ends with its connection.
+                Kind::Read | Kind::Write | Kind::Forwarded
+                    if open.callers.as_slice().is_empty() => {}
+                Kind::Read if !lost(Operation::Query) => {}
+                Kind::Write | Kind::Forwarded => {
+                    let running = node.shared().applying.current().filter(|_| node.is_leader());
+                    let refs = running.as_ref().map(refs_of).unwrap_or_default();
+                    if let Some(name) = open.write.as_ref().map(|write| write.name())
+                        && refs.iter().any(|applied| applied.name() == name)
+                        && lost(Operation::Execute)
+                        && lost(Operation::Load)
+                    {
+                        self.on_cancel_thread(
+                            move |_, it| cancel::cancel_applying(it, &name),
+                            drop,
+                        );
+                    }
+                }
+                Kind::Read => drop(registry.cancel(Target::Serial(open.serial))),
+                _ if lost(Operation::Execute) && (open.has_lock || lost(Operation::Query)) => {
+                    registry.cancel(Target::Serial(open.serial));
+                }
+                _ => {}
+            }
+        }
+    }
+}

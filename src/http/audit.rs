@@ -1,0 +1,47 @@
+//! The requests that leave an audit line. It is written with the status of the answer, or without
+//! one if the client has gone before.
+
+use super::router::{self, Route};
+use crate::auth::Permission;
+use crate::telemetry::audit::Line;
+
+/// The event of a request, if it is audited.
+pub(super) fn event(route: &Route, method: &str) -> Option<&'static str> {
+    match (route.permissions, method) {
+        ([Permission::Backup], _) => Some("backup"),
+        ([Permission::Load], _) => Some("load"),
+        ([Permission::Remove], _) => Some("remove"),
+        ([Permission::LeaderOps], "POST") => Some("stepdown"),
+        ([], "DELETE") if route.is_activity() => Some("cancel"),
+        ([_, _], _) if route.path == router::IMPORT => Some("import"),
+        _ => None,
+    }
+}
+
+/// The line of a request that has no answer yet, if it is audited.
+#[derive(Default)]
+pub(super) struct Pending(Option<Line>);
+
+impl Pending {
+    pub fn of(line: Line) -> Pending {
+        Pending(Some(line))
+    }
+
+    pub fn add(&mut self, key: &'static str, text: &str) {
+        self.0 = self.0.take().map(|line| line.text(key, text));
+    }
+
+    pub fn answered(mut self, status: u16) {
+        if let Some(line) = self.0.take() {
+            line.word("status", status).log();
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if let Some(line) = self.0.take() {
+            line.word("status", "none").log();
+        }
+    }
+}
