@@ -2,8 +2,8 @@
 //!
 //! Reading order: `caller` (a client's credentials), `operation` (what nodes ask of each other),
 //! `password`, `file` and `roles` (what the file holds), `memory` (what was checked lately),
-//! `attempts` (who guesses too much), this file (decides), `names` (audit lines). All threads share
-//! it. When the file changes, all users are replaced at once.
+//! `attempts` (who guesses too much), this file (decides), `names` (audit lines), `recheck`. All
+//! threads share it. When the file changes, all users are replaced at once.
 //!
 //! Access is checked in two places: `http::front` checks a client's request, and
 //! `coordinator::inbound` checks what another node forwards. No password may reach the log, so that
@@ -16,6 +16,7 @@ mod memory;
 mod names;
 mod operation;
 pub(crate) mod password;
+mod recheck;
 mod roles;
 
 pub use attempts::Origin;
@@ -36,8 +37,8 @@ use parking_lot::{Mutex, RwLock};
 use password::{Password, PasswordHash};
 use roles::Role;
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
@@ -163,6 +164,8 @@ pub enum Verdict {
 struct User {
     /// `None` if nobody can log in as this user.
     password: Option<Secret>,
+    /// A fast hash of the password, once the slow one has accepted it.
+    proven: OnceLock<blake3::Hash>,
     permissions: Permissions,
     /// With those of everybody.
     grants: Option<Arc<Grants>>,
@@ -190,6 +193,8 @@ struct Users {
     /// That of the entry for everybody.
     transaction_mode: Option<TransactionMode>,
     named: HashMap<String, User>,
+    /// The names that only the version before had.
+    removed: HashSet<String>,
     /// The slow hashes of all users.
     hashes: Vec<PasswordHash>,
     memory: Memory,
@@ -210,6 +215,8 @@ struct Guard {
     /// How often the users were replaced.
     version: AtomicU64,
     attempts: Attempts,
+    /// For [`User::proven`].
+    key: [u8; blake3::KEY_LEN],
     /// Only one slow hash is computed for clients at a time, and one for other nodes. So they need
     /// little memory, and no flood of passwords takes all processors.
     client_permit: Mutex<()>,
@@ -238,6 +245,7 @@ impl AccessControl {
             users: RwLock::new(Arc::new(Users::of(file)?)),
             version: AtomicU64::new(0),
             attempts: Attempts::new(random::bytes()?, Instant::now()),
+            key: random::bytes()?,
             client_permit: Mutex::new(()),
             node_permit: Mutex::new(()),
             waiting: AtomicUsize::new(0),
@@ -254,6 +262,7 @@ impl AccessControl {
         if let Some(guard) = &self.guard {
             let mut users = Users::of(file)?;
             let mut current = guard.users.write();
+            users.inherit(&current);
             users.ever_restricted.extend(current.ever_restricted.iter().cloned());
             users.was_everybody_restricted |= current.was_everybody_restricted;
             guard.version.fetch_add(1 + current.expiries_us.len() as u64, Ordering::Release);
@@ -389,6 +398,12 @@ impl Guard {
             // The lock must be free during a slow hash.
             (Arc::clone(&users), fingerprint)
         };
+        if origin.is_none()
+            && let Some(finding) = users.recheck(caller, &self.key)
+        {
+            users.memory.remember(fingerprint, finding, Instant::now());
+            return Ok(finding);
+        }
         let attempts = match origin.is_some_and(Origin::is_node) {
             true => &users.node_attempts,
             false => &self.attempts,
@@ -414,6 +429,7 @@ impl Guard {
                         .named
                         .get(caller.username())
                         .filter(|user| fits && user.is_hashed())
+                        .inspect(|_| users.prove(caller, &self.key))
                         .map(|user| user.permissions)
                 }
             },
@@ -486,6 +502,7 @@ impl Users {
             expiries_us: file.entries.iter().filter_map(|entry| entry.expires_us).collect(),
             transaction_mode: everybody.and_then(|entry| entry.transaction_mode),
             named: HashMap::new(),
+            removed: HashSet::new(),
             hashes: Vec::new(),
             memory: Memory::new(random::bytes()?),
             node_attempts: Attempts::new(random::bytes()?, Instant::now()),
@@ -503,7 +520,14 @@ impl Users {
                 permissions = permissions.with(Permissions::EXPIRING);
             }
             users.ever_restricted.extend(grants.iter().map(|_| entry.username.clone()));
-            let user = User { password, permissions, grants, expires_us, transaction_mode };
+            let user = User {
+                password,
+                proven: OnceLock::new(),
+                permissions,
+                grants,
+                expires_us,
+                transaction_mode,
+            };
             users.named.insert(entry.username.clone(), user);
         }
         let hashes = users.named.values().filter_map(|user| match &user.password {
@@ -775,6 +799,51 @@ mod tests {
         access.replace(&file).expect("random numbers");
         assert_eq!((check("ann"), check("new")), (Verdict::Refused, Verdict::Permitted));
         AccessControl::off().replace(&file).expect("nothing happens");
+    }
+
+    #[test]
+    fn who_was_let_in_is_checked_again_without_a_slow_hash() {
+        let mut file = mixed();
+        let access = AccessControl::of(&file).expect("random numbers");
+        let check = |name, origin| access.check(&caller(name, name), origin, &[Permission::Query]);
+        for name in ["ann", "bob"] {
+            assert_eq!(check(name, client("10.0.0.1")), Verdict::Permitted);
+        }
+        file.entries.retain(|entry| entry.username != "bob");
+        access.replace(&file).expect("random numbers");
+        let guard = access.guard.as_ref().expect("on");
+        let recheck =
+            |name, password| guard.users.read().recheck(&caller(name, password), &guard.key);
+        assert!(matches!(recheck("ann", "ann"), Some(Some(_))));
+        assert_eq!((recheck("bob", "bob"), recheck("ann", "x")), (Some(None), None));
+        assert_eq!(
+            (check("ann", None), check("bob", None)),
+            (Verdict::Permitted, Verdict::Refused)
+        );
+
+        // With another hash, the old password proves nothing.
+        let other = mixed().entries.into_iter().find(|entry| entry.username == "bob");
+        let ann = file.entries.iter_mut().find(|entry| entry.username == "ann").expect("listed");
+        ann.password = other.expect("listed").password;
+        access.replace(&file).expect("random numbers");
+        assert_eq!(check("ann", None), Verdict::Refused);
+    }
+
+    #[test]
+    fn guesses_through_a_node_have_an_account_of_their_own_until_the_file_changes() {
+        let file = r#"[{"username": "ann", "password": "a", "perms": ["query"]}]"#;
+        let (access, address) = (access(file), "10.0.0.1".parse().expect("valid"));
+        let check = |password: &str, origin| {
+            access.check(&caller("ann", password), Some(origin), &[Permission::Query])
+        };
+        let mut guesses =
+            (0..1000).map(|guess| check(&guess.to_string(), Origin::of_node(address)));
+        assert!(guesses.any(|verdict| matches!(verdict, Verdict::Later(_))));
+        assert_eq!(check("a", Origin::new(address)), Verdict::Permitted);
+        access
+            .replace(&CredentialFile::parse(file.as_bytes()).expect("valid"))
+            .expect("random numbers");
+        assert_eq!(check("a", Origin::of_node(address)), Verdict::Permitted);
     }
 
     #[test]

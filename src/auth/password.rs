@@ -42,7 +42,7 @@ pub enum Password {
 }
 
 /// A hash with everything that is needed to check a password.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct PasswordHash {
     cost: Params,
     salt: Vec<u8>,
