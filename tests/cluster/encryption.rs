@@ -1,7 +1,9 @@
 //! Encrypted traffic between nodes: with a cluster key, and with certificates that the `openssl`
 //! command makes, as operators do.
 
-use crate::support::group::{FEW_JOINS, Group, LIMIT, execute_until_done, query, status};
+use crate::support::group::{
+    FEW_JOINS, Group, LIMIT, execute_until_done, local_rows, query, status,
+};
 use crate::support::node::free_port;
 use crate::support::pki::{EC, Pair, Pki};
 use crate::support::{Launch, Node, TempDir, needs, poll};
@@ -13,6 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 /// Makes a key file with `ferrolite key`.
 fn new_key(file: &Path) {
@@ -209,14 +212,36 @@ fn load(group: &Group, is_over: &AtomicBool) -> u64 {
     written
 }
 
-/// Runs `work` under this load.
+/// Keeps a call between the followers under way that is not repeated if its connection is lost: a
+/// statement for a transaction that the other one holds.
+fn relay_statements(group: &Group, is_over: &AtomicBool) {
+    let (mut holder, mut other) = (group.node(1).client(), group.node(2).client());
+    let count = "WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM g LIMIT 20000) SELECT max(n) FROM g";
+    while !is_over.load(Ordering::Relaxed) {
+        let begun = holder.post("/db/transactions?mode=deferred", "").expect("the node answers");
+        let id = begun.json()["transaction"].as_str().expect("it is open").to_owned();
+        for (path, body) in [(id.clone(), json!([count])), (id + "/rollback", json!([]))] {
+            let reply = other.post(&format!("/db/transactions/{path}"), &body.to_string());
+            let reply = reply.expect("the node answers");
+            assert!(reply.status == 200 && !reply.text().contains("error"), "{}", reply.text());
+        }
+    }
+}
+
+/// Runs `work` under this load, which goes on until the connections of an old key would be cut.
 fn under_load(group: &Group, work: impl FnOnce()) -> u64 {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| load(group, &is_over));
-        let done = catch_unwind(AssertUnwindSafe(work));
+        let relayed = scope.spawn(|| relay_statements(group, &is_over));
+        let done = catch_unwind(AssertUnwindSafe(|| {
+            work();
+            let end = Instant::now() + Duration::from_secs(4);
+            poll("the end of the grace", LIMIT, || (Instant::now() >= end).then_some(()));
+        }));
         is_over.store(true, Ordering::Relaxed);
         let written = load.join().expect("no write fails");
+        relayed.join().expect("no statement fails");
         done.unwrap_or_else(|panic| resume_unwind(panic));
         written
     })
@@ -297,6 +322,52 @@ fn certificates_of_a_running_cluster_are_changed_without_a_failed_request() {
         state.as_str().is_some_and(|text| text.contains("no certificate")).then_some(())
     });
     assert_works(&group);
+}
+
+/// Takes away what the replica `n2` has, and checks that it gets and may do nothing more.
+fn assert_cut_off(group: &Group, take_away: impl FnOnce()) {
+    let (leader, replica) = (group.node(0), group.node(1));
+    execute_until_done(replica, "CREATE TABLE t (x)");
+    execute_until_done(replica, "INSERT INTO t VALUES ('before')");
+    group.assert_equal_copies(&["t"]);
+    let before = local_rows(replica, "t");
+    take_away();
+    leader.wait_for_log("its cluster key or its CA was removed");
+    leader.execute(r#"["INSERT INTO t VALUES ('after')"]"#);
+    poll("a refused read", LIMIT, || {
+        let reply = replica.client().get("/db/query?timeout=1s&q=SELECT+1").expect("an answer");
+        (!reply.text().contains("values")).then_some(())
+    });
+    assert_eq!(local_rows(replica, "t"), before);
+}
+
+#[test]
+fn a_replica_with_only_a_removed_key_is_cut_off() {
+    let dir = TempDir::new("key-removed");
+    let (own, old) = (dir.path().join("own"), dir.path().join("old"));
+    new_key(&old);
+    std::fs::copy(&old, &own).expect("writable");
+    let mut group = Group::start("key-removed", 1, &[&format!("-cluster-key={}", own.display())]);
+    group.add(&[&format!("-cluster-key={}", old.display()), "-raft-non-voter"]);
+    assert_cut_off(&group, || new_key(&own));
+}
+
+#[test]
+fn a_replica_with_a_certificate_of_a_removed_ca_is_cut_off() {
+    needs!("openssl");
+    let pki = Pki::new();
+    pki.own_authority("other");
+    let both = [pki.read("ca.pem"), pki.read("other.pem")].concat();
+    let mut group = Group::plan("ca-removed");
+    for (name, authority, role) in [("a", "ca", "false"), ("b", "other", "true")] {
+        let pair = pki.issue(name, authority, EC, 30, "subjectAltName=IP:127.0.0.1");
+        let ([certificate, key], trusted) = (showing(&pair), pki.path(&format!("{name}.trusted")));
+        std::fs::write(&trusted, &both).expect("writable");
+        let more = [format!("-node-ca-cert={trusted}"), format!("-raft-non-voter={role}")];
+        group.add(&[&certificate, &key, &more[0], &more[1], "-node-verify-client"]);
+    }
+    let remove = || std::fs::write(pki.path("a.trusted"), pki.read("ca.pem")).expect("writable");
+    assert_cut_off(&group, remove);
 }
 
 /// What a node with this key sends first.

@@ -9,6 +9,7 @@ mod support;
 mod activity;
 mod alarms;
 mod any_moment;
+mod audit;
 mod auth;
 mod backups;
 mod cached_reads;

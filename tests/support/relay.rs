@@ -26,6 +26,8 @@ pub struct Link {
     /// The longest wait in a queue.
     pub longest_wait_ms: AtomicU64,
     free_at: [Mutex<Option<Instant>>; 2],
+    /// What was sent to the target, if it is recorded.
+    recorded: Mutex<Option<Vec<u8>>>,
     stalls: AtomicU64,
     is_over: AtomicBool,
 }
@@ -50,6 +52,16 @@ impl Relay {
     /// The present connections stay open, and lose everything from now on. New ones work.
     pub fn stall(&self) {
         self.link.stalls.fetch_add(1, SeqCst);
+    }
+
+    /// From now on, keeps what is sent to the target.
+    pub fn record(&self) {
+        *self.link.recorded.lock().expect("no panic") = Some(Vec::new());
+    }
+
+    pub fn has_carried(&self, bytes: &[u8]) -> bool {
+        let recorded = self.link.recorded.lock().expect("no panic");
+        recorded.as_ref().expect("it records").windows(bytes.len()).any(|part| part == bytes)
     }
 
     /// The bytes since the last call.
@@ -88,6 +100,10 @@ fn carry(link: Arc<Link>, direction: usize, from: Arc<TcpStream>, to: Arc<TcpStr
         let (mut room, mut carried) = ([0; 4096], 0);
         while let Ok(count @ 1..) = (&*from).read(&mut room) {
             carried += count as u64;
+            if let (0, Some(recorded)) = (direction, &mut *link.recorded.lock().expect("no panic"))
+            {
+                recorded.extend_from_slice(&room[..count]);
+            }
             let is_cut = (1..carried).contains(&link.cut_after_bytes.load(SeqCst));
             let packet = (link.arrival(direction, count as u64), room[..count].to_vec());
             if is_cut || queue_tx.send(packet).is_err() {

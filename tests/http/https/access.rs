@@ -1,10 +1,11 @@
 //! Who reaches what: every endpoint, with every kind of client.
 
-use super::tool::{LIMIT, Server, client, curl, get};
+use super::tool::{LIMIT, Patient, Server, client, curl, get, settings};
 use crate::support::group::STEADY;
 use crate::support::pki::{EC, Pki};
 use crate::support::{Launch, TempDir, needs, poll};
 use ferrolite::client::{Client, ErrorKind};
+use std::io::{self, Read, Write};
 
 /// Every endpoint with a method that it knows. Those that change the node come last, and with a
 /// body that they refuse.
@@ -158,4 +159,48 @@ fn other_nodes_and_clients_learn_the_right_url() {
     let join = format!("-join=127.0.0.1:{}", leader.node.port());
     let exit = Launch::new(&dir.path().join("data"), &["-node-id=n3", &join]).spawn().wait_exit();
     assert!(exit.log.contains("appears to be serving HTTP when it should be Raft"), "{}", exit.log);
+}
+
+#[test]
+fn the_connections_of_a_removed_ca_end_and_the_others_stay() {
+    needs!("openssl");
+    let pki = Pki::new();
+    pki.own_authority("other");
+    pki.issue("middle", "ca", EC, 30, "basicConstraints=critical,CA:TRUE");
+    let kept = pki.issue("kept", "middle", EC, 30, "extendedKeyUsage=clientAuth");
+    let chain = [pki.read("kept.pem"), pki.read("middle.pem")].concat();
+    std::fs::write(&kept.certificate, chain).expect("writable");
+    let removed = pki.issue("removed", "other", EC, 30, "extendedKeyUsage=clientAuth");
+    let (own, trusted) = (pki.server("server"), pki.path("trusted.pem"));
+    std::fs::write(&trusted, [pki.read("ca.pem"), pki.read("other.pem")].concat())
+        .expect("writable");
+    let flags = [&own.flags()[..], &["-http-verify-client", "-http-ca-cert", &trusted]].concat();
+    let monitor = client(&pki, Some(&kept));
+    let server = Server::start(&flags, &monitor);
+    let ask = |connection: &mut Patient| {
+        connection.write_all(b"HEAD /console/ HTTP/1.1\r\nHost: x\r\n\r\n").expect("it is open");
+        let mut answer = [0; 4096];
+        assert!(connection.read(&mut answer).expect("an answer") > 0);
+        assert!(answer.starts_with(b"HTTP/1.1 200"));
+    };
+    let [mut staying, idle, mut busy] = [&kept, &removed, &removed].map(|pair| {
+        let mut connection =
+            Patient::connect(&server, &settings(&pki, Some(pair)).tls).expect("in");
+        ask(&mut connection);
+        connection
+    });
+    let endless =
+        "WITH+RECURSIVE+g(n)+AS+(SELECT+1+UNION+ALL+SELECT+n+FROM+g)+SELECT+max(n)+FROM+g";
+    write!(busy, "GET /db/query?q={endless} HTTP/1.1\r\nHost: x\r\n\r\n").expect("it is open");
+    let reads = || get(&monitor, &server.url("/db/activity")).contains("reading");
+    poll("the read", LIMIT, || reads().then_some(()));
+
+    std::fs::write(&trusted, pki.read("ca.pem")).expect("writable");
+    server.node.wait_for_log("closed 2 connections of clients whose CA was removed");
+    for mut connection in [idle, busy] {
+        let end = connection.read(&mut [0; 100]).map_err(|error| error.kind());
+        assert!(!matches!(end, Ok(1..) | Err(io::ErrorKind::TimedOut)), "{end:?}");
+    }
+    poll("the end of the read", LIMIT, || (!reads()).then_some(()));
+    ask(&mut staying);
 }
