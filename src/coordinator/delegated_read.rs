@@ -9,7 +9,7 @@ use super::activity::Wanted;
 use super::leader::Route;
 use super::{Coordinator, Error, ReadOptions, ReadPermit};
 use crate::activity::Kind;
-use crate::auth::{Callers, Operation};
+use crate::auth::Callers;
 use crate::command::{
     Action, BatchResult, Code, Column, Command, Level, Outcome, Repeat, Request, ResultSink,
     SessionState, SinkFull, Statement, StatementResult, StepResult, ValueRef,
@@ -99,10 +99,6 @@ impl Coordinator {
         options: &ReadOptions,
     ) -> Option<Outcome> {
         let Ok(Route::Leader(leader)) = self.route() else { return None };
-        // The leader would judge it by its own file alone.
-        if self.grants(&options.callers, Operation::Query) != Ok(None) {
-            return None;
-        }
         // The leader gets another key than the client's, which a retry may be using by the time
         // that this read is cancelled there.
         let key: Box<[u8]> = hex::encode(random::bytes::<16>().ok()?).into_bytes().into();

@@ -32,6 +32,7 @@ const SCHEMA: &str = "
 const NEEDS: &[(&str, &str)] = &[
     ("SELECT 1, * FROM json_each('[1]'), pragma_table_info('secret'), sqlite_schema", ""),
     ("PRAGMA index_list(secret)", ""),
+    ("WITH secret AS MATERIALIZED (SELECT 1) SELECT count(*) FROM secret", ""),
     ("SELECT count(*) FROM SECRET", "read:secret"),
     ("SELECT 1 FROM open JOIN secret USING (v)", "read:open read:secret"),
     ("SELECT open.v FROM open NATURAL LEFT JOIN secret", "read:open read:secret"),

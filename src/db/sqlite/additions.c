@@ -337,6 +337,8 @@ static int ferrolite_inspector(
     FerroliteInspection *inspection = state;
     int object = 0;
     if (action == SQLITE_READ && within == ferrolite_in_foreign_key) return SQLITE_OK;
+    // It may be the name of a WITH. A table has been reported before, with its schema.
+    if (action == SQLITE_READ && !schema) return SQLITE_OK;
     if (action == SQLITE_FUNCTION) {
         FuncDef *function = sqlite3FindFunction(inspection->db, name = more, -2, SQLITE_UTF8, 0);
         object = !function || function->funcFlags & SQLITE_FUNC_UNSAFE ? 3 : 0;
