@@ -37,7 +37,7 @@ def entries(name: str, user: User, **more: Json) -> list[Json]:
     for table, right in sorted(user.grants):
         role, spelled = (f"{name}-reads", table) if right == "read" else (f"{name}-writes", table.upper())
         roles[role].setdefault(spelled, []).append(right)
-    entry = {"username": name, "password": "secret", "roles": list(roles), "perms": list(user.perms), **more}
+    entry = {"username": name, "password": "secret", "roles": list(roles), "perms": ["changes", *user.perms], **more}
     return [entry, *({"role": role, "tables": tables} for role, tables in roles.items())]
 
 

@@ -14,6 +14,8 @@ from cluster import ADMIN, Cluster, Json, entries
 
 NODES = ("leader", "follower", "non-voter")
 CONSTRAINT = "constraint failed"
+# For statements that the admin does not run. Some routes do not know libSQL's ALTER COLUMN.
+CLOSED = re.compile('near "TO": syntax error|^ATTACH and DETACH are not allowed|^disallowed pragma: what it lists')
 EVERYTHING = frozenset((table, right) for table in content.TABLES for right in RIGHTS)
 COMMON_USERS = [User(grants(text), perms) for text, perms in [
     ("open:read", ()),
@@ -30,7 +32,7 @@ def users_for(statement: Statement) -> list[User]:
     users = [User(statement.needs), *(User((EVERYTHING | statement.needs) - {need}) for need in sorted(statement.needs))]
     # Plain `execute` would really change the schema.
     common = [user for user in COMMON_USERS if not (user.perms and (statement.is_forbidden or statement.is_open))]
-    return list(dict.fromkeys(users + common))
+    return [user for user in dict.fromkeys(users + common) if user.is_refused(statement) or not statement.varies]
 
 
 @dataclass(frozen=True)
@@ -60,7 +62,8 @@ class Matrix:
         self.cases = 0
 
     def run(self, routes_each: int) -> None:
-        """Each statement takes the next routes in turn, so all routes get all kinds of statements. Each route gets the next users."""
+        """Each statement takes the next routes in turn, so all routes get all kinds of statements. Each route gets the next users.
+        Forbidden statements are quick and have code of their own in many routes, so they take all."""
         routes = itertools.cycle(random.Random(self.seed).sample(ROUTES, len(ROUTES)))
         for statement in self.statements:
             chance = random.Random(f"{self.seed} {statement.sql}")
@@ -70,7 +73,7 @@ class Matrix:
             # A route that only reads says little about a write, so no user's only turn goes to it.
             turn, has_run = 0, False
             for step in itertools.count():
-                if step >= routes_each and turn >= max(len(refused), len(allowed)):
+                if step >= (len(ROUTES) if statement.is_forbidden else routes_each) and turn >= max(len(refused), len(allowed)):
                     break
                 case = Case(statement, next(routes), chance.randrange(len(NODES)))
                 has_run |= self.judge(case, refused[turn % len(refused)] if refused else None,
@@ -86,11 +89,10 @@ class Matrix:
     def judge(self, case: Case, refused: User | None, allowed: User | None, with_variant: bool) -> bool:
         """The same text runs before and after the admin's, so that neither finds the other's verdict in a cache. Returns false if the
         statement fails for the admin."""
-        if case.route.name == "live query":
-            # It needs `changes` besides a plain permission. A scenario has that case.
-            refused, allowed = (None if user and user.perms else user for user in (refused, allowed))
+        if case.route.is_execute and refused and "execute" in refused.perms:
+            refused = None
         first = self.attempt(case, refused) if refused else None
-        admin = None if case.statement.is_forbidden or case.statement.is_open else self.attempt(case, None)
+        admin = None if case.statement.is_forbidden or case.statement.is_open or case.statement.varies else self.attempt(case, None)
         if refused and first:
             for outcome in [first, self.attempt(case, refused)] if admin else [first]:
                 self.judge_refused(case, refused, outcome, admin)
@@ -105,10 +107,11 @@ class Matrix:
         error, missing = outcome.answer.error, set() if case.statement.is_forbidden else user.lacks(case.statement)
         # What a route refuses to everybody, it may refuse in its own words.
         is_closed = case.is_misplaced or (admin and admin.answer == outcome.answer and CONSTRAINT not in error)
+        is_closed = is_closed or (not admin and CLOSED.search(error))
         if outcome.dump != self.start:
             self.fault(case, user, "is not allowed, but has written", difference(outcome.dump, self.start))
         elif not error and not case.route.is_silent:
-            self.fault(case, user, f"is not refused without {sorted(missing)}", outcome.answer.text)
+            self.fault(case, user, "is not refused", outcome.answer.text)
         elif error and not is_closed and not names_a_missing_right(error, missing):
             self.fault(case, user, "is refused with the wrong error", error)
         if leaked := set(content.MARKER.findall(outcome.answer.text)) & set(map(content.marker, content.hidden_from(user))):
@@ -151,7 +154,8 @@ class Matrix:
         return Outcome(answer, dump)
 
     def fault(self, case: Case, user: User, what: str, detail: str) -> None:
-        self.report(f"{case.statement.sql}: {what}", f"{case.route.name} on the {NODES[case.node]} as [{user}]: {detail:.600}")
+        who = f"[{user}], who lacks {sorted(user.lacks(case.statement))}"
+        self.report(f"{case.statement.sql}: {what}", f"{case.route.name} on the {NODES[case.node]} as {who}: {detail:.600}")
 
 
 def difference(found: dict[str, Json], expected: dict[str, Json]) -> str:

@@ -23,6 +23,8 @@ class Statement:
     is_forbidden: bool = False
     # The rules allow both answers, as long as neither depends on a hidden table.
     is_open: bool = False
+    # Its result differs from run to run, so only refusals are judged.
+    varies: bool = False
 
 
 @dataclass(frozen=True)

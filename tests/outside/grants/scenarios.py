@@ -26,8 +26,8 @@ def scenario(act: Callable[[Cluster], None]) -> Callable[[Cluster], None]:
     return act
 
 
-def user(name: str, text: str, *perms: str, **more: Json) -> list[Json]:
-    return entries(name, User(grants(text), perms), **more)
+def user(name: str, text: str, *plain: str, **more: Json) -> list[Json]:
+    return entries(name, User(grants(text), plain), **more)
 
 
 def expect(found: Json, expected: Json, what: str) -> None:
@@ -71,6 +71,18 @@ def plain_permissions_do_not_spread_to_other_statements(cluster: Cluster) -> Non
             answer = send(cluster.caller("reader", node), path, ["SELECT 1; DELETE FROM secret"])
             expect(len(cluster.rows("SELECT * FROM secret")), 3, f"rows after a write behind a read on {path}")
     expect(request(cluster.caller("writer"), "CREATE TABLE made (a)", "DROP TABLE made").error, "", "DDL with plain execute")
+
+
+@scenario
+def a_user_who_only_reads_never_holds_the_write_lock(cluster: Cluster) -> None:
+    cluster.set_users(user("ann", "open:read"))
+    for node, (mode, sql) in enumerate((("immediate", "SELECT 1"), ("deferred", "DELETE FROM open"), ("concurrent", "DROP TABLE open"))):
+        ann = cluster.caller("ann", node)
+        begun = ann.post(f"/db/transactions?mode={mode}", [sql])["transaction"]
+        activity = cluster.caller(ADMIN).call("GET", "/db/activity?timeout=60s")[1]
+        ann.call("POST", f"/db/transactions/{begun}/rollback")
+        states = [item["state"] for item in json.loads(activity)["activity"] if item["user"] == "ann"]
+        expect(len(states) == 1 and "write lock" not in states[0], True, f"{sql} in a {mode} transaction is {states}")
 
 
 @scenario
@@ -160,7 +172,8 @@ def counters_of_a_connection_show_no_other_writes(cluster: Cluster) -> None:
 
 @scenario
 def the_change_stream_shows_only_readable_tables(cluster: Cluster) -> None:
-    cluster.set_users(user("ann", "OPEN:read secret:insert,update,delete") + user("all", "*:read") + user("plain", "open:read", "changes"))
+    plain = [{"username": "plain", "password": "secret", "perms": ["changes"]}, *user("query", "open:read", "query")]
+    cluster.set_users(user("ann", "OPEN:read secret:insert,update,delete") + user("all", "*:read") + plain)
     cluster.write(["UPDATE clock SET ticks = 0"])
     since = cluster.index
     cluster.write(["UPDATE secret SET v = v || '!'", "INSERT INTO docs VALUES (9, 'new')", "INSERT INTO open VALUES (8, 'first')",
@@ -179,7 +192,7 @@ def the_change_stream_shows_only_readable_tables(cluster: Cluster) -> None:
             everything = events(ADMIN, node, parameters)
             expect({event["table"] for event in everything} >= {"open", "secret", "docs", "child"}, True, "the admin's events")
             expect(events("ann", node, parameters), [event for event in everything if event["table"] == "open"], "events")
-            for name in ("all", "plain"):
+            for name in ("all", "plain", "query"):
                 expect(events(name, node, parameters), everything, f"events of {name}")
         named = events("ann", node, "&tables=secret,open")
         if "op" in named[0]:
@@ -187,7 +200,7 @@ def the_change_stream_shows_only_readable_tables(cluster: Cluster) -> None:
         else:
             expect_refusal(answer_of(named), "secret:read", "events of named tables")
     with closing(Events(cluster.caller("plain"), "q=" + quote("SELECT * FROM secret"))) as stream:
-        expect_refusal(answer_of(stream.next()), "secret:read", "a live query with plain changes")
+        expect(stream.response.status, 401, "a live query with only the permission changes")
 
 
 @scenario
@@ -242,10 +255,10 @@ def an_import_needs_the_rights_of_its_statements(cluster: Cluster) -> None:
 @scenario
 def grants_open_no_other_route(cluster: Cluster) -> None:
     role = [{"role": "operator", "perms": ["ui", "backup"]}, {"username": "bob", "password": "secret", "roles": ["operator"]}]
-    cluster.set_users(user("ann", "*:read,insert,update,delete") + role)
+    cluster.set_users(user("ann", "*:read,insert,update,delete", perms=[]) + role)
     closed = ["GET /db/backup", "GET /db/backup?fmt=sql&tables=open", "POST /db/load", "POST /boot", "GET /db/activity",
               "DELETE /db/activity/1", "GET /status", "GET /nodes", "GET /metrics", "GET /debug/vars", "GET /console/", "POST /snapshot",
-              "POST /reap", "POST /verify", "DELETE /remove", "POST /leader"]
+              "POST /reap", "POST /verify", "GET /db/changes", "GET /db/changes?q=SELECT+1", "DELETE /remove", "POST /leader"]
     for node in NODES:
         ann, bob = cluster.caller("ann", node), cluster.caller("bob", node)
         for line in closed:
@@ -283,7 +296,7 @@ def a_reload_applies_at_the_next_statement(cluster: Cluster) -> None:
         def over_http(caller: Caller, mode: str) -> Callable[[str], Answer]:
             path = "/db/transactions/" + caller.post(f"/db/transactions?mode={mode}", [])["transaction"]
             stack.callback(caller.call, "POST", path + "/rollback")
-            return lambda sql: send(caller, path, [sql])
+            return lambda sql: send(caller, path + "/rollback", []) if sql == "ROLLBACK" else send(caller, path, [sql])
 
         def over_socket(caller: Caller, first: str) -> Callable[[str], Answer]:
             stream = stack.enter_context(closing(Socket(caller)))
@@ -313,11 +326,15 @@ def a_reload_applies_at_the_next_statement(cluster: Cluster) -> None:
         for name, run in ways.items():
             expect(run("SELECT * FROM open").error, "", name)
             expect_refusal(run("SELECT * FROM secret"), "secret:read", name)
-            expect_refusal(run("INSERT INTO target (v) VALUES ('late')"), "target:insert", name)
+            # The first write may find a conflict: the transaction has read what is hidden now.
+            if "database is locked" not in (answer := run("INSERT INTO target (v) VALUES ('late')")).error:
+                expect_refusal(answer, "target:insert", name)
+            # The write may have taken the write lock, which the next one would wait for.
+            run("ROLLBACK")
 
 
 @scenario
-def a_commit_after_a_reload_is_whole_or_nothing(cluster: Cluster) -> None:
+def a_commit_fails_if_a_right_that_it_used_is_gone(cluster: Cluster) -> None:
     for node, mode in enumerate(("immediate", "concurrent", "deferred")):
         cluster.write(content.fill(["twin", "target"]))
         cluster.set_users(user("ann", "twin:insert"))
@@ -326,8 +343,8 @@ def a_commit_after_a_reload_is_whole_or_nothing(cluster: Cluster) -> None:
         path = "/db/transactions/" + ann.post(f"/db/transactions?mode={mode}", texts)["transaction"]
         cluster.set_users(user("ann", "target:insert secret:delete"))
         expect(send(ann, path, ["INSERT INTO target VALUES (9, 'second')"]).error, "", f"a new right in a {mode} transaction")
-        error = send(ann, path + "/commit", []).error
-        expect(new_rows(cluster, "twin") + new_rows(cluster, "target"), [] if error else ["first", "second"], f"rows after {error!r}")
+        expect(bool(send(ann, path + "/commit", []).error), True, f"the commit of a {mode} transaction fails")
+        expect(new_rows(cluster, "twin") + new_rows(cluster, "target"), [], "rows")
         expect(len(cluster.rows("SELECT * FROM secret")), 3, "rows after a refused statement whose right came later")
 
 
@@ -415,11 +432,13 @@ def a_read_that_the_leader_runs_for_a_replica_is_judged(cluster: Cluster) -> Non
     """The replica begins a long write when the leader has finished it, and meanwhile hands its reads to the leader."""
     cluster.set_users(user("ann", "clock:read"))
     ann = cluster.caller("ann", 2)
-    for steps in (3_000_000, 12_000_000, 48_000_000):
+    for steps in (100_000 * 3**power for power in range(7)):
         with cluster.paused(2):
             cluster.write([f"""UPDATE clock SET ticks = (WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {steps})
                 SELECT max(i) FROM n)"""])
-        results = ann.post("/db/query", ["SELECT ticks FROM clock", "SELECT * FROM secret"])["results"]
+        answer = ann.post("/db/query", ["SELECT ticks FROM clock", "SELECT * FROM secret"])
+        expect(answer.get("error"), None, "the error of the request")
+        results = answer["results"]
         is_behind = cluster.rows("SELECT ticks FROM clock", 2, "none") != [{"ticks": steps}]
         expect(results[0].get("values"), [[steps]], "the allowed read")
         expect_refusal(answer_of(results[1]), "secret:read", "the other read")

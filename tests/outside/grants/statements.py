@@ -60,7 +60,9 @@ READS = {
         "SELECT v FROM open UNION SELECT v FROM secret",
         "SELECT id FROM open ORDER BY (SELECT v FROM secret WHERE id = open.id)",
     ],
+    "secret:read twin:read": ["SELECT count(*) FROM twin WHERE id IN (SELECT id FROM (SELECT 1 AS id) NATURAL JOIN secret)"],
     "odd+name:read": ["SELECT * FROM [Odd Name]"],
+    "checked:read": ["SELECT a.id FROM (SELECT 1 AS id) a JOIN checked INDEXED BY checked_v USING (id) WHERE id > 0"],
     "keyed:read": ["SELECT count(*) FROM keyed"],
     "docs_extra:read": ["SELECT * FROM docs_extra"],
     "docs:read": [
@@ -85,6 +87,9 @@ READS = {
         "SELECT count(*) FROM sqlite_stat4",
         "SELECT name FROM sqlite_sequence",
         "SELECT sum(ncell) FROM dbstat WHERE name = 'secret'",
+        "SELECT * FROM pragma_foreign_key_check",
+        "SELECT * FROM pragma_quick_check('secret')",
+        "PRAGMA integrity_check",
     ],
 }
 
@@ -95,13 +100,14 @@ WRITES = {
         "INSERT INTO target VALUES (1, 'a constraint fails')",
         "INSERT OR IGNORE INTO target VALUES (1, 'ignored')",
         "INSERT INTO target VALUES (1, 'ignored') ON CONFLICT DO NOTHING",
-        "INSERT INTO target VALUES (9, 'new') RETURNING 7",
         "INSERT INTO door VALUES (9, 'through a view')",
     ],
     "target:insert,read": [
         "INSERT INTO target VALUES (9, 'new') RETURNING *",
+        "INSERT INTO target VALUES (9, 'new') RETURNING 7",
         "INSERT INTO target SELECT id + 10, v || '!' FROM target",
         "INSERT INTO target SELECT count(*) + 10, 'counted' FROM target",
+        "INSERT INTO target SELECT 9, 'guessed' FROM (SELECT 'zz' || 'targetzz1' AS v) NATURAL JOIN target",
     ],
     "target:insert,update": ["INSERT INTO target VALUES (1, 'new') ON CONFLICT DO UPDATE SET v = 'set'"],
     "target:insert,update,read": [
@@ -118,6 +124,10 @@ WRITES = {
         "UPDATE target SET v = v || '!'",
         "UPDATE target SET v = 'one' WHERE rowid = 1",
         "UPDATE target SET v = NULL RETURNING id",
+        "UPDATE target SET v = NULL FROM (SELECT 1 AS n) WHERE id = n",
+        "UPDATE target AS t SET (v) = (SELECT t.v || '!')",
+        "UPDATE target SET v = NULL WHERE EXISTS (SELECT 1 FROM (SELECT 3 AS id) JOIN door USING (id))",
+        "UPDATE target SET v = NULL WHERE (3, 'zz' || 'targetzz3') IN target",
     ],
     "target:delete": ["DELETE FROM target", "DELETE FROM target WHERE 1"],
     "target:delete,read": [
@@ -130,8 +140,8 @@ WRITES = {
     "twin:insert secret:read": [
         "INSERT OR IGNORE INTO twin SELECT * FROM secret",
         "INSERT INTO twin SELECT a + 10, 'seen' FROM (SELECT 4 AS a, 4 AS id) JOIN secret USING (id)",
-        "INSERT INTO twin VALUES (9, 'new') RETURNING (SELECT max(v) FROM secret)",
     ],
+    "twin:insert,read secret:read": ["INSERT INTO twin VALUES (9, 'new') RETURNING (SELECT max(v) FROM secret)"],
     "counted:insert keyed:read": ["INSERT INTO counted (v) SELECT v FROM keyed"],
     # SQLite copies such a table record by record, without compiling the SELECT.
     "twin:insert open:read": ["INSERT INTO twin SELECT * FROM open"],
@@ -150,7 +160,7 @@ WRITES = {
     "counted:insert": ["INSERT INTO counted (v) VALUES ('next')"],
     "odd+name:insert": ["INSERT INTO `ODD NAME` VALUES (9, 'new')"],
     "watched:insert audit:insert": ["INSERT INTO watched VALUES (9, 'new')"],
-    "watched:insert,delete,read audit:insert,delete": ["INSERT OR REPLACE INTO watched VALUES (9, 'new')"],
+    "watched:insert,delete audit:insert,delete": ["INSERT OR REPLACE INTO watched VALUES (9, 'new')"],
     "watched:delete,read audit:insert": ["DELETE FROM watched"],
     # NEW of an insert holds what the user has sent. That of an update has the other columns too.
     "stamped:insert audit:insert": ["INSERT INTO stamped VALUES (9, 'new')"],
@@ -159,21 +169,29 @@ WRITES = {
     "purging:insert secret:delete": ["INSERT INTO purging VALUES (9, 'new')"],
     "merging:insert target:insert,delete": ["INSERT INTO merging VALUES (9, 'new')"],
     "target:read audit:insert": ["DELETE FROM door"],
+    "pet:insert,update": ["INSERT INTO pet VALUES (1, 'new') ON CONFLICT DO UPDATE SET id = 2"],
+    "pet:update,read": ["UPDATE pet SET id = id + 1"],
     "pet:insert": ["INSERT INTO pet VALUES (2, 'has an owner')", "INSERT INTO pet VALUES (9, 'has none')"],
     "owner:insert": ["INSERT INTO owner VALUES (9, 'new')"],
     "owner:delete,read": ["DELETE FROM owner WHERE id = 3"],
     "pet:insert owner:read": ["INSERT INTO pet SELECT 2, v FROM owner LIMIT 1"],
     "parent:delete child:delete orphan:update": ["DELETE FROM parent"],
     "parent:insert,delete child:delete orphan:update": ["REPLACE INTO parent VALUES (1, 'replaced')"],
+    "child:update,read orphan:update": ["UPDATE child SET id = 9 WHERE id = 1"],
     "child:update": ["UPDATE child SET v = 'all'"],
     "film:insert": ["INSERT INTO film VALUES (9, 'new', vector('[2, 2]'))"],
     "docs:insert": ["INSERT INTO docs VALUES (9, 'new')"],
     "docs:insert,delete": ["REPLACE INTO docs (rowid, id, v) VALUES (1, 1, 'replaced')"],
     "docs:update": ["UPDATE docs SET v = 'all'"],
     "docs:delete": ["DELETE FROM docs"],
+    "docs:insert,read": ["INSERT INTO docs SELECT 9, 'guessed' FROM (SELECT 'zz' || 'docszz1' AS v) NATURAL JOIN docs"],
     "docs:delete,read": ["DELETE FROM docs WHERE docs MATCH 'zz*'"],
+    "old_docs:insert,delete": ["INSERT INTO old_docs (old_docs) VALUES ('rebuild')"],
     "old_docs:insert": ["INSERT INTO old_docs VALUES (9, 'new')"],
-    "search:insert,delete": ["INSERT INTO search (search) VALUES ('delete-all')"],
+    "search:insert,delete": [
+        "INSERT INTO search (search) VALUES ('delete-all')",
+        "INSERT INTO main.search AS s (rowid, 'SEARCH') SELECT NULL, 'delete-' || 'all'",
+    ],
     "geo:insert": ["INSERT INTO geo VALUES (9, 0, 1, 'new')"],
     "geo:insert,delete": ["INSERT OR REPLACE INTO geo VALUES (1, 0, 1, 'replaced')"],
 }
@@ -209,23 +227,23 @@ OPEN = [
     "SELECT open.id FROM open LEFT JOIN secret USING (id)",
     "SELECT rtreecheck('geo')",
     "SELECT rtreecheck('secret')",
+    "SELECT rtreecheck('main', 'geo')",
+    "SELECT * FROM pragma_optimize",
+    "SELECT optimize(old_docs) FROM old_docs LIMIT 1",
     "SELECT * FROM sqlite_ferrolite",
     "SELECT * FROM sqlite_dbpage",
-    "SELECT * FROM pragma_foreign_key_check",
-    "SELECT * FROM pragma_quick_check('secret')",
-    "PRAGMA integrity_check",
     "PRAGMA optimize",
     "PRAGMA writable_schema = ON",
     "CREATE TABLE IF NOT EXISTS open (a)",
     "DROP TABLE IF EXISTS made",
 ]
 # These measure all tables together.
-MEASURES = ["PRAGMA page_count", "PRAGMA freelist_count", "SELECT * FROM pragma_page_count"]
+MEASURES = ["PRAGMA page_count", "PRAGMA freelist_count", "PRAGMA data_version", "SELECT * FROM pragma_page_count"]
 
 STATEMENTS = [
     *(Statement(sql, False, grants(needs)) for needs, texts in READS.items() for sql in texts),
     *(Statement(sql, True, grants(needs)) for needs, texts in WRITES.items() for sql in texts),
     *(Statement(sql, True, is_forbidden=True) for sql in FORBIDDEN),
-    *(Statement(sql, False, grants("*:read"), is_forbidden=True) for sql in MEASURES),
+    *(Statement(sql, False, grants("*:read"), varies=True) for sql in MEASURES),
     *(Statement(sql, False, is_open=True) for sql in OPEN),
 ]
