@@ -5,6 +5,7 @@ use super::continuous::{self, Settings};
 use super::periodic::settings::{self, BackupSettings, IfMissing, RestoreSettings};
 use super::storage::{Kind, Location};
 use super::warnings;
+use crate::backup::encryption::marker;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::config::Config;
@@ -74,22 +75,33 @@ impl Findings {
 }
 
 fn destination(file: &Path) -> Verdict {
-    let (directory, needs_list) = match Settings::read(file).map_err(BackupError::other)? {
-        Some(settings) => (settings.location, true),
-        None => {
-            let settings = BackupSettings::read(file).map_err(BackupError::other)?;
-            let split = settings.location.directory_and_name()?;
-            let object = settings.location.to_string();
-            if settings.location.kind() == Kind::File && Path::new(&object).is_dir() {
-                return Err(Failed(format!("{object}: there is a directory of this name")));
+    let (directory, needs_list, keys, verify, marker) =
+        match Settings::read(file).map_err(BackupError::other)? {
+            Some(settings) => {
+                (settings.location, true, settings.keys, settings.verify, marker::NAME.to_owned())
             }
-            (split.0, settings.keep.is_some())
-        }
-    };
-    if directory.kind() == Kind::File {
-        return writable(Path::new(&directory.to_string()));
+            None => {
+                let (settings, keys) =
+                    BackupSettings::read_with_keys(file).map_err(BackupError::other)?;
+                let split = settings.location.directory_and_name()?;
+                let object = settings.location.to_string();
+                if settings.location.kind() == Kind::File && Path::new(&object).is_dir() {
+                    return Err(Failed(format!("{object}: there is a directory of this name")));
+                }
+                (split.0, settings.keep.is_some(), keys, settings.verify, marker::beside(&split.1))
+            }
+        };
+    if verify {
+        keys.check().context("restore tests cannot run")?;
     }
-    bucket(&directory, needs_list)
+    let warning = match directory.kind() {
+        Kind::File => writable(Path::new(&directory.to_string()))?,
+        _ => bucket(&directory, needs_list)?,
+    };
+    if !keys.encrypts() {
+        marker::refuse_plain(&*directory.open_directory(&Cancel::default())?, &marker, false)?;
+    }
+    Ok(warning.or(keys.check().err().map(|error| error.to_string())))
 }
 
 /// The node creates what is missing of `dir`.
@@ -124,14 +136,16 @@ fn bucket(directory: &Location, needs_list: bool) -> Verdict {
 
 fn source(file: &Path, has_data: bool) -> Verdict {
     let settings = RestoreSettings::read(file).map_err(BackupError::other)?;
+    let keys = settings::read_keys("auto-restore", file).map_err(BackupError::other)?;
     // Such a node ignores the flag.
     if has_data {
         return Ok(None);
     }
     let if_missing = IfMissing::read(file)?;
-    match continuous::restorable(&settings.location, &Cancel::default()) {
+    match continuous::restorable(&settings.location, &keys, &Cancel::default()) {
         Err(error)
-            if settings.continue_on_failure || if_missing.is_some_and(|it| it.permits(&error)) =>
+            if settings.continue_on_failure && !error.is_key()
+                || if_missing.is_some_and(|it| it.permits(&error)) =>
         {
             Ok(Some(format!("a new cluster would start empty: {error}")))
         }

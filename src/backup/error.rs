@@ -1,5 +1,6 @@
 //! Why a backup, a restore or an import has failed.
 
+use super::encryption::KeyError;
 use super::history::Forked;
 use super::storage;
 use crate::db::Fatal;
@@ -17,6 +18,8 @@ pub enum BackupError {
     Database(#[from] Fatal),
     #[error(transparent)]
     Forked(#[from] Forked),
+    #[error(transparent)]
+    Key(#[from] KeyError),
     /// An error of a replay, the node, the cluster or the settings.
     #[error(transparent)]
     Other(Cause),
@@ -38,6 +41,27 @@ pub enum BackupError {
 impl BackupError {
     pub fn other(cause: impl Into<Cause>) -> BackupError {
         BackupError::Other(cause.into())
+    }
+
+    /// Whether the cause is a wrong or missing key.
+    pub fn is_key(&self) -> bool {
+        is_key(self)
+    }
+}
+
+fn is_key(error: &(dyn std::error::Error + 'static)) -> bool {
+    match error.downcast_ref() {
+        Some(BackupError::Key(_)) => true,
+        Some(BackupError::Storage(cause)) => is_key(cause),
+        Some(BackupError::Io(cause)) => is_key(cause),
+        Some(BackupError::Context { cause, .. } | BackupError::Advised { cause, .. }) => {
+            is_key(&**cause)
+        }
+        Some(_) => false,
+        None => {
+            error.downcast_ref().is_some_and(storage::Error::is_key)
+                || error.downcast_ref().and_then(KeyError::of).is_some()
+        }
     }
 }
 

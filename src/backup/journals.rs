@@ -3,6 +3,7 @@
 //! Without them, a database that was not closed lacks commits, or holds half of a transaction. All
 //! work is done on a copy, because the source may be the last one that there is.
 
+use super::encryption::Keys;
 use super::error::BackupError::{self, Failed};
 use super::error::Context;
 use super::storage::Storage;
@@ -43,7 +44,11 @@ pub(crate) fn beside(path: &Path) -> Option<PathBuf> {
 }
 
 /// Works in `dir`. `None`: the file is complete as it is.
-pub(crate) fn merge_file(path: &Path, dir: &Path) -> Result<Option<Merged>, BackupError> {
+pub(crate) fn merge_file(
+    path: &Path,
+    dir: &Path,
+    keys: &Keys,
+) -> Result<Option<Merged>, BackupError> {
     // SQLite keeps its files beside the target of a link. A pipe has no such path.
     let Ok(path) = path.canonicalize() else { return Ok(None) };
     if is_interrupted(&path) {
@@ -61,10 +66,11 @@ pub(crate) fn merge_file(path: &Path, dir: &Path) -> Result<Option<Merged>, Back
         if beside(&path).is_none() {
             return Ok(None);
         }
-        let copy = Merged::copy(dir, |suffix| match File::open(with_suffix(&path, suffix)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            file => file.map(Some),
-        })?;
+        let copy =
+            Merged::copy(dir, keys, |suffix| match File::open(with_suffix(&path, suffix)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                file => file.map(Some),
+            })?;
         if versions() == before {
             return copy.merge().map(Some);
         }
@@ -77,6 +83,7 @@ pub(crate) fn merge_object(
     storage: &dyn Storage,
     name: &str,
     dir: &Path,
+    keys: &Keys,
 ) -> Result<Option<Merged>, BackupError> {
     let listed = storage.list(name, TRANSFER_TIME_MAX)?;
     let find = |suffix: &str| {
@@ -88,13 +95,14 @@ pub(crate) fn merge_object(
     let open = |suffix: &str| {
         Ok(find(suffix).map(|it| storage.get(&it.name, TRANSFER_TIME_MAX)).transpose()?)
     };
-    Merged::copy(dir, open)?.merge().map(Some)
+    Merged::copy(dir, keys, open)?.merge().map(Some)
 }
 
 impl Merged {
     /// `open` takes the suffix of a file.
     fn copy<R: Read>(
         dir: &Path,
+        keys: &Keys,
         open: impl Fn(&str) -> io::Result<Option<R>>,
     ) -> Result<Merged, BackupError> {
         let work = WorkDir::create(dir).context(dir.display())?;
@@ -102,7 +110,8 @@ impl Merged {
         for suffix in SUFFIXES {
             let copy = || {
                 let mut output = File::create(with_suffix(&path, suffix))?;
-                open(suffix)?.map_or(Ok(0), |it| io::copy(&mut unpacked_stream(it)?, &mut output))
+                let Some(input) = open(suffix)? else { return Ok(0) };
+                io::copy(&mut unpacked_stream(keys.decrypt(input)?)?, &mut output)
             };
             let kind = if suffix.is_empty() { "database" } else { suffix };
             copy()
@@ -207,13 +216,16 @@ mod tests {
             std::os::unix::fs::symlink(&path, &link).unwrap();
             let location = Location::from_text(dir.to_str().unwrap()).unwrap();
             let storage = location.open_directory(&Cancel::default()).unwrap();
-            for merged in [merge_file(&link, dir), merge_object(&*storage, "db", dir)] {
+            for merged in [
+                merge_file(&link, dir, &Keys::default()),
+                merge_object(&*storage, "db", dir, &Keys::default()),
+            ] {
                 let merged = merged.unwrap().unwrap();
                 assert_eq!((sum(&merged.path), &merged.warning), (Some(3), &None), "{mode}");
             }
             assert!(files() == before, "{mode}");
             std::fs::remove_file(beside(&path).unwrap()).unwrap();
-            assert!(merge_file(&path, dir).unwrap().is_none());
+            assert!(merge_file(&path, dir, &Keys::default()).unwrap().is_none());
             assert_ne!(sum(&path), Some(3), "{mode}: the file alone must be wrong");
         }
     }
@@ -223,10 +235,10 @@ mod tests {
         let (scratch, path) = killed("WAL");
         let wal = File::options().write(true).open(with_suffix(&path, WAL)).unwrap();
         wal.write_all_at(b"damage", 3 * 4120 + 1000).unwrap();
-        let error = merge_file(&path, scratch.dir()).err().unwrap().to_string();
+        let error = merge_file(&path, scratch.dir(), &Keys::default()).err().unwrap().to_string();
         assert!(error.contains("only 3 of its"), "{error}");
         std::fs::remove_file(with_suffix(&path, SHM)).unwrap();
-        let merged = merge_file(&path, scratch.dir()).unwrap().unwrap();
+        let merged = merge_file(&path, scratch.dir(), &Keys::default()).unwrap().unwrap();
         assert_eq!(sum(&merged.path), Some(1));
         assert!(merged.warning.unwrap().contains("from frame 4 on"));
     }

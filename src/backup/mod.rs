@@ -8,6 +8,7 @@
 //! - `age`, `access`: retention, and the check that a destination takes writes
 //! - `check`, `warnings`: find mistakes in the configuration before a start
 //! - `journals`, `wal_file`: read a SQLite file together with its `-wal` or `-journal` file
+//! - `encryption`: encrypts and decrypts backups with age
 //! - `empty_start`: remembers that `-auto-restore` has restored nothing
 //! - `work_dir`: temporary directories
 //! - `error`: why any of this has failed
@@ -19,6 +20,7 @@ pub(crate) mod age;
 pub(crate) mod check;
 pub mod continuous;
 pub(crate) mod empty_start;
+pub(crate) mod encryption;
 pub(crate) mod error;
 pub(crate) mod history;
 pub(crate) mod journals;

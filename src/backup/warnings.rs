@@ -1,5 +1,6 @@
 //! Finds settings of `-auto-backup` and `-auto-restore` that are valid, but hardly what was meant.
 
+use super::encryption::Keys;
 use super::periodic::settings::{BASE_INTERVAL, Keep, Retention, parse_keys};
 use super::storage::{Kind, Location};
 use crate::text::duration::format;
@@ -24,6 +25,7 @@ pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec
     if let (Some(text), Some(Ok(keys))) = (backup, &backup_keys) {
         let mut warnings = of_any_file(text, keys);
         warnings.extend(retention(keys));
+        warnings.extend(untested(keys));
         warnings.extend(in_data_directory(keys, data_dir));
         if let Some(Ok(restore)) = &restore_keys {
             warnings.extend(empty_after_failure(keys, restore));
@@ -73,6 +75,7 @@ fn of_any_file(text: &str, keys: &Object) -> Vec<String> {
     let mut warnings: Vec<_> = repeated(text.as_bytes()).iter().map(twice).collect();
     let times = ["interval", "lag", "base_interval", "timeout"];
     warnings.extend(times.iter().filter_map(|key| too_short(keys, key)));
+    warnings.extend(Keys::from_settings(keys).ok().and_then(|keys| keys.exposure()));
     for (key, value) in keys.get("sub").and_then(Value::as_object).into_iter().flatten() {
         if value.as_str().is_some_and(|value| value.trim() != value) {
             warnings.push(format!("{key:?} in \"sub\" begins or ends with white space"));
@@ -132,6 +135,15 @@ fn retention(keys: &Object) -> Option<String> {
             "\"keep\" ({shown}) is shorter than {key:?} ({every}): each backup deletes the one before it"
         )
     })
+}
+
+/// Continuous backups have restore tests by default, but not without a key.
+fn untested(keys: &Object) -> Option<String> {
+    let encryption = Keys::from_settings(keys).ok()?;
+    let is_default = is_set(keys, "continuous") && !keys.contains_key("verify");
+    (is_default && encryption.encrypts() && !encryption.has_identities()).then(|| {
+"there are no restore tests, because \"encrypt\" has no \"identity_file\". If that is meant, set \"verify\": false".to_owned()
+})
 }
 
 fn in_data_directory(keys: &Object, data_dir: &Path) -> Option<String> {

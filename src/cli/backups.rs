@@ -19,8 +19,8 @@ pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, &["set-aside"], "backups needs a source");
     super::command::run("backups", USAGE, options, |(options, [])| {
         match &options.wanted.history {
-            Some(id) => set_aside(&options.source, id)?,
-            None => list(&options.source)?,
+            Some(id) => set_aside(&options, id)?,
+            None => list(&options)?,
         }
         Ok(0)
     })

@@ -22,6 +22,8 @@ Usage: ferrolite restore [flags] <source> <new directory>
   -cluster ID     Which cluster, if the source has backups of several.
   -backup NAME    Which of the periodic backups.
   -history ID     Which history, if a clone of the cluster has made backups too.
+  -identity FILE  The private keys for encrypted backups, as age-keygen writes
+                  them. It replaces identity_file of the configuration file.
   -extensions-path FILES
                   The extensions of SQLite that the cluster has used, separated
                   by commas. Only needed if it has used some. If one was
@@ -41,8 +43,16 @@ Then start one node on the directory: ferrolite serve <new directory>. It is the
 first node of a new cluster. Other nodes join it with -join.
 ";
 
-const FLAGS: &[&str] =
-    &["to-time", "to-index", "cluster", "backup", "history", "extensions-path", "extensions-trust"];
+const FLAGS: &[&str] = &[
+    "to-time",
+    "to-index",
+    "cluster",
+    "backup",
+    "history",
+    "identity",
+    "extensions-path",
+    "extensions-trust",
+];
 
 pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, FLAGS, "restore needs a source and a new directory");
@@ -72,7 +82,7 @@ pub(super) fn parse<const N: usize>(
     needs: &'static str,
 ) -> Result<Option<(RestoreOptions, [String; N])>> {
     let (mut wanted, mut extensions) = (Wanted::NEWEST, ExtensionsConfig::default());
-    let mut arguments = Arguments::new(arguments);
+    let (mut arguments, mut identity) = (Arguments::new(arguments), None);
     while let Some(flag) = arguments.next_flag() {
         let (name, value) = (flag.name, arguments.value(&flag).unwrap_or_default());
         let wrong = |what: &str| format!("-{name} needs {what}, and not {value:?}");
@@ -80,6 +90,8 @@ pub(super) fn parse<const N: usize>(
             _ if flag.is_help() => return Ok(None),
             _ if !known.contains(&name) => bail!(flag.not_defined()),
             _ if extensions.take_flag(name, value) => {}
+            "identity" if value.is_empty() => bail!("-identity needs a file"),
+            "identity" => identity = Some(value.into()),
             "backup" => wanted.backup = Some(value.to_owned()),
             "history" | "set-aside" => wanted.history = Some(value.to_owned()),
             "cluster" => {
@@ -103,5 +115,5 @@ pub(super) fn parse<const N: usize>(
     }
     let (source, more) = arguments.positionals.split_first().context(needs)?;
     let more = more.to_vec().try_into().ok().context(needs)?;
-    Ok(Some((RestoreOptions { source: source.clone(), wanted, extensions }, more)))
+    Ok(Some((RestoreOptions { source: source.clone(), identity, wanted, extensions }, more)))
 }

@@ -11,7 +11,7 @@ restored as by ferrolite restore. The exit status is 1 if something is wrong.
 
 Usage: ferrolite verify [flags] <source>
 
-  -cluster ID, -backup NAME, -history ID
+  -cluster ID, -backup NAME, -history ID, -identity FILE
                   As for ferrolite restore.
   -extensions-path FILES
                   The extensions of SQLite that the cluster has used, separated
@@ -23,7 +23,8 @@ The temporary file needs space for the database. The variable TMPDIR names the
 directory for it, instead of /tmp.
 ";
 
-const FLAGS: &[&str] = &["cluster", "backup", "history", "extensions-path", "extensions-trust"];
+const FLAGS: &[&str] =
+    &["cluster", "backup", "history", "identity", "extensions-path", "extensions-trust"];
 
 pub fn run(arguments: &[String]) -> i32 {
     let options = parse(arguments, FLAGS, "verify needs a source");

@@ -54,7 +54,7 @@ pub use crate::db::load::{
     ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, has_magic, is_database,
     is_joined_database, is_joined_text, unpacked_start,
 };
-pub(crate) use crate::db::load::{file_bytes_max, is_dump, is_packed};
+pub(crate) use crate::db::load::{file_bytes_max, is_dump, is_encrypted, is_packed};
 pub use crate::db::split::statements as split_statements;
 pub use crate::db::syntax::SyntaxChecker;
 pub use admin::{AdminDone, AdminOptions, ServeAdmin};

@@ -11,12 +11,12 @@ pub use crate::backup::periodic::{RestoreSettings, objects, settings, trial};
 impl Restore {
     /// Restores periodic backups only.
     pub fn read(path: &Path) -> Result<Restore, String> {
-        Ok(Restore::new(path, |location, dir, cancel| {
+        Ok(Restore::new(path, |location, keys, dir, cancel| {
             let (storage, name) = location.open_object(cancel)?;
             let survey = Survey::take(&*storage, &name)?;
             let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);
             Ok((
-                fetch_single(&*storage, name, dir)?,
+                fetch_single(&*storage, keys, name, dir)?,
                 Origin::of(&survey.timelines),
                 Default::default(),
             ))
@@ -55,31 +55,96 @@ pub(crate) mod root {
 }
 
 pub(crate) mod continuous {
-    pub use crate::backup::continuous::destination::{
-        Destination as Place, RestoreError as Trouble,
-    };
+    use crate::backup::continuous::destination::{Destination, RestoreError};
+    use crate::backup::storage::Storage;
+    use crate::sys::cancel::Cancel;
+    use std::sync::Arc;
+
     pub use crate::backup::continuous::fingerprint::Fingerprint as Rules;
+
+    /// A destination with plain backups.
+    #[derive(Clone)]
+    pub struct Place {
+        pub storage: Arc<dyn Storage>,
+        pub cancel: Cancel,
+    }
+
+    #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+    pub enum Trouble {
+        #[error("{name}: {text}")]
+        Bad { name: String, text: String },
+        #[error("{0}")]
+        Failed(String),
+    }
+
+    impl Place {
+        pub fn read(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, Trouble> {
+            self.destination().read(name, bytes_max).map_err(Trouble::of)
+        }
+
+        pub(super) fn destination(&self) -> Destination {
+            let Place { storage, cancel } = self.clone();
+            Destination { storage, cancel, keys: Default::default() }
+        }
+    }
+
+    impl Trouble {
+        pub(super) fn of(error: RestoreError) -> Trouble {
+            match error {
+                RestoreError::Bad { name, text } => Trouble::Bad { name, text },
+                other => Trouble::Failed(other.to_string()),
+            }
+        }
+    }
 }
 
 pub(crate) mod continuous_replay {
+    use super::continuous::{Place, Trouble};
     use crate::backup::continuous::catalog::{Moment, Plan};
-    use crate::backup::continuous::destination::{Destination, RestoreError};
     use crate::backup::continuous::replay::{self, Progress, Replay};
 
     pub fn restore(
-        destination: &Destination,
+        place: &Place,
         plan: &Plan,
         moment: Moment,
         dir: &std::path::Path,
         progress: Progress<'_>,
-    ) -> Result<Replay, RestoreError> {
-        replay::run(destination, plan, moment, Default::default(), dir, progress)
+    ) -> Result<Replay, Trouble> {
+        replay::run(&place.destination(), plan, moment, Default::default(), dir, progress)
+            .map_err(Trouble::of)
     }
 }
 
 pub(crate) mod periodic {
     pub mod trial {
-        pub use crate::backup::periodic::restore_test::{Failure, Fetched, fetch, run as try_out};
+        use crate::backup::periodic::restore_test;
+        use crate::backup::storage::{Error, Storage};
+        use crate::db::LogicalHash;
+        use std::path::Path;
+        use std::time::Duration;
+
+        pub use restore_test::{Failure, Fetched};
+
+        pub fn fetch(
+            storage: &dyn Storage,
+            name: &str,
+            dir: &Path,
+            timeout: Duration,
+        ) -> Result<Fetched, Error> {
+            restore_test::fetch(storage, &Default::default(), name, dir, timeout)
+        }
+
+        pub fn try_out(
+            storage: &dyn Storage,
+            name: &str,
+            dir: &Path,
+            expected: Option<&LogicalHash>,
+            timeout: Duration,
+        ) -> Result<(), Failure> {
+            let fetched =
+                fetch(storage, name, dir, timeout).map_err(|error| Failure::of(&error))?;
+            restore_test::test(fetched, expected)
+        }
     }
 }
 

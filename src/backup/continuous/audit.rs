@@ -6,18 +6,18 @@ use super::calls::Calls;
 use super::destination::{Destination, RestoreError};
 use super::fork_detection::Watch;
 use super::name::{BaseName, SegmentName};
-use super::segment::Segment;
+use super::segment::{OBJECT_BYTES_MAX, Stored};
 use super::timeline;
 use crate::backup::lineage;
 use crate::backup::storage::{Entry, Error};
 use crate::node::NodeHandle;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::SystemTime;
 
 /// Most rounds ask for two objects only. All are listed so often that a round costs this many.
 const OBJECTS_PER_ROUND: usize = 20;
 /// Every so many rounds check for other clusters.
 const RIVALRY_ROUNDS: usize = 10;
+const RESIZED: &str = "its size has changed";
 
 /// What the leader has stored.
 pub struct Expected {
@@ -32,8 +32,8 @@ pub struct Expected {
 #[derive(Default)]
 pub struct Audit {
     rounds: usize,
-    /// The objects that were good, and when they had been stored.
-    good: BTreeMap<String, SystemTime>,
+    /// The objects that were good, as they were listed.
+    good: BTreeMap<String, Entry>,
     pub rivalry: Option<String>,
     pub watch: Watch,
 }
@@ -103,12 +103,11 @@ impl Audit {
             |name: &str, bytes: Option<u64>| -> Result<Option<&Entry>, RestoreError> {
                 match listed.get(name) {
                     Some(entry) if bytes.is_some_and(|bytes| bytes != entry.bytes) => {
-                        Err(RestoreError::bad(name, "its size has changed"))
+                        Err(RestoreError::bad(name, RESIZED))
                     }
                     Some(entry) => {
-                        good.insert(name.to_owned(), entry.modified);
-                        Ok(Some(entry)
-                            .filter(|it| *verify && self.good.get(name) != Some(&it.modified)))
+                        good.insert(name.to_owned(), entry.clone());
+                        Ok(Some(entry).filter(|it| self.good.get(name) != Some(it)))
                     }
                     // Some lists lag behind.
                     None if calls.has(name).map_err(failed)? => Ok(None),
@@ -126,7 +125,8 @@ impl Audit {
         for (number, (bytes, hash)) in description.iter().flat_map(|it| &it.parts).enumerate() {
             let name = base.page(number);
             // The restore test reads the parts as they were uploaded.
-            let is_rewritten = |entry: &Entry| completed.is_some_and(|at| entry.modified > at);
+            let is_rewritten =
+                |entry: &Entry| *verify && completed.is_some_and(|at| entry.modified > at);
             if check_object(&name, Some(*bytes))?.is_some_and(is_rewritten)
                 && hash_of(&destination.read(&name, *bytes)?) != *hash
             {
@@ -134,8 +134,19 @@ impl Audit {
             }
         }
         for (name, bytes) in segments {
-            if let Some(name) = check_object(name, Some(*bytes))?.and(SegmentName::parse(name)) {
-                Segment::fetch(destination, &name)?;
+            let Some((entry, parsed)) = check_object(name, None)?.zip(SegmentName::parse(name))
+            else {
+                continue;
+            };
+            if *verify {
+                Stored::fetch(destination, &parsed)?;
+            } else if entry.bytes != *bytes {
+                // A late upload of the same entries has other bytes, above all with encryption.
+                let object =
+                    destination.read_if_permitted(name, OBJECT_BYTES_MAX).map_err(failed)?;
+                if object.is_none_or(|object| Stored::open(&parsed, object).is_err()) {
+                    return Err(RestoreError::bad(name, RESIZED));
+                }
             }
         }
         self.good = good;

@@ -1,14 +1,18 @@
 //! Lets `-auto-restore` choose among both kinds of backup, as `ferrolite restore` does.
 
-use super::catalog::Moment;
+use super::catalog::{BadObjects, Moment};
+use super::destination::RestoreError;
 use super::inventory::{Choice, Inventory, Wanted};
 use super::recovery::recover;
+use super::segment::Segment;
+use super::single::READ_TIME_MAX;
+use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::lineage::Origin;
 use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::{Restore, fetch_single};
-use crate::backup::storage::Location;
+use crate::backup::storage::{Location, Storage};
 use crate::backup::work_dir::{self, WorkDir};
 use crate::node::epoch::Forks;
 use crate::node::open::DATABASE_FILE;
@@ -28,25 +32,50 @@ pub fn auto_restore(path: &Path) -> Result<Restore, BackupError> {
 
 /// How far the backups reach that `restore` will find. `None`: the destination does not say soon.
 pub(crate) fn last_index(restore: &Restore, cancel: &Cancel) -> Option<Index> {
-    let inventory = restore.within(LIST_TIME_MAX, cancel, Inventory::find).ok()?;
+    let find = |location: &Location, end: &Cancel| Inventory::find(location, &restore.keys, end);
+    let inventory = restore.within(LIST_TIME_MAX, cancel, find).ok()?;
     Some(inventory.origin().last_index())
 }
 
-/// Whether a restore would find one backup to take, and its warning.
+/// Whether a restore would find one backup to take and could decrypt it, and its warning.
 pub(crate) fn restorable(
     location: &Location,
+    keys: &Keys,
     cancel: &Cancel,
 ) -> Result<Option<String>, BackupError> {
-    let inventory = Inventory::find(location, cancel)?;
-    inventory.choose(&Wanted::NEWEST).map(|_| inventory.warning())
+    let inventory = Inventory::find(location, keys, cancel)?;
+    match inventory.choose(&Wanted::NEWEST)? {
+        Choice::Single(singles, single) => try_keys(&*singles.storage, &single.entry.name, keys)?,
+        Choice::Continuous(cluster, _) => {
+            let (backups, destination) =
+                (&inventory.catalog.clusters[&cluster], &inventory.destination);
+            if let Ok(plan) =
+                backups.plan(Moment::Newest, &backups.fingerprints(), &BadObjects::new())
+            {
+                try_keys(&*destination.storage, &plan.base.name.page(0), keys)?;
+                let last = plan.segments.last().map(|it| Segment::fetch(destination, &it.name));
+                if let Some(Err(RestoreError::Key(error))) = last {
+                    return Err(error.into());
+                }
+            }
+        }
+    }
+    Ok(inventory.warning())
+}
+
+/// Reads the beginning of an object. Other failures than that of the keys are for the restore.
+fn try_keys(storage: &dyn Storage, name: &str, keys: &Keys) -> Result<(), KeyError> {
+    let error = storage.get(name, READ_TIME_MAX).ok().and_then(|input| keys.decrypt(input).err());
+    error.as_ref().and_then(KeyError::of).map_or(Ok(()), |error| Err(error.within(name)))
 }
 
 fn fetch(
     location: &Location,
+    keys: &Keys,
     dir: &Path,
     cancel: &Cancel,
 ) -> Result<(Fetched, Origin, Forks), BackupError> {
-    let inventory = Inventory::find(location, cancel)?;
+    let inventory = Inventory::find(location, keys, cancel)?;
     if let Some(warning) = inventory.warning() {
         log::warn!(target: "downloader", "{warning}");
     }
@@ -62,7 +91,7 @@ fn fetch(
             work_dir::clear(dir).context(dir.display())?;
             match singles.merged(single, dir, &|line| log::warn!(target: "downloader", "{line}"))? {
                 Some(merged) => merged,
-                None => fetch_single(&*singles.storage, &single.entry.name, dir)?,
+                None => fetch_single(&*singles.storage, keys, &single.entry.name, dir)?,
             }
         }
     };

@@ -4,11 +4,15 @@
 //! because the snapshot must not be held for as long as a slow destination needs. Then the file is
 //! sent in parts, and at last a description of them: the base exists when that is there.
 //!
+//! With encryption, the file is one age stream around the compressed pages. So a part has the same
+//! bytes at every attempt, and its hash can be checked without a key.
+//!
 //! Everything is done in small steps, so that the log goes on in between.
 
 use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::name::{BaseName, EntryHash};
+use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::db::{LogicalHash, SnapshotHeader, hash};
 use crate::node::local_snapshot::LocalSnapshot;
@@ -51,12 +55,14 @@ pub struct Description {
     /// Of its last entry, and see `history::writer`. Releases before 0.3 record neither.
     pub entry: Option<EntryHash>,
     pub writer: Option<String>,
+    /// A hash of its recipients. `None`: it is not encrypted.
+    pub recipients: Option<String>,
 }
 
 impl Description {
     pub fn encode(&self) -> Vec<u8> {
         let part = |(bytes, hash): &(u64, [u8; 32])| json!([bytes, hex::encode(hash)]);
-        let content = json!({
+        let mut content = json!({
             "format": FORMAT,
             "rules": self.fingerprint.to_json(),
             "cluster": self.meta.cluster.to_string(),
@@ -69,6 +75,9 @@ impl Description {
             "entry": self.entry.map(EntryHash::text),
             "writer": self.writer,
         });
+        if let Some(recipients) = &self.recipients {
+            content["recipients"] = json!(recipients);
+        }
         let check = blake3::hash(content.to_string().as_bytes()).to_hex();
         (json!({ "base": content, "hash": check.as_str() }).to_string() + "\n").into_bytes()
     }
@@ -118,6 +127,7 @@ fn parse(content: &Value) -> Option<Description> {
         parts: content.get("parts")?.as_array()?.iter().map(part).collect::<Option<_>>()?,
         entry: content["entry"].as_str().and_then(EntryHash::parse),
         writer: content["writer"].as_str().map(str::to_owned),
+        recipients: content["recipients"].as_str().map(str::to_owned),
     })
 }
 
@@ -164,13 +174,13 @@ impl BaseSnapshot {
         Ok(Some(BaseSnapshot { snapshot, name, fingerprint, entry: None, writer: None }))
     }
 
-    /// Compresses all pages into a file in `dir`.
+    /// Compresses and encrypts all pages into a file in `dir`.
     ///
     /// # Errors
     /// The snapshot must end, or the disk is full.
-    pub fn run(self, dir: &Path) -> Result<Sending, BackupError> {
+    pub fn run(self, dir: &Path, keys: &Keys) -> Result<Sending, BackupError> {
         let BaseSnapshot { mut snapshot, name, fingerprint, entry, writer } = self;
-        let file = UnnamedFile::new(dir)?;
+        let file = keys.encrypt(UnnamedFile::new(dir)?)?;
         let mut encoder = zstd::Encoder::new(file, LEVEL)?;
         let (mut from_page, mut chunk) = (0, Vec::new());
         loop {
@@ -186,7 +196,7 @@ impl BaseSnapshot {
                 encoder.write_all(step).and_then(|()| encoder.flush())?;
             }
         }
-        let UnnamedFile { file, bytes, .. } = encoder.finish()?;
+        let UnnamedFile { file, bytes, .. } = encoder.finish()?.finish()?;
         let content = snapshot.source.content(&|| snapshot.check().is_ok());
         let Some(content) = content? else {
             snapshot.check()?;
@@ -194,8 +204,9 @@ impl BaseSnapshot {
         };
         let meta = snapshot.source.meta().clone();
         let checksum = snapshot.source.checksum().expect("all pages were read");
+        let (parts, recipients) = (Vec::new(), keys.label().map(str::to_owned));
         let description =
-            Description { fingerprint, meta, checksum, content, parts: Vec::new(), entry, writer };
+            Description { fingerprint, meta, checksum, content, parts, entry, writer, recipients };
         Ok(Sending { name, file, bytes, sent: 0, description })
     }
 }
@@ -249,10 +260,8 @@ pub fn read_pages(
     mut take: impl FnMut(&[u8]) -> Result<(), RestoreError>,
 ) -> Result<(), RestoreError> {
     let parts = Parts { destination, name, parts: &description.parts, number: 0, now: None };
-    let failed = |error: io::Error| {
-        error.downcast().unwrap_or_else(|error| RestoreError::bad(&name.text(), error))
-    };
-    let mut input = zstd::Decoder::new(parts).map_err(failed)?;
+    let failed = |error| RestoreError::unreadable(&name.text(), error);
+    let mut input = destination.keys.decrypt(parts).and_then(zstd::Decoder::new).map_err(failed)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match input.read(&mut chunk).map_err(failed)? {

@@ -1,5 +1,6 @@
 //! Reads objects for a restore. A destination that does not answer is asked again for a while.
 
+use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError;
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::db::Fatal;
@@ -20,6 +21,9 @@ pub enum RestoreError {
     /// An object is missing or damaged. Perhaps it can be done without it.
     #[error("{name}: {text}")]
     Bad { name: String, text: String },
+    /// An object is encrypted, and the keys do not open it. No other object is tried instead.
+    #[error(transparent)]
+    Key(KeyError),
     /// Anything else, for people.
     #[error("{0}")]
     Failed(String),
@@ -29,11 +33,22 @@ impl RestoreError {
     pub(super) fn bad(name: &str, why: impl fmt::Display) -> RestoreError {
         RestoreError::Bad { name: name.to_owned(), text: why.to_string() }
     }
+
+    /// An error while the content of the object `name` was decrypted or decompressed.
+    pub(super) fn unreadable(name: &str, error: io::Error) -> RestoreError {
+        match KeyError::of(&error) {
+            Some(error) => RestoreError::Key(error.within(name)),
+            None => error.downcast().unwrap_or_else(|error| RestoreError::bad(name, error)),
+        }
+    }
 }
 
 impl From<RestoreError> for BackupError {
     fn from(error: RestoreError) -> BackupError {
-        BackupError::other(error)
+        match error {
+            RestoreError::Key(error) => BackupError::Key(error),
+            error => BackupError::other(error),
+        }
     }
 }
 
@@ -45,11 +60,12 @@ pub(super) fn on_disk(error: io::Error) -> RestoreError {
     RestoreError::Failed(format!("the disk refuses: {error}"))
 }
 
-/// A storage with continuous backups, and the signal that cancels reads from it.
+/// A storage with continuous backups, the signal that cancels reads from it, and its keys.
 #[derive(Clone)]
 pub struct Destination {
     pub storage: Arc<dyn Storage>,
     pub cancel: Cancel,
+    pub keys: Keys,
 }
 
 impl Destination {

@@ -7,12 +7,12 @@ use super::base::{DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{self, Backups, Base};
 use super::destination::{Destination, RestoreError};
 use super::name::{BaseName, SegmentName, parse_rival};
-use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
+use super::segment::{OBJECT_BYTES_MAX, Stored, Tag, tag, time_after};
 use crate::backup::age::unix_us;
 use crate::backup::history::{self, Mark, Summary, Trail};
 use crate::backup::storage::{Entry, Error, ErrorKind};
 use raft::{ClusterId, Index, LogId};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
@@ -216,25 +216,31 @@ fn compare<'a>(
     object: Object<'_>,
     with: &SegmentName,
 ) -> Result<Fit<'a>, Error> {
-    let known = entries(destination, with)?;
+    let Entries { marks: known, tags } = entries(destination, with)?;
     let mut trail = Trail::default();
     known.iter().for_each(|(mark, _)| trail.add(*mark));
     let (mut last, time_us) = object.end();
-    let mut others = Vec::new();
+    let mut others = Entries::default();
     match object {
         Object::Base(base) => {
             last.hash = description(destination, &base.name)?.and_then(|it| it.entry)
         }
         Object::Segment(segment) => others = entries(destination, &segment.name)?,
     }
-    if trail.contradicts(last) || others.iter().any(|(mark, _)| trail.contradicts(*mark)) {
+    let differs = |(index, tag): (&Index, &Tag)| tags.get(index).is_some_and(|it| it != tag);
+    if trail.contradicts(last)
+        || others.marks.iter().any(|(mark, _)| trail.contradicts(*mark))
+        || others.tags.iter().any(differs)
+    {
         return Ok(Fit::No);
     }
     // A base of an earlier release has no hash. Its time may differ after a clock was set back.
     let is_same = |(mark, at_us): &(Mark, i64)| {
         mark.id == last.id && if last.hash.is_some() { *mark == last } else { *at_us == time_us }
     };
-    Ok(if known.iter().any(is_same) { Fit::Yes } else { Fit::Maybe })
+    let has_same_tag =
+        tags.contains_key(&last.id.index) && others.tags.contains_key(&last.id.index);
+    Ok(if has_same_tag || known.iter().any(is_same) { Fit::Yes } else { Fit::Maybe })
 }
 
 /// `None`: it is missing or may not be read. A restore that needs it says so.
@@ -243,7 +249,7 @@ fn read(destination: &Destination, name: &str, bytes_max: u64) -> Result<Option<
         match destination.read(name, bytes_max) {
             Ok(object) => Ok(Some(object)),
             Err(RestoreError::Bad { .. }) => Ok(None),
-            Err(RestoreError::Failed(text)) => Err(Error::new(ErrorKind::Temporary, text)),
+            Err(error) => Err(Error::new(ErrorKind::Temporary, error)),
         }
     })
 }
@@ -257,21 +263,39 @@ pub fn description(
     Ok(object.and_then(|object| Description::decode(name, &object).ok()))
 }
 
-fn segment(destination: &Destination, name: &SegmentName) -> Result<Option<Segment>, Error> {
+fn segment<'a>(
+    destination: &Destination,
+    name: &'a SegmentName,
+) -> Result<Option<Stored<'a>>, Error> {
     let object = read(destination, &name.text(), OBJECT_BYTES_MAX)?;
-    Ok(object.and_then(|object| Segment::open(name, object).ok()))
+    Ok(object.and_then(|object| Stored::open(name, object).ok()))
 }
 
-/// The entries of a segment and the one before them, each with the time of the log.
-fn entries(destination: &Destination, name: &SegmentName) -> Result<Vec<(Mark, i64)>, Error> {
-    let Some(segment) = segment(destination, name)? else { return Ok(Vec::new()) };
+/// What is known of the entries of a segment.
+#[derive(Default)]
+struct Entries {
+    /// With the one before them, and each with the time of the log. Without the key of an
+    /// encrypted segment, only the ends are known.
+    marks: Vec<(Mark, i64)>,
+    tags: BTreeMap<Index, Tag>,
+}
+
+fn entries(destination: &Destination, name: &SegmentName) -> Result<Entries, Error> {
+    let Some(segment) = segment(destination, name)? else { return Ok(Entries::default()) };
     let mut time_us = name.from_us;
-    let mut all = vec![(Mark { id: name.before, hash: segment.head.before_hash }, time_us)];
-    for entry in segment.entries().into_iter().flatten().flatten() {
-        time_us = time_after(time_us, &entry);
-        all.push((Mark::of(&entry), time_us));
+    let mut marks = vec![(Mark { id: name.before, hash: segment.before_hash() }, time_us)];
+    let mut tags: BTreeMap<_, _> = (name.first().0..).map(Index).zip(segment.tags()).collect();
+    match segment.decrypt(&destination.keys) {
+        Ok(segment) => {
+            for entry in segment.entries().into_iter().flatten().flatten() {
+                time_us = time_after(time_us, &entry);
+                marks.push((Mark::of(&entry), time_us));
+                tags.insert(entry.id.index, tag(&entry));
+            }
+        }
+        Err(_) => marks.push((name.mark(), name.to_us)),
     }
-    Ok(all)
+    Ok(Entries { marks, tags })
 }
 
 /// `holders`: how many histories have each object.
@@ -298,7 +322,7 @@ fn describe(
             last.hash = it.entry;
             it.writer
         }),
-        Object::Segment(it) => segment(destination, &it.name)?.and_then(|it| it.head.writer),
+        Object::Segment(it) => segment(destination, &it.name)?.and_then(|it| it.writer()),
     };
     // A base may follow a segment with the same last entry, and the id must not change with it.
     let first = line.objects.iter().filter(|it| holders[&it.name()] == 1);

@@ -7,6 +7,7 @@ use super::name::{BASES, LOG, PAGES, parse_cluster};
 use super::single::{self, Singles};
 use super::table::{self, Part};
 use super::timeline;
+use crate::backup::encryption::{Keys, marker};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
@@ -63,9 +64,13 @@ pub struct Inventory {
 impl Inventory {
     /// # Errors
     /// There are no backups, or the destination cannot be asked.
-    pub fn find(location: &Location, cancel: &Cancel) -> Result<Inventory, BackupError> {
+    pub fn find(
+        location: &Location,
+        keys: &Keys,
+        cancel: &Cancel,
+    ) -> Result<Inventory, BackupError> {
         let storage = location.open_directory(cancel)?;
-        let destination = Destination { storage, cancel: cancel.clone() };
+        let destination = Destination { storage, cancel: cancel.clone(), keys: keys.clone() };
         // A file is no directory, and credentials may reach one kind only. But a failure that
         // passes must not hide the kind with the newer data.
         let (catalog, unread) = match Catalog::read(&*destination.storage) {
@@ -74,7 +79,7 @@ impl Inventory {
             Ok(catalog) => (catalog, None),
         };
         let is_continuous = !catalog.clusters.is_empty();
-        let (singles, unasked) = match Singles::find(location, cancel) {
+        let (singles, unasked) = match Singles::find(location, keys, cancel) {
             Err(error) if error.may_pass() => return Err(error.into()),
             Err(error) => (None, location.directory_and_name().is_ok().then_some(error)),
             Ok(singles) if is_continuous && singles.survey.unlisted.is_some() => (None, None),
@@ -91,7 +96,8 @@ impl Inventory {
             _ if singles.is_some() => periodic.to_vec(),
             Some(error) => return Err(error.into()),
             None => {
-                let found = destination.storage.list("", LIST_TIME_MAX)?;
+                let mut found = destination.storage.list("", LIST_TIME_MAX)?;
+                found.retain(|entry| !entry.name.ends_with(marker::NAME));
                 return Err(no_backups(
                     location,
                     single::instead_of_backups(location, &found),

@@ -1,12 +1,12 @@
 //! Prints what can be restored, for `ferrolite backups`.
 
 use super::inventory::{Choice, Wanted};
-use super::restore::find;
+use super::restore::{RestoreOptions, find};
 use crate::backup::error::BackupError;
 use crate::config::command_line::say;
 
-pub fn list(source: &str) -> Result<(), BackupError> {
-    let inventory = find(source)?;
+pub fn list(options: &RestoreOptions) -> Result<(), BackupError> {
+    let inventory = find(options)?;
     say(inventory.table());
     let has_singles = inventory.singles.is_some();
     inventory.fork_lists().for_each(say);

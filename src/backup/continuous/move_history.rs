@@ -4,7 +4,7 @@
 use super::forks::Fork;
 use super::inventory::Picked;
 use super::name::BaseName;
-use super::restore::find;
+use super::restore::{RestoreOptions, find};
 use super::single::{READ_TIME_MAX, Singles};
 use super::timeline;
 use crate::backup::error::BackupError;
@@ -15,8 +15,8 @@ use crate::backup::storage::{Error, Metadata, Storage};
 use crate::config::command_line::say;
 use raft::ClusterId;
 
-pub fn set_aside(location: &str, id: &str) -> Result<(), BackupError> {
-    let (inventory, prefix) = (find(location)?, set_aside_prefix(id));
+pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> {
+    let (inventory, prefix) = (find(options)?, set_aside_prefix(id));
     let moved = match inventory.history(id)? {
         Picked::Continuous(cluster, fork) => {
             move_continuous(&*inventory.destination.storage, cluster, fork, &prefix)

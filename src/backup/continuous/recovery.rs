@@ -9,10 +9,9 @@ use super::inventory::{Choice, Inventory};
 use super::name::{BaseName, PAGES};
 use super::progress::Meter;
 use super::replay::{self, Replay};
-use super::single::READ_TIME_MAX;
+use super::single::{READ_TIME_MAX, Singles};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
-use crate::backup::storage::Storage;
 use crate::db::LogicalHash;
 use crate::db::load::unpacked_stream;
 use crate::node::database::Database;
@@ -50,7 +49,7 @@ pub fn of_choice(
             report(&format!("Restoring the backup {name} ({})", friendly(single.entry.bytes)));
             let file = match singles.merged(single, dir, report)? {
                 Some(merged) => merged.file,
-                None => unpack(&*singles.storage, name, dir).context(name)?,
+                None => unpack(singles, name, dir).context(name)?,
             };
             let database = of_file(file, dir)?;
             Ok(Recovered { database, what: name.clone(), difference: None })
@@ -68,10 +67,11 @@ pub fn of_choice(
     }
 }
 
-/// Writes the object to a file, without its compression.
-fn unpack(storage: &dyn Storage, name: &str, dir: &Path) -> io::Result<File> {
+/// Writes the object to a file, decrypted and decompressed.
+fn unpack(singles: &Singles, name: &str, dir: &Path) -> io::Result<File> {
     let mut file = disk::unnamed_file(dir)?;
-    io::copy(&mut unpacked_stream(storage.get(name, READ_TIME_MAX)?)?, &mut file)?;
+    let content = singles.keys.decrypt(singles.storage.get(name, READ_TIME_MAX)?)?;
+    io::copy(&mut unpacked_stream(content)?, &mut file)?;
     Ok(file)
 }
 

@@ -9,7 +9,7 @@ use super::catalog::{Moment, Plan};
 use super::checks::{Checks, foreign_engine};
 use super::destination::{Destination, RestoreError, fatal, on_disk};
 use super::name::EntryHash;
-use super::segment::{OBJECT_BYTES_MAX, Segment, time_after};
+use super::segment::{OBJECT_BYTES_MAX, Segment, Stored, time_after};
 use crate::command::{Action, Command, codec};
 use crate::db::applying::Applying;
 use crate::db::{Item, LogicalHash, SnapshotWriter, Supervised, Writer, WriterOptions};
@@ -62,7 +62,7 @@ pub(crate) fn run(
     for segment in &plan.segments {
         let object = destination.read(&segment.name.text(), OBJECT_BYTES_MAX)?;
         progress(object.len() as u64);
-        let segment = Segment::open(&segment.name, object)?;
+        let segment = Stored::open(&segment.name, object)?.decrypt(&destination.keys)?;
         applying.decided(segment.head.cancelled.iter().copied());
         replay.checks.expect(&segment.head.digests);
         replay.set_foreign_keys(segment.head.fingerprint.foreign_keys)?;

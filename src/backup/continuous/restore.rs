@@ -4,7 +4,9 @@
 use super::data_dir::Target;
 use super::inventory::{Inventory, Wanted};
 use super::recovery::{self, Recovered};
+use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
+use crate::backup::periodic::settings::read_keys;
 use crate::backup::storage::Location;
 use crate::backup::warnings;
 use crate::config::ExtensionsConfig;
@@ -17,31 +19,45 @@ use std::path::{Path, PathBuf};
 /// Which state is to be restored, and what that needs.
 pub struct RestoreOptions {
     pub source: String,
+    /// Replaces the identity file of a configuration file.
+    pub identity: Option<PathBuf>,
     pub wanted: Wanted,
     pub extensions: ExtensionsConfig,
 }
 
-pub(super) fn find(source: &str) -> Result<Inventory, BackupError> {
+pub(super) fn find(options: &RestoreOptions) -> Result<Inventory, BackupError> {
+    let source = &options.source;
     let location = Location::from_text(source).map_err(BackupError::other)?;
     let warnings = match source.ends_with(".json") {
         true => warnings::of_destination(Path::new(source)),
         false => location.unused_credentials(),
     };
     warnings.iter().for_each(|warning| say(format_args!("Attention: {warning}.")));
-    let inventory = Inventory::find(&location, &Cancel::default())?;
+    let keys = match &options.identity {
+        Some(path) => Keys::of_identity_file(path)?,
+        None if source.ends_with(".json") && Path::new(source).is_file() => {
+            read_keys("configuration", Path::new(source)).map_err(BackupError::other)?
+        }
+        None => Keys::default(),
+    };
+    let inventory = Inventory::find(&location, &keys, &Cancel::default())?;
     inventory.warning().into_iter().for_each(say);
     Ok(inventory)
 }
 
 pub fn restore(options: &RestoreOptions, path: &Path) -> Result<(), BackupError> {
-    let inventory = find(&options.source)?;
+    let inventory = find(options)?;
     let choice = inventory.choose(&options.wanted).advise("\nNothing was restored.")?;
     let target = Target::create(path)?;
     keep_temporary_files_in(path);
     let dir = target.work_dir();
     load_extensions(options, &dir)?;
-    let Recovered { database, what, difference } =
-        recovery::of_choice(&inventory, &choice, options.wanted.moment, &dir, &|line| say(line))?;
+    let recovered =
+        recovery::of_choice(&inventory, &choice, options.wanted.moment, &dir, &|line| say(line));
+    let Recovered { database, what, difference } = match recovered {
+        Err(error) if error.is_key() => Err(error).advise("\nNothing was restored."),
+        recovered => recovered,
+    }?;
     let fork = inventory.fork_point(&choice, database.applied().id.index);
     target.finish(database, &inventory.origin(), fork)?;
     say(format_args!("Restored: {what}"));

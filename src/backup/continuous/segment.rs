@@ -7,14 +7,22 @@
 //! ```
 //!
 //! Integers are little-endian.
+//!
+//! An encrypted segment (format 2) has the same frame, so it can be checked without a key. Its head
+//! holds only what is needed to order backups and to tell histories apart. In place of the entries,
+//! it has a whole plain segment as an age stream, because result digests tell about the data.
 
 use super::base::{DAMAGED, NEWER_FORMAT, PART_BYTES};
 use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::name::{EntryHash, SegmentName, kind_byte};
+use crate::backup::encryption::Keys;
+use crate::backup::error::BackupError;
 use crate::backup::schedule::CLOCK_SET_US;
-use crate::command::{Decision, Ending, StatementId, codec};
+use crate::command::{Action, Decision, Ending, StatementId, codec};
+use crate::db::Item;
 use crate::db::digest::Mark;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};
@@ -22,8 +30,12 @@ use std::io::{self, Read, Write};
 /// No object is larger: it holds a single entry that is larger than a usual object.
 pub const OBJECT_BYTES_MAX: u64 = raft::wal::PAYLOAD_BYTES_MAX + 2 * PART_BYTES as u64;
 const FORMAT: u64 = 1;
+const ENCRYPTED_FORMAT: u64 = 2;
+const UNREADABLE: &str = "its head cannot be read";
 const LEVEL: i32 = 3;
 const CHECK_BYTES: usize = 32;
+/// Enough for a few recipients.
+const AGE_HEADER_BYTES: usize = 8 * 1024;
 /// Smaller steps back are differences between the clocks of leaders.
 const SET_BACK_US: i64 = 60 * 1_000_000;
 
@@ -89,10 +101,47 @@ impl Builder {
         });
         let mut object = (line.to_string() + "\n").into_bytes();
         object.append(&mut self.encoder.finish()?);
-        let check = blake3::hash(&object);
-        object.extend_from_slice(check.as_bytes());
-        Ok(object)
+        Ok(with_check(object))
     }
+}
+
+fn with_check(mut object: Vec<u8>) -> Vec<u8> {
+    let check = blake3::hash(&object);
+    object.extend_from_slice(check.as_bytes());
+    object
+}
+
+/// Tells the entries of two histories apart by their term and their microsecond. Unlike a hash, it
+/// confirms no guess at their content.
+pub type Tag = [u8; 2];
+
+pub fn tag(entry: &Entry) -> Tag {
+    let time_us = codec::unix_time_us(&entry.payload).filter(|_| entry.kind == EntryKind::Command);
+    (time_us.unwrap_or(0) as u16 ^ entry.id.term.0 as u16).to_le_bytes()
+}
+
+/// What is stored of a plain segment.
+pub fn encrypted(name: &SegmentName, object: Vec<u8>, keys: &Keys) -> Result<Vec<u8>, BackupError> {
+    if !keys.encrypts() {
+        return Ok(object);
+    }
+    let plain = Segment::open(name, object)?;
+    let tags = plain.entries()?.map(|entry| entry.map(|entry| tag(&entry)));
+    let tags = tags.collect::<Result<Vec<_>, _>>()?;
+    let line = json!({
+        "format": ENCRYPTED_FORMAT,
+        "name": name.text(),
+        "before_hash": plain.head.before_hash.map(EntryHash::text),
+        "writer": plain.head.writer,
+        "last_write": plain.last_write()?.0,
+        "tags": BASE64_STANDARD.encode(tags.as_flattened()),
+    });
+    let mut object = (line.to_string() + "\n").into_bytes();
+    // Growing by doubling would take twice the memory. age adds 16 bytes to each 64 KiB.
+    object.reserve(plain.object.len() + plain.object.len() / 1024 + AGE_HEADER_BYTES);
+    let mut output = keys.encrypt(object)?;
+    output.write_all(&plain.object)?;
+    Ok(with_check(output.finish()?))
 }
 
 /// The time of the log, when it was `before` and this entry follows: the highest entry time since
@@ -107,7 +156,81 @@ pub fn time_after(before: i64, entry: &Entry) -> i64 {
     }
 }
 
-/// An object that was read and has arrived as it was written.
+/// An object that was read and has arrived as it was written. It may be encrypted.
+pub struct Stored<'a> {
+    name: &'a SegmentName,
+    head: Value,
+    object: Vec<u8>,
+    content_at: usize,
+}
+
+impl<'a> Stored<'a> {
+    pub fn fetch(
+        destination: &Destination,
+        name: &'a SegmentName,
+    ) -> Result<Stored<'a>, RestoreError> {
+        Stored::open(name, destination.read(&name.text(), OBJECT_BYTES_MAX)?)
+    }
+
+    pub fn open(name: &'a SegmentName, object: Vec<u8>) -> Result<Stored<'a>, RestoreError> {
+        let bad = |text: &str| RestoreError::bad(&name.text(), text);
+        let (content, check) =
+            object.split_last_chunk::<CHECK_BYTES>().ok_or_else(|| bad("it is cut off"))?;
+        if blake3::hash(content).as_bytes() != check {
+            return Err(bad(DAMAGED));
+        }
+        let end = memchr::memchr(b'\n', content).ok_or_else(|| bad("it has no head"))?;
+        let head: Value = serde_json::from_slice(&content[..end]).map_err(|_| bad(UNREADABLE))?;
+        if head["format"] != FORMAT && head["format"] != ENCRYPTED_FORMAT {
+            return Err(bad(NEWER_FORMAT));
+        }
+        match head["name"].as_str().and_then(SegmentName::parse).ok_or_else(|| bad(UNREADABLE))? {
+            written if written == *name => Ok(Stored { name, head, object, content_at: end + 1 }),
+            written => Err(bad(&format!("it was written as {}", written.text()))),
+        }
+    }
+
+    pub fn writer(&self) -> Option<String> {
+        self.head["writer"].as_str().map(str::to_owned)
+    }
+
+    pub fn before_hash(&self) -> Option<EntryHash> {
+        self.head["before_hash"].as_str().and_then(EntryHash::parse)
+    }
+
+    /// One for each entry. Only an encrypted segment has them.
+    pub fn tags(&self) -> Vec<Tag> {
+        let bytes = self.head["tags"].as_str().and_then(|it| BASE64_STANDARD.decode(it).ok());
+        bytes.unwrap_or_default().as_chunks().0.to_vec()
+    }
+
+    /// See [`Segment::last_write`]. It needs no key.
+    pub fn last_write(self) -> Result<Index, RestoreError> {
+        match self.head["last_write"].as_u64() {
+            Some(index) => Ok(Index(index)),
+            None => self.plain()?.last_write(),
+        }
+    }
+
+    pub fn decrypt(self, keys: &Keys) -> Result<Segment, RestoreError> {
+        if self.head["format"] == FORMAT {
+            return self.plain();
+        }
+        let content = &self.object[self.content_at..self.object.len() - CHECK_BYTES];
+        let mut plain = Vec::with_capacity(content.len());
+        let read = keys.decrypt(content).and_then(|mut input| input.read_to_end(&mut plain));
+        read.map_err(|error| RestoreError::unreadable(&self.name.text(), error))?;
+        Segment::open(self.name, plain)
+    }
+
+    fn plain(self) -> Result<Segment, RestoreError> {
+        let head = parse_head(&self.head).filter(|_| self.head["format"] == FORMAT);
+        let head = head.ok_or_else(|| RestoreError::bad(&self.name.text(), UNREADABLE))?;
+        Ok(Segment { head, object: self.object, entries_at: self.content_at })
+    }
+}
+
+/// A segment whose entries can be read.
 pub struct Segment {
     pub head: Head,
     object: Vec<u8>,
@@ -116,27 +239,19 @@ pub struct Segment {
 
 impl Segment {
     pub fn fetch(destination: &Destination, name: &SegmentName) -> Result<Segment, RestoreError> {
-        Segment::open(name, destination.read(&name.text(), OBJECT_BYTES_MAX)?)
+        Stored::fetch(destination, name)?.decrypt(&destination.keys)
     }
 
+    /// Takes a plain object.
     pub fn open(name: &SegmentName, object: Vec<u8>) -> Result<Segment, RestoreError> {
-        let bad = |text: &str| RestoreError::bad(&name.text(), text);
-        let (content, check) =
-            object.split_last_chunk::<CHECK_BYTES>().ok_or_else(|| bad("it is cut off"))?;
-        if blake3::hash(content).as_bytes() != check {
-            return Err(bad(DAMAGED));
-        }
-        let end = memchr::memchr(b'\n', content).ok_or_else(|| bad("it has no head"))?;
-        let unreadable = || bad("its head cannot be read");
-        let head: Value = serde_json::from_slice(&content[..end]).map_err(|_| unreadable())?;
-        if head["format"] != FORMAT {
-            return Err(bad(NEWER_FORMAT));
-        }
-        let head = parse_head(&head).ok_or_else(unreadable)?;
-        if head.name != *name {
-            return Err(bad(&format!("it was written as {}", head.name.text())));
-        }
-        Ok(Segment { head, object, entries_at: end + 1 })
+        Stored::open(name, object)?.plain()
+    }
+
+    /// The last entry that may change the data; 0 if there is none.
+    fn last_write(&self) -> Result<Index, RestoreError> {
+        self.entries()?.try_fold(Index(0), |last, entry| {
+            entry.map(|entry| if may_write(&entry) { entry.id.index } else { last })
+        })
     }
 
     /// The entries in order. The last item is an error if there are not exactly those that the head
@@ -148,6 +263,11 @@ impl Segment {
             .map_err(|error| RestoreError::bad(&self.head.name.text(), error))?;
         Ok(Entries { input, next: self.head.name.first(), name: &self.head.name, is_over: false })
     }
+}
+
+fn may_write(entry: &Entry) -> bool {
+    let Ok(item) = Item::decode(entry) else { return true };
+    item.has_sql() || item.command().is_some_and(|it| matches!(it.action, Action::LoadCommit(_)))
 }
 
 fn parse_head(head: &Value) -> Option<Head> {

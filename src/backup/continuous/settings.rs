@@ -1,5 +1,6 @@
 //! The settings of continuous backups, in the configuration file of `-auto-backup`.
 
+use crate::backup::encryption;
 use crate::backup::periodic::settings::{
     BASE_INTERVAL, CONTINUOUS_KEYS, Keep, Retention, parse_keys, read_file, refuse_unknown,
 };
@@ -13,7 +14,7 @@ const LAG: Duration = Duration::from_secs(10);
 const LAG_MIN: Duration = Duration::from_millis(100);
 
 /// Where continuous backups go, how often, and how long they are kept.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Settings {
     /// Everything lies below it.
     pub location: Location,
@@ -25,6 +26,7 @@ pub struct Settings {
     pub keep: Option<Duration>,
     /// Fetch each base backup again and test it.
     pub verify: bool,
+    pub keys: encryption::Keys,
 }
 
 #[derive(Deserialize)]
@@ -56,11 +58,14 @@ impl Settings {
             Keep::Younger(time) => Ok(time),
             Keep::Newest(_) => Err(r#"with "continuous", "keep" must be a time such as "30d""#),
         });
+        let encryption = encryption::Keys::for_backups(&keys, verify)?;
+        let can_verify = !encryption.encrypts() || encryption.has_identities();
         Ok(Some(Settings {
             location: Location::from_keys(&keys)?,
             lag,
             base_interval: base_interval.map_or(BASE_INTERVAL, |time| time.0),
-            verify: verify || !keys.contains_key("verify"),
+            verify: verify || !keys.contains_key("verify") && can_verify,
+            keys: encryption,
             keep: keep.transpose().map_err(SettingsError::invalid)?,
         }))
     }
@@ -78,7 +83,7 @@ mod tests {
 
     #[test]
     fn only_continuous_is_needed() {
-        assert_eq!(parse(r#""interval": "5m""#), Ok(None));
+        assert!(parse(r#""interval": "5m""#).expect("it is valid").is_none());
         let least = parse(r#""continuous": true"#).expect("it is valid").expect("it is wanted");
         assert_eq!((least.lag, least.base_interval, least.keep), (LAG, BASE_INTERVAL, None));
         assert!(least.verify);
@@ -92,6 +97,7 @@ mod tests {
             r#""continuous": true, "lag": "often""#,
             r#""continuous": true, "lag": "1ms""#,
             r#""continuous": true, "keep": 14"#,
+            r#""continuous": true, "encrypt": {}"#,
             r#""continuous": true, "interval": "5m""#,
         ] {
             assert!(parse(wrong).is_err(), "{wrong}");

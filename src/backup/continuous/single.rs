@@ -1,6 +1,7 @@
 //! Single backups, as `-auto-backup` makes them without `continuous`, for the commands.
 
 use super::table;
+use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::journals;
 use crate::backup::lineage::Timeline;
@@ -28,11 +29,14 @@ pub enum Verdict {
     Readable,
     /// What is wrong.
     Bad(String),
+    /// Why it cannot be decrypted.
+    Locked(String),
 }
 
 /// The object that a location names, and those that have a time before this name.
 pub struct Singles {
     pub storage: Arc<dyn Storage>,
+    pub keys: Keys,
     name: String,
     /// The location, unless it is in a bucket.
     path: Option<PathBuf>,
@@ -40,10 +44,16 @@ pub struct Singles {
 }
 
 impl Singles {
-    pub fn find(location: &Location, cancel: &Cancel) -> Result<Singles, Error> {
+    pub fn find(location: &Location, keys: &Keys, cancel: &Cancel) -> Result<Singles, Error> {
         let (storage, name) = location.open_object(cancel)?;
         let path = (location.kind() == Kind::File).then(|| location.to_string().into());
-        Ok(Singles { survey: Survey::take(&*storage, &name)?, storage, name, path })
+        Ok(Singles {
+            survey: Survey::take(&*storage, &name)?,
+            storage,
+            keys: keys.clone(),
+            name,
+            path,
+        })
     }
 
     /// The database with its `-wal` or `-journal` file, as one file in `dir`. `None`: it has none.
@@ -57,9 +67,9 @@ impl Singles {
         let merged = match &self.path {
             // A node has made it, in one file. What lies beside it belongs to an earlier one.
             _ if single.id.is_some() => Ok(None),
-            Some(path) => journals::merge_file(&path.with_file_name(name), dir),
+            Some(path) => journals::merge_file(&path.with_file_name(name), dir, &self.keys),
             None if self.survey.unlisted.is_some() => Ok(None),
-            None => journals::merge_object(&*self.storage, name, dir),
+            None => journals::merge_object(&*self.storage, name, dir, &self.keys),
         };
         let Some(merged) = merged.context(name)? else { return Ok(None) };
         merged.warning.as_deref().into_iter().for_each(warn);
@@ -95,6 +105,7 @@ impl Singles {
                 Some(Verdict::Good) => "yes",
                 Some(Verdict::Readable) => "readable",
                 Some(Verdict::Bad(_)) => "damaged",
+                Some(Verdict::Locked(_)) => "no key",
             };
             [
                 single.entry.name.clone(),
@@ -111,16 +122,20 @@ impl Singles {
         let verify = |single @ Single { entry, metadata, .. }: &Single| {
             let content = objects::content(metadata);
             let (dir, limit) = (std::env::temp_dir(), READ_TIME_MAX);
+            let fetch =
+                || restore_test::fetch(&*self.storage, &self.keys, &entry.name, &dir, limit);
             let tested = match self.merged(single, &dir, &|_| {})? {
                 Some(merged) => restore_test::test(merged, None),
-                None => {
-                    restore_test::run(&*self.storage, &entry.name, &dir, content.as_ref(), limit)
-                }
+                None => restore_test::test(fetch()?, content.as_ref()),
             };
-            tested.map_err(|failure| failure.text)?;
+            tested.map_err(|failure| BackupError::Failed(failure.text))?;
             Ok(if content.is_some() { Verdict::Good } else { Verdict::Readable })
         };
-        self.survey.backups.iter().map(|entry| verify(entry).unwrap_or_else(Verdict::Bad)).collect()
+        let failed = |error: BackupError| match error.is_key() {
+            true => Verdict::Locked(error.into()),
+            false => Verdict::Bad(error.into()),
+        };
+        self.survey.backups.iter().map(|entry| verify(entry).unwrap_or_else(failed)).collect()
     }
 }
 

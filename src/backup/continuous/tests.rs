@@ -14,8 +14,9 @@ use super::forks;
 use super::name::{EntryHash, SegmentName};
 use super::replay::{self, Replay};
 use super::restore_test::{self, User};
-use super::segment::{Builder, Head, time_after};
+use super::segment::{Builder, Head, encrypted, time_after};
 use super::testing::{Scratch, command, entry, id};
+use crate::backup::encryption::tests::keys;
 use crate::backup::storage::{Location, Metadata, Storage};
 use crate::command::{Action, LoadChunk, LoadCommit};
 use crate::db::sqlite::{Access, Connection};
@@ -150,7 +151,11 @@ impl Replica {
 fn destination(dir: &Path) -> Destination {
     let cancel = Cancel::default();
     let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
-    Destination { storage: location.open_directory(&cancel).expect("a directory"), cancel }
+    Destination {
+        storage: location.open_directory(&cancel).expect("a directory"),
+        cancel,
+        keys: Default::default(),
+    }
 }
 
 fn put(storage: &Arc<dyn Storage>, name: &str, mut bytes: &[u8]) {
@@ -191,7 +196,8 @@ fn send(
         skipped,
         writer: None,
     };
-    put(&destination.storage, &name.text(), &builder.finish(&head).expect("memory"));
+    let object = encrypted(&name, builder.finish(&head).expect("memory"), &destination.keys);
+    put(&destination.storage, &name.text(), &object.expect("memory"));
     name
 }
 
@@ -200,7 +206,8 @@ fn send_base(destination: &Destination, replica: &Replica) -> super::name::BaseN
     let snapshot = BaseSnapshot::begin(snapshot, &fingerprint())
         .expect("random numbers")
         .expect("no half entry");
-    let mut sending = snapshot.run(replica.scratch.dir()).expect("the disk works");
+    let mut sending =
+        snapshot.run(replica.scratch.dir(), &destination.keys).expect("the disk works");
     while let Some((name, part)) = sending.next(64 * 1024).expect("the disk works") {
         put(&destination.storage, &name, &part);
         sending.sent(&part);
@@ -212,13 +219,17 @@ fn send_base(destination: &Destination, replica: &Replica) -> super::name::BaseN
 /// A replica whose log is at a destination, in random pieces that overlap here and there.
 fn archived(rounds: u64, dice: &mut Rng) -> (Replica, Scratch, Destination) {
     let (mut replica, scratch) = (Replica::new(), Scratch::new());
-    let destination = destination(scratch.dir());
+    let mut destination = destination(scratch.dir());
     for sql in script::SCHEMA {
         let index = replica.last().index.0 + 1;
         replica.apply(command(index, 1, START_US, sql));
     }
     let mut sent = 0;
     for round in 0..rounds {
+        if round == rounds / 2 + 2 {
+            // Between two base backups, so that an encrypted log also follows a plain one.
+            destination.keys = keys(&scratch.dir().join("key"));
+        }
         if round % 5 == 0 {
             send_base(&destination, &replica);
             if round == 0 {
@@ -247,7 +258,7 @@ fn restore(
     let catalog = Catalog::read(&*destination.storage).expect("the disk works");
     let plan = catalog.clusters[&CLUSTER].plan(moment, &digests(), bad);
     let plan = plan.unwrap_or_else(|why| panic!("{moment:?}: {why:?}"));
-    replay::restore(destination, &plan, moment, dir, &mut |_| {})
+    replay::run(destination, &plan, moment, Default::default(), dir, &mut |_| {})
 }
 
 fn check(replica: &Replica, destination: &Destination, moment: Moment, expected: usize) {
@@ -334,13 +345,18 @@ fn histories(destination: &Destination, replicas: [&Replica; 2]) -> Vec<u64> {
     let catalog = Catalog::read(&*destination.storage).expect("the disk works");
     let forks =
         forks::find(destination, CLUSTER, &catalog.clusters[&CLUSTER]).expect("the disk works");
+    let without_keys = Destination { keys: Default::default(), ..destination.clone() };
+    let same =
+        forks::find(&without_keys, CLUSTER, &catalog.clusters[&CLUSTER]).expect("the disk works");
+    assert!(same.iter().map(|it| &it.own).eq(forks.iter().map(|it| &it.own)), "no key is needed");
     let end = |fork: &forks::Fork| {
         let plan = fork.backups.plan(Moment::Newest, &digests(), &BadObjects::new());
         let dir = Scratch::new();
-        let replay = replay::restore(
+        let replay = replay::run(
             destination,
             &plan.expect("a plan"),
             Moment::Newest,
+            Default::default(),
             dir.dir(),
             &mut |_| {},
         );
@@ -356,11 +372,16 @@ fn histories(destination: &Destination, replicas: [&Replica; 2]) -> Vec<u64> {
 fn a_clone_is_distinguished_from_its_original() {
     let trunk = branch(&Replica::new(), 0, 5, 1, 0);
     // The clone's term, and whether it begins with a base of its own.
-    for (term, has_base, expected) in
-        [(2, false, [20, 14]), (3, false, [14, 20]), (2, true, [20, 14]), (3, true, [14, 20])]
+    let cases =
+        [(2, false, [20, 14]), (3, false, [14, 20]), (2, true, [20, 14]), (3, true, [14, 20])];
+    for ((term, has_base, expected), encrypts) in
+        cases.iter().flat_map(|it| [(*it, false), (*it, true)])
     {
         let scratch = Scratch::new();
-        let destination = destination(scratch.dir());
+        let mut destination = destination(scratch.dir());
+        if encrypts {
+            destination.keys = keys(&scratch.dir().join("key"));
+        }
         let original = branch(&trunk, 5, 20, 2, 1000);
         send_base(&destination, &trunk);
         send(&destination, &original, 5, 12, 5);

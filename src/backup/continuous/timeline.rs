@@ -4,13 +4,11 @@
 
 use super::destination::Destination;
 use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
-use super::segment::Segment;
+use super::segment::Stored;
 use crate::backup::age::unix_us;
 use crate::backup::lineage::{self, Origin, Replaced, Timeline};
 use crate::backup::storage::{Error, Storage};
-use crate::command::Action;
-use crate::db::Item;
-use raft::{ClusterId, Entry, Index};
+use raft::{ClusterId, Index};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -173,17 +171,11 @@ impl Found {
         });
         let newest = self.bases.last().map_or(0, |(base, _)| base.applied.index.0);
         let is_idle = |name: &&SegmentName| {
-            let Ok(segment) = Segment::fetch(destination, name) else { return false };
-            let is_idle = |entry: Entry| entry.id.index.0 <= index || !may_write(&entry);
-            segment.entries().is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(is_idle)))
+            let last_write = Stored::fetch(destination, name).and_then(Stored::last_write);
+            last_write.is_ok_and(|last_write| last_write.0 <= index)
         };
         end.is_some_and(|end| end >= newest)
             && later.len() <= SCANNED_MAX
             && later.iter().all(is_idle)
     }
-}
-
-fn may_write(entry: &Entry) -> bool {
-    let Ok(item) = Item::decode(entry) else { return true };
-    item.has_sql() || item.command().is_some_and(|it| matches!(it.action, Action::LoadCommit(_)))
 }

@@ -25,7 +25,7 @@ pub fn verify(options: &RestoreOptions) -> Result<(), BackupError> {
     let work = WorkDir::create(&temporary).context(temporary.display());
     let work = work.advise(": name a writable directory in TMPDIR")?;
     load_extensions(options, &work.path)?;
-    let inventory = find(&options.source)?;
+    let inventory = find(options)?;
     let (summary, choice) =
         (verify_objects(&inventory, &options.wanted), inventory.choose(&options.wanted));
     // The error shows the histories of its own cluster.
@@ -79,9 +79,11 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, B
         let names = Catalog::read(&*destination.storage)?.names();
         found.retain(|(_, listed, _)| names.contains(listed));
     }
+    let locked = found.extract_if(.., |(error, ..)| matches!(error, RestoreError::Key(_)));
+    let locked: Vec<_> = locked.map(|(error, ..)| error).collect();
     let damages: Vec<Damage> = found.iter().map(|(_, _, damage)| *damage).collect();
     let mut parts = inventory.parts();
-    say(table::of_parts(&parts, Some(&damages)));
+    say(table::of_parts(&parts, locked.is_empty().then_some(&damages)));
     for (error, ..) in &found {
         say(error);
     }
@@ -93,6 +95,12 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, B
             "No moment from entry {first} to {last} can be restored: the log is missing."
         ));
     }
+    if let Some(first) = locked.first() {
+        return Err(Failed(format!(
+            "{} of {objects} objects cannot be decrypted. The first is {first}",
+            locked.len()
+        )));
+    }
     match (found.len(), gaps.len()) {
         (0, 0) => Ok(format!("Objects read: {objects}, with {}: all are good.", friendly(bytes))),
         (0, _) => Err(Failed(format!("{objects} objects are good, but others are missing."))),
@@ -103,12 +111,15 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, B
 fn verify_singles(singles: &Singles) -> Result<String, BackupError> {
     let verdicts = singles.verify();
     say(singles.table(Some(&verdicts)));
-    let mut damaged = 0;
+    let (mut damaged, mut locked) = (0, 0);
     for (single, verdict) in singles.survey.backups.iter().zip(&verdicts) {
-        if let Verdict::Bad(problem) = verdict {
-            say(format_args!("{}: {problem}", single.entry.name));
-            damaged += 1;
-        }
+        let (count, problem) = match verdict {
+            Verdict::Bad(problem) => (&mut damaged, problem),
+            Verdict::Locked(problem) => (&mut locked, problem),
+            Verdict::Good | Verdict::Readable => continue,
+        };
+        say(format_args!("{}: {problem}", single.entry.name));
+        *count += 1;
     }
     if verdicts.contains(&Verdict::Readable) {
         say(
@@ -116,6 +127,9 @@ fn verify_singles(singles: &Singles) -> Result<String, BackupError> {
         );
     }
     match (verdicts.len(), damaged) {
+        (all, 0) if locked > 0 => {
+            Err(Failed(format!("{locked} of {all} backups cannot be decrypted.")))
+        }
         (all, 0) => Ok(format!("Backups restored: {all}, all are good.")),
         (all, _) => Err(Failed(format!("{damaged} of {all} backups are not good."))),
     }

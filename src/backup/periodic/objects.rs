@@ -28,6 +28,8 @@ const CLUSTER: &str = "ferrolite-cluster";
 const CONTENT: &str = "ferrolite-content";
 /// The version of that hash. Without it, 1.
 const CONTENT_FORMAT: &str = "ferrolite-content-format";
+/// The metadata of an encrypted backup: a hash of its recipients.
+pub(super) const RECIPIENTS: &str = "ferrolite-recipients";
 
 /// What the metadata of a backup say: up to which entry of which cluster it goes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,9 +6,10 @@
 //! After a crash, the next start begins again, unless the load was applied.
 
 use super::restore_test::{self, Fetched};
-use super::settings::{IfMissing, RestoreSettings};
+use super::settings::{IfMissing, RestoreSettings, read_keys};
 use crate::auth::Callers;
 use crate::backup::empty_start;
+use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::history::apply_committed;
@@ -43,12 +44,13 @@ const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const DOWNLOADS_MAX: u32 = 3;
 
 /// Makes a database file in a directory of the newest state at a location.
-type Fetch = fn(&Location, &Path, &Cancel) -> Result<(Fetched, Origin, Forks), BackupError>;
+type Fetch = fn(&Location, &Keys, &Path, &Cancel) -> Result<(Fetched, Origin, Forks), BackupError>;
 
 /// The `-auto-restore` of a starting node.
 pub struct Restore {
     settings: RestoreSettings,
     if_missing: Option<IfMissing>,
+    pub(crate) keys: Keys,
     fetch: Fetch,
 }
 
@@ -64,7 +66,8 @@ impl Restore {
     /// Reads the configuration file. Nothing is asked over the network.
     pub(crate) fn new(path: &Path, fetch: Fetch) -> Result<Restore, BackupError> {
         let settings = RestoreSettings::read(path).map_err(BackupError::other)?;
-        Ok(Restore { settings, if_missing: IfMissing::read(path)?, fetch })
+        let keys = read_keys("auto-restore", path).map_err(BackupError::other)?;
+        Ok(Restore { settings, if_missing: IfMissing::read(path)?, keys, fetch })
     }
 
     /// Blocks until the cluster has its data, or does not need any. `dir` is the data directory.
@@ -146,7 +149,8 @@ impl Restore {
                     }
                     Err(error) => {
                         vars::store::NUM_AUTO_RESTORES_FAILED.add(1);
-                        if !self.settings.continue_on_failure {
+                        // With the right key, the next start restores everything.
+                        if !self.settings.continue_on_failure || error.is_key() {
                             return Err(error.into());
                         }
                         // An empty cluster replaces nothing.
@@ -174,7 +178,8 @@ impl Restore {
         let location = &self.settings.location;
         log::info!(target: "rqlited", "auto-restore requested, initiating download");
         let began = Instant::now();
-        let fetch = |location: &Location, end: &Cancel| (self.fetch)(location, dir, end);
+        let fetch =
+            |location: &Location, end: &Cancel| (self.fetch)(location, &self.keys, dir, end);
         let fetched = self.within(DOWNLOAD_TIME_MAX, cancel, fetch);
         if let (Err(error), Some(if_missing)) = (&fetched, &self.if_missing)
             && if_missing.permits(error)
@@ -255,12 +260,13 @@ impl Restore {
 /// Fetches a periodic backup for a restore.
 pub(crate) fn fetch_single(
     storage: &dyn Storage,
+    keys: &Keys,
     name: &str,
     dir: &Path,
 ) -> Result<Fetched, BackupError> {
     let mut attempt = 1;
     loop {
-        match restore_test::fetch(storage, name, dir, DOWNLOAD_TIME_MAX) {
+        match restore_test::fetch(storage, keys, name, dir, DOWNLOAD_TIME_MAX) {
             Err(error) if error.may_pass() && attempt < DOWNLOADS_MAX => attempt += 1,
             fetched => return fetched.context(name),
         }

@@ -1,5 +1,6 @@
 //! Makes a database file of a backup, and tests it as if it were loaded.
 
+use crate::backup::encryption::{Damaged, KeyError, Keys};
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::db::LogicalHash;
 use crate::db::load::{LoadSource, Upload, unpacked_stream};
@@ -26,19 +27,21 @@ pub struct Fetched {
     pub bytes: u64,
 }
 
-/// Fetches the object `name` into a file without a name in the directory `dir`, and decompresses it
-/// if it is a gzip stream.
+/// Fetches the object `name` into a file without a name in the directory `dir`, decrypted and
+/// decompressed as far as it needs that.
 ///
 /// # Errors
-/// It cannot be fetched, it is damaged, or the disk is full.
-pub fn fetch(
+/// It cannot be fetched, it is damaged, the keys do not open it, or the disk is full.
+pub(crate) fn fetch(
     storage: &dyn Storage,
+    keys: &Keys,
     name: &str,
     dir: &Path,
     timeout: Duration,
 ) -> Result<Fetched, Error> {
     let local = |error: io::Error| Error::new(ErrorKind::Temporary, error);
-    let mut whole = unpacked_stream(storage.get(name, timeout)?).map_err(remote)?;
+    let whole = keys.decrypt(storage.get(name, timeout)?).and_then(unpacked_stream);
+    let mut whole = whole.map_err(remote)?;
     let mut output = UnnamedFile::new(dir).map_err(local)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
@@ -52,8 +55,14 @@ pub fn fetch(
     }
 }
 
-/// The stream has broken, or it is no valid gzip stream.
+/// The stream has broken, or its content cannot be read.
 fn remote(error: io::Error) -> Error {
+    if let Some(error) = KeyError::of(&error) {
+        return Error::key(error);
+    }
+    if error.get_ref().is_some_and(|cause| cause.is::<Damaged>()) {
+        return Error::new(ErrorKind::Refused, error);
+    }
     let is_damage = matches!(
         error.kind(),
         io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
@@ -67,24 +76,15 @@ fn remote(error: io::Error) -> Error {
     }
 }
 
-/// Restores the backup `name` into a file, checks every page of it as a load does, and compares its
-/// content with `expected`, if that is known.
-///
-/// # Errors
-/// Why it did not pass.
-pub fn run(
-    storage: &dyn Storage,
-    name: &str,
-    dir: &Path,
-    expected: Option<&LogicalHash>,
-    timeout: Duration,
-) -> Result<(), Failure> {
-    let fetched = fetch(storage, name, dir, timeout)
-        .map_err(|error| Failure { is_final: !error.may_pass(), text: error.to_string() })?;
-    test(fetched, expected)
+impl Failure {
+    /// The backup could not be fetched.
+    pub(crate) fn of(error: &Error) -> Failure {
+        Failure { is_final: !error.may_pass() && !error.is_key(), text: error.to_string() }
+    }
 }
 
-/// The same for a backup that is fetched.
+/// Checks every page of a backup as a load does, and compares its content with `expected`, if that
+/// is known.
 pub(crate) fn test(
     Fetched { file, bytes }: Fetched,
     expected: Option<&LogicalHash>,
@@ -109,6 +109,7 @@ mod tests {
     use super::*;
     use crate::backup::storage::{Location, Metadata};
     use crate::db::sqlite::{Access, Connection};
+    use crate::released::backup::periodic::trial::try_out as run;
     use crate::sys::cancel::Cancel;
     use crate::sys::random;
     use flate2::Compression;

@@ -1,6 +1,7 @@
 //! Reads the configuration files of `-auto-backup` and `-auto-restore`: JSON, in which variables of
-//! the environment are replaced. The keys are those of rqlite, and `verify` and `keep`.
+//! the environment are replaced. The keys are those of rqlite, and a few more.
 
+use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::storage::Location;
 use crate::text::expand::expand_strictly;
@@ -24,9 +25,9 @@ pub(crate) const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The keys of both flags: one file can serve for both. If `continuous` is true,
 /// `backup::continuous` takes the file.
 const KEYS: &str = "version type interval no_compress vacuum timestamp verify keep timeout \
-                    continue_on_failure continue_if_missing sub continuous";
+                    continue_on_failure continue_if_missing sub continuous encrypt";
 pub(crate) const CONTINUOUS_KEYS: &str = "version type continuous lag base_interval keep verify \
-                                          timeout continue_on_failure continue_if_missing sub";
+                                          timeout continue_on_failure continue_if_missing sub encrypt";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSettings {
@@ -96,7 +97,15 @@ impl BackupSettings {
     /// # Errors
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<BackupSettings, String> {
-        Ok(read_file("auto-backup", path, BackupSettings::parse)?)
+        Ok(BackupSettings::read_with_keys(path)?.0)
+    }
+
+    pub(crate) fn read_with_keys(path: &Path) -> Result<(BackupSettings, Keys), SettingsError> {
+        read_file("auto-backup", path, |text| {
+            let settings = BackupSettings::parse(text)?;
+            let keys = Keys::for_backups(&parse_keys(text)?, settings.verify)?;
+            Ok((settings, keys))
+        })
     }
 
     fn parse(text: &str) -> Result<BackupSettings, SettingsError> {
@@ -114,6 +123,11 @@ impl BackupSettings {
         }
         Ok(BackupSettings { location, interval, compress, vacuum, timestamp, verify, keep })
     }
+}
+
+/// The keys in the file of the flag `-FLAG`, for reading backups.
+pub(crate) fn read_keys(flag: &str, path: &Path) -> Result<Keys, SettingsError> {
+    read_file(flag, path, |text| Keys::from_settings(&parse_keys(text)?))
 }
 
 impl RestoreSettings {

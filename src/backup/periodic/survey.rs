@@ -5,7 +5,7 @@
 //! whatever its own clock says.
 
 use super::forks::{self, Branch, EXCLUDES};
-use super::objects::{ASK_TIME_MAX, Id, split_stamp};
+use super::objects::{ASK_TIME_MAX, Id, RECIPIENTS, split_stamp};
 use crate::backup::age::unix_us;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history::Forked;
@@ -63,6 +63,11 @@ impl Single {
     /// Identifies it in metadata, which cannot hold every name.
     pub(super) fn label(&self) -> String {
         self.stamp_us.map_or_else(|| UNSTAMPED.to_owned(), |it| it.to_string())
+    }
+
+    /// A hash of its recipients. `None`: it is not encrypted, or has no metadata.
+    pub(super) fn recipients(&self) -> Option<&str> {
+        self.metadata.get(RECIPIENTS).map(String::as_str)
     }
 
     pub fn term(&self) -> Option<u64> {

@@ -10,6 +10,7 @@ pub struct Error {
     text: String,
     is_denial: bool,
     is_incomplete: bool,
+    is_key: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +31,13 @@ pub enum ErrorKind {
 
 impl Error {
     pub fn new(kind: ErrorKind, text: impl fmt::Display) -> Error {
-        Error { kind, text: text.to_string(), is_denial: false, is_incomplete: false }
+        Error {
+            kind,
+            text: text.to_string(),
+            is_denial: false,
+            is_incomplete: false,
+            is_key: false,
+        }
     }
 
     pub(super) fn refused(text: impl fmt::Display) -> Error {
@@ -45,6 +52,15 @@ impl Error {
     /// Earlier releases went on with another identity, so a node must start nevertheless.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.is_incomplete
+    }
+
+    /// The object is encrypted, and the keys at hand do not open it.
+    pub(crate) fn key(text: impl fmt::Display) -> Error {
+        Error { is_key: true, ..Error::refused(text) }
+    }
+
+    pub(crate) fn is_key(&self) -> bool {
+        self.is_key
     }
 
     pub(super) fn within(self, context: &str) -> Error {

@@ -40,7 +40,7 @@ pub use curl_damage::{ADVICE as ADVICE_JOINED, is_joined_database, is_joined_tex
 pub(crate) use dump_file::is_dump;
 pub(crate) use sections::Sections;
 pub(crate) use staging::Staging;
+pub(crate) use unpack::{AGE_ARMOR, AGE_MAGIC, file_bytes_max, is_encrypted, is_packed};
 pub use unpack::{PACKED_START_BYTES, UNPACKED_BYTES_MAX, unpacked_start, unpacked_stream};
-pub(crate) use unpack::{file_bytes_max, is_packed};
 pub(crate) use upload::LoadSource;
 pub use upload::{START_BYTES, Upload, has_magic, is_database};

@@ -10,6 +10,9 @@ use std::io::{self, Cursor, Read, Seek};
 use std::path::Path;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// The first bytes of a file that age has encrypted, and of one in its text form.
+pub(crate) const AGE_MAGIC: &[u8] = b"age-encryption.org/";
+pub(crate) const AGE_ARMOR: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 /// A file to load may have this many bytes, unpacked, and more if the disk has space for loading
 /// it.
 pub const UNPACKED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
@@ -24,6 +27,11 @@ pub(crate) fn file_bytes_max(dir: &Path) -> u64 {
 /// Whether these are the first bytes of a gzip stream.
 pub(crate) fn is_packed(start: &[u8]) -> bool {
     start.starts_with(&GZIP_MAGIC)
+}
+
+/// Whether these are the first bytes of a file that age has encrypted.
+pub(crate) fn is_encrypted(start: &[u8]) -> bool {
+    start.starts_with(AGE_MAGIC) || start.starts_with(AGE_ARMOR)
 }
 
 /// The content of a stream, unpacked if it is a gzip stream.

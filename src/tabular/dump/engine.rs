@@ -1,6 +1,6 @@
 //! Recognises the dumps of PostgreSQL and MySQL by their first lines.
 
-use crate::coordinator::is_packed;
+use crate::coordinator::{is_encrypted, is_packed};
 use crate::tabular::read::UNPACKED_BYTES_MAX;
 use crate::text::file::utf16;
 use crate::text::script::after_comments;
@@ -153,9 +153,13 @@ fn by_first_escape(mut content: impl BufRead) -> io::Result<Option<Recognised>> 
     })
 }
 
-/// Why SQLite must not run this file, which may be gzipped: it is the dump of another database.
+/// Why SQLite must not run this file, which may be gzipped: it is the dump of another database, or
+/// it is encrypted.
 pub fn refusal(content: impl Read) -> Option<String> {
     let mut content = BufReader::new(content);
+    if is_encrypted(content.fill_buf().ok()?) {
+        return Some("this file is encrypted with age, and was not loaded: decrypt it first, with age -d -i KEY FILE".to_owned());
+    }
     let recognised = match is_packed(content.fill_buf().ok()?) {
         true => recognise(MultiGzDecoder::new(content).take(UNPACKED_BYTES_MAX)),
         false => recognise(content),

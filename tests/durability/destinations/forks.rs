@@ -70,6 +70,24 @@ fn a_clone_with_continuous_backups() {
 }
 
 #[test]
+fn a_clone_with_encrypted_backups_is_found_without_a_private_key() {
+    let keys = json!({"continuous": true, "lag": "100ms"});
+    let site = Site::new(&keys);
+    site.encrypt(&keys, &json!({"recipients": site.new_key("key")["recipients"]}));
+    let mut node = site.launch("node").start();
+    back_up(&node, 20);
+    node.terminate();
+    clone(&site, "node", "clone");
+    let node = node.launch().start();
+    let other = site.launch("clone").start();
+    back_up(&other, 3);
+    node.wait_for_alarms(ALARM);
+    other.wait_for_alarms(ALARM);
+    drop(other);
+    assert_eq!(site.restore(&["-identity", "key", "-history", &history_of(&site, "clone")]), Ok(3));
+}
+
+#[test]
 fn a_clone_with_one_periodic_backup() {
     a_clone_is_found_and_set_aside(&periodic());
 }

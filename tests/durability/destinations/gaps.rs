@@ -59,6 +59,19 @@ fn a_rebuilt_leader_archives_the_log_of_another_member() {
 }
 
 #[test]
+fn the_log_of_a_member_without_keys_is_encrypted_too() {
+    let (site, _) = Site::encrypted(&continuous());
+    let (group, index) = with_rebuilt_followers(&site);
+    back_up(make_leader(&group, 2), 4);
+    drop(group);
+    assert_eq!(site.restore(&["-to-index", &index]), Ok(2));
+    for name in site.files("nas/db/log").iter().filter(|it| !it.contains("/.")) {
+        let object = std::fs::read(site.path(name)).expect("a segment");
+        assert!(String::from_utf8_lossy(&object).contains("\nage-encryption.org/v1\n"), "{name}");
+    }
+}
+
+#[test]
 fn every_leader_raises_the_alarm_until_the_member_with_the_entries_is_back() {
     let site = Site::new(&continuous());
     let (mut group, index) = with_rebuilt_followers(&site);

@@ -1,5 +1,6 @@
 //! Backups to a real MinIO on loopback, which checks signatures, regions and clocks.
 
+use super::encrypted::{holds_secret, secrets};
 use super::*;
 use crate::support::fault::shift_clock;
 use crate::support::needs;
@@ -229,4 +230,82 @@ fn an_empty_start_during_an_outage_overwrites_no_object() {
     let said = site.restore(&[]).expect_err("there are two clusters");
     assert_eq!(said.matches("  -backup ").count(), 2, "{said}");
     assert_eq!(site.restore(&["-backup", "a+ü.db"]), Ok(3));
+}
+
+/// Names and contents of all objects in the bucket.
+fn objects(minio: &Minio, site: &Site) -> Vec<(String, Vec<u8>)> {
+    let get = |query: &str| {
+        minio.call("GET", query, &["-o", site.path("object").to_str().expect("a text")]);
+        std::fs::read(site.path("object")).expect("curl has written it")
+    };
+    let list = String::from_utf8(get("?list-type=2")).expect("a text");
+    assert!(list.contains("<IsTruncated>false"), "{list}");
+    let names = list.split("<Key>").skip(1).filter_map(|rest| Some(rest.split_once('<')?.0));
+    names.map(|name| (name.to_owned(), get(&format!("/{name}")))).collect()
+}
+
+#[test]
+fn no_encrypted_object_holds_a_value_and_every_moment_restores_after_leaders_are_killed() {
+    needs!("minio", "curl");
+    let minio = Minio::start();
+    let continuous = json!({"continuous": true, "lag": "100ms", "base_interval": "1s"});
+    for (path, keys) in [("periodic", verified()), ("continuous", continuous)] {
+        let mut site = Site::at(minio.port, &keys);
+        site.destination["sub"]["path"] = json!(path);
+        site.encrypt(&keys, &site.new_key("key"));
+        let mut group = Group::plan_for_failover("encrypted");
+        for at in 0..3 {
+            let flag = site.flag("-auto-backup");
+            let join = (at > 0).then(|| format!("-join={}", group.raft_address(0)));
+            let flags: Vec<_> = join.iter().chain([&flag]).map(String::as_str).collect();
+            let launch = site
+                .environment
+                .iter()
+                .fold(group.launch(at, &flags), |it, (name, value)| it.env(name, value));
+            group.nodes.push(Some(launch.start()));
+            group.launches.push(launch);
+        }
+        group.wait_voters(3);
+        // Gives an index at which the table has so many rows. An election may come at any time.
+        let write = |group: &Group, rows| {
+            poll("a write", LIMIT, || {
+                let path = "/db/execute?transaction&raft_index";
+                let reply = group.node(group.leader()).client().post(path, &secrets(rows)).ok()?;
+                Some(reply).filter(|it| it.status == 200)?.json()["raft_index"].as_u64()
+            })
+        };
+        let wait_for = |group: &Group, index| {
+            poll("the backup", LIMIT, || {
+                let status = backups(group.node(group.leader()));
+                let last = status["last_index"].as_str().and_then(|it| it.parse().ok());
+                let is_sent = status["sent_index"].as_u64().or(last) >= Some(index);
+                // A new leader reports no upload of its predecessor, but tests it.
+                let tested = status["verified"]["index"].as_str().and_then(|it| it.parse().ok());
+                (is_sent || tested >= Some(index)).then_some(())
+            })
+        };
+        let mut moments = Vec::new();
+        for rows in 1..=8 {
+            let index = write(&group, rows);
+            moments.push((index, rows));
+            if rows % 3 == 0 {
+                let leader = group.leader();
+                group.kill(leader);
+                group.restart(leader);
+            } else {
+                wait_for(&group, index);
+            }
+        }
+        drop(group);
+        assert_eq!(site.restore(&[]), Ok(8));
+        for (index, rows) in moments.iter().filter(|_| path == "continuous") {
+            assert_eq!(site.restore(&["-to-index", &index.to_string()]), Ok(*rows));
+        }
+        site.run(&["verify", "backup.json"]).expect("all are good");
+        let objects = objects(&minio, &site);
+        assert!(objects.iter().filter(|(name, _)| name.contains(path)).count() > 1);
+        for (name, object) in objects {
+            assert!(!holds_secret(&object), "{name}");
+        }
+    }
 }

@@ -7,6 +7,7 @@ mod alarms;
 mod clocks;
 mod damage;
 mod empty_start;
+mod encrypted;
 mod forks;
 mod gaps;
 mod journals;

@@ -49,6 +49,8 @@ impl Archiver {
             BaseWork::Compressing(compressed_rx) => match compressed_rx.try_recv() {
                 Ok(Ok(sending)) => {
                     known.base_problem = None;
+                    // The destination may have been emptied, or marked by another cluster.
+                    self.admitted = None;
                     known.work = BaseWork::Sending(Box::new(sending));
                     Ok(true)
                 }
@@ -138,10 +140,10 @@ impl Archiver {
             node.keep_log_after(Some(applied.index));
         }
         let (compressed_tx, compressed_rx) = bounded(1);
-        let dir = self.dir.clone();
+        let (dir, keys) = (self.dir.clone(), self.archive.settings.keys.clone());
         let compress = move || {
             work_in_background();
-            let _ = compressed_tx.send(base.run(&dir));
+            let _ = compressed_tx.send(base.run(&dir, &keys));
         };
         ThreadBuilder::new().name("archive-base".into()).spawn(compress)?;
         known.work = BaseWork::Compressing(compressed_rx);

@@ -128,8 +128,7 @@ impl Backfill {
                 writer: self.writer.clone(),
             };
             let Some(made) = self.source.segment(&request)? else { return Ok(false) };
-            self.calls.put(&made.name, &made.object)?;
-            gap.after = made.position;
+            gap.after = made.send(&mut self.calls, &self.destination.keys)?.position;
         }
         log::info!(target: "archive", "the entries {first} to {last} were missing, and are archived now");
         Ok(true)

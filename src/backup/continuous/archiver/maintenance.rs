@@ -291,7 +291,7 @@ impl Archiver {
         let was_failing = maintenance.auditing.problem.take().is_some();
         match result {
             Ok(()) => maintenance.loss = None,
-            Err(RestoreError::Failed(why)) => {
+            Err(why @ (RestoreError::Failed(_) | RestoreError::Key(_))) => {
                 counters::NUM_FAILURES.add(1);
                 let problem = format!("the backups cannot be checked: {why}");
                 if !was_failing {

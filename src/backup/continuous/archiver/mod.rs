@@ -34,6 +34,7 @@ use crate::backup::continuous::name::{BASES, BaseName, EntryHash};
 use crate::backup::continuous::report::{Report, RestoreTest, State};
 use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::settings::Settings;
+use crate::backup::encryption::marker;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::history::Mark;
 use crate::backup::schedule::{Wait, backoff, leading_term};
@@ -49,7 +50,7 @@ use crate::text::time::utc_us;
 use bases::BaseWork;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use maintenance::Maintenance;
-use raft::{Index, LogId};
+use raft::{Index, LogId, Term};
 use segments::Small;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -107,7 +108,8 @@ impl Archive {
     }
 
     fn destination(&self) -> Destination {
-        Destination { storage: Arc::clone(&self.storage), cancel: self.cancel.clone() }
+        let (storage, keys) = (Arc::clone(&self.storage), self.settings.keys.clone());
+        Destination { storage, cancel: self.cancel.clone(), keys }
     }
 
     /// Checks that the destination can be written to. A destination that cannot be reached now must
@@ -116,6 +118,9 @@ impl Archive {
     /// # Errors
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
+        if self.settings.verify {
+            self.settings.keys.check().context("restore tests cannot run")?;
+        }
         let destination = &self.settings.location;
         let checked = self.report.access.check(&self.storage, &format!("{BASES}probe"));
         if let Some(error) = checked.context(format!("failed to test writing to {destination}"))? {
@@ -159,6 +164,7 @@ impl Archive {
             dir: dir.to_owned(),
             history,
             known: None,
+            admitted: None,
             started: Instant::now(),
             doubtful: None,
             restore_test: None,
@@ -225,6 +231,8 @@ struct Archiver {
     history: History,
     /// What this node has found out as the leader. `None`: it has not asked yet.
     known: Option<Known>,
+    /// The term in which this node has last checked the marker of encryption.
+    admitted: Option<Term>,
     started: Instant,
     /// When it has not found an end of the log at the destination that it can continue.
     doubtful: Option<Instant>,
@@ -310,6 +318,7 @@ impl Archiver {
 
     /// Returns whether the last entry can be restored now. If not, the next call goes on.
     fn send_all(&mut self) -> Result<bool, BackupError> {
+        self.admit()?;
         if self.known.is_none() {
             self.begin()?;
         }
@@ -321,6 +330,18 @@ impl Archiver {
         });
         self.known = Some(known);
         sent
+    }
+
+    /// Marks the destination as encrypted, or fails if it is marked and this node does not encrypt.
+    fn admit(&mut self) -> Result<(), BackupError> {
+        let term = Some(self.node.term());
+        if self.admitted != term {
+            let Archive { storage, settings, report, .. } = &self.archive;
+            counters::NUM_REQUESTS.add(1);
+            report.watched(|| marker::admit(&**storage, marker::NAME, &settings.keys, false))?;
+            self.admitted = term;
+        }
+        Ok(())
     }
 
     fn leads(&self) -> bool {
@@ -337,14 +358,14 @@ impl Archiver {
                 false => POLL_INTERVAL.min(self.archive.settings.lag),
             };
         }
-        let done = match self.known.take() {
+        let done = self.admit().and_then(|()| match self.known.take() {
             Some(mut known) => {
                 let done = self.lead(&mut known);
                 self.known = Some(known).filter(|known| !known.is_outdated);
                 done
             }
             None => self.begin(),
-        };
+        });
         if self.known.is_none()
             && let Some((_, oldest)) = self.applied.front().copied()
         {
@@ -395,6 +416,8 @@ impl Archiver {
     fn fails(&mut self, text: String) -> Duration {
         counters::NUM_FAILURES.add(1);
         self.failures += 1;
+        // Credentials that did not work may have hidden the marker.
+        self.admitted = None;
         if self.logged_failure.as_ref().is_none_or(|(_, at)| at.elapsed() >= REMIND_INTERVAL) {
             log::warn!(
                 target: "archive",

@@ -60,12 +60,17 @@ impl Archiver {
             found.iter().filter_map(|found| BaseName::parse(&found.name)).collect();
         bases.sort_by_key(|base| base.applied);
         let (position, segments) = self.end_of_log(&mut bases)?;
-        let (mut base_bytes, mut base_rest) = (None, Duration::ZERO);
+        let (mut base_bytes, mut base_rest, mut has_other_keys) = (None, Duration::ZERO, false);
         if let Some(newest) = bases.last() {
             let stored = found.iter().find(|it| it.name == newest.text());
             let stored_us = stored.map_or(0, |it| unix_us(it.modified));
             let interval = self.archive.settings.base_interval;
             base_rest = self.base_rest(newest).min(rest_of(interval, stored_us, now_us()));
+            let description = || forks::description(&self.archive.destination(), newest);
+            has_other_keys =
+                self.calls.report.watched(description)?.is_some_and(|it| {
+                    it.recipients.as_deref() != self.archive.settings.keys.label()
+                });
             let parts = self.calls.list(&newest.pages())?;
             base_bytes = Some(parts.iter().map(|part| part.bytes).sum());
         }
@@ -75,9 +80,10 @@ impl Archiver {
         let mut maintenance = Maintenance::default();
         maintenance.segments.extend(segments.iter().map(|it| (it.name.text(), it.bytes)));
         Ok(Known {
-            is_broken: position.is_none(),
+            // After a change of keys, a restore of the newest state must not need the old ones.
+            is_broken: position.is_none() || has_other_keys,
             position,
-            untested: untested.filter(|_| self.archive.settings.verify).cloned(),
+            untested: untested.filter(|_| self.archive.settings.verify && !has_other_keys).cloned(),
             bases,
             base_wait: Wait::new(base_rest),
             base_problem: None,

@@ -1,6 +1,6 @@
 //! The leader sends the log in objects, and joins small ones. Runs on the thread `archive`.
 
-use super::source::{self, Made, Request, Source};
+use super::source::{self, Request, Sent, Source};
 use super::{Archiver, Known, Position};
 use crate::backup::continuous::base::PART_BYTES;
 use crate::backup::error::BackupError;
@@ -42,12 +42,12 @@ impl Archiver {
                 known.small = Small::default();
                 return Ok(());
             };
-            self.calls.put(&made.name, &made.object)?;
-            known.maintenance.segments.insert(made.name.clone(), made.object.len() as u64);
-            known.log_bytes += made.object.len() as u64;
-            known.position = Some(made.position);
-            known.small.add(position, &made);
-            let needed = known.small.from.unwrap_or(made.position);
+            let sent = made.send(&mut self.calls, &self.archive.settings.keys)?;
+            known.maintenance.segments.insert(sent.name.clone(), sent.bytes);
+            known.log_bytes += sent.bytes;
+            known.position = Some(sent.position);
+            known.small.add(position, &sent);
+            let needed = known.small.from.unwrap_or(sent.position);
             self.node.keep_log_after(Some(needed.last.index));
         }
         Ok(())
@@ -84,15 +84,15 @@ impl Archiver {
             && let Some(request) = self.request(from, end.last.index, PART_BYTES)
             && let Some(made) = source::make(&self.node, &request)?
         {
-            self.calls.put(&made.name, &made.object)?;
+            let sent = made.send(&mut self.calls, &self.archive.settings.keys)?;
             let objects = known.small.objects.iter();
-            let replaced = objects.filter(|(_, last)| *last <= made.position.last.index);
+            let replaced = objects.filter(|(_, last)| *last <= sent.position.last.index);
             let replaced = replaced.map(|(name, _)| name.clone());
-            for name in replaced.filter(|name| *name != made.name) {
+            for name in replaced.filter(|name| *name != sent.name) {
                 known.maintenance.segments.remove(&name);
                 known.old.names.push_back(name);
             }
-            known.maintenance.segments.insert(made.name, made.object.len() as u64);
+            known.maintenance.segments.insert(sent.name, sent.bytes);
         }
         known.small = Small::default();
         Ok(())
@@ -100,10 +100,10 @@ impl Archiver {
 }
 
 impl Small {
-    fn add(&mut self, before: Position, made: &Made) {
+    fn add(&mut self, before: Position, sent: &Sent) {
         self.from.get_or_insert(before);
-        self.objects.push((made.name.clone(), made.position.last.index));
-        self.bytes += made.object.len() as u64;
-        self.entry_bytes += made.entry_bytes;
+        self.objects.push((sent.name.clone(), sent.position.last.index));
+        self.bytes += sent.bytes;
+        self.entry_bytes += sent.entry_bytes;
     }
 }

@@ -3,9 +3,11 @@
 
 use super::Position;
 use crate::backup::continuous::base::PART_BYTES;
+use crate::backup::continuous::calls::Calls;
 use crate::backup::continuous::fingerprint::Fingerprint;
 use crate::backup::continuous::name::SegmentName;
-use crate::backup::continuous::segment::{Builder, Head, Segment, time_after};
+use crate::backup::continuous::segment::{self, Builder, Head, Segment, time_after};
+use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use crate::coordinator::Coordinator;
@@ -28,8 +30,16 @@ pub(super) struct Request {
 
 /// A segment that is not sent yet.
 pub(super) struct Made {
+    name: SegmentName,
+    object: Vec<u8>,
+    entry_bytes: u64,
+    position: Position,
+}
+
+/// A segment at the destination.
+pub(super) struct Sent {
     pub name: String,
-    pub object: Vec<u8>,
+    pub bytes: u64,
     /// Of the entries before they were compressed.
     pub entry_bytes: u64,
     /// After them.
@@ -75,7 +85,7 @@ impl Source {
 pub(crate) fn serve_log(node: &NodeHandle, request: &[u8]) -> Result<Vec<u8>, String> {
     let request = Request::decode(request).ok_or("the request for a log segment cannot be read")?;
     let Some(made) = make(node, &request)? else { return Ok(Vec::new()) };
-    let line = json!({"name": made.name, "entry_bytes": made.entry_bytes});
+    let line = json!({"name": made.name.text(), "entry_bytes": made.entry_bytes});
     Ok([format!("{line}\n").into_bytes(), made.object].concat())
 }
 
@@ -178,7 +188,16 @@ impl Made {
     fn new(name: &SegmentName, entry_bytes: u64, object: Vec<u8>) -> Made {
         let SegmentName { chapter: log_chain, last, hash, to_us: time_us, .. } = *name;
         let position = Position { log_chain, last, hash: Some(hash), time_us };
-        Made { name: name.text(), object, entry_bytes, position }
+        Made { name: name.clone(), object, entry_bytes, position }
+    }
+
+    /// Encrypts it if the keys say so, and stores it. Members hand each other plain segments,
+    /// because they may have no keys.
+    pub fn send(self, calls: &mut Calls, keys: &Keys) -> Result<Sent, BackupError> {
+        let Made { name, object, entry_bytes, position } = self;
+        let (object, name) = (segment::encrypted(&name, object, keys)?, name.text());
+        calls.put(&name, &object)?;
+        Ok(Sent { name, bytes: object.len() as u64, entry_bytes, position })
     }
 
     fn decode(mut answer: Vec<u8>, request: &Request) -> Option<Made> {

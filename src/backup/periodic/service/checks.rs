@@ -4,7 +4,7 @@ use super::report::RestoreTest;
 use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX};
-use crate::backup::periodic::restore_test;
+use crate::backup::periodic::restore_test::{self, Failure};
 use crate::backup::periodic::survey::Single;
 use crate::backup::storage::{Error, ErrorKind};
 use crate::backup::{empty_start, lineage};
@@ -161,8 +161,14 @@ impl Uploader {
         let Some(current) = &mut self.known.current else { return };
         let Some(hash) = current.untested else { return };
         let (name, index) = (&current.name, current.index);
-        let storage = &*self.plan.storage;
-        let tested = restore_test::run(storage, name, &self.dir, Some(&hash), TRANSFER_TIME_MAX);
+        let Plan { storage, keys, .. } = &self.plan;
+        let fetched = restore_test::fetch(&**storage, keys, name, &self.dir, TRANSFER_TIME_MAX);
+        let failed = |error: Error| match error.is_key() && keys.check().is_ok() {
+            // It was made for the recipients of this node, so its header must have changed.
+            true => Failure { is_final: true, ..Failure::of(&error) },
+            false => Failure::of(&error),
+        };
+        let tested = fetched.map_err(failed).and_then(|it| restore_test::test(it, Some(&hash)));
         if self.plan.cancel.is_cancelled() {
             return;
         }

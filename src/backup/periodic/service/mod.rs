@@ -19,6 +19,7 @@ use super::settings::BackupSettings;
 use super::survey::{Single, Survey};
 use crate::backup::access::Access;
 use crate::backup::age::{self, unix_us};
+use crate::backup::encryption::Keys;
 use crate::backup::error::Context;
 use crate::backup::lineage::{Origin, Replaced};
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
@@ -58,6 +59,7 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 /// Backups that are configured, but not begun.
 pub struct Plan {
     settings: BackupSettings,
+    keys: Keys,
     storage: Arc<dyn Storage>,
     name: String,
     cancel: Cancel,
@@ -76,12 +78,12 @@ impl Plan {
     /// # Errors
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<Plan, String> {
-        let settings = BackupSettings::read(path)?;
+        let (settings, keys) = BackupSettings::read_with_keys(path)?;
         let cancel = Cancel::default();
         let (directory, name) =
             settings.location.directory_and_name().context("failed to create storage client")?;
         let storage = Arc::new(Deferred::new(directory, &cancel));
-        Ok(Plan { settings, storage, name, cancel, access: Arc::default() })
+        Ok(Plan { settings, keys, storage, name, cancel, access: Arc::default() })
     }
 
     /// Checks that the destination can be written to. A destination that cannot be reached now must
@@ -90,6 +92,9 @@ impl Plan {
     /// # Errors
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
+        if self.settings.verify {
+            self.keys.check().context("restore tests cannot run")?;
+        }
         let destination = self.settings.location.destination();
         let checked = self.access.check(&self.storage, &self.name);
         let is_directory = self.settings.location.kind() == Kind::File;
@@ -272,6 +277,10 @@ impl Uploader {
         };
         if id.index > index {
             // A recovery by hand has given up what it holds.
+            return Wait::new(Duration::ZERO);
+        }
+        if newest.recipients() != self.plan.keys.label() {
+            // New keys apply at once, also to a database that nobody writes to.
             return Wait::new(Duration::ZERO);
         }
         let interim = self.interim_metadata(&newest.entry.name);

@@ -2,11 +2,12 @@
 
 use super::report::{Reporter, Upload};
 use super::{Current, Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use crate::backup::encryption::marker;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history;
 use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::forks;
-use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id};
+use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id, RECIPIENTS};
 use crate::backup::periodic::pipe::pipe;
 use crate::backup::periodic::survey::{Single, UNRESTORED, UNSTAMPED};
 use crate::backup::storage::{DESCRIPTION, Kind, Metadata, metadata_path};
@@ -30,6 +31,9 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
 
 impl Uploader {
     pub(super) fn upload(&mut self) -> Result<(), BackupError> {
+        let Plan { storage, keys, name, .. } = &self.plan;
+        let was_encrypted = self.known.survey.backups.last().and_then(Single::recipients).is_some();
+        marker::admit(&**storage, &marker::beside(name), keys, was_encrypted)?;
         let (began, time) = (Instant::now(), SystemTime::now());
         if self.known.dispute.is_open() {
             history::distinguish(&self.node);
@@ -44,9 +48,13 @@ impl Uploader {
         let (mut writer, reader) = pipe(must_end);
         let report = Arc::clone(&self.report);
         let mut reader = WhileLeading { content: reader, node: self.node.clone(), report };
+        let keys = self.plan.keys.clone();
         let make = move || {
             work_in_background();
-            let made = stream(&mut writer);
+            let made = keys.encrypt(&mut writer).and_then(|mut output| {
+                stream(&mut output)?;
+                output.finish().map(drop)
+            });
             writer.end(made);
         };
         Builder::new().name("backup-read".into()).spawn(make)?;
@@ -58,6 +66,7 @@ impl Uploader {
         metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
         metadata.extend(forks::metadata(entry, &self.known.dispute.excluded, writer));
+        metadata.extend(self.plan.keys.label().map(|it| (RECIPIENTS.to_owned(), it.to_owned())));
         if self.may_hold_unrestored() {
             metadata.insert(UNRESTORED.to_owned(), UNSTAMPED.to_owned());
         } else if let Some(unrestored) = self.stamped_unrestored() {

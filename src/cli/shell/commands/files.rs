@@ -123,8 +123,8 @@ fn merged(session: &mut Session, name: &str, start: &[u8]) -> Result<Option<Merg
     if start != SQLITE_MAGIC {
         return Ok(None);
     }
-    let merged =
-        journals::merge_file(Path::new(name), &std::env::temp_dir()).context(name.to_owned())?;
+    let merged = journals::merge_file(Path::new(name), &std::env::temp_dir(), &Default::default())
+        .context(name.to_owned())?;
     if let Some(warning) = merged.as_ref().and_then(|it| it.warning.as_ref()) {
         session.say(warning);
     }

@@ -1,0 +1,68 @@
+//! An object that says that a destination takes only encrypted backups. Without it, one node that
+//! lacks the setting would upload plain data as soon as it leads.
+
+use super::Keys;
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::storage::{ErrorKind, Metadata, Storage};
+use std::sync::Once;
+use std::time::Duration;
+
+/// Its name among continuous backups, and the end of its name beside periodic ones.
+pub const NAME: &str = "encryption-required";
+const TEXT: &str = "Ferrolite stores only encrypted backups here while this object exists.\n";
+const TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Its name for the periodic backups that are called `backup`.
+pub fn beside(backup: &str) -> String {
+    format!("{backup}.{NAME}")
+}
+
+/// Fails if a node without `encrypt` must not upload. `presumed`: the answer for credentials that
+/// may not look.
+pub fn refuse_plain(storage: &dyn Storage, name: &str, presumed: bool) -> Result<(), BackupError> {
+    match is_there(storage, name)?.unwrap_or(presumed) {
+        false => Ok(()),
+        true => Err(Failed(format!(
+            "the destination takes only encrypted backups, and this node has no \"encrypt\": add it, or delete the object {name} to allow plain backups"
+        ))),
+    }
+}
+
+/// Comes before uploads. A node that encrypts marks the destination, and any other respects that.
+pub fn admit(
+    storage: &dyn Storage,
+    name: &str,
+    keys: &Keys,
+    presumed: bool,
+) -> Result<(), BackupError> {
+    if !keys.encrypts() {
+        return refuse_plain(storage, name, presumed);
+    }
+    if is_there(storage, name)? == Some(true) {
+        return Ok(());
+    }
+    let bytes = Some(TEXT.len() as u64);
+    match storage.put(name, &mut TEXT.as_bytes(), bytes, &Metadata::new(), TIME_MAX) {
+        // The credentials may be valid for the backup alone.
+        Err(error) if error.is_denial() => {
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                log::warn!(target: "uploader", "{error}. A node without \"encrypt\" may upload plain backups");
+            });
+            Ok(())
+        }
+        stored => Ok(stored.map(drop)?),
+    }
+}
+
+/// `None`: the destination does not say.
+fn is_there(storage: &dyn Storage, name: &str) -> Result<Option<bool>, BackupError> {
+    match storage.head(name, TIME_MAX) {
+        // Credentials may list without reading.
+        Err(error) if error.kind() == ErrorKind::Refused => {
+            let listed = storage.list(name, TIME_MAX).ok();
+            Ok(listed.map(|entries| entries.iter().any(|entry| entry.name == name)))
+        }
+        head => Ok(Some(head?.is_some())),
+    }
+}
