@@ -2,15 +2,21 @@
 """What continuous backups cost a cluster of three nodes under a steady load, and how long a restore takes.
 
     backups.py --server target/release/ferrolite [--size 1000] [--rounds 2] [--seconds 60] [--rate 100]
+    backups.py --server target/release/ferrolite --encryption [--size 1000] [--rounds 2] [--keygen age-keygen]
 
 The same cluster works without backups, with the log only, and while one copy of the database follows the other. The three take
 turns, so that changes in the speed of the machine become visible as a spread. Times are those of single writes at a fixed rate:
 a write that should have begun while another one was under way counts from then on.
+
+With --encryption, one idle node makes plain and encrypted backups of each kind in turns. The script prints the time and the peak
+memory (without code and other files) of each, and the ratios of their medians.
 """
 import argparse
 import json
 import os
+import shlex
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -28,6 +34,12 @@ WAIT_MAX_S = 1800
 FILL = """INSERT INTO fill(x) WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n WHERE i < 5000)
           SELECT hex(randomblob(1000)) FROM n"""
 MODES = {"without": None, "log": "1000h", "copies": "1s"}
+# The settings of each kind of backup, and the counter that says that one is complete.
+KINDS = {
+    "periodic": ({"interval": "1000h"}, "uploader", "num_uploads_ok"),
+    "periodic, no_compress": ({"interval": "1000h", "no_compress": True}, "uploader", "num_uploads_ok"),
+    "base backup": ({"continuous": True, "verify": False}, "archive", "num_bases"),
+}
 
 
 def until(what, is_done):
@@ -125,6 +137,54 @@ def wait_for_copy(cluster):
     return time.monotonic() - began, most - before
 
 
+def one_backup(server, folder, kind, encrypt):
+    """Returns the seconds of one backup to an empty destination, and the peak memory of the node."""
+    settings, group, counter = KINDS[kind]
+    config, place = os.path.join(folder, "backup.json"), os.path.join(folder, "place")
+    with open(config, "w") as file:
+        json.dump({**settings, **encrypt, "type": "file", "sub": {"dir": place, "name": "db"}}, file)
+    node = Node(server, "serve", os.path.join(folder, "n1"), ["-auto-backup", config])
+    try:
+        node.start()
+        client, began, most = node.client(), time.monotonic(), 0
+        for _ in until("a backup", lambda: json.loads(client.call("GET", "/debug/vars?key=" + group)[1])[group][counter] > 0):
+            most = max(most, node.data_bytes())
+            time.sleep(0.02)
+        seconds = time.monotonic() - began
+        node.terminate(60)
+    finally:
+        node.kill()
+    shutil.rmtree(place)
+    return seconds, most
+
+
+def compare_encryption(server, folder, options):
+    keys = subprocess.run(shlex.split(options.keygen), check=True, capture_output=True, text=True).stdout
+    recipient = next(word for word in keys.split() if word.startswith("age1"))
+    modes = {"plain": {}, "encrypted": {"encrypt": {"recipients": [recipient]}}}
+    node = Node(server, "serve", os.path.join(folder, "n1"))
+    try:
+        node.start()
+        client = node.client()
+        client.execute(["CREATE TABLE fill(x)"])
+        for _ in range(options.size // 10):
+            client.execute([FILL])
+        node.terminate(60)
+    finally:
+        node.kill()
+    for kind in KINDS:
+        runs: dict[str, list[tuple[float, int]]] = {mode: [] for mode in modes}
+        for number in range(options.rounds):
+            # Neither always runs first.
+            for mode in sorted(modes, reverse=number % 2 == 0):
+                seconds, memory = one_backup(server, folder, kind, modes[mode])
+                runs[mode].append((seconds, memory))
+                print("round %d %-22s %-10s %6.2f s %6.1f MB" % (number + 1, kind, mode, seconds, memory / 1e6), flush=True)
+        plain, encrypted = ([statistics.median(values) for values in zip(*runs[mode])] for mode in modes)
+        print("%s, encrypted against plain: %.2f times the time, %.2f times the memory" % (
+            kind, encrypted[0] / plain[0], encrypted[1] / plain[1]), flush=True)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--server", required=True)
@@ -133,9 +193,14 @@ def main():
     parser.add_argument("--seconds", type=int, default=60)
     parser.add_argument("--rate", type=int, default=100, help="writes a second")
     parser.add_argument("--dir", help="where to work")
+    parser.add_argument("--encryption", action="store_true", help="compare encrypted backups with plain ones instead")
+    parser.add_argument("--keygen", default="age-keygen", help="the command that makes the key for --encryption")
     options = parser.parse_args()
     server = os.path.abspath(options.server)
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+        if options.encryption:
+            compare_encryption(server, folder, options)
+            return
         cluster = Cluster(server, folder)
         cluster.start(None)
         client = cluster.leader().client()
