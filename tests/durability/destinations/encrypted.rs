@@ -197,7 +197,9 @@ fn a_leader_without_the_setting_uploads_nothing() {
         leader.wait_for_alarms("takes only encrypted backups");
         fails_with(site.check("-auto-backup"), "takes only encrypted backups");
         // The next leader that encrypts sends what is missing.
-        backed_up(make_leader(&group, 0));
+        let leader = make_leader(&group, 0);
+        poll("the write", LIMIT, || (leader.number(COUNT) == 2).then_some(()));
+        backed_up(leader);
         (0..2).for_each(|at| group.kill(at));
         assert!(!site.leaks(), "{keys}");
         assert_eq!(site.restore(&["-identity", "key"]), Ok(2));
@@ -233,6 +235,10 @@ fn a_node_with_only_a_public_key_keeps_its_backups_in_order() {
             back_up(&node, 2);
             (!first.path().exists()).then_some(())
         });
+        // Otherwise its next start makes one, and deletes the log that shows it to be idle.
+        let index = backed_up(&node);
+        let has_base = || backups(&node)["copy_index"].as_u64().is_none_or(|base| base >= index);
+        poll("a base backup", LIMIT, || has_base().then_some(()));
         node.terminate();
         // The old cluster stores an election after the restore, but no write.
         assert_eq!(site.restore_as("next", &["-identity", "key"]), Ok(2));

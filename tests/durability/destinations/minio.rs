@@ -284,6 +284,8 @@ fn no_encrypted_object_holds_a_value_and_every_moment_restores_after_leaders_are
                 (is_sent || tested >= Some(index)).then_some(())
             })
         };
+        // No moment before the first base backup can be restored.
+        wait_for(&group, 0);
         let mut moments = Vec::new();
         for rows in 1..=8 {
             let index = write(&group, rows);
