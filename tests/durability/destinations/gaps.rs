@@ -61,9 +61,10 @@ fn a_rebuilt_leader_archives_the_log_of_another_member() {
 #[test]
 fn the_log_of_a_member_without_keys_is_encrypted_too() {
     let (site, _) = Site::encrypted(&continuous());
-    let (group, index) = with_rebuilt_followers(&site);
+    let (mut group, index) = with_rebuilt_followers(&site);
     back_up(make_leader(&group, 2), 4);
-    drop(group);
+    // Dropping the group would first remove the directory of a running restore test.
+    (0..3).for_each(|at| group.kill(at));
     assert_eq!(site.restore(&["-to-index", &index]), Ok(2));
     for name in site.files("nas/db/log").iter().filter(|it| !it.contains("/.")) {
         let object = std::fs::read(site.path(name)).expect("a segment");

@@ -298,7 +298,8 @@ fn no_encrypted_object_holds_a_value_and_every_moment_restores_after_leaders_are
                 wait_for(&group, index);
             }
         }
-        drop(group);
+        // Dropping the group would first remove the directory of a running restore test.
+        (0..3).for_each(|at| group.kill(at));
         assert_eq!(site.restore(&[]), Ok(8));
         for (index, rows) in moments.iter().filter(|_| path == "continuous") {
             assert_eq!(site.restore(&["-to-index", &index.to_string()]), Ok(*rows));
