@@ -14,6 +14,7 @@
 //! | [`server`] | opens the data directory, builds every part, starts and stops every thread |
 //! | [`http`] | the HTTP API: `engine` (sockets), `front`, `router`, `handlers/` (one file for each endpoint) |
 //! | [`cluster`] | membership: how a cluster is formed, how nodes find each other (`disco`), join and leave |
+//! | `edge` | edge replicas: what a source serves to them, and the thread that follows one |
 //! | [`tabular`] | reads CSV, JSON and workbooks into a table, for the shell and the API |
 //! | [`changes`] | the change stream, for clients and for a webhook (`cdc`) |
 //! | [`backup`] | periodic and continuous backups, their destinations, restores, point-in-time recovery; `lineage` chooses a backup |
@@ -65,6 +66,7 @@ pub mod command;
 pub mod config;
 pub mod coordinator;
 pub mod db;
+mod edge;
 pub mod http;
 pub mod json;
 pub mod net;

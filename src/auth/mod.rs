@@ -90,6 +90,8 @@ const NAMES: [(&str, Permission); 15] = [
 /// The permission to list and cancel what all users run. It is no [`Permission`], because that enum
 /// is released and cannot grow.
 pub(crate) const ACTIVITY: &str = "activity";
+/// The same for the permission to follow as an edge replica.
+pub(crate) const REPLICATE: &str = "replicate";
 
 impl Permission {
     pub(crate) fn from_name(name: &str) -> Option<Permission> {
@@ -107,6 +109,7 @@ struct Permissions(u32);
 
 impl Permissions {
     const ACTIVITY: Permissions = Permissions(1 << 15);
+    const REPLICATE: Permissions = Permissions(1 << 14);
     /// The user has grants on tables.
     const GRANTED: Permissions = Permissions(1 << 16);
     /// The user expires at some time.
@@ -117,13 +120,16 @@ impl Permissions {
     }
 
     fn from_name(name: &str) -> Option<Permissions> {
-        let permission = Permission::from_name(name).map(|it| Permissions(it.bit()));
-        permission.or((name == ACTIVITY).then_some(Permissions::ACTIVITY))
+        match name {
+            ACTIVITY => Some(Permissions::ACTIVITY),
+            REPLICATE => Some(Permissions::REPLICATE),
+            _ => Permission::from_name(name).map(|it| Permissions(it.bit())),
+        }
     }
 
     fn unknown(name: &str) -> String {
         let known = NAMES.map(|(name, _)| name).join(", ");
-        format!("there is no permission {name:?}; there are {known}, {ACTIVITY}")
+        format!("there is no permission {name:?}; there are {known}, {ACTIVITY}, {REPLICATE}")
     }
 
     fn has(self, mark: Permissions) -> bool {
@@ -302,6 +308,11 @@ impl AccessControl {
     /// The same for the permission [`ACTIVITY`].
     pub(crate) fn check_activity(&self, caller: &Credentials, origin: Option<Origin>) -> Verdict {
         self.check_all(caller, origin, Permissions::ACTIVITY)
+    }
+
+    /// The same for the permission [`REPLICATE`].
+    pub(crate) fn check_replicate(&self, caller: &Credentials, origin: Option<Origin>) -> Verdict {
+        self.check_all(caller, origin, Permissions::REPLICATE)
     }
 
     /// Whether the caller for whom another node asks has the permission [`ACTIVITY`].

@@ -19,6 +19,7 @@ pub mod address;
 pub mod build_info;
 pub mod command_line;
 pub mod flags;
+mod follow;
 pub mod help;
 pub mod launch;
 pub mod parse;
@@ -28,6 +29,7 @@ mod transaction_mode;
 pub mod validate;
 pub(crate) mod warnings;
 
+pub(crate) use follow::Follow;
 pub use launch::Launch;
 pub use parse::{ParseError, RawFlags};
 pub(crate) use server::{ServerConfig, WriteLockTimes};

@@ -1,6 +1,6 @@
 //! The whole configuration of a server process. New flags go here.
 
-use super::{Config, RawFlags, TransactionMode, duration, interval, unless_zero};
+use super::{Config, Follow, RawFlags, TransactionMode, duration, interval, unless_zero};
 use crate::text::size;
 use std::ops::Deref;
 use std::time::Duration;
@@ -9,6 +9,8 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub(crate) struct ServerConfig {
     pub base: Config,
+    /// `None`: the node is a member, and no edge replica.
+    pub follow: Option<Follow>,
     /// `-metered-link`.
     pub metered_link: bool,
     /// `-feature-level-max`. `None`: the level is not held.
@@ -34,6 +36,7 @@ impl ServerConfig {
     pub fn new(base: Config, raw: &RawFlags) -> ServerConfig {
         ServerConfig {
             base,
+            follow: Follow::from_flags(raw),
             metered_link: raw.bool("metered-link"),
             level_max: unless_zero(raw.uint("feature-level-max")),
             busy_poll: duration(raw.duration_ns("busy-poll")),

@@ -47,6 +47,7 @@ pub fn check(raw: &RawFlags) -> Check {
 /// The checks that do not depend on the machine.
 pub(crate) fn check_words(raw: &RawFlags) -> Check {
     positionals(raw)?;
+    super::Follow::mistake(raw).map_or(Ok(()), |text| refuse_if(true, text))?;
     extensions(raw)?;
     tls_pairs(raw)?;
     addresses(raw)?;

@@ -5,12 +5,16 @@
 //! both the node that has received it and the leader grant. Replicas need only the entry.
 
 use super::{Coordinator, Error, access};
-use crate::auth::{Callers, Operation};
+use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Command, Grants, Level, Sender, codec};
 use crate::db::Restriction;
 use std::sync::Arc;
 
 impl Coordinator {
+    pub(crate) fn enforce_grants(&self, access: &Arc<AccessControl>) {
+        self.access.get_or_init(|| Arc::clone(access));
+    }
+
     /// `None`: the permissions of the callers allow every statement.
     pub(super) fn grants(
         &self,

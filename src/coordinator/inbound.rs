@@ -43,7 +43,7 @@ pub struct Inbound {
 impl Inbound {
     /// From now on the coordinator also enforces the grants in `access`.
     pub fn new(coordinator: Arc<Coordinator>, access: Arc<AccessControl>) -> Arc<Inbound> {
-        coordinator.access.get_or_init(|| Arc::clone(&access));
+        coordinator.enforce_grants(&access);
         Arc::new(Inbound { coordinator, access })
     }
 
@@ -107,6 +107,10 @@ impl Service for Inbound {
             }
             Call::Write(write) => self.coordinator.write_for_peer(write, &call.callers, reply),
             Call::Read(read) => self.coordinator.read_for_peer(read, call.callers, reply),
+            Call::Activity(question) if question == super::edge::FLEET_QUESTION => {
+                let fleet = serde_json::Value::from(self.coordinator.own_fleet());
+                reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
+            }
             Call::Activity(question) => {
                 self.coordinator.activity_for_peer(&self.access, &call.callers, &question, reply)
             }

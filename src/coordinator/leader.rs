@@ -71,7 +71,7 @@ impl Coordinator {
             (Some((_, address)), Some(calls)) => {
                 Ok(Route::Leader(Leader { address, calls: &**calls, coordinator: self }))
             }
-            _ => Err(Error::LeaderNotFound),
+            _ => Err(self.edge_refusal(false).unwrap_or(Error::LeaderNotFound)),
         }
     }
 
@@ -94,7 +94,7 @@ impl Coordinator {
             (Ok(Route::Leader(leader)), Some(timeout)) => leader.redirect(timeout, done),
             (Ok(route), _) => return Some((route, done)),
             (Err(Error::LeaderNotFound), Some(_)) => done(Err(Error::RedirectUnknown)),
-            (Err(error), _) => done(Err(error)),
+            (Err(error), _) => done(Err(self.edge_refusal(redirect.is_some()).unwrap_or(error))),
         }
         None
     }

@@ -18,6 +18,7 @@ mod clock_skew;
 mod conflicts;
 mod decision_requests;
 mod delegated_read;
+mod edge;
 pub mod error;
 mod external_service;
 mod grants;
@@ -61,6 +62,7 @@ pub use admin::{AdminDone, AdminOptions, ServeAdmin};
 pub use backup::{
     BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
 };
+pub(crate) use edge::EdgeView;
 pub use error::Error;
 pub(crate) use leader::Calls;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
@@ -169,6 +171,9 @@ pub struct Coordinator {
     /// The node while it gets the data with which its cluster begins. It serves nobody yet.
     preparing: OnceLock<NodeHandle>,
     access: OnceLock<Arc<AccessControl>>,
+    /// Set on an edge replica.
+    edge: OnceLock<Arc<dyn EdgeView>>,
+    fleet: OnceLock<edge::ListFleet>,
     net: OnceLock<NetHandle>,
     calls: OnceLock<Box<dyn Calls>>,
     verifier: OnceLock<VerifierHandle>,
@@ -207,6 +212,8 @@ impl Coordinator {
             term: OnceLock::new(),
             preparing: OnceLock::new(),
             access: OnceLock::new(),
+            edge: OnceLock::new(),
+            fleet: OnceLock::new(),
             net: OnceLock::new(),
             calls: OnceLock::new(),
             verifier: OnceLock::new(),
@@ -330,6 +337,7 @@ impl Coordinator {
     fn node(&self) -> Result<&NodeHandle, Error> {
         self.node.get().ok_or_else(|| match &*self.barred.lock() {
             Some(why) => Error::Barred(why.clone()),
+            None if let Some(edge) = self.edge.get() => Error::Barred(edge.first_snapshot()),
             None if self.seeking.load(Ordering::Acquire) => Error::LeaderNotFound,
             None => Error::StoreNotOpen,
         })

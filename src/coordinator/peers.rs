@@ -110,6 +110,7 @@ impl ReportNodes for Coordinator {
 
     fn leader_commit(&self, timeout: Duration, done: LeaderDone) {
         match self.node() {
+            Ok(node) if self.is_edge() => done(Ok(node.applied())),
             Ok(_) => self.probe_leader(timeout, done),
             Err(error) => done(Err(without_leader(error))),
         }

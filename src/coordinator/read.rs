@@ -92,6 +92,9 @@ impl ServeReads for Coordinator {
             }
             return done(check_fresh(now, node.shared(), options).map(|()| ReadPermit::default()));
         };
+        if let Some(refusal) = self.edge_refusal(options.redirect) {
+            return done(Err(refusal));
+        }
         let mut read = Read::new(now, level, options, self.election_wait());
         // Most reads end here, and need no memory of their own.
         match self.route_read(&mut read, now) {

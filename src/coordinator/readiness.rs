@@ -52,7 +52,7 @@ impl Coordinator {
     /// What this node knows without asking the leader.
     pub(super) fn can_serve(&self) -> bool {
         let Some(node) = self.node.get() else { return false };
-        self.leader().is_some()
+        (self.leader().is_some() || self.is_edge())
             && !node.is_quarantined()
             && check_ready(node.shared()).is_ok()
             && !self.is_too_far_behind(node)

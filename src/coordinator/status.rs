@@ -191,7 +191,7 @@ impl ReportStatus for Coordinator {
             Err(Error::LeaderNotFound) => return Some(TEXT_SEEKING.to_owned()),
             Err(_) => return None,
         };
-        if self.leader().is_some() {
+        if self.leader().is_some() || self.is_edge() {
             return None;
         }
         let links = self.net().map(|net| net.status()).unwrap_or_default();

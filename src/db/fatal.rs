@@ -104,7 +104,7 @@ impl Fatal {
 
     /// For a database that cannot be opened. SQLite takes an unknown write version or schema format
     /// in the header for a later SQLite's, but none exists.
-    pub(super) fn or_bad_header(self, path: &Path) -> Fatal {
+    pub(crate) fn or_bad_header(self, path: &Path) -> Fatal {
         let mut header = [0; 48];
         let is_bad = matches!(self.sqlite_code, Some(code::SQLITE_ERROR | code::SQLITE_READONLY))
             && File::open(path).and_then(|mut it| it.read_exact(&mut header)).is_ok()

@@ -338,6 +338,12 @@ impl Writer {
         Ok(self.applier.record.applied)
     }
 
+    /// Syncs each commit before readers see it, until the connection is opened anew.
+    pub(crate) fn sync_commits(&self) -> Result<(), Fatal> {
+        let set = self.connection().execute("PRAGMA synchronous = FULL");
+        set.map_err(|error| Fatal::sqlite("making commits durable", &error))
+    }
+
     /// Sets the readers that may be held off when the WAL gets large, and that must use new planner
     /// statistics and learn which tables are written.
     pub fn attach_readers(&mut self, readers: Arc<Readers>) {

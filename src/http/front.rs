@@ -8,6 +8,7 @@ use super::audit;
 use super::basic;
 use super::engine::config::SCRATCH_BYTES_MAX;
 use super::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
+use super::handlers::edge;
 use super::handlers::{activity, load, metrics, readyz};
 use super::headers::{self, CommonHeaders};
 use super::https::Https;
@@ -23,6 +24,7 @@ use crate::cluster::disco::Discovery;
 use crate::config::{Config, Launch, build_info};
 use crate::coordinator::queue::QueueWrites;
 use crate::coordinator::{Backend, Level, file_bytes_max};
+use crate::edge::{SNAPSHOT_PATH, Source};
 use crate::sys::admission::Permit;
 use crate::sys::reload::Reloader;
 use crate::telemetry::vars;
@@ -87,7 +89,13 @@ impl ApiCall {
 pub struct Front {
     api: Arc<Api>,
     common: Arc<CommonHeaders>,
-    streams: Option<Arc<Streams>>,
+    /// What needs a real coordinator.
+    services: Option<Arc<Services>>,
+}
+
+struct Services {
+    streams: Arc<Streams>,
+    source: Arc<Source>,
 }
 
 /// The result of the checks for a request that passed them.
@@ -111,12 +119,12 @@ impl Front {
             allow_origin: api.config.http.allow_origin.clone(),
             authenticates: api.access.is_on(),
         });
-        Front { api: Arc::new(api), common, streams: None }
+        Front { api: Arc::new(api), common, services: None }
     }
 
-    /// The same front with transactions and Hrana.
-    pub(crate) fn with_streams(self, streams: Arc<Streams>) -> Front {
-        Front { streams: Some(streams), ..self }
+    /// The same front with transactions, Hrana and edge replicas.
+    pub(crate) fn with_streams(self, streams: Arc<Streams>, source: Arc<Source>) -> Front {
+        Front { services: Some(Arc::new(Services { streams, source })), ..self }
     }
 
     /// Runs the checks. It changes nothing, because it may be called twice for a request.
@@ -154,6 +162,7 @@ impl Front {
                 true => streams::admission(access, &caller, origin),
                 false => access.check_activity(&caller, Some(origin)),
             },
+            false if route.is_for_edges() => access.check_replicate(&caller, Some(origin)),
             false => access.check(&caller, Some(origin), route.permissions),
         };
         if verdict == Verdict::Refused {
@@ -188,8 +197,12 @@ impl Front {
         if let Some(hits) = route.hits {
             hits.add(1);
         }
-        let is_guarded =
-            || !route.permissions.is_empty() || route.has_sessions() || route.is_activity();
+        let is_guarded = || {
+            !route.permissions.is_empty()
+                || route.has_sessions()
+                || route.is_activity()
+                || route.is_for_edges()
+        };
         if self.api.access.is_on() && is_guarded() {
             let counter = if is_permitted { &vars::http::AUTH_OK } else { &vars::http::AUTH_FAIL };
             counter.add(1);
@@ -204,19 +217,30 @@ impl Front {
     }
 }
 
-fn dispatch(streams: &Arc<Streams>, route: &'static Route, call: ApiCall, reply: ApiReply) {
-    let coordinator = &streams.coordinator;
+fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
+    let (streams, coordinator) = (&services.streams, &services.streams.coordinator);
+    if let Some(refusal) = coordinator.edge_refusal(call.params.has(Flag::Redirect)) {
+        if route.permissions == [Permission::Execute] {
+            return reply.send(super::errors::data_endpoint(&call, &refusal));
+        }
+        let is_chosen = params::pairs(&call.request.query).any(|(name, _)| name == "level");
+        if !is_chosen || call.params.level == Level::Auto {
+            call.params.level = Level::None;
+        }
+    }
     let (needs_leader, waited) = (call.params.level != Level::None, call.started.elapsed());
     if coordinator.should_hold(needs_leader, waited)
         && !route.is_for_monitoring()
         && waited < call.params.timeout
     {
-        let streams = Arc::clone(streams);
+        let services = Arc::clone(services);
         coordinator.timer().after(HOLD_POLL, move || {
-            reply.resume(move |reply| dispatch(&streams, route, call, reply));
+            reply.resume(move |reply| dispatch(&services, route, call, reply));
         });
     } else if Streams::takes(route, &call) {
         streams.handle(route, call, reply);
+    } else if route.is_for_edges() {
+        edge::serve(&services.source, route.path, call, reply);
     } else if route.is_activity() {
         activity::handle(coordinator, call, reply);
     } else {
@@ -224,6 +248,7 @@ fn dispatch(streams: &Arc<Streams>, route: &'static Route, call: ApiCall, reply:
         match route.path {
             router::READYZ => readyz::check(call, reply, Some(coordinator)),
             router::METRICS => metrics::report(call, reply, coordinator.is_draining()),
+            router::EDGES => edge::list(coordinator, &call, reply),
             router::LOAD_PATH => load::serve(call, reply, Some(coordinator)),
             _ => (route.handle)(call, reply),
         }
@@ -263,7 +288,7 @@ impl Handler for Front {
             Some(path) if router::takes_database(&path) => {
                 file_bytes_max(&self.api.config.data_dir)
             }
-            Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
+            Some(path) if path == router::IMPORT || path == SNAPSHOT_PATH => SCRATCH_BYTES_MAX,
             _ => 0,
         })
     }
@@ -303,8 +328,8 @@ impl Handler for Front {
                 }
                 let api = self.api.clone();
                 let call = ApiCall { api, request, params, caller, started, turn: None };
-                match &self.streams {
-                    Some(streams) => dispatch(streams, route, call, reply),
+                match &self.services {
+                    Some(services) => dispatch(services, route, call, reply),
                     None => (route.handle)(call, reply),
                 }
             }

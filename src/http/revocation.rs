@@ -49,12 +49,14 @@ pub(super) enum Needs {
     All(&'static [Permission]),
     /// To read or to write.
     Session,
+    Replicate,
 }
 
 impl Needs {
     /// `None`: nothing, or the request ends within seconds anyway.
     pub fn of(route: &Route, params: &Params) -> Option<Needs> {
         match route.permissions {
+            [] if route.is_for_edges() => Some(Needs::Replicate),
             [] => route.has_sessions().then_some(Needs::Session),
             [Permission::Changes] if params.q.is_some() => {
                 Some(Needs::All(&[Permission::Changes, Permission::Query]))
@@ -102,6 +104,9 @@ impl Pass for Admission {
             let is_permitted = match self.needs {
                 Needs::All(needed) => has(needed),
                 Needs::Session => has(&[Permission::Query]) || has(&[Permission::Execute]),
+                Needs::Replicate => {
+                    self.access.check_replicate(&self.caller, None) == Verdict::Permitted
+                }
             };
             self.is_revoked.store(!is_permitted, Ordering::Release);
         }

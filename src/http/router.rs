@@ -2,6 +2,7 @@
 
 use super::engine::HeadView;
 use super::front::ApiCall;
+use super::handlers::edge;
 use super::handlers::{
     activity, admin, backup, boot, changes, console, debug, execute, import, leader, licenses,
     load, metrics, nodes, openapi, query, readyz, remove, request, sql, status, verify,
@@ -10,6 +11,7 @@ use super::headers::{JSON, TEXT};
 use super::reply::ApiReply;
 use super::streams;
 use crate::auth::Permission;
+use crate::edge::{LOG_PATH, SNAPSHOT_PATH};
 use crate::telemetry::metrics::Endpoint;
 use crate::telemetry::vars::{self, Counter};
 
@@ -74,6 +76,11 @@ impl Route {
         self.permissions.is_empty() && self.path.starts_with(ACTIVITY)
     }
 
+    /// Whether edge replicas ask it. That needs the permission `replicate`.
+    pub(super) fn is_for_edges(&self) -> bool {
+        self.permissions.is_empty() && self.path.starts_with("/db/edge/")
+    }
+
     /// Whether it only reports on the node.
     pub(super) fn is_for_monitoring(&self) -> bool {
         matches!(self.permissions, [Ready | Status])
@@ -112,6 +119,7 @@ pub fn takes_database(path: &str) -> bool {
 pub(super) const IMPORT: &str = "/db/import";
 pub(super) const LOAD_PATH: &str = "/db/load";
 pub(super) const READYZ: &str = "/readyz";
+pub(super) const EDGES: &str = "/edges";
 pub(super) const METRICS: &str = "/metrics";
 
 pub(super) const TRANSACTIONS: &str = "/db/transactions";
@@ -186,6 +194,8 @@ static ROUTES: &[Route] = &[
     route(TRANSACTIONS, Prefix, POST, &[], streams::unavailable).typed(JSON).measured(&TRANSACTION),
     route(ACTIVITY, Exact, GET_DELETE, &[], activity::unavailable).typed(JSON),
     route(ACTIVITY_ID, Prefix, DELETE, &[], activity::unavailable).typed(JSON),
+    route(LOG_PATH, Exact, GET, &[], edge::unavailable),
+    route(SNAPSHOT_PATH, Exact, GET_POST, &[], edge::unavailable),
     route("/v2/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
     route("/v3/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
     route("/v3/cursor", Exact, POST, &[], streams::unavailable).measured(&HRANA),
@@ -205,6 +215,7 @@ static ROUTES: &[Route] = &[
     route("/remove", Prefix, DELETE, &[Remove], remove::handle),
     route("/status", Prefix, GET, &[Status], status::handle).typed(JSON).counted(&vars::http::NUM_STATUS),
     route("/nodes", Prefix, GET, &[Status], nodes::handle).typed(JSON),
+    route(EDGES, Exact, GET, &[Status], edge::unavailable).typed(JSON),
     route("/leader", Exact, GET_POST, &[LeaderOps], leader::handle).typed(JSON),
     route(READYZ, Prefix, GET, &[Ready], readyz::handle).counted(&vars::http::NUM_READYZ).measured(&PROBE),
     route("/licenses", Exact, GET, &[Status], licenses::handle).typed(TEXT),
@@ -234,6 +245,9 @@ mod tests {
                 let (activity, names): (Vec<_>, Vec<_>) =
                     names.iter().partition(|name| **name == crate::auth::ACTIVITY);
                 assert_eq!(activity.len(), usize::from(needs_activity), "{method} {path}");
+                let (replicate, names): (Vec<&Value>, Vec<_>) =
+                    names.into_iter().partition(|name| **name == crate::auth::REPLICATE);
+                assert_eq!(replicate.len(), usize::from(route.is_for_edges()), "{method} {path}");
                 let named = names.iter().map(|name| Permission::from_name(name.as_str()?));
                 let named: Option<Vec<_>> = named.collect();
                 assert_eq!(named.as_deref(), Some(route.permissions), "{method} {path}");

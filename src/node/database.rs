@@ -79,6 +79,11 @@ impl Database {
         self.deref_mut().set_cluster(cluster)
     }
 
+    /// The next replacement is a database of this cluster.
+    pub(super) fn expect_cluster(&mut self, cluster: ClusterId) {
+        self.options.cluster = cluster;
+    }
+
     pub fn options(&self) -> &WriterOptions {
         &self.options
     }

@@ -19,6 +19,7 @@ pub(crate) mod damage;
 pub mod database;
 pub(crate) mod diverged_database;
 mod early_apply;
+pub(crate) mod edge;
 pub(crate) mod epoch;
 pub mod extensions;
 pub mod foreign;

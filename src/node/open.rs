@@ -224,8 +224,6 @@ pub(crate) fn assemble(
     peers: impl FnOnce(&NodeHandle) -> Box<dyn PeerNetwork>,
 ) -> Result<Parts, OpenError> {
     let Store { wal, found, mut writer, options, origin, skip, mut skips } = store;
-    let path = options.data_dir.join(DATABASE_FILE);
-    let path = path.as_path();
     let replica = replica(&options, incarnation, recovered, &origin)?;
     let members = replica.membership().map_or_else(Vec::new, |(_, m)| m.members().to_vec());
     let voters = members.iter().filter(|member| member.suffrage == Suffrage::Voter);
@@ -239,7 +237,8 @@ pub(crate) fn assemble(
     let (raft_tx, raft_rx) = inbox(RAFT_INBOX_MAX);
     let (wal_tx, wal_rx) = inbox(WAL_INBOX_MAX);
     let (applier_tx, applier_rx) = inbox(APPLIER_INBOX_MAX);
-    let state = Arc::new(shared_state(&writer, members, &options, &found)?);
+    let log = (found.cluster_id, found.last, found.hard_state.term);
+    let state = Arc::new(shared_state(&writer, members, &options, log)?);
     if state.copy.quarantine.is_on() {
         writer.ignore_lack();
     } else if let Some(lack) = writer.lack() {
@@ -254,20 +253,7 @@ pub(crate) fn assemble(
     {
         state.copy.hashes.remember(index, hash);
     }
-    let readers = Arc::new(Readers::open(
-        path,
-        ReaderOptions {
-            foreign_keys: options.foreign_keys,
-            connections_max: options.readers_max,
-            read_time_max: options.read_timeout,
-            ..ReaderOptions::default()
-        },
-    ));
-    let memory_bytes = crate::sys::budget::get().transaction_bytes;
-    let spill =
-        crate::db::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
-    readers.layers().use_spill(spill);
-    writer.attach_readers(Arc::clone(&readers));
+    let readers = open_readers(&mut writer, &options);
     let note = CrashNote::open(&options.data_dir, writer.applied().id.index, found.last.index)?;
     let bounds = LogBounds {
         purged_to: found.first,
@@ -314,6 +300,24 @@ pub(crate) fn assemble(
     Ok(Parts { handle, raft, wal, applier, groups })
 }
 
+pub(super) fn open_readers(writer: &mut Writer, options: &NodeOptions) -> Arc<Readers> {
+    let readers = Arc::new(Readers::open(
+        writer.path(),
+        ReaderOptions {
+            foreign_keys: options.foreign_keys,
+            connections_max: options.readers_max,
+            read_time_max: options.read_timeout,
+            ..ReaderOptions::default()
+        },
+    ));
+    let memory_bytes = crate::sys::budget::get().transaction_bytes;
+    let spill =
+        crate::db::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
+    readers.layers().use_spill(spill);
+    writer.attach_readers(Arc::clone(&readers));
+    readers
+}
+
 fn replica(
     options: &NodeOptions,
     incarnation: Incarnation,
@@ -356,11 +360,12 @@ fn timing(flags: &RaftTiming) -> Timing {
     }
 }
 
-fn shared_state(
+/// The last argument is what the log says: its cluster, its last entry, and the current term.
+pub(super) fn shared_state(
     writer: &Writer,
     members: Vec<Member>,
     options: &NodeOptions,
-    found: &raft::wal::RecoveredLog,
+    (cluster, last, term): (ClusterId, raft::LogId, raft::Term),
 ) -> Result<SharedState, OpenError> {
     let applied = writer.applied();
     // This holds until the raft thread writes more. Without it, a node that announces itself would
@@ -368,19 +373,19 @@ fn shared_state(
     let status = RaftStatus {
         state: "Follower",
         voter: true,
-        last_log_index: found.last.index.0,
-        last_log_term: found.last.term.0,
+        last_log_index: last.index.0,
+        last_log_term: last.term.0,
         ..RaftStatus::default()
     };
     let base = NodeState {
         facts: Facts {
-            cluster: found.cluster_id,
+            cluster,
             started: Started::default(),
             applied_at_start: applied.id.index,
             pragmas_rw: writer.pragmas()?,
         },
         raft: RaftState {
-            term: AtomicU64::new(found.hard_state.term.0),
+            term: AtomicU64::new(term.0),
             status: Mutex::new(status),
             members: Mutex::new(members),
             ..RaftState::default()

@@ -14,7 +14,7 @@ impl Server {
     /// Each wait after `delay` takes `-http-shutdown-timeout` at most. `skip` ends them all.
     pub(super) fn drain(&self, config: &Config, delay: Duration, skip: &Cancel) {
         let (began, timeout) = (Instant::now(), config.http.shutdown_timeout);
-        self.engine.end_keep_alive();
+        self.api.engine.end_keep_alive();
         self.coordinator.begin_drain();
         log::info!(
             target: "http",
@@ -26,17 +26,17 @@ impl Server {
         skip.sleep(delay.saturating_sub(began.elapsed()));
 
         // The clients of these transactions may know no other node, so the port stays open.
-        let open = self.streams.held();
+        let open = self.api.streams.held();
         if !open.is_empty() {
             log::info!(target: "http", "the port stays open for {} transactions", open.len());
         }
-        poll(began + delay + timeout, skip, || self.streams.held().is_disjoint(&open));
+        poll(began + delay + timeout, skip, || self.api.streams.held().is_disjoint(&open));
 
         // A proxy without health checks brings new transactions until it is refused. Other nodes
         // forward the rest of their requests.
         log::info!(target: "http", "closing the HTTP port");
-        self.engine.close_port();
-        let is_drained = || self.engine.is_drained() && self.streams.held().is_empty();
+        self.api.engine.close_port();
+        let is_drained = || self.api.engine.is_drained() && self.api.streams.held().is_empty();
         if !poll(Instant::now() + timeout, skip, is_drained) {
             let why =
                 if skip.is_cancelled() { "a second signal" } else { "-http-shutdown-timeout" };

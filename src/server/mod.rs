@@ -2,9 +2,11 @@
 //!
 //! The parts stop in the opposite order of their start.
 
+mod api;
 pub(crate) mod check;
 mod directory;
 mod drain;
+mod edge;
 mod optional;
 pub(crate) mod startup;
 mod warnings;
@@ -16,7 +18,6 @@ pub(crate) use warnings::misuse;
 use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser, Permission, Verdict};
 use crate::backup::continuous::{self, Archive, Archiving, History};
 use crate::backup::periodic::{Backups, Plan};
-use crate::changes::Following;
 use crate::changes::cdc::{Cdc, Sending};
 use crate::client::TlsSettings;
 use crate::cluster::disco;
@@ -25,15 +26,12 @@ use crate::config::address::{is_only_here, split_host_port};
 use crate::config::{
     CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, ServerConfig, build_info,
 };
+use crate::coordinator::Coordinator;
 use crate::coordinator::inbound::Inbound;
-use crate::coordinator::queue::{QueueHandle, QueueOptions};
 use crate::coordinator::space::SpaceWatch;
 use crate::coordinator::timer::Timer;
-use crate::coordinator::{Coordinator, CoordinatorSettings};
 use crate::db::{build, extensions, limits};
-use crate::http::Streams;
-use crate::http::engine::{Engine, EngineConfig};
-use crate::http::front::{Api, Front, is_urgent};
+use crate::edge::Source;
 use crate::http::https::Https;
 use crate::json::DEFAULT_RESULT_BYTES_MAX;
 use crate::net::{Net, NetOptions};
@@ -44,8 +42,10 @@ use crate::node::space::{self, Disk};
 use crate::node::verify::Verifier;
 use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
 use crate::otlp::{Otlp, OtlpSettings};
+use crate::server::api::HttpApi;
+use crate::server::edge::EdgeServer;
 use crate::server::optional::Optional;
-use crate::server::startup::{READ_TIMEOUT_NONE, Startup};
+use crate::server::startup::Startup;
 use crate::sys::admission::LARGE_RESULTS_MAX;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::systemd;
@@ -62,13 +62,9 @@ use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
+use std::thread::Builder;
 use std::time::{Duration, Instant};
 
-/// How long requests wait for the next leader. An election rarely takes more than one or two
-/// timeouts, but a machine may be busy.
-const ELECTION_TIMEOUTS: u32 = 5;
-const ELECTION_WAIT_MIN: Duration = Duration::from_secs(10);
 /// Between two attempts to take a port. An earlier process may not have released it yet.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
@@ -108,6 +104,16 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
     let reloader = Reloader::start().context("failed to start the thread for changed files")?;
     let events = Events::watch(signals, reloader.clone()).context("failed to watch for signals")?;
     space::watch_for_end(Disk::new(&config.data_dir, config.disk_free_min));
+    if let Some(follow) = &config.follow {
+        let server = EdgeServer::start(config, follow, launch, &reloader)?;
+        systemd::ready(&config.http.url());
+        if let Ok(Event::Signal(signal)) = events.rx.recv() {
+            log::info!(target: "rqlited", "received signal \"{signal}\"");
+        }
+        systemd::stopping();
+        server.stop(config);
+        return Ok(());
+    }
     loop {
         systemd::starting();
         let waiting = Cancel::default();
@@ -227,15 +233,11 @@ impl Events {
 
 /// Everything that runs.
 struct Server {
-    engine: Engine,
-    streams: Arc<Streams>,
+    api: HttpApi,
     coordinator: Arc<Coordinator>,
-    queue: QueueHandle,
-    queue_thread: JoinHandle<()>,
     backups: Option<Backups>,
     archiving: Option<Archiving>,
     sending: Option<Optional<Sending>>,
-    following: Following,
     space: SpaceWatch,
     slow_log: Option<SlowLog>,
     otlp: Option<Optional<Otlp>>,
@@ -257,7 +259,9 @@ fn start(
     warnings::warn(config);
     let (access, user) = credentials(config, reloader)?;
     let https = https(config, reloader)?;
-    if let Some(text) = directory::refusal(config) {
+    if let Some(text) =
+        crate::edge::refusal(&config.data_dir, false).or_else(|| directory::refusal(config))
+    {
         bail!(text);
     }
     // A wrong configuration must be found before a new node joins anything. A node with data serves
@@ -290,24 +294,10 @@ fn start(
     // HTTP answers from the first second, also while the store is being opened.
     let listeners = listen(&config.http.addr, "http", "failed to start HTTP server")?;
     let timer = Timer::start().context("failed to start the timer")?;
-    let coordinator = Coordinator::new(
-        CoordinatorSettings {
-            data_dir: config.data_dir.clone(),
-            read_timeout: config.db.read_timeout.unwrap_or(READ_TIMEOUT_NONE),
-            write_steps_max: config.db.write_steps_max,
-            election_wait: ELECTION_WAIT_MIN
-                .max(ELECTION_TIMEOUTS * config.timing.election_timeout),
-            api_url: config.http.url(),
-            node_id: config.node_id.clone(),
-            version: build_info::VERSION.to_owned(),
-        },
-        timer.handle(),
-    );
+    let coordinator = api::coordinator(config, &timer, reloader);
     if config.shutdown_delay.is_some() {
         coordinator.hide_restarts(!is_new);
     }
-    let files = reloader.clone();
-    coordinator.board().watch(Alarm::Reload, move || files.rejections());
     watch_expiry(&coordinator, https.clone(), tls.clone());
     // Other nodes get an answer from the first second too, if only "not ready".
     let inbound = Inbound::new(Arc::clone(&coordinator), Arc::clone(&access));
@@ -335,29 +325,11 @@ fn start(
     cluster.when_claimed(move || {
         let _ = claims.try_send(Event::Claimed);
     });
-    let (queue, queue_thread) = QueueHandle::start(Arc::clone(&coordinator), queue_options(config))
-        .context("failed to start the write queue")?;
-    let following = Following::start().context("failed to start the thread for changes")?;
-    let streams = Streams::new(Arc::clone(&coordinator), Arc::clone(&access), config);
-    let front = Front::new(Api {
-        backend: Arc::clone(&coordinator) as _,
-        queue: Arc::new(queue.clone()),
-        config: Arc::new(config.base.clone()),
-        launch: launch.clone(),
-        access: Arc::clone(&access),
-        changes: following.hub(),
-        source: discovery,
-        reloader: reloader.clone(),
-        https: https.clone(),
-    });
-    let front = front.with_streams(Arc::clone(&streams));
-    let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
-        .context("failed to start HTTP server")?;
-    engine.prioritize(is_urgent);
-    streams.attach(engine.executor());
-    crate::http::revocation::start(access, &coordinator, engine.executor())
-        .context("failed to start the thread for removed users")?;
-    log::info!(target: "http", "service listening on {}", config.http.addr);
+    let (following, source) =
+        (api::following()?, Source::new(&coordinator, &config.data_dir, &config.node_id, true));
+    let parts =
+        api::Parts { listeners, access, https, discovery, following, source: Arc::clone(&source) };
+    let api = HttpApi::start(config, launch, reloader, &coordinator, parts)?;
     log::info!(
         target: "http",
         "execute queue processing started with capacity {}, batch size {}, timeout {:?}",
@@ -389,7 +361,8 @@ fn start(
     )
     .context("failed to start the divergence check")?;
     coordinator.attach_verifier(verifier.handle());
-    following.hub().attach(node.handle());
+    api.following.hub().attach(node.handle());
+    source.attach(node.handle());
     let space = SpaceWatch::start(&coordinator, node.handle(), net.handle())
         .context("failed to watch the disk")?;
     let slow_log = config.db.slow_limit.map(|limit| SlowLog::start(node.handle(), limit));
@@ -412,7 +385,7 @@ fn start(
         .context("failed to start maintenance")?;
     let sending = cdc_config.map(|value| {
         let (watcher, id) = (Arc::clone(&coordinator), config.node_id.clone());
-        let (node, hub) = (node.handle(), following.hub());
+        let (node, hub) = (node.handle(), api.following.hub());
         Optional::start(Alarm::CdcStart, &coordinator, is_new, move || {
             let cdc = cdc.take().map_or_else(|| read_cdc(&value), Ok)?;
             cdc.start(&watcher, node.clone(), Arc::clone(&hub), &id)
@@ -436,15 +409,11 @@ fn start(
     let archiving = archiving.context("failed to start auto-backups")?;
     announce(config);
     Ok(Server {
-        engine,
-        streams,
+        api,
         coordinator,
-        queue,
-        queue_thread,
         backups,
         archiving,
         sending,
-        following,
         space,
         slow_log,
         otlp,
@@ -572,15 +541,7 @@ impl Server {
         if hands_over {
             self.cluster.hand_over();
         }
-        self.queue.stop_collecting();
-        let cut = self.engine.stop(config.http.shutdown_timeout);
-        if cut > 0 {
-            log::warn!(target: "http", "{cut} requests were cut off at the stop");
-        }
-        // This rolls back the transactions that are still open.
-        drop(self.streams);
-        self.queue.stop();
-        let _ = self.queue_thread.join();
+        let following = self.api.stop(config);
         // While this node still leads, it can send the last entries.
         if let Some(archiving) = self.archiving {
             archiving.stop();
@@ -606,7 +567,7 @@ impl Server {
             otlp.stop();
         }
         self.maintenance.stop();
-        self.following.stop();
+        following.stop();
         self.cluster.stop();
         self.node.stop();
         self.verifier.stop();
@@ -750,17 +711,6 @@ fn announce(config: &Config) {
     log::info!(target: "rqlited", "visit the console for this node at {url}/console/");
 }
 
-fn engine_config(config: &Config, https: Option<Arc<Https>>) -> EngineConfig {
-    EngineConfig {
-        encryption: https.map(|https| https as _),
-        body_bytes_max: config.http.body_bytes_max,
-        connections_max: config.http.conns_max,
-        workers_max: config.http.workers_max,
-        scratch_dir: config.data_dir.clone(),
-        ..EngineConfig::default()
-    }
-}
-
 fn net_options(config: &Config, tls: Option<Arc<NodeTls>>) -> Result<NetOptions> {
     Ok(NetOptions {
         connect_timeout: config.cluster.connect_timeout,
@@ -770,15 +720,6 @@ fn net_options(config: &Config, tls: Option<Arc<NodeTls>>) -> Result<NetOptions>
         node_id: config.node_id.clone(),
         tls,
     })
-}
-
-fn queue_options(config: &Config) -> QueueOptions {
-    QueueOptions {
-        capacity: config.queue.capacity,
-        batch_size: config.queue.batch_size,
-        timeout: config.queue.timeout.unwrap_or_default(),
-        transaction: config.queue.transaction,
-    }
 }
 
 fn maintenance_options(config: &Config) -> MaintenanceOptions {

@@ -193,28 +193,11 @@ impl Startup<'_> {
     }
 
     fn opener(&self) -> Opener {
-        let files = Box::new(DataDir { lock: self.lock.clone(), options: self.node_options() });
+        let files = Box::new(DataDir {
+            lock: self.lock.clone(),
+            options: node_options(self.config, self.is_archived),
+        });
         Opener { files, coordinator: self.coordinator.shared_self() }
-    }
-
-    fn node_options(&self) -> NodeOptions {
-        let config = self.config;
-        NodeOptions {
-            data_dir: config.data_dir.clone(),
-            node_id: config.node_id.clone(),
-            raft_address: config.raft.adv_addr.clone(),
-            foreign_keys: config.db.foreign_keys,
-            readers_max: config.db.readers_max.unwrap_or(0),
-            read_timeout: config.db.read_timeout.unwrap_or(READ_TIMEOUT_NONE),
-            wal_segment_bytes: config.raft.wal_segment_bytes,
-            apply_timeout: config.raft.apply_timeout,
-            retires_when_removed: config.raft.remove_shutdown,
-            timing: config.timing,
-            snapshot: config.snapshot,
-            skip_entry: config.raft.skip_entry.map(Index),
-            is_archived: self.is_archived,
-            disk_free_min: config.disk_free_min,
-        }
     }
 
     /// The first start after `ferrolite restore`: this node is the first member of a new cluster.
@@ -229,5 +212,24 @@ impl Startup<'_> {
         store.recover_by_hand(vec![member], true).context(FAILED)?;
         log::info!(target: "store", "a new cluster begins with the restored data, up to {}", store.log_end());
         Ok(())
+    }
+}
+
+pub(super) fn node_options(config: &ServerConfig, is_archived: bool) -> NodeOptions {
+    NodeOptions {
+        data_dir: config.data_dir.clone(),
+        node_id: config.node_id.clone(),
+        raft_address: config.raft.adv_addr.clone(),
+        foreign_keys: config.db.foreign_keys,
+        readers_max: config.db.readers_max.unwrap_or(0),
+        read_timeout: config.db.read_timeout.unwrap_or(READ_TIMEOUT_NONE),
+        wal_segment_bytes: config.raft.wal_segment_bytes,
+        apply_timeout: config.raft.apply_timeout,
+        retires_when_removed: config.raft.remove_shutdown,
+        timing: config.timing,
+        snapshot: config.snapshot,
+        skip_entry: config.raft.skip_entry.map(Index),
+        is_archived,
+        disk_free_min: config.disk_free_min,
     }
 }

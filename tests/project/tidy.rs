@@ -121,6 +121,7 @@ const LAYERS: &[&str] = &[
     "backup",
     "changes",
     "tabular",
+    "edge",
     "cluster",
     "http",
     "server",

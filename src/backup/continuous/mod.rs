@@ -51,16 +51,17 @@ mod verify;
 
 use crate::node::applier_thread::now_us;
 
-pub(crate) use archiver::serve_log;
 pub use archiver::{Archive, Archiving};
+pub(crate) use archiver::{segment_after, serve_log};
 pub(crate) use auto_restore::{auto_restore, last_index, restorable};
 pub use data_dir::refusal;
 pub use fingerprint::History;
 pub(crate) use inventory::Wanted;
 pub(crate) use list::list;
 pub(crate) use move_history::set_aside;
-pub(crate) use name::parse_cluster;
+pub(crate) use name::{SegmentName, parse_cluster};
 pub(crate) use restore::{RestoreOptions, restore};
+pub(crate) use segment::{OBJECT_BYTES_MAX as SEGMENT_BYTES_MAX, Segment};
 pub(crate) use settings::Settings;
 pub(crate) use verify::verify;
 

@@ -247,6 +247,18 @@ impl Segment {
         Stored::open(name, object)?.plain()
     }
 
+    /// Takes a plain object that has come without its name.
+    pub(crate) fn open_unnamed(object: Vec<u8>) -> Result<Segment, RestoreError> {
+        let line = object.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let head: Value = serde_json::from_slice(line).unwrap_or_default();
+        let name = head["name"].as_str().and_then(SegmentName::parse);
+        Segment::open(&name.ok_or_else(|| RestoreError::bad("a log segment", UNREADABLE))?, object)
+    }
+
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
+        self.object
+    }
+
     /// The last entry that may change the data; 0 if there is none.
     fn last_write(&self) -> Result<Index, RestoreError> {
         self.entries()?.try_fold(Index(0), |last, entry| {

@@ -589,6 +589,11 @@ impl Job {
 
     /// Gives the grants by which each statement must be judged, if there are any.
     fn check_permitted(&self, operation: Operation) -> Result<Option<Arc<Grants>>, SqlError> {
+        if operation != Operation::Query
+            && let Some(refusal) = self.session.coordinator.edge_refusal(false)
+        {
+            return Err(refusal.into());
+        }
         let (access, callers) = (&self.session.access, &self.options.callers);
         if access.permits_all(callers, operation)
             && let Ok(grants) = access.grants(callers, operation)

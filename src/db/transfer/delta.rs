@@ -20,8 +20,12 @@ pub(crate) fn segment_at(meta: &SnapshotHeader, first: u64) -> Range<u64> {
 }
 
 pub(crate) fn page_hash(meta: &SnapshotHeader, page: &[u8]) -> [u8; HASH_BYTES] {
+    keyed_hash(meta.copy_id, page)
+}
+
+pub(crate) fn keyed_hash(id: u128, page: &[u8]) -> [u8; HASH_BYTES] {
     let mut key = [0; 32];
-    key[..16].copy_from_slice(&meta.copy_id.to_le_bytes());
+    key[..16].copy_from_slice(&id.to_le_bytes());
     *blake3::keyed_hash(&key, page).as_bytes().first_chunk().expect("a hash is longer")
 }
 

@@ -104,6 +104,21 @@ impl SnapshotWriter {
         Ok(SnapshotWriter::new(dir, meta, file, progress, hash, received))
     }
 
+    /// Takes the file as it is, for a caller that has written all pages into it in any order.
+    pub(crate) fn of_whole_file(dir: &Path, meta: &SnapshotHeader) -> io::Result<SnapshotWriter> {
+        let path = dir.join(INCOMING_FILE);
+        remove_companions(&path)?;
+        let file = OpenOptions::new().read(true).write(true).open(&path)?;
+        file.set_len(meta.bytes())?;
+        let (mut hash, mut buffer) = (SnapshotChecksum::new(meta), vec![0; PIECE_BYTES]);
+        for at in (0..meta.bytes()).step_by(PIECE_BYTES) {
+            let piece = &mut buffer[..(meta.bytes() - at).min(PIECE_BYTES as u64) as usize];
+            file.read_exact_at(piece, at)?;
+            hash.add(piece);
+        }
+        Ok(SnapshotWriter::new(dir, meta, file, TransferProgress::create(dir)?, hash, meta.bytes()))
+    }
+
     /// The pages in the file, received or left over.
     pub(crate) fn pages_in_file(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len() / u64::from(self.meta.page_bytes))

@@ -8,6 +8,7 @@ pub mod boot;
 pub mod changes;
 pub mod console;
 pub mod debug;
+pub(super) mod edge;
 pub mod execute;
 pub(super) mod import;
 mod interfaces;

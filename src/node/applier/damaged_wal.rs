@@ -4,7 +4,7 @@
 //! If the log can compute those commits again, the process starts anew, as after a power cut.
 //! Otherwise a checkpoint moves the damage into the database file, where it costs only its page.
 
-use super::{Applier, READERS_GRACE};
+use super::{Applier, showing::READERS_GRACE};
 use crate::db::Fatal;
 use crate::db::transfer::swap::dir_of;
 use crate::node::space;

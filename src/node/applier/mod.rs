@@ -6,6 +6,7 @@ mod damage;
 mod damaged_wal;
 mod input;
 mod schedule;
+mod showing;
 
 pub use input::{ApplierInput, Committed};
 pub use schedule::CompactionPolicy;
@@ -21,7 +22,6 @@ use super::space;
 use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
 use crate::command::{Action, Command, Level, Outcome, Settings};
 use crate::db::applying::Next;
-use crate::db::transfer::swap;
 use crate::db::{Fatal, HashSource, Incoming, Item, Readers, Supervised, pace};
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::{metrics, vars};
@@ -30,10 +30,7 @@ use schedule::Batch;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
-
-/// How long reads under way may go on when the database is to be replaced.
-const READERS_GRACE: Duration = Duration::from_secs(1);
+use std::time::Instant;
 
 /// Entries that stay in the log after a load. The parts of the database are a megabyte each, so a
 /// follower that is far behind gets a snapshot of the database sooner.
@@ -188,8 +185,9 @@ impl Applier {
                 self.effects.push(Effect::Applied { done, applied, since });
             }
         }
-        if let Some((last, Item::Command(Command { action: Action::Hash, .. }))) = items.last() {
-            self.hash_replica(*last);
+        if let Some((_, Item::Command(Command { action: Action::Hash, .. }))) = items.last() {
+            let pinned = self.state.begin_hash(&self.writer);
+            self.effects.extend(pinned.map(|(source, pin)| Effect::Hash(source, pin)));
         }
     }
 
@@ -226,7 +224,7 @@ impl Applier {
         let outcomes = outcomes?;
         let Some((last, item)) = items[..outcomes.len()].last() else { return Ok(outcomes) };
         if item.reconnects() {
-            self.show_setup();
+            self.state.show_setup(&self.writer);
         }
         if let Some(index) = self.writer.take_deviation() {
             self.state.result_mismatch.note(index, now);
@@ -246,26 +244,6 @@ impl Applier {
         let is_pinned = self.state.copy.pins.is_any();
         let tidied = squashed.and_then(|()| self.writer.tidy_up(is_pinned));
         self.after_tidy(tidied);
-    }
-
-    /// For the divergence check: hashes the database as it is after exactly this entry.
-    fn hash_replica(&mut self, id: LogId) {
-        self.state.copy.hashes.begin(id.index);
-        let Some(pin) = self.state.copy.pins.take() else {
-            return self.state.copy.hashes.end(id.index, None);
-        };
-        match HashSource::pin(self.writer.path()) {
-            Ok(source) => {
-                assert_eq!(source.applied(), id, "nobody else writes this database");
-                self.effects.push(Effect::Hash(source, pin));
-            }
-            // For example, there are no file descriptors left. Then this node has no hash in this
-            // check.
-            Err(fatal) => {
-                self.state.copy.hashes.end(id.index, None);
-                log::warn!(target: "store", "the database cannot be hashed at {id}: {fatal}");
-            }
-        }
     }
 
     /// The cluster has let an earlier entry fail. Checks that it failed here too. Call it before
@@ -302,12 +280,6 @@ impl Applier {
         }
         self.distrust(lack);
         self.writer.ignore_lack();
-    }
-
-    fn show_setup(&self) {
-        *self.state.applier.extensions.lock() = self.writer.extensions().clone();
-        self.state.applier.extensions_changed.notify_all();
-        self.state.upgrade.show(self.writer.settings());
     }
 
     fn distrust(&mut self, why: &str) {
@@ -366,17 +338,10 @@ impl Applier {
     /// Replaces the database, and returns the last entry that the new one holds. Running reads
     /// finish first, new ones wait.
     fn exchange(&mut self, incoming: Incoming) -> LogId {
-        self.state.copy.pins.clear();
-        self.readers.hold(READERS_GRACE);
-        let replaced = self.writer.replace(incoming, self.state.damage.finding());
-        // Also after a failure: `stop` may wait long for space, and the node serves reads then.
-        self.readers.reopen_if(!swap::is_interrupted(self.writer.file()));
-        replaced.unwrap_or_else(|fatal| self.stop(&fatal));
-        self.state.alarms.clear(Alarm::Damaged, "");
-        self.state.damage.forget();
-        self.state.copy.pins.allow();
+        let exchanged = self.state.exchange(&mut self.writer, &self.readers, incoming);
+        exchanged.unwrap_or_else(|fatal| self.stop(&fatal));
         self.show_skipped();
-        self.show_setup();
+        self.state.show_setup(&self.writer);
         let applied = self.writer.applied().id;
         self.schedule.made_durable(applied.index);
         applied
@@ -413,19 +378,7 @@ impl Applier {
     }
 
     fn publish(&mut self, last: LogId) {
-        let state = &self.state;
-        let applied = self.writer.applied();
-        state.applier.last_entry_time_us.store(applied.time_us, Ordering::Relaxed);
-        // At level 4, a commit that deviates can have effects that `changed` omits.
-        let changed = applied.changed.max(state.result_mismatch.newest());
-        state.applier.changed_index.store(changed.0, Ordering::Relaxed);
-        state.applier.last_vacuum_us.store(applied.vacuum_us, Ordering::Relaxed);
-        state.applier.last_optimize_us.store(applied.optimize_us, Ordering::Relaxed);
-        state.applier.created_us.store(applied.created_us, Ordering::Relaxed);
-        state.applier.applied_term.store(last.term.0, Ordering::Relaxed);
-        *state.change_list.delivery.lock() = self.writer.delivery();
-        *state.key_retention.lock() = self.writer.key_retention();
-        state.digests.extend(self.writer.digests());
+        self.state.show_applied(&self.writer);
         self.effects.push(Effect::Publish(last.index));
     }
 

@@ -45,6 +45,11 @@ alarms! {
          different history of the database. Clients may be reading and writing both."
         => "[Decide which history to keep](recovery.md#two-histories), and let the nodes of the \
             other one join it.";
+    EdgeStopped("edge_stopped", "edge", None)
+        "This [edge replica](edge-replicas.md) cannot follow its source: its credentials are \
+         refused, the source has another history, or it lacks a feature level, an extension or \
+         disk space. It goes on serving the data that it has."
+        => "Do what the alarm says. The replica tries again by itself.";
     Quarantine("quarantine", "store", None)
         "This replica differs from the others or is damaged. It serves nothing until it has a \
          snapshot from the leader."

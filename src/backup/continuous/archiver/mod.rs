@@ -23,7 +23,7 @@ mod resume;
 mod segments;
 mod source;
 
-pub(crate) use source::serve_log;
+pub(crate) use source::{segment_after, serve_log};
 
 use crate::backup::age;
 use crate::backup::continuous::batch_size::BatchSize;

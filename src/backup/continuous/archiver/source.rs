@@ -89,6 +89,22 @@ pub(crate) fn serve_log(node: &NodeHandle, request: &[u8]) -> Result<Vec<u8>, St
     Ok([format!("{line}\n").into_bytes(), made.object].concat())
 }
 
+/// A segment for an edge replica. `None`: the log of this node does not go on from there.
+pub(crate) fn segment_after(
+    node: &NodeHandle,
+    after: Mark,
+    upto: Index,
+    bytes_max: usize,
+) -> Option<(SegmentName, Vec<u8>)> {
+    // Only a restore needs the chain, the times and the fingerprint.
+    let after = Position { log_chain: Index(0), last: after.id, hash: after.hash, time_us: 0 };
+    let fingerprint =
+        Fingerprint { build: String::new(), foreign_keys: node.settings().foreign_keys };
+    let request = Request { after, upto, bytes_max, fingerprint, writer: String::new() };
+    let Made { name, object, .. } = make(node, &request).ok()??;
+    Some((name, object))
+}
+
 /// `None`: the log of this node does not go on from there.
 pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>, BackupError> {
     let Request { after, bytes_max, fingerprint, writer, .. } = request;

@@ -1,0 +1,422 @@
+//! The thread `follow` of an edge replica: asks a source for the log or for a snapshot, applies what
+//! arrives, and turns to the next source when something fails.
+
+use super::download::Download;
+use super::frame::{self, Description, Heartbeat};
+use super::marker::Marker;
+use super::progress::Progress;
+use super::recent::Encoded;
+use super::upstream::{Trouble, Upstream};
+use super::{LOG_PATH, Report, SNAPSHOT_PATH, Source};
+use crate::backup::continuous::Segment;
+use crate::client::Answer;
+use crate::command::Level;
+use crate::config::build_info;
+use crate::coordinator::Coordinator;
+use crate::db::{Incoming, SnapshotHeader};
+use crate::node::edge::{self, EdgeReplica};
+use crate::node::epoch::Mark;
+use crate::node::spawn::spawn_critical;
+use crate::node::{NodeHandle, NodeOptions};
+use crate::sys::cancel::Cancel;
+use crate::sys::random;
+use crate::telemetry::alarms::Alarm;
+use raft::Index;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// After all sources have failed. It doubles, and a random part keeps a fleet from returning at once.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const METERED_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// If a source has not heard of a leader for so long, the next one may know more.
+const SOURCE_AGE_MAX: Duration = Duration::from_secs(5);
+/// Heartbeats that wait until their index is applied.
+const HEARTBEATS_MAX: usize = 16;
+
+/// The running thread.
+pub(crate) struct Follower {
+    cancel: Cancel,
+    join: JoinHandle<()>,
+}
+
+impl Follower {
+    /// Opens the database if there is one. `serve` is called once, when there is.
+    ///
+    /// # Errors
+    /// The directory cannot be used.
+    pub fn start(
+        upstream: Upstream,
+        (options, level_max, is_metered): (NodeOptions, Level, bool),
+        coordinator: &Coordinator,
+        source: Arc<Source>,
+        serve: Box<dyn Fn(NodeHandle) + Send>,
+    ) -> Result<Follower, String> {
+        let marker = Marker::open(&options.data_dir).map_err(|error| error.to_string())?;
+        let (progress, cancel) = (Arc::new(Progress::default()), upstream.cancel.clone());
+        upstream.url().clone_into(&mut progress.0.lock().source);
+        coordinator.attach_edge(Arc::clone(&progress) as _);
+        coordinator.show(Arc::clone(&progress) as _, Alarm::EdgeStopped);
+        let (replica, hash, heartbeats) = (None, None, VecDeque::new());
+        let mut thread = Following {
+            upstream,
+            options,
+            level_max,
+            is_metered,
+            marker,
+            source,
+            serve,
+            progress,
+            replica,
+            hash,
+            heartbeats,
+            is_log_gone: false,
+            pause: PAUSE_MIN,
+        };
+        thread.open()?;
+        let join = spawn_critical("follow", move || thread.run()).map_err(|it| it.to_string())?;
+        Ok(Follower { cancel, join })
+    }
+
+    pub fn stop(self) {
+        self.cancel.cancel();
+        let _ = self.join.join();
+    }
+}
+
+struct Following {
+    upstream: Upstream,
+    options: NodeOptions,
+    level_max: Level,
+    is_metered: bool,
+    marker: Marker,
+    source: Arc<Source>,
+    serve: Box<dyn Fn(NodeHandle) + Send>,
+    progress: Arc<Progress>,
+    replica: Option<EdgeReplica>,
+    /// Of the last applied entry, if this process has applied it.
+    hash: Option<crate::node::epoch::EntryHash>,
+    /// Each index, with the moment at which the leader had nothing newer.
+    heartbeats: VecDeque<(Index, Instant)>,
+    is_log_gone: bool,
+    pause: Duration,
+}
+
+fn broken(error: impl ToString) -> Trouble {
+    Trouble::Offline(error.to_string())
+}
+
+fn on_disk(error: impl std::fmt::Display) -> Trouble {
+    Trouble::Stopped(format!("a snapshot cannot be stored: {error}"))
+}
+
+fn invalid() -> Trouble {
+    broken("the answer is not that of a Ferrolite node")
+}
+
+impl Following {
+    fn open(&mut self) -> Result<(), String> {
+        let Some(replica) = EdgeReplica::open(&self.options, self.level_max)? else {
+            return Ok(());
+        };
+        self.source.attach(replica.handle().clone());
+        self.progress.0.lock().node = Some(replica.handle().clone());
+        (self.serve)(replica.handle().clone());
+        self.replica = Some(replica);
+        self.begin_at_replica()
+    }
+
+    /// The database does not continue the segments before it.
+    fn begin_at_replica(&mut self) -> Result<(), String> {
+        let Some(replica) = &self.replica else { return Ok(()) };
+        let cluster = replica.cluster();
+        self.hash = None;
+        self.source.set_cluster(cluster);
+        self.source.recent.begin_at(Some(Mark::unhashed(replica.applied())));
+        if self.marker.cluster.replace(cluster) == Some(cluster) {
+            return Ok(());
+        }
+        self.heartbeats.clear();
+        self.marker.write(&self.options.data_dir).map_err(|error| error.to_string())
+    }
+
+    fn run(mut self) {
+        let mut failures = 0;
+        while !self.upstream.cancel.is_cancelled() {
+            self.upstream.url().clone_into(&mut self.progress.0.lock().source);
+            let result = match &self.replica {
+                Some(replica) if !self.is_log_gone && !replica.needs_repair() => self.follow_log(),
+                _ => self.take_snapshot(),
+            };
+            if let Err(trouble) = result {
+                self.report(trouble);
+                // The next source may still have the log.
+                self.is_log_gone = false;
+                self.upstream.rotate();
+                failures += 1;
+                if failures % self.upstream.sources() == 0 {
+                    self.rest();
+                }
+            }
+        }
+        self.replica.into_iter().for_each(EdgeReplica::close);
+    }
+
+    fn report(&self, trouble: Trouble) {
+        let mut state = self.progress.0.lock();
+        let (text, was_connected) = (trouble.to_text(), std::mem::take(&mut state.is_connected));
+        match trouble {
+            _ if self.upstream.cancel.is_cancelled() => {}
+            Trouble::Stopped(_) if state.alarm.replace(text.clone()).as_ref() != Some(&text) => {
+                log::error!(target: "edge", "{} cannot be followed: {text}", state.source);
+            }
+            Trouble::Offline(_) if was_connected || state.error.is_none() => {
+                log::warn!(target: "edge", "no contact with {}: {text}", state.source);
+            }
+            _ => {}
+        }
+        state.error = Some(text);
+    }
+
+    fn rest(&mut self) {
+        let share = 0.5 + (random::u64().unwrap_or(0) % 1000) as f64 / 2000.0;
+        self.upstream.cancel.sleep(self.pause.mul_f64(share));
+        self.pause =
+            (2 * self.pause).min(if self.is_metered { METERED_PAUSE_MAX } else { PAUSE_MAX });
+    }
+
+    fn next_frame(&self, answer: &mut Answer) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
+        let frame = frame::read(answer).map_err(broken)?;
+        if let Some((_, payload)) = &frame {
+            let mut state = self.progress.0.lock();
+            state.received_bytes += payload.len() as u64;
+            if !std::mem::replace(&mut state.is_connected, true) && state.alarm.is_none() {
+                log::info!(target: "edge", "connected to {}", state.source);
+                state.error = None;
+            }
+        }
+        Ok(frame)
+    }
+
+    // ---- the log
+
+    fn replica(&mut self) -> &mut EdgeReplica {
+        self.replica.as_mut().expect("the log is followed only with a database")
+    }
+
+    fn mark(&mut self) -> Mark {
+        Mark { id: self.replica().applied(), hash: self.hash }
+    }
+
+    /// Follows one answer to its end.
+    fn follow_log(&mut self) -> Result<(), Trouble> {
+        let report = Report {
+            cluster: self.replica().cluster(),
+            at: self.mark(),
+            id: self.marker.id.clone(),
+            name: self.options.node_id.clone(),
+            version: build_info::VERSION.to_owned(),
+            is_metered: self.is_metered,
+            below: self.source.fleet.below(),
+            client: None,
+        };
+        let asked = Instant::now();
+        let mut answer = self.upstream.get(&format!("{LOG_PATH}?{}", report.query()))?;
+        let mut last = None;
+        while let Some((kind, payload)) = self.next_frame(&mut answer)? {
+            match kind {
+                frame::SEGMENT => self.apply(payload)?,
+                frame::HEARTBEAT => {
+                    let heartbeat = Heartbeat::decode(&payload).ok_or_else(invalid)?;
+                    self.hear(heartbeat, asked);
+                    last = Some(heartbeat);
+                }
+                frame::GONE => self.is_log_gone = true,
+                frame::DIFFERS => return Err(self.other_history()),
+                _ => {}
+            }
+            self.note_freshness();
+            if self.replica().needs_repair() {
+                return Ok(());
+            }
+        }
+        match last {
+            _ if self.is_log_gone => {}
+            // A source that is about to stop ends its answers at once.
+            _ if asked.elapsed() < PAUSE_MIN => {
+                return Err(broken("the source has ended its answer"));
+            }
+            Some(Heartbeat { age: Some(age), .. }) if age < SOURCE_AGE_MAX => {}
+            _ if self.upstream.sources() > 1 => self.upstream.rotate(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn other_history(&mut self) -> Trouble {
+        Trouble::Stopped(format!(
+            "its log has another entry at index {} than this replica has applied, as after the \
+             return of an old copy of its directory. To follow it, start with an empty directory",
+            self.replica().applied().index
+        ))
+    }
+
+    fn apply(&mut self, bytes: Vec<u8>) -> Result<(), Trouble> {
+        let segment = Segment::open_unnamed(bytes).map_err(broken)?;
+        let (head, at) = (&segment.head, self.mark());
+        let before = Mark { id: head.name.before, hash: head.before_hash };
+        if head.name.cluster != self.replica().cluster() || before.id.index > at.id.index {
+            return Err(invalid());
+        }
+        let entries = segment.entries().and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let mut entries = entries.map_err(broken)?;
+        let known = entries.partition_point(|entry| entry.id.index <= at.id.index);
+        if entries[..known].last().map_or(before, Mark::of).contradicts(at) {
+            return Err(self.other_history());
+        }
+        entries.drain(..known);
+        let applied = self.replica().apply(&entries, &head.skipped, &head.cancelled, &head.digests);
+        if self.replica().applied() != head.name.last || self.replica().needs_repair() {
+            self.begin_at_replica().map_err(Trouble::Stopped)?;
+            return applied.map_err(Trouble::Stopped);
+        }
+        self.hash = Some(head.name.hash);
+        let name = head.name.clone();
+        self.source.recent.push(Encoded::new(&name, segment.into_bytes()));
+        applied.map_err(Trouble::Stopped)
+    }
+
+    fn hear(&mut self, Heartbeat { index, sent_after, age }: Heartbeat, asked: Instant) {
+        self.progress.0.lock().source_index = index;
+        // The source cannot have got the request before it was sent.
+        let sent = (asked + sent_after).min(Instant::now());
+        if let Some(moment) = age.and_then(|age| sent.checked_sub(age)) {
+            // A new leader may have replaced the end of the log that an earlier heartbeat named.
+            self.heartbeats.retain(|(earlier, _)| *earlier < index);
+            self.heartbeats.truncate(HEARTBEATS_MAX - 1);
+            self.heartbeats.push_back((index, moment));
+        }
+    }
+
+    fn note_freshness(&mut self) {
+        let applied = self.replica().applied().index;
+        while let Some((_, moment)) = self.heartbeats.pop_front_if(|(index, _)| *index <= applied) {
+            self.replica().note_fresh_at(moment);
+            self.pause = PAUSE_MIN;
+            let mut state = self.progress.0.lock();
+            (state.error, state.pages) = (None, None);
+            if state.alarm.take().is_some() {
+                log::info!(target: "edge", "following {} again", state.source);
+            }
+        }
+    }
+
+    // ---- snapshots
+
+    /// Goes on as long as the source answers, until a snapshot is installed.
+    fn take_snapshot(&mut self) -> Result<(), Trouble> {
+        let dir = self.options.data_dir.clone();
+        let mut answer = self.upstream.get(SNAPSHOT_PATH)?;
+        let mut description = self.read_description(&mut answer)?;
+        self.next_frame(&mut answer)?;
+        let Description { index, pages, .. } = description;
+        log::info!(target: "edge", "taking a snapshot of {pages} pages, at about index {index}");
+        loop {
+            let download = Download::open(&dir, description.page_bytes).map_err(on_disk)?;
+            let from = download.pages().map_err(on_disk)?;
+            self.progress.0.lock().pages = Some((from.min(description.pages), description.pages));
+            if from < description.pages {
+                let answer = self.upstream.get(&format!("{SNAPSHOT_PATH}?from={from}"))?;
+                self.receive(answer, &download, &mut description)?;
+            }
+            let key = random::u128().map_err(on_disk)?;
+            let hashes = download.hashes(key, description.pages).map_err(on_disk)?;
+            let answer = self.upstream.post(&format!("{SNAPSHOT_PATH}?key={key:x}"), &hashes)?;
+            if let Some((checksum, meta)) = self.receive(answer, &download, &mut description)? {
+                if (meta.cluster, meta.applied.index) != (description.cluster, description.index) {
+                    return Err(invalid());
+                }
+                return self
+                    .install(download.finish(&meta, checksum).map_err(on_disk)?, &description);
+            }
+            self.upstream.cancel.sleep(PAUSE_MIN);
+        }
+    }
+
+    /// Reads the first frame of an answer, and fails unless this replica may become that database.
+    fn read_description(&self, answer: &mut Answer) -> Result<Description, Trouble> {
+        let frame = self.next_frame(answer)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
+        let found = frame.and_then(|(_, it)| Description::decode(&it)).ok_or_else(invalid)?;
+        let is_successor = |own| found.epoch.as_ref().is_some_and(|it| it.descends_from(own));
+        if let Some(own) =
+            self.marker.cluster.filter(|own| *own != found.cluster && !is_successor(*own))
+        {
+            return Err(Trouble::Stopped(format!(
+                "it belongs to cluster {}, which is not cluster {own} and was not restored or \
+                 recovered from it. To follow it, start with an empty directory",
+                found.cluster
+            )));
+        }
+        edge::check_level(found.level, self.level_max).map_err(Trouble::Stopped)?;
+        edge::check_extensions(found.extensions.as_ref().ok_or_else(invalid)?)
+            .map_err(Trouble::Stopped)?;
+        // Indexes also rise from each epoch to the next.
+        match self.replica.as_ref().map(|replica| replica.applied().index) {
+            Some(own) if found.index < own => Err(broken("the source is behind this replica")),
+            _ => Ok(found),
+        }
+    }
+
+    /// Stores the pages of an answer. Gives checksum and header if they complete a snapshot.
+    fn receive(
+        &self,
+        mut answer: Answer,
+        download: &Download<'_>,
+        description: &mut Description,
+    ) -> Result<Option<([u8; 32], SnapshotHeader)>, Trouble> {
+        *description = self.read_description(&mut answer)?;
+        if description.page_bytes != download.page_bytes {
+            return Ok(None);
+        }
+        while let Some((kind, payload)) = self.next_frame(&mut answer)? {
+            if kind == frame::PAGES {
+                let end = download.store(&payload, description.pages).map_err(on_disk)?;
+                self.progress.0.lock().pages = Some((end, description.pages));
+            } else if kind == frame::END {
+                let (checksum, header) = payload.split_first_chunk().ok_or_else(invalid)?;
+                return Ok(Some((*checksum, SnapshotHeader::decode(header).ok_or_else(invalid)?)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn install(&mut self, incoming: Incoming, description: &Description) -> Result<(), Trouble> {
+        let (dir, applied) = (&self.options.data_dir, incoming.applied());
+        // Those that follow this replica must be able to tell a successor from a stranger too.
+        description.epoch.iter().try_for_each(|epoch| epoch.write(dir)).map_err(on_disk)?;
+        match &mut self.replica {
+            Some(replica) => {
+                replica.install(incoming, description.cluster);
+                self.begin_at_replica()
+            }
+            None => {
+                edge::place(incoming, dir).map_err(|it| it.to_string()).and_then(|()| self.open())
+            }
+        }
+        .map_err(Trouble::Stopped)?;
+        log::info!(target: "edge", "installed a snapshot up to {applied}");
+        self.is_log_gone = false;
+        let mut state = self.progress.0.lock();
+        (state.pages, state.snapshots) = (None, state.snapshots + 1);
+        Ok(())
+    }
+}
+
+impl Trouble {
+    fn to_text(&self) -> String {
+        let (Trouble::Offline(text) | Trouble::Stopped(text)) = self;
+        text.clone()
+    }
+}

@@ -1,0 +1,143 @@
+//! What a source sends to an edge replica: a sequence of frames. No IO of its own.
+//!
+//! A frame is: kind u8, length u32, payload (integers little-endian). A reader skips the kinds that
+//! it does not know, and JSON keys too.
+
+use crate::command::{Extensions, Level};
+use crate::node::epoch::{Epoch, parse_cluster};
+use raft::bytes::Reader;
+use raft::{ClusterId, Index};
+use serde_json::{Value, json};
+use std::io::{self, Read};
+use std::time::Duration;
+
+/// A log segment, as in continuous backups. It may begin before the requested entry.
+pub(super) const SEGMENT: u8 = b'S';
+/// A [`Heartbeat`].
+pub(super) const HEARTBEAT: u8 = b'B';
+/// The log does not go on from the requested entry: take a snapshot.
+pub(super) const GONE: u8 = b'G';
+/// The log has another entry at the requested index.
+pub(super) const DIFFERS: u8 = b'X';
+/// A [`Description`].
+pub(super) const DESCRIPTION: u8 = b'H';
+/// Compressed with zstd: for each page, its number u32 from 0, and its bytes.
+pub(super) const PAGES: u8 = b'P';
+/// All differing pages of one snapshot were sent: its checksum of 32 bytes, and its header.
+pub(super) const END: u8 = b'E';
+
+pub(super) fn put_head(out: &mut Vec<u8>, kind: u8, bytes: usize) {
+    out.push(kind);
+    out.extend_from_slice(&u32::try_from(bytes).expect("no entry is so large").to_le_bytes());
+}
+
+pub(super) fn put(out: &mut Vec<u8>, kind: u8, payload: &[u8]) {
+    put_head(out, kind, payload.len());
+    out.extend_from_slice(payload);
+}
+
+/// `None`: the input has ended between two frames.
+pub(super) fn read(input: &mut impl Read) -> io::Result<Option<(u8, Vec<u8>)>> {
+    let (mut kind, mut length, mut payload) = ([0], [0; 4], Vec::new());
+    if input.read(&mut kind)? == 0 {
+        return Ok(None);
+    }
+    input.read_exact(&mut length)?;
+    let length = u64::from(u32::from_le_bytes(length));
+    if length > crate::backup::continuous::SEGMENT_BYTES_MAX {
+        return Err(io::Error::other("the answer is not that of a Ferrolite node"));
+    }
+    if input.take(length).read_to_end(&mut payload)? as u64 != length {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(Some((kind[0], payload)))
+}
+
+/// Says that the leader had committed nothing behind `index` at some moment. That moment is given
+/// relative to the request, so that no delay on the way makes a replica seem fresher than it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Heartbeat {
+    pub index: Index,
+    /// When it was sent, after the request had arrived.
+    pub sent_after: Duration,
+    /// How old the knowledge was then. `None`: the source has never heard of a leader.
+    pub age: Option<Duration>,
+}
+
+impl Heartbeat {
+    /// Index u64, then both times in milliseconds as u32; the largest number stands for `None`.
+    pub fn encode(self) -> Vec<u8> {
+        let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        let times = [ms(self.sent_after), self.age.map_or(u32::MAX, ms)].map(u32::to_le_bytes);
+        [&self.index.0.to_le_bytes(), times.as_flattened()].concat()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Heartbeat> {
+        let mut input = Reader::<()>::new(bytes);
+        let (index, sent_after, age) = (input.u64().ok()?, input.u32().ok()?, input.u32().ok()?);
+        let time = |ms| Duration::from_millis(u64::from(ms));
+        let age = (age != u32::MAX).then(|| time(age));
+        Some(Heartbeat { index: Index(index), sent_after: time(sent_after), age })
+    }
+}
+
+/// What an edge replica must know of a database before it takes its pages. It travels as JSON.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Description {
+    pub cluster: ClusterId,
+    /// Set if the cluster was restored or recovered.
+    pub epoch: Option<Epoch>,
+    pub level: Level,
+    /// `None`: this build cannot read them.
+    pub extensions: Option<Extensions>,
+    pub index: Index,
+    pub page_bytes: u32,
+    pub pages: u64,
+}
+
+impl Description {
+    pub fn encode(&self) -> Vec<u8> {
+        let value = json!({
+            "cluster": self.cluster.to_string(),
+            "epoch": self.epoch.as_ref().map(Epoch::to_json),
+            "level": self.level.0,
+            "extensions": self.extensions.as_ref().map(|it| hex::encode(it.encode())),
+            "index": self.index.0,
+            "page_bytes": self.page_bytes,
+            "pages": self.pages,
+        });
+        value.to_string().into_bytes()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Description> {
+        let value: Value = serde_json::from_slice(bytes).ok()?;
+        let extensions = hex::decode(value["extensions"].as_str()?).ok()?;
+        let page_bytes = value["page_bytes"].as_u64().filter(|it| (512..=65_536).contains(it))?;
+        Some(Description {
+            cluster: parse_cluster(&value["cluster"])?,
+            epoch: Epoch::from_json(&value["epoch"]),
+            level: Level(value["level"].as_u64()?.try_into().ok()?),
+            extensions: Extensions::decode(&extensions).ok(),
+            index: Index(value["index"].as_u64()?),
+            page_bytes: page_bytes.try_into().ok()?,
+            pages: value["pages"].as_u64()?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_that_is_cut_off_is_an_error() {
+        let beat = Heartbeat { index: Index(7), sent_after: Duration::from_millis(3), age: None };
+        let mut bytes = Vec::new();
+        put(&mut bytes, HEARTBEAT, &beat.encode());
+        let (kind, payload) = read(&mut &bytes[..]).unwrap().unwrap();
+        assert_eq!((kind, Heartbeat::decode(&payload)), (HEARTBEAT, Some(beat)));
+        assert!(read(&mut &bytes[..0]).unwrap().is_none());
+        assert!((1..bytes.len()).all(|end| read(&mut &bytes[..end]).is_err()));
+        assert!(read(&mut &b"<!DOCTYPE html>"[..]).is_err());
+    }
+}

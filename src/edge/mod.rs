@@ -1,0 +1,30 @@
+//! Edge replicas: nodes that are no members of Raft, and follow a cluster as clients of its HTTP API.
+//!
+//! Every member and every edge replica is a [`Source`]. It serves the applied log (`log_stream`,
+//! from the segments in `recent`) and the pages of its database (`pages`), and knows who follows it
+//! (`fleet`). On the device, the thread of `follower` asks for both (`upstream`), puts snapshots
+//! together (`download`), and hands the results to `node::edge`. `frame` has the bytes on the wire.
+//!
+//! A source trusts its followers with nothing. It gives none a thread, keeps no log for them, and
+//! holds a read transaction only while it computes, never while it waits.
+
+mod download;
+mod fleet;
+mod follower;
+mod frame;
+mod log_stream;
+mod marker;
+mod pages;
+mod progress;
+mod recent;
+mod source;
+mod upstream;
+
+pub(crate) use fleet::Report;
+pub(crate) use follower::Follower;
+pub(crate) use marker::refusal;
+pub(crate) use source::{Frames, Source, Step, Unavailable};
+pub(crate) use upstream::Upstream;
+
+pub(crate) const LOG_PATH: &str = "/db/edge/log";
+pub(crate) const SNAPSHOT_PATH: &str = "/db/edge/snapshot";

@@ -1,0 +1,210 @@
+//! Sends the pages of the database to a follower. Runs on HTTP workers.
+//!
+//! No read transaction waits for a follower, so a snapshot takes two kinds of request. The first
+//! sends the pages that the follower lacks, each piece as it is at its moment. The second takes the
+//! hashes of all its pages, and finds those that differ in one snapshot. They wait in a file.
+
+use super::frame::{self, Description};
+use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
+use crate::changes::Wake;
+use crate::db::SnapshotHeader;
+use crate::db::delta::{self, HASH_BYTES};
+use crate::node::NodeHandle;
+use crate::node::epoch::Epoch;
+use crate::node::local_snapshot::LocalSnapshot;
+use crate::sys::machine::disk;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Of the pages in one frame, before they are compressed. One page may come on top.
+const FRAME_BYTES: usize = 64 * 1024;
+pub(super) const FRAME_BYTES_MAX: usize = 3 * FRAME_BYTES;
+const LEVEL: i32 = 3;
+/// All waiting pages may take a quarter of the size of the database, or this much.
+const STAGED_BYTES_MIN: u64 = 64 << 20;
+
+fn unavailable(error: impl ToString) -> Unavailable {
+    Unavailable(error.to_string())
+}
+
+/// Collects pages for a frame.
+#[derive(Default)]
+struct Batch(Vec<u8>);
+
+impl Batch {
+    fn add(&mut self, number: u64, page: &[u8]) {
+        self.0.extend_from_slice(&(number as u32).to_le_bytes());
+        self.0.extend_from_slice(page);
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.len() >= FRAME_BYTES
+    }
+
+    fn put(&mut self, out: &mut Vec<u8>) -> Result<(), Unavailable> {
+        if !self.0.is_empty() {
+            frame::put(
+                out,
+                frame::PAGES,
+                &zstd::bulk::compress(&self.0, LEVEL).map_err(unavailable)?,
+            );
+            self.0.clear();
+        }
+        Ok(())
+    }
+}
+
+impl Source {
+    fn snapshot(&self) -> Result<LocalSnapshot, Unavailable> {
+        self.node()?.open_snapshot().map_err(unavailable)
+    }
+
+    fn describe(&self, node: &NodeHandle, meta: &SnapshotHeader) -> Vec<u8> {
+        let description = Description {
+            cluster: meta.cluster,
+            epoch: Epoch::read(&self.dir, meta.cluster),
+            level: node.level(),
+            extensions: Some(node.shared().applier.extensions.lock().extensions.clone()),
+            index: meta.applied.index,
+            page_bytes: meta.page_bytes,
+            pages: meta.pages,
+        };
+        let mut out = Vec::new();
+        frame::put(&mut out, frame::DESCRIPTION, &description.encode());
+        out
+    }
+
+    /// Describes the database, and sends its pages from page `from` on.
+    pub fn pages(self: &Arc<Self>, from: u64) -> Result<Box<dyn Frames>, Unavailable> {
+        let meta = self.snapshot()?.source.meta().clone();
+        let description = self.describe(self.node()?, &meta);
+        Ok(Box::new(Rest { source: Arc::clone(self), description, meta, next: from }))
+    }
+
+    /// Sends what differs from pages with these hashes. `key` is that of the hashes.
+    pub fn differences(
+        self: &Arc<Self>,
+        key: u128,
+        hashes: &mut dyn Read,
+    ) -> Result<Box<dyn Frames>, Unavailable> {
+        let busy = || unavailable("busy with the snapshots of other edge replicas");
+        let (node, _scan) = (self.node()?, self.scan.try_lock().ok_or_else(busy)?);
+        let mut snapshot = self.snapshot()?;
+        if snapshot.source.is_half_applied() {
+            return Err(unavailable("a request is half applied"));
+        }
+        let meta = snapshot.source.meta().clone();
+        let bytes_max = self.staging_room(node, &meta).ok_or_else(busy)?;
+        let file = disk::unnamed_file(&self.dir).map_err(unavailable)?;
+        let mut staged = Staged { source: Arc::clone(self), file, bytes: 0, sent: 0 };
+        let (mut out, mut batch) = (self.describe(node, &meta), Batch::default());
+        let (mut number, mut pages) = (0, Vec::new());
+        while number < meta.pages && staged.bytes < bytes_max {
+            snapshot.check().map_err(unavailable)?;
+            snapshot.source.read(number, &mut pages).map_err(unavailable)?;
+            for page in pages.chunks(meta.page_bytes as usize) {
+                let mut hash = [0; HASH_BYTES];
+                if hashes.read_exact(&mut hash).is_err() || hash != delta::keyed_hash(key, page) {
+                    batch.add(number, page);
+                }
+                if batch.is_full() {
+                    batch.put(&mut out)?;
+                }
+                number += 1;
+            }
+            staged.append(&mut out)?;
+        }
+        batch.put(&mut out)?;
+        if let Some(checksum) = snapshot.source.checksum() {
+            frame::put(&mut out, frame::END, &[&checksum[..], &meta.encode()].concat());
+        }
+        staged.append(&mut out)?;
+        Ok(Box::new(staged))
+    }
+
+    /// Half of what is left, so that no follower takes all. `None`: too little to be worth a pass.
+    fn staging_room(&self, node: &NodeHandle, meta: &SnapshotHeader) -> Option<u64> {
+        let disk = node.shared().space.disk();
+        let spare = disk.free_bytes().unwrap_or(u64::MAX).saturating_sub(2 * disk.min_bytes());
+        let allowed = STAGED_BYTES_MIN.max(meta.bytes() / 4);
+        let left = allowed.saturating_sub(self.staged_bytes.load(Ordering::Relaxed));
+        Some(left.min(spare) / 2).filter(|bytes| *bytes >= FRAME_BYTES as u64)
+    }
+}
+
+/// The pages from some page on. They belong to no single snapshot.
+struct Rest {
+    source: Arc<Source>,
+    description: Vec<u8>,
+    meta: SnapshotHeader,
+    next: u64,
+}
+
+impl Rest {
+    fn put_pages(&mut self, out: &mut Vec<u8>) -> Result<(), Unavailable> {
+        let mut snapshot = self.source.snapshot()?;
+        let now = snapshot.source.meta();
+        if (now.cluster, now.page_bytes) != (self.meta.cluster, self.meta.page_bytes) {
+            return Err(unavailable("the database was replaced"));
+        }
+        let (mut batch, mut page) = (Batch::default(), Vec::new());
+        while !batch.is_full() && self.next < self.meta.pages {
+            page.clear();
+            snapshot.source.read_page(self.next, &mut page).map_err(unavailable)?;
+            batch.add(self.next, &page);
+            self.next += 1;
+        }
+        batch.put(out)
+    }
+}
+
+impl Frames for Rest {
+    fn next(&mut self, out: &mut Vec<u8>, _: &dyn Fn() -> Wake) -> Step {
+        out.append(&mut self.description);
+        if self.next >= self.meta.pages {
+            return Step::End;
+        }
+        let source = Arc::clone(&self.source);
+        let Some(_turn) = source.turn.try_lock() else { return Step::later() };
+        // The follower notices what is missing when it compares.
+        self.put_pages(out).map_or(Step::End, |()| Step::More)
+    }
+}
+
+/// Frames that wait in a file without a name.
+struct Staged {
+    source: Arc<Source>,
+    file: File,
+    bytes: u64,
+    sent: u64,
+}
+
+impl Staged {
+    fn append(&mut self, frames: &mut Vec<u8>) -> Result<(), Unavailable> {
+        self.bytes += frames.len() as u64;
+        self.source.staged_bytes.fetch_add(frames.len() as u64, Ordering::Relaxed);
+        self.file.write_all(&std::mem::take(frames)).map_err(unavailable)
+    }
+}
+
+impl Frames for Staged {
+    fn next(&mut self, out: &mut Vec<u8>, _: &dyn Fn() -> Wake) -> Step {
+        let (start, count) = (out.len(), (self.bytes - self.sent).min(PIECE_BYTES as u64));
+        out.resize(start + count as usize, 0);
+        if self.file.read_exact_at(&mut out[start..], self.sent).is_err() {
+            out.truncate(start);
+            return Step::End;
+        }
+        self.sent += count;
+        if self.sent < self.bytes { Step::More } else { Step::End }
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        self.source.staged_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}

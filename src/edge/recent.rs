@@ -1,0 +1,212 @@
+//! The newest segments of the log, encoded once for all followers.
+//!
+//! On a member, the thread `edges` cuts them from the applied log while anybody follows. An edge
+//! replica passes on those that it has applied.
+
+use super::Source;
+use crate::backup::continuous::{self, SegmentName};
+use crate::changes::Wake;
+use crate::node::NodeHandle;
+use crate::node::epoch::Mark;
+use crate::sys::{budget, oneshot};
+use parking_lot::Mutex;
+use raft::Index;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{Builder, sleep};
+use std::time::{Duration, Instant};
+
+/// Of the entries of a segment, before they are compressed. One entry may be larger.
+const SEGMENT_BYTES: usize = 256 * 1024;
+/// The pause between two segments grows with the followers, because each costs a write to a socket.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_PER_FOLLOWER: Duration = Duration::from_micros(400);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Segments are kept for so long after the last follower has gone.
+const LINGER: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The bytes of all segments, also of those that only a slow follower still holds.
+static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+pub(super) struct Encoded {
+    before: Index,
+    pub last: Mark,
+    pub bytes: Vec<u8>,
+}
+
+impl Encoded {
+    pub fn new(name: &SegmentName, mut bytes: Vec<u8>) -> Arc<Encoded> {
+        bytes.shrink_to_fit();
+        LIVE_BYTES.fetch_add(bytes.len(), Ordering::Relaxed);
+        let last = Mark { id: name.last, hash: Some(name.hash) };
+        Arc::new(Encoded { before: name.before.index, last, bytes })
+    }
+
+    /// `None`: the log of this member does not go on from there.
+    pub fn cut(node: &NodeHandle, after: Mark, upto: Index) -> Option<Arc<Encoded>> {
+        let (name, bytes) = continuous::segment_after(node, after, upto, SEGMENT_BYTES)?;
+        Some(Encoded::new(&name, bytes))
+    }
+}
+
+impl Drop for Encoded {
+    fn drop(&mut self) {
+        LIVE_BYTES.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+    }
+}
+
+fn kept_bytes_max() -> usize {
+    (budget::get().total_bytes / 32).min(32 << 20)
+}
+
+/// Whether the segments take less than `factor` times what is kept.
+pub(super) fn has_memory(factor: usize) -> bool {
+    LIVE_BYTES.load(Ordering::Relaxed) < factor * kept_bytes_max()
+}
+
+pub(super) enum Found {
+    Segment(Arc<Encoded>),
+    /// The follower is woken when there is more.
+    Nothing,
+    /// The follower is behind all segments.
+    Earlier,
+    /// The follower has another entry at the last index.
+    Differs,
+}
+
+#[derive(Default)]
+pub(super) struct Recent(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Each continues the one before, and may overlap it.
+    segments: VecDeque<Arc<Encoded>>,
+    bytes: usize,
+    /// The last entry, also if no segment is kept.
+    end: Option<Mark>,
+    waiting: HashMap<u64, Wake>,
+    /// When a follower has last asked.
+    asked: Option<Instant>,
+    is_cutting: bool,
+}
+
+impl State {
+    fn is_wanted(&self) -> bool {
+        self.asked.is_some_and(|asked| asked.elapsed() < LINGER)
+    }
+}
+
+impl Recent {
+    pub fn after(&self, at: Mark, follower: u64, wake: &dyn Fn() -> Wake) -> Found {
+        let (mut state, index) = (self.0.lock(), at.id.index);
+        state.asked = Some(Instant::now());
+        let next = state.segments.partition_point(|segment| segment.last.id.index <= index);
+        match (state.segments.get(next), state.end) {
+            (Some(segment), _) if segment.before <= index => Found::Segment(Arc::clone(segment)),
+            (_, Some(end)) if index < end.id.index => Found::Earlier,
+            (_, Some(end)) if index == end.id.index && end.contradicts(at) => Found::Differs,
+            _ => {
+                state.waiting.insert(follower, wake());
+                Found::Nothing
+            }
+        }
+    }
+
+    pub fn forget(&self, follower: u64) {
+        let wake = self.0.lock().waiting.remove(&follower);
+        drop(wake);
+    }
+
+    pub fn push(&self, segment: Arc<Encoded>) {
+        self.change(|state| {
+            (state.end, state.bytes) = (Some(segment.last), state.bytes + segment.bytes.len());
+            state.segments.push_back(segment);
+            let (bytes_max, count_min) =
+                if state.is_wanted() { (kept_bytes_max(), 1) } else { (0, 0) };
+            while state.bytes > bytes_max && state.segments.len() > count_min {
+                state.bytes -= state.segments.pop_front().map_or(0, |it| it.bytes.len());
+            }
+        });
+    }
+
+    /// The next segment follows this entry, and none leads there.
+    pub fn begin_at(&self, end: Option<Mark>) {
+        self.change(|state| (state.segments, state.bytes, state.end) = (VecDeque::new(), 0, end));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.0.lock();
+        change(&mut state);
+        let waiting = std::mem::take(&mut state.waiting);
+        drop(state);
+        waiting.into_values().for_each(|wake| wake());
+    }
+}
+
+/// The entry that this member has at an index, if it still knows.
+pub(super) fn mark_at(node: &NodeHandle, index: Index) -> Option<Mark> {
+    let (done, mark) = oneshot::channel();
+    node.mark_at(index, done);
+    mark.recv().ok().flatten()
+}
+
+impl Source {
+    /// Starts the thread `edges`, unless it runs.
+    pub(super) fn keep_cutting(self: &Arc<Self>, node: &NodeHandle) {
+        let mut state = self.recent.0.lock();
+        state.asked = Some(Instant::now());
+        if !state.is_cutting {
+            let (source, node) = (Arc::clone(self), node.clone());
+            let thread = Builder::new().name("edges".into()).stack_size(512 * 1024);
+            // If there is no thread now, the next request tries again.
+            state.is_cutting = thread.spawn(move || source.cut_segments(&node)).is_ok();
+        }
+    }
+
+    fn cut_segments(&self, node: &NodeHandle) {
+        loop {
+            let mut state = self.recent.0.lock();
+            if node.shared().is_stopping() || !state.is_wanted() {
+                return drop(std::mem::take(&mut *state));
+            }
+            let (end, upto) = (state.end, node.applied());
+            drop(state);
+            match end {
+                None => {
+                    self.recent.begin_at(mark_at(node, upto));
+                    sleep(PAUSE_MIN);
+                }
+                Some(end) if end.id.index >= upto => await_entry(node, upto.next()),
+                Some(end) => {
+                    self.cut_upto(node, end, upto);
+                    let followers = u32::try_from(self.fleet.connected()).unwrap_or(u32::MAX);
+                    sleep(PAUSE_PER_FOLLOWER.saturating_mul(followers).clamp(PAUSE_MIN, PAUSE_MAX));
+                }
+            }
+        }
+    }
+
+    fn cut_upto(&self, node: &NodeHandle, mut end: Mark, upto: Index) {
+        while end.id.index < upto && !node.is_quarantined() {
+            // What is kept gives way to new segments, but not what slow followers hold.
+            if !has_memory(3) {
+                return self.recent.begin_at(Some(end));
+            }
+            let Some(segment) = Encoded::cut(node, end, upto) else {
+                return self.recent.begin_at(None);
+            };
+            end = segment.last;
+            self.recent.push(segment);
+        }
+    }
+}
+
+fn await_entry(node: &NodeHandle, index: Index) {
+    let (applied, (done, reached)) = (&node.shared().applier.applied, oneshot::channel());
+    if let Some(key) = applied.when(index, Box::new(move || done(()))) {
+        let _ = reached.recv_timeout(POLL_INTERVAL);
+        applied.forget(key);
+    }
+}

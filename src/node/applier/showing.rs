@@ -1,0 +1,82 @@
+//! What the owner of the writing connection shows to the other threads, and how it replaces the
+//! database under them. Members and edge replicas share it.
+
+use crate::db::transfer::swap;
+use crate::db::{Fatal, HashSource, Incoming, Readers, Writer};
+use crate::node::database::Database;
+use crate::node::pins::Pin;
+use crate::node::shared::SharedState;
+use crate::telemetry::alarms::Alarm;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How long reads under way may go on when the database is to be replaced.
+pub(super) const READERS_GRACE: Duration = Duration::from_secs(1);
+
+impl SharedState {
+    /// All that goes with the applied index. Call it before that is published.
+    pub(in crate::node) fn show_applied(&self, writer: &Writer) {
+        let applied = writer.applied();
+        self.applier.last_entry_time_us.store(applied.time_us, Ordering::Relaxed);
+        // At level 4, a commit that deviates can have effects that `changed` omits.
+        let changed = applied.changed.max(self.result_mismatch.newest());
+        self.applier.changed_index.store(changed.0, Ordering::Relaxed);
+        self.applier.last_vacuum_us.store(applied.vacuum_us, Ordering::Relaxed);
+        self.applier.last_optimize_us.store(applied.optimize_us, Ordering::Relaxed);
+        self.applier.created_us.store(applied.created_us, Ordering::Relaxed);
+        self.applier.applied_term.store(applied.id.term.0, Ordering::Relaxed);
+        *self.change_list.delivery.lock() = writer.delivery();
+        *self.key_retention.lock() = writer.key_retention();
+        self.digests.extend(writer.digests());
+    }
+
+    pub(in crate::node) fn show_setup(&self, writer: &Writer) {
+        *self.applier.extensions.lock() = writer.extensions().clone();
+        self.applier.extensions_changed.notify_all();
+        self.upgrade.show(writer.settings());
+    }
+
+    /// For the divergence check: the database as it is after exactly the applied entry. `None`:
+    /// this node has no hash in this check.
+    pub(in crate::node) fn begin_hash(&self, writer: &Writer) -> Option<(HashSource, Pin)> {
+        let id = writer.applied().id;
+        self.copy.hashes.begin(id.index);
+        let pinned = self.copy.pins.take().and_then(|pin| match HashSource::pin(writer.path()) {
+            Ok(source) => {
+                assert_eq!(source.applied(), id, "nobody else writes this database");
+                Some((source, pin))
+            }
+            // For example, there are no file descriptors left.
+            Err(fatal) => {
+                log::warn!(target: "store", "the database cannot be hashed at {id}: {fatal}");
+                None
+            }
+        });
+        if pinned.is_none() {
+            self.copy.hashes.end(id.index, None);
+        }
+        pinned
+    }
+
+    /// Replaces the database. Running reads finish first, new ones wait.
+    ///
+    /// # Errors
+    /// The process must stop.
+    pub(in crate::node) fn exchange(
+        &self,
+        database: &mut Database,
+        readers: &Readers,
+        incoming: Incoming,
+    ) -> Result<(), Fatal> {
+        self.copy.pins.clear();
+        readers.hold(READERS_GRACE);
+        let replaced = database.replace(incoming, self.damage.finding());
+        // Also after a failure: the stop may wait long for space, and the node serves reads then.
+        readers.reopen_if(!swap::is_interrupted(database.file()));
+        replaced?;
+        self.alarms.clear(Alarm::Damaged, "");
+        self.damage.forget();
+        self.copy.pins.allow();
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! Starts and stops what members and edge replicas have in common: the coordinator and the HTTP
+//! API with its threads. Runs on the main thread.
+
+use super::startup::READ_TIMEOUT_NONE;
+use crate::auth::AccessControl;
+use crate::changes::Following;
+use crate::cluster::disco::Discovery;
+use crate::config::{Config, Launch, ServerConfig, build_info};
+use crate::coordinator::queue::{QueueHandle, QueueOptions};
+use crate::coordinator::timer::Timer;
+use crate::coordinator::{Coordinator, CoordinatorSettings};
+use crate::edge::Source;
+use crate::http::Streams;
+use crate::http::engine::{Engine, EngineConfig};
+use crate::http::front::{Api, Front, is_urgent};
+use crate::http::https::Https;
+use crate::sys::reload::Reloader;
+use crate::telemetry::alarms::Alarm;
+use anyhow::{Context, Result};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+/// How long requests wait for the next leader. An election rarely takes more than one or two
+/// timeouts, but a machine may be busy.
+const ELECTION_TIMEOUTS: u32 = 5;
+const ELECTION_WAIT_MIN: Duration = Duration::from_secs(10);
+
+pub(super) fn coordinator(config: &Config, timer: &Timer, reloader: &Reloader) -> Arc<Coordinator> {
+    let settings = CoordinatorSettings {
+        data_dir: config.data_dir.clone(),
+        read_timeout: config.db.read_timeout.unwrap_or(READ_TIMEOUT_NONE),
+        write_steps_max: config.db.write_steps_max,
+        election_wait: ELECTION_WAIT_MIN.max(ELECTION_TIMEOUTS * config.timing.election_timeout),
+        api_url: config.http.url(),
+        node_id: config.node_id.clone(),
+        version: build_info::VERSION.to_owned(),
+    };
+    let (coordinator, files) = (Coordinator::new(settings, timer.handle()), reloader.clone());
+    coordinator.board().watch(Alarm::Reload, move || files.rejections());
+    coordinator
+}
+
+pub(super) fn following() -> Result<Following> {
+    Following::start().context("failed to start the thread for changes")
+}
+
+/// What is made before the API starts.
+pub(super) struct Parts {
+    pub listeners: Vec<TcpListener>,
+    pub access: Arc<AccessControl>,
+    pub https: Option<Arc<Https>>,
+    pub discovery: Arc<dyn Discovery>,
+    pub following: Following,
+    pub source: Arc<Source>,
+}
+
+pub(super) struct HttpApi {
+    pub engine: Engine,
+    pub streams: Arc<Streams>,
+    queue: QueueHandle,
+    queue_thread: JoinHandle<()>,
+    pub following: Following,
+}
+
+impl HttpApi {
+    pub fn start(
+        config: &ServerConfig,
+        launch: &Launch,
+        reloader: &Reloader,
+        coordinator: &Arc<Coordinator>,
+        Parts { listeners, access, https, discovery, following, source }: Parts,
+    ) -> Result<HttpApi> {
+        let (queue, queue_thread) =
+            QueueHandle::start(Arc::clone(coordinator), queue_options(config))
+                .context("failed to start the write queue")?;
+        let streams = Streams::new(Arc::clone(coordinator), Arc::clone(&access), config);
+        let front = Front::new(Api {
+            backend: Arc::clone(coordinator) as _,
+            queue: Arc::new(queue.clone()),
+            config: Arc::new(config.base.clone()),
+            launch: launch.clone(),
+            access: Arc::clone(&access),
+            changes: following.hub(),
+            source: discovery,
+            reloader: reloader.clone(),
+            https: https.clone(),
+        });
+        let front = front.with_streams(Arc::clone(&streams), source);
+        let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
+            .context("failed to start HTTP server")?;
+        engine.prioritize(is_urgent);
+        streams.attach(engine.executor());
+        crate::http::revocation::start(access, coordinator, engine.executor())
+            .context("failed to start the thread for removed users")?;
+        log::info!(target: "http", "service listening on {}", config.http.addr);
+        Ok(HttpApi { engine, streams, queue, queue_thread, following })
+    }
+
+    /// Takes no new requests, finishes those under way, and writes the queued writes. Gives the
+    /// thread for changes, which the webhook may still need.
+    pub fn stop(self, config: &Config) -> Following {
+        self.queue.stop_collecting();
+        let cut = self.engine.stop(config.http.shutdown_timeout);
+        if cut > 0 {
+            log::warn!(target: "http", "{cut} requests were cut off at the stop");
+        }
+        // This rolls back the transactions that are still open.
+        drop(self.streams);
+        self.queue.stop();
+        let _ = self.queue_thread.join();
+        self.following
+    }
+}
+
+fn engine_config(config: &Config, https: Option<Arc<Https>>) -> EngineConfig {
+    EngineConfig {
+        encryption: https.map(|https| https as _),
+        body_bytes_max: config.http.body_bytes_max,
+        connections_max: config.http.conns_max,
+        workers_max: config.http.workers_max,
+        scratch_dir: config.data_dir.clone(),
+        ..EngineConfig::default()
+    }
+}
+
+fn queue_options(config: &Config) -> QueueOptions {
+    QueueOptions {
+        capacity: config.queue.capacity,
+        batch_size: config.queue.batch_size,
+        timeout: config.queue.timeout.unwrap_or_default(),
+        transaction: config.queue.transaction,
+    }
+}

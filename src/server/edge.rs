@@ -1,0 +1,90 @@
+//! Builds the parts of an edge replica, and starts and stops their threads. Runs on the main thread.
+
+use super::api::{self, HttpApi};
+use super::startup::node_options;
+use super::{announce, directory, warnings};
+use crate::cluster::disco;
+use crate::command::Level;
+use crate::config::{Follow, Launch, ServerConfig};
+use crate::coordinator::timer::Timer;
+use crate::db::extensions;
+use crate::edge::{self, Follower, Source, Upstream};
+use crate::node::open::Lock;
+use crate::node::slow_log::SlowLog;
+use crate::node::{Node, NodeHandle, NodeOptions};
+use crate::sys::reload::Reloader;
+use anyhow::{Context, Error, Result, bail};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+pub(super) struct EdgeServer {
+    api: HttpApi,
+    follower: Follower,
+    slow_log: Arc<Mutex<Option<SlowLog>>>,
+    timer: Timer,
+    _lock: Lock,
+}
+
+fn host_name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    Some(name.trim()).filter(|name| !name.is_empty()).unwrap_or("edge").to_owned()
+}
+
+impl EdgeServer {
+    pub fn start(
+        config: &ServerConfig,
+        follow: &Follow,
+        launch: &Launch,
+        reloader: &Reloader,
+    ) -> Result<EdgeServer> {
+        let mut config = config.clone();
+        config.base.node_id = follow.name.clone().unwrap_or_else(host_name);
+        let (config, dir) = (&config, &config.data_dir);
+        warnings::warn(config);
+        let (access, _) = super::credentials(config, reloader)?;
+        let https = super::https(config, reloader)?;
+        let upstream = Upstream::new(follow, config.metered_link).map_err(Error::msg)?;
+        if let Some(text) = edge::refusal(dir, true).or_else(|| directory::refusal(config)) {
+            bail!(text);
+        }
+        let lock = Node::lock(dir).context("failed to open store")?;
+        extensions::offer(dir, &config.db.extensions).map_err(Error::msg)?;
+        let listeners = super::listen(&config.http.addr, "http", "failed to start HTTP server")?;
+        let timer = Timer::start().context("failed to start the timer")?;
+        let coordinator = api::coordinator(config, &timer, reloader);
+        coordinator.enforce_grants(&access);
+        super::watch_expiry(&coordinator, https.clone(), None);
+
+        let following = api::following()?;
+        let source = Source::new(&coordinator, dir, &config.node_id, false);
+        let (slow_log, slow_limit) = (Arc::new(Mutex::new(None)), config.db.slow_limit);
+        let (serving, hub, slow) =
+            (Arc::clone(&coordinator), following.hub(), Arc::clone(&slow_log));
+        let serve = Box::new(move |node: NodeHandle| {
+            *slow.lock() = slow_limit.and_then(|limit| SlowLog::start(node.clone(), limit).ok());
+            hub.attach(node.clone());
+            serving.attach_node(node);
+        });
+        let level_max = config.level_max.and_then(|level| u8::try_from(level).ok());
+        let level_max = level_max.map_or(Level::NEWEST, |level| Level(level).min(Level::NEWEST));
+        let options: NodeOptions = node_options(config, false);
+        let settings = (options, level_max, config.metered_link);
+        let follower =
+            Follower::start(upstream, settings, &coordinator, Arc::clone(&source), serve);
+        let follower = follower.map_err(Error::msg).context("failed to open store")?;
+
+        let discovery = disco::open(config, reloader).map_err(Error::msg)?;
+        let parts = api::Parts { listeners, access, https, discovery, following, source };
+        let api = HttpApi::start(config, launch, reloader, &coordinator, parts)?;
+        announce(config);
+        Ok(EdgeServer { api, follower, slow_log, timer, _lock: lock })
+    }
+
+    pub fn stop(self, config: &ServerConfig) {
+        let following = self.api.stop(config);
+        self.slow_log.lock().take().into_iter().for_each(SlowLog::stop);
+        following.stop();
+        self.follower.stop();
+        self.timer.stop();
+    }
+}
