@@ -362,9 +362,21 @@ impl Nodes {
 
     /// `leader`, `follower` and the like; `None` if the node does not say it at once.
     pub fn role(&mut self) -> Option<String> {
-        let call = Call::get("status?key=store.raft.state").brief();
+        match self.status_part("store.raft.state")? {
+            Value::String(state) => Some(state.to_lowercase()),
+            _ => self.is_edge_replica().then(|| "edge".to_owned()),
+        }
+    }
+
+    pub fn is_edge_replica(&mut self) -> bool {
+        self.status_part("edge.state").is_some_and(|state| state.is_string())
+    }
+
+    /// A part of the node's status: `{}` if it lacks that part, `None` if it does not say at once.
+    fn status_part(&mut self, key: &str) -> Option<Value> {
+        let call = Call::get(format!("status?key={key}")).brief();
         let text = self.send(&call).ok()?.text().ok()?;
-        Some(serde_json::from_str::<String>(&text).ok()?.to_lowercase())
+        serde_json::from_str(&text).ok()
     }
 
     /// Learns the other nodes of the cluster, to ask them when this one goes away.

@@ -40,7 +40,8 @@ pub enum Flavor {
 pub struct Settings {
     pub blob_array: bool,
     pub changes: bool,
-    pub consistency: &'static str,
+    /// `None`: the node's default, which is `weak` except on an edge replica.
+    pub consistency: Option<&'static str>,
     pub force_writes: bool,
     pub timer: bool,
     pub mode: Mode,
@@ -95,7 +96,7 @@ impl Session {
         let settings = Settings {
             blob_array: false,
             changes: false,
-            consistency: "weak",
+            consistency: None,
             force_writes: false,
             timer: false,
             mode: flags.mode.unwrap_or(mode),
@@ -422,8 +423,14 @@ impl Session {
             ("blob_array", self.settings.blob_array),
             ("timings", self.settings.timer),
         ];
-        let level = format!("level={}", self.settings.consistency);
-        flags.iter().filter(|(_, is_set)| *is_set).fold(level, |all, (flag, _)| all + "&" + flag)
+        self.with_level(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| *flag).collect())
+    }
+
+    /// A query string of `flags`, and of the read consistency if the user has chosen one.
+    fn with_level(&self, flags: Vec<&str>) -> String {
+        let level = self.settings.consistency.map(|level| format!("level={level}"));
+        let all: Vec<&str> = level.as_deref().into_iter().chain(flags).collect();
+        all.join("&")
     }
 
     /// Prints the results of statements. `end` follows the text of a statement's error.
@@ -552,7 +559,7 @@ impl Session {
     /// Reads the rows of a question that the shell itself has.
     pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<Vec<Value>>> {
         let statement: Vec<&str> = [sql].iter().chain(parameters).copied().collect();
-        let options = format!("exact&blob_array&level={}", self.settings.consistency);
+        let options = self.with_level(vec!["exact", "blob_array"]);
         let body = json(&[statement]);
         let answer = match &self.open {
             Some(open) => open.send(&mut self.nodes, &options, body)?,

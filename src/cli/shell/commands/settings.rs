@@ -63,13 +63,24 @@ pub fn headers(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn consistency(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Some(wanted) = arguments.first() else {
-        return write(session, session.settings.consistency);
+        let level = level_in_effect(session);
+        return write(session, level);
     };
     let level = LEVELS.into_iter().find(|level| level == wanted);
-    session.settings.consistency = level.with_context(|| {
+    let level = level.with_context(|| {
         format!("invalid consistency '{wanted}'. Use 'none', 'weak', 'linearizable', or 'strong'")
     })?;
+    session.settings.consistency = Some(level);
     Ok(())
+}
+
+/// The level that the user has chosen, or else the node's default.
+fn level_in_effect(session: &mut Session) -> &'static str {
+    match session.settings.consistency {
+        Some(level) => level,
+        None if session.nodes.is_edge_replica() => "none",
+        None => "weak",
+    }
 }
 
 pub fn mode(session: &mut Session, arguments: &[String]) -> Result<()> {
@@ -125,11 +136,12 @@ pub fn once(session: &mut Session, arguments: &[String]) -> Result<()> {
 }
 
 pub fn show(session: &mut Session, _: &[String]) -> Result<()> {
+    let level = level_in_effect(session);
     let settings = &session.settings;
     let lines = [
         ("blobarray", word(settings.blob_array)),
         ("changes", word(settings.changes)),
-        ("consistency", settings.consistency),
+        ("consistency", level),
         ("forcewrites", word(settings.force_writes)),
         ("mode", settings.mode.name()),
         ("output", session.out.name()),
