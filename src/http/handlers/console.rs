@@ -63,6 +63,7 @@ const MODULES: &[(&str, &str)] = modules![
     "builds",
     "activity",
     "alarms",
+    "edges",
     "cluster",
     "structure",
     "editor",

@@ -132,9 +132,10 @@ async function read(statements, options = {}) {
     return response;
   } catch (error) {
     if (error.status !== 503) throw error;
-    document.documentElement.classList.add("no-leader");
     const parameters = { ...options.parameters, level: "none" };
-    return post("query", statements, { ...options, parameters });
+    const response = await post("query", statements, { ...options, parameters });
+    document.documentElement.classList.add("no-leader");
+    return response;
   }
 }
 

@@ -10,7 +10,7 @@ import { showQuery } from "./query.js";
 import { prepareSignIn } from "./signin.js";
 import { showTable } from "./table.js";
 import { prepareSide, showStart } from "./tables.js";
-import { watchNode, whenWatched } from "./watch.js";
+import { lastEdge, watchNode, whenWatched } from "./watch.js";
 
 /** Each fills the container that it gets, and may return a function for when the reader sees it. */
 const PAGES = {
@@ -67,11 +67,13 @@ async function showPage() {
 function showState(store, error) {
   const state = byId("state");
   const hasLeader = Boolean(store?.leader?.node_id);
-  state.className = error ? "down" : hasLeader ? "up" : "wait";
+  const edge = lastEdge();
+  const isWell = edge ? edge.state === "following" : hasLeader;
+  state.className = error ? "down" : isWell ? "up" : "wait";
   // Without the permission, there is nothing to say.
   state.hidden = error?.status === 401;
-  const role = hasLeader ? store.raft.state.toLowerCase() : "no leader";
-  state.textContent = error ? "no answer" : `${store.node_id ?? ""} · ${role}`;
+  const role = edge ? "edge replica" : hasLeader ? store.raft.state.toLowerCase() : "no leader";
+  state.textContent = error ? "no answer" : [store.node_id, role].filter(Boolean).join(" · ");
 }
 
 /** Light, dark, or what the system says. */

@@ -88,6 +88,11 @@ function cards(status) {
       ),
     );
   }
+  if (status.edge) {
+    found.push(
+      card("Automatic backups", null, "at the cluster", [["Source", status.edge.source]]),
+    );
+  }
   if (found.length === 0) {
     found.push(
       card("Automatic backups", "Nothing makes backups of this database.", "off", [

@@ -5,9 +5,10 @@ import { watchActivity } from "./activity.js";
 import { listAlarms } from "./alarms.js";
 import { json } from "./api.js";
 import { buildFacts } from "./builds.js";
-import { failure, h, svg } from "./dom.js";
+import { definitions, failure, h, svg } from "./dom.js";
+import { edgePicture, watchFleet } from "./edges.js";
 import { bytes, count, duration } from "./values.js";
-import { PERIOD_MS, SAMPLES_MAX, lastStatus, poll, samples, whenWatched } from "./watch.js";
+import { PERIOD_MS, SAMPLES_MAX, lastEdge, lastStatus, poll, samples, whenWatched } from "./watch.js";
 
 const MEASURES = [
   { key: "writes", label: "Writes each second", show: (value) => short(value) },
@@ -21,6 +22,7 @@ const short = (value) =>
 export async function showCluster(container) {
   const alarms = h("section", { class: "alarms", role: "alert", hidden: true });
   const picture = h("div", { class: "picture" });
+  const fleet = h("section", { class: "fleet", hidden: true });
   const activity = h("div");
   const cards = MEASURES.map((measure) =>
     h("section", { class: "card" }, h("h2", {}, measure.label)),
@@ -47,6 +49,7 @@ export async function showCluster(container) {
       { class: "content" },
       alarms,
       picture,
+      fleet,
       h("h2", { class: "over" }, "Running now"),
       activity,
       h("h2", { class: "over" }, "This node, in the last minutes"),
@@ -63,16 +66,18 @@ export async function showCluster(container) {
     cards.forEach((card, at) => card.replaceChildren(...measureCard(MEASURES[at])));
     facts.replaceChildren(...factsOf(store));
   };
+  const drawMembers = async () => {
+    const { nodes } = await poll("nodes?ver=2&nonvoters&raft_index&timeout=2s");
+    const links = await poll("status?key=links");
+    picture.replaceChildren(nodePicture(nodes, lastStatus()?.node_id, links));
+    builds.replaceChildren(...definitions(buildFacts(await poll("status?key=upgrade"))));
+  };
   const drawNodes = async () => {
     if (!picture.isConnected) return;
     try {
-      const { nodes } = await poll("nodes?ver=2&nonvoters&raft_index&timeout=2s");
-      const links = await poll("status?key=links");
-      picture.replaceChildren(nodePicture(nodes, lastStatus()?.node_id, links));
-      const pairs = buildFacts(await poll("status?key=upgrade"));
-      builds.replaceChildren(
-        ...pairs.flatMap(([label, value]) => [h("dt", {}, label), h("dd", {}, value)]),
-      );
+      const edge = await poll("status?key=edge");
+      if (edge?.state) picture.replaceChildren(...edgePicture(edge));
+      else await drawMembers();
     } catch (error) {
       picture.replaceChildren(failure(error));
       if (error.status === 401) return;
@@ -82,6 +87,7 @@ export async function showCluster(container) {
   return () => {
     listAlarms(alarms);
     drawNodes();
+    watchFleet(fleet);
     watchActivity(activity);
     whenWatched(drawMeasures);
   };
@@ -227,15 +233,19 @@ function sparkline(values, show) {
 }
 
 function factsOf(store) {
-  if (!store.raft) return [h("dt", {}, "Store"), h("dd", {}, "not open yet")];
-  const facts = [
-    ["Role", store.raft.state],
-    ["Term", count(store.raft.term)],
-    ["Log", `${count(store.raft.last_log_index)} entries, ${bytes(store.raft.log_size)}`],
-    ["To apply", count(store.raft.commit_index - store.raft.applied_index)],
+  if (!store.raft && !lastEdge()) return definitions([["Store", "not open yet"]]);
+  const role = lastEdge()
+    ? [["Role", "Edge replica"]]
+    : [
+        ["Role", store.raft.state],
+        ["Term", count(store.raft.term)],
+        ["Log", `${count(store.raft.last_log_index)} entries, ${bytes(store.raft.log_size)}`],
+        ["To apply", count(store.raft.commit_index - store.raft.applied_index)],
+      ];
+  return definitions([
+    ...role,
     ["Database", bytes(store.sqlite3?.db_size ?? 0)],
     ["SQLite", store.sqlite3?.version ?? ""],
     ["Directory", store.dir],
-  ];
-  return facts.flatMap(([label, value]) => [h("dt", {}, label), h("dd", {}, value)]);
+  ]);
 }

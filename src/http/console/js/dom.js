@@ -39,6 +39,11 @@ export function select(attributes, options, chosen) {
   return h("select", attributes, made);
 }
 
+/** The content of a `dl` for pairs of label and value. */
+export function definitions(pairs) {
+  return pairs.flatMap(([label, value]) => [h("dt", {}, label), h("dd", {}, value)]);
+}
+
 /** A box that says what went wrong, for people and for screen readers. */
 export function failure(error) {
   // The API keeps SQLite's own texts, which name no limit.

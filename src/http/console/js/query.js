@@ -18,7 +18,7 @@ import { count, duration, rows as rowsText } from "./values.js";
 const ROWS_MAX = 1000;
 const DRAFT = "draft";
 const LEVELS = [
-  ["weak", "normal"],
+  ["", "normal"],
   ["linearizable", "newest"],
   ["strong", "newest, through the log"],
   ["none", "this node's copy"],
@@ -26,7 +26,7 @@ const LEVELS = [
 
 export async function showQuery(container, _, parameters) {
   const results = h("div", { class: "results", "aria-live": "polite" });
-  const level = select({ "aria-label": "How fresh" }, LEVELS, "weak");
+  const level = select({ "aria-label": "How fresh" }, LEVELS, "");
   const together = h("input", { type: "checkbox" });
   const text = editor(
     "SQL",
@@ -50,7 +50,11 @@ export async function showQuery(container, _, parameters) {
       const statements = await split(sql);
       const options = {
         signal,
-        parameters: { level: level.value, ...(together.checked ? { transaction: "" } : {}) },
+        parameters: {
+          // The default of an edge replica is not that of a member.
+          ...(level.value ? { level: level.value } : {}),
+          ...(together.checked ? { transaction: "" } : {}),
+        },
       };
       const parts = isPlan
         ? await plans(statements, options)

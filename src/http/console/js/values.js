@@ -75,7 +75,11 @@ export function duration(seconds) {
 
 /** A moment as `5 minutes ago`. */
 export function ago(moment) {
-  const seconds = (Date.now() - new Date(moment).getTime()) / 1000;
+  return secondsAgo((Date.now() - new Date(moment).getTime()) / 1000);
+}
+
+/** The same for the seconds since that moment. */
+export function secondsAgo(seconds) {
   if (seconds < 60) return "just now";
   const [size, unit] =
     seconds < 3600 ? [60, "minute"] : seconds < 86400 ? [3600, "hour"] : [86400, "day"];

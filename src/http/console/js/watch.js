@@ -15,6 +15,7 @@ export const samples = [];
 const watchers = new Set();
 let last = null;
 let alarms = [];
+let edge = null;
 let isAllowed = true;
 
 addEventListener("signin", () => (isAllowed = true));
@@ -28,12 +29,14 @@ export function poll(path, options) {
 export async function watchNode() {
   if (isAllowed && !document.hidden) {
     try {
-      const [vars, store, raised] = await Promise.all([
+      const [vars, store, raised, following] = await Promise.all([
         poll("debug/vars", { quiet: true }),
         poll("status?key=store", { quiet: true }),
         poll("status?key=alarms", { quiet: true }),
+        poll("status?key=edge", { quiet: true }),
       ]);
       alarms = raised;
+      edge = following?.state ? following : null;
       take(vars, store);
     } catch (error) {
       isAllowed = error.status !== 401;
@@ -56,6 +59,8 @@ export function whenWatched(act) {
 export const lastStatus = () => last?.store;
 /** The alarms of the last status: `{ name, detail }`. */
 export const lastAlarms = () => alarms;
+/** The part `edge` of the last status, or `null` if the node is no edge replica. */
+export const lastEdge = () => edge;
 
 function take(vars, store) {
   const now = { at: performance.now(), writes: vars.db.executions, reads: vars.db.queries, store };

@@ -1,0 +1,121 @@
+// Edge replicas: the fleet that follows this cluster, and the state of this node if it is one.
+
+import { definitions, failure, h } from "./dom.js";
+import { bytes, count, duration, secondsAgo } from "./values.js";
+import { poll } from "./watch.js";
+
+/**
+ * @typedef {{ name: string, version: string, source: string, connected: boolean, lag_entries: number, last_contact_seconds: number }} Edge
+ * @typedef {{ edges: Edge[], unreachable?: string[] }} Fleet
+ */
+
+/** Each request makes every member list its edge replicas. */
+const FLEET_PERIOD_MS = 5000;
+/** The search finds the others. */
+const ROWS_MAX = 100;
+const HEADINGS = ["Name", "Version", "Source", "State", "Lag", "Last contact"];
+
+const entries = (many) => `${count(many)} ${many === 1 ? "entry" : "entries"}`;
+const note = (text) => h("p", { class: "note" }, text);
+
+/**
+ * Keeps the list in `section` up to date for as long as it is on the page. It is hidden while
+ * there are no edge replicas.
+ * @param {HTMLElement} section
+ */
+export function watchFleet(section) {
+  /** @type {Fleet} */
+  let fleet = { edges: [] };
+  const label = "Find an edge replica";
+  const search = h("input", { type: "search", placeholder: label, "aria-label": label });
+  const [summary, body, notes] = [h("p"), h("tbody"), h("div")];
+  const head = h(
+    "tr",
+    {},
+    HEADINGS.map((text) => h("th", { scope: "col" }, text)),
+  );
+  // Only the rows are replaced, so that the list keeps its focus and its scroll position.
+  const grid = h(
+    "div",
+    { class: "grid", tabindex: 0, role: "region", "aria-label": "Edge replicas" },
+    h("table", {}, h("thead", {}, head), body),
+  );
+  section.replaceChildren(h("h2", { class: "over" }, "Edge replicas"), summary, search, grid, notes);
+
+  const draw = () => {
+    const { edges, unreachable = [] } = fleet;
+    const wanted = search.value.trim().toLowerCase();
+    const found = edges.filter(({ name, version, source }) =>
+      [name, version, source].some((text) => `${text}`.toLowerCase().includes(wanted)),
+    );
+    const away = edges.filter((edge) => !edge.connected).length;
+    section.hidden = edges.length === 0;
+    summary.textContent = `${count(edges.length - away)} connected, ${count(away)} away.`;
+    body.replaceChildren(...found.sort(worstFirst).slice(0, ROWS_MAX).map(rowOf));
+    notes.replaceChildren(
+      ...[
+        ...(found.length === 0 ? ["No edge replica matches."] : []),
+        ...(found.length > ROWS_MAX ? [`${count(found.length - ROWS_MAX)} more are not listed.`] : []),
+        ...unreachable.map((id) => `Node ${id} does not answer: its edge replicas are not listed.`),
+      ].map(note),
+    );
+  };
+  const ask = async () => {
+    if (!section.isConnected) return;
+    try {
+      if (!document.hidden) fleet = await poll("edges", { quiet: true });
+      draw();
+    } catch (error) {
+      if (error.status === 401) return;
+      notes.replaceChildren(failure(error));
+    }
+    setTimeout(ask, FLEET_PERIOD_MS);
+  };
+  search.addEventListener("input", draw);
+  ask();
+}
+
+/** Those that are away come first, and then those that lag most. */
+function worstFirst(a, b) {
+  return (
+    a.connected - b.connected ||
+    b.lag_entries - a.lag_entries ||
+    a.name.localeCompare(b.name, "en", { numeric: true })
+  );
+}
+
+/** @param {Edge} edge */
+function rowOf({ name, version, source, connected, lag_entries, last_contact_seconds }) {
+  return h(
+    "tr",
+    {},
+    [name, version, source].map((text) => h("td", { title: text }, text)),
+    h("td", { class: connected ? null : "problem" }, connected ? "connected" : "away"),
+    h("td", { class: "number" }, entries(lag_entries)),
+    h("td", {}, secondsAgo(last_contact_seconds)),
+  );
+}
+
+/** What an edge replica shows in place of the members. `edge` is that part of its status. */
+export function edgePicture(edge) {
+  const { snapshot, age_seconds: age } = edge;
+  const [mood, text] = {
+    following: ["good", "follows its source."],
+    connecting: ["worse", "is not connected to its source, and keeps trying."],
+    snapshot: ["worse", "is receiving a snapshot."],
+    stopped: ["bad", "cannot follow its source, and keeps trying."],
+  }[edge.state];
+  const facts = [
+    ["Source", edge.source],
+    edge.error && ["Last error", edge.error],
+    snapshot && ["Snapshot", `${count(snapshot.pages)} of ${count(snapshot.pages_total)} pages`],
+    ["Last up to date", age === null ? "not known" : age < 60 ? `${duration(age)} ago` : secondsAgo(age)],
+    ["Applied index", count(edge.applied_index)],
+    ["Known lag", entries(Math.max(0, edge.source_index - edge.applied_index))],
+    ["Received", bytes(edge.received_bytes)],
+  ];
+  return [
+    h("p", { class: `summary ${mood}`, role: "status" }, `This edge replica ${text}`),
+    h("dl", { class: "facts" }, definitions(facts.filter(Boolean))),
+  ];
+}
