@@ -121,6 +121,12 @@ impl Session {
         nodes[self.rng.next_u64() as usize % nodes.len()]
     }
 
+    /// A random member or edge replica.
+    pub(crate) fn any_replica(&mut self) -> usize {
+        let nodes = [self.context.active_nodes(), self.context.edges.clone()].concat();
+        nodes[self.rng.next_u64() as usize % nodes.len()]
+    }
+
     pub fn chance(&mut self, percent: u64) -> bool {
         self.rng.between(0, 99) < percent
     }

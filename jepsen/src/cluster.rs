@@ -46,6 +46,8 @@ pub struct Member {
     pub(crate) server: Option<PathBuf>,
     pub(crate) level_max: Option<u64>,
     pub(crate) is_replica: bool,
+    /// The URLs of its sources, if it is an edge replica.
+    pub(crate) follows: Option<String>,
 }
 
 /// A cluster; see the module.
@@ -79,6 +81,7 @@ impl Cluster {
                     server: None,
                     level_max: None,
                     is_replica: false,
+                    follows: None,
                 }
             })
             .collect();
@@ -129,18 +132,8 @@ impl Cluster {
         command
             .args(["serve", "-node-id", &member.id])
             .arg(format!("-http-addr=127.0.0.1:{}", member.http_port))
-            .arg(format!("-raft-addr=127.0.0.1:{}", member.raft_port))
-            .arg(format!("-raft-adv-addr=127.0.0.1:{}", member.advertised_port))
-            .args(self.forming_flags(at))
-            // A read replica refuses this flag.
-            .args(
-                self.plan
-                    .flags
-                    .iter()
-                    .filter(|flag| !(member.is_replica && flag.starts_with("-cdc-config="))),
-            )
+            .args(self.role_flags(at))
             .args(member.level_max.map(|level| format!("-feature-level-max={level}")))
-            .args(member.is_replica.then_some("-raft-non-voter"))
             .arg(&member.dir)
             .envs(env.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
@@ -150,6 +143,25 @@ impl Cluster {
         self.network.set_pid(at, child.id());
         self.members[at].child = Some(child);
         self.members[at].paused = false;
+    }
+
+    fn role_flags(&self, at: usize) -> Vec<String> {
+        let member = &self.members[at];
+        if let Some(sources) = &member.follows {
+            return vec![format!("-follow={sources}")];
+        }
+        let mut flags = vec![
+            format!("-raft-addr=127.0.0.1:{}", member.raft_port),
+            format!("-raft-adv-addr=127.0.0.1:{}", member.advertised_port),
+        ];
+        flags.extend(self.forming_flags(at));
+        flags.extend(self.plan.flags.iter().cloned());
+        if member.is_replica {
+            // A read replica refuses this flag.
+            flags.retain(|flag| !flag.starts_with("-cdc-config="));
+            flags.push("-raft-non-voter".to_owned());
+        }
+        flags
     }
 
     fn forming_flags(&self, at: usize) -> Vec<String> {
@@ -170,9 +182,10 @@ impl Cluster {
         self.members[at].child.is_some()
     }
 
-    /// The nodes that are running and not stopped by a signal.
+    /// The nodes that are running and not stopped by a signal, without edge replicas.
     pub fn awake(&self) -> Vec<usize> {
-        (0..self.members.len()).filter(|at| self.runs(*at) && !self.members[*at].paused).collect()
+        let is_awake = |at: &usize| self.runs(*at) && !self.members[*at].paused;
+        (0..self.members.len()).filter(is_awake).filter(|at| !self.edges().contains(at)).collect()
     }
 
     pub fn pid(&self, at: usize) -> Option<u32> {

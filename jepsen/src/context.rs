@@ -13,6 +13,8 @@ pub struct Context {
     pub ports: Vec<u16>,
     /// The members that clients may use, whether they respond or not.
     active: Vec<AtomicBool>,
+    /// The edge replicas, which serve only local reads.
+    pub(crate) edges: Vec<usize>,
     /// Rises when the directory of a node is wiped. After that, the node may know less than before.
     wipes: Vec<AtomicU32>,
     /// Start no new operations.
@@ -33,6 +35,7 @@ impl Context {
         Context {
             start: Instant::now(),
             active: (0..ports.len()).map(|node| AtomicBool::new(node < count)).collect(),
+            edges: Vec::new(),
             wipes: ports.iter().map(|_| AtomicU32::new(0)).collect(),
             ports,
             stop: AtomicBool::new(false),

@@ -14,6 +14,7 @@ pub mod client;
 pub mod cluster;
 mod consumer;
 pub mod context;
+mod edges;
 mod histories;
 mod life;
 pub mod modes;

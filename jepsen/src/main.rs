@@ -14,7 +14,7 @@ const MODES: [(&str, Mode, &str); 8] = [
     (
         "run",
         run::main,
-        "--nemesis mix|smoke|NAME,.. --seconds 60|--faults N --clients 64 --think-ms 40 --seed S --nodes 3 --transactions",
+        "--nemesis mix|smoke|NAME,.. --seconds 60|--faults N --clients 64 --think-ms 40 --seed S --nodes 3 --transactions --edges 0",
     ),
     ("unvalidated", unvalidated::main, "--seconds 5 --clients 12"),
     (

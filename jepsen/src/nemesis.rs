@@ -207,11 +207,50 @@ impl<'a> Nemesis<'a> {
         Ok(format!("n{l} leads: {what}"))
     }
 
+    /// Gives about half of the edge replicas a fault of their own. Returns what was done, as the
+    /// continuation of the text of [`Nemesis::strike`].
+    pub(crate) fn strike_edges(&mut self) -> String {
+        let all: Vec<usize> = (0..self.cluster.members.len()).collect();
+        let mut text = String::new();
+        for at in self.cluster.edges() {
+            let what = match self.rng.between(0, 13) {
+                0 | 1 => self.kill(&[at]),
+                2 => self.pause(&[at]),
+                3 => self.isolate(&[at], &all),
+                4 => {
+                    self.terminate(at);
+                    format!("shut down n{}", at + 1)
+                }
+                5 => {
+                    self.cluster.kill9(at);
+                    self.forget(at);
+                    format!("wiped n{}", at + 1)
+                }
+                6 => self.failing_edge_disk(at),
+                _ => continue,
+            };
+            text += &format!("; edge: {what}");
+        }
+        text
+    }
+
+    /// The disk may fail already while the edge replica starts.
+    fn failing_edge_disk(&mut self, victim: usize) -> String {
+        let (call, errno, at) = self.disk_fault();
+        let killed = self.kill(&[victim]);
+        let Some(shims) = &self.shims else { return killed };
+        self.cluster
+            .start(victim, &shims.failing_disk(call, &format!("n{}/", victim + 1), at, errno));
+        self.shimmed.push(victim);
+        shims.arm();
+        format!("{killed}, whose {call} number {at} and all later ones fail with errno {errno}")
+    }
+
     /// Repairs everything: all links work, and all members run without shims.
     pub fn heal(&mut self) {
         let reset = self.rng.between(0, 1) == 0;
         self.cluster.network.heal(reset);
-        for at in self.context.active_nodes() {
+        for at in 0..self.cluster.members.len() {
             if self.cluster.members[at].paused {
                 self.cluster.resume(at);
             }
@@ -223,7 +262,7 @@ impl<'a> Nemesis<'a> {
         if let Some(added_spare) = self.added_spare.take() {
             self.part_with(added_spare);
         }
-        for at in self.context.active_nodes() {
+        for at in [self.context.active_nodes(), self.cluster.edges()].concat() {
             if !self.cluster.runs(at) {
                 self.cluster.start(at, &Vec::new());
             }
@@ -317,15 +356,20 @@ impl<'a> Nemesis<'a> {
         Ok(format!("n{} has a clock wrong by {seconds} s; asked to lead: {told}", victim + 1))
     }
 
-    fn failing_disk(&mut self, members: &[usize]) -> Result<String, String> {
-        let victims = self.minority(members, members.len());
+    /// The kind of call that fails, its error, and the number of the first one that does.
+    fn disk_fault(&mut self) -> (&'static str, i32, u64) {
         let (call, errno) = match self.rng.between(0, 3) {
             0 => ("write", libc::ENOSPC),
             1 => ("write", libc::EIO),
             2 => ("sync", libc::EIO),
             _ => ("allocate", libc::ENOSPC),
         };
-        let at = self.rng.between(1, 50);
+        (call, errno, self.rng.between(1, 50))
+    }
+
+    fn failing_disk(&mut self, members: &[usize]) -> Result<String, String> {
+        let victims = self.minority(members, members.len());
+        let (call, errno, at) = self.disk_fault();
         for victim in &victims {
             let Some(shims) = &self.shims else { return Err("no C compiler for the shim".into()) };
             let env = shims.failing_disk(call, &format!("n{}/", victim + 1), at, errno);

@@ -5,6 +5,7 @@ pub mod append;
 pub mod bank;
 pub mod copies;
 mod cycles;
+pub(crate) mod edges;
 pub(crate) mod ids;
 pub mod once;
 pub mod register;

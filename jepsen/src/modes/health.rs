@@ -57,6 +57,12 @@ pub(super) fn check_allowing(cluster: &Cluster, repairs: bool) -> Verdict {
             }
         }
     }
+    for at in cluster.edges() {
+        let alarms = cluster.status(at, "alarms").unwrap_or_default();
+        if !alarms.as_array().is_some_and(Vec::is_empty) {
+            verdict.violation(format!("the alarms of edge replica n{}: {alarms}", at + 1));
+        }
+    }
     for (at, member) in cluster.members.iter().enumerate() {
         if member.dir.join("quarantine").exists() {
             verdict.violation(format!("{} is in quarantine", member.id));

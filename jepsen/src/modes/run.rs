@@ -25,7 +25,8 @@ struct Event {
 
 pub fn main(args: &mut Args) -> Result<Report, String> {
     let mut setup = Setup::take("run", args)?;
-    (setup.plan.proxied, setup.plan.spares) = (true, 1);
+    setup.edges = setup.option(args, "edges", 0usize)?;
+    (setup.plan.proxied, setup.plan.spares) = (true, 1 + setup.edges);
     let faults = nemesis::parse(&setup.option(args, "nemesis", "mix".to_owned())?)?;
     let seconds = setup.option(args, "seconds", 60u64)?;
     let count = setup.option(args, "faults", 0usize)?;
@@ -75,7 +76,8 @@ fn torment(
         nemesis.cluster.record_dead_nodes("before a fault");
         let struck_us = nemesis.context.now_us();
         let what = match nemesis.strike(fault, hold) {
-            Ok(what) => what,
+            Ok(what) if fault == Fault::None => what,
+            Ok(what) => what + &nemesis.strike_edges(),
             Err(text) => {
                 report.fail(format!("{}: {text}", nemesis::name(fault)));
                 "not done".into()
@@ -91,7 +93,8 @@ fn torment(
                 .fail(format!("{what}: no write acknowledged within {RECOVERY_LIMIT:?} of healing at {healed_us} us"));
         }
         // The cluster must be complete before the next fault.
-        if let Err(text) = nemesis.cluster.wait_ready(crate::cluster::HEALTHY_LIMIT) {
+        let ready = nemesis.cluster.wait_ready(crate::cluster::HEALTHY_LIMIT);
+        if let Err(text) = ready.and_then(|()| nemesis.cluster.wait_edges()) {
             report.fail(format!("after {what}: {text}"));
         }
         events.push(Event { fault, what, struck_us, healed_us });

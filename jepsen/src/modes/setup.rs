@@ -20,6 +20,8 @@ pub struct Setup {
     keep: bool,
     /// Whether the run makes replicas differ on purpose.
     pub(super) repairs_expected: bool,
+    /// How many of the plan's spare nodes become edge replicas.
+    pub(super) edges: usize,
 }
 
 /// The amount of load, for the modes with workloads.
@@ -47,7 +49,8 @@ impl Setup {
         let mut report = Report::new(mode);
         report.set("nodes", plan.nodes as u64);
         report.set("flags", plan.flags.clone());
-        Ok(Setup { plan, report, keep: args.take("keep", false)?, repairs_expected: false })
+        let keep = args.take("keep", false)?;
+        Ok(Setup { plan, report, keep, repairs_expected: false, edges: 0 })
     }
 
     /// Reads an option of one mode and adds it to the report.
@@ -77,9 +80,11 @@ impl Setup {
     }
 
     pub fn stage(&mut self, args: &Args, load: Load) -> Result<Stage, String> {
-        let cluster = self.form(args)?;
+        let mut cluster = self.form(args)?;
         create_tables(&cluster)?;
-        let context = Context::new(cluster.ports(), self.plan.nodes, load.think_ms, load.seed);
+        cluster.start_edges(self.edges)?;
+        let mut context = Context::new(cluster.ports(), self.plan.nodes, load.think_ms, load.seed);
+        context.edges = cluster.edges();
         Ok(Stage { cluster, context: Arc::new(context), rng: Rng::new(load.seed) })
     }
 

@@ -5,7 +5,7 @@ use crate::check::{self, copies, once};
 use crate::client::Outcome;
 use crate::cluster::{Cluster, HEALTHY_LIMIT};
 use crate::report::Report;
-use crate::workload::{History, bank, lists, tickets};
+use crate::workload::{History, bank, edge, lists, tickets};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,6 +19,11 @@ pub fn verify(cluster: &mut Cluster, history: History, report: &mut Report) {
     report.verdicts.push(copies::check(&copies));
     if let Some((_, copy)) = copies.into_iter().next() {
         compare_with_history(&history, &copy, report);
+        let edges = cluster.edges();
+        if !edges.is_empty() {
+            let finals = edge::GROWING.map(|table| copy.get(table).map_or(0, Vec::len) as u64);
+            report.verdicts.push(check::edges::check(&edges, &history.edge_reads, &finals));
+        }
     }
     if !report.passed() {
         write_history(&history, &cluster.plan.dir.join("history.txt"));
@@ -37,8 +42,9 @@ pub fn verify(cluster: &mut Cluster, history: History, report: &mut Report) {
 fn settled_copies(cluster: &mut Cluster) -> Result<Vec<(String, copies::Copy)>, String> {
     cluster.wait_ready(HEALTHY_LIMIT)?;
     cluster.wait_in_step(HEALTHY_LIMIT)?;
+    cluster.wait_edges()?;
     let members = &cluster.members;
-    let running = cluster.awake();
+    let running = [cluster.awake(), cluster.edges()].concat();
     running
         .into_iter()
         .map(|at| Ok((members[at].id.clone(), copies::read(members[at].http_port)?)))
@@ -57,6 +63,7 @@ fn write_history(history: &History, path: &Path) {
     lines.extend(history.own_reads.iter().map(|op| format!("{op:?}")));
     lines.extend(history.transactions.iter().enumerate().map(|(at, op)| format!("T{at} {op}")));
     lines.extend(history.tickets.iter().map(|op| format!("{op:?}")));
+    lines.extend(history.edge_reads.iter().map(|op| format!("{op:?}")));
     if let Err(e) = std::fs::write(path, lines.join("\n")) {
         eprintln!("{}: {e}", path.display());
     }

@@ -5,6 +5,7 @@
 
 pub mod append;
 pub mod bank;
+pub(crate) mod edge;
 pub(crate) mod lists;
 pub mod probe;
 pub mod register;
@@ -132,6 +133,7 @@ pub struct History {
     pub own_reads: Vec<OwnRead>,
     pub(crate) transactions: Vec<lists::Transaction>,
     pub(crate) tickets: Vec<tickets::Ticket>,
+    pub(crate) edge_reads: Vec<edge::EdgeRead>,
     /// When writes of all kinds were acknowledged, in microseconds.
     pub acks_us: Vec<u64>,
     /// When writes of the probers were acknowledged, in microseconds.
@@ -157,6 +159,7 @@ impl History {
         self.own_reads.extend(other.own_reads);
         self.transactions.extend(other.transactions);
         self.tickets.extend(other.tickets);
+        self.edge_reads.extend(other.edge_reads);
         self.acks_us.extend(other.acks_us);
         self.probes_us.extend(other.probes_us);
         for (kind, tally) in other.tallies {
@@ -290,6 +293,12 @@ impl Clients {
         (0..clients)
             .for_each(|number| crowd.add(number, rng, kinds[number as usize % kinds.len()]));
         (0..context.ports.len()).for_each(|node| crowd.add(node as u64, rng, probe::run));
+        context.edges.iter().for_each(|node| crowd.add(*node as u64, rng, edge::run));
+        if !context.edges.is_empty() {
+            // The checks of edge replicas need these two, whatever the other clients do.
+            crowd.add(clients, rng, append::run);
+            crowd.add(clients + 1, rng, session::run);
+        }
         crowd
     }
 

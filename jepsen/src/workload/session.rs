@@ -32,7 +32,7 @@ pub fn run(worker: &mut Worker) {
 }
 
 fn read(worker: &mut Worker, min_index: Option<u64>, floor: i64, ceiling: i64) {
-    let node = worker.session.any_node();
+    let node = worker.session.any_replica();
     let wipes = worker.session.context.wipes(node);
     let (kind, path) = match min_index {
         Some(index) => {
