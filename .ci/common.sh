@@ -56,6 +56,9 @@ install_packages() {
     command -v etcd >/dev/null || missing+=(etcd-server)
     command -v prometheus >/dev/null || missing+=(prometheus)
     command -v ip >/dev/null || missing+=(iproute2)
+    command -v nft >/dev/null || missing+=(nftables)
+    command -v nginx >/dev/null || missing+=(nginx)
+    command -v tinyproxy >/dev/null || missing+=(tinyproxy-bin)
     command -v npm >/dev/null || missing+=(nodejs npm)
     command -v chromium >/dev/null || missing+=(chromium)
     if [ ${#missing[@]} -gt 0 ]; then

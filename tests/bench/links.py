@@ -9,11 +9,9 @@ Bytes count both directions, with all headers. The parts are rows, random, calls
 
 import argparse
 import contextlib
-import ctypes
 import json
 import os
 import random
-import subprocess
 import sys
 import tempfile
 import time
@@ -21,34 +19,13 @@ from collections.abc import Iterator
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "support"))
 from pynode import Failed, Node, bench, cluster_key
+from pysite import Site, run
 
-LIBC = ctypes.CDLL(None, use_errno=True)
-CLONE_NEWNET = 0x40000000
 RATES_KBIT = (2000, 256, 64)
 WIDE_KBIT = 100_000
 MONTH_S = 30 * 24 * 3600
 ARRIVAL_LIMIT_S = 150
 INSERT = "INSERT INTO readings(sensor, value) VALUES(?, ?)"
-
-
-def run(command: str) -> str:
-    return subprocess.run(command.split(), check=True, stdout=subprocess.PIPE, text=True).stdout
-
-
-class Site:
-    """A network namespace. It ends with this program."""
-
-    def __init__(self, address: str) -> None:
-        if LIBC.unshare(CLONE_NEWNET):
-            raise Failed("no network namespace: " + os.strerror(ctypes.get_errno()))
-        self.address = address
-        self.handle = os.open("/proc/self/ns/net", os.O_RDONLY)
-        run("ip link set lo up")
-
-    def enter(self) -> None:
-        """New sockets and processes belong to this site from now on."""
-        if LIBC.setns(self.handle, CLONE_NEWNET):
-            raise Failed("setns: " + os.strerror(ctypes.get_errno()))
 
 
 class Lab:
@@ -59,12 +36,7 @@ class Lab:
         self.flags = cluster_key(options.server, folder) if options.key else []
         self.nodes: list[Node] = []
         self.far, self.near = Site("10.0.0.2"), Site("10.0.0.1")
-        run(f"ip link add name wan type veth peer name wan netns /proc/{os.getpid()}/fd/{self.far.handle}")
-        for site in (self.far, self.near):
-            site.enter()
-            run("ip link set dev wan addrgenmode none")
-            run(f"ip address add {site.address}/24 dev wan")
-            run("ip link set dev wan up")
+        self.near.connect(self.far, "wan")
         self.limit(WIDE_KBIT)
         self.leader = self.start(options.server, self.near, options.leader_flag)
         self.writer = self.leader.client()

@@ -1,0 +1,199 @@
+"""The life of the cluster: loads, cancelled statements, upgrades, restores, recoveries, and clusters that must not be followed."""
+
+import contextlib
+import shutil
+import sqlite3
+from concurrent.futures import ThreadPoolExecutor
+
+from link import Link
+from world import TRANSFER, Device, Server, World, expect, story, wait
+
+ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) INSERT INTO ballast(data) SELECT i FROM n WHERE i < 3 OR i < 0"
+
+
+class Followers:
+    """A device, its child, and a device that is offline until `all_equal`."""
+
+    def __init__(self, world: World, source: Server) -> None:
+        self.world, self.link = world, Link(source.port)
+        region = world.device("region", source.url)
+        self.all = [region, world.device("shop", region.url), world.device("van", self.link.url)]
+        self.all_equal()
+
+    def all_equal(self) -> None:
+        self.link.allow()
+        self.world.all_equal(*self.all)
+        self.link.cut()
+
+    def go_back(self) -> None:
+        for device in self.all:
+            device.setbacks_allowed = 1
+
+
+def transfers(source: Server, count: int) -> None:
+    for _ in range(count):
+        source.write(*TRANSFER)
+
+
+@story
+def loads(world: World) -> None:
+    [source] = world.cluster(ballast_kb=500)
+    followers = Followers(world, source)
+    for route, page_bytes in (("/db/load", 4096), ("/db/load", 1024), ("/boot", 8192)):
+        file = world.folder / f"{page_bytes}.sqlite"
+        file.write_bytes(source.call("GET", "/db/backup?fmt=delete")[1])
+        with contextlib.closing(sqlite3.connect(file, isolation_level=None)) as database:
+            database.executescript(f"CREATE TABLE loaded{page_bytes} AS SELECT random() AS a; PRAGMA page_size = {page_bytes}; VACUUM")
+        status, text = source.call("POST", route, file.read_bytes())
+        expect(status == 200 and source.rows(f"SELECT * FROM loaded{page_bytes}"), f"{route}: {text!r}")
+        followers.all_equal()
+    rows = "".join(f"INSERT INTO dumped VALUES ({number}, '{'x' * 1000}');\n" for number in range(3000))
+    source.ask("/db/load", f"BEGIN;\nCREATE TABLE dumped (a, b);\n{rows}COMMIT;\n".encode())
+    expect(source.rows("SELECT count(*) FROM dumped") == [[3000]], "the dump was not loaded")
+    followers.all_equal()
+
+
+@story
+def vacuum_and_transactions(world: World) -> None:
+    [source] = world.cluster(1, "-fk", ballast_kb=1000)
+    followers = Followers(world, source)
+    world.keep_writing()
+    source.write("CREATE TABLE notes (ballast REFERENCES ballast ON DELETE CASCADE)", "INSERT INTO notes SELECT id FROM ballast")
+    begun = source.run("/db/transactions", "DELETE FROM ballast WHERE id % 3 > 0", "INSERT INTO notes SELECT max(id) FROM ballast")
+    source.run(f"/db/transactions/{begun['transaction']}/commit", "SELECT 1")
+    expect(b"FOREIGN KEY" in source.call("POST", "/db/execute", ["INSERT INTO notes VALUES (3)", "INSERT INTO notes VALUES (-1)"])[1], "no -fk")
+    source.run("/db/execute", "VACUUM")
+    source.write("DELETE FROM notes WHERE rowid % 5 = 0")
+    followers.all_equal()
+    expect([device.edge()["snapshots"] for device in followers.all] == [1, 1, 1], "a device has computed something else, and was repaired")
+
+
+@story
+def a_cancelled_statement(world: World) -> None:
+    [source] = world.cluster()
+    followers = Followers(world, source)
+    with ThreadPoolExecutor() as pool:
+        writing = pool.submit(source.call, "POST", "/db/execute", ["INSERT INTO ballast(data) VALUES ('before')", ENDLESS])
+        [running] = wait("the statement runs", lambda: [it for it in source.ask("/db/activity")["activity"] if it["cancellable"] and "RECURSIVE" in it["sql"]])
+        wait("it is cancelled", lambda: source.call("DELETE", f"/db/activity/{running['id']}")[0] == 200)
+        expect(b"cancelled" in writing.result()[1], f"its client gets {writing.result()}")
+    followers.all_equal()
+    expect([device.edge()["snapshots"] for device in followers.all] == [1, 1, 1], "a cancelled statement has cost a snapshot")
+
+
+@story
+def a_restore(world: World) -> None:
+    [source] = world.cluster(ballast_kb=2000)
+    followers = Followers(world, source)
+    backup = world.folder / "backup.sqlite"
+    backup.write_bytes(source.call("GET", "/db/backup")[1])
+    # The second restore is no successor of the first, but of their common ancestor.
+    for number in range(2):
+        transfers(source, 10)
+        followers.all_equal()
+        source.kill()
+        followers.go_back()
+        source.data = str(world.folder / f"restored{number}")
+        world.command("restore", str(backup), source.data)
+        source.start()
+        before = followers.link.received
+        followers.all_equal()
+        expect(followers.link.received - before < source.size() / 4, f"following the restore has taken {followers.link.received - before} bytes")
+
+
+@story
+def a_recovery_that_loses_writes(world: World) -> None:
+    [main] = world.cluster()
+    spare = Server(world, "spare", ["-join", main.raft, "-join-as", "admin", "-raft-non-voter"])
+    spare.start()
+    device = world.device("van", f"{main.url},{spare.url}")
+    spare.rows("SELECT 1", f"level=none&min_index={main.write(*TRANSFER)}")
+    spare.terminate()
+    transfers(main, 10)
+    world.all_equal(device)
+    main.kill()
+    device.setbacks_allowed = 1
+    world.command("recover", spare.data)
+    spare.flags, world.members = [], [spare]
+    spare.start()
+    world.all_equal(device)
+    # The lost machine returns with the history that was given up, and is the only source that answers.
+    content = device.content()
+    spare.kill()
+    main.start()
+    transfers(main, 20)
+    device.stops()
+    expect(device.content() == content, "the device has returned to the history before the recovery")
+    spare.start()
+    main.kill()
+    world.all_equal(device)
+
+
+def is_not_followed(world: World, device: Device, link: Link, other: Server) -> None:
+    content, home = device.content(), link.target
+    link.cut()
+    link.target = other.port
+    link.allow()
+    device.stops()
+    wait("the device is stale", lambda: device.is_stale("1s"))
+    device.kill()
+    device.start()
+    device.stops()
+    expect(device.content() == content, "the device has taken data of the other history")
+    link.cut()
+    link.target = home
+    link.allow()
+    world.all_equal(device)
+
+
+@story
+def a_stranger_is_not_followed(world: World) -> None:
+    [source], [stranger] = world.cluster(), world.cluster(name="stranger")
+    transfers(stranger, 20)
+    link = Link(source.port)
+    device = world.device("van", link.url)
+    world.all_equal(device)
+    is_not_followed(world, device, link, stranger)
+
+
+@story
+def an_old_copy_of_the_source_is_not_mixed_in(world: World) -> None:
+    """The copy has the ID of the cluster, and other entries at the same indexes."""
+    [source] = world.cluster()
+    link = Link(source.port)
+    device = world.device("van", link.url)
+    source.terminate()
+    copy = Server(world, "copy", ["-node-id", source.name])
+    shutil.copytree(source.data, copy.data)
+    source.start()
+    transfers(source, 5)
+    world.all_equal(device)
+    copy.start()
+    transfers(copy, 20)
+    is_not_followed(world, device, link, copy)
+
+
+@story
+def an_unknown_feature_level_stops_it_until_it_is_upgraded(world: World) -> None:
+    held = ("-feature-level-max", "4")
+    [source] = world.cluster(1, *held)
+    old, new = world.device("old", source.url, *held), world.device("new", source.url)
+    world.all_equal(old, new)
+    source.terminate()
+    source.flags = []
+    source.start()
+    wait("the level rises without the device", lambda: source.ask("/status?key=upgrade.level") > 4)
+    content = source.content()
+    world.all_equal(new)
+    expect("level" in (text := old.stops()), f"the alarm does not name the cause: {text}")
+    wait("the device is stale", lambda: old.is_stale("1s"))
+    # Nor may a snapshot bring the level.
+    world.drop_log()
+    old.kill()
+    old.start()
+    old.stops()
+    expect(old.content() == content, "the device has gone on at a level that it does not know")
+    old.terminate()
+    old.flags = []
+    old.start()
+    world.all_equal(old, new)

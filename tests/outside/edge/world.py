@@ -1,0 +1,346 @@
+"""The members, edge replicas and bank of one story.
+
+Transfer N of the bank depends only on N. So a reader knows from the counter what each balance must be, and can tell any state that was
+never committed. Each edge replica has such a reader for as long as the story runs.
+"""
+
+import base64
+import contextlib
+import hashlib
+import http.client
+import json
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from pynode import STEADY, Failed, Node
+from pysite import Site
+
+Json = Any
+WAIT_S = 90
+NO_ANSWER = (OSError, http.client.HTTPException)
+REFUSAL = "this node is an edge replica and only serves local reads: send this request to "
+ADMIN = {"username": "admin", "password": "secret", "perms": ["all"]}
+ANYONE = {"username": "*", "perms": ["ready"]}
+VAN = {"username": "van", "password": "secret", "perms": ["replicate"]}
+ACCOUNTS = 10
+SCHEMA = ["CREATE TABLE counter (n)", "INSERT INTO counter VALUES (0)", "CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance)",
+          *(f"INSERT INTO accounts VALUES ({number}, 100)" for number in range(ACCOUNTS)),
+          "CREATE TABLE ledger (n INTEGER PRIMARY KEY, token, at)", "CREATE TABLE ballast (id INTEGER PRIMARY KEY, data)"]
+TRANSFER = ["UPDATE counter SET n = n + 1",
+            f"UPDATE accounts SET balance = balance - n % 7 - 1 FROM counter WHERE id = n % {ACCOUNTS}",
+            f"UPDATE accounts SET balance = balance + n % 7 + 1 FROM counter WHERE id = n * n % 11 % {ACCOUNTS}",
+            "INSERT INTO ledger SELECT n, random(), strftime('%s %f', 'now') FROM counter"]
+STATE = "SELECT n, (SELECT max(n) FROM ledger), (SELECT json_group_array(balance ORDER BY id) FROM accounts) FROM counter"
+STORIES: list[tuple[Callable[["World"], None], bool]] = []
+
+
+class LeftOut(Exception):
+    """The machine lacks a program or a privilege."""
+
+
+def story(tell: Callable[["World"], None]) -> Callable[["World"], None]:
+    STORIES.append((tell, False))
+    return tell
+
+
+def long_story(tell: Callable[["World"], None]) -> Callable[["World"], None]:
+    """One that takes long, or needs root."""
+    STORIES.append((tell, True))
+    return tell
+
+
+def expect(holds: object, otherwise: str) -> None:
+    if not holds:
+        raise Failed(otherwise)
+
+
+def wait(what: str, probe: Callable[[], Json], limit_s: float = WAIT_S) -> Json:
+    deadline, last = time.monotonic() + limit_s, ""
+    while True:
+        try:
+            if found := probe():
+                return found
+        except (*NO_ANSWER, Failed) as error:
+            last = f"; the last error: {error}"
+        expect(time.monotonic() < deadline, f"waited in vain until {what}{last}")
+        time.sleep(0.05)
+
+
+def login(user: str) -> dict[str, str]:
+    return {"Authorization": "Basic " + base64.b64encode(f"{user}:secret".encode()).decode()}
+
+
+def write_secret(path: Path, text: str) -> str:
+    draft = path.with_suffix(".draft")
+    draft.touch(0o600)
+    draft.write_text(text)
+    return str(draft.replace(path))
+
+
+class Server(Node):
+    """A member. Its flags and its directory may change between starts."""
+
+    def __init__(self, world: "World", name: str, flags: Sequence[str]) -> None:
+        super().__init__(world.server, "serve", str(world.folder / name))
+        self.world, self.name, self.flags = world, name, list(flags)
+        self.url, self.raft = f"http://127.0.0.1:{self.port}", f"127.0.0.1:{self.raft_port}"
+        self.users = world.folder / f"{name}.json"
+        self.site: Site | None = None
+        self.variables: dict[str, str] = {}
+        self.set_users(VAN)
+        world.servers.append(self)
+
+    def arguments(self) -> list[str]:
+        return ["-raft-addr", self.raft, *STEADY]
+
+    def command_line(self) -> list[str]:
+        own = ["-node-id", self.name, "-http-addr", f"127.0.0.1:{self.port}", "-auth", str(self.users)]
+        variables = [f"{name}={value}" for name, value in self.variables.items()]
+        return ["env", *variables, self.world.server, "serve", *own, *self.arguments(), *self.flags, self.data]
+
+    def at_home(self) -> contextlib.AbstractContextManager[None]:
+        return self.site.entered() if self.site else contextlib.nullcontext()
+
+    def launch(self) -> None:
+        self.command = self.command_line()
+        with self.at_home():
+            super().launch()
+
+    def wait_until_ready(self, limit_s: float = WAIT_S) -> None:
+        with self.at_home():
+            super().wait_until_ready(max(limit_s, WAIT_S))
+
+    def is_running(self) -> bool:
+        return self.proc is not None and self.proc.poll() is None
+
+    def set_users(self, *users: Json) -> None:
+        write_secret(self.users, json.dumps([ADMIN, ANYONE, *users]))
+        if self.is_running():
+            self.proc.send_signal(signal.SIGHUP)
+
+    def call(self, method: str, path: str, body: Json = None, user: str = "admin") -> tuple[int, bytes]:
+        with self.at_home(), contextlib.closing(self.client(WAIT_S, login(user))) as client:
+            return client.call(method, path, body if body is None or isinstance(body, bytes) else json.dumps(body))
+
+    def ask(self, path: str, body: Json = None) -> Json:
+        status, answer = self.call("GET" if body is None else "POST", path, body)
+        expect(status == 200, f"{self.name}: {path}: status {status}: {answer[:300]!r}")
+        return json.loads(answer)
+
+    def run(self, path: str, *statements: Json) -> Json:
+        answer = self.ask(path, statements)
+        errors = [part["error"] for part in (answer, *answer.get("results", [])) if "error" in part]
+        expect(not errors, f"{self.name}: {statements!s:.100}: {errors}")
+        return answer
+
+    def write(self, *statements: Json) -> int:
+        return int(self.run("/db/execute?transaction&raft_index", *statements)["raft_index"])
+
+    def rows(self, sql: str, parameters: str = "") -> list[Json]:
+        return list(self.run("/db/query?" + parameters, sql)["results"][0].get("values", []))
+
+    def count(self) -> int:
+        return int(self.rows("SELECT n FROM counter")[0][0])
+
+    def content(self) -> dict[str, str]:
+        """A hash of each table, with its rowids."""
+        tables = self.rows(r"SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE '\_%' ESCAPE '\' AND name NOT LIKE 'sqlite%'")
+        rows = {name: [sql, self.rows(f'SELECT rowid, * FROM "{name}" ORDER BY rowid')] for name, sql in tables}
+        return {name: hashlib.sha256(json.dumps(table).encode()).hexdigest()[:8] for name, table in rows.items()}
+
+    def size(self) -> int:
+        return int(self.rows("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")[0][0])
+
+    def alarms(self) -> dict[str, str]:
+        return {alarm["name"]: alarm["detail"] for alarm in self.ask("/status?key=alarms")}
+
+    def metric(self, name: str) -> float:
+        lines = [line for line in self.call("GET", "/metrics")[1].decode().splitlines() if line.startswith(name + " ")]
+        expect(lines, f"{self.name} has no metric {name}")
+        return float(lines[0].split()[-1])
+
+    def fleet(self) -> dict[str, Json]:
+        edges = self.ask("/edges")["edges"]
+        named = {edge["name"]: edge for edge in edges}
+        expect(len(named) == len(edges), f"an edge replica is listed twice: {edges}")
+        return named
+
+
+class Device(Server):
+    """An edge replica with its reader. From the moment when it is ready until it is stopped, every read must succeed."""
+
+    def __init__(self, world: "World", name: str, source: str, flags: Sequence[str]) -> None:
+        super().__init__(world, name, flags)
+        self.source = source
+        self.credentials = ["-follow-credentials", write_secret(world.folder / f"{name}.login", "van:secret\n")]
+        # It is a new object for each span of time in which the device must answer.
+        self.duty: object | None = None
+        self.seen, self.reads, self.setbacks_allowed = 0, 0, 0
+        self.balances = [[100] * ACCOUNTS]
+        world.repeat(self.read, 0.02)
+
+    def arguments(self) -> list[str]:
+        return ["-follow", self.source, *self.credentials]
+
+    def wait_until_ready(self, limit_s: float = WAIT_S) -> None:
+        super().wait_until_ready(limit_s)
+        self.duty = object()
+
+    def kill(self) -> None:
+        self.duty = None
+        super().kill()
+
+    def terminate(self, limit_s: float = WAIT_S) -> int:
+        self.duty = None
+        status = super().terminate(limit_s)
+        expect(status == 0, f"{self.name} has answered SIGTERM with exit status {status}")
+        return int(status)
+
+    def edge(self) -> Json:
+        return self.ask("/status?key=edge")
+
+    def read(self) -> None:
+        duty = self.duty
+        try:
+            [state] = self.rows(STATE)
+        except (*NO_ANSWER, Failed) as error:
+            expect(duty is None or duty is not self.duty, f"{self.name} has failed a read: {error!r}")
+            return
+        count = state[0]
+        while len(self.balances) <= count:
+            n, balances = len(self.balances), list(self.balances[-1])
+            balances[n % ACCOUNTS] -= n % 7 + 1
+            balances[n * n % 11 % ACCOUNTS] += n % 7 + 1
+            self.balances.append(balances)
+        expect((state[1], json.loads(state[2])) == (count, self.balances[count]), f"{self.name} has shown a state that was never committed: {state}")
+        if count < self.seen:
+            expect(self.setbacks_allowed, f"{self.name} has gone back from transfer {self.seen} to {count}")
+            self.setbacks_allowed -= 1
+        self.seen, self.reads = count, self.reads + 1
+
+    def advances(self, limit_s: float = WAIT_S) -> None:
+        """Returns when the reader has seen a transfer that had not been made at the call."""
+        goal = self.world.write(*TRANSFER, then=Server.count)
+        wait(f"{self.name} has transfer {goal}", lambda: self.world.faults or self.seen >= goal, limit_s)
+        self.world.check()
+
+    def stops(self) -> str:
+        """Returns the text of the alarm."""
+        text = wait(f"{self.name} raises edge_stopped", lambda: self.alarms().get("edge_stopped"))
+        wait(f"{self.name} shows that it has stopped, and why", lambda: (edge := self.edge())["state"] == "stopped" and edge["error"])
+        expect(self.call("GET", "/readyz")[0] == 200, f"{self.name} has stopped following, and is not ready")
+        return str(text)
+
+    def is_stale(self, freshness: str) -> bool:
+        return b"stale read" in self.call("POST", f"/db/query?level=none&freshness={freshness}", ["SELECT 1"])[1]
+
+
+class World:
+    def __init__(self, server: str, folder: Path, stack: contextlib.ExitStack) -> None:
+        self.server, self.folder, self.stack = server, folder, stack
+        self.servers: list[Server] = []
+        self.members: list[Server] = []
+        self.faults: list[str] = []
+        self.is_over = threading.Event()
+        self.writing = threading.RLock()
+        stack.callback(self.close)
+
+    def close(self) -> None:
+        self.is_over.set()
+        for server in self.servers:
+            server.kill()
+
+    def repeat(self, step: Callable[[], None], pause_s: float) -> None:
+        def loop() -> None:
+            try:
+                while not self.is_over.wait(pause_s):
+                    step()
+            except (Failed, ValueError, LookupError, TypeError) as error:
+                self.faults.append(str(error) if isinstance(error, Failed) else repr(error))
+
+        threading.Thread(target=loop, daemon=True).start()
+
+    def check(self) -> None:
+        expect(not self.faults, "\n".join(self.faults))
+
+    def cluster(self, count: int = 1, *flags: str, name: str = "n", ballast_kb: int = 0) -> list[Server]:
+        """Starts a cluster with the bank. The transfers go to the first cluster of the story."""
+        members = [Server(self, f"{name}{number}", flags) for number in range(count)]
+        members[0].start()
+        for member in members[1:]:
+            member.flags += ["-join", members[0].raft, "-join-as", "admin"]
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Server.start, members[1:]))
+        wait("all members vote", lambda: sum(node["voter"] for node in members[0].ask("/nodes").values()) == count)
+        members[0].write(*SCHEMA, *TRANSFER)
+        for first in range(0, ballast_kb, 1000):
+            members[0].write(f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {min(1000, ballast_kb - first)}) "
+                             "INSERT INTO ballast(data) SELECT randomblob(1000) FROM n")
+        self.members = self.members or members
+        return members
+
+    def device(self, name: str, source: str, *flags: str) -> Device:
+        device = Device(self, name, source, flags)
+        device.start()
+        return device
+
+    def keep_writing(self, pause_s: float = 0.05) -> None:
+        def transfer() -> None:
+            if self.writing.acquire(blocking=False):
+                with contextlib.suppress(*NO_ANSWER, Failed, StopIteration):
+                    next(filter(Server.is_running, self.members)).write(*TRANSFER)
+                self.writing.release()
+
+        self.repeat(transfer, pause_s)
+
+    @contextlib.contextmanager
+    def quiet(self) -> Iterator[None]:
+        with self.writing:
+            yield
+
+    def write(self, *statements: Json, then: Callable[[Server], Json] = lambda member: member) -> Json:
+        """Repeats the write until a member acknowledges it. Returns that member, or what `then` reads from it."""
+        def attempt() -> Json:
+            member = next(filter(Server.is_running, self.members))
+            member.write(*statements)
+            return then(member)
+
+        return wait("the cluster takes a write", attempt)
+
+    def leader(self) -> Server:
+        member = self.write(*TRANSFER)
+        name = wait("there is a leader", lambda: [name for name, node in member.ask("/nodes").items() if node["leader"]])[0]
+        return next(one for one in self.members if one.name == name)
+
+    def all_equal(self, *devices: Device, limit_s: float = WAIT_S) -> None:
+        """Returns when the devices have all that the cluster has, and no `edge_stopped`."""
+        with self.quiet():
+            member = self.write(*TRANSFER)
+            for device in devices:
+                wait(f"{device.name} has the last transfer", lambda it=device: self.faults or it.seen == member.count(), limit_s)
+                self.check()
+                wanted, found = member.content(), wait(f"{device.name} answers", device.content)
+                expect(found == wanted, f"{device.name} has {found}, and the cluster {wanted}")
+                wait(f"{device.name} has no edge_stopped", lambda it=device: "edge_stopped" not in it.alarms())
+
+    def drop_log(self) -> None:
+        """Leaves no member with the entries so far. The log is dropped in whole files, and a restart empties what is in memory."""
+        with self.quiet():
+            for _ in range(6):
+                self.write(["DELETE FROM ballast WHERE id = -length(?)", os.urandom(500_000).hex()])
+            for member in self.members:
+                expect(member.call("POST", "/snapshot?trailing_logs=1", b"")[0] in (200, 204), "the log was not compacted")
+                member.terminate()
+                member.start()
+
+    def command(self, *arguments: str) -> str:
+        done = subprocess.run([self.server, *arguments], capture_output=True, text=True, timeout=WAIT_S, check=False)
+        expect(done.returncode == 0, f"ferrolite {' '.join(arguments)}: {done.stdout}{done.stderr}")
+        return done.stdout
