@@ -3,12 +3,20 @@
 import contextlib
 import shutil
 import sqlite3
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 from link import Link
-from world import TRANSFER, Device, Server, World, expect, story, wait
+from world import TRANSFER, Device, Server, World, expect, need, story, wait
 
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) INSERT INTO ballast(data) SELECT i FROM n WHERE i < 3 OR i < 0"
+EXTENSION = """#include <sqlite3ext.h>
+SQLITE_EXTENSION_INIT1
+static void answer(sqlite3_context *context, int count, sqlite3_value **values) { sqlite3_result_int(context, 42); }
+int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+    SQLITE_EXTENSION_INIT2(api);
+    return sqlite3_create_function(db, "answer", 0, SQLITE_UTF8 | SQLITE_DETERMINISTIC, 0, answer, 0, 0);
+}"""
 
 
 class Followers:
@@ -60,7 +68,7 @@ def vacuum_and_transactions(world: World) -> None:
     world.keep_writing()
     source.write("CREATE TABLE notes (ballast REFERENCES ballast ON DELETE CASCADE)", "INSERT INTO notes SELECT id FROM ballast")
     begun = source.run("/db/transactions", "DELETE FROM ballast WHERE id % 3 > 0", "INSERT INTO notes SELECT max(id) FROM ballast")
-    source.run(f"/db/transactions/{begun['transaction']}/commit", "SELECT 1")
+    source.ask(f"/db/transactions/{begun['transaction']}/commit", b"")
     expect(b"FOREIGN KEY" in source.call("POST", "/db/execute", ["INSERT INTO notes VALUES (3)", "INSERT INTO notes VALUES (-1)"])[1], "no -fk")
     source.run("/db/execute", "VACUUM")
     source.write("DELETE FROM notes WHERE rowid % 5 = 0")
@@ -197,3 +205,22 @@ def an_unknown_feature_level_stops_it_until_it_is_upgraded(world: World) -> None
     old.flags = []
     old.start()
     world.all_equal(old, new)
+
+
+@story
+def a_missing_extension_stops_it_until_it_has_the_file(world: World) -> None:
+    need("cc")
+    flags = ["-extensions-path", str(world.folder / "answer.so")]
+    subprocess.run(["cc", "-shared", "-fPIC", "-x", "c", "-o", flags[1], "-"], input=EXTENSION, text=True, check=True)
+    [source] = world.cluster()
+    bare, prepared = world.device("bare", source.url), world.device("prepared", source.url, *flags)
+    source.terminate()
+    source.flags = flags
+    source.start()
+    world.write("INSERT INTO ballast(data) VALUES (answer())")
+    world.all_equal(prepared)
+    expect("answer.so" in (text := bare.stops()), f"the alarm does not name the file: {text}")
+    bare.terminate()
+    bare.flags = flags
+    bare.start()
+    world.all_equal(bare, world.device("late", prepared.url, *flags))

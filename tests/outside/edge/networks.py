@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import socket
 import ssl
 import subprocess
@@ -14,14 +13,9 @@ import pysite
 from pynode import KEYS, free_port
 from pysite import Site
 from setups import PAGE, nginx_with, serving
-from world import Device, LeftOut, Server, World, expect, long_story, story, wait
+from world import Device, LeftOut, Server, World, expect, long_story, need, story, wait
 
 PUBLIC, ROUTER = "192.0.2.1", "192.0.2.2"
-
-
-def need(*programs: str) -> None:
-    if missing := [program for program in programs if not shutil.which(program)]:
-        raise LeftOut(f"it needs {' and '.join(missing)}")
 
 
 class Authority:

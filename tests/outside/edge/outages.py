@@ -1,12 +1,25 @@
 """Kills, broken links and damaged files."""
 
 import contextlib
+import os
 import random
 import sqlite3
 from pathlib import Path
 
 from link import Link
-from world import TRANSFER, Device, Server, World, expect, long_story, story, wait
+from power_loss import Volume
+from world import (
+    TRANSFER,
+    Device,
+    LeftOut,
+    Server,
+    World,
+    expect,
+    long_story,
+    need,
+    story,
+    wait,
+)
 
 PAGE_BYTES = 4096
 
@@ -78,6 +91,48 @@ def both_ends_are_killed(world: World) -> None:
 @long_story
 def many_kills_with_a_short_log(world: World) -> None:
     kills(world, world.cluster(3, "-raft-snap=20", "-raft-snap-int=200ms", "-raft-wal-segment-size=65536", ballast_kb=2000), 40)
+
+
+@long_story
+def power_cuts(world: World) -> None:
+    """What was not synced is lost. The device starts offline, and must still have all that its reader has seen."""
+    need("mkfs.ext4", "mount")
+    if os.geteuid() or not os.path.exists("/dev/loop-control"):
+        raise LeftOut("it needs root and loop devices")
+    [source], volume = world.cluster(ballast_kb=2000), Volume(str(world.folder))
+    link = Link(source.port)
+    device = Device(world, "van", link.url, [])
+    device.data = os.path.join(volume.point, "van")
+    volume.mount()
+    world.stack.callback(volume.unmount)
+    world.stack.callback(device.kill)
+
+    def cut_power() -> None:
+        device.duty = None
+        volume.cut_power()
+        device.kill()
+        link.cut()
+        volume.unmount()
+        volume.mount()
+
+    world.keep_writing(0.005)
+    link.allow(1e6)
+    device.launch()
+    wait("a part of the snapshot is there", lambda: (it := device.edge()["snapshot"]) and it["pages"] > 100)
+    cut_power()
+    link.allow()
+    device.start()
+    for number in range(12):
+        device.advances()
+        cut_power()
+        device.start()
+        expect(device.count() >= device.seen, f"the power cut has taken transfer {device.seen}")
+        if number % 4 == 0:
+            # The next cut comes right after a snapshot.
+            world.drop_log()
+        link.allow()
+    world.all_equal(device)
+    expect(device.rows("PRAGMA integrity_check") == [["ok"]] and not device.alarms(), f"the device is damaged: {device.alarms()}")
 
 
 @story

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[2]
-sys.path += [str(TESTS / folder) for folder in ("support", "outside/grants", "outside/proxies")]
+sys.path += [str(TESTS / folder) for folder in ("support", "fault", "outside/grants", "outside/proxies")]
 from pynode import Failed
 from world import NO_ANSWER, STORIES, Device, LeftOut, World
 

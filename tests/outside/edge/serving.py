@@ -115,7 +115,7 @@ def transactions_keep_their_snapshot(world: World) -> None:
 
 @story
 def live_queries_and_the_change_stream(world: World) -> None:
-    [source] = world.cluster(1, "-changes-size", "8MB")
+    [source] = world.cluster(1, "-changes-size", "32MB")
     link = Link(source.port)
     device = world.device("van", link.url)
     world.all_equal(device)

@@ -10,6 +10,7 @@ import hashlib
 import http.client
 import json
 import os
+import shutil
 import signal
 import subprocess
 import threading
@@ -43,6 +44,11 @@ STORIES: list[tuple[Callable[["World"], None], bool]] = []
 
 class LeftOut(Exception):
     """The machine lacks a program or a privilege."""
+
+
+def need(*programs: str) -> None:
+    if missing := [program for program in programs if not shutil.which(program)]:
+        raise LeftOut(f"it needs {' and '.join(missing)}")
 
 
 def story(tell: Callable[["World"], None]) -> Callable[["World"], None]:
