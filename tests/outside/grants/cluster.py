@@ -70,12 +70,13 @@ class Caller:
 
 
 class Cluster:
-    def __init__(self, server: str, folder: Path) -> None:
+    def __init__(self, server: str, folder: Path, level: int = 0) -> None:
+        """Without a feature `level`, it has the newest."""
         self.server, self.folder = server, folder
         self.generation, self.index = 0, 0
         self.nodes: list[Node] = []
         for number in range(3):
-            flags = ["-node-id", f"n{number}", "-auth", str(self.file(number)), *FLAGS]
+            flags = ["-node-id", f"n{number}", "-auth", str(self.file(number)), "-feature-level-max", str(level), *FLAGS]
             if number:
                 flags += ["-join", f"127.0.0.1:{self.nodes[0].raft_port}", "-join-as", ADMIN, *["-raft-non-voter"] * (number == 2)]
             self.nodes.append(Node(server, "serve", str(folder / f"n{number}"), flags))
@@ -83,12 +84,12 @@ class Cluster:
         self.clients = [node.client(WAIT_S) for node in self.nodes]
         self.nodes[0].start()
         self.start(self.nodes[1:])
-        wait_until(self.has_all_features, "the feature level has risen")
+        wait_until(lambda: self.has_level(level), "the feature level has risen")
         self.write(content.SCHEMA + content.fill() + ["ANALYZE"])
 
-    def has_all_features(self) -> bool:
+    def has_level(self, level: int) -> bool:
         upgrade = json.loads(self.caller(ADMIN).call("GET", "/status?key=upgrade")[1])
-        return bool(upgrade["level"] == upgrade["level_newest"])
+        return bool(upgrade["level"] == (level or upgrade["level_newest"]))
 
     def start(self, nodes: list[Node]) -> None:
         with ThreadPoolExecutor() as pool:

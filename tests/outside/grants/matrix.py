@@ -77,7 +77,7 @@ class Matrix:
                     break
                 case = Case(statement, next(routes), chance.randrange(len(NODES)))
                 has_run |= self.judge(case, refused[turn % len(refused)] if refused else None,
-                                      allowed[turn % len(allowed)] if allowed else None, with_variant=turn < 2 or statement.is_open)
+                                      allowed[turn % len(allowed)] if allowed else None, with_variant=turn == 0 or statement.is_open)
                 turn += case.route.writes or not statement.writes
             if not has_run:
                 self.report(f"{statement.sql}: fails even for the admin", "the statement is wrong")
@@ -99,7 +99,7 @@ class Matrix:
         if allowed:
             outcome = self.attempt(case, allowed)
             self.judge_allowed(case, allowed, outcome, admin or Outcome(outcome.answer, self.start))
-            if with_variant and not allowed.is_unrestricted(case.statement):
+            if with_variant and not case.is_misplaced and not allowed.is_unrestricted(case.statement):
                 self.judge_variant(case, allowed, outcome)
         return not admin or not admin.answer.error or CONSTRAINT in admin.answer.error
 

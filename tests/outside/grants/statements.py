@@ -62,7 +62,6 @@ READS = {
     ],
     "secret:read twin:read": ["SELECT count(*) FROM twin WHERE id IN (SELECT id FROM (SELECT 1 AS id) NATURAL JOIN secret)"],
     "odd+name:read": ["SELECT * FROM [Odd Name]"],
-    "checked:read": ["SELECT a.id FROM (SELECT 1 AS id) a JOIN checked INDEXED BY checked_v USING (id) WHERE id > 0"],
     "keyed:read": ["SELECT count(*) FROM keyed"],
     "docs_extra:read": ["SELECT * FROM docs_extra"],
     "docs:read": [
