@@ -25,6 +25,7 @@ from playwright.sync_api import Page, expect, sync_playwright
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "support"))
+import edge_stories  # noqa: E402
 from pynode import Node, free_port  # noqa: E402
 
 WAIT_MS = 20000
@@ -936,7 +937,7 @@ def main(server, browser_path, only, pictures):
                 run(act.__name__, lambda: tell(act))
         if only in "a_page_of_another_site_can_do_nothing":
             run("a_page_of_another_site_can_do_nothing", lambda: a_page_of_another_site_can_do_nothing(browser, node))
-        for act in (a_user_signs_in, a_role_shows_only_its_tables, an_alarm_is_shown_until_it_ends):
+        for act in (a_user_signs_in, a_role_shows_only_its_tables, an_alarm_is_shown_until_it_ends, *edge_stories.STORIES):
             if only in act.__name__:
                 run(act.__name__, lambda: act(browser, server, folder))
         browser.close()

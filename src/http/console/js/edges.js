@@ -1,12 +1,17 @@
 // Edge replicas: the fleet that follows this cluster, and the state of this node if it is one.
 
+import { ApiError } from "./api.js";
 import { definitions, failure, h } from "./dom.js";
-import { bytes, count, duration, secondsAgo } from "./values.js";
+import { bytes, count, secondsAgo } from "./values.js";
 import { poll } from "./watch.js";
 
 /**
- * @typedef {{ name: string, version: string, source: string, connected: boolean, lag_entries: number, last_contact_seconds: number }} Edge
+ * @typedef {{ name: string, version: string, source: string, connected: boolean,
+ *   lag_entries: number, last_contact_seconds: number }} Edge
  * @typedef {{ edges: Edge[], unreachable?: string[] }} Fleet
+ * @typedef {{ state: keyof typeof STATES, source: string, error: string | null,
+ *   applied_index: number, source_index: number, age_seconds: number | null,
+ *   received_bytes: number, snapshot: { pages: number, pages_total: number } | null }} Following
  */
 
 /** Each request makes every member list its edge replicas. */
@@ -14,8 +19,17 @@ const FLEET_PERIOD_MS = 5000;
 /** The search finds the others. */
 const ROWS_MAX = 100;
 const HEADINGS = ["Name", "Version", "Source", "State", "Lag", "Last contact"];
+const NAME_ORDER = new Intl.Collator("en", { numeric: true });
+const STATES = {
+  following: ["good", "follows its source."],
+  connecting: ["worse", "is not connected to its source, and keeps trying."],
+  snapshot: ["worse", "is receiving a snapshot."],
+  stopped: ["bad", "cannot follow its source, and keeps trying."],
+};
 
+/** @param {number} many */
 const entries = (many) => `${count(many)} ${many === 1 ? "entry" : "entries"}`;
+/** @param {string} text */
 const note = (text) => h("p", { class: "note" }, text);
 
 /**
@@ -40,7 +54,8 @@ export function watchFleet(section) {
     { class: "grid", tabindex: 0, role: "region", "aria-label": "Edge replicas" },
     h("table", {}, h("thead", {}, head), body),
   );
-  section.replaceChildren(h("h2", { class: "over" }, "Edge replicas"), summary, search, grid, notes);
+  const title = h("h2", { class: "over" }, "Edge replicas");
+  section.replaceChildren(title, summary, search, grid, notes);
 
   const draw = () => {
     const { edges, unreachable = [] } = fleet;
@@ -48,6 +63,7 @@ export function watchFleet(section) {
     const found = edges.filter(({ name, version, source }) =>
       [name, version, source].some((text) => `${text}`.toLowerCase().includes(wanted)),
     );
+    const omitted = found.length - ROWS_MAX;
     const away = edges.filter((edge) => !edge.connected).length;
     section.hidden = edges.length === 0;
     summary.textContent = `${count(edges.length - away)} connected, ${count(away)} away.`;
@@ -55,7 +71,7 @@ export function watchFleet(section) {
     notes.replaceChildren(
       ...[
         ...(found.length === 0 ? ["No edge replica matches."] : []),
-        ...(found.length > ROWS_MAX ? [`${count(found.length - ROWS_MAX)} more are not listed.`] : []),
+        ...(omitted > 0 ? [`${count(omitted)} more are not listed.`] : []),
         ...unreachable.map((id) => `Node ${id} does not answer: its edge replicas are not listed.`),
       ].map(note),
     );
@@ -66,7 +82,7 @@ export function watchFleet(section) {
       if (!document.hidden) fleet = await poll("edges", { quiet: true });
       draw();
     } catch (error) {
-      if (error.status === 401) return;
+      if (error instanceof ApiError && error.status === 401) return;
       notes.replaceChildren(failure(error));
     }
     setTimeout(ask, FLEET_PERIOD_MS);
@@ -75,12 +91,16 @@ export function watchFleet(section) {
   ask();
 }
 
-/** Those that are away come first, and then those that lag most. */
+/**
+ * Those that are away come first, and then those that lag most.
+ * @param {Edge} a
+ * @param {Edge} b
+ */
 function worstFirst(a, b) {
   return (
-    a.connected - b.connected ||
+    Number(a.connected) - Number(b.connected) ||
     b.lag_entries - a.lag_entries ||
-    a.name.localeCompare(b.name, "en", { numeric: true })
+    NAME_ORDER.compare(a.name, b.name)
   );
 }
 
@@ -96,20 +116,18 @@ function rowOf({ name, version, source, connected, lag_entries, last_contact_sec
   );
 }
 
-/** What an edge replica shows in place of the members. `edge` is that part of its status. */
+/**
+ * What an edge replica shows in place of the members.
+ * @param {Following} edge that part of its status
+ */
 export function edgePicture(edge) {
   const { snapshot, age_seconds: age } = edge;
-  const [mood, text] = {
-    following: ["good", "follows its source."],
-    connecting: ["worse", "is not connected to its source, and keeps trying."],
-    snapshot: ["worse", "is receiving a snapshot."],
-    stopped: ["bad", "cannot follow its source, and keeps trying."],
-  }[edge.state];
+  const [mood, text] = STATES[edge.state];
   const facts = [
     ["Source", edge.source],
     edge.error && ["Last error", edge.error],
     snapshot && ["Snapshot", `${count(snapshot.pages)} of ${count(snapshot.pages_total)} pages`],
-    ["Last up to date", age === null ? "not known" : age < 60 ? `${duration(age)} ago` : secondsAgo(age)],
+    ["Last up to date", age === null ? "not known" : secondsAgo(age)],
     ["Applied index", count(edge.applied_index)],
     ["Known lag", entries(Math.max(0, edge.source_index - edge.applied_index))],
     ["Received", bytes(edge.received_bytes)],
