@@ -55,7 +55,7 @@ pub fn run(arguments: &[String]) -> i32 {
     }
     log::set_max_level(LevelFilter::Warn);
     serve::warn_of_flags(&raw, &config);
-    server::check::run(&config);
+    server::check::run(&crate::config::ServerConfig::new(config, &raw));
     let (errors, warnings) =
         (REPORT.errors.load(Ordering::Relaxed), REPORT.warnings.load(Ordering::Relaxed));
     let count = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });

@@ -6,8 +6,8 @@
 //! Layout, version 2 (integers little-endian; `len` is a u32):
 //! - version u8, action u8, unix_time_us i64, seed u64, flags u8 (1: a request id follows), then by
 //!   action
-//! - request id: key len u16 + bytes, issued_after u64, fingerprint u64; since feature level 5, with
-//!   flag 2 the key's owner u64, and with flag 4 the client's grants (see `grants`)
+//! - request id: key len u16 + bytes, issued_after u64, fingerprint u64; since feature level 5,
+//!   with flag 2 the key's owner u64, and with flag 4 the client's grants (see `grants`)
 //! - execute, request, script: flags u8 (1 transaction, 2 qualify columns, 4 queued), vm_steps_max
 //!   u64, statements len, each: sql len + UTF-8, parameters len, each: kind u8 (value kind, plus 16
 //!   when a name follows), name len + UTF-8, value

@@ -181,7 +181,6 @@ pub struct Coordinator {
     log_server: OnceLock<log_fetch::LogServer>,
     relay: OnceLock<relay::RelayReceiver>,
     workers: OnceLock<delegated_read::Workers>,
-    users: OnceLock<Arc<crate::auth::AccessControl>>,
     /// The number of threads that cancel an activity.
     cancellations: AtomicUsize,
     /// What else this node does, for `/status`, and the alarm that each raises.
@@ -221,7 +220,6 @@ impl Coordinator {
             log_server: OnceLock::new(),
             relay: OnceLock::new(),
             workers: OnceLock::new(),
-            users: OnceLock::new(),
             cancellations: AtomicUsize::new(0),
             services: Mutex::default(),
             board: Board::default(),

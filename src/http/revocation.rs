@@ -26,7 +26,6 @@ pub(crate) fn start(
     if !access.is_on() {
         return Ok(());
     }
-    coordinator.attach_users(Arc::clone(&access));
     let (coordinator, mut seen) = (Arc::downgrade(coordinator), 0);
     let run = move || {
         while let Some(coordinator) = coordinator.upgrade().filter(|_| !engine.has_stopped()) {

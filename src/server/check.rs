@@ -4,9 +4,11 @@ use super::{directory, warnings};
 use crate::backup::work_dir::WorkDir;
 use crate::client::{Client, ClientSettings};
 use crate::cluster::{disco, identity, peers_json};
+use crate::config::ServerConfig;
 use crate::config::{CDC_OFF, Config};
 use crate::db::transfer::swap::is_interrupted;
 use crate::db::{checksums, extensions};
+use crate::edge::{self, Upstream};
 use crate::node::Node;
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::machine::in_use;
@@ -16,7 +18,7 @@ use raft::NodeId;
 use std::net::{IpAddr, SocketAddr};
 
 /// Logs every error and every warning.
-pub(crate) fn run(config: &Config) {
+pub(crate) fn run(config: &ServerConfig) {
     let report = |outcome: Result<()>| {
         if let Err(error) = outcome {
             log::error!("{error:#}");
@@ -29,13 +31,21 @@ pub(crate) fn run(config: &Config) {
     report(super::credentials(config, &reloader).map(drop));
     report(super::https(config, &reloader).map(drop));
     report(super::protect(config, &reloader).map(drop));
-    report(directory::refusal(config).map_or_else(|| owner(config), |why| bail!(why)));
+    let refusal = edge::refusal(&config.data_dir, config.follow.is_some());
+    report(
+        refusal
+            .or_else(|| directory::refusal(config))
+            .map_or_else(|| owner(config), |why| bail!(why)),
+    );
     report(addresses(config, &config.http.addr, "http").map(drop));
-    report(addresses(config, &config.raft.addr, "raft").map(|found| {
-        if found.iter().any(|address| !address.ip().is_loopback()) {
-            super::warn_of_openness(config);
-        }
-    }));
+    report(match &config.follow {
+        Some(follow) => Upstream::new(follow, config.metered_link).map(drop).map_err(Error::msg),
+        None => addresses(config, &config.raft.addr, "raft").map(|found| {
+            if found.iter().any(|address| !address.ip().is_loopback()) {
+                super::warn_of_openness(config);
+            }
+        }),
+    });
     report(disco::check(config).map_err(Error::msg));
     if let Some(value) = services.cdc.as_deref().filter(|value| *value != CDC_OFF) {
         report(super::read_cdc(value).map(drop));

@@ -2,27 +2,21 @@
 
 use super::{cancel, refs_of};
 use crate::activity::{Kind, Target};
-use crate::auth::{AccessControl, Callers, Operation};
+use crate::auth::{Callers, Operation};
 use crate::coordinator::Coordinator;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// What is younger will probably end by itself, and is not worth a check.
 const AGE_MIN: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// From now on, work that outlasts a change of the users is checked again.
-    pub(crate) fn attach_users(&self, access: Arc<AccessControl>) {
-        assert!(self.users.set(access).is_ok(), "the users are attached once");
-    }
-
     /// Whether callers who were let in for `operation` have lost it. May block for a slow hash.
     pub(in crate::coordinator) fn has_revoked(
         &self,
         callers: &Callers,
         operation: Operation,
     ) -> bool {
-        self.users.get().is_some_and(|it| it.version() > 0 && !it.permits_all(callers, operation))
+        self.access.get().is_some_and(|it| it.version() > 0 && !it.permits_all(callers, operation))
     }
 
     /// Cancels reads and transactions, and on the leader the write that is being applied.
