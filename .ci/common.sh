@@ -41,6 +41,7 @@ install_packages() {
     local missing=()
     command -v cc >/dev/null || missing+=(gcc libc6-dev)
     command -v c++ >/dev/null || missing+=(g++)
+    command -v age >/dev/null || missing+=(age)
     command -v curl >/dev/null || missing+=(curl)
     command -v openssl >/dev/null || missing+=(openssl)
     # The released binary has its own OpenSSL, which is built with them. Other builds take the system's, which is faster.

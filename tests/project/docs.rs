@@ -342,7 +342,7 @@ fn is_line_match(expected: &str, got: &str) -> bool {
 
 #[test]
 fn every_example_prints_what_the_page_says() {
-    needs!("curl", "openssl");
+    needs!("age", "age-keygen", "curl", "openssl");
     let mut pages = pages();
     pages.retain(|(_, text)| !text.contains("pip download") || are_there(&["pip3"]));
     let failures: Vec<String> = std::thread::scope(|scope| {

@@ -8,7 +8,9 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 /// The programs, and the Debian packages that have them.
-const PACKAGES: [(&str, &str); 6] = [
+const PACKAGES: [(&str, &str); 8] = [
+    ("age", "age"),
+    ("age-keygen", "age"),
     ("curl", "curl"),
     ("dnsmasq", "dnsmasq-base"),
     ("etcd", "etcd-server"),

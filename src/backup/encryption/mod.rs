@@ -91,6 +91,12 @@ impl Keys {
             parse_recipient(text).map_err(invalid)
         };
         let parsed = recipients.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+        let is_post_quantum = |text: &String| text.starts_with("age1pq1");
+        if recipients.iter().any(is_post_quantum) && !recipients.iter().all(is_post_quantum) {
+            return Err(SettingsError::invalid(
+                "age does not mix post-quantum recipients (age1pq1...) with others",
+            ));
+        }
         recipients.sort();
         recipients.dedup();
         let hash = blake3::hash(recipients.join(" ").as_bytes()).to_hex();
@@ -197,13 +203,17 @@ impl Keys {
 
 /// The error never quotes the text, which may be a private key.
 fn parse_recipient(text: &str) -> Result<Recipient, &'static str> {
+    #[allow(deprecated, reason = "the age of most distributions knows no other keys")]
+    if let Ok(recipient) = text.parse::<age::x25519::Recipient>() {
+        return Ok(Arc::new(recipient));
+    }
     if let Ok(recipient) = text.parse::<age::pq::Recipient>() {
         return Ok(Arc::new(recipient));
     }
     Err(match text {
         "" => "is empty. Is a variable not set?",
         _ if identities::is_private(text) => "is a private key: age-keygen -y gives its public key",
-        _ => "is not a public key of age, such as age1pq1...",
+        _ => "is not a public key of age, such as age1...",
     })
 }
 

@@ -4,6 +4,7 @@
 
 use super::*;
 use crate::support::databases::load;
+use crate::support::needs;
 use age::secrecy::ExposeSecret;
 use std::io::Read;
 
@@ -111,6 +112,45 @@ fn every_kind_of_backup_is_encrypted_and_restores() {
         site.run(&["backups", "nas/db"]).expect("a list needs no key");
         site.check("-auto-restore").expect("the key fits");
         assert_eq!(site.rebuild("new").start().number(COUNT), 3);
+    }
+}
+
+#[test]
+fn the_stock_age_makes_the_keys_and_opens_a_periodic_backup() {
+    needs!("age", "age-keygen");
+    for keys in [continuous(), verified()] {
+        let site = Site::new(&keys);
+        let run = |program: &str, arguments: &[&str]| {
+            let output =
+                Command::new(program).args(arguments).current_dir(site.dir.path()).output();
+            let output = output.expect("it runs");
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            output.stdout
+        };
+        let recipients = ["key", "offline"].map(|name| {
+            run("age-keygen", &["-o", name]);
+            String::from_utf8(run("age-keygen", &["-y", name])).expect("a text").trim().to_owned()
+        });
+        site.encrypt(&keys, &json!({"recipients": recipients, "identity_file": site.path("key")}));
+        let mut node = site.launch("node").start();
+        back_up_secrets(&node, 2);
+        wait_until_verified(&node);
+        node.terminate();
+        assert!(!site.leaks(), "{keys}");
+        assert_eq!(site.restore(&["-identity", "offline"]), Ok(2));
+        let Some(backup) = site.files("nas").into_iter().rfind(|it| it.ends_with("_db")) else {
+            assert_eq!(keys, continuous());
+            continue;
+        };
+        let (packed, mut file) = (run("age", &["-d", "-i", "offline", &backup]), Vec::new());
+        flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut file).expect("it is gzip");
+        std::fs::write(site.path("opened"), file).expect("a file");
+        let opened = Connection::open(&site.path("opened"), Access::ReadWrite, None);
+        let values = opened.expect("a database").query_texts("SELECT x FROM t");
+        assert_eq!(values.expect("the table is there"), [SECRET_VALUE; 2]);
+        // The other way round.
+        run("age", &["-r", &recipients[0], "-o", "by-hand.age", "opened"]);
+        site.run(&["restore", "-identity", "key", "by-hand.age", "by-hand"]).expect("it opens");
     }
 }
 
