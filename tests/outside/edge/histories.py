@@ -1,6 +1,7 @@
 """The life of the cluster: loads, cancelled statements, upgrades, restores, recoveries, and clusters that must not be followed."""
 
 import contextlib
+import json
 import shutil
 import sqlite3
 import subprocess
@@ -91,10 +92,13 @@ def a_cancelled_statement(world: World) -> None:
 
 @story
 def a_restore(world: World) -> None:
-    [source] = world.cluster(ballast_kb=2000)
+    backups = world.folder / "backups.json"
+    backups.write_text(json.dumps({"version": 1, "type": "file", "continuous": True, "lag": "1s", "sub": {"dir": str(world.folder / "nas")}}))
+    [source] = world.cluster(1, "-auto-backup", str(backups), ballast_kb=1000)
     followers = Followers(world, source)
-    backup = world.folder / "backup.sqlite"
-    backup.write_bytes(source.call("GET", "/db/backup")[1])
+    index = source.write(*TRANSFER)
+    wait("the backup has the write", lambda: (source.ask("/status?key=continuous_backups.sent_index") or 0) >= index and world.command("backups", str(backups)))
+    source.flags = []
     # The second restore is no successor of the first, but of their common ancestor.
     for number in range(2):
         transfers(source, 10)
@@ -102,7 +106,7 @@ def a_restore(world: World) -> None:
         source.kill()
         followers.go_back()
         source.data = str(world.folder / f"restored{number}")
-        world.command("restore", str(backup), source.data)
+        world.command("restore", "-to-index", str(index), str(backups), source.data)
         source.start()
         before = followers.link.received
         followers.all_equal()
@@ -162,6 +166,19 @@ def a_stranger_is_not_followed(world: World) -> None:
     device = world.device("van", link.url)
     world.all_equal(device)
     is_not_followed(world, device, link, stranger)
+
+
+@story
+def a_restore_from_a_file_without_a_cluster_id_is_a_stranger(world: World) -> None:
+    [source] = world.cluster()
+    link = Link(source.port)
+    device = world.device("van", link.url)
+    backup, restored = world.folder / "backup.sqlite", Server(world, "restored", [])
+    backup.write_bytes(source.call("GET", "/db/backup")[1])
+    world.command("restore", str(backup), restored.data)
+    restored.start()
+    world.all_equal(device)
+    is_not_followed(world, device, link, restored)
 
 
 @story

@@ -100,30 +100,6 @@ def certificates_are_checked_at_both_ends(world: World) -> None:
     expect("certificate" in (error := gets_nothing(world, "wary", url, *other.trust, *authority.identity)), f"the cause is not named: {error}")
 
 
-@story
-def an_http_proxy(world: World) -> None:
-    need("tinyproxy")
-    [source], authority, port = world.cluster(ballast_kb=500), Authority(world), free_port()
-    url = balancer(world, [source], authority)
-    config = world.folder / "tinyproxy.conf"
-    config.write_text(f"Port {port}\nListen 127.0.0.1\nBasicAuth gate keeper\nLogLevel Warning\n")
-    proxy = f"http://gate:keeper@127.0.0.1:{port}"
-    plain, secure = Device(world, "plain", source.url, []), Device(world, "secure", url, [*authority.trust, *authority.identity])
-    direct = Device(world, "direct", source.url, [])
-    plain.variables, secure.variables = {"HTTP_PROXY": proxy}, {"HTTPS_PROXY": proxy}
-    direct.variables = {"HTTP_PROXY": proxy, "NO_PROXY": "127.0.0.1"}
-    world.keep_writing()
-    direct.start()
-    for device in (plain, secure):
-        device.launch()
-        error = wait(f"{device.name} misses its proxy", lambda it=device: it.edge()["error"])
-        expect("keeper" not in error and device.call("GET", "/readyz")[0] == 503, f"{device.name} avoids its proxy, or shows the password: {error}")
-    with serving(["tinyproxy", "-d", "-c", str(config)], world.folder / "tinyproxy.log", "127.0.0.1", port):
-        for device in (plain, secure):
-            device.wait_until_ready()
-        world.all_equal(plain, secure, direct)
-
-
 class Internet:
     """A data centre, in which the story goes on, and a shop behind a router with NAT. The data centre has no route to the shop."""
 
@@ -174,6 +150,37 @@ def behind_nat(world: World) -> None:
     internet.renumber("192.0.2.3")
     device.advances()
     members_are_killed(world, device, members)
+
+
+@long_story
+def through_an_http_proxy(world: World) -> None:
+    """It runs on the router. A source on loopback would never be asked through it."""
+    need("tinyproxy")
+    internet = Internet()
+    [source], authority = world.cluster(ballast_kb=500), Authority(world)
+    plain_url, config = f"http://{PUBLIC}:{source.port}", world.folder / "tinyproxy.conf"
+    source.terminate()
+    source.flags += ["-http-addr", f"0.0.0.0:{source.port}", "-http-adv-addr", f"{PUBLIC}:{source.port}"]
+    source.start()
+    config.write_text("Port 3128\nListen 10.0.0.1\nBasicAuth gate keeper\nLogLevel Warning\n")
+    proxy = "http://gate:keeper@10.0.0.1:3128"
+    secure = internet.device(world, balancer(world, [source], authority, PUBLIC), authority)
+    plain, direct = (Device(world, name, plain_url, []) for name in ("plain", "direct"))
+    plain.site = direct.site = internet.shop
+    plain.variables, secure.variables, direct.variables = {"HTTP_PROXY": proxy}, {"HTTPS_PROXY": proxy}, {"HTTP_PROXY": proxy, "NO_PROXY": PUBLIC}
+    world.keep_writing()
+    direct.start()
+    for device in (plain, secure):
+        device.launch()
+        error = wait(f"{device.name} misses its proxy", lambda it=device: it.edge()["error"])
+        expect("keeper" not in error and device.call("GET", "/readyz")[0] == 503, f"{device.name} avoids its proxy, or shows the password: {error}")
+    with internet.router.entered():
+        world.stack.enter_context(serving(["tinyproxy", "-d", "-c", str(config)], world.folder / "tinyproxy.log", "10.0.0.1", 3128))
+    for device in (plain, secure):
+        device.wait_until_ready()
+    world.all_equal(plain, secure, direct)
+    with world.quiet():
+        wait("heartbeats pass the proxy", lambda: not plain.is_stale("1s") and not secure.is_stale("1s"))
 
 
 @long_story

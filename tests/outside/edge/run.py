@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Judges edge replicas from outside, in stories with real nodes. All the while, a reader on each device checks that it sees committed states.
 
-    run.py --server target/release/ferrolite [--all] [--only TEXT] [--jobs N]
+    run.py --server target/release/ferrolite [--all] [--only TEXT]... [--jobs N]
 
 --all adds the stories that take long or need root. --only selects among all stories by a part of their name. Some need nginx, tinyproxy, nft,
 ip and tc: without them they are left out, or fail if the variable CI is set. Exit status 0 if all passed.
@@ -66,7 +66,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--server", required=True, type=Path)
     parser.add_argument("--all", action="store_true")
-    parser.add_argument("--only", default="")
+    parser.add_argument("--only", action="append", default=[])
     parser.add_argument("--jobs", type=int, default=4)
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
@@ -75,8 +75,8 @@ def main() -> int:
         del os.environ[name]
     for chapter in CHAPTERS:
         importlib.import_module(chapter)
-    only = options.only.replace(" ", "_")
-    chosen = [tell for tell, is_long in STORIES if only in tell.__name__ and (options.all or only or not is_long)]
+    only = [text.replace(" ", "_") for text in options.only]
+    chosen = [tell for tell, is_long in STORIES if (any(text in tell.__name__ for text in only) if only else options.all or not is_long)]
     with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=1) as pool:
         passed = pool.map(functools.partial(passes, str(options.server.resolve())), chosen, chunksize=1)
     print(f"{passed.count(False)} of {len(passed)} stories failed")

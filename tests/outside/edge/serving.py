@@ -48,7 +48,11 @@ def reads_are_local_on_all_routes(world: World) -> None:
     # These ask for the leader, the write lock or the log, even with a read.
     not_local = ("strong", "linearizable", "/db/execute", "queue", "script", "immediate", "validated", "WebSocket transaction")
     for route in ROUTES:
-        if not any(word in route.name for word in not_local) and "marigold" not in (answer := route.run(caller(device), sql)).text:
+        if any(word in route.name for word in not_local):
+            continue
+        answer = route.run(caller(device), sql)
+        # A sequence returns no rows.
+        if answer.error or ("marigold" not in answer.text and "sequence" not in route.name):
             wrong.append(f"{route.name}: {answer.text}")
     expect(not wrong, "reads were not served:\n" + "\n".join(wrong))
     for level in ("none", "auto"):

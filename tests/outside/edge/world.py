@@ -6,7 +6,6 @@ never committed. Each edge replica has such a reader for as long as the story ru
 
 import base64
 import contextlib
-import hashlib
 import http.client
 import json
 import os
@@ -155,11 +154,15 @@ class Server(Node):
     def count(self) -> int:
         return int(self.rows("SELECT n FROM counter")[0][0])
 
-    def content(self) -> dict[str, str]:
+    def content(self) -> Json:
         """A hash of each table, with its rowids."""
         tables = self.rows(r"SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE '\_%' ESCAPE '\' AND name NOT LIKE 'sqlite%'")
-        rows = {name: [sql, self.rows(f'SELECT rowid, * FROM "{name}" ORDER BY rowid')] for name, sql in tables}
-        return {name: hashlib.sha256(json.dumps(table).encode()).hexdigest()[:8] for name, table in rows.items()}
+        hashes = {}
+        for name, sql in tables:
+            columns = [column for [column] in self.rows(f"SELECT name FROM pragma_table_info('{name}')")]
+            row = " || ".join(f"quote(iif(length({column}) > 99, sha256({column}), {column}))" for column in ["rowid", *columns])
+            hashes[name] = sql, self.rows(f"SELECT count(*), hex(sha256(group_concat({row}, ' ' ORDER BY rowid))) FROM {name}")
+        return hashes
 
     def size(self) -> int:
         return int(self.rows("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")[0][0])
@@ -333,7 +336,7 @@ class World:
                 wait(f"{device.name} has the last transfer", lambda it=device: self.faults or it.seen == member.count(), limit_s)
                 self.check()
                 wanted, found = member.content(), wait(f"{device.name} answers", device.content)
-                expect(found == wanted, f"{device.name} has {found}, and the cluster {wanted}")
+                expect(found == wanted, f"{device.name} differs in {[name for name in found | wanted if found.get(name) != wanted.get(name)]}")
                 wait(f"{device.name} has no edge_stopped", lambda it=device: "edge_stopped" not in it.alarms())
 
     def drop_log(self) -> None:
