@@ -21,6 +21,9 @@ const ELECTION_LIMIT: Duration = Duration::from_secs(20);
 /// rolled back.
 const ALARMS: [&str; 3] = [DIFFERS, "claims to lead term", "had acknowledged the log up to"];
 const DIFFERS: &str = "differs from the majority";
+/// An edge replica repairs itself, which would hide that it had diverged or was damaged.
+const EDGE_REPAIRS: [&str; 3] =
+    ["had other results here", "is repaired from the source", "its sound pages begin"];
 
 pub fn check(cluster: &Cluster) -> Verdict {
     check_allowing(cluster, false)
@@ -61,6 +64,9 @@ pub(super) fn check_allowing(cluster: &Cluster, repairs: bool) -> Verdict {
         let alarms = cluster.status(at, "alarms").unwrap_or_default();
         if !alarms.as_array().is_some_and(Vec::is_empty) {
             verdict.violation(format!("the alarms of edge replica n{}: {alarms}", at + 1));
+        }
+        for line in lines_with(&cluster.log_path(at), &EDGE_REPAIRS) {
+            verdict.violation(format!("n{}: {line}", at + 1));
         }
     }
     for (at, member) in cluster.members.iter().enumerate() {
@@ -115,10 +121,14 @@ fn judge(id: &str, report: &Value, nodes: usize, verdict: &mut Verdict) {
 
 /// The lines of a log that no fault of a run may cause.
 pub fn alarms(log: &Path) -> Vec<String> {
+    lines_with(log, &ALARMS)
+}
+
+fn lines_with(log: &Path, parts: &[&str]) -> Vec<String> {
     let text = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     text.lines()
-        .filter(|line| ALARMS.iter().any(|alarm| line.contains(alarm)))
+        .filter(|line| parts.iter().any(|part| line.contains(part)))
         .map(str::to_owned)
         .collect()
 }

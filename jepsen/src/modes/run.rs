@@ -68,7 +68,7 @@ fn torment(
     rng: &mut Rng,
     report: &mut Report,
 ) -> Vec<Event> {
-    let mut events = Vec::new();
+    let (mut events, mut catch_up) = (Vec::new(), Duration::ZERO);
     std::thread::sleep(Duration::from_secs(2));
     while !is_over(events.len()) {
         let at = if in_turn { events.len() } else { rng.next_u64() as usize } % faults.len();
@@ -94,8 +94,13 @@ fn torment(
         }
         // The cluster must be complete before the next fault.
         let ready = nemesis.cluster.wait_ready(crate::cluster::HEALTHY_LIMIT);
+        let ready_at = Instant::now();
         if let Err(text) = ready.and_then(|()| nemesis.cluster.wait_edges()) {
             report.fail(format!("after {what}: {text}"));
+        }
+        if !context.edges.is_empty() {
+            catch_up = catch_up.max(ready_at.elapsed());
+            report.figure("slowest catch-up of edge replicas, ms", catch_up.as_millis() as u64);
         }
         events.push(Event { fault, what, struck_us, healed_us });
         std::thread::sleep(Duration::from_millis(rng.between(200, 2000)));
