@@ -33,7 +33,7 @@ def wait_until(condition: Callable[[], Json], what: str) -> Json:
 
 def entries(name: str, user: User, **more: Json) -> list[Json]:
     """The entries of a user. Reading and writing come from two roles, which spell the tables differently."""
-    roles: dict[str, dict[str, list[str]]] = {f"{name}-reads": {}, f"{name}-writes": {"no such table": ["insert"]}}
+    roles: dict[str, dict[str, list[str]]] = {f"{name}-reads": {"no such table": ["read"]}, f"{name}-writes": {}}
     for table, right in sorted(user.grants):
         role, spelled = (f"{name}-reads", table) if right == "read" else (f"{name}-writes", table.upper())
         roles[role].setdefault(spelled, []).append(right)
