@@ -63,6 +63,9 @@ pub fn extensions(session: &mut Session, _: &[String]) -> Result<()> {
 }
 
 fn members(session: &mut Session) -> Result<Vec<Value>> {
+    if session.nodes.is_edge_replica() {
+        bail!("an edge replica does not know the members: .status edge shows its source");
+    }
     let mut answer = session.nodes.json("nodes?nonvoters&ver=2&timeout=5s")?;
     match answer["nodes"].take() {
         Value::Array(nodes) => Ok(nodes),
@@ -194,10 +197,13 @@ pub fn step_down(session: &mut Session, arguments: &[String]) -> Result<()> {
 pub fn sysdump(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.first().context("please specify an output file for the sysdump")?;
     let mut text = String::new();
-    for node in members(session)? {
-        let Some(address) = node["api_addr"].as_str().filter(|_| node["voter"] == true) else {
-            continue;
-        };
+    let addresses: Vec<String> = if session.nodes.is_edge_replica() {
+        vec![session.nodes.url().to_owned()]
+    } else {
+        let voters = members(session)?.into_iter().filter(|node| node["voter"] == true);
+        voters.filter_map(|node| node["api_addr"].as_str().map(str::to_owned)).collect()
+    };
+    for address in &addresses {
         for path in ["status?pretty", "nodes?pretty", "readyz", "debug/vars"] {
             match session.nodes.text_of(address, path) {
                 Ok((status, body)) => {
