@@ -159,7 +159,7 @@ fn joining(raw: &RawFlags) -> Check {
         "bootstrapping only applicable to voting nodes",
     )?;
     refuse_if(
-        raw.bool("metered-link") && !raw.bool("raft-non-voter"),
+        raw.bool("metered-link") && !raw.bool("raft-non-voter") && raw.list("follow").is_empty(),
         "-metered-link needs -raft-non-voter: a voter must hear its leader all the time",
     )?;
     let join = raw.list("join");

@@ -72,7 +72,7 @@ impl ServeBackups for Coordinator {
     fn backup(&self, request: BackupRequest, done: BackupDone) {
         let BackupRequest { wish: options, no_leader, redirect, timeout, caller } = request;
         let coordinator = self.shared_self();
-        if no_leader {
+        if no_leader || self.is_edge() {
             let here: BackupStart = Box::new(move || coordinator.backup_here(&options));
             return done(self.node().map(|_| here));
         }

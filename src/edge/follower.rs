@@ -15,7 +15,7 @@ use crate::config::build_info;
 use crate::coordinator::Coordinator;
 use crate::db::{Incoming, SnapshotHeader};
 use crate::node::edge::{self, EdgeReplica};
-use crate::node::epoch::Mark;
+use crate::node::epoch::{EntryHash, Mark};
 use crate::node::spawn::spawn_critical;
 use crate::node::{NodeHandle, NodeOptions};
 use crate::sys::cancel::Cancel;
@@ -96,8 +96,8 @@ struct Following {
     serve: Box<dyn Fn(NodeHandle) + Send>,
     progress: Arc<Progress>,
     replica: Option<EdgeReplica>,
-    /// Of the last applied entry, if this process has applied it.
-    hash: Option<crate::node::epoch::EntryHash>,
+    /// Of the last applied entry, if it is known.
+    hash: Option<EntryHash>,
     /// Each index, with the moment at which the leader had nothing newer.
     heartbeats: VecDeque<(Index, Instant)>,
     is_log_gone: bool,
@@ -124,22 +124,24 @@ impl Following {
         self.source.attach(replica.handle().clone());
         self.progress.0.lock().node = Some(replica.handle().clone());
         (self.serve)(replica.handle().clone());
+        // Those that followed it before its restart may be back in a moment.
+        self.source.keep_segments(replica.handle());
+        let hash = self.marker.hash_of(replica.applied());
         self.replica = Some(replica);
-        self.begin_at_replica()
+        self.begin_at_replica(hash)
     }
 
     /// The database does not continue the segments before it.
-    fn begin_at_replica(&mut self) -> Result<(), String> {
-        let Some(replica) = &self.replica else { return Ok(()) };
-        let cluster = replica.cluster();
-        self.hash = None;
+    fn begin_at_replica(&mut self, hash: Option<EntryHash>) -> Result<(), String> {
+        self.hash = hash;
+        let (cluster, at) = (self.replica().cluster(), self.mark());
+        self.marker.note_position(at);
         self.source.set_cluster(cluster);
-        self.source.recent.begin_at(Some(Mark::unhashed(replica.applied())));
-        if self.marker.cluster.replace(cluster) == Some(cluster) {
-            return Ok(());
+        self.source.recent.begin_at(Some(at));
+        if self.marker.follow(cluster).map_err(|error| error.to_string())? {
+            self.heartbeats.clear();
         }
-        self.heartbeats.clear();
-        self.marker.write(&self.options.data_dir).map_err(|error| error.to_string())
+        Ok(())
     }
 
     fn run(mut self) {
@@ -173,7 +175,7 @@ impl Following {
                 log::error!(target: "edge", "{} cannot be followed: {text}", state.source);
             }
             Trouble::Offline(_) if was_connected || state.error.is_none() => {
-                log::warn!(target: "edge", "no contact with {}: {text}", state.source);
+                log::warn!(target: "edge", "no contact with the source: {text}");
             }
             _ => {}
         }
@@ -279,10 +281,14 @@ impl Following {
         entries.drain(..known);
         let applied = self.replica().apply(&entries, &head.skipped, &head.cancelled, &head.digests);
         if self.replica().applied() != head.name.last || self.replica().needs_repair() {
-            self.begin_at_replica().map_err(Trouble::Stopped)?;
+            let last = self.replica().applied();
+            let hash = entries.iter().find(|entry| entry.id == last).map(EntryHash::of);
+            self.begin_at_replica(hash.or(at.hash.filter(|_| at.id == last)))
+                .map_err(Trouble::Stopped)?;
             return applied.map_err(Trouble::Stopped);
         }
         self.hash = Some(head.name.hash);
+        self.marker.note_position(Mark { id: head.name.last, hash: self.hash });
         let name = head.name.clone();
         self.source.recent.push(Encoded::new(&name, segment.into_bytes()));
         applied.map_err(Trouble::Stopped)
@@ -349,10 +355,7 @@ impl Following {
     fn read_description(&self, answer: &mut Answer) -> Result<Description, Trouble> {
         let frame = self.next_frame(answer)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
         let found = frame.and_then(|(_, it)| Description::decode(&it)).ok_or_else(invalid)?;
-        let is_successor = |own| found.epoch.as_ref().is_some_and(|it| it.descends_from(own));
-        if let Some(own) =
-            self.marker.cluster.filter(|own| *own != found.cluster && !is_successor(*own))
-        {
+        if let Some(own) = self.marker.objection(found.cluster, found.epoch.as_ref()) {
             return Err(Trouble::Stopped(format!(
                 "it belongs to cluster {}, which is not cluster {own} and was not restored or \
                  recovered from it. To follow it, start with an empty directory",
@@ -362,8 +365,8 @@ impl Following {
         edge::check_level(found.level, self.level_max).map_err(Trouble::Stopped)?;
         edge::check_extensions(found.extensions.as_ref().ok_or_else(invalid)?)
             .map_err(Trouble::Stopped)?;
-        // Indexes also rise from each epoch to the next.
-        match self.replica.as_ref().map(|replica| replica.applied().index) {
+        let same = self.replica.as_ref().filter(|replica| replica.cluster() == found.cluster);
+        match same.map(|replica| replica.applied().index) {
             Some(own) if found.index < own => Err(broken("the source is behind this replica")),
             _ => Ok(found),
         }
@@ -397,15 +400,14 @@ impl Following {
         // Those that follow this replica must be able to tell a successor from a stranger too.
         description.epoch.iter().try_for_each(|epoch| epoch.write(dir)).map_err(on_disk)?;
         match &mut self.replica {
-            Some(replica) => {
-                replica.install(incoming, description.cluster);
-                self.begin_at_replica()
-            }
+            Some(replica) => replica.install(incoming, description.cluster),
             None => {
-                edge::place(incoming, dir).map_err(|it| it.to_string()).and_then(|()| self.open())
+                edge::place(incoming, dir).map_err(on_disk)?;
+                self.open().map_err(Trouble::Stopped)?;
+                self.replica.as_ref().ok_or_else(|| on_disk("it is damaged"))?;
             }
         }
-        .map_err(Trouble::Stopped)?;
+        self.begin_at_replica(description.hash).map_err(Trouble::Stopped)?;
         log::info!(target: "edge", "installed a snapshot up to {applied}");
         self.is_log_gone = false;
         let mut state = self.progress.0.lock();

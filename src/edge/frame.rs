@@ -4,7 +4,7 @@
 //! it does not know, and JSON keys too.
 
 use crate::command::{Extensions, Level};
-use crate::node::epoch::{Epoch, parse_cluster};
+use crate::node::epoch::{EntryHash, Epoch, parse_cluster};
 use raft::bytes::Reader;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
@@ -91,6 +91,8 @@ pub(super) struct Description {
     /// `None`: this build cannot read them.
     pub extensions: Option<Extensions>,
     pub index: Index,
+    /// Of the entry at that index, if the source knows it.
+    pub hash: Option<EntryHash>,
     pub page_bytes: u32,
     pub pages: u64,
 }
@@ -103,6 +105,7 @@ impl Description {
             "level": self.level.0,
             "extensions": self.extensions.as_ref().map(|it| hex::encode(it.encode())),
             "index": self.index.0,
+            "hash": self.hash.map(EntryHash::text),
             "page_bytes": self.page_bytes,
             "pages": self.pages,
         });
@@ -119,6 +122,7 @@ impl Description {
             level: Level(value["level"].as_u64()?.try_into().ok()?),
             extensions: Extensions::decode(&extensions).ok(),
             index: Index(value["index"].as_u64()?),
+            hash: value["hash"].as_str().and_then(EntryHash::parse),
             page_bytes: page_bytes.try_into().ok()?,
             pages: value["pages"].as_u64()?,
         })

@@ -39,9 +39,7 @@ struct LogStream {
 impl Source {
     pub fn log(self: &Arc<Self>, report: Report) -> Result<Box<dyn Frames>, Unavailable> {
         let (node, began) = (self.node()?, Instant::now());
-        if self.has_log {
-            self.keep_cutting(node);
-        }
+        self.keep_segments(node);
         let Report { cluster, at, is_metered, .. } = report;
         let presence = self.fleet.enter(report, node.applied());
         let source = Arc::clone(self);

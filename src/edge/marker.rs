@@ -1,21 +1,31 @@
 //! The file that says that a data directory is an edge replica's, and whom it follows.
 
-use crate::node::epoch::parse_cluster;
+use crate::node::epoch::{EntryHash, Epoch, Mark, parse_cluster};
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::{durable, random};
-use raft::ClusterId;
+use raft::{ClusterId, LogId};
 use serde_json::{Value, json};
+use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 
 const FILE: &str = "edge-replica";
 const FILE_BYTES_MAX: u64 = 4096;
+
+/// The hash of the last applied entry, which the database does not hold.
+const POSITION_FILE: &str = "edge-position";
+const LEFT_MAX: usize = 16;
 
 pub(super) struct Marker {
     /// Tells this device from others with the same name.
     pub id: String,
     /// The database says it too, but may be damaged.
-    pub cluster: Option<ClusterId>,
+    cluster: Option<ClusterId>,
+    /// The clusters that it has followed before.
+    left: Vec<ClusterId>,
+    dir: PathBuf,
+    position: File,
 }
 
 impl Marker {
@@ -23,17 +33,69 @@ impl Marker {
     pub fn open(dir: &Path) -> io::Result<Marker> {
         let text = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX)?.unwrap_or_default();
         let value: Value = serde_json::from_str(&text).unwrap_or_default();
-        if let Some(id) = value["id"].as_str() {
-            return Ok(Marker { id: id.to_owned(), cluster: parse_cluster(&value["cluster"]) });
+        let (id, mut options) = (value["id"].as_str(), File::options());
+        options.read(true).write(true).create(true).truncate(false);
+        let marker = Marker {
+            id: id.map_or(hex::encode(random::bytes::<8>()?), str::to_owned),
+            cluster: parse_cluster(&value["cluster"]),
+            left: value["left"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(parse_cluster)
+                .collect(),
+            dir: dir.to_owned(),
+            position: options.open(dir.join(POSITION_FILE))?,
+        };
+        if id.is_none() {
+            marker.write()?;
         }
-        let marker = Marker { id: hex::encode(random::bytes::<8>()?), cluster: None };
-        marker.write(dir).map(|()| marker)
+        Ok(marker)
     }
 
-    pub fn write(&self, dir: &Path) -> io::Result<()> {
+    fn write(&self) -> io::Result<()> {
         let cluster = self.cluster.map(|cluster| cluster.to_string());
-        let value = json!({"format": 1, "id": self.id, "cluster": cluster});
-        durable::replace_sealed(dir, FILE, &value.to_string())
+        let left: Vec<String> = self.left.iter().map(ClusterId::to_string).collect();
+        let value = json!({"format": 1, "id": self.id, "cluster": cluster, "left": left});
+        durable::replace_sealed(&self.dir, FILE, &value.to_string())
+    }
+
+    /// Records the cluster of the database. True: it is another one than before.
+    pub fn follow(&mut self, cluster: ClusterId) -> io::Result<bool> {
+        let before = self.cluster.replace(cluster);
+        if before == Some(cluster) {
+            return Ok(false);
+        }
+        self.left.extend(before);
+        self.left.drain(..self.left.len().saturating_sub(LEFT_MAX));
+        self.write().map(|()| true)
+    }
+
+    /// The own cluster, unless this replica may go on with `cluster`, which has this epoch. It may
+    /// go on with a successor, and with another attempt at the same restore, but never go back.
+    pub fn objection(&self, cluster: ClusterId, epoch: Option<&Epoch>) -> Option<ClusterId> {
+        let own = self.cluster.filter(|own| *own != cluster)?;
+        let own_epoch = Epoch::read(&self.dir, own);
+        let is_sibling = |other: &Epoch| {
+            own_epoch.as_ref().is_some_and(|it| {
+                !it.descends_from(cluster)
+                    && it.ancestors.keys().any(|key| other.ancestors.contains_key(key))
+            })
+        };
+        let is_related = epoch.is_some_and(|it| it.descends_from(own) || is_sibling(it));
+        (!is_related || self.left.contains(&cluster)).then_some(own)
+    }
+
+    /// It is not synced: without the hash, only a copy of the source's directory goes unnoticed.
+    pub fn note_position(&self, at: Mark) {
+        let _ = self
+            .position
+            .write_all_at(durable::sealed(&format!("{:64}", at.to_string())).as_bytes(), 0);
+    }
+
+    pub fn hash_of(&self, applied: LogId) -> Option<EntryHash> {
+        let bytes = std::fs::read(self.dir.join(POSITION_FILE)).ok()?;
+        Mark::parse(durable::unsealed(&bytes)?.trim()).filter(|at| at.id == applied)?.hash
     }
 }
 

@@ -5,6 +5,7 @@
 //! hashes of all its pages, and finds those that differ in one snapshot. They wait in a file.
 
 use super::frame::{self, Description};
+use super::recent;
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
 use crate::changes::Wake;
 use crate::db::SnapshotHeader;
@@ -62,13 +63,19 @@ impl Source {
         self.node()?.open_snapshot().map_err(unavailable)
     }
 
-    fn describe(&self, node: &NodeHandle, meta: &SnapshotHeader) -> Vec<u8> {
+    fn describe(self: &Arc<Self>, node: &NodeHandle, meta: &SnapshotHeader) -> Vec<u8> {
+        self.keep_segments(node);
+        let last = match self.has_log {
+            true => recent::mark_at(node, meta.applied.index),
+            false => self.recent.end().filter(|end| end.id == meta.applied),
+        };
         let description = Description {
             cluster: meta.cluster,
             epoch: Epoch::read(&self.dir, meta.cluster),
             level: node.level(),
             extensions: Some(node.shared().applier.extensions.lock().extensions.clone()),
             index: meta.applied.index,
+            hash: last.and_then(|last| last.hash),
             page_bytes: meta.page_bytes,
             pages: meta.pages,
         };

@@ -114,6 +114,10 @@ impl Recent {
         }
     }
 
+    pub fn end(&self) -> Option<Mark> {
+        self.0.lock().end
+    }
+
     pub fn forget(&self, follower: u64) {
         let wake = self.0.lock().waiting.remove(&follower);
         drop(wake);
@@ -153,11 +157,12 @@ pub(super) fn mark_at(node: &NodeHandle, index: Index) -> Option<Mark> {
 }
 
 impl Source {
-    /// Starts the thread `edges`, unless it runs.
-    pub(super) fn keep_cutting(self: &Arc<Self>, node: &NodeHandle) {
+    /// Somebody will ask for segments. On a member it starts the thread `edges`, unless that runs.
+    pub(super) fn keep_segments(self: &Arc<Self>, node: &NodeHandle) {
+        node.shared().is_followed.store(true, Ordering::Relaxed);
         let mut state = self.recent.0.lock();
         state.asked = Some(Instant::now());
-        if !state.is_cutting {
+        if self.has_log && !state.is_cutting {
             let (source, node) = (Arc::clone(self), node.clone());
             let thread = Builder::new().name("edges".into()).stack_size(512 * 1024);
             // If there is no thread now, the next request tries again.

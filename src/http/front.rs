@@ -223,6 +223,13 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
         if route.permissions == [Permission::Execute] {
             return reply.send(super::errors::data_endpoint(&call, &refusal));
         }
+        let needs_leader = |permission: &Permission| {
+            use Permission::{LeaderOps, Load, Remove, Snapshot};
+            matches!(permission, Load | Remove | Snapshot | LeaderOps)
+        };
+        if route.path == router::IMPORT || route.permissions.iter().any(needs_leader) {
+            return reply.send(super::errors::admin_endpoint(&call, &refusal, ""));
+        }
         let is_chosen = params::pairs(&call.request.query).any(|(name, _)| name == "level");
         if !is_chosen || call.params.level == Level::Auto {
             call.params.level = Level::None;

@@ -60,6 +60,11 @@ impl AppliedIndex {
         }
     }
 
+    /// Another history begins at `index`, which may be lower. Only an edge replica outlives that.
+    pub(crate) fn begin_again(&self, index: Index) {
+        self.value.fetch_min(index.0, Ordering::SeqCst);
+    }
+
     /// Runs `run` as soon as `index` is applied: now, here, if it is. Otherwise it is kept until
     /// then, which may be for ever. So a caller that does not wait any more must call
     /// [`AppliedIndex::forget`] with the key that this returns.

@@ -257,6 +257,10 @@ impl EdgeReplica {
 
     /// Replaces the database with a snapshot of this cluster.
     pub fn install(&mut self, incoming: Incoming, cluster: ClusterId) {
+        if cluster != self.cluster() {
+            self.handle.state.applier.applied.begin_again(incoming.applied().index);
+            self.handle.state.raft.leader_heard_ms.store(0, Ordering::Relaxed);
+        }
         self.database.expect_cluster(cluster);
         self.exchange(incoming);
         let state = &self.handle.state;

@@ -50,6 +50,8 @@ pub(crate) struct SharedState {
     pub transaction_mode: Mutex<TransactionMode>,
     /// `-metered-link`, from the start.
     pub is_metered: AtomicBool,
+    /// An edge replica has followed this node since its start.
+    pub is_followed: AtomicBool,
     pub result_mismatch: ResultMismatch,
     pub replica_mismatch: ReplicaMismatch,
     /// The applier writes them.

@@ -213,6 +213,10 @@ int ferrolite_writes_virtual(sqlite3 *db) {
     return db->nVTrans > 0;
 }
 
+int ferrolite_runs_write(sqlite3 *db) {
+    return db->nVdbeWrite > 0;
+}
+
 int ferrolite_take_command(sqlite3 *db) {
     int has_run = db->ferrolite.bFtsCommand;
     db->ferrolite.bFtsCommand = 0;

@@ -14,6 +14,7 @@ unsafe extern "C" {
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
     fn ferrolite_page_writes(db: *mut sqlite3) -> u32;
     fn ferrolite_writes_virtual(db: *mut sqlite3) -> c_int;
+    fn ferrolite_runs_write(db: *mut sqlite3) -> c_int;
     fn ferrolite_take_command(db: *mut sqlite3) -> c_int;
     fn ferrolite_forget_violations(db: *mut sqlite3);
     fn ferrolite_is_temporary_page_changed(db: *mut sqlite3, page: u32) -> c_int;
@@ -80,6 +81,12 @@ impl Connection {
     pub(crate) fn writes_virtual(&self) -> bool {
         // SAFETY: `db` is open.
         unsafe { ferrolite_writes_virtual(self.db) != 0 }
+    }
+
+    /// A statement that writes is running.
+    pub(crate) fn runs_write(&self) -> bool {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_runs_write(self.db) != 0 }
     }
 
     /// Whether a full-text table has got a command, such as a new option, since the last call.

@@ -17,6 +17,7 @@ use crate::telemetry::alarms::Alarm;
 use crossbeam_channel::{Receiver, TryRecvError};
 use raft::{Index, Member, Suffrage, Term};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Between two questions to members that have no hash yet.
@@ -137,6 +138,9 @@ impl Check {
         }
         report.majority = cx.transition.reference(&self.roster, &report, self.term);
         let verdict = report.majority.filter(|hash| !is_sole_voter || own == Some(*hash));
+        // Edge replicas have no vote, but learn from a verdict whether they are right.
+        let is_alone = ballots.len() == 1 && state.is_followed.load(Ordering::Relaxed);
+        let verdict = verdict.or(own.filter(|_| is_alone));
         if cx.transition.is_open() && report.equal() == Some(false) {
             let repair = match report.majority {
                 Some(_) => {
