@@ -21,9 +21,10 @@ pub const FEW_JOINS: [&str; 2] = ["-join-attempts=3", "-join-interval=10ms"];
 /// Nodes `n1`, `n2`, ... of one cluster, with [`STEADY`] timeouts unless the test opts out.
 pub struct Group {
     timeouts: &'static [&'static str],
-    dir: TempDir,
     pub launches: Vec<Launch>,
     pub nodes: Vec<Option<Node>>,
+    /// The last field: the nodes must be dead before their directories go.
+    dir: TempDir,
 }
 
 impl Group {
