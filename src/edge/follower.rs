@@ -1,5 +1,5 @@
-//! The thread `follow` of an edge replica: asks a source for the log or for a snapshot, applies what
-//! arrives, and turns to the next source when something fails.
+//! The thread `follow` of an edge replica: asks a source for the log or for a snapshot, applies
+//! what arrives, and turns to the next source when something fails.
 
 use super::download::Download;
 use super::frame::{self, Description, Heartbeat};
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// After all sources have failed. It doubles, and a random part keeps a fleet from returning at once.
+/// After all sources have failed. It doubles, and a random part spreads the return of a fleet.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 const METERED_PAUSE_MAX: Duration = Duration::from_secs(300);

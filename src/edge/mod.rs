@@ -1,4 +1,4 @@
-//! Edge replicas: nodes that are no members of Raft, and follow a cluster as clients of its HTTP API.
+//! Edge replicas: nodes outside of Raft, which follow a cluster as clients of its HTTP API.
 //!
 //! Every member and every edge replica is a [`Source`]. It serves the applied log (`log_stream`,
 //! from the segments in `recent`) and the pages of its database (`pages`), and knows who follows it

@@ -1,4 +1,4 @@
-//! Builds the parts of an edge replica, and starts and stops their threads. Runs on the main thread.
+//! Builds the parts of an edge replica, and starts and stops them. Runs on the main thread.
 
 use super::api::{self, HttpApi};
 use super::startup::node_options;
