@@ -218,14 +218,13 @@ class Lab:
 
     def come_back(self, is_log_gone: bool) -> Row:
         self.leave()
-        self.write(*(WRITE.format(n=n) for n in range(1, 100)))
-        for _ in range(20 if is_log_gone else 0):
+        with contextlib.closing(self.source.client()) as client:
             # More than the source keeps in memory. The log is dropped in whole files.
-            self.write(["DELETE FROM readings WHERE id = -length(?)", base64.b64encode(os.urandom(750_000)).decode()])
-        for n in range(1, 500):
-            self.write(WRITE.format(n=n))
-        if is_log_gone:
-            with contextlib.closing(self.source.client()) as client:
+            for _ in range(20 if is_log_gone else 0):
+                client.execute([["DELETE FROM readings WHERE id = -length(?)", base64.b64encode(os.urandom(750_000)).decode()]])
+            for n in range(500):
+                client.execute([WRITE.format(n=n + 1)])
+            if is_log_gone:
                 client.call("POST", "/snapshot?trailing_logs=1", "")
         before, began = self.crowd("report"), time.monotonic()
         with Steady(self.source).running() as steady:
