@@ -128,6 +128,7 @@ class Steady:
         with ThreadPoolExecutor() as pool:
             writing = pool.submit(self.run)
             try:
+                rig.wait_until(lambda: bool(self.writes) or writing.done(), "the first write is not acknowledged")
                 yield self
             finally:
                 self.is_over.set()
