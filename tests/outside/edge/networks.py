@@ -77,9 +77,12 @@ def nginx_balances_and_ends_tls(world: World) -> None:
     world.keep_writing()
     device = world.device("van", url, *authority.trust, *authority.identity)
     device.advances()
-    # A proxy that buffered the answers would keep the heartbeats for ten seconds.
+    # Its answer lasts ten minutes, so nothing would arrive if nginx buffered it.
     with world.quiet():
-        wait("heartbeats pass nginx", lambda: not device.is_stale("1s"))
+        metered = world.device("boat", url, "-metered-link", *authority.trust, *authority.identity)
+        for _ in range(2):
+            world.all_equal(metered)
+    metered.kill()
     gets_nothing(world, "anonymous", url, *authority.trust)
     source = wait("the fleet has the device", lambda: members[0].fleet()["van"]["source"])
     members_are_killed(world, device, [member for member in members if member.name == source])
@@ -179,8 +182,6 @@ def through_an_http_proxy(world: World) -> None:
     for device in (plain, secure):
         device.wait_until_ready()
     world.all_equal(plain, secure, direct)
-    with world.quiet():
-        wait("heartbeats pass the proxy", lambda: not plain.is_stale("1s") and not secure.is_stale("1s"))
 
 
 @long_story

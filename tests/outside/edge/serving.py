@@ -22,6 +22,7 @@ from world import (
     World,
     expect,
     login,
+    need,
     story,
     wait,
 )
@@ -282,6 +283,7 @@ def wrong_flags_and_directories_are_refused(world: World) -> None:
         expect(done and done.returncode > 0 and "panicked" not in done.stderr, f"{server.name} was not refused with {flags}: {done}")
         return done.stderr
 
+    need("ss")
     [source] = world.cluster()
     device = world.device("van", source.url)
     sockets = subprocess.run(["ss", "--listening", "--tcp", "--udp", "--processes"], capture_output=True, text=True, check=True).stdout
