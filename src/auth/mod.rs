@@ -175,6 +175,8 @@ struct User {
     permissions: Permissions,
     /// With those of everybody.
     grants: Option<Arc<Grants>>,
+    /// Its own entry has the permission `changes`, and no grants.
+    sees_all_changes: bool,
     /// Microseconds since the Unix epoch.
     expires_us: Option<i64>,
     transaction_mode: Option<TransactionMode>,
@@ -332,13 +334,24 @@ impl AccessControl {
         if everybody.include(needed) {
             return Verdict::Permitted;
         }
-        // Even if the grants of everybody admit it, its password counts as a guess.
-        let own = if caller.is_anonymous() { Ok(None) } else { guard.authenticate(caller, origin) };
+        // The grants of everybody are not for a wrong password: they would hide it from its client.
+        let own = match caller.is_anonymous() {
+            true => Ok(Some(Permissions::default())),
+            false => guard.authenticate(caller, origin),
+        };
         match own {
             Err(wait) => Verdict::Later(wait),
-            Ok(own) if everybody.with(own.unwrap_or_default()).admit(needed) => Verdict::Permitted,
+            Ok(Some(own)) if everybody.with(own).admit(needed) => Verdict::Permitted,
             Ok(_) => Verdict::Refused,
         }
+    }
+
+    /// For a request that everybody may make, but whose answer shows whether its password is right:
+    /// counts a wrong one as a guess.
+    pub(crate) fn count_guess(&self, caller: &Credentials, origin: Origin) -> Verdict {
+        let guard = self.guard.as_ref().filter(|_| !caller.is_anonymous());
+        let wait = guard.and_then(|guard| guard.authenticate(caller, Some(origin)).err());
+        wait.map_or(Verdict::Permitted, Verdict::Later)
     }
 
     /// Whether a client has the name and password of a user. Costs as much as `check`.
@@ -531,7 +544,10 @@ impl Users {
                 permissions = permissions.with(Permissions::EXPIRING);
             }
             users.ever_restricted.extend(grants.iter().map(|_| entry.username.clone()));
+            let sees_all_changes = entry.role.tables.is_none()
+                && permissions.include(Permissions::of(&[Permission::Changes]));
             let user = User {
+                sees_all_changes,
                 password,
                 proven: OnceLock::new(),
                 permissions,

@@ -92,13 +92,19 @@ fn read_tables(value: &Value) -> Result<TableRights, String> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Unauthorized;
 
+impl Users {
+    fn may_have_grants(&self, caller: &Credentials) -> bool {
+        self.was_everybody_restricted || self.ever_restricted.contains(caller.username())
+    }
+}
+
 impl AccessControl {
     /// False: if these callers were admitted, then by their permissions. It checks no password.
     pub(crate) fn may_have_grants(&self, callers: &Callers) -> bool {
         let Some(guard) = &self.guard else { return false };
-        let Users { ever_restricted, was_everybody_restricted, .. } = &**guard.users.read();
-        *was_everybody_restricted
-            || callers.as_slice().iter().any(|caller| ever_restricted.contains(caller.username()))
+        let users = guard.users.read();
+        users.was_everybody_restricted
+            || callers.as_slice().iter().any(|it| users.may_have_grants(it))
     }
 
     /// The grants under which the statements of `callers` run, who were admitted to `operation`.
@@ -122,7 +128,10 @@ impl AccessControl {
             match user {
                 Some(user) if users.everybody.with(user.permissions).include(needed) => Ok(None),
                 Some(user) => user.grants.clone().map(Some).ok_or(Unauthorized),
-                None => users.everybodys_grants.clone().map(Some).ok_or(Unauthorized),
+                None if caller.is_anonymous() => {
+                    users.everybodys_grants.clone().map(Some).ok_or(Unauthorized)
+                }
+                None => Err(Unauthorized),
             }
         };
         let anonymous = Credentials::anonymous();
@@ -132,6 +141,14 @@ impl AccessControl {
         if are_equal { Ok(grants) } else { Err(Unauthorized) }
     }
 
+    /// Whether a caller has grants that allow no write, and not the permission `execute`.
+    pub(crate) fn may_only_read(&self, caller: &Credentials) -> bool {
+        let may_have_grants =
+            self.guard.as_ref().is_some_and(|it| it.users.read().may_have_grants(caller));
+        may_have_grants
+            && matches!(self.grants(&caller.clone().into(), Operation::Execute), Ok(Some(it)) if !it.allow_writes())
+    }
+
     /// The grants that limit which changes a caller sees, who has the permission `changes`.
     pub(crate) fn grants_on_changes(&self, caller: &Credentials) -> Option<Arc<Grants>> {
         let guard = self.guard.as_ref()?;
@@ -139,7 +156,7 @@ impl AccessControl {
         match (users.named.get(caller.username()), &users.everybodys_grants) {
             // A name alone can only take rights away.
             (Some(user), common) if common.is_none() || guard.is_known(caller) => {
-                user.grants.clone()
+                user.grants.clone().filter(|_| !user.sees_all_changes)
             }
             (_, common) => common.clone(),
         }
@@ -221,14 +238,21 @@ mod tests {
     }
 
     #[test]
-    fn a_name_without_its_password_has_only_the_grants_of_everybody() {
-        let admin = user("admin", r#""perms": ["all"]"#);
+    fn the_grants_of_everybody_admit_no_wrong_password_and_take_nothing_away() {
+        let admin =
+            user("admin", r#""perms": ["all"]"#) + "," + &user("cdc", r#""perms": ["changes"]"#);
         let entries = format!(r#"{SENSOR}, {admin}, {{"username": "*", "roles": ["sensor"]}}"#);
         let access = AccessControl::of(&file(&entries).unwrap()).unwrap();
         let callers = |password| Callers::from(caller("admin", password));
         assert_eq!(access.grants(&callers("p"), Operation::Execute), Ok(None));
         let of_everybody = Some(Grants::of("insert:readings"));
-        assert_eq!(access.grants(&callers("x"), Operation::Execute), Ok(of_everybody.clone()));
+        assert_eq!(
+            access.grants(&Callers::default(), Operation::Execute),
+            Ok(of_everybody.clone())
+        );
+        assert_eq!(access.grants(&callers("x"), Operation::Execute), Err(Unauthorized));
+        assert!(!access.permits_all(&callers("x"), Operation::Execute));
+        assert_eq!(access.grants_on_changes(&caller("cdc", "p")), None);
         assert_eq!(access.grants_on_changes(&caller("admin", "x")), of_everybody);
         assert_eq!(access.grants_on_changes(&caller("admin", "p")), None);
         assert_eq!(access.key_owner(&callers("x")), access.key_owner(&Callers::default()));

@@ -25,8 +25,10 @@ impl Coordinator {
         access.grants(callers, operation).map_err(|_| Error::Unauthorized(operation))
     }
 
-    pub(super) fn restrict_reads(&self, callers: &Callers) -> Result<Option<Restriction>, Error> {
-        Ok(Restriction::to(self.grants(callers, Operation::Query)?.as_ref()))
+    /// Who has lost its grants meanwhile reads no table. The node's own probes need none.
+    pub(super) fn restrict_reads(&self, callers: &Callers) -> Option<Restriction> {
+        let nothing = |_| Some(Arc::new(Grants::new(Default::default(), false, false)));
+        Restriction::to(self.grants(callers, Operation::Query).unwrap_or_else(nothing).as_ref())
     }
 
     /// The grants of a write, which only replicas at feature level 5 can enforce.
@@ -36,6 +38,10 @@ impl Coordinator {
         operation: Operation,
     ) -> Result<Option<Arc<Grants>>, Error> {
         let Some(grants) = self.grants(callers, operation)? else { return Ok(None) };
+        // Its statements would hold up the applier of every node.
+        if !grants.allow_writes() {
+            return Err(Error::Unauthorized(operation));
+        }
         match self.node()?.level() {
             level if level >= Level::FIFTH => Ok(Some(grants)),
             level => Err(Error::Request(format!(

@@ -140,7 +140,7 @@ impl Coordinator {
     ) -> Result<(), Error> {
         let deadline = self.read_deadline(options);
         let node = self.node()?;
-        let _restriction = self.restrict_reads(&options.callers)?;
+        let _restriction = self.restrict_reads(&options.callers);
         let sql = request.statements.iter().map(|statement| statement.sql.as_str());
         let activity = node.shared().activity.begin(Kind::Read, options.client(), sql);
         let _watching = activity.watch();
@@ -167,7 +167,7 @@ impl Coordinator {
         options: &ReadOptions,
     ) -> StepResult {
         let node = self.readable_node()?;
-        let _restriction = self.restrict_reads(&options.callers)?;
+        let _restriction = self.restrict_reads(&options.callers);
         let activity = node.shared().activity.begin(Kind::Read, options.client(), [&*step.sql]);
         let _watching = activity.watch();
         let read = node.readers().step(step, response_bytes_max, self.read_deadline(options));

@@ -165,6 +165,16 @@ impl Front {
             false if route.is_for_edges() => access.check_replicate(&caller, Some(origin)),
             false => access.check(&caller, Some(origin), route.permissions),
         };
+        let shows_user = || {
+            route.permissions == [Permission::Changes]
+                || head.headers.get("idempotency-key").is_some()
+        };
+        let verdict = match verdict {
+            Verdict::Permitted if access.is_on() && shows_user() => {
+                access.count_guess(&caller, origin)
+            }
+            verdict => verdict,
+        };
         if verdict == Verdict::Refused {
             access.audit_refusal(&caller, origin);
         }

@@ -608,6 +608,11 @@ impl Job {
         Err(SqlError::new(Code::UNAUTHORIZED, format!("not authorized: this needs the {needed}")))
     }
 
+    fn may_write(&self, operation: Operation) -> bool {
+        self.check_permitted(operation)
+            .is_ok_and(|grants| grants.is_none_or(|it| it.allow_writes()))
+    }
+
     fn check_level(&self) -> Result<(), SqlError> {
         let (level, needed) = (self.session.coordinator.node()?.level(), command::Level::THIRD);
         if level >= needed {
@@ -708,8 +713,7 @@ impl Job {
             self.unlogged_until = at + end;
             let operation = || access::of_steps(&self.steps[at..at + end]);
             // Otherwise the steps are judged one by one.
-            if writes && (!self.session.access.is_on() || self.check_permitted(operation()).is_ok())
-            {
+            if writes && (!self.session.access.is_on() || self.may_write(operation())) {
                 self.unlogged_until = at;
                 self.require_level()?;
                 return Err(Stop::Needs(Need::Entry { end: at + end }));
@@ -717,6 +721,12 @@ impl Job {
         }
         let coordinator = &self.session.coordinator;
         let statement = &self.steps[at].statement;
+        // The write of a user who may only read is refused on a layer, with its table and right.
+        let kind = if kind.writes() && !self.may_write(Operation::Execute) {
+            Kind::OfSession
+        } else {
+            kind
+        };
         match kind {
             Kind::Write => {
                 self.require_level()?;
@@ -783,8 +793,7 @@ impl Job {
     }
 
     fn step_in_transaction(&mut self, at: usize, kind: &Kind) -> Result<StepRows, Stop> {
-        let grants = self.check_permitted(Operation::Execute);
-        let may_write = grants.is_ok_and(|grants| grants.is_none_or(|it| it.allow_writes()));
+        let may_write = self.may_write(Operation::Execute);
         let Session { coordinator, stage: Stage::Open(transaction), state, .. } = &mut self.session
         else {
             unreachable!("the caller has checked");

@@ -182,9 +182,11 @@ fn judge_pragma(grants: &Grants, name: &str, value: Option<&str>) -> Result<(), 
     let changes_something = match (pragma::rule(&name), value) {
         (Rule::Optimize, _) | (Rule::Data, Some(_)) => true,
         (Rule::Data, None) => name == "incremental_vacuum",
-        // Drivers send these, and they switch no check off.
-        (Rule::Holds(PragmaSetting::DeferForeignKeys), _) => false,
-        (Rule::Holds(keys @ PragmaSetting::ForeignKeys), Some(on)) => pragma::value(keys, on) == 0,
+        // Drivers switch these on. Switching the second off forgets the deferred violations.
+        (
+            Rule::Holds(keys @ (PragmaSetting::ForeignKeys | PragmaSetting::DeferForeignKeys)),
+            Some(on),
+        ) => pragma::value(keys, on) == 0,
         (Rule::Holds(_), Some(_)) => true,
         _ => false,
     };

@@ -459,8 +459,10 @@ impl Reader {
         let mut parts = std::mem::take(&mut self.parts);
         let outcome = self.prepare(&sql.sql, &mut parts, false).and_then(|()| {
             if let Some(grants) = grants::in_force() {
-                for Cached { statement, meta, .. } in parts.iter_mut().filter(|it| it.meta.is_read)
-                {
+                // The writes of a user who may only read come here to be refused.
+                let judged =
+                    parts.iter_mut().filter(|it| it.meta.is_read || !grants.allow_writes());
+                for Cached { statement, meta, .. } in judged {
                     grants::judge(&grants, &self.connection, statement, &mut meta.allowed)?;
                 }
             }

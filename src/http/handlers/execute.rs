@@ -2,7 +2,7 @@
 //! batches.
 
 use super::{json_or_plain_statements, json_statements, to_request};
-use crate::coordinator::Error;
+use crate::coordinator::{Error, ReadPurpose};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::params::Flag;
@@ -22,6 +22,9 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     };
     vars::http::EXECUTE_STMTS_RX.add(statements.len() as u64);
     let request = to_request(&call, statements);
+    if call.api.access.may_only_read(&call.caller) {
+        return super::query::read(call, reply, request, ReadPurpose::Request);
+    }
     let options = match super::write_options(&call) {
         Ok(options) => options,
         Err(answer) => return reply.send(answer),
@@ -42,6 +45,10 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
         // A queued write has no outcome that a repetition could be given.
         let text = "Idempotency-Key cannot be used with queue: leave out one of them";
         return reply.send(reply::text_error(400, text));
+    }
+    if call.api.access.may_only_read(&call.caller) {
+        return reply
+            .send(reply::text_error(401, "permission denied: the user's roles allow no write"));
     }
     let queue = call.api.queue.clone();
     if !call.params.has(Flag::NoLeader) && call.api.backend.leader().is_none() {

@@ -15,6 +15,9 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     };
     vars::http::REQUEST_STMTS_RX.add(statements.len() as u64);
     let request = to_request(&call, statements);
+    if call.api.access.may_only_read(&call.caller) {
+        return query::read(call, reply, request, ReadPurpose::Request);
+    }
     let backend = call.api.backend.clone();
     if call.params.level != Level::Strong {
         match backend.only_reads(&request) {

@@ -4,7 +4,7 @@ import itertools
 import random
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import content
 from model import RIGHTS, Statement, User, grants, names_a_missing_right
@@ -91,6 +91,10 @@ class Matrix:
         statement fails for the admin."""
         if case.route.is_execute and refused and "execute" in refused.perms:
             refused = None
+        if case.route.is_execute:
+            for reader in (user for user in (refused, allowed) if user and user.may_only_read):
+                self.judge_reader(case, reader)
+            refused, allowed = (None if user and user.may_only_read else user for user in (refused, allowed))
         first = self.attempt(case, refused) if refused else None
         admin = None if case.statement.is_forbidden or case.statement.is_open or case.statement.varies else self.attempt(case, None)
         if refused and first:
@@ -102,6 +106,17 @@ class Matrix:
             if with_variant and not case.is_misplaced and not allowed.is_unrestricted(case.statement):
                 self.judge_variant(case, allowed, outcome)
         return not admin or not admin.answer.error or CONSTRAINT in admin.answer.error
+
+    def judge_reader(self, case: Case, user: User) -> None:
+        """For a user who may only read, /db/execute is /db/request, and the queue is closed."""
+        outcome = self.attempt(case, user)
+        if case.route.as_request:
+            twin = replace(case, route=Route(case.route.name + " as a request", case.route.as_request))
+            self.judge(twin, *((user, None) if user.is_refused(case.statement) else (None, user)), with_variant=False)
+            if (expected := self.attempt(twin, user)) != outcome:
+                self.fault(case, user, "answers otherwise than /db/request", f"{outcome.answer.text:.300} instead of {expected.answer.text}")
+        elif outcome.dump != self.start or not outcome.answer.error.startswith("permission denied"):
+            self.fault(case, user, "is queued for a user who may only read", outcome.answer.text)
 
     def judge_refused(self, case: Case, user: User, outcome: Outcome, admin: Outcome | None) -> None:
         error, missing = outcome.answer.error, set() if case.statement.is_forbidden else user.lacks(case.statement)

@@ -35,6 +35,10 @@ class User:
     def has(self, table: str, right: str) -> bool:
         return bool({(table, right), ("*", right)} & self.grants) or (right == "read" and "query" in self.perms)
 
+    @property
+    def may_only_read(self) -> bool:
+        return "execute" not in self.perms and all(right == "read" for _, right in self.grants)
+
     def is_unrestricted(self, statement: Statement) -> bool:
         return ("execute" if statement.writes else "query") in self.perms
 

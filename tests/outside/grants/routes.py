@@ -173,6 +173,8 @@ class Route:
     is_silent: bool = False
     # It is /db/execute, which the plain permission `execute` opens to all statements.
     is_execute: bool = False
+    # The same on /db/request, which answers for /db/execute if the user may only read.
+    as_request: Callable[[Caller, str], Answer] | None = None
 
 
 ROUTES = [
@@ -181,10 +183,12 @@ ROUTES = [
     *(Route(path, posting(path), writes=False)
       for path in ("/db/query?level=linearizable", "/db/query?level=strong", "/db/query?transaction&associative")),
     Route("live query", live_query, writes=False, is_local=True),
-    *(Route(path, posting(path), is_execute=True) for path in ("/db/execute", "/db/execute?transaction")),
+    *(Route(path, posting(path), is_execute=True, as_request=posting(path.replace("execute", "request")))
+      for path in ("/db/execute", "/db/execute?transaction")),
     *(Route(path, posting(path)) for path in ("/db/request", "/db/request?transaction", "/db/request?level=strong")),
     Route("queue", posting("/db/execute?queue&wait"), is_silent=True, is_execute=True),
-    Route("script", lambda caller, sql: send(caller, "/db/execute", ["SELECT 1; " + sql]), is_execute=True),
+    Route("script", lambda caller, sql: send(caller, "/db/execute", ["SELECT 1; " + sql]), is_execute=True,
+          as_request=lambda caller, sql: send(caller, "/db/request", ["SELECT 1; " + sql])),
     Route("request with a key", lambda caller, sql: send(caller, "/db/request", [sql], f"key{next(KEYS)}")),
     *(Route(f"{mode} transaction", transaction(mode)) for mode in ("immediate", "deferred", "concurrent")),
     Route("validated transaction", transaction("concurrent", is_validated=True)),

@@ -117,6 +117,8 @@ def pragmas_do_not_switch_the_rules_off(cluster: Cluster) -> None:
     expect(cluster.dump(), start, "the tables after a PRAGMA of a stream")
     request(ann, "PRAGMA foreign_keys = OFF", "DELETE FROM parent")
     expect(cluster.dump(), start, "the tables after a PRAGMA of a request")
+    request(ann, "BEGIN", "PRAGMA defer_foreign_keys = 1", "INSERT INTO pet VALUES (999, 'stray')", "PRAGMA defer_foreign_keys = 0", "COMMIT")
+    expect(cluster.dump(), start, "the tables after a PRAGMA that forgets deferred violations")
     status, text = ann.call("POST", "/db/transactions?pragma=foreign_keys:off", ["DELETE FROM parent"])
     if status == 200 and "transaction" in json.loads(text):
         ann.call("POST", f"/db/transactions/{json.loads(text)['transaction']}/commit")
@@ -372,7 +374,26 @@ def everybody_can_have_a_role(cluster: Cluster) -> None:
         expect(request(cluster.caller(ADMIN, node), "SELECT * FROM secret").error, "", "the admin")
         client = cluster.clients[node]
         client.headers = {"Authorization": "Basic YW5uOndyb25n"}  # ann:wrong
-        expect(b"zzsecret" in client.call("GET", "/db/query?q=SELECT+*+FROM+secret")[1], False, "rows for a wrong password")
+        expect(client.call("GET", "/db/query?q=SELECT+*+FROM+open")[0], 401, "a wrong password")
+    cluster.set_users(user("ann", "secret:read"))
+    for node in NODES:
+        expect(cluster.caller("", node).call("GET", "/readyz")[0], 200, "readiness after everybody has lost its role")
+
+
+@scenario
+def a_user_who_may_only_read_writes_no_log_entry(cluster: Cluster) -> None:
+    cluster.set_users(user("ann", "open:read"))
+
+    def index() -> int:
+        return int(cluster.caller(ADMIN).post("/db/execute?raft_index", ["UPDATE clock SET ticks = ticks"])["raft_index"])
+
+    for route in (route for route in ROUTES if "strong" not in route.name and "validated" not in route.name):
+        before = index()
+        for node in NODES:
+            for sql in ("SELECT * FROM open", "DELETE FROM open"):
+                route.run(cluster.caller("ann", node), sql)
+        # One is the admin's, and one may be the cluster's own.
+        expect(index() - before <= 2, True, f"{route.name} stays out of the log")
 
 
 @scenario
