@@ -203,6 +203,10 @@ impl Keys {
 
 /// The error never quotes the text, which may be a private key.
 fn parse_recipient(text: &str) -> Result<Recipient, &'static str> {
+    // It has a valid checksum, but the library panics when it encrypts to it.
+    if text.to_ascii_lowercase().starts_with(&format!("age1{}", "q".repeat(51))) {
+        return Err("is a placeholder that consists of zeros");
+    }
     #[allow(deprecated, reason = "the age of most distributions knows no other keys")]
     if let Ok(recipient) = text.parse::<age::x25519::Recipient>() {
         return Ok(Arc::new(recipient));
