@@ -75,6 +75,10 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
     // The lock would create the directory.
     let is_used = has_database() || !retire::list(dir).is_empty();
     ensure!(is_used, "there is no {DATABASE_FILE} in {}", dir.display());
+    ensure!(
+        !crate::edge::is_directory(dir),
+        "this is the directory of an edge replica: `ferrolite restore` makes a new cluster of its {DATABASE_FILE}"
+    );
     let lock = Node::lock(dir)?;
     let owner = identity::owner(dir)?.context("no node has been started there: start one")?;
     if let Action::PutBack(name) = &action {

@@ -4,10 +4,12 @@
 use super::activity::ANSWER_TIME;
 use super::{Coordinator, Error};
 use crate::net::call::{Call, CallAnswer};
+use crate::node::NodeHandle;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Travels as `Call::Activity`. Nodes trust each other with it, and an earlier release refuses it.
 pub(super) const FLEET_QUESTION: &str = r#"["edges",""]"#;
@@ -36,6 +38,12 @@ impl Coordinator {
 
     pub(crate) fn is_edge(&self) -> bool {
         self.edge.get().is_some()
+    }
+
+    /// Whether this is an edge replica with a database that was not up to date within `span`.
+    pub(crate) fn is_stale_edge(&self, span: Duration) -> bool {
+        let age = |node: &NodeHandle| node.shared().leader_heard().map(Duration::from_millis);
+        self.is_edge() && self.node.get().is_some_and(|node| age(node).is_none_or(|it| it > span))
     }
 
     /// On an edge replica, the answer to a request that needs the leader.

@@ -9,6 +9,7 @@ use crate::db::delta;
 use crate::db::transfer::writer::INCOMING_FILE;
 use crate::db::{Incoming, SnapshotHeader, SnapshotReader, SnapshotWriter};
 use crate::node::open::DATABASE_FILE;
+use crate::node::space::Disk;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -40,6 +41,22 @@ impl<'a> Download<'a> {
             }
         }
         Ok(download)
+    }
+
+    /// Fails if a snapshot of so many bytes would leave the disk less than `free_min`.
+    pub fn check_space(dir: &Path, bytes: u64, free_min: u64) -> Result<(), String> {
+        let stored = std::fs::metadata(dir.join(INCOMING_FILE)).map_or(0, |it| it.len());
+        let (needed, disk) = (bytes.saturating_sub(stored), Disk::new(dir, free_min));
+        match disk.free_bytes().map(|free| free.saturating_sub(disk.min_bytes())) {
+            Some(spare) if spare < needed => Err(format!(
+                "it needs {needed} more bytes, and the disk has {spare} above -disk-min-free"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn discard(dir: &Path) {
+        let _ = std::fs::remove_file(dir.join(INCOMING_FILE));
     }
 
     pub fn pages(&self) -> io::Result<u64> {

@@ -77,8 +77,9 @@ impl Listed {
     }
 }
 
-/// By user and id.
-type List = Mutex<HashMap<(String, String), Listed>>;
+/// User, id and name. Devices that were made from one disk image have the same id.
+type Key = (String, String, String);
+type List = Mutex<HashMap<Key, Listed>>;
 
 pub(super) struct Fleet {
     node_id: String,
@@ -89,7 +90,7 @@ pub(super) struct Fleet {
 /// An open answer.
 pub(super) struct Presence {
     pub number: u64,
-    key: (String, String),
+    key: Key,
     list: Arc<List>,
 }
 
@@ -110,8 +111,10 @@ impl Fleet {
 
     pub fn enter(&self, report: Report, applied: Index) -> Presence {
         let user = report.client.as_ref().map(|(user, _)| user.clone()).unwrap_or_default();
-        let (key, number) =
-            ((user, report.id.clone()), self.answers.fetch_add(1, Ordering::Relaxed));
+        let (key, number) = (
+            (user, report.id.clone(), report.name.clone()),
+            self.answers.fetch_add(1, Ordering::Relaxed),
+        );
         let (lag, now) = (applied.0.saturating_sub(report.at.id.index.0), Instant::now());
         let mut list = self.list.lock();
         list.insert(
@@ -138,7 +141,7 @@ impl Fleet {
     pub fn list(&self) -> Vec<Value> {
         let mut list = self.list.lock();
         list.retain(|_, listed| listed.heard.elapsed() < FORGOTTEN_AFTER);
-        let show = |((user, id), listed): (&(String, String), &Listed)| {
+        let show = |((user, id, _), listed): (&Key, &Listed)| {
             let Report { name, version, at, below, client, .. } = &listed.report;
             json!({
                 "id": id,

@@ -2,10 +2,11 @@
 //! what arrives, and turns to the next source when something fails.
 
 use super::download::Download;
+use super::encoded::Encoded;
 use super::frame::{self, Description, Heartbeat};
+use super::log_stream::pace;
 use super::marker::Marker;
 use super::progress::Progress;
-use super::recent::Encoded;
 use super::upstream::{Trouble, Upstream};
 use super::{LOG_PATH, Report, SNAPSHOT_PATH, Source};
 use crate::backup::continuous::Segment;
@@ -23,6 +24,7 @@ use crate::sys::random;
 use crate::telemetry::alarms::Alarm;
 use raft::Index;
 use std::collections::VecDeque;
+use std::io::Read;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -31,8 +33,12 @@ use std::time::{Duration, Instant};
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 const METERED_PAUSE_MAX: Duration = Duration::from_secs(300);
-/// If a source has not heard of a leader for so long, the next one may know more.
+/// If a source has brought no news for so long, the next one may know more.
 const SOURCE_AGE_MAX: Duration = Duration::from_secs(5);
+/// If so many answers in a row break so deep within a segment, it is too large for the link. The
+/// pages that differ are fetched instead, because that transfer can be resumed.
+const STALLS_MAX: u32 = 3;
+const STALL_BYTES_MIN: u64 = 64 * 1024;
 /// Heartbeats that wait until their index is applied.
 const HEARTBEATS_MAX: usize = 16;
 
@@ -73,6 +79,8 @@ impl Follower {
             hash,
             heartbeats,
             is_log_gone: false,
+            stalls: 0,
+            may_have_download: true,
             pause: PAUSE_MIN,
         };
         thread.open()?;
@@ -101,6 +109,9 @@ struct Following {
     /// Each index, with the moment at which the leader had nothing newer.
     heartbeats: VecDeque<(Index, Instant)>,
     is_log_gone: bool,
+    stalls: u32,
+    /// Part of a snapshot may be on disk, which is of no use once the log has caught up.
+    may_have_download: bool,
     pause: Duration,
 }
 
@@ -121,6 +132,14 @@ impl Following {
         let Some(replica) = EdgeReplica::open(&self.options, self.level_max)? else {
             return Ok(());
         };
+        let applied = replica.applied().index;
+        if let Some(reached) = self.marker.reached_in(replica.cluster()).filter(|it| *it > applied)
+        {
+            log::error!(target: "edge", "the database has lost the entries after {applied} up to \
+                {reached}: it serves nothing until it has fetched the pages that differ");
+            replica.close();
+            return edge::begin_snapshot_with_database(&self.options.data_dir);
+        }
         self.source.attach(replica.handle().clone());
         self.progress.0.lock().node = Some(replica.handle().clone());
         (self.serve)(replica.handle().clone());
@@ -155,7 +174,7 @@ impl Following {
             if let Err(trouble) = result {
                 self.report(trouble);
                 // The next source may still have the log.
-                self.is_log_gone = false;
+                self.is_log_gone = self.stalls >= STALLS_MAX && !self.is_log_gone;
                 self.upstream.rotate();
                 failures += 1;
                 if failures % self.upstream.sources() == 0 {
@@ -189,9 +208,10 @@ impl Following {
             (2 * self.pause).min(if self.is_metered { METERED_PAUSE_MAX } else { PAUSE_MAX });
     }
 
-    fn next_frame(&self, answer: &mut Answer) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
+    fn next_frame(&self, answer: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
         let frame = frame::read(answer).map_err(broken)?;
-        if let Some((_, payload)) = &frame {
+        // A source that only describes itself may still refuse all else.
+        if let Some((_, payload)) = frame.as_ref().filter(|(kind, _)| *kind != frame::DESCRIPTION) {
             let mut state = self.progress.0.lock();
             state.received_bytes += payload.len() as u64;
             if !std::mem::replace(&mut state.is_connected, true) && state.alarm.is_none() {
@@ -226,14 +246,21 @@ impl Following {
         };
         let asked = Instant::now();
         let mut answer = self.upstream.get(&format!("{LOG_PATH}?{}", report.query()))?;
-        let mut last = None;
-        while let Some((kind, payload)) = self.next_frame(&mut answer)? {
+        let (mut is_source_behind, began_at) = (false, report.at.id.index);
+        while let Some((kind, payload)) = self.next_log_frame(&mut answer)? {
             match kind {
-                frame::SEGMENT => self.apply(payload)?,
+                frame::SEGMENT => {
+                    self.stalls = 0;
+                    self.apply(payload)?;
+                }
                 frame::HEARTBEAT => {
                     let heartbeat = Heartbeat::decode(&payload).ok_or_else(invalid)?;
-                    self.hear(heartbeat, asked);
-                    last = Some(heartbeat);
+                    // What this replica had before it asked, the leader must have had afterwards.
+                    let is_new = heartbeat.age.is_some_and(|age| age < heartbeat.sent_after);
+                    is_source_behind = is_new && heartbeat.index < began_at;
+                    if heartbeat.index >= began_at {
+                        self.hear(heartbeat, asked);
+                    }
                 }
                 frame::GONE => self.is_log_gone = true,
                 frame::DIFFERS => return Err(self.other_history()),
@@ -244,22 +271,31 @@ impl Following {
                 return Ok(());
             }
         }
-        match last {
+        let age = self.replica().handle().shared().leader_heard().map(Duration::from_millis);
+        let is_fresh = age.is_some_and(|age| age < SOURCE_AGE_MAX + pace(self.is_metered).0);
+        let is_stuck = !is_fresh && self.replica().applied().index == began_at;
+        match asked.elapsed() {
             _ if self.is_log_gone => {}
             // A source that is about to stop ends its answers at once.
-            _ if asked.elapsed() < PAUSE_MIN => {
-                return Err(broken("the source has ended its answer"));
-            }
-            Some(Heartbeat { age: Some(age), .. }) if age < SOURCE_AGE_MAX => {}
-            _ if self.upstream.sources() > 1 => self.upstream.rotate(),
+            time if time < PAUSE_MIN => return Err(broken("the source has ended its answer")),
+            time if is_source_behind && time > SOURCE_AGE_MAX => return Err(self.other_history()),
+            // Behind a single URL, a new connection may lead to another member.
+            _ if is_stuck => self.upstream.rotate(),
             _ => {}
         }
         Ok(())
     }
 
+    fn next_log_frame(&mut self, answer: &mut Answer) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
+        let mut counted = answer.take(u64::MAX);
+        let frame = self.next_frame(&mut counted);
+        self.stalls += u32::from(frame.is_err() && u64::MAX - counted.limit() > STALL_BYTES_MIN);
+        frame
+    }
+
     fn other_history(&mut self) -> Trouble {
         Trouble::Stopped(format!(
-            "its log has another entry at index {} than this replica has applied, as after the \
+            "its log lacks the entry that this replica has applied at index {}, as after the \
              return of an old copy of its directory. To follow it, start with an empty directory",
             self.replica().applied().index
         ))
@@ -290,7 +326,8 @@ impl Following {
         self.hash = Some(head.name.hash);
         self.marker.note_position(Mark { id: head.name.last, hash: self.hash });
         let name = head.name.clone();
-        self.source.recent.push(Encoded::new(&name, segment.into_bytes()));
+        let encoded = Encoded::new(self.replica().handle(), &name, segment.into_bytes());
+        self.source.recent.push(encoded);
         applied.map_err(Trouble::Stopped)
     }
 
@@ -299,7 +336,6 @@ impl Following {
         // The source cannot have got the request before it was sent.
         let sent = (asked + sent_after).min(Instant::now());
         if let Some(moment) = age.and_then(|age| sent.checked_sub(age)) {
-            // A new leader may have replaced the end of the log that an earlier heartbeat named.
             self.heartbeats.retain(|(earlier, _)| *earlier < index);
             self.heartbeats.truncate(HEARTBEATS_MAX - 1);
             self.heartbeats.push_back((index, moment));
@@ -307,12 +343,18 @@ impl Following {
     }
 
     fn note_freshness(&mut self) {
+        if self.replica().needs_repair() {
+            return;
+        }
         let applied = self.replica().applied().index;
         while let Some((_, moment)) = self.heartbeats.pop_front_if(|(index, _)| *index <= applied) {
             self.replica().note_fresh_at(moment);
             self.pause = PAUSE_MIN;
             let mut state = self.progress.0.lock();
             (state.error, state.pages) = (None, None);
+            if std::mem::take(&mut self.may_have_download) {
+                Download::discard(&self.options.data_dir);
+            }
             if state.alarm.take().is_some() {
                 log::info!(target: "edge", "following {} again", state.source);
             }
@@ -327,8 +369,13 @@ impl Following {
         let mut answer = self.upstream.get(SNAPSHOT_PATH)?;
         let mut description = self.read_description(&mut answer)?;
         self.next_frame(&mut answer)?;
+        let bytes = description.pages * u64::from(description.page_bytes);
+        Download::check_space(&dir, bytes, self.options.disk_free_min).map_err(on_disk)?;
+        self.may_have_download = true;
         let Description { index, pages, .. } = description;
-        log::info!(target: "edge", "taking a snapshot of {pages} pages, at about index {index}");
+        if self.progress.0.lock().pages.is_none() {
+            log::info!(target: "edge", "taking a snapshot of {pages} pages, at about index {index}");
+        }
         loop {
             let download = Download::open(&dir, description.page_bytes).map_err(on_disk)?;
             let from = download.pages().map_err(on_disk)?;
@@ -362,11 +409,15 @@ impl Following {
                 found.cluster
             )));
         }
+        // Below it, `-fk` is not in the log. A new cluster is there for a moment.
+        if found.level < Level::SECOND {
+            return Err(broken("edge replicas need a cluster at feature level 2 or higher"));
+        }
         edge::check_level(found.level, self.level_max).map_err(Trouble::Stopped)?;
         edge::check_extensions(found.extensions.as_ref().ok_or_else(invalid)?)
             .map_err(Trouble::Stopped)?;
         let same = self.replica.as_ref().filter(|replica| replica.cluster() == found.cluster);
-        match same.map(|replica| replica.applied().index) {
+        match same.map(|it| it.applied().index).max(self.marker.reached_in(found.cluster)) {
             Some(own) if found.index < own => Err(broken("the source is behind this replica")),
             _ => Ok(found),
         }
@@ -409,7 +460,7 @@ impl Following {
         }
         self.begin_at_replica(description.hash).map_err(Trouble::Stopped)?;
         log::info!(target: "edge", "installed a snapshot up to {applied}");
-        self.is_log_gone = false;
+        (self.is_log_gone, self.stalls) = (false, 0);
         let mut state = self.progress.0.lock();
         (state.pages, state.snapshots) = (None, state.snapshots + 1);
         Ok(())

@@ -3,14 +3,14 @@
 //! An answer ends after a while, and the follower asks again. So each request is also its report,
 //! and a device that has vanished holds nothing for long.
 
+use super::encoded::Encoded;
 use super::fleet::{Presence, Report};
 use super::frame::{self, Heartbeat};
-use super::recent::{self, Encoded, Found};
+use super::recent::{self, Found};
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
 use crate::changes::Wake;
-use crate::node::NodeHandle;
 use crate::node::epoch::Mark;
-use raft::{ClusterId, Index};
+use raft::ClusterId;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,6 +34,7 @@ struct LogStream {
     is_metered: bool,
     began: Instant,
     beat_due: Instant,
+    is_repeating: bool,
 }
 
 impl Source {
@@ -53,6 +54,7 @@ impl Source {
             is_metered,
             began,
             beat_due,
+            is_repeating: false,
         }))
     }
 }
@@ -72,8 +74,16 @@ impl Frames for LogStream {
             return Step::End;
         }
         if now >= self.beat_due {
-            frame::put(out, frame::HEARTBEAT, &heartbeat(node, now - self.began).encode());
-            self.beat_due = now + interval;
+            let (index, age) = source.contact.newest(node, source.has_log);
+            frame::put(
+                out,
+                frame::HEARTBEAT,
+                &Heartbeat { index, sent_after: now - self.began, age }.encode(),
+            );
+            // The member is asking the leader now, so one more heartbeat follows soon.
+            let is_old = source.has_log && age.is_none_or(|age| age > 2 * pace(false).0);
+            self.is_repeating = is_old && !self.is_repeating;
+            self.beat_due = now + if self.is_repeating { pace(false).0 } else { interval };
         }
         let segment = match source.recent.after(self.at, self.presence.number, wake) {
             Found::Segment(segment) => segment,
@@ -81,7 +91,7 @@ impl Frames for LogStream {
             Found::Differs => return end_with(out, frame::DIFFERS),
             Found::Earlier if !source.has_log => return end_with(out, frame::GONE),
             Found::Earlier => {
-                let Some(_turn) = source.turn.try_lock().filter(|_| recent::has_memory(2)) else {
+                let Some(_turn) = source.turn.try_lock() else {
                     return Step::later();
                 };
                 match Encoded::cut(node, self.at, node.applied()) {
@@ -95,16 +105,18 @@ impl Frames for LogStream {
             }
         };
         self.at = segment.last;
-        frame::put_head(out, frame::SEGMENT, segment.bytes.len());
+        frame::put_head(out, frame::SEGMENT, segment.len);
         self.send(out, segment, 0)
     }
 }
 
 impl LogStream {
     fn send(&mut self, out: &mut Vec<u8>, segment: Arc<Encoded>, sent: usize) -> Step {
-        let end = segment.bytes.len().min(sent + PIECE_BYTES);
-        out.extend_from_slice(&segment.bytes[sent..end]);
-        self.sending = (end < segment.bytes.len()).then_some((segment, end));
+        let end = segment.len.min(sent + PIECE_BYTES);
+        if segment.append_to(out, sent..end).is_err() {
+            return Step::End;
+        }
+        self.sending = (end < segment.len).then_some((segment, end));
         Step::More
     }
 }
@@ -118,13 +130,4 @@ impl Drop for LogStream {
 fn end_with(out: &mut Vec<u8>, kind: u8) -> Step {
     frame::put(out, kind, &[]);
     Step::End
-}
-
-fn heartbeat(node: &NodeHandle, sent_after: Duration) -> Heartbeat {
-    // In this order, the index is at least as new as the age says.
-    let age = if node.is_leader() { Some(0) } else { node.shared().leader_heard() };
-    let status = node.shared().raft_status();
-    // A follower may not have heard yet that the end of its log is committed.
-    let index = if node.is_leader() { status.commit_index } else { status.last_log_index };
-    Heartbeat { index: Index(index), sent_after, age: age.map(Duration::from_millis) }
 }

@@ -3,7 +3,7 @@
 use crate::node::epoch::{EntryHash, Epoch, Mark, parse_cluster};
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::{durable, random};
-use raft::{ClusterId, LogId};
+use raft::{ClusterId, Index, LogId};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 const FILE: &str = "edge-replica";
 const FILE_BYTES_MAX: u64 = 4096;
 
-/// The hash of the last applied entry, which the database does not hold.
+/// The last applied entry with its hash, which the database does not hold.
 const POSITION_FILE: &str = "edge-position";
 const LEFT_MAX: usize = 16;
 
@@ -72,10 +72,14 @@ impl Marker {
     }
 
     /// The own cluster, unless this replica may go on with `cluster`, which has this epoch. It may
-    /// go on with a successor, and with another attempt at the same restore, but never go back.
+    /// go on with a successor, and with another attempt at the same restore, but not go back.
     pub fn objection(&self, cluster: ClusterId, epoch: Option<&Epoch>) -> Option<ClusterId> {
         let own = self.cluster.filter(|own| *own != cluster)?;
         let own_epoch = Epoch::read(&self.dir, own);
+        // Nobody has decided that the cluster before `-auto-restore` is lost, so that one prevails.
+        if own_epoch.as_ref().is_some_and(|it| !it.is_decided() && it.descends_from(cluster)) {
+            return None;
+        }
         let is_sibling = |other: &Epoch| {
             own_epoch.as_ref().is_some_and(|it| {
                 !it.descends_from(cluster)
@@ -86,22 +90,35 @@ impl Marker {
         (!is_related || self.left.contains(&cluster)).then_some(own)
     }
 
-    /// It is not synced: without the hash, only a copy of the source's directory goes unnoticed.
+    /// Call it after the commit. It is not synced, because it only serves additional checks.
     pub fn note_position(&self, at: Mark) {
         let _ = self
             .position
             .write_all_at(durable::sealed(&format!("{:64}", at.to_string())).as_bytes(), 0);
     }
 
-    pub fn hash_of(&self, applied: LogId) -> Option<EntryHash> {
+    fn position(&self) -> Option<Mark> {
         let bytes = std::fs::read(self.dir.join(POSITION_FILE)).ok()?;
-        Mark::parse(durable::unsealed(&bytes)?.trim()).filter(|at| at.id == applied)?.hash
+        Mark::parse(durable::unsealed(&bytes)?.trim())
     }
+
+    pub fn hash_of(&self, applied: LogId) -> Option<EntryHash> {
+        self.position().filter(|at| at.id == applied)?.hash
+    }
+
+    /// An index of this cluster that the database has had, whatever has become of it since.
+    pub fn reached_in(&self, cluster: ClusterId) -> Option<Index> {
+        self.position().filter(|_| self.cluster == Some(cluster)).map(|at| at.id.index)
+    }
+}
+
+pub(crate) fn is_directory(dir: &Path) -> bool {
+    dir.join(FILE).exists()
 }
 
 /// Why a node must not start on this directory, as an edge replica or as a member.
 pub(crate) fn refusal(dir: &Path, follows: bool) -> Option<String> {
-    let (is_edge, shown) = (dir.join(FILE).exists(), dir.display());
+    let (is_edge, shown) = (is_directory(dir), dir.display());
     let files = std::fs::read_dir(dir.join(WAL_DIR)).into_iter().flatten().flatten();
     let has_log = { files }.any(|file| file.path().extension().is_some_and(|it| it == "wal"));
     match (follows, is_edge) {

@@ -8,7 +8,9 @@
 //! A source trusts its followers with nothing. It gives none a thread, keeps no log for them, and
 //! holds a read transaction only while it computes, never while it waits.
 
+mod contact;
 mod download;
+mod encoded;
 mod fleet;
 mod follower;
 mod frame;
@@ -22,7 +24,7 @@ mod upstream;
 
 pub(crate) use fleet::Report;
 pub(crate) use follower::Follower;
-pub(crate) use marker::refusal;
+pub(crate) use marker::{is_directory, refusal};
 pub(crate) use source::{Frames, Source, Step, Unavailable};
 pub(crate) use upstream::Upstream;
 

@@ -31,6 +31,10 @@ fn unavailable(error: impl ToString) -> Unavailable {
     Unavailable(error.to_string())
 }
 
+fn busy() -> Unavailable {
+    unavailable("busy with the snapshots of other edge replicas")
+}
+
 /// Collects pages for a frame.
 #[derive(Default)]
 struct Batch(Vec<u8>);
@@ -97,14 +101,13 @@ impl Source {
         key: u128,
         hashes: &mut dyn Read,
     ) -> Result<Box<dyn Frames>, Unavailable> {
-        let busy = || unavailable("busy with the snapshots of other edge replicas");
         let (node, _scan) = (self.node()?, self.scan.try_lock().ok_or_else(busy)?);
         let mut snapshot = self.snapshot()?;
         if snapshot.source.is_half_applied() {
             return Err(unavailable("a request is half applied"));
         }
         let meta = snapshot.source.meta().clone();
-        let bytes_max = self.staging_room(node, &meta).ok_or_else(busy)?;
+        let bytes_max = self.staging_room(node, &meta)?;
         let file = disk::unnamed_file(&self.dir).map_err(unavailable)?;
         let mut staged = Staged { source: Arc::clone(self), file, bytes: 0, sent: 0 };
         let (mut out, mut batch) = (self.describe(node, &meta), Batch::default());
@@ -132,13 +135,19 @@ impl Source {
         Ok(Box::new(staged))
     }
 
-    /// Half of what is left, so that no follower takes all. `None`: too little to be worth a pass.
-    fn staging_room(&self, node: &NodeHandle, meta: &SnapshotHeader) -> Option<u64> {
+    /// Half of what is left, so that no follower takes all.
+    fn staging_room(&self, node: &NodeHandle, meta: &SnapshotHeader) -> Result<u64, Unavailable> {
         let disk = node.shared().space.disk();
-        let spare = disk.free_bytes().unwrap_or(u64::MAX).saturating_sub(2 * disk.min_bytes());
+        let spare = disk.free_bytes().unwrap_or(u64::MAX).saturating_sub(disk.min_bytes());
         let allowed = STAGED_BYTES_MIN.max(meta.bytes() / 4);
         let left = allowed.saturating_sub(self.staged_bytes.load(Ordering::Relaxed));
-        Some(left.min(spare) / 2).filter(|bytes| *bytes >= FRAME_BYTES as u64)
+        match (spare / 2, left / 2) {
+            (spare, _) if spare < FRAME_BYTES as u64 => {
+                Err(unavailable("the disk of the source is nearly full"))
+            }
+            (_, left) if left < FRAME_BYTES as u64 => Err(busy()),
+            (spare, left) => Ok(spare.min(left)),
+        }
     }
 }
 

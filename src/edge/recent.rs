@@ -4,7 +4,7 @@
 //! replica passes on those that it has applied.
 
 use super::Source;
-use crate::backup::continuous::{self, SegmentName};
+use super::encoded::Encoded;
 use crate::changes::Wake;
 use crate::node::NodeHandle;
 use crate::node::epoch::Mark;
@@ -13,12 +13,10 @@ use parking_lot::Mutex;
 use raft::Index;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::{Builder, sleep};
 use std::time::{Duration, Instant};
 
-/// Of the entries of a segment, before they are compressed. One entry may be larger.
-const SEGMENT_BYTES: usize = 256 * 1024;
 /// The pause between two segments grows with the followers, because each costs a write to a socket.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_PER_FOLLOWER: Duration = Duration::from_micros(400);
@@ -27,43 +25,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const LINGER: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The bytes of all segments, also of those that only a slow follower still holds.
-static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
-
-pub(super) struct Encoded {
-    before: Index,
-    pub last: Mark,
-    pub bytes: Vec<u8>,
-}
-
-impl Encoded {
-    pub fn new(name: &SegmentName, mut bytes: Vec<u8>) -> Arc<Encoded> {
-        bytes.shrink_to_fit();
-        LIVE_BYTES.fetch_add(bytes.len(), Ordering::Relaxed);
-        let last = Mark { id: name.last, hash: Some(name.hash) };
-        Arc::new(Encoded { before: name.before.index, last, bytes })
-    }
-
-    /// `None`: the log of this member does not go on from there.
-    pub fn cut(node: &NodeHandle, after: Mark, upto: Index) -> Option<Arc<Encoded>> {
-        let (name, bytes) = continuous::segment_after(node, after, upto, SEGMENT_BYTES)?;
-        Some(Encoded::new(&name, bytes))
-    }
-}
-
-impl Drop for Encoded {
-    fn drop(&mut self) {
-        LIVE_BYTES.fetch_sub(self.bytes.len(), Ordering::Relaxed);
-    }
-}
-
-fn kept_bytes_max() -> usize {
+pub(super) fn kept_bytes_max() -> usize {
     (budget::get().total_bytes / 32).min(32 << 20)
-}
-
-/// Whether the segments take less than `factor` times what is kept.
-pub(super) fn has_memory(factor: usize) -> bool {
-    LIVE_BYTES.load(Ordering::Relaxed) < factor * kept_bytes_max()
 }
 
 pub(super) enum Found {
@@ -125,12 +88,12 @@ impl Recent {
 
     pub fn push(&self, segment: Arc<Encoded>) {
         self.change(|state| {
-            (state.end, state.bytes) = (Some(segment.last), state.bytes + segment.bytes.len());
+            (state.end, state.bytes) = (Some(segment.last), state.bytes + segment.len);
             state.segments.push_back(segment);
             let (bytes_max, count_min) =
                 if state.is_wanted() { (kept_bytes_max(), 1) } else { (0, 0) };
             while state.bytes > bytes_max && state.segments.len() > count_min {
-                state.bytes -= state.segments.pop_front().map_or(0, |it| it.bytes.len());
+                state.bytes -= state.segments.pop_front().map_or(0, |it| it.len);
             }
         });
     }
@@ -187,7 +150,10 @@ impl Source {
                 Some(end) => {
                     self.cut_upto(node, end, upto);
                     let followers = u32::try_from(self.fleet.connected()).unwrap_or(u32::MAX);
-                    sleep(PAUSE_PER_FOLLOWER.saturating_mul(followers).clamp(PAUSE_MIN, PAUSE_MAX));
+                    let pause =
+                        PAUSE_PER_FOLLOWER.saturating_mul(followers).clamp(PAUSE_MIN, PAUSE_MAX);
+                    // Those that return get fewer and larger segments.
+                    sleep(if followers == 0 { POLL_INTERVAL } else { pause });
                 }
             }
         }
@@ -195,10 +161,6 @@ impl Source {
 
     fn cut_upto(&self, node: &NodeHandle, mut end: Mark, upto: Index) {
         while end.id.index < upto && !node.is_quarantined() {
-            // What is kept gives way to new segments, but not what slow followers hold.
-            if !has_memory(3) {
-                return self.recent.begin_at(Some(end));
-            }
             let Some(segment) = Encoded::cut(node, end, upto) else {
                 return self.recent.begin_at(None);
             };

@@ -1,5 +1,6 @@
 //! What a node offers to the edge replicas that follow it. Runs on HTTP workers.
 
+use super::contact::Contact;
 use super::fleet::Fleet;
 use super::recent::Recent;
 use crate::changes::Wake;
@@ -48,6 +49,7 @@ pub(crate) struct Source {
     cluster: Mutex<ClusterId>,
     /// An edge replica has no log but `recent`.
     pub(super) has_log: bool,
+    pub(super) contact: Arc<Contact>,
     pub(super) recent: Recent,
     pub(super) fleet: Fleet,
     /// Held for work that serves only one follower, so that all of them take one processor.
@@ -66,6 +68,7 @@ impl Source {
             node: OnceLock::new(),
             cluster: Mutex::default(),
             has_log,
+            contact: Contact::new(coordinator),
             recent: Recent::default(),
             fleet: Fleet::new(node_id),
             turn: Mutex::new(()),

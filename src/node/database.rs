@@ -15,12 +15,14 @@ pub struct Database {
     path: PathBuf,
     options: WriterOptions,
     disk: Disk,
+    /// It has acknowledged no write, so nothing is lost when it is replaced.
+    is_edge: bool,
 }
 
 impl Database {
     pub fn new(writer: Writer, options: WriterOptions) -> Self {
         let path = writer.path().to_owned();
-        Database { writer: Some(writer), path, options, disk: Disk::default() }
+        Database { writer: Some(writer), path, options, disk: Disk::default(), is_edge: false }
     }
 
     /// Unlike the writer's, it is known after a failed exchange too.
@@ -31,6 +33,10 @@ impl Database {
     /// What is set aside must leave this disk its free space.
     pub(super) fn on_disk(self, disk: Disk) -> Self {
         Database { disk, ..self }
+    }
+
+    pub(super) fn of_edge_replica(self) -> Self {
+        Database { is_edge: true, ..self }
     }
 
     /// See [`Writer::replace_with`]. A database that is in quarantine is set aside first.
@@ -47,7 +53,8 @@ impl Database {
         incoming: Incoming,
         damage: Option<String>,
     ) -> Result<(), Fatal> {
-        let mut repair = self.repair().or_else(|| Some(Repair::new(dir_of(&self.path), &damage?)));
+        let repair = self.repair().or_else(|| Some(Repair::new(dir_of(&self.path), &damage?)));
+        let mut repair = repair.filter(|_| !self.is_edge);
         let writer = self.writer.take().expect("an exchange that failed was the last");
         let keep = || repair.iter_mut().for_each(|repair| repair.keep(&self.disk));
         self.writer = Some(writer.replace_after(incoming, &self.options, keep)?);

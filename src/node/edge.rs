@@ -9,7 +9,6 @@ use super::database::Database;
 use super::handle::NodeHandle;
 use super::inbox::inbox;
 use super::open::{DATABASE_FILE, NodeOptions, open_readers, shared_state};
-use super::space::Disk;
 use super::spawn::{spawn_critical, stop_process};
 use super::verify::spawn_hash;
 use crate::command::{Action, Command, Decision, Extensions, Level};
@@ -70,6 +69,13 @@ pub(crate) fn place(incoming: Incoming, dir: &Path) -> io::Result<()> {
     swap::sync_dir(dir)
 }
 
+/// Takes the closed database out of service, and keeps its pages for the next snapshot.
+pub(crate) fn begin_snapshot_with_database(dir: &Path) -> Result<(), String> {
+    let path = dir.join(DATABASE_FILE);
+    std::fs::rename(&path, dir.join(INCOMING_FILE))
+        .map_err(|it| format!("{}: {it}", path.display()))
+}
+
 fn open_database(options: &NodeOptions) -> Result<Database, Fatal> {
     let path = options.data_dir.join(DATABASE_FILE);
     let snapshot = SnapshotReader::open(&path).map_err(|fatal| fatal.or_bad_header(&path))?;
@@ -77,8 +83,7 @@ fn open_database(options: &NodeOptions) -> Result<Database, Fatal> {
     let writer_options = WriterOptions { foreign_keys: options.foreign_keys, cluster };
     let mut writer = Writer::open(&path, &writer_options)?;
     writer.check_writable()?;
-    let disk = Disk::new(&options.data_dir, options.disk_free_min);
-    Ok(Database::new(writer, writer_options).on_disk(disk))
+    Ok(Database::new(writer, writer_options).of_edge_replica())
 }
 
 impl EdgeReplica {
@@ -91,8 +96,7 @@ impl EdgeReplica {
             Some(Ok(database)) => database,
             Some(Err(fatal)) if fatal.is_damage() => {
                 log::error!(target: "store", "{}: its sound pages begin a new snapshot", text(&fatal));
-                let renamed = std::fs::rename(&path, options.data_dir.join(INCOMING_FILE));
-                return renamed.map(|()| None).map_err(|error| text(&error));
+                return begin_snapshot_with_database(&options.data_dir).map(|()| None);
             }
             Some(Err(fatal)) => return Err(text(&fatal)),
         };

@@ -46,6 +46,11 @@ pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordin
         return check.fail("node is stopping".to_owned());
     }
     let (backend, timeout) = (check.call.api.backend.clone(), check.call.params.timeout);
+    if check.call.params.has(Flag::Sync) && coordinator.is_some_and(|it| it.is_stale_edge(timeout))
+    {
+        return check
+            .fail("sync this edge replica has not been up to date within the timeout".into());
+    }
     backend.leader_commit(timeout, Box::new(move |commit| check.leader_answered(commit)));
 }
 

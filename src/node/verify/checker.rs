@@ -155,7 +155,9 @@ impl Checker {
     /// What a leader has learned about digests holds only in its term.
     fn follow_term(&mut self, now: Instant) {
         let node = &self.cx.node;
-        let has_followers = node.is_leader() && node.shared().raft.members.lock().len() > 1;
+        let has_followers = node.is_leader()
+            && (node.shared().raft.members.lock().len() > 1
+                || node.shared().is_followed.load(Ordering::Relaxed));
         let term = has_followers.then(|| node.term());
         if term != self.leads.map(|(term, _)| term) {
             self.leads = term.map(|term| (term, now));

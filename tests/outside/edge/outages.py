@@ -61,6 +61,7 @@ def it_starts_and_serves_offline(world: World) -> None:
         stop()
         device.start()
         expect(device.content() == content, "it has other data after a start without its source")
+        expect(device.call("GET", "/readyz?sync")[0] == 503, "offline, it says that it is in sync")
         expect(device.is_stale("1ms") and not device.alarms(), f"offline, it is fresh or has an alarm: {device.alarms()}")
     source.start()
     world.all_equal(device)
@@ -205,6 +206,33 @@ def a_broken_transfer_of_differing_pages_goes_on(world: World) -> None:
 
 
 @long_story
+def an_entry_that_is_too_large_for_the_link_arrives_as_pages(world: World) -> None:
+    [source] = world.cluster()
+    link = Link(source.port)
+    device = world.device("van", link.url)
+    world.all_equal(device)
+    link.cut()
+    source.write(["INSERT INTO ballast(data) VALUES (unhex(?))", os.urandom(600_000).hex()])
+    for _ in range(12):
+        link.allow(400_000)
+        wait("the link has carried its share", lambda: link.is_held() or device.edge()["snapshots"] == 2)
+        link.cut()
+    expect(device.edge()["snapshots"] == 2, f"it still waits for the entry: {device.edge()}")
+    link.allow()
+    world.all_equal(device)
+
+
+@story
+def an_abandoned_transfer_is_deleted(world: World) -> None:
+    device, _, file = stopped_with_all_pages_in_the_file(world)
+    part = file.with_name("db.sqlite.incoming")
+    part.write_bytes(file.read_bytes())
+    device.start()
+    wait("the part is gone", lambda: not part.exists())
+    world.all_equal(device)
+
+
+@long_story
 def a_link_that_falls_silent_is_replaced(world: World) -> None:
     [source] = world.cluster()
     link = Link(source.port)
@@ -214,8 +242,8 @@ def a_link_that_falls_silent_is_replaced(world: World) -> None:
     world.all_equal(*devices, limit_s=300)
 
 
-def stopped_with_all_pages_in_the_file(world: World) -> tuple[Device, Link, Path]:
-    [source] = world.cluster(ballast_kb=4000)
+def stopped_with_all_pages_in_the_file(world: World, *flags: str) -> tuple[Device, Link, Path]:
+    [source] = world.cluster(1, *flags, ballast_kb=4000)
     link = Link(source.port)
     device = world.device("van", link.url)
     world.all_equal(device)
@@ -230,6 +258,7 @@ def is_repaired(world: World, device: Device, link: Link) -> None:
     expect(link.received < device.size() / 4, f"the repair has taken {link.received} bytes")
     world.all_equal(device)
     wait("the alarm `damaged` has ended", lambda: "damaged" not in device.alarms())
+    expect(not list(Path(device.data).glob("diverged-*")), "the device keeps a copy of what it has replaced")
 
 
 @story
@@ -253,13 +282,37 @@ def a_destroyed_database_is_fetched_again(world: World) -> None:
     world.all_equal(device)
 
 
-def changed_behind_its_back(world: World, sql: str) -> tuple[Device, Link]:
+@story
+def a_database_that_has_lost_commits_is_not_served(world: World) -> None:
     device, link, file = stopped_with_all_pages_in_the_file(world)
+    older = file.read_bytes()
+    device.start()
+    world.all_equal(device)
+    device.terminate()
+    file.write_bytes(older)
+    link.cut()
+    link.received = 0
+    device.launch()
+    wait("it tells why it has no data", lambda: device.edge()["error"])
+    expect(device.call("GET", "/readyz")[0] == 503, "it is ready with an older state than it has shown")
+    link.allow()
+    is_repaired(world, device, link)
+
+
+def changed_behind_its_back(world: World, sql: str, *flags: str) -> tuple[Device, Link]:
+    device, link, file = stopped_with_all_pages_in_the_file(world, *flags)
     with contextlib.closing(sqlite3.connect(file, isolation_level=None)) as database:
         database.execute(sql)
     device.launch()
     wait("the device follows", lambda: device.edge()["state"] == "following")
     return device, link
+
+
+@story
+def a_lone_member_checks_its_devices_by_itself(world: World) -> None:
+    device, link = changed_behind_its_back(world, "UPDATE ballast SET data = zeroblob(1000) WHERE id = 7", "-verify-int=2s")
+    wait("a check has found the change", lambda: world.write(*TRANSFER) and device.edge()["snapshots"])
+    is_repaired(world, device, link)
 
 
 @story

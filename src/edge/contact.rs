@@ -1,0 +1,63 @@
+//! What a source knows of the leader, for its heartbeats. Any thread.
+//!
+//! That a member hears the leader does not say how much it lacks, so it asks the leader for its
+//! index. One answer serves all followers.
+
+use crate::coordinator::{Coordinator, ReportNodes};
+use crate::node::NodeHandle;
+use parking_lot::Mutex;
+use raft::Index;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+/// An older answer is renewed.
+const RENEWED_AFTER: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Contact {
+    coordinator: Weak<Coordinator>,
+    /// The last answer with the time of its question, and whether another is under way.
+    state: Mutex<(Option<(Index, Instant)>, bool)>,
+}
+
+impl Contact {
+    pub fn new(coordinator: &Coordinator) -> Arc<Contact> {
+        let coordinator = Arc::downgrade(&coordinator.shared_self());
+        Arc::new(Contact { coordinator, state: Mutex::default() })
+    }
+
+    /// An index, and how long ago the leader had acknowledged nothing behind it. It never waits.
+    pub fn newest(
+        self: &Arc<Self>,
+        node: &NodeHandle,
+        is_member: bool,
+    ) -> (Index, Option<Duration>) {
+        if !is_member {
+            // In this order, the index is at least as new as the age says.
+            let age = node.shared().leader_heard().map(Duration::from_millis);
+            return (node.applied(), age);
+        }
+        if node.is_leader() {
+            let commit = Index(node.shared().raft_status().commit_index);
+            return (commit.max(node.leads_from()), Some(Duration::ZERO));
+        }
+        let mut state = self.state.lock();
+        let known = state.0.map(|(index, asked)| (index, asked.elapsed()));
+        if known.is_none_or(|(_, age)| age >= RENEWED_AFTER) && !state.1 {
+            state.1 = true;
+            drop(state);
+            self.ask();
+        }
+        known.map_or((node.applied(), None), |(index, age)| (index, Some(age)))
+    }
+
+    fn ask(self: &Arc<Self>) {
+        let Some(coordinator) = self.coordinator.upgrade() else { return };
+        let (contact, asked) = (Arc::clone(self), Instant::now());
+        let answered = move |index: Result<Index, _>| {
+            let mut state = contact.state.lock();
+            *state = (index.ok().map(|index| (index, asked)).or(state.0), false);
+        };
+        coordinator.leader_commit(TIMEOUT, Box::new(answered));
+    }
+}

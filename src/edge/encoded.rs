@@ -1,0 +1,71 @@
+//! A log segment on its way to followers. Any thread.
+//!
+//! A slow follower holds its segment for long. Beyond a limit, segments therefore wait in files, so
+//! that it neither takes memory nor holds up the others.
+
+use super::recent::kept_bytes_max;
+use crate::backup::continuous::{self, SegmentName};
+use crate::db::transfer::swap::dir_of;
+use crate::node::NodeHandle;
+use crate::node::epoch::Mark;
+use crate::sys::machine::disk;
+use raft::Index;
+use std::fs::File;
+use std::io::{self, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Of the entries of a segment, before they are compressed. One entry may be larger.
+const SEGMENT_BYTES: usize = 256 * 1024;
+/// A smaller segment is not worth a file descriptor.
+const SPILLED_BYTES_MIN: usize = 16 * 1024;
+
+static BYTES_IN_MEMORY: AtomicUsize = AtomicUsize::new(0);
+
+pub(super) struct Encoded {
+    pub before: Index,
+    pub last: Mark,
+    pub len: usize,
+    /// Empty if there is a file.
+    bytes: Box<[u8]>,
+    file: Option<File>,
+}
+
+fn spill(node: &NodeHandle, bytes: &[u8]) -> Option<File> {
+    let space = node.shared().space.disk();
+    space.free_bytes().filter(|free| *free > space.min_bytes() + bytes.len() as u64)?;
+    let mut file = disk::unnamed_file(dir_of(node.readers().path())).ok()?;
+    file.write_all(bytes).ok().map(|()| file)
+}
+
+impl Encoded {
+    pub fn new(node: &NodeHandle, name: &SegmentName, bytes: Vec<u8>) -> Arc<Encoded> {
+        let (len, last) = (bytes.len(), Mark { id: name.last, hash: Some(name.hash) });
+        let is_full = BYTES_IN_MEMORY.load(Ordering::Relaxed) + len > 2 * kept_bytes_max();
+        let file = (is_full && len >= SPILLED_BYTES_MIN).then(|| spill(node, &bytes)).flatten();
+        let bytes: Box<[u8]> = if file.is_some() { Box::default() } else { bytes.into() };
+        BYTES_IN_MEMORY.fetch_add(bytes.len(), Ordering::Relaxed);
+        Arc::new(Encoded { before: name.before.index, last, len, bytes, file })
+    }
+
+    /// `None`: the log of this member does not go on from there.
+    pub fn cut(node: &NodeHandle, after: Mark, upto: Index) -> Option<Arc<Encoded>> {
+        let (name, bytes) = continuous::segment_after(node, after, upto, SEGMENT_BYTES)?;
+        Some(Encoded::new(node, &name, bytes))
+    }
+
+    pub fn append_to(&self, out: &mut Vec<u8>, range: Range<usize>) -> io::Result<()> {
+        let Some(file) = &self.file else { return out.write_all(&self.bytes[range]) };
+        let mut piece = vec![0; range.len()];
+        file.read_exact_at(&mut piece, range.start as u64)?;
+        out.write_all(&piece)
+    }
+}
+
+impl Drop for Encoded {
+    fn drop(&mut self) {
+        BYTES_IN_MEMORY.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+    }
+}
