@@ -40,9 +40,10 @@ ferrolite() {
     if [ "$1" != serve ]; then "$SERVER" "$@"; return; fi
     shift
     local address=$HTTP flag last=
+    local member="-raft-addr $RAFT -join-interval 100ms -join-attempts 100"
+    case " $* " in *" -follow "*) member= ;; esac
     for flag; do [ "$last" = -http-addr ] && address=$flag; last=$flag; done
-    "$SERVER" serve -http-addr "$HTTP" -raft-addr "$RAFT" -join-interval 100ms -join-attempts 100 \
-        "$@" >"node-$address.log" 2>&1 &
+    "$SERVER" serve -http-addr "$HTTP" $member "$@" >"node-$address.log" 2>&1 &
     echo $! >>pids
     waiting="$waiting $address"
 }
