@@ -56,6 +56,7 @@ pub(crate) mod root {
 
 pub(crate) mod continuous {
     use crate::backup::continuous::destination::{Destination, RestoreError};
+    use crate::backup::error::BackupError;
     use crate::backup::storage::Storage;
     use crate::sys::cancel::Cancel;
     use std::sync::Arc;
@@ -85,6 +86,12 @@ pub(crate) mod continuous {
         pub(super) fn destination(&self) -> Destination {
             let Place { storage, cancel } = self.clone();
             Destination { storage, cancel, keys: Default::default() }
+        }
+    }
+
+    impl From<Trouble> for BackupError {
+        fn from(trouble: Trouble) -> BackupError {
+            BackupError::other(trouble)
         }
     }
 
@@ -196,3 +203,7 @@ pub(crate) mod periodic_objects {
         delete_expired(&Survey::take(storage, name)?, storage, made, cluster, keep, now)
     }
 }
+
+// Releases promised these. The keys inside are never changed, so a panic leaves them whole.
+impl std::panic::UnwindSafe for crate::backup::periodic::Restore {}
+impl std::panic::RefUnwindSafe for crate::backup::periodic::Restore {}

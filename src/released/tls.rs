@@ -1,6 +1,9 @@
 //! Old names in `tls`, and functions whose errors are texts.
 
-use crate::tls::{Certificate, CertificateFiles, ClusterKeys, Reminder};
+use crate::tls::{
+    Certificate, CertificateFiles, ClusterKeys, HttpsServer, NodeTls, Reminder, Session,
+};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 
 pub(crate) mod digest {
@@ -29,3 +32,9 @@ impl ClusterKeys {
         Ok(ClusterKeys::load(path)?)
     }
 }
+
+// Releases promised these, which the callbacks for revocation would take away.
+impl UnwindSafe for HttpsServer {}
+impl UnwindSafe for NodeTls {}
+impl UnwindSafe for Session {}
+impl RefUnwindSafe for Session {}
