@@ -5,7 +5,7 @@
 
 One node is the source, with TLS unless --plain is given. All share this machine, so the real nodes, which apply every write, take processor
 time from the source. Meanwhile an idle replica with -metered-link runs in two network namespaces, which needs root and `ip`. It asks anew every
-ten minutes, so only `--idle-only --idle-seconds 1800` counts everything. A run takes under three minutes.
+ten minutes, so only `--idle-only --idle-seconds 1800` counts everything. A run takes about five minutes.
 """
 import argparse
 import base64
@@ -185,7 +185,7 @@ class Lab:
 
     def catch_up(self) -> None:
         index = self.write(WRITE.format(n=1))
-        rig.wait_until(lambda: not self.crowd("behind", index), "light clients are still behind", 120)
+        rig.wait_until(lambda: not self.crowd("behind", index), "light clients are still behind", 600)
         for node in (node for node in self.real if node.proc and node.proc.poll() is None):
             node.wait_until_ready()
             rig.wait_until(lambda it=node: ask(it, "/status?key=edge.applied_index") >= index, "a real node is still behind", 120)
