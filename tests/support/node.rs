@@ -76,6 +76,11 @@ impl Launch {
         self
     }
 
+    pub fn flag(mut self, flag: &str) -> Launch {
+        self.flags.push(flag.to_owned());
+        self
+    }
+
     pub fn env(mut self, name: &str, value: impl Into<OsString>) -> Launch {
         self.env.push((name.to_owned(), value.into()));
         self

@@ -18,7 +18,8 @@ pub fn now() -> String {
 #[test]
 fn an_overdue_backup_is_made_at_the_start_and_is_the_newest() {
     let site = Site::new(&json!({"interval": "24h", "timestamp": true, "keep": 2}));
-    let launch = site.launch("node");
+    // That is overdue too, and a change of the database. It may come after the backup.
+    let launch = site.launch("node").flag("-auto-optimize-int=0s");
     write(&launch.start(), 1);
     let to_1970_s = 60 - now_us() / 1_000_000;
     for (rows, shift_s) in (1..).zip([0, 2 * DAY_S, 3650 * DAY_S, to_1970_s, 0]) {
