@@ -98,8 +98,8 @@ impl Replay {
             Ok(())
         })?;
         let incoming = target
-            .finish(description.checksum)
-            .map_err(|error| RestoreError::bad(&name.text(), error))?;
+            .finish_with_cause(description.checksum)
+            .map_err(|error| RestoreError::of_file(&name.text(), error))?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;
         crate::db::checksums::follow_rename(&incoming.path, &path);

@@ -50,8 +50,8 @@ pub fn run(
     base::read_pages(destination, name, &description, |pages| {
         target.write(pages).map_err(on_disk)
     })?;
-    let restored = target.finish(description.checksum).map_err(bad)?;
-    let unsound = |fatal: Fatal| bad(fatal.to_string());
+    let unsound = |fatal: Fatal| RestoreError::of_file(&name.text(), fatal);
+    let restored = target.finish_with_cause(description.checksum).map_err(unsound)?;
     check_integrity(&restored.path).map_err(unsound)?;
     let mut source = HashSource::pin(&restored.path).map_err(unsound)?;
     if user == User::Command {

@@ -552,6 +552,29 @@ fn only_a_whole_base_passes_its_restore_test() {
     assert_eq!((test(), left), (Ok(()), 0), "nothing is left behind");
 }
 
+#[test]
+fn a_failure_of_the_local_disk_is_no_verdict_on_a_base() {
+    let mut replica = Replica::new();
+    replica.apply(command(1, 1, START_US, "CREATE TABLE t(x)"));
+    let (scratch, dir) = (Scratch::new(), Scratch::new());
+    let destination = destination(scratch.dir());
+    let base = send_base(&destination, &replica);
+    let test = || restore_test::run(&destination, &base, dir.dir(), User::Node).map(drop);
+    let steps = crate::db::transfer::tests::left_at_steps(|| assert_eq!(test(), Ok(()))).len();
+    assert!(steps >= 3, "{steps}");
+    for failing in 0..steps {
+        let mut step = 0;
+        let lose_the_disk = move |dir: &Path| {
+            if step == failing {
+                std::fs::remove_dir_all(dir).expect("it is there");
+            }
+            step += 1;
+        };
+        let tested = crate::db::transfer::tests::with_steps(lose_the_disk, test);
+        assert!(matches!(tested, Err(RestoreError::Failed(_))), "step {failing}: {tested:?}");
+    }
+}
+
 /// Every checksum fits, because the database was changed before they were computed.
 #[test]
 fn a_base_that_was_changed_before_it_was_sent_is_found() {

@@ -29,17 +29,24 @@ pub fn crash_here(dir: &Path) {
     }
 }
 
+/// Runs `f`, and calls `at_step` with the directory at each of its steps.
+pub fn with_steps<T>(at_step: impl FnMut(&Path) + 'static, f: impl FnOnce() -> T) -> T {
+    AT_STEP.set(Some(Box::new(at_step)));
+    let result = f();
+    AT_STEP.set(None);
+    result
+}
+
 /// The files that a crash at each step of `f` would leave.
 pub fn left_at_steps(f: impl FnOnce()) -> Vec<Scratch> {
     let left = std::rc::Rc::new(RefCell::new(Vec::new()));
     let leaves = std::rc::Rc::clone(&left);
-    AT_STEP.set(Some(Box::new(move |dir| {
+    let copy = move |dir: &Path| {
         let scratch = Scratch::new();
         copy_dir(dir, scratch.dir());
         leaves.borrow_mut().push(scratch);
-    })));
-    f();
-    AT_STEP.set(None);
+    };
+    with_steps(copy, f);
     left.take()
 }
 

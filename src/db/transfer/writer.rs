@@ -203,18 +203,24 @@ impl SnapshotWriter {
     /// What is wrong with the snapshot. It is then useless and is removed, unless only the disk has
     /// failed.
     pub fn finish(self, checksum: [u8; 32]) -> Result<Incoming, String> {
+        self.finish_with_cause(checksum).map_err(|fatal| fatal.text)
+    }
+
+    /// The same. [`Fatal::is_damage`] tells a bad snapshot from a failure of this machine.
+    pub(crate) fn finish_with_cause(self, checksum: [u8; 32]) -> Result<Incoming, Fatal> {
         let SnapshotWriter { dir, meta, file, hash, received, .. } = self;
         let path = dir.join(INCOMING_FILE);
         if received != meta.bytes() {
-            return Err(format!("the snapshot is not whole: {received} of {} bytes", meta.bytes()));
+            let text = format!("the snapshot is not whole: {received} of {} bytes", meta.bytes());
+            return Err(Fatal::damaged(&text));
         }
         if hash.checksum() != checksum {
             // Some of it was damaged on the way or on the disk, so no part of it can be trusted.
             drop(file);
             let _ = discard(&dir);
-            return Err("the checksum of the snapshot does not match".to_owned());
+            return Err(Fatal::damaged("the checksum of the snapshot does not match"));
         }
-        let on_disk = |error: io::Error| format!("{}: {error}", path.display());
+        let on_disk = |error: io::Error| Fatal::new(error.to_string()).within(&path);
         file.sync_all().map_err(on_disk)?;
         // If this file were closed later, SQLite's locks would be dropped.
         drop(file);
@@ -224,7 +230,7 @@ impl SnapshotWriter {
         step(&dir);
         if let Err(fatal) = mark(&path, &meta) {
             let _ = discard(&dir);
-            return Err(format!("{}: {fatal}", path.display()));
+            return Err(fatal.within(&path));
         }
         step(&dir);
         settle(&path).map_err(on_disk)?;
@@ -251,19 +257,19 @@ fn mark(path: &Path, meta: &SnapshotHeader) -> Result<(), Fatal> {
                     PRAGMA cell_size_check = ON";
     connection.execute(settings).map_err(failed)?;
     let record = record::read(&connection)?
-        .ok_or_else(|| Fatal::new("the snapshot holds no applied row"))?;
+        .ok_or_else(|| Fatal::damaged("the snapshot holds no applied row"))?;
     if (record.cluster, record.applied) != (meta.cluster, meta.applied) {
-        return Err(Fatal::new(format!(
+        return Err(Fatal::damaged(&format!(
             "the snapshot holds entry {} and not {}",
             record.applied, meta.applied
         )));
     }
     if record::read_membership(&connection)? != meta.membership {
-        return Err(Fatal::new("the snapshot holds another membership"));
+        return Err(Fatal::damaged("the snapshot holds another membership"));
     }
     let pages = connection.query_integer("PRAGMA page_count").map_err(failed)?;
     if pages.and_then(|pages| u64::try_from(pages).ok()) != Some(meta.pages) {
-        return Err(Fatal::new("the snapshot holds another number of pages"));
+        return Err(Fatal::damaged("the snapshot holds another number of pages"));
     }
     if connection.query_texts("PRAGMA journal_mode = WAL").map_err(failed)? != ["wal"] {
         return Err(Fatal::new("the snapshot cannot be put into WAL mode"));
