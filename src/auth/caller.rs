@@ -1,6 +1,7 @@
 //! The name and the password that a client sent. They are not checked yet.
 
 use std::fmt;
+use std::sync::Arc;
 
 /// Most bytes of a name, and of a password. They are sent between nodes and wait in the queue of
 /// writes, so that their length needs a limit.
@@ -9,15 +10,25 @@ pub const CREDENTIAL_BYTES_MAX: usize = 4096;
 /// A user's name and password. A caller without credentials is anonymous and has an empty name.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
-    username: String,
-    password: String,
+    /// The name, a colon and the password. A request needs several copies. `None` if both are empty.
+    text: Option<Arc<str>>,
+    name_bytes: usize,
 }
 
 impl Credentials {
     /// `None` if one of them is longer than [`CREDENTIAL_BYTES_MAX`]: no user has such credentials.
     pub fn new(username: String, password: String) -> Option<Credentials> {
-        let fits = |text: &str| text.len() <= CREDENTIAL_BYTES_MAX;
-        (fits(&username) && fits(&password)).then_some(Credentials { username, password })
+        Credentials::split(&format!("{username}:{password}"), username.len())
+    }
+
+    /// The same for `name:password`.
+    pub(crate) fn of_pair(text: &str) -> Option<Credentials> {
+        Credentials::split(text, text.find(':')?)
+    }
+
+    fn split(text: &str, name_bytes: usize) -> Option<Credentials> {
+        let fits = name_bytes.max(text.len() - name_bytes - 1) <= CREDENTIAL_BYTES_MAX;
+        fits.then(|| Credentials { text: (text != ":").then(|| text.into()), name_bytes })
     }
 
     pub fn anonymous() -> Credentials {
@@ -25,25 +36,25 @@ impl Credentials {
     }
 
     pub fn is_anonymous(&self) -> bool {
-        self.username.is_empty()
+        self.name_bytes == 0
     }
 
     pub fn username(&self) -> &str {
-        &self.username
+        self.text.as_ref().map_or("", |text| &text[..self.name_bytes])
     }
 
     /// Must never be shown or logged.
     pub fn password(&self) -> &str {
-        &self.password
+        self.text.as_ref().map_or("", |text| &text[self.name_bytes + 1..])
     }
 
     pub(crate) fn without_password(&self) -> Credentials {
-        Credentials { username: self.username.clone(), password: String::new() }
+        Credentials::new(self.username().to_owned(), String::new()).expect("it is no longer")
     }
 
     /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
-        self.username.len() + self.password.len()
+        self.username().len() + self.password().len()
     }
 }
 
@@ -102,6 +113,16 @@ mod tests {
         assert!(Credentials::new(long.clone(), long.clone()).is_some());
         assert!(Credentials::new(long.clone() + "x", String::new()).is_none());
         assert!(Credentials::new("u".to_owned(), long + "x").is_none());
+    }
+
+    #[test]
+    fn a_name_and_a_password_may_be_empty_or_have_colons() {
+        for (name, password) in [("", ""), ("", "p"), ("a", ""), ("a:b", ":c"), (":", "")] {
+            let caller = Credentials::new(name.to_owned(), password.to_owned()).unwrap();
+            assert_eq!((caller.username(), caller.password()), (name, password));
+            assert_eq!(caller.is_anonymous(), name.is_empty());
+            assert_eq!(caller == Credentials::anonymous(), (name, password) == ("", ""));
+        }
     }
 
     #[test]

@@ -18,17 +18,18 @@ pub(super) fn event(route: &Route, method: &str) -> Option<&'static str> {
     }
 }
 
-/// The line of a request that has no answer yet, if it is audited.
+/// The line of a request that has no answer yet, if it is audited. Few are, and a reply is moved
+/// often, so the line is boxed.
 #[derive(Default)]
-pub(super) struct Pending(Option<Line>);
+pub(super) struct Pending(Option<Box<Line>>);
 
 impl Pending {
     pub fn of(line: Line) -> Pending {
-        Pending(Some(line))
+        Pending(Some(Box::new(line)))
     }
 
     pub fn add(&mut self, key: &'static str, text: &str) {
-        self.0 = self.0.take().map(|line| line.text(key, text));
+        self.0 = self.0.take().map(|line| Box::new(line.text(key, text)));
     }
 
     pub fn answered(mut self, status: u16) {

@@ -24,9 +24,7 @@ fn decode(value: &str) -> Option<Credentials> {
 
 /// The name and password in a token: base64 of `name:password`.
 pub fn of_token(encoded: &str) -> Option<Credentials> {
-    let text = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
-    let (username, password) = text.split_once(':')?;
-    Credentials::new(username.to_owned(), password.to_owned())
+    Credentials::of_pair(str::from_utf8(&STANDARD.decode(encoded).ok()?).ok()?)
 }
 
 #[cfg(test)]

@@ -112,12 +112,14 @@ pub(super) fn find_for(head: &HeadView<'_>, path: &str) -> Option<&'static Route
 
 /// Whether the body of a request to this path may be a whole database.
 pub fn takes_database(path: &str) -> bool {
-    find(path).is_some_and(|route| route.permissions.contains(&Permission::Load))
+    // Each request asks, so the table is not searched.
+    path == BOOT_PATH || path.starts_with(LOAD_PATH)
 }
 
 /// Its body is a file that is never in memory as a whole, like a database.
 pub(super) const IMPORT: &str = "/db/import";
 pub(super) const LOAD_PATH: &str = "/db/load";
+const BOOT_PATH: &str = "/boot";
 pub(super) const READYZ: &str = "/readyz";
 pub(super) const EDGES: &str = "/edges";
 pub(super) const METRICS: &str = "/metrics";
@@ -208,7 +210,7 @@ static ROUTES: &[Route] = &[
     route("/info", Exact, GET, &[], streams::replica_info),
     route("/export/", Prefix, GET, &[], streams::refuse_replica),
     route("/sync/", Prefix, GET_POST, &[], streams::refuse_replica),
-    route("/boot", Exact, POST, &[Load], boot::handle).counted(&vars::http::BOOT),
+    route(BOOT_PATH, Exact, POST, &[Load], boot::handle).counted(&vars::http::BOOT),
     route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot).counted(&vars::http::USER_SNAPSHOTS),
     route("/reap", Exact, POST, &[Snapshot], admin::reap).counted(&vars::http::USER_REAPS),
     route("/verify", Exact, POST, &[Snapshot], verify::handle).typed(JSON),
@@ -230,6 +232,14 @@ mod tests {
     use super::*;
     use crate::auth::Operation;
     use serde_json::Value;
+
+    #[test]
+    fn the_routes_that_load_take_a_database() {
+        for path in ROUTES.iter().flat_map(|it| [it.path.to_owned(), format!("{}x", it.path)]) {
+            let loads = find(&path).is_some_and(|it| it.permissions.contains(&Permission::Load));
+            assert_eq!(takes_database(&path), loads, "{path}");
+        }
+    }
 
     #[test]
     fn the_openapi_file_has_exactly_the_routes_with_their_methods_and_permissions() {

@@ -1,15 +1,17 @@
 #!/usr/bin/env python3
 """The instructions that a release build runs for one write, one read and one transaction, compared with those in instructions.json.
 
-    instructions.py --server target/release/ferrolite [--record] [--profiles DIR]
+    instructions.py --server target/release/ferrolite [--record] [--profiles DIR] [--auth]
 
 Needs valgrind. Unlike a time, the count does not depend on what else the machine does. It covers all threads, but not the kernel. One node
 runs under callgrind, with one client and without polling. After a warm-up, the counters are zeroed before a series of requests and dumped after it. The
 mean counts, so work that is done once in many requests is included.
 
 The exit status is 1 if a count is more than 5 % above the recorded one. If that is intended, or comes from another compiler or C library,
---record rewrites the counts of this architecture. --profiles keeps the dumps, for callgrind_annotate.
+--record rewrites the counts of this architecture. --profiles keeps the dumps, for callgrind_annotate. With --auth the client logs in as a user
+without roles; those counts are recorded separately.
 """
+import base64
 import contextlib
 import json
 import os
@@ -24,11 +26,16 @@ from rig import Failed, Node
 RECORDED = os.path.join(os.path.dirname(os.path.abspath(__file__)), "instructions.json")
 TOLERANCE = 0.05
 WARM_UP, REQUESTS = 200, 3000
+USERS = [{"username": "app", "password": "secret", "perms": ["all"]}, {"username": "*", "perms": ["ready", "status"]}]
+LOGIN = {"Authorization": "Basic " + base64.b64encode(b"app:secret").decode()}
 
 
-def measure(server: str, folder: str, profiles: str | None) -> dict[str, int]:
+def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> dict[str, int]:
     """Returns the instructions for one request of each kind."""
-    node, pipes, dumps = Node(server, "serve", os.path.join(folder, "data"), ["-busy-poll=0"]), f"--vgdb-prefix={folder}/vgdb", 0
+    with open(os.open(users := os.path.join(folder, "users.json"), os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
+        json.dump(USERS, file)
+    flags = ["-busy-poll=0", *(["-auth", users] if has_auth else [])]
+    node, pipes, dumps = Node(server, "serve", os.path.join(folder, "data"), flags), f"--vgdb-prefix={folder}/vgdb", 0
     node.command[:0] = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={folder}/dump", pipes]
 
     def series(name: str, request: Callable[[int], None]) -> int:
@@ -48,7 +55,7 @@ def measure(server: str, folder: str, profiles: str | None) -> dict[str, int]:
             raise Failed(f"callgrind counted nothing\n{node.tail()}")
         return int(total[1]) // REQUESTS
 
-    with rig.running(node), contextlib.closing(node.client()) as client:
+    with rig.running(node), contextlib.closing(node.client(headers=LOGIN if has_auth else None)) as client:
         def write(_: int) -> None:
             client.execute([rig.INSERT])
 
@@ -71,7 +78,8 @@ def measure(server: str, folder: str, profiles: str | None) -> dict[str, int]:
             for number in range(WARM_UP):
                 request(number)
             counts[name] = series(name, request)
-        rig.check_rows(node, WARM_UP + REQUESTS)
+        if (rows := client.query("SELECT count(*) FROM t")) != [[WARM_UP + REQUESTS]]:
+            raise Failed(f"{WARM_UP + REQUESTS} rows were acknowledged, and the table has {rows}")
     return counts
 
 
@@ -79,17 +87,18 @@ def main() -> None:
     parser = rig.arguments(__doc__)
     parser.add_argument("--record", action="store_true")
     parser.add_argument("--profiles", metavar="DIR")
+    parser.add_argument("--auth", action="store_true")
     options = parser.parse_args()
     for name in ("valgrind", "vgdb"):
         rig.need(name, "valgrind")
     with open(RECORDED) as file:
-        recorded, machine = json.load(file), platform.machine()
+        recorded, machine = json.load(file), platform.machine() + (" with -auth" if options.auth else "")
     if machine not in recorded and not options.record:
         raise Failed(f"{RECORDED} has no counts for {machine}: run with --record")
     if options.profiles:
         os.makedirs(options.profiles, exist_ok=True)
     with tempfile.TemporaryDirectory() as folder:
-        counts = measure(options.server, folder, options.profiles)
+        counts = measure(options.server, folder, options.profiles, options.auth)
     before = recorded.get(machine, counts)
     rig.table([f"instructions, {machine}", "now", "recorded", "change"], [
         [f"one {name}", f"{count:,}", f"{before[name]:,}", f"{count / before[name] - 1:+.1%}"]
