@@ -96,6 +96,23 @@ fn the_hash_in_the_file_lets_the_password_in_and_nothing_else() {
 }
 
 #[test]
+fn guesses_count_where_only_the_owner_of_an_idempotency_key_would_show_them() {
+    let dir = TempDir::new("users-keys");
+    let file = dir.path().join("users.json");
+    let users = json!([{"username": "*", "perms": ["all"]}, {"username": "ann", "password": "p"}]);
+    std::fs::write(&file, users.to_string()).expect("writable");
+    let node = Node::start(&dir.path().join("n1"), &[&format!("-auth={}", file.display())]);
+    let guess = |n: i32, more: &str| {
+        let login = STANDARD.encode(format!("ann:guess {n}"));
+        let headers = [("Authorization", &*format!("Basic {login}")), (more, "k")];
+        let sent = node.client().call("POST", "/db/execute", &headers, br#"["SELECT 1"]"#);
+        sent.expect("an answer").status
+    };
+    assert!((0..100).all(|n| guess(n, "X-Other") == 200));
+    assert!((0..100).any(|n| guess(n, "Idempotency-Key") == 429));
+}
+
+#[test]
 fn a_removed_user_gets_no_more_changes() {
     let dir = TempDir::new("users-feeds");
     let file = dir.path().join("users.json");

@@ -110,6 +110,7 @@ fn no_mistake_in_the_settings_gives_plain_backups_or_shows_a_key() {
         (json!({"recipients": public}), "a list of texts"),
         (json!({"recipients": [public, ""]}), "recipient 2 is empty"),
         (json!({"recipients": ["age1abc"]}), "recipient 1 is not a public key"),
+        (json!({"recipients": [format!("age1{}5cu47z", "q".repeat(52))]}), "consists of zeros"),
         (json!({"recipients": vec![&public; 21]}), "at most 20"),
         (json!({"recipients": [secret]}), "is a private key"),
         (json!({"recipients": [public], "identity_file": secret}), "must name a file"),
