@@ -1,9 +1,10 @@
 //! Edge replicas: nodes outside of Raft, which follow a cluster as clients of its HTTP API.
 //!
 //! Every member and every edge replica is a [`Source`]. It serves the applied log (`log_stream`,
-//! from the segments in `recent`) and the pages of its database (`pages`), and knows who follows it
-//! (`fleet`). On the device, the thread of `follower` asks for both (`upstream`), puts snapshots
-//! together (`download`), and hands the results to `node::edge`. `frame` has the bytes on the wire.
+//! from the segments in `recent`) and the pages of its database (`pages`, in the order of
+//! `scans`), and knows who follows it (`fleet`). On the device, the thread of `follower` asks for
+//! both (`upstream`), puts snapshots together (`download`), and hands the results to `node::edge`.
+//! `frame` has the bytes on the wire.
 //!
 //! A source trusts its followers with nothing. It gives none a thread, keeps no log for them, and
 //! holds a read transaction only while it computes, never while it waits.
@@ -19,12 +20,14 @@ mod marker;
 mod pages;
 mod progress;
 mod recent;
+mod scans;
 mod source;
 mod upstream;
 
 pub(crate) use fleet::Report;
 pub(crate) use follower::Follower;
 pub(crate) use marker::{is_directory, refusal};
+pub(crate) use scans::ScanPermit;
 pub(crate) use source::{Frames, Source, Step, Unavailable};
 pub(crate) use upstream::Upstream;
 

@@ -6,6 +6,7 @@
 
 use super::frame::{self, Description};
 use super::recent;
+use super::scans::ScanPermit;
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
 use crate::changes::Wake;
 use crate::db::SnapshotHeader;
@@ -98,10 +99,11 @@ impl Source {
     /// Sends what differs from pages with these hashes. `key` is that of the hashes.
     pub fn differences(
         self: &Arc<Self>,
+        permit: Option<ScanPermit>,
         key: u128,
         hashes: &mut dyn Read,
     ) -> Result<Box<dyn Frames>, Unavailable> {
-        let (node, _scan) = (self.node()?, self.scan.try_lock().ok_or_else(busy)?);
+        let (node, _permit) = (self.node()?, permit.ok_or_else(busy)?);
         let mut snapshot = self.snapshot()?;
         if snapshot.source.is_half_applied() {
             return Err(unavailable("a request is half applied"));

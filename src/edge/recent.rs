@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 /// The pause between two segments grows with the followers, because each costs a write to a socket.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_PER_FOLLOWER: Duration = Duration::from_micros(400);
+const PAUSE_PER_FOLLOWER: Duration = Duration::from_micros(600);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Segments are kept for so long after the last follower has gone.
 const LINGER: Duration = Duration::from_secs(600);

@@ -3,6 +3,7 @@
 use super::contact::Contact;
 use super::fleet::Fleet;
 use super::recent::Recent;
+use super::scans::Scans;
 use crate::changes::Wake;
 use crate::coordinator::{Coordinator, Service};
 use crate::node::NodeHandle;
@@ -54,8 +55,7 @@ pub(crate) struct Source {
     pub(super) fleet: Fleet,
     /// Held for work that serves only one follower, so that all of them take one processor.
     pub(super) turn: Mutex<()>,
-    /// The same for a pass over the whole database.
-    pub(super) scan: Mutex<()>,
+    pub scans: Arc<Scans>,
     /// Of the pages that wait on disk for their followers.
     pub(super) staged_bytes: AtomicU64,
 }
@@ -72,7 +72,7 @@ impl Source {
             recent: Recent::default(),
             fleet: Fleet::new(node_id),
             turn: Mutex::new(()),
-            scan: Mutex::new(()),
+            scans: Scans::new(),
             staged_bytes: AtomicU64::new(0),
         });
         let listed = Arc::clone(&source);

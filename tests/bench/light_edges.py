@@ -160,6 +160,9 @@ class Crowd:
     def __init__(self, port: int, authority: str | None, login: str, count: int) -> None:
         self.port, self.login, self.cluster = port, login, ""
         self.tls = ssl.create_default_context(cafile=authority) if authority else None
+        if self.tls:
+            # A real edge replica offers it first. Some systems default to P-384, which costs ten times as much.
+            self.tls.set_ecdh_curve("X25519")
         self.followers = [Follower(self, number) for number in range(count)]
         self.counts = dict.fromkeys(("bytes", "snapshots", "refused", "broken"), 0)
         self.marks: dict[int, Mark] = {}

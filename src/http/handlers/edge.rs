@@ -2,7 +2,7 @@
 
 use crate::changes::Wake;
 use crate::coordinator::Coordinator;
-use crate::edge::{Frames, LOG_PATH, Report, Source, Step, Unavailable};
+use crate::edge::{Frames, LOG_PATH, Report, ScanPermit, Source, Step, Unavailable};
 use crate::http::engine::{Bell, Body, Feed, FeedStep, Response, ResponseBody};
 use crate::http::front::ApiCall;
 use crate::http::params::{self, Flag};
@@ -19,8 +19,23 @@ pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
     reply.send(reply::text_error(501, "this server has no edge replicas"));
 }
 
-pub(crate) fn serve(source: &Arc<Source>, path: &str, call: ApiCall, reply: ApiReply) {
-    reply.send(match frames(source, path, &call) {
+pub(crate) fn serve(source: &Arc<Source>, path: &'static str, call: ApiCall, reply: ApiReply) {
+    if path == LOG_PATH || call.request.method == "GET" {
+        return reply.send(answer(source, path, &call, None));
+    }
+    let (own, body_bytes) = (Arc::clone(source), call.request.body.len());
+    let start =
+        move |permit| reply.resume(move |reply| reply.send(answer(&own, path, &call, permit)));
+    source.scans.enter(body_bytes, Box::new(start));
+}
+
+fn answer(
+    source: &Arc<Source>,
+    path: &str,
+    call: &ApiCall,
+    permit: Option<ScanPermit>,
+) -> Response {
+    match frames(source, path, call, permit) {
         Err(invalid) => reply::text_error(400, invalid),
         Ok(Err(Unavailable(why))) => {
             reply::with(reply::text_error(503, why), headers::RETRY_AFTER, "1")
@@ -31,7 +46,7 @@ pub(crate) fn serve(source: &Arc<Source>, path: &str, call: ApiCall, reply: ApiR
             let answer = reply::with(answer, headers::CONTENT_TYPE, "application/octet-stream");
             reply::unbuffered(reply::with(answer, headers::CACHE_CONTROL, "no-store"))
         }
-    });
+    }
 }
 
 /// The outer error is the client's.
@@ -39,6 +54,7 @@ fn frames(
     source: &Arc<Source>,
     path: &str,
     call: &ApiCall,
+    permit: Option<ScanPermit>,
 ) -> Result<Result<Box<dyn Frames>, Unavailable>, &'static str> {
     let query: HashMap<String, String> = params::pairs(&call.request.query).collect();
     if path == LOG_PATH {
@@ -52,11 +68,11 @@ fn frames(
     let key = query.get("key").and_then(|key| u128::from_str_radix(key, 16).ok());
     let key = key.ok_or("key must be the hexadecimal key of the hashes")?;
     Ok(match &call.request.body {
-        Body::Memory(hashes) => source.differences(key, &mut &hashes[..]),
+        Body::Memory(hashes) => source.differences(permit, key, &mut &hashes[..]),
         Body::File { file, .. } => {
             let mut file: &std::fs::File = file;
             let rewound = file.rewind().map_err(|error| Unavailable(error.to_string()));
-            rewound.and_then(|()| source.differences(key, &mut BufReader::new(file)))
+            rewound.and_then(|()| source.differences(permit, key, &mut BufReader::new(file)))
         }
     })
 }
