@@ -6,6 +6,7 @@ import shutil
 import sqlite3
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from link import Link
 from world import TRANSFER, Device, Server, World, expect, need, story, wait
@@ -90,14 +91,27 @@ def a_cancelled_statement(world: World) -> None:
     expect([device.edge()["snapshots"] for device in followers.all] == [1, 1, 1], "a cancelled statement has cost a snapshot")
 
 
-@story
-def a_restore(world: World) -> None:
+def backup_config(world: World) -> Path:
     backups = world.folder / "backups.json"
     backups.write_text(json.dumps({"version": 1, "type": "file", "continuous": True, "lag": "1s", "sub": {"dir": str(world.folder / "nas")}}))
+    return backups
+
+
+def backed_up_write(world: World, source: Server, backups: Path) -> int:
+    """Returns an index that can be restored. The first write may be older than the base backup."""
+    for _ in range(2):
+        index = source.write(*TRANSFER)
+        wait("the backup has the write", lambda goal=index: (
+            (source.ask("/status?key=continuous_backups.sent_index") or 0) >= goal and world.command("backups", str(backups))))
+    return index
+
+
+@story
+def a_restore(world: World) -> None:
+    backups = backup_config(world)
     [source] = world.cluster(1, "-auto-backup", str(backups), ballast_kb=1000)
     followers = Followers(world, source)
-    index = source.write(*TRANSFER)
-    wait("the backup has the write", lambda: (source.ask("/status?key=continuous_backups.sent_index") or 0) >= index and world.command("backups", str(backups)))
+    index = backed_up_write(world, source, backups)
     source.flags = []
     # The second restore is no successor of the first, but of their common ancestor.
     for number in range(2):
@@ -119,7 +133,7 @@ def a_recovery_that_loses_writes(world: World) -> None:
     spare = Server(world, "spare", ["-join", main.raft, "-join-as", "admin", "-raft-non-voter"])
     spare.start()
     device = world.device("van", f"{main.url},{spare.url}")
-    spare.rows("SELECT 1", f"level=none&min_index={main.write(*TRANSFER)}")
+    spare.catches_up(main.write(*TRANSFER))
     spare.terminate()
     transfers(main, 10)
     world.all_equal(device)
@@ -136,8 +150,8 @@ def a_recovery_that_loses_writes(world: World) -> None:
     transfers(main, 20)
     device.stops()
     expect(device.content() == content, "the device has returned to the history before the recovery")
-    spare.start()
     main.kill()
+    spare.start()
     world.all_equal(device)
 
 

@@ -151,6 +151,9 @@ class Server(Node):
     def rows(self, sql: str, parameters: str = "") -> list[Json]:
         return list(self.run("/db/query?" + parameters, sql)["results"][0].get("values", []))
 
+    def catches_up(self, index: int) -> None:
+        wait(f"{self.name} has applied entry {index}", lambda: self.rows("SELECT 1", f"level=none&min_index={index}"))
+
     def count(self) -> int:
         return int(self.rows("SELECT n FROM counter")[0][0])
 
@@ -288,10 +291,13 @@ class World:
         with ThreadPoolExecutor() as pool:
             list(pool.map(Server.start, members[1:]))
         wait("all members vote", lambda: sum(node["voter"] for node in members[0].ask("/nodes").values()) == count)
-        members[0].write(*SCHEMA, *TRANSFER)
+        index = members[0].write(*SCHEMA, *TRANSFER)
         for first in range(0, ballast_kb, 1000):
             members[0].write(f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {min(1000, ballast_kb - first)}) "
                              "INSERT INTO ballast(data) SELECT randomblob(1000) FROM n")
+        # A device that began with the snapshot of a lagging member would have no bank to read.
+        for member in members[1:]:
+            member.catches_up(index)
         self.members = self.members or members
         return members
 
@@ -335,7 +341,7 @@ class World:
             for device in devices:
                 wait(f"{device.name} has the last transfer", lambda it=device: self.faults or it.seen == member.count(), limit_s)
                 self.check()
-                wanted, found = member.content(), wait(f"{device.name} answers", device.content)
+                wanted, found = wait(f"{member.name} answers", member.content), wait(f"{device.name} answers", device.content)
                 expect(found == wanted, f"{device.name} differs in {[name for name in found | wanted if found.get(name) != wanted.get(name)]}")
                 wait(f"{device.name} has no edge_stopped", lambda it=device: "edge_stopped" not in it.alarms())
 
