@@ -157,18 +157,14 @@ def a_recovery_that_loses_writes(world: World) -> None:
 
 def is_not_followed(world: World, device: Device, link: Link, other: Server) -> None:
     content, home = device.content(), link.target
-    link.cut()
-    link.target = other.port
-    link.allow()
+    link.lead_to(other.port)
     device.stops()
     wait("the device is stale", lambda: device.is_stale("1s"))
     device.kill()
     device.start()
     device.stops()
     expect(device.content() == content, "the device has taken data of the other history")
-    link.cut()
-    link.target = home
-    link.allow()
+    link.lead_to(home)
     world.all_equal(device)
 
 

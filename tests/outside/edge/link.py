@@ -28,9 +28,10 @@ class Link:
             threading.Thread(target=self.relay, args=(near,), daemon=True).start()
 
     def relay(self, near: socket.socket) -> None:
-        with contextlib.suppress(OSError), near, socket.create_connection(("127.0.0.1", self.target)) as far:
+        target = self.target
+        with contextlib.suppress(OSError), near, socket.create_connection(("127.0.0.1", target)) as far:
             with self.changed:
-                if not self.is_up:
+                if not self.is_up or target != self.target:
                     return
                 self.open |= {near, far}
             upward = threading.Thread(target=self.carry, args=(near, far, False), daemon=True)
@@ -78,6 +79,13 @@ class Link:
         with self.changed:
             self.is_up = False
             self.end(self.open)
+
+    def lead_to(self, target: int) -> None:
+        """Closes all connections. New ones go to this port."""
+        with self.changed:
+            self.cut()
+            self.target = target
+            self.allow()
 
     def forget(self) -> None:
         """The connections carry nothing any more, and neither end is told, as when a NAT restarts. New ones work."""
