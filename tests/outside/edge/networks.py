@@ -84,7 +84,7 @@ def nginx_balances_and_ends_tls(world: World) -> None:
             world.all_equal(metered)
     metered.kill()
     gets_nothing(world, "anonymous", url, *authority.trust)
-    source = wait("the fleet has the device", lambda: members[0].fleet()["van"]["source"])
+    source = members[0].listed("van")["source"]
     members_are_killed(world, device, [member for member in members if member.name == source])
 
 

@@ -32,7 +32,8 @@ def a_failover(world: World) -> None:
     others = [member for member in members if member is not leader]
     roaming = world.device("roaming", ",".join(member.url for member in (leader, *others)))
     settled = world.device("settled", others[0].url)
-    for victim in (lambda: leader, lambda: next(member for member in members if member.url in roaming.edge()["source"])):
+    by_url = {member.url: member for member in members}
+    for victim in (lambda: leader, lambda: by_url[roaming.edge()["source"]]):
         roaming.advances()
         member = victim()
         member.kill()
@@ -183,7 +184,7 @@ def without_the_log_only_the_pages_that_differ_are_sent(world: World) -> None:
     world.keep_writing()
     link.allow()
     world.all_equal(device)
-    expect(device.edge()["snapshots"] == 2, f"the log was still there: {device.edge()}")
+    wait("the device counts a second snapshot, as the log is gone", lambda: device.edge()["snapshots"] == 2)
     expect(link.received + link.sent < device.size() / 10, f"20 changed rows have taken {link.received} bytes down and {link.sent} up")
 
 

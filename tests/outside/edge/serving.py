@@ -5,6 +5,7 @@ import http.client
 import json
 import socket
 import subprocess
+from concurrent import futures
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import quote
@@ -105,14 +106,23 @@ def transactions_keep_their_snapshot(world: World) -> None:
     device = world.device("van", source.url)
     world.keep_writing()
     first = device.run("/db/transactions?mode=deferred", STATE)
+    path = f"/db/transactions/{first['transaction']}"
     with contextlib.closing(Socket(caller(device))) as stream:
         stream.request(execute("BEGIN TRANSACTION READONLY"))
         rows = stream.request(execute(STATE))["response"]["result"]["rows"]
-        device.advances()
-        expect(stream.request(execute(STATE))["response"]["result"]["rows"] == rows, "a driver's transaction has seen a later write")
+
+        def reads_again() -> None:
+            expect(stream.request(execute(STATE))["response"]["result"]["rows"] == rows, "a driver's transaction has seen a later write")
+            expect(device.run(path, STATE)["results"] == first["results"], "a transaction has seen a later write")
+
+        # Both are used meanwhile, because an idle transaction ends.
+        with ThreadPoolExecutor() as pool:
+            advancing = pool.submit(device.advances)
+            while futures.wait([advancing], 0.5).not_done:
+                reads_again()
+            advancing.result()
+        reads_again()
         expect((ended := stream.request(execute("COMMIT")))["type"] == "response_ok", f"COMMIT: {ended}")
-    path = f"/db/transactions/{first['transaction']}"
-    expect(device.run(path, STATE)["results"] == first["results"], "a transaction has seen a later write")
     expect(REFUSAL.encode() in device.call("POST", path, [WRITE])[1], "a write after a read was not refused")
     device.call("POST", path + "/commit", b"")
     world.all_equal(device)
@@ -164,7 +174,7 @@ def a_chain_of_three_is_cut_in_the_middle(world: World) -> None:
     till = world.device("till", shop.url)
     till.advances()
     wait("the end of the chain is fresh", lambda: not till.is_stale("2s"))
-    wait("the source knows who is below", lambda: source.fleet()["region"]["below"] >= 1)
+    wait("the source knows who is below", lambda: source.listed("region")["below"] >= 1)
     expect([list(server.fleet()) for server in (source, region, shop, till)] == [["region"], ["shop"], ["till"], []], "a fleet has others than children")
     link.cut()
     # The till still hears from the shop, whose own age must count.
@@ -182,7 +192,7 @@ def a_chain_of_three_is_cut_in_the_middle(world: World) -> None:
     till.start()
     world.all_equal(region, shop, till)
     with world.quiet():
-        wait("an idle chain is fresh", lambda: source.fleet()["region"]["lag_entries"] == 0 and not till.is_stale("2s"))
+        wait("an idle chain is fresh", lambda: source.listed("region")["lag_entries"] == 0 and not till.is_stale("2s"))
 
 
 @story
@@ -208,18 +218,18 @@ def the_fleet_is_seen_from_every_member(world: World) -> None:
         wait(f"{member.name} lists all as current", lambda it=member: [
             (edge["name"], edge["source"], edge["connected"], edge["lag_entries"]) for _, edge in sorted(it.fleet().items())
         ] == [(f"van{number}", f"n{number}", True, 0) for number in range(3)])
-        edge = member.fleet()["van1"]
+        edge = member.listed("van1")
         expect(edge["user"] == "van" and edge["version"] and edge["version"] in version and "127.0.0.1" in edge["address"], f"it lists {edge}")
         wait("the metric counts its follower", lambda it=member: it.metric('ferrolite_edge_replicas{state="connected"}') == 1)
     expect(len(members[0].ask("/nodes?nonvoters")) == 3, "an edge replica is a member")
     expect(members[0].call("GET", "/edges", user="van")[0] in (401, 403), "a device may see the fleet")
     devices[1].kill()
     world.write(*TRANSFER)
-    wait("the lost device is away and behind", lambda: not (edge := members[0].fleet()["van1"])["connected"] and edge["last_contact_seconds"] > 1)
+    wait("the lost device is away and behind", lambda: not (edge := members[0].listed("van1"))["connected"] and edge["last_contact_seconds"] > 1)
     wait("the metric counts it", lambda: members[1].metric('ferrolite_edge_replicas{state="away"}') == 1)
     devices[1].source = members[0].url
     devices[1].start()
-    wait("it is listed once, at its new source", lambda: (edge := members[2].fleet()["van1"])["connected"] and edge["source"] == "n0")
+    wait("it is listed once, at its new source", lambda: (edge := members[2].listed("van1"))["connected"] and edge["source"] == "n0")
     members[2].kill()
     wait("the lost member is named", lambda: members[0].ask("/edges")["unreachable"] == ["n2"])
 

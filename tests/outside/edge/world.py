@@ -184,6 +184,10 @@ class Server(Node):
         expect(len(named) == len(edges), f"an edge replica is listed twice: {edges}")
         return named
 
+    def listed(self, name: str) -> Json:
+        """Waits for the line, because the list lacks the devices of a member that answers late."""
+        return wait(f"{self.name} lists {name}", lambda: self.fleet().get(name))
+
 
 class Device(Server):
     """An edge replica with its reader. From the moment when it is ready until it is stopped, every read must succeed."""
