@@ -17,7 +17,7 @@ from pynode import STEADY, Client, Failed, Node
 
 WAIT_S = 60
 ADMIN = "admin"
-FLAGS = ["-fk", "-changes-size", "32MB", "-write-queue-timeout", "1ms", "-raft-snap", "10000000", *STEADY]
+FLAGS = ["-fk", "-changes-size", "32MB", "-write-queue-timeout", "1ms", "-write-lock-idle", "10s", "-raft-snap", "10000000", *STEADY]
 BASE = [{"username": ADMIN, "password": "secret", "perms": ["all"]}, {"username": "*", "perms": ["ready"]}]
 Json = Any
 
@@ -86,6 +86,7 @@ class Cluster:
         self.start(self.nodes[1:])
         wait_until(lambda: self.has_level(level), "the feature level has risen")
         self.write(content.SCHEMA + content.fill() + ["ANALYZE"])
+        self.all_catch_up()
 
     def has_level(self, level: int) -> bool:
         upgrade = json.loads(self.caller(ADMIN).call("GET", "/status?key=upgrade")[1])
@@ -137,6 +138,10 @@ class Cluster:
     def catch_up(self, number: int) -> None:
         """Returns when the node has applied the last `write`."""
         self.caller(ADMIN, number).post(f"/db/query?level=none&min_index={self.index}", ["SELECT 1"])
+
+    def all_catch_up(self) -> None:
+        for number in range(len(self.nodes)):
+            self.catch_up(number)
 
     @contextmanager
     def paused(self, number: int) -> Iterator[None]:

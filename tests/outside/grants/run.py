@@ -52,6 +52,7 @@ def main() -> int:
                 began, name = time.monotonic(), scenario.__name__.replace("_", " ")
                 try:
                     cluster.write(content.fill())
+                    cluster.all_catch_up()
                     scenario(cluster)
                     print(f"{time.monotonic() - began:5.1f} s  {name}", flush=True)
                 except (Failed, OSError) as error:

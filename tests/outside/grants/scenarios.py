@@ -76,13 +76,20 @@ def plain_permissions_do_not_spread_to_other_statements(cluster: Cluster) -> Non
 @scenario
 def a_user_who_only_reads_never_holds_the_write_lock(cluster: Cluster) -> None:
     cluster.set_users(user("ann", "open:read"))
+
+    def lists_one_item(what: str) -> bool:
+        """A node that answers late is missing from the list, and a request that has just ended may still be there."""
+        activity = cluster.caller(ADMIN).call("GET", "/db/activity?timeout=60s")[1]
+        states = [item["state"] for item in json.loads(activity)["activity"] if item["user"] == "ann"]
+        expect([state for state in states if "write lock" in state], [], what)
+        return len(states) == 1
+
     for node, (mode, sql) in enumerate((("immediate", "SELECT 1"), ("deferred", "DELETE FROM open"), ("concurrent", "DROP TABLE open"))):
         ann = cluster.caller("ann", node)
         begun = ann.post(f"/db/transactions?mode={mode}", [sql])["transaction"]
-        activity = cluster.caller(ADMIN).call("GET", "/db/activity?timeout=60s")[1]
+        what = f"{sql} in a {mode} transaction"
+        wait_until(lambda what=what: lists_one_item(what), f"{what} is listed once")
         ann.call("POST", f"/db/transactions/{begun}/rollback")
-        states = [item["state"] for item in json.loads(activity)["activity"] if item["user"] == "ann"]
-        expect(len(states) == 1 and "write lock" not in states[0], True, f"{sql} in a {mode} transaction is {states}")
 
 
 @scenario
@@ -416,7 +423,7 @@ def a_user_expires(cluster: Cluster) -> None:
         ann = cluster.caller("ann", 1)
         try:
             stream = Socket(ann)
-        except Failed:
+        except (Failed, ConnectionError):
             continue
         with closing(stream):
             wait_until(lambda ann=ann: ann.call("GET", "/db/query?q=SELECT+1")[0] == 401, "the user has expired")
