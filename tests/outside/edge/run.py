@@ -26,7 +26,7 @@ sys.path += [str(TESTS / folder) for folder in ("support", "fault", "outside/gra
 from pynode import Failed
 from world import NO_ANSWER, STORIES, Device, LeftOut, World
 
-CHAPTERS = ["networks", "outages", "histories", "serving"]
+CHAPTERS = ["networks", "outages", "histories", "serving", "freshness", "space"]
 # In memory, a sync costs nothing.
 MEMORY = Path("/dev/shm")
 

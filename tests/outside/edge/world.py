@@ -29,6 +29,8 @@ REFUSAL = "this node is an edge replica and only serves local reads: send this r
 ADMIN = {"username": "admin", "password": "secret", "perms": ["all"]}
 ANYONE = {"username": "*", "perms": ["ready"]}
 VAN = {"username": "van", "password": "secret", "perms": ["replicate"]}
+# No disk has so much.
+NO_ROOM = (f"-disk-min-free={10**15}",)
 ACCOUNTS = 10
 SCHEMA = ["CREATE TABLE counter (n)", "INSERT INTO counter VALUES (0)", "CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance)",
           *(f"INSERT INTO accounts VALUES ({number}, 100)" for number in range(ACCOUNTS)),
