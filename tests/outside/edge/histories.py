@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from link import Link
-from world import TRANSFER, Device, Server, World, expect, need, story, wait
+from world import TRANSFER, Device, Server, World, expect, long_story, need, story, wait
 
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) INSERT INTO ballast(data) SELECT i FROM n WHERE i < 3 OR i < 0"
 EXTENSION = """#include <sqlite3ext.h>
@@ -128,6 +128,24 @@ def a_restore(world: World) -> None:
 
 
 @story
+def after_a_rehearsal_of_auto_restore_the_old_cluster_prevails(world: World) -> None:
+    backups = backup_config(world)
+    [source] = world.cluster(1, "-auto-backup", str(backups))
+    backed_up_write(world, source, backups)
+    rehearsal = Server(world, "rehearsal", ["-auto-restore", str(backups)])
+    rehearsal.start()
+    transfers(source, 10)
+    link = Link(source.port)
+    device = world.device("van", link.url)
+    world.all_equal(device)
+    device.setbacks_allowed = 1
+    link.lead_to(rehearsal.port)
+    wait("the device follows the rehearsal", lambda: world.faults or device.seen == rehearsal.count())
+    link.lead_to(source.port)
+    world.all_equal(device)
+
+
+@story
 def a_recovery_that_loses_writes(world: World) -> None:
     [main] = world.cluster()
     spare = Server(world, "spare", ["-join", main.raft, "-join-as", "admin", "-raft-non-voter"])
@@ -191,9 +209,8 @@ def a_restore_from_a_file_without_a_cluster_id_is_a_stranger(world: World) -> No
     is_not_followed(world, device, link, restored)
 
 
-@story
-def an_old_copy_of_the_source_is_not_mixed_in(world: World) -> None:
-    """The copy has the ID of the cluster, and other entries at the same indexes."""
+def with_an_old_copy(world: World, lost: int) -> tuple[Device, Link, Server]:
+    """The copy has the ID of the cluster, and lacks so many of the device's transfers."""
     [source] = world.cluster()
     link = Link(source.port)
     device = world.device("van", link.url)
@@ -201,11 +218,44 @@ def an_old_copy_of_the_source_is_not_mixed_in(world: World) -> None:
     copy = Server(world, "copy", ["-node-id", source.name])
     shutil.copytree(source.data, copy.data)
     source.start()
-    transfers(source, 5)
+    transfers(source, lost - 1)
     world.all_equal(device)
     copy.start()
+    return device, link, copy
+
+
+@story
+def an_old_copy_of_the_source_is_not_mixed_in(world: World) -> None:
+    """It has other entries at the same indexes."""
+    device, link, copy = with_an_old_copy(world, 6)
     transfers(copy, 20)
     is_not_followed(world, device, link, copy)
+
+
+@long_story
+def an_old_copy_whose_log_ends_before_the_device_is_not_followed(world: World) -> None:
+    device, link, copy = with_an_old_copy(world, 100)
+    expect(copy.write(*TRANSFER) < device.edge()["applied_index"], "the copy is not behind the device")
+    is_not_followed(world, device, link, copy)
+
+
+@story
+def a_cluster_at_feature_level_1_is_not_followed(world: World) -> None:
+    """There, `-fk` is not in the log, so a device without the flag would keep the rows of a cascade."""
+    [source] = world.cluster(1, "-fk", "-feature-level-max", "1", ballast_kb=10)
+    source.write("CREATE TABLE notes (ballast REFERENCES ballast ON DELETE CASCADE)", "INSERT INTO notes SELECT id FROM ballast")
+    device = Device(world, "van", source.url, [])
+    device.launch()
+    wait("the device names the level", lambda: "feature level 2" in (device.edge()["error"] or ""))
+    expect(device.call("GET", "/readyz")[0] == 503 and not device.edge()["applied_index"], "the device has got data")
+    source.terminate()
+    source.flags = ["-fk"]
+    source.start()
+    device.wait_until_ready()
+    world.write("DELETE FROM ballast WHERE id > 3")
+    world.all_equal(device)
+    expect(device.rows("SELECT count(*) FROM notes") == [[3]], "the delete has not cascaded")
+    expect(device.edge()["snapshots"] == 1, "the device has computed something else, and was repaired")
 
 
 @story
