@@ -300,6 +300,49 @@ def a_database_that_has_lost_commits_is_not_served(world: World) -> None:
     is_repaired(world, device, link)
 
 
+@story
+def a_destroyed_database_is_not_replaced_by_an_older_one(world: World) -> None:
+    [source] = world.cluster()
+    link = Link(source.port)
+    relay, device = world.device("relay", link.url), world.device("van", source.url)
+    link.cut()
+    world.all_equal(device)
+    device.terminate()
+    with Path(device.data, "db.sqlite").open("r+b") as file:
+        file.write(bytes(100))
+    device.source = relay.url
+    device.launch()
+    wait("it refuses the snapshot of the relay", lambda: world.faults or "behind" in (device.edge()["error"] or ""))
+    world.check()
+    expect(device.call("GET", "/readyz")[0] == 503, "it is ready with an older state than it has shown")
+    link.allow()
+    device.wait_until_ready()
+    world.all_equal(relay, device)
+
+
+@story
+def a_damaged_wal_does_not_set_it_back(world: World) -> None:
+    """SQLite drops the commits from the damaged frame on, and reports nothing."""
+    [source] = world.cluster(ballast_kb=4000)
+    link = Link(source.port)
+    device = world.device("van", link.url)
+    for _ in range(9):
+        device.advances()
+    device.kill()
+    link.cut()
+    link.received = 0
+    file = Path(device.data, "db.sqlite-wal")
+    data = bytearray(file.read_bytes())
+    # A byte in the page of the first frame.
+    data[1000] ^= 1
+    file.write_bytes(data)
+    device.launch()
+    wait("it tells why it has no data", lambda: device.edge()["error"])
+    expect(device.call("GET", "/readyz")[0] == 503, "it is ready with an older state than it has shown")
+    link.allow()
+    is_repaired(world, device, link)
+
+
 def changed_behind_its_back(world: World, sql: str, *flags: str) -> tuple[Device, Link]:
     device, link, file = stopped_with_all_pages_in_the_file(world, *flags)
     with contextlib.closing(sqlite3.connect(file, isolation_level=None)) as database:
