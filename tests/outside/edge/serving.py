@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import shutil
 import socket
 import subprocess
 from concurrent import futures
@@ -232,6 +233,28 @@ def the_fleet_is_seen_from_every_member(world: World) -> None:
     wait("it is listed once, at its new source", lambda: (edge := members[2].listed("van1"))["connected"] and edge["source"] == "n0")
     members[2].kill()
     wait("the lost member is named", lambda: members[0].ask("/edges")["unreachable"] == ["n2"])
+
+
+@story
+def devices_from_one_disk_image_are_listed_each(world: World) -> None:
+    [source] = world.cluster()
+    devices = [Device(world, f"van{number}", source.url, []) for number in range(3)]
+    devices[0].start()
+    devices[0].terminate()
+    for clone in devices[1:]:
+        shutil.copytree(devices[0].data, clone.data)
+    for device in devices:
+        device.start()
+    world.all_equal(*devices)
+
+    def shows(*connected: bool) -> bool:
+        lines = {name: edge["connected"] for name, edge in source.fleet().items()}
+        counts = [source.metric(f'ferrolite_edge_replicas{{state="{state}"}}') for state in ("connected", "away")]
+        return lines == {f"van{number}": it for number, it in enumerate(connected)} and counts == [connected.count(True), connected.count(False)]
+
+    wait("all three are connected", lambda: shows(True, True, True))
+    devices[1].kill()
+    wait("the lost one is away", lambda: shows(True, False, True))
 
 
 @story
