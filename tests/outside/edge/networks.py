@@ -204,3 +204,26 @@ def a_link_of_64_kbit(world: World) -> None:
     world.all_equal(device, limit_s=300)
     expect(internet.carried() - before < 1.8 * large, f"an entry of {large} bytes has taken {internet.carried() - before}")
     expect(device.edge()["snapshots"] == 1, "the device has not kept up")
+
+
+@long_story
+def a_slow_device_does_not_hold_up_the_others(world: World) -> None:
+    """The entry is more than the source keeps in memory for its followers, and would take the narrow link half an hour."""
+    internet = Internet()
+    [source] = world.cluster(1, "-memory-budget", "128MB")
+    source.terminate()
+    source.flags += ["-http-addr", f"0.0.0.0:{source.port}", "-http-adv-addr", f"{PUBLIC}:{source.port}"]
+    source.start()
+    fast, slow = world.device("fast", source.url), Device(world, "slow", f"http://{PUBLIC}:{source.port}", [])
+    slow.site = internet.shop
+    slow.start()
+    world.all_equal(fast, slow)
+    internet.limit(64)
+    count = slow.count()
+    source.write(*(["INSERT INTO ballast(data) VALUES (?)", f"x'{os.urandom(1 << 20).hex()}'"] for _ in range(14)))
+    wait("the entry is on its way to the slow device", lambda: internet.carried() > 20_000)
+    for _ in range(5):
+        fast.advances()
+    expect(slow.count() == count, "the link is not narrow")
+    internet.limit(100_000)
+    world.all_equal(fast, slow, limit_s=300)
