@@ -29,6 +29,8 @@ REFUSAL = "this node is an edge replica and only serves local reads: send this r
 ADMIN = {"username": "admin", "password": "secret", "perms": ["all"]}
 ANYONE = {"username": "*", "perms": ["ready"]}
 VAN = {"username": "van", "password": "secret", "perms": ["replicate"]}
+# No disk has so much.
+NO_ROOM = (f"-disk-min-free={10**15}",)
 ACCOUNTS = 10
 SCHEMA = ["CREATE TABLE counter (n)", "INSERT INTO counter VALUES (0)", "CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance)",
           *(f"INSERT INTO accounts VALUES ({number}, 100)" for number in range(ACCOUNTS)),
@@ -151,6 +153,9 @@ class Server(Node):
     def rows(self, sql: str, parameters: str = "") -> list[Json]:
         return list(self.run("/db/query?" + parameters, sql)["results"][0].get("values", []))
 
+    def catches_up(self, index: int) -> None:
+        wait(f"{self.name} has applied entry {index}", lambda: self.rows("SELECT 1", f"level=none&min_index={index}"))
+
     def count(self) -> int:
         return int(self.rows("SELECT n FROM counter")[0][0])
 
@@ -180,6 +185,10 @@ class Server(Node):
         named = {edge["name"]: edge for edge in edges}
         expect(len(named) == len(edges), f"an edge replica is listed twice: {edges}")
         return named
+
+    def listed(self, name: str) -> Json:
+        """Waits for the line, because the list lacks the devices of a member that answers late."""
+        return wait(f"{self.name} lists {name}", lambda: self.fleet().get(name))
 
 
 class Device(Server):
@@ -288,10 +297,13 @@ class World:
         with ThreadPoolExecutor() as pool:
             list(pool.map(Server.start, members[1:]))
         wait("all members vote", lambda: sum(node["voter"] for node in members[0].ask("/nodes").values()) == count)
-        members[0].write(*SCHEMA, *TRANSFER)
+        index = members[0].write(*SCHEMA, *TRANSFER)
         for first in range(0, ballast_kb, 1000):
             members[0].write(f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {min(1000, ballast_kb - first)}) "
                              "INSERT INTO ballast(data) SELECT randomblob(1000) FROM n")
+        # A device that began with the snapshot of a lagging member would have no bank to read.
+        for member in members[1:]:
+            member.catches_up(index)
         self.members = self.members or members
         return members
 
@@ -335,7 +347,7 @@ class World:
             for device in devices:
                 wait(f"{device.name} has the last transfer", lambda it=device: self.faults or it.seen == member.count(), limit_s)
                 self.check()
-                wanted, found = member.content(), wait(f"{device.name} answers", device.content)
+                wanted, found = wait(f"{member.name} answers", member.content), wait(f"{device.name} answers", device.content)
                 expect(found == wanted, f"{device.name} differs in {[name for name in found | wanted if found.get(name) != wanted.get(name)]}")
                 wait(f"{device.name} has no edge_stopped", lambda it=device: "edge_stopped" not in it.alarms())
 
