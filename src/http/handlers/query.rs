@@ -2,7 +2,7 @@
 
 use super::{json_or_plain_statements, read_options, to_request};
 use crate::command::{Request, Statement};
-use crate::coordinator::ReadPurpose;
+use crate::coordinator::{ReadOptions, ReadPurpose};
 use crate::http::front::ApiCall;
 use crate::http::params::Flag;
 use crate::http::reply::ApiReply;
@@ -24,6 +24,13 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     read(call, reply, request, ReadPurpose::Query);
 }
 
+/// A read that waits for its permit. It is large, so callbacks pass it on in a box.
+struct Waiting {
+    call: ApiCall,
+    request: Request,
+    options: ReadOptions,
+}
+
 /// Waits until this node may read at the chosen level, and then reads on a worker. No thread is
 /// needed while it waits.
 pub(super) fn read(call: ApiCall, reply: ApiReply, request: Request, purpose: ReadPurpose) {
@@ -31,11 +38,11 @@ pub(super) fn read(call: ApiCall, reply: ApiReply, request: Request, purpose: Re
     // With it, the client can cancel the read.
     options.idempotency_key = super::idempotency_key(&call).unwrap_or_default();
     let backend = call.api.backend.clone();
-    let later = options.clone();
+    let read = Box::new(Waiting { call, request, options: options.clone() });
     let done = Box::new(move |permit| {
-        reply.send_with(move || match call.params.has(Flag::Exact) {
-            true => exact::read(call, permit, request, later),
-            false => results::read(&call, permit, &request, &later),
+        reply.send_with(move || match read.call.params.has(Flag::Exact) {
+            true => exact::read(read.call, permit, read.request, read.options),
+            false => results::read(&read.call, permit, &read.request, &read.options),
         })
     });
     backend.permit_read(&options, done);
