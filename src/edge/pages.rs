@@ -24,7 +24,9 @@ use std::sync::atomic::Ordering;
 /// Of the pages in one frame, before they are compressed. One page may come on top.
 const FRAME_BYTES: usize = 64 * 1024;
 pub(super) const FRAME_BYTES_MAX: usize = 3 * FRAME_BYTES;
+/// Of zstd. Compression is half of a pass over the database, for which all other followers wait.
 const LEVEL: i32 = 3;
+const SCAN_LEVEL: i32 = 1;
 /// All waiting pages may take a quarter of the size of the database, or this much.
 const STAGED_BYTES_MIN: u64 = 64 << 20;
 
@@ -37,27 +39,34 @@ fn busy() -> Unavailable {
 }
 
 /// Collects pages for a frame.
-#[derive(Default)]
-struct Batch(Vec<u8>);
+struct Batch {
+    pages: Vec<u8>,
+    compressor: zstd::bulk::Compressor<'static>,
+}
 
 impl Batch {
+    fn new(level: i32) -> Result<Batch, Unavailable> {
+        let compressor = zstd::bulk::Compressor::new(level).map_err(unavailable)?;
+        Ok(Batch { pages: Vec::new(), compressor })
+    }
+
     fn add(&mut self, number: u64, page: &[u8]) {
-        self.0.extend_from_slice(&(number as u32).to_le_bytes());
-        self.0.extend_from_slice(page);
+        self.pages.extend_from_slice(&(number as u32).to_le_bytes());
+        self.pages.extend_from_slice(page);
     }
 
     fn is_full(&self) -> bool {
-        self.0.len() >= FRAME_BYTES
+        self.pages.len() >= FRAME_BYTES
     }
 
     fn put(&mut self, out: &mut Vec<u8>) -> Result<(), Unavailable> {
-        if !self.0.is_empty() {
+        if !self.pages.is_empty() {
             frame::put(
                 out,
                 frame::PAGES,
-                &zstd::bulk::compress(&self.0, LEVEL).map_err(unavailable)?,
+                &self.compressor.compress(&self.pages).map_err(unavailable)?,
             );
-            self.0.clear();
+            self.pages.clear();
         }
         Ok(())
     }
@@ -112,7 +121,7 @@ impl Source {
         let bytes_max = self.staging_room(node, &meta)?;
         let file = disk::unnamed_file(&self.dir).map_err(unavailable)?;
         let mut staged = Staged { source: Arc::clone(self), file, bytes: 0, sent: 0 };
-        let (mut out, mut batch) = (self.describe(node, &meta), Batch::default());
+        let (mut out, mut batch) = (self.describe(node, &meta), Batch::new(SCAN_LEVEL)?);
         let (mut number, mut pages) = (0, Vec::new());
         while number < meta.pages && staged.bytes < bytes_max {
             snapshot.check().map_err(unavailable)?;
@@ -168,7 +177,7 @@ impl Rest {
         if (now.cluster, now.page_bytes) != (self.meta.cluster, self.meta.page_bytes) {
             return Err(unavailable("the database was replaced"));
         }
-        let (mut batch, mut page) = (Batch::default(), Vec::new());
+        let (mut batch, mut page) = (Batch::new(LEVEL)?, Vec::new());
         while !batch.is_full() && self.next < self.meta.pages {
             page.clear();
             snapshot.source.read_page(self.next, &mut page).map_err(unavailable)?;
