@@ -38,7 +38,8 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
             return status_of_refusal(&raw);
         }
     };
-    if let Err(error) = logging::start(log_level) {
+    let format = logging::Format::from_name(raw.text("log-format")).unwrap_or_default();
+    if let Err(error) = logging::start_as(program, format, log_level) {
         return failed(format_args!("fatal: there is no thread for the log: {error}"));
     }
     let config = match config {

@@ -226,6 +226,8 @@ pub const FLAGS: &[Flag] = &[
         "User of the -auth file as whom this node joins and leaves its cluster."),
     row("join-attempts", Int(5), Cluster, Active, "How many times the whole -join list is tried."),
     row("join-interval", Duration(3 * SECOND), Cluster, Active, "Pause between two rounds of join attempts."),
+    ours("log-format", Text("text"), General,
+        "Format of the log on stderr: text, or json for one object a line. The variable RUST_LOG filters it."),
     row("mem-profile", Text(""), General, GO_PROFILE, "Path of a memory profile to write."),
     ours("memory-budget", Text(""), General,
         "Memory for caches, transactions, requests, reads and responses, for example 2GB. Beyond it, work spills to disk or waits. \
@@ -376,6 +378,7 @@ mod tests {
                 "http-shutdown-timeout",
                 "http-workers",
                 "idempotency-keys-max",
+                "log-format",
                 "memory-budget",
                 "metered-link",
                 "raft-wal-segment-size",

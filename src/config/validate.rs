@@ -63,6 +63,7 @@ pub(crate) fn check_words(raw: &RawFlags) -> Check {
     number_ranges(raw)?;
     changes_size(raw)?;
     transaction_mode(raw)?;
+    log_format(raw)?;
     unsupported(raw)
 }
 
@@ -381,6 +382,12 @@ fn changes_size(raw: &RawFlags) -> Check {
     let is_valid = text.is_empty()
         || size::parse(text).is_some_and(|bytes| bytes == 0 || bytes >= CHANGES_BYTES_MIN);
     refuse_if(!is_valid, "-changes-size must be 0 or a size of at least 32MB, for example 256MB")
+}
+
+fn log_format(raw: &RawFlags) -> Check {
+    let name = raw.text("log-format");
+    let is_valid = crate::telemetry::logging::Format::from_name(name).is_some();
+    refuse_if(!is_valid, format!("-log-format must be text or json, not {name:?}"))
 }
 
 fn transaction_mode(raw: &RawFlags) -> Check {

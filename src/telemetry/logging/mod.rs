@@ -45,8 +45,31 @@ const FINAL_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long the start of the process waits until the banner is written.
 const BANNER_WAIT_MAX: Duration = Duration::from_millis(200);
 
+/// `-log-format`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Format {
+    #[default]
+    Text,
+    Json,
+}
+
+impl Format {
+    pub fn from_name(name: &str) -> Option<Format> {
+        match name {
+            "text" => Some(Format::Text),
+            "json" => Some(Format::Json),
+            _ => None,
+        }
+    }
+}
+
 /// Starts logging, also of panics. A second call has no effect.
 pub fn start(raft_level: LevelFilter) -> io::Result<()> {
+    start_as("ferrolite", Format::Text, raft_level)
+}
+
+/// The same for the program with this name.
+pub(crate) fn start_as(_program: &str, _format: Format, raft_level: LevelFilter) -> io::Result<()> {
     let queue = Arc::new(LogQueue::default());
     let logger = Logger { filter: Filter::new(raft_level), queue: Arc::clone(&queue) };
     let level_max = logger.filter.others.max(raft_level);
