@@ -7,13 +7,18 @@ source packaging/common.sh
 select_architecture "$1"
 select_emulator
 use_time_of_commit
-need_debian python3
 umask 022
 maintainer=${MAINTAINER:-The Ferrolite authors <maintainers@ferrolite.invalid>}
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 # Laid out like /usr or /usr/local.
 prefix=$stage/$archive
+
+# Writes what the program prints for the other arguments to the file $1.
+share() {
+    mkdir -p "$prefix/share/${1%/*}"
+    "${emulator[@]}" "$program" "${@:2}" >"$prefix/share/$1"
+}
 
 fill_prefix() {
     local doc=$prefix/share/doc/ferrolite
@@ -23,7 +28,10 @@ fill_prefix() {
     install -Dm644 -t "$doc" README.md CHANGELOG.md LICENSE packaging/systemd/ferrolite.conf
     install -m644 src/http/licenses.txt "$doc/THIRD-PARTY-NOTICES"
     cp -r --no-preserve=mode docs "$doc"
-    python3 packaging/manual.py "$prefix/share" "$version" "${emulator[@]}" "$program"
+    share man/man1/ferrolite.1 help -man
+    share bash-completion/completions/ferrolite completions bash
+    share zsh/site-functions/_ferrolite completions zsh
+    share fish/vendor_completions.d/ferrolite.fish completions fish
 }
 
 make_archive() {

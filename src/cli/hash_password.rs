@@ -1,7 +1,7 @@
 //! `ferrolite hash-password`: prints the hash of a password for the credentials file. Runs on the
 //! main thread.
 
-use super::command::{failed, misused};
+use super::command::{Command, Given, failed};
 use crate::auth::password::{Password, hash};
 use crate::auth::{CREDENTIAL_BYTES_MAX, Credentials};
 use crate::config::command_line::print;
@@ -11,26 +11,29 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::io::{self, BufRead, Read, Write};
 
-pub const USAGE: &str = "\
-Prints the hash of a password, for the member \"password\" of the file that -auth names.
+pub(super) const COMMAND: Command = Command {
+    summary: "print the hash of a password for the -auth file",
+    about: "Prints the hash of a password, for the key \"password\" of the -auth file.",
+    notes: &[
+        "It asks for the password twice and does not show it. If stdin is not a terminal, its \
+              first line is the password: ferrolite hash-password < file",
+    ],
+    ..Command::new("hash-password", main)
+};
 
-Usage: ferrolite hash-password
-
-It asks for the password twice and does not show it. If stdin is no terminal, its first line is
-the password: ferrolite hash-password < file
-";
+/// What the command does. `ferrolite hash-password -h` prints more.
+pub const USAGE: &str = COMMAND.about;
 
 /// Runs the command. Returns the exit status.
 pub fn run(arguments: &[String]) -> i32 {
-    match arguments {
-        [] => {}
-        [word] if ["-h", "-help", "--help"].contains(&word.as_str()) => return print(USAGE),
-        // It could be the password. Other users of the machine see it in the list of processes.
-        _ => {
-            return misused(
-                "hash-password takes no arguments: it reads the password from the terminal, or from stdin",
-            );
-        }
+    COMMAND.main(arguments)
+}
+
+fn main(given: &Given) -> i32 {
+    // It could be the password. Other users of the machine see it in the list of processes.
+    if let Err(error) = given.operands::<0>() {
+        let error = format!("{error}: it reads the password from the terminal or from stdin");
+        return given.command.misused(error);
     }
     match read_password().and_then(|password| Ok(hash(&password)?)) {
         Ok(line) => print(&(line + "\n")),
@@ -42,7 +45,7 @@ fn read_password() -> Result<String> {
     let password = if isatty(io::stdin()) {
         let _hidden = HiddenInput::start()?;
         let first = ask("Password: ")?;
-        ensure!(ask("The same password again: ")? == first, "the two passwords differ");
+        ensure!(ask("Repeat the password: ")? == first, "the passwords do not match");
         first
     } else {
         read_line()?
@@ -54,7 +57,7 @@ fn read_password() -> Result<String> {
     }
     match Password::parse(password.clone()) {
         Ok(Password::Plain(_)) => Ok(password),
-        _ => bail!("this is a hash already, and not a password"),
+        _ => bail!("this is a hash already, not a password"),
     }
 }
 

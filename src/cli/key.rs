@@ -1,18 +1,26 @@
 //! `ferrolite key`: prints a new cluster key as a key file.
 
-use super::command::{failed, misused};
+use super::command::{Command, Given, failed};
 use crate::config::command_line::print;
 use crate::tls::ClusterKey;
 
-pub fn run(arguments: &[String]) -> i32 {
-    if !arguments.is_empty() {
-        return misused("Usage: ferrolite key > cluster.key");
+pub(super) const COMMAND: Command = Command {
+    summary: "generate a key that encrypts the traffic between nodes",
+    about: "Prints a new pre-shared key. Copy it to every node, and name the file with -cluster-key. \
+            Whoever has the key can join the cluster.",
+    examples: &[("Write a key file", "> cluster.key")],
+    ..Command::new("key", main)
+};
+
+fn main(given: &Given) -> i32 {
+    if let Err(error) = given.operands::<0>() {
+        return given.command.misused(error);
     }
     match ClusterKey::generate() {
         Ok(key) => print(&format!(
             "# Key of a Ferrolite cluster. Whoever has it can join. Copy this file to every node: ferrolite serve -cluster-key FILE\n{}\n",
             key.to_line()
         )),
-        Err(error) => failed(format_args!("fatal: the system has no random numbers: {error}")),
+        Err(error) => failed(format_args!("cannot get random numbers from the system: {error}")),
     }
 }

@@ -1,11 +1,13 @@
-//! The commands of the program, one module each: its help, its flags, and the call that does its
-//! work. The name of the program or its first argument chooses one, which runs on the main thread.
+//! The commands of the program, one module each: its row of [`COMMANDS`], and the call that does
+//! its work. The name of the program or its first argument chooses one, which runs on the main
+//! thread.
 
 pub(crate) mod backups;
 pub mod bench;
 mod check;
 pub(crate) mod command;
 pub(crate) mod hash_password;
+mod help;
 pub(crate) mod import;
 mod key;
 mod recover;
@@ -14,38 +16,34 @@ mod serve;
 pub mod shell;
 pub(crate) mod verify;
 
-use crate::config::command_line::print;
-use crate::config::{build_info, help};
-use crate::db::version::sqlite_version;
 use anyhow::{Result, anyhow};
-use command::misused;
+use command::{Command, misused};
 use std::ffi::OsString;
 use std::path::Path;
 
-const SHORT_HELP: &str = "\
-Ferrolite keeps one SQLite database on several machines and serves it over HTTP.
+/// The table of commands and their flags. It drives parsing, the help, the man page, the
+/// completions and `docs/flags.md`.
+const COMMANDS: &[Command] = &[
+    serve::COMMAND,
+    check::COMMAND,
+    shell::COMMAND,
+    restore::COMMAND,
+    recover::COMMAND,
+    backups::COMMAND,
+    verify::COMMAND,
+    key::COMMAND,
+    import::COMMAND,
+    bench::COMMAND,
+    hash_password::COMMAND,
+    help::COMPLETIONS,
+    help::FLAGS,
+    help::VERSION,
+    help::HELP,
+];
 
-Usage: ferrolite <command> [arguments]
-
-Commands:
-  serve          run a node: ferrolite serve [flags] <data directory>
-  check          test a configuration: it takes the flags of serve, and changes nothing
-  shell          type SQL, or run it: ferrolite shell 'SELECT 1'; -h explains it
-  restore        restore a backup, with point-in-time recovery; -h explains it
-  recover        make a stopped node the start of a new cluster, after the others were lost
-  backups        list what can be restored
-  verify         run a restore test on each backup
-  key            make a key that encrypts the traffic between nodes: ferrolite key > cluster.key
-  import         migrate the data of a stopped rqlite node; -h explains it
-  bench          measure throughput and latency; -h explains it
-  hash-password  print the hash of a password for the -auth file
-  flags          list the flags of serve; with -markdown as Markdown tables
-  version        print the version
-  help           print this text; `ferrolite serve -h` explains every flag of a node
-
-Under the names rqlited and ferrolited the program behaves as serve, under the name rqlite as
-rqlite's shell.
-";
+fn find(name: &str) -> Option<&'static Command> {
+    COMMANDS.iter().find(|command| command.name == name)
+}
 
 /// Runs the command that the command line of this process names. Gives the exit status.
 pub fn run() -> i32 {
@@ -55,45 +53,21 @@ pub fn run() -> i32 {
     };
     let name = program_name(words.first().map_or("ferrolite", String::as_str));
     match name {
-        "rqlited" | "ferrolited" => return serve::run(name, name, &words, &words[1..]),
+        "rqlited" => return serve::as_rqlited(&words[1..]),
+        "ferrolited" => return serve::COMMAND.main(&words[1..]),
         "rqlite" => return shell::run(&words[1..], name),
         _ => {}
     }
-    let [_, command, arguments @ ..] = &words[..] else { return misused(SHORT_HELP.trim_end()) };
-    match command.as_str() {
-        "serve" => serve::run(name, "ferrolite serve", &words, arguments),
-        "check" => check::run(arguments),
-        "shell" => shell::run(arguments, name),
-        "restore" => restore::run(arguments),
-        "recover" => recover::run(arguments),
-        "backups" => backups::run(arguments),
-        "verify" => verify::run(arguments),
-        "key" => key::run(arguments),
-        "import" => import::run(arguments),
-        "bench" => bench::run(arguments),
-        "hash-password" => hash_password::run(arguments),
-        "flags" => match arguments {
-            [] => print(&help::usage("ferrolite serve")),
-            [word] if word == "-markdown" || word == "--markdown" => print(&help::markdown()),
-            _ => misused("Usage: ferrolite flags [-markdown]"),
-        },
-        "version" | "-version" | "--version" => {
-            print(&(build_info::version_line("ferrolite", sqlite_version()) + "\n"))
-        }
-        "help" | "-h" | "-help" | "--help" => match arguments {
-            [topic] if topic == "check" => print(check::USAGE),
-            [topic] if topic == "import" => print(import::USAGE),
-            [topic] if topic == "recover" => print(recover::USAGE),
-            [topic] if topic == "bench" => print(bench::USAGE),
-            [topic] if topic == "hash-password" => print(hash_password::USAGE),
-            [topic] if topic == "shell" => print(shell::USAGE),
-            [topic] if topic == "serve" => print(&help::usage("ferrolite serve")),
-            _ => print(SHORT_HELP),
-        },
-        _ => misused(format_args!(
-            "{SHORT_HELP}\nunknown command: {command}\nTo run a node: ferrolite serve {}",
-            words[1..].join(" ")
-        )),
+    let overview = || command::help::overview(COMMANDS);
+    let [_, word, arguments @ ..] = &words[..] else { return misused(overview().trim_end()) };
+    let command = match word.as_str() {
+        "-version" | "--version" => "version",
+        "-h" | "-help" | "--help" => "help",
+        word => word,
+    };
+    match find(command) {
+        Some(command) => command.main(arguments),
+        None => misused(format_args!("{}\n{}", overview(), help::unknown(word, arguments))),
     }
 }
 
@@ -117,6 +91,25 @@ fn program_name(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_row_is_complete_and_its_examples_can_be_read() {
+        for command in COMMANDS {
+            let name = command.name;
+            assert!(!command.summary.is_empty() && command.about.ends_with('.'), "{name}");
+            assert_eq!(COMMANDS.iter().filter(|it| it.name == name).count(), 1, "{name}");
+            let mut names = std::collections::BTreeSet::new();
+            for flag in command.flags {
+                assert!(flag.help.ends_with('.'), "{name} -{}", flag.name);
+                let mut all = flag.aliases.iter().chain([&flag.name]);
+                assert!(all.all(|it| names.insert(it)), "{name} -{}", flag.name);
+            }
+            for (_, example) in command.examples {
+                let words: Vec<String> = example.split(' ').map(str::to_owned).collect();
+                assert!(command.read(&words).line.stop.is_none(), "{name} {example}");
+            }
+        }
+    }
 
     #[test]
     fn the_name_decides_whatever_its_directory_or_suffix() {

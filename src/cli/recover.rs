@@ -2,9 +2,10 @@
 //! goes on alone. The next start does the recovery, because only that has the node's flags.
 //! It also lists the data that the node has set aside, and puts that back.
 
+use super::command::{Command, Given, flag, switch};
 use crate::cluster::identity::{self, FormingRecord, Identity};
 use crate::cluster::{open, peers_json, rejoin};
-use crate::config::command_line::{Arguments, print};
+use crate::config::command_line::print;
 use crate::db;
 use crate::node::Node;
 use crate::node::epoch::Cause;
@@ -17,23 +18,30 @@ use anyhow::{Context, Result, bail, ensure};
 use raft::{Incarnation, Index, Member, NodeId, Suffrage};
 use std::path::{Path, PathBuf};
 
-pub(super) const USAGE: &str = "\
-Shows what a stopped node holds, and makes it the only voter of a new cluster
-at its next start. Use it when the quorum is lost for good, or to promote a
-read replica. Writes that only other nodes had are not in the new cluster.
-
-Usage: ferrolite recover [flags] <data directory>
-
-  -dry-run        Only show what the node holds, and what it has set aside. Of
-                  several survivors, recover the one whose log ends in the
-                  highest term, and within that at the highest index.
-  -put-back NAME  Instead of a recovery, put back the data that was set aside
-                  in the subdirectory NAME. What it replaces is set aside.
-
-Stop the other nodes first. Read replicas follow the recovered node by
-themselves. Voters stop serving when they meet it, until they are started with
--rejoin and -join. Both keep their old data in their directories.
-";
+pub(super) const COMMAND: Command = Command {
+    summary: "start a new cluster from a stopped node after quorum loss",
+    operands: "<data directory>",
+    about: "Shows what a stopped node holds, and makes it the only voter of a new cluster at its \
+            next start. Use it when the quorum is lost for good, or to promote a read replica. \
+            Writes that only other nodes had are not in the new cluster.",
+    flags: &[
+        switch(
+            "dry-run",
+            "Only show what the node holds, and what it has set aside. Of several survivors, \
+             recover the one whose log ends in the highest term, and within that at the highest index.",
+        ),
+        flag(
+            "put-back",
+            "NAME",
+            "Instead of a recovery, put back the data that was set aside in the subdirectory NAME. \
+             What it replaces is set aside.",
+        ),
+    ],
+    notes: &["Stop the other nodes first. Read replicas follow the recovered node automatically. \
+              Voters stop serving when they meet it, until they are started with -rejoin and -join. \
+              Both keep their old data in their directories."],
+    ..Command::new("recover", main)
+};
 
 enum Action {
     Recover,
@@ -41,33 +49,21 @@ enum Action {
     PutBack(String),
 }
 
-pub fn run(arguments: &[String]) -> i32 {
-    super::command::run("recover", USAGE, parse(arguments), |(dir, action)| {
+fn main(given: &Given) -> i32 {
+    given.run(options(given), |(dir, action)| {
         act(&dir, action).with_context(|| format!("cannot recover {}", dir.display()))
     })
 }
 
-/// `None`: the help is wanted.
-fn parse(arguments: &[String]) -> Result<Option<(PathBuf, Action)>> {
-    let (mut arguments, mut is_dry, mut name) = (Arguments::new(arguments), false, None);
-    while let Some(flag) = arguments.next_flag() {
-        match flag.name {
-            _ if flag.is_help() => return Ok(None),
-            "dry-run" if flag.inline.is_none() => is_dry = true,
-            "put-back" => name = Some(arguments.value(&flag).context("-put-back needs a name")?),
-            _ => bail!(flag.not_defined()),
-        }
-    }
-    let action = match (is_dry, name) {
+fn options(given: &Given) -> Result<(PathBuf, Action)> {
+    let action = match (given.has("dry-run"), given.value("put-back")) {
         (false, None) => Action::Recover,
         (true, None) => Action::Show,
         (false, Some(name)) => Action::PutBack(name.to_owned()),
-        (true, Some(_)) => bail!("-dry-run and -put-back exclude each other"),
+        (true, Some(_)) => bail!("-dry-run cannot be used with -put-back"),
     };
-    match &arguments.positionals[..] {
-        [dir] => Ok(Some((dir.into(), action))),
-        _ => bail!("recover needs one data directory"),
-    }
+    let [dir] = given.operands()?;
+    Ok((dir.into(), action))
 }
 
 fn act(dir: &Path, action: Action) -> Result<i32> {
@@ -80,7 +76,7 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
         "this is the directory of an edge replica: `ferrolite restore` makes a new cluster of its {DATABASE_FILE}"
     );
     let lock = Node::lock(dir)?;
-    let owner = identity::owner(dir)?.context("no node has been started there: start one")?;
+    let owner = identity::owner(dir)?.context("no node has ever run in this directory")?;
     if let Action::PutBack(name) = &action {
         return Ok(print(&put_back(dir, &owner, name)?));
     }

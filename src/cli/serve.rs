@@ -1,7 +1,8 @@
 //! `ferrolite serve`: from the command line to a running node.
 
-use super::command::{failed, misused};
-use crate::config::command_line::{FAILED, MISUSED, print};
+use super::command::{self, Command, Given, failed};
+use crate::config::command_line::{FAILED, MISUSED, Syntax, print};
+use crate::config::sources::{self, Source, SourceError};
 use crate::config::{
     Config, ConfigError, Launch, ParseError, RawFlags, ServerConfig, build_info, help, parse,
     validate, warnings,
@@ -12,35 +13,79 @@ use crate::sys::machine::prepare_process;
 use crate::telemetry::logging::{self, complain};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Runs a node: reads its flags, writes what starts to stdout and to the log, and calls the server.
-pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String]) -> i32 {
-    let program = if name == "rqlited" { name } else { "ferrolite" };
-    let raw = match parse::parse(arguments) {
-        Ok(raw) => raw,
-        Err(ParseError::HelpWanted) => return print(&help::usage(usage_name)),
-        // The list of flags is not printed: it is longer than a screen, and the error would scroll
-        // out of sight.
-        Err(error) => {
-            return misused(format_args!("{error}\n'{usage_name} -h' explains every flag"));
-        }
-    };
+pub(super) const COMMAND: Command = Command {
+    summary: "run a node",
+    operands: "<data directory>",
+    about: "Runs a node. The data directory is created if it does not exist.",
+    examples: &[
+        ("A single node on localhost:4001", "data"),
+        (
+            "A second node on this machine, which joins the first",
+            "-http-addr=localhost:4003 -raft-addr=localhost:4004 -join=localhost:4002 data2",
+        ),
+        (
+            "One of three machines that find each other on the local network",
+            "-disco-mode=lan -bootstrap-expect=3 -cluster-key=lan.key data",
+        ),
+        ("Flags from a file", "-config=ferrolite.toml data"),
+    ],
+    notes: &[
+        "Flags come before the data directory. Turn a switch off with -flag=false. A SIZE is a number \
+         of bytes, or has a unit: 1GB, 512Mi. A DURATION has a unit: 500ms, 30s, 12h, 7d.",
+        "A flag can also be set by an environment variable, such as FERROLITE_HTTP_ADDR, or in the \
+         file of -config, such as http-addr = \"localhost:4001\". The command line overrides the \
+         environment, which overrides the file. ferrolite check shows where each value comes from.",
+    ],
+    syntax: Syntax::FlagsFirst,
+    takes_node_flags: true,
+    ..Command::new("serve", main)
+};
+
+fn main(given: &Given) -> i32 {
+    match RawFlags::from_line(&given.line) {
+        Ok(raw) => run("ferrolite", raw),
+        Err(ParseError::HelpWanted) => print(&command::help::of(given.command)),
+        Err(error) => given.command.misused(given.command.explain(&error)),
+    }
+}
+
+/// The same with rqlite's texts, which scripts may match.
+pub(super) fn as_rqlited(arguments: &[String]) -> i32 {
+    match parse::parse(arguments) {
+        Ok(raw) => run("rqlited", raw),
+        Err(ParseError::HelpWanted) => print(&help::usage("rqlited")),
+        Err(error) => command::misused(format_args!("{error}\n'rqlited -h' explains every flag")),
+    }
+}
+
+/// Runs a node: completes its flags, writes what starts to stdout and to the log, and calls the
+/// server.
+fn run(program: &str, mut raw: RawFlags) -> i32 {
     if raw.bool("version") {
         complain(build_info::version_line(program, sqlite_version()));
         return 0;
+    }
+    if let Err(error) = sources::complete(&mut raw, std::env::var_os) {
+        complain(&error);
+        return status_of_source(&error);
     }
     prepare_process();
     let config = Config::from_flags(&raw);
     let log_level = match &config {
         Ok(config) => config.raft.log_level,
-        Err(ConfigError::MissingDataDir) => log::LevelFilter::Warn,
+        Err(ConfigError::MissingDataDir) if program == "rqlited" => log::LevelFilter::Warn,
         Err(error) => {
-            complain(error);
+            match program {
+                "rqlited" => complain(error),
+                _ => complain(refusal("serve", error)),
+            }
+            unseen_settings(&raw).for_each(complain);
             return status_of_refusal(&raw);
         }
     };
     let format = logging::Format::from_name(raw.text("log-format")).unwrap_or_default();
     if let Err(error) = logging::start_as(program, format, log_level) {
-        return failed(format_args!("fatal: there is no thread for the log: {error}"));
+        return failed(format_args!("fatal: cannot start the logging thread: {error}"));
     }
     let config = match config {
         Ok(config) => config,
@@ -50,8 +95,10 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
         }
     };
     logging::greet(banner());
-    let launch = Launch::new(program, words, sqlite_version());
+    let words: Vec<String> = std::env::args().collect();
+    let launch = Launch::new(program, &words, sqlite_version());
     announce(&launch);
+    unseen_settings(&raw).for_each(|line| log::info!(target: logging::PROCESS, "{line}"));
     warn_of_flags(&raw, &config);
     if let Some(misuse) = server::misuse(&config) {
         log::error!(target: logging::PROCESS, "{misuse}");
@@ -60,6 +107,36 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
     let serve = || server::serve(&ServerConfig::new(config, &raw), &launch);
     // A panic ends the process as on any other thread that the node needs.
     catch_unwind(AssertUnwindSafe(serve)).unwrap_or_else(|_| std::process::abort())
+}
+
+/// A line for each value that the command line does not show.
+fn unseen_settings(raw: &RawFlags) -> impl Iterator<Item = String> {
+    let unseen =
+        raw.settings().filter(|(.., from)| !matches!(from, Source::Default | Source::Flag));
+    unseen.map(|(row, value, from)| {
+        format!("-{}={} is set by {from}", row.flag.name, sources::shown(row, value))
+    })
+}
+
+/// The error of `Config::from_flags`, in plainer words where rqlite's do not help.
+pub(super) fn refusal(command: &str, error: &ConfigError) -> String {
+    match error {
+        ConfigError::MissingDataDir => format!(
+            "missing argument: {command} needs a data directory, for example: ferrolite {command} data\n\
+             Run 'ferrolite {command} -h' for usage."
+        ),
+        ConfigError::ExtraArguments { dir, .. } if dir == "true" || dir == "false" => {
+            format!("{error}\nThe value of a switch follows an equals sign: -flag={dir}")
+        }
+        ConfigError::ExtraArguments { extra, .. } if extra[0].starts_with('-') => {
+            format!("{error}\nPut the flags before the data directory.")
+        }
+        _ => error.to_string(),
+    }
+}
+
+pub(super) fn status_of_source(error: &SourceError) -> i32 {
+    if matches!(error, SourceError::Unreadable { .. }) { FAILED } else { MISUSED }
 }
 
 /// The exit status for flags that `Config::from_flags` has refused. A supervisor does not try a
@@ -72,7 +149,8 @@ pub(super) fn warn_of_flags(raw: &RawFlags, config: &Config) {
     for (flag, why) in &config.without_effect {
         log::warn!(target: logging::PROCESS, "-{flag} has no effect in this version: {why}");
     }
-    for warning in warnings::find(raw) {
+    let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    for warning in warnings::find(raw).into_iter().chain(variables.filter_map(sources::misspelt)) {
         log::warn!(target: logging::PROCESS, "{warning}");
     }
 }

@@ -1,34 +1,26 @@
 //! `ferrolite verify`: its help and its flags.
 
-use super::restore::parse;
+use super::command::{Command, Given};
+use super::restore::{
+    BACKUP, CLUSTER, EXTENSIONS_PATH, EXTENSIONS_TRUST, HISTORY, IDENTITY, SOURCE, options,
+};
 use crate::backup::continuous::verify;
 
-const USAGE: &str = "\
-Reads backups completely, and reports every object that is damaged or missing.
-Each backup gets a restore test: it is restored into a temporary file, and must
-have the content that the leader's database had. Then the newest state is
-restored as by ferrolite restore. The exit status is 1 if something is wrong.
+pub(crate) const COMMAND: Command = Command {
+    summary: "run a restore test on each backup",
+    operands: "<source>",
+    about: "Reads backups completely, and reports every object that is damaged or missing. Each \
+            backup gets a restore test: it is restored into a temporary file, and must have the \
+            content that the leader's database had. Then the newest state is restored as by \
+            ferrolite restore. The exit status is 1 if something is wrong.",
+    flags: &[CLUSTER, BACKUP, HISTORY, IDENTITY, EXTENSIONS_PATH, EXTENSIONS_TRUST],
+    notes: &[
+        SOURCE,
+        "The temporary file is as large as the database. It is created in TMPDIR, or else in /tmp.",
+    ],
+    ..Command::new("verify", main)
+};
 
-Usage: ferrolite verify [flags] <source>
-
-  -cluster ID, -backup NAME, -history ID, -identity FILE
-                  As for ferrolite restore.
-  -extensions-path FILES
-                  The extensions of SQLite that the cluster has used, separated
-                  by commas. Only needed if it has used some.
-  -extensions-trust NAMES
-                  As for ferrolite serve. Only needed for a single backup.
-
-The temporary file needs space for the database. The variable TMPDIR names the
-directory for it, instead of /tmp.
-";
-
-const FLAGS: &[&str] =
-    &["cluster", "backup", "history", "identity", "extensions-path", "extensions-trust"];
-
-pub fn run(arguments: &[String]) -> i32 {
-    let options = parse(arguments, FLAGS, "verify needs a source");
-    super::command::run("verify", USAGE, options, |(options, [])| {
-        verify(&options).map(|()| 0).map_err(Into::into)
-    })
+fn main(given: &Given) -> i32 {
+    given.run(options(given), |(options, [_])| verify(&options).map(|()| 0).map_err(Into::into))
 }

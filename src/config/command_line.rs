@@ -1,5 +1,6 @@
 //! What the commands of the program share: how they read their flags, print, and end.
 
+use super::ParseError;
 use std::fmt;
 use std::io::{self, Write};
 
@@ -22,65 +23,66 @@ pub fn split_flag(word: &str) -> Option<(&str, Option<&str>)> {
     })
 }
 
-/// The arguments of a command, read flag by flag. A lone `-` is not a flag.
-pub(crate) struct Arguments<'a> {
-    words: std::slice::Iter<'a, String>,
-    flags_come_first: bool,
-    /// The words so far that are neither flags nor their values.
-    pub positionals: Vec<String>,
+/// Where the flags of a command may stand. `--` always ends them, and a lone `-` is not a flag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Syntax {
+    /// As in Go, the first operand ends the flags.
+    FlagsFirst,
+    /// Flags and operands come in any order.
+    Mixed,
+    /// Like `Mixed`, but a row of dashes is an operand: a comment of SQL.
+    Sql,
 }
 
-/// A flag as it was typed.
-pub(crate) struct Given<'a> {
-    pub word: &'a str,
-    pub name: &'a str,
-    /// What follows `=`.
-    pub inline: Option<&'a str>,
+/// A command line, split into flags and operands.
+#[derive(Default)]
+pub(crate) struct Line<'a> {
+    /// Names and values, in their order. Only a switch may lack the value.
+    pub flags: Vec<(&'static str, Option<&'a str>)>,
+    pub operands: Vec<String>,
+    /// Why the reading ended early, and at which word.
+    pub stop: Option<(ParseError, &'a str)>,
 }
 
-impl<'a> Arguments<'a> {
-    /// Flags and other words may come in any order.
-    pub fn new(words: &'a [String]) -> Arguments<'a> {
-        Arguments { words: words.iter(), flags_come_first: false, positionals: Vec::new() }
-    }
-
-    /// As in Go, the first word that is not a flag ends the flags.
-    pub fn flags_first(words: &'a [String]) -> Arguments<'a> {
-        Arguments { flags_come_first: true, ..Arguments::new(words) }
-    }
-
-    pub fn next_flag(&mut self) -> Option<Given<'a>> {
-        while let Some(word) = self.words.next() {
-            if let Some((name, inline)) = split_flag(word).filter(|_| word != "-") {
-                return Some(Given { word, name, inline });
+/// Reads the arguments of any command. `find` gives the full name of a flag, and whether it takes a
+/// value.
+pub(crate) fn read<'a>(
+    words: &'a [String],
+    syntax: Syntax,
+    find: impl Fn(&str) -> Option<(&'static str, bool)>,
+) -> Line<'a> {
+    let (mut line, mut words) = (Line::default(), words.iter());
+    while let Some(word) = words.next().filter(|word| *word != "--") {
+        let flag = split_flag(word).map(|(name, inline)| match syntax {
+            Syntax::Sql => (name.trim_start_matches('-'), inline),
+            _ => (name, inline),
+        });
+        let Some((name, inline)) = flag.filter(|flag| *flag != ("", None)) else {
+            line.operands.push(word.clone());
+            if syntax == Syntax::FlagsFirst {
+                break;
             }
-            self.positionals.push(word.clone());
-            if self.flags_come_first {
-                self.end_flags();
+            continue;
+        };
+        let flag = match find(name) {
+            Some((name, false)) => Ok((name, inline)),
+            Some((name, true)) => match inline.or_else(|| words.next().map(String::as_str)) {
+                None => Err(ParseError::NeedsArgument(name)),
+                value => Ok((name, value)),
+            },
+            None if matches!(name, "h" | "help") => Err(ParseError::HelpWanted),
+            None if name.is_empty() || name.starts_with('-') => {
+                Err(ParseError::BadSyntax(word.clone()))
             }
+            None => Err(ParseError::NotDefined(name.to_owned())),
+        };
+        match flag {
+            Ok(flag) => line.flags.push(flag),
+            Err(error) => return Line { stop: Some((error, word)), ..line },
         }
-        None
     }
-
-    /// The value of the flag that was read last: what follows `=`, or else the next word.
-    pub fn value(&mut self, flag: &Given<'a>) -> Option<&'a str> {
-        flag.inline.or_else(|| self.words.next().map(String::as_str))
-    }
-
-    /// Takes all remaining words as positionals.
-    pub fn end_flags(&mut self) {
-        self.positionals.extend(self.words.by_ref().cloned());
-    }
-}
-
-impl Given<'_> {
-    pub fn is_help(&self) -> bool {
-        matches!(self.name, "h" | "help")
-    }
-
-    pub fn not_defined(&self) -> String {
-        super::ParseError::NotDefined(self.name.to_owned()).to_string()
-    }
+    line.operands.extend(words.cloned());
+    line
 }
 
 /// Prints a line of a report. Whether anybody reads it does not matter to the work.

@@ -1,11 +1,11 @@
-//! Makes the usage text of `-h` and the Markdown reference from the table of flags. Pure functions;
-//! the caller prints.
+//! The flags of a node as text: the help of `rqlited`, and Markdown tables. Pure functions.
 
-use super::flags::{FLAGS, Flag, FlagKind, Group, Status};
+use super::flags::{FLAGS, Flag, FlagKind, Group, ROWS, Row, SIZE, Status};
+use super::parse::FlagValue;
 use crate::text::{duration, quote};
 
-/// The usage text, with the layout of Go's `flag` package: every flag in alphabetical order with
-/// its type, its help, and its default if that is not empty or zero.
+/// The help of `rqlited`, with the layout of Go's `flag` package: every flag in alphabetical order
+/// with its type, its help, and its default if that is not empty or zero.
 pub fn usage(command: &str) -> String {
     let mut out = String::from(
         "\nFerrolite keeps one SQLite database on several machines and serves it over HTTP. Its flags, its API\n\
@@ -44,13 +44,13 @@ pub fn markdown() -> String {
             "### {}\n\n| flag | type | default | meaning |\n|---|---|---|---|\n",
             group.title()
         ));
-        for flag in FLAGS.iter().filter(|flag| flag.group == group) {
+        for row @ Row { flag, .. } in ROWS.iter().filter(|row| row.flag.group == group) {
             let kind = match kind_name(flag.kind) {
+                _ if row.value == SIZE => "size",
                 "" => "bool",
                 kind => kind,
             };
-            let default =
-                default_text(flag.kind).map(|text| format!("`{}`", text.trim_matches('"')));
+            let default = default(row).map(|text| format!("`{text}`"));
             let mut meaning = flag.help.to_string();
             if let Some(note) = note(flag) {
                 meaning.push_str(&format!(" *{note}*"));
@@ -79,6 +79,11 @@ fn kind_name(kind: FlagKind) -> &'static str {
     }
 }
 
+/// The default as one would write it, if it is not empty or zero.
+pub(crate) fn default(row: &Row) -> Option<String> {
+    default_text(row.flag.kind).map(|_| FlagValue::from(row.flag.kind).to_text(row))
+}
+
 fn default_text(kind: FlagKind) -> Option<String> {
     match kind {
         FlagKind::Bool(false)
@@ -95,7 +100,7 @@ fn default_text(kind: FlagKind) -> Option<String> {
     }
 }
 
-fn note(flag: &Flag) -> Option<String> {
+pub(crate) fn note(flag: &Flag) -> Option<String> {
     match flag.status {
         Status::Active => None,
         Status::NoEffect(why) => Some(format!("No effect yet: {why}.")),

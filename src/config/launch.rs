@@ -65,7 +65,7 @@ fn is_inline_config(word: &str) -> bool {
 }
 
 /// Hides JSON, but shows the path of a configuration file.
-fn hide_config(value: &str) -> String {
+pub(super) fn hide_config(value: &str) -> String {
     if value.contains('{') { HIDDEN.to_string() } else { value.to_string() }
 }
 

@@ -1,11 +1,11 @@
 //! Turns the command line into a typed [`Config`]. `parse` reads the words into [`RawFlags`];
 //! [`Config::from_flags`] checks these and converts them.
 //!
-//! Reading order: `flags` (the table of flags), `parse` (Go's grammar of flags), `resolve` (the
-//! meaning of empty and zero values), `validate` (all checks), `warnings`, this file and
-//! `server` (the typed result), `help` (the help text), `build_info` and `launch` (facts about the
-//! binary and the process), `address` (splits `host:port`), `command_line` (the reader of flags
-//! that all commands share).
+//! Reading order: `flags` (the table of flags), `command_line` (the reader of flags that all
+//! commands share), `parse` (their values), `sources` (the environment and the configuration file),
+//! `resolve` (the meaning of empty and zero values), `validate` (all checks), `warnings`, this file
+//! and `server` (the typed result), `help` (the flags as text), `build_info` and `launch` (facts
+//! about the binary and the process), `address` (splits `host:port`).
 //!
 //! The configuration is read on the main thread, before any other thread is started. Nothing here
 //! ends the process or opens a port, and only `command_line` prints.
@@ -25,6 +25,7 @@ pub mod launch;
 pub mod parse;
 mod resolve;
 mod server;
+pub(crate) mod sources;
 mod transaction_mode;
 pub mod validate;
 pub(crate) mod warnings;

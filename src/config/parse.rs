@@ -1,9 +1,10 @@
 //! Reads the words of the command line by the grammar of Go's `flag` package. Nothing here prints,
 //! ends the process or reads the disk: the caller decides what to do with an error.
 
-use super::command_line::Arguments;
-use super::flags::{self, FLAGS, FlagKind};
-use crate::text::{duration, quote};
+use super::command_line::{self, Line, Syntax};
+use super::flags::{self, FLAGS, FlagKind, MILLISECONDS, ROWS, Row, SIZE};
+use super::sources::Source;
+use crate::text::{duration, quote, size};
 
 /// The value of a flag. Its variant is always that of the flag's [`FlagKind`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +66,7 @@ pub struct RawFlags {
     values: Vec<FlagValue>,
     /// How often each flag was given.
     given: Vec<usize>,
+    sources: Vec<Source>,
     /// The words after the flags. Only one is allowed, the data directory.
     pub positionals: Vec<String>,
 }
@@ -75,42 +77,79 @@ const OUT_OF_RANGE: &str = "value out of range";
 /// Reads flags up to `--` or the first word that is not a flag. If a flag is given twice, the last
 /// value is valid.
 pub fn parse(words: &[String]) -> Result<RawFlags, ParseError> {
-    let mut raw = RawFlags::default();
-    let mut arguments = Arguments::flags_first(words);
-    while let Some(given) = arguments.next_flag() {
-        if given.word == "--" {
-            arguments.end_flags();
-            break;
-        }
-        if given.name.is_empty() || given.name.starts_with('-') {
-            return Err(ParseError::BadSyntax(given.word.to_owned()));
-        }
-        let position = flags::find(given.name).ok_or_else(|| match given.is_help() {
-            true => ParseError::HelpWanted,
-            false => ParseError::NotDefined(given.name.to_owned()),
-        })?;
-        let flag = &FLAGS[position];
-        let value = match flag.kind {
-            FlagKind::Bool(_) => given.inline.unwrap_or("true"),
-            _ => arguments.value(&given).ok_or(ParseError::NeedsArgument(flag.name))?,
-        };
-        let read = read_value(flag.kind, value).map_err(|reason| ParseError::InvalidValue {
-            flag: flag.name,
-            kind: flag.kind,
-            value: value.to_string(),
-            reason,
-        })?;
-        raw.values[position] = read;
-        raw.given[position] += 1;
-    }
-    raw.positionals = arguments.positionals;
-    Ok(raw)
+    RawFlags::from_line(&command_line::read(words, Syntax::FlagsFirst, find_flag))
+}
+
+/// The flags of a node, for [`command_line::read`].
+pub(crate) fn find_flag(name: &str) -> Option<(&'static str, bool)> {
+    flags::find(name).map(|at| (FLAGS[at].name, !ROWS[at].value.is_empty()))
 }
 
 impl Default for RawFlags {
     fn default() -> RawFlags {
-        let values = FLAGS.iter().map(|flag| FlagValue::from(flag.kind)).collect();
-        RawFlags { values, given: vec![0; FLAGS.len()], positionals: Vec::new() }
+        RawFlags {
+            values: FLAGS.iter().map(|flag| FlagValue::from(flag.kind)).collect(),
+            given: vec![0; FLAGS.len()],
+            sources: vec![Source::Default; FLAGS.len()],
+            positionals: Vec::new(),
+        }
+    }
+}
+
+impl RawFlags {
+    /// Takes the flags of a node, and reports the leftmost mistake.
+    pub(crate) fn from_line(line: &Line) -> Result<RawFlags, ParseError> {
+        let mut raw = RawFlags { positionals: line.operands.clone(), ..RawFlags::default() };
+        for &(flag, value) in &line.flags {
+            let (Some(at), text) = (flags::find(flag), value.unwrap_or("true")) else { continue };
+            let value = read_value(&ROWS[at], text).map_err(|reason| {
+                let (kind, value) = (FLAGS[at].kind, text.to_owned());
+                ParseError::InvalidValue { flag, kind, value, reason }
+            })?;
+            raw.set(at, value, Source::Flag);
+        }
+        line.stop.as_ref().map_or(Ok(raw), |(error, _)| Err(error.clone()))
+    }
+
+    pub(super) fn set(&mut self, at: usize, value: FlagValue, source: Source) {
+        (self.values[at], self.sources[at]) = (value, source);
+        self.given[at] += 1;
+    }
+
+    /// Every flag with its value and where that comes from.
+    pub(crate) fn settings(&self) -> impl Iterator<Item = (&'static Row, &FlagValue, &Source)> {
+        ROWS.iter()
+            .zip(&self.values)
+            .zip(&self.sources)
+            .map(|((row, value), from)| (row, value, from))
+    }
+}
+
+impl FlagValue {
+    /// As one would write it on the command line.
+    pub(crate) fn to_text(&self, row: &Row) -> String {
+        match self {
+            FlagValue::Bool(value) => value.to_string(),
+            FlagValue::Int(value) => value.to_string(),
+            FlagValue::Uint(bytes) if row.value == SIZE => size::exact(*bytes),
+            FlagValue::Uint(value) => value.to_string(),
+            FlagValue::Duration(ns) => duration::format_setting_ns(*ns),
+            FlagValue::Text(text) => text.clone(),
+            FlagValue::List(items) => items.join(","),
+        }
+    }
+}
+
+/// Says what the flag takes, where Go's `reason` is just "parse error".
+pub(crate) fn explain(row: &Row, reason: &'static str) -> &'static str {
+    match row.flag.kind {
+        _ if reason != PARSE_ERROR => reason,
+        _ if row.value == SIZE => "expected a size such as 1GB or 512Mi, or a number of bytes",
+        _ if row.value == MILLISECONDS => "expected milliseconds, or a duration such as 2s",
+        FlagKind::Bool(_) => "expected true or false",
+        FlagKind::Duration(_) => "expected a duration such as 500ms, 30s, 12h or 7d",
+        FlagKind::Uint(_) => "expected a whole number, 0 or more",
+        _ => "expected a whole number",
     }
 }
 
@@ -121,7 +160,7 @@ impl RawFlags {
         &self.values[flags::find(name).expect("code asks only for flags of the table")]
     }
 
-    /// True if the command line has the flag, with any value.
+    /// True if the command line, the environment or the file has the flag, with any value.
     pub fn is_given(&self, name: &str) -> bool {
         self.given[flags::find(name).expect("code asks only for flags of the table")] > 0
     }
@@ -190,17 +229,27 @@ impl RawFlags {
     }
 }
 
-fn read_value(kind: FlagKind, text: &str) -> Result<FlagValue, &'static str> {
-    match kind {
+pub(super) fn read_value(row: &Row, text: &str) -> Result<FlagValue, &'static str> {
+    let with_unit = || match row.value {
+        SIZE => size::parse(text),
+        MILLISECONDS => {
+            let ns = u64::try_from(duration::parse_setting_ns(text).ok()?).ok()?;
+            Some(ns.div_ceil(1_000_000))
+        }
+        _ => None,
+    };
+    match row.flag.kind {
         FlagKind::Bool(_) => match text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(FlagValue::Bool(true)),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(FlagValue::Bool(false)),
             _ => Err(PARSE_ERROR),
         },
         FlagKind::Int(_) => read_int(text).map(FlagValue::Int),
-        FlagKind::Uint(_) => read_uint(text).map(FlagValue::Uint),
+        FlagKind::Uint(_) => {
+            read_uint(text).or_else(|why| with_unit().ok_or(why)).map(FlagValue::Uint)
+        }
         FlagKind::Duration(_) => {
-            duration::parse_ns(text).map(FlagValue::Duration).map_err(|_| PARSE_ERROR)
+            duration::parse_setting_ns(text).map(FlagValue::Duration).map_err(|_| PARSE_ERROR)
         }
         FlagKind::Text(_) => Ok(FlagValue::Text(text.to_string())),
         FlagKind::List if text.is_empty() => Ok(FlagValue::List(Vec::new())),
@@ -375,6 +424,27 @@ mod tests {
         );
         assert_eq!(read("-join a:1,,b:2").list("join"), ["a:1", "", "b:2"]);
         assert_eq!(read("-join=").list("join"), [""; 0]);
+    }
+
+    #[test]
+    fn every_size_and_duration_takes_a_unit_and_a_bare_number_keeps_its_meaning() {
+        for row in ROWS {
+            let (name, value) = (row.flag.name, |text| read_value(row, text));
+            match row.flag.kind {
+                FlagKind::Uint(_) if row.flag.help.to_lowercase().contains("bytes") => {
+                    assert_eq!(value("1GB"), Ok(FlagValue::Uint(1_000_000_000)), "-{name}");
+                    assert_eq!(value("512Mi"), Ok(FlagValue::Uint(512 << 20)), "-{name}");
+                    assert_eq!(value("0x1B"), Ok(FlagValue::Uint(27)), "-{name}");
+                    assert_eq!(value("010"), Ok(FlagValue::Uint(8)), "-{name}");
+                }
+                FlagKind::Uint(_) | FlagKind::Int(_) => assert!(value("1GB").is_err(), "-{name}"),
+                FlagKind::Duration(_) => assert_eq!(value("7d").ok(), value("168h").ok()),
+                _ => {}
+            }
+        }
+        for (text, ms) in [("250", 250), ("2s", 2000), ("1us", 1), ("0", 0)] {
+            assert_eq!(read(&format!("-slow-ms {text}")).uint("slow-ms"), ms);
+        }
     }
 
     #[test]

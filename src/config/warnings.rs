@@ -32,12 +32,14 @@ pub(crate) fn find(raw: &RawFlags) -> Vec<String> {
     let level = raw.text("raft-log-level");
     if !LOG_LEVELS.iter().any(|known| known.eq_ignore_ascii_case(level)) {
         let known = LOG_LEVELS.join(", ");
-        warnings.push(format!("-raft-log-level {level:?} is taken as INFO; there are {known}"));
+        warnings
+            .push(format!("-raft-log-level {level:?} is taken as INFO; the levels are {known}"));
     }
     for flag in FLAGS.iter().filter(|flag| matches!(flag.kind, FlagKind::Text(_))) {
         let (name, value) = (flag.name, raw.text(flag.name));
         if let Some((other, _)) = split_flag(value).filter(|(it, _)| flags::find(it).is_some()) {
-            warnings.push(format!("-{name} has taken -{other} as its value: is its own missing?"));
+            warnings
+                .push(format!("-{name} has taken -{other} as its value: is the value missing?"));
         } else if is_padded(value) && name != "disco-config" {
             warnings.push(format!("the value of -{name} begins or ends with white space"));
         }
@@ -57,7 +59,7 @@ pub(crate) fn find(raw: &RawFlags) -> Vec<String> {
 pub(crate) fn of_join_address(address: &str) -> Option<String> {
     let is_valid = |(host, port): (&str, &str)| is_port(port) && !is_padded(host);
     (!split_host_port(address).is_some_and(is_valid))
-        .then(|| format!("-join needs Raft addresses such as host:4002, and {address:?} is none"))
+        .then(|| format!("-join needs Raft addresses such as host:4002, not {address:?}"))
 }
 
 #[cfg(test)]
@@ -73,8 +75,8 @@ mod tests {
     fn each_mistake_gets_one_warning() {
         for (line, warning) in [
             ("-bootstrap-expect=3|d", "-bootstrap-expect 3 has no effect without -join or"),
-            ("-join=a:1,http://b|d", "\"http://b\" is none"),
-            ("-join=a:1, b:2|d", "\" b:2\" is none"),
+            ("-join=a:1,http://b|d", "not \"http://b\""),
+            ("-join=a:1, b:2|d", "not \" b:2\""),
             ("-join=a:1|-join=b:2|d", "-join is given more than once"),
             ("-disco-config={}|d", "-disco-config has no effect without -disco-mode"),
             ("-changes-age=1h|d", "-changes-age has no effect without -changes-size"),

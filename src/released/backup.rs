@@ -40,9 +40,9 @@ pub(crate) mod root {
         impl Command {
             pub fn run(self, arguments: &[String]) -> i32 {
                 match self {
-                    Command::Restore => crate::cli::restore::run(arguments),
-                    Command::Backups => crate::cli::backups::run(arguments),
-                    Command::Verify => crate::cli::verify::run(arguments),
+                    Command::Restore => crate::cli::restore::COMMAND.main(arguments),
+                    Command::Backups => crate::cli::backups::COMMAND.main(arguments),
+                    Command::Verify => crate::cli::verify::COMMAND.main(arguments),
                 }
             }
         }

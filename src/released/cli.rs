@@ -1,6 +1,8 @@
 //! Released functions that the commands no longer use.
 
-use anyhow::Error;
+use crate::config::command_line::{FAILED, MISUSED, print};
+use crate::sys::machine::prepare_process;
+use crate::telemetry::logging::complain;
 
 /// Runs the command `name` and gives its exit status. `options` is what its command line asks for;
 /// `None`: the help, which is `usage`. Errors are texts for people.
@@ -10,6 +12,17 @@ pub fn run<T>(
     options: Result<Option<T>, String>,
     work: impl FnOnce(T) -> Result<i32, String>,
 ) -> i32 {
-    let work = |options| work(options).map_err(Error::msg);
-    crate::cli::command::run(name, usage, options.map_err(Error::msg), work)
+    let (error, status) = match options {
+        Ok(None) => return print(usage),
+        Ok(Some(options)) => {
+            prepare_process();
+            match work(options) {
+                Ok(status) => return status,
+                Err(error) => (error, FAILED),
+            }
+        }
+        Err(error) => (format!("{error}\n'ferrolite {name} -h' explains the command"), MISUSED),
+    };
+    complain(error);
+    status
 }

@@ -11,8 +11,9 @@ const MILLISECOND_NS: u64 = 1_000_000;
 const SECOND_NS: u64 = 1_000_000_000;
 const MINUTE_NS: u64 = 60 * SECOND_NS;
 const HOUR_NS: u64 = 60 * MINUTE_NS;
+const DAY_NS: u64 = 24 * HOUR_NS;
 
-/// Digits of a fraction that are read. An hour has 3.6e12 nanoseconds, so that all later digits
+/// Digits of a fraction that are read. A day has 8.64e13 nanoseconds, so that all later digits
 /// together add less than one nanosecond.
 const FRACTION_DIGITS_MAX: usize = 18;
 
@@ -26,6 +27,18 @@ pub struct NotADuration;
 /// # Errors
 /// See [`NotADuration`].
 pub fn parse_ns(text: &str) -> Result<i64, NotADuration> {
+    parse_with(text, unit_ns)
+}
+
+/// Like [`parse_ns`], with the unit `d` for 24 hours. For flags and configuration files; parameters
+/// of the HTTP API refuse it, as rqlite's do.
+pub(crate) fn parse_setting_ns(text: &str) -> Result<i64, NotADuration> {
+    parse_with(text, |unit| if unit == "d" { Some(DAY_NS) } else { unit_ns(unit) })
+}
+
+type Units = fn(&str) -> Option<u64>;
+
+fn parse_with(text: &str, units: Units) -> Result<i64, NotADuration> {
     let (negative, mut rest) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
@@ -41,7 +54,7 @@ pub fn parse_ns(text: &str) -> Result<i64, NotADuration> {
     let limit_ns = i64::MAX as u64 + u64::from(negative);
     let mut total_ns: u64 = 0;
     while !rest.is_empty() {
-        let (part_ns, after) = parse_part(rest)?;
+        let (part_ns, after) = parse_part(rest, units)?;
         total_ns =
             total_ns.checked_add(part_ns).filter(|total| *total <= limit_ns).ok_or(NotADuration)?;
         rest = after;
@@ -50,7 +63,7 @@ pub fn parse_ns(text: &str) -> Result<i64, NotADuration> {
 }
 
 /// Reads one number with its unit. Returns its nanoseconds and the rest of the text.
-fn parse_part(text: &str) -> Result<(u64, &str), NotADuration> {
+fn parse_part(text: &str, units: Units) -> Result<(u64, &str), NotADuration> {
     let digits_len = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
     let (whole, rest) = text.split_at(digits_len(text));
     let (fraction, rest) = match rest.strip_prefix('.') {
@@ -62,7 +75,7 @@ fn parse_part(text: &str) -> Result<(u64, &str), NotADuration> {
     }
     let unit_len = rest.bytes().take_while(|byte| *byte != b'.' && !byte.is_ascii_digit()).count();
     let (unit, rest) = rest.split_at(unit_len);
-    let unit_ns = unit_ns(unit).ok_or(NotADuration)?;
+    let unit_ns = units(unit).ok_or(NotADuration)?;
     let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| NotADuration)? };
     let mut part_ns = whole.checked_mul(unit_ns).ok_or(NotADuration)?;
     let fraction = &fraction[..fraction.len().min(FRACTION_DIGITS_MAX)];
@@ -119,6 +132,16 @@ pub fn format_ns(duration_ns: i64) -> String {
 /// longest possible one.
 pub fn format(duration: Duration) -> String {
     format_ns(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
+}
+
+/// Writes a duration as people write a setting: `7d`, `24h`, `90s`, `50ms`.
+pub(crate) fn format_setting_ns(duration_ns: i64) -> String {
+    let ns = u64::try_from(duration_ns).unwrap_or(0);
+    let units = [(DAY_NS, "d"), (HOUR_NS, "h"), (MINUTE_NS, "m"), (SECOND_NS, "s")];
+    match units.into_iter().find(|(unit_ns, _)| ns > *unit_ns && ns.is_multiple_of(*unit_ns)) {
+        Some((unit_ns, unit)) => format!("{}{unit}", ns / unit_ns),
+        None => format_ns(duration_ns),
+    }
 }
 
 /// `value / unit` (a power of ten) as a decimal number without trailing zeros.
@@ -217,6 +240,19 @@ mod tests {
             "é",
         ] {
             assert_eq!(parse_ns(text), Err(NotADuration), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn settings_may_have_days() {
+        for (text, same) in [("7d", "168h"), ("1.5d", "36h"), ("1d12h", "36h"), ("0", "0")] {
+            assert_eq!(parse_setting_ns(text), parse_ns(same), "{text}");
+        }
+        for text in ["d", "7", "7 d", "7days", "106752d"] {
+            assert_eq!(parse_setting_ns(text), Err(NotADuration), "{text}");
+        }
+        for text in ["7d", "24h", "90s", "1s", "1.5s", "50ms", "0s", "-1s"] {
+            assert_eq!(format_setting_ns(parse_setting_ns(text).expect(text)), text);
         }
     }
 

@@ -114,13 +114,13 @@ impl From<String> for Text {
     }
 }
 
-/// A positive duration, as a text such as `1h30m` or as a number of nanoseconds.
+/// A positive duration, as a text such as `1h30m` or `7d`, or as a number of nanoseconds.
 pub(crate) struct Time(pub Duration);
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Time, D::Error> {
         let ns = match Value::deserialize(input)? {
-            Value::String(text) => duration::parse_ns(&text).ok(),
+            Value::String(text) => duration::parse_setting_ns(&text).ok(),
             Value::Number(ns) => ns.as_i64(),
             _ => return Err(de::Error::custom("invalid duration")),
         };

@@ -10,6 +10,7 @@ pub(crate) mod lint;
 pub mod percent;
 pub(crate) mod script;
 pub mod size;
+pub(crate) mod suggest;
 pub mod time;
 pub(crate) mod url;
 

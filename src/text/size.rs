@@ -24,25 +24,42 @@ pub fn friendly(bytes: u64) -> String {
     format!("{whole} {}", UNITS[unit])
 }
 
-/// Reads a size such as `5000000`, `500kB`, `64MB` or `2 GB`. `None`: it is no size. `MiB` and the
-/// like are steps of 1024.
+/// Reads a size such as `5000000`, `500kB`, `1.5 GB` or `512Mi`. `None`: it is not a size. Units
+/// with an `i` are powers of 1024.
 pub fn parse(text: &str) -> Option<u64> {
     let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: u64 = text[..digits].parse().ok()?;
-    let unit = text[digits..].trim().to_ascii_lowercase();
-    let (letter, step) = match unit.as_str() {
-        "" | "b" => return Some(number),
-        _ if unit.ends_with("ib") => (&unit[..unit.len() - 2], 1024u64),
-        _ => (unit.strip_suffix('b').unwrap_or(&unit), 1000),
-    };
+    let (number, unit) =
+        text.split_at(text.bytes().take_while(|b| b"0123456789.".contains(b)).count());
+    let unit = unit.trim().to_ascii_lowercase();
+    let unit = unit.strip_suffix('b').unwrap_or(&unit);
+    if unit.is_empty() {
+        return number.parse().ok();
+    }
+    let (letter, step) = unit.strip_suffix('i').map_or((unit, 1000u128), |letter| (letter, 1024));
     let power = ["k", "m", "g", "t"].iter().position(|known| *known == letter)? as u32 + 1;
-    number.checked_mul(step.pow(power))
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10u128.checked_pow(fraction.len().try_into().ok()?)?;
+    (digits.checked_mul(step.pow(power))? / scale).try_into().ok()
+}
+
+/// Writes a size so that [`parse`] reads the same number: `64MiB`, `1GB`, `1234`.
+pub(crate) fn exact(bytes: u64) -> String {
+    let units = ["k", "M", "G", "T"].into_iter().zip(1..).flat_map(|(letter, power)| {
+        [
+            (1000u64.pow(power), format!("{letter}B")),
+            (1024u64.pow(power), letter.to_uppercase() + "iB"),
+        ]
+    });
+    match units.filter(|(unit, _)| bytes > 0 && bytes.is_multiple_of(*unit)).max() {
+        Some((unit, name)) => format!("{}{name}", bytes / unit),
+        None => bytes.to_string(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{friendly, parse};
+    use super::{exact, friendly, parse};
 
     #[test]
     fn sizes_are_read_as_people_write_them() {
@@ -56,11 +73,24 @@ mod tests {
             ("", None),
             ("MB", None),
             ("-1", None),
-            ("1.5GB", None),
+            ("1.5GB", Some(1_500_000_000)),
+            ("512Mi", Some(512 << 20)),
+            ("0.5Gi", Some(512 << 20)),
+            ("1.5", None),
+            ("1.2.3GB", None),
+            (".GB", None),
+            ("5i", None),
             ("5 apples", None),
             ("99999999999TB", None),
         ] {
             assert_eq!(parse(text), bytes, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn exact_sizes_are_read_back() {
+        for text in ["0", "1234", "4KiB", "64MiB", "1GB", "1500MB"] {
+            assert_eq!(exact(parse(text).expect(text)), text);
         }
     }
 

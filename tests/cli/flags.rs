@@ -3,6 +3,7 @@
 //! reads the first log lines.
 
 use std::io::{BufRead, BufReader, Read};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
@@ -62,6 +63,12 @@ fn serve(words: &[&str]) -> Outcome {
     run(Path::new(BINARY), &all)
 }
 
+fn rqlited(words: &[&str]) -> Outcome {
+    let mut command = Command::new(BINARY);
+    command.arg0("rqlited").args(words).stdout(Stdio::piped()).stderr(Stdio::piped());
+    wait(command.spawn().expect("the binary starts"), words)
+}
+
 /// A separate empty directory that is removed at the end.
 struct TempDir(PathBuf);
 
@@ -109,20 +116,23 @@ fn malformed_flags_print_the_error_and_a_hint_to_the_help() {
             "invalid value \"10\" for flag -raft-snap-int: parse error",
         ),
         (
-            &["-raft-snap-int", "1d", "d"],
-            "invalid value \"1d\" for flag -raft-snap-int: parse error",
+            &["-raft-snap-int", "1w", "d"],
+            "invalid value \"1w\" for flag -raft-snap-int: parse error",
         ),
         // Mistakes are reported from left to right, and before -version takes effect.
         (&["-version", "-fk=x", "-xyz"], "invalid boolean value \"x\" for -fk: parse error"),
     ] {
-        let outcome = serve(words);
-        assert_eq!(outcome.status, 2, "{words:?}: {}", outcome.stderr);
-        assert_eq!(outcome.stdout, "", "{words:?}");
-        assert_eq!(
-            outcome.stderr,
-            format!("{text}\n'ferrolite serve -h' explains every flag\n"),
-            "{words:?}"
+        let (old, new) = (rqlited(words), serve(words));
+        assert_eq!((old.status, new.status), (2, 2), "{words:?}: {}", new.stderr);
+        assert_eq!(old.stdout + &new.stdout, "", "{words:?}");
+        assert_eq!(old.stderr, format!("{text}\n'rqlited -h' explains every flag\n"), "{words:?}");
+        let start = text.replace("boolean ", "").replace("for -fk", "for flag -fk");
+        assert!(
+            new.stderr.starts_with(&start.replace("parse error", "expected ")),
+            "{}",
+            new.stderr
         );
+        assert!(new.stderr.ends_with("\nRun 'ferrolite serve -h' for usage.\n"), "{}", new.stderr);
     }
 }
 
@@ -158,9 +168,12 @@ fn version_is_one_line_on_stderr() {
 }
 
 #[test]
-fn a_missing_data_directory_is_logged() {
+fn a_missing_data_directory_is_explained_and_rqlited_logs_it() {
     for words in [&[][..], &["-fk"], &["-node-id", "1"], &["--"]] {
         let outcome = serve(words);
+        assert_eq!((outcome.status, outcome.stdout.as_str()), (2, ""), "{words:?}");
+        assert!(outcome.stderr.starts_with("missing argument: serve needs a data directory, for"));
+        let outcome = rqlited(words);
         assert_eq!(outcome.status, 2, "{words:?}");
         assert_eq!(outcome.stdout, "");
         let text = "failed to parse command-line flags: missing required argument: DataPath";
@@ -418,9 +431,13 @@ fn every_failed_check_prints_its_text_and_exits_2_unless_a_file_is_missing() {
 fn extra_arguments_after_the_data_directory_are_refused() {
     let text = "arguments after data directory (d) are not accepted ([-fk -node-id 1])\n";
     let outcome = serve(&["d", "-fk", "-node-id", "1"]);
+    let advised = format!("{text}Put the flags before the data directory.\n");
+    assert_eq!((outcome.status, outcome.stderr), (2, advised));
+    let outcome = rqlited(&["d", "-fk", "-node-id", "1"]);
     assert_eq!((outcome.status, outcome.stderr.as_str()), (2, text));
     // A bool flag takes no separate value, so the next word becomes the data directory.
-    let outcome = serve(&["-fk", "false", "d"]);
+    assert!(serve(&["-fk", "false", "d"]).stderr.ends_with("equals sign: -flag=false\n"));
+    let outcome = rqlited(&["-fk", "false", "d"]);
     assert_eq!(outcome.stderr, "arguments after data directory (false) are not accepted ([d])\n");
     // Reap timeouts are checked before the number of arguments, everything else after it.
     assert!(
@@ -714,7 +731,7 @@ fn help_version_and_flags_print_to_stdout() {
     assert!(
         help.status == 0
             && help.stderr.is_empty()
-            && help.stdout.contains("\n  -http-addr string\n")
+            && help.stdout.contains("\n  -http-addr HOST:PORT ")
     );
     let version = run(Path::new(BINARY), &["version"]);
     assert!(
@@ -840,8 +857,11 @@ fn the_program_survives_closed_standard_streams() {
 #[test]
 fn log_lines_are_in_local_time() {
     let seconds_of_day = |zone: &str| -> u32 {
-        let done =
-            Command::new(BINARY).arg("serve").env("TZ", zone).output().expect("the binary starts");
+        let done = Command::new(BINARY)
+            .arg0("rqlited")
+            .env("TZ", zone)
+            .output()
+            .expect("the binary starts");
         let line = String::from_utf8(done.stderr).expect("UTF-8");
         let clock = line.split(' ').nth(2).expect("a time of day");
         clock.split(':').fold(0, |sum, part| sum * 60 + part.parse::<u32>().expect("a number"))

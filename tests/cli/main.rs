@@ -5,6 +5,8 @@ mod support;
 
 mod check;
 mod flags;
+mod help;
 mod import;
+mod settings;
 mod shell;
 mod systemd;

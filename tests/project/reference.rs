@@ -166,7 +166,7 @@ fn the_security_page_lists_every_endpoint_under_its_permission() {
 #[cfg(not(feature = "tiny-http"))] // That build marks the HTTPS flags as refused.
 fn the_flags_page_is_current() {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ferrolite"));
-    let output = command.args(["flags", "-markdown"]).output().expect("it runs");
+    let output = command.args(["help", "-markdown"]).output().expect("it runs");
     check("docs/flags.md", &String::from_utf8_lossy(&output.stdout).replace("### ", "## "));
 }
 

@@ -27,8 +27,10 @@ mod stream;
 mod tests;
 mod workload;
 
+pub(super) use options::COMMAND;
 pub use options::USAGE;
 
+use super::command::Given;
 use crate::config::command_line;
 use anyhow::{Context, Result, bail};
 use chart::Line;
@@ -49,7 +51,11 @@ const INTERRUPTED: i32 = 130;
 
 /// Runs the command with what follows its name on the command line. Gives the exit status.
 pub fn run(arguments: &[String]) -> i32 {
-    super::command::run("bench", USAGE, Options::parse(arguments), |options| {
+    COMMAND.main(arguments)
+}
+
+fn main(given: &Given) -> i32 {
+    given.run(Options::new(given), |options| {
         let text = measure(&options, &*stop_on_signal()?)?;
         Ok(command_line::print(&text))
     })

@@ -3,7 +3,7 @@
 use super::load::LoadSettings;
 use super::server::Access;
 use super::workload::{SqlWork, Work};
-use crate::config::command_line::Arguments;
+use crate::cli::command::{Command, Given, flag, switch};
 use crate::text::duration;
 use crate::tls::CertificateFiles;
 use anyhow::{Context, Result, bail, ensure};
@@ -12,51 +12,47 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// What `ferrolite bench -h` prints.
-pub const USAGE: &str = "\
-Measures the throughput and latency of a server.
+#[rustfmt::skip]
+pub(crate) const COMMAND: Command = Command {
+    summary: "measure throughput and latency",
+    operands: "[URL]",
+    about: "Measures the throughput and latency of a node of Ferrolite or rqlite; the default is \
+            http://localhost:4001. Reads and writes use a table of their own, which is removed at \
+            the end. Your tables are not touched.",
+    flags: &[
+        flag("reads", "PERCENT", "The share of reads (default 90). The others are writes.").begins("Workload"),
+        flag("level", LEVELS, "The consistency level of reads."),
+        flag("batch", "N", "Statements in each write (default 1)."),
+        switch("queue", "Use queued writes."),
+        flag("read", "SQL", "Your own query."),
+        flag("write", "SQL", "Your own write. It changes your data!"),
+        flag("get", "PATH", "Send only GET requests for this path, such as /readyz."),
+        flag("duration", "DURATION", "How long to measure (default 10s).").begins("Load"),
+        flag("connections", "N", "Number of connections (default 16)."),
+        flag("rate", "N", "Requests per second. Latency counts from when a request was due, even if no \
+            connection was free. Without it, a connection sends the next request after each response."),
+        switch("new-connections", "Open a new connection for each request."),
+        flag("timeout", "DURATION", "Timeout of a request (default 10s)."),
+        flag("threads", "N", "Number of sending threads (default 1)."),
+        flag("user", "NAME:PASSWORD", "Credentials for basic authentication.").begins("Authentication and TLS"),
+        flag("ca-cert", "FILE", "Trust only servers with a certificate of this CA."),
+        flag("cert", "FILE", "The client certificate for mTLS. Needs -key."),
+        flag("key", "FILE", "The private key of -cert."),
+        switch("insecure", "Accept any certificate."),
+        flag("compare", "URL", "Also measure a second server, alternating, and print the ratio of \
+            throughput, or with -rate of latency.").begins("Results"),
+        flag("rounds", "N", "Measurements of each server with -compare (default 3)."),
+        switch("json", "Print JSON instead of a table."),
+        flag("svg", "FILE", "Also draw the latency distribution."),
+    ],
+    notes: &["In -read, -write and -get, {n} becomes a number from 1 to 10000, another one in each request."],
+    ..Command::new("bench", super::main)
+};
 
-Usage: ferrolite bench [flags] [URL]
+/// What the command does. `ferrolite bench -h` prints more.
+pub const USAGE: &str = COMMAND.about;
 
-The URL is that of a node of Ferrolite or rqlite; the default is
-http://localhost:4001. Reads and writes use a table of their own, which is
-removed at the end. Your tables are not touched.
-
-What is sent:
-  -reads PERCENT     The share of reads (default 90). The others are writes.
-  -level LEVEL       The consistency of reads, such as none or linearizable.
-  -batch N           Statements in each write (default 1).
-  -queue             Queued writes.
-  -read SQL          Your own query instead of ours.
-  -write SQL         Your own statement instead of ours. It changes your data!
-  -get PATH          Only GET requests of a path, such as /readyz, and no SQL.
-                     In these three, {n} becomes a number from 1 to 10000,
-                     another one in each request.
-
-How it is sent:
-  -duration TIME     How long (default 10s).
-  -connections N     How many connections (default 16).
-  -rate N            Requests per second. Latency counts from the moment when
-                     a request was due, also if no connection was free. Without
-                     it, a connection sends the next request after each answer.
-  -new-connections   A new connection for each request.
-  -timeout TIME      When a request without an answer has failed (default 10s).
-  -threads N         Threads that send (default 1).
-
-Who sends it:
-  -user NAME:PASSWORD
-  -ca-cert FILE      Trust only servers with a certificate of this CA.
-  -cert FILE, -key FILE
-                     The client certificate and its key, for mTLS.
-  -insecure          Accept any certificate.
-
-What you get:
-  -compare URL       Measures a second server too, alternating, and prints the
-                     ratio: of throughput, or with -rate, of latency.
-  -rounds N          Measurements of each server (default 3).
-  -json              Prints JSON instead of a table.
-  -svg FILE          Also draws the latency distribution.
-";
+const LEVELS: &str = "none|weak|linearizable|strong|auto";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -71,29 +67,15 @@ pub struct Options {
     pub svg: Option<PathBuf>,
 }
 
-/// The flags that take no value.
-const SWITCHES: &[&str] = &["queue", "new-connections", "insecure", "json"];
-
 impl Options {
-    /// Reads the words behind `ferrolite bench`. `None`: the help is wanted.
-    pub fn parse(arguments: &[String]) -> Result<Option<Options>> {
+    pub(super) fn new(given: &Given) -> Result<Options> {
         let (mut access, mut sql, mut other) = (Access::default(), SqlWork::default(), None);
         let mut load = LoadSettings::default();
         let (mut certificate, mut key, mut get): (Option<PathBuf>, Option<PathBuf>, _) =
             (None, None, None);
         let (mut rounds, mut is_json, mut svg) = (None, false, None);
-        let mut given = Vec::new();
-        let mut arguments = Arguments::new(arguments);
-        while let Some(flag) = arguments.next_flag() {
-            if flag.is_help() {
-                return Ok(None);
-            }
-            let name = flag.name;
-            let value = match (SWITCHES.contains(&name), flag.inline) {
-                (true, None) => "",
-                (true, Some(_)) => bail!("-{name} takes no value"),
-                (false, _) => arguments.value(&flag).unwrap_or_default(),
-            };
+        for &(name, value) in &given.line.flags {
+            let value = value.unwrap_or_default();
             match name {
                 "reads" => sql.reads_percent = number(name, value.trim_end_matches('%'), 0, 100)?,
                 "level" => sql.level = Some(level(value)?),
@@ -109,7 +91,7 @@ impl Options {
                 "timeout" => load.timeout = time(name, value)?,
                 "threads" => load.threads = number(name, value, 1, 1_000)?,
                 "user" => {
-                    let pair = value.split_once(':').context("-user needs NAME:PASSWORD")?;
+                    let pair = value.split_once(':').context("-user must be NAME:PASSWORD")?;
                     access.credentials = Some((pair.0.to_owned(), pair.1.to_owned()));
                 }
                 "ca-cert" => {
@@ -123,44 +105,39 @@ impl Options {
                 "rounds" => rounds = Some(number(name, value, 1, 1_000)?),
                 "json" => is_json = true,
                 "svg" => svg = Some(text(name, value)?.into()),
-                _ => bail!(flag.not_defined()),
+                _ => unreachable!("-{name} is in the table, but has no meaning"),
             }
-            given.push(name);
         }
         access.tls.certificate = match (certificate, key) {
             (None, None) => None,
             (Some(certificate), Some(key)) => Some(CertificateFiles { certificate, key }),
-            _ => bail!("-cert and -key belong together"),
+            _ => bail!("-cert and -key must be given together"),
         };
-        let mut urls = arguments.positionals;
+        let mut urls = given.line.operands.clone();
         match urls.len() {
             0 => urls.push("http://localhost:4001".to_owned()),
             1 => {}
-            _ => bail!("one URL is enough: {}", urls.join(" ")),
+            _ => bail!("expected at most one URL: {}", urls.join(" ")),
         }
         ensure!(rounds.is_none() || other.is_some(), "-rounds has no effect without -compare");
         let rounds = rounds.unwrap_or(if other.is_some() { 3 } else { 1 });
         urls.extend(other);
-        refuse_without_effect(&given, &sql)?;
+        refuse_without_effect(given, &sql)?;
         let work = get.map_or(Work::Sql(sql), Work::Get);
-        Ok(Some(Options { urls, access, work, load, rounds, is_json, svg }))
+        Ok(Options { urls, access, work, load, rounds, is_json, svg })
     }
 }
 
 /// A flag that changes nothing would mislead: people would believe that they have measured it.
-fn refuse_without_effect(given: &[&str], sql: &SqlWork) -> Result<()> {
+fn refuse_without_effect(given: &Given, sql: &SqlWork) -> Result<()> {
     let of_reads: &[&str] = &["read", "level"];
     let of_writes: &[&str] = &["write", "batch", "queue"];
     for (is_without, flags, why) in [
-        (
-            given.contains(&"get"),
-            &["reads", "read", "level", "write", "batch", "queue"][..],
-            "with -get",
-        ),
+        (given.has("get"), &["reads", "read", "level", "write", "batch", "queue"][..], "with -get"),
         (sql.reads_percent == 0, of_reads, "without reads"),
         (sql.reads_percent == 100, of_writes, "without writes"),
     ] {
-        if let Some(flag) = flags.iter().find(|flag| is_without && given.contains(flag)) {
+        if let Some(flag) = flags.iter().find(|flag| is_without && given.has(flag)) {
             bail!("-{flag} has no effect {why}");
         }
     }
@@ -174,19 +151,19 @@ fn text(name: &str, value: &str) -> Result<String> {
 
 fn number<T: FromStr + PartialOrd + Display>(name: &str, value: &str, min: T, max: T) -> Result<T> {
     let number = value.parse().ok().filter(|number| (&min..=&max).contains(&number));
-    number.with_context(|| format!("-{name} needs a number from {min} to {max}, and not {value:?}"))
+    number.with_context(|| format!("-{name} must be a number from {min} to {max}, not {value:?}"))
 }
 
 fn time(name: &str, value: &str) -> Result<Duration> {
-    let nanoseconds = duration::parse_ns(value).ok().and_then(|time| u64::try_from(time).ok());
+    let nanoseconds =
+        duration::parse_setting_ns(value).ok().and_then(|time| u64::try_from(time).ok());
     let time = nanoseconds.filter(|time| *time > 0).map(Duration::from_nanos);
-    time.with_context(|| format!("-{name} needs a time such as 30s or 5m, and not {value:?}"))
+    time.with_context(|| format!("-{name} must be a duration such as 30s or 5m, not {value:?}"))
 }
 
 fn level(value: &str) -> Result<String> {
-    const LEVELS: &[&str] = &["none", "weak", "linearizable", "strong", "auto"];
-    let names = LEVELS.join(", ");
-    ensure!(LEVELS.contains(&value), "-level needs one of {names}, and not {value:?}");
+    let (is_known, names) = (LEVELS.split('|').any(|it| it == value), LEVELS.replace('|', ", "));
+    ensure!(is_known, "-level must be one of {names}, not {value:?}");
     Ok(value.to_owned())
 }
 
@@ -195,7 +172,11 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<Option<Options>, String> {
-        Options::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let given = COMMAND.read(&words);
+        given
+            .is_complete()
+            .and_then(|is_complete| is_complete.then(|| Options::new(&given)).transpose())
             .map_err(|error| format!("{error:#}"))
     }
 
@@ -219,20 +200,29 @@ mod tests {
     }
 
     #[test]
+    fn every_flag_of_the_table_has_a_meaning() {
+        for flag in COMMAND.flags {
+            let value = if flag.value.is_empty() { "" } else { "=7" };
+            assert_ne!(parse(&format!("-{}{value}", flag.name)), parse(""), "-{}", flag.name);
+        }
+        assert_eq!(parsed("-duration 1d").load.duration, Duration::from_secs(24 * 3600));
+    }
+
+    #[test]
     fn what_cannot_be_or_has_no_effect_is_refused() {
         for (line, reason) in [
-            ("a b", "one URL is enough: a b"),
+            ("a b", "expected at most one URL: a b"),
             ("-x", "flag provided but not defined: -x"),
-            ("-reads 101", "-reads needs a number from 0 to 100, and not \"101\""),
-            ("-rate", "-rate needs a number from 1 to 100000000, and not \"\""),
-            ("-duration 5", "-duration needs a time such as 30s or 5m, and not \"5\""),
+            ("-reads 101", "-reads must be a number from 0 to 100, not \"101\""),
+            ("-rate", "flag needs an argument: -rate"),
+            ("-duration 5", "-duration must be a duration such as 30s or 5m, not \"5\""),
             (
                 "-level any",
-                "-level needs one of none, weak, linearizable, strong, auto, and not \"any\"",
+                "-level must be one of none, weak, linearizable, strong, auto, not \"any\"",
             ),
             ("-json=1", "-json takes no value"),
-            ("-cert a", "-cert and -key belong together"),
-            ("-user a", "-user needs NAME:PASSWORD"),
+            ("-cert a", "-cert and -key must be given together"),
+            ("-user a", "-user must be NAME:PASSWORD"),
             ("-rounds 2", "-rounds has no effect without -compare"),
             ("-reads 100 -queue", "-queue has no effect without writes"),
             ("-reads 0 -level none", "-level has no effect without reads"),

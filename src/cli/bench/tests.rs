@@ -19,7 +19,7 @@ fn bench(line: &str) -> Result<Value, String> {
 
 fn bench_until(line: &str, stop: &AtomicBool) -> Result<Value, String> {
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    let options = Options::parse(&words).expect(line).expect("no help");
+    let options = Options::new(&super::COMMAND.read(&words)).expect(line);
     let text = measure(&Options { is_json: true, ..options }, stop)
         .map_err(|error| format!("{error:#}"))?;
     Ok(serde_json::from_str(&text).expect("JSON"))
@@ -137,8 +137,9 @@ fn statements_of_the_user_need_no_table_and_may_change() {
     let server = Fake::start(ending.at(500, |_, _| good()));
     let words = ["-read", "SELECT {n}", "-write", "DELETE FROM t WHERE id={n}", "-duration", "1m"];
     let words = words.map(str::to_owned);
-    let options = Options::parse(&[vec![server.url("")], words.to_vec()].concat());
-    let options = options.expect("valid").expect("no help");
+    let words = [vec![server.url("")], words.to_vec()].concat();
+    let options = Options::new(&super::COMMAND.read(&words));
+    let options = options.expect("valid");
     measure(&options, &ending.0).expect("answers");
     let seen = server.seen();
     let bodies: BTreeSet<_> = seen.iter().map(|seen| &seen.body[..]).collect();

@@ -2,7 +2,9 @@
 
 use super::editor::KEYWORDS;
 use super::format::Mode;
-use crate::config::command_line::Arguments;
+use crate::cli::command::{Command, flag, switch};
+use crate::config::ParseError;
+use crate::config::command_line::Syntax;
 use crate::text::duration;
 use crate::tls::CertificateFiles;
 use anyhow::{Context, Result, bail, ensure};
@@ -10,7 +12,52 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What `ferrolite shell -h` prints.
+#[rustfmt::skip]
+pub(crate) const COMMAND: Command = Command {
+    summary: "open an SQL prompt on a node, or run SQL there",
+    operands: "[address] [SQL ...]",
+    about: "Opens an SQL prompt on a node, or runs SQL there. The default is localhost:4001.",
+    examples: &[
+        ("Run a statement and exit", "'SELECT * FROM t'"),
+        ("Run a script and print CSV", "-csv < script.sql"),
+        ("A prompt on another node", "https://db.example.com"),
+    ],
+    flags: &[
+        flag("host", "HOST", "The node (default 127.0.0.1).").or(&["H"]).begins("Connection"),
+        flag("port", "PORT", "Its port (default 4001).").or(&["p"]),
+        flag("scheme", "http|https", "Its scheme (default http).").or(&["s"]),
+        flag("prefix", "PREFIX", "The path before every request (default /).").or(&["P"]),
+        flag("alternatives", "HOST:PORT,...", "Other nodes, for failover.").or(&["a"]),
+        flag("user", "NAME:PASSWORD", "Credentials. Prefer the variable RQLITE_USER, which other users of \
+            the machine cannot see.").or(&["u"]),
+        flag("ca-cert", "FILE", "Trust this CA bundle instead of the system's.").or(&["c"]),
+        flag("client-cert", "FILE", "The client certificate for mTLS. Needs -k.").or(&["d"]),
+        flag("client-key", "FILE", "The private key of the client certificate.").or(&["k"]),
+        switch("insecure", "Accept any certificate of the node.").or(&["i"]),
+        flag("http-timeout", "DURATION", "Timeout for a response to begin (default 30s).").or(&["t"]),
+        switch("table", "Print a table with borders.").or(&["box", "duckbox"]).begins("Output"),
+        switch("column", "Print aligned columns.").or(&["columns"]),
+        switch("csv", "Print CSV."),
+        switch("tsv", "Print tab-separated values.").or(&["tabs"]),
+        switch("spreadsheet", "Print CSV in which no text is a formula."),
+        switch("json", "Print JSON."),
+        switch("line", "Print one value on each line.").or(&["lines"]),
+        switch("list", "Print values separated by vertical bars."),
+        switch("markdown", "Print a Markdown table."),
+        switch("insert", "Print INSERT statements."),
+        switch("header", "Print the names of the columns (the default)."),
+        switch("noheader", "Leave out the names of the columns."),
+        switch("bail", "Stop a script at its first error.").begins("Other flags"),
+        switch("version", "Print the version and exit.").or(&["v"]),
+    ],
+    notes: &["The exit status is 0, or 1 after an error. RQLITE_HOST is the address of the node if no \
+              flag names one, such as http://localhost:4001. Proxies come from HTTP_PROXY, HTTPS_PROXY \
+              and NO_PROXY."],
+    syntax: Syntax::Sql,
+    ..Command::new("shell", |given| super::run(given.words, "ferrolite"))
+};
+
+/// What `rqlite -h` prints. It stays as released.
 pub const USAGE: &str = "\
 Opens a shell on a node, or runs SQL there.
 
@@ -70,54 +117,38 @@ pub struct Flags {
     pub statements: Vec<String>,
 }
 
-/// Long and short names of the flags that have a value.
-const WITH_VALUE: [(&str, &str); 10] = [
-    ("alternatives", "a"),
-    ("scheme", "s"),
-    ("host", "H"),
-    ("port", "p"),
-    ("prefix", "P"),
-    ("ca-cert", "c"),
-    ("client-cert", "d"),
-    ("client-key", "k"),
-    ("user", "u"),
-    ("http-timeout", "t"),
-];
-
 /// Reads the command line. `variable` gives the value of an environment variable.
-pub fn parse(arguments: &[String], variable: impl Fn(&str) -> Option<String>) -> Result<Action> {
-    let mut values: [Option<String>; WITH_VALUE.len()] = Default::default();
+pub fn parse(
+    arguments: &[String],
+    is_rqlite: bool,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<Action> {
+    let given = COMMAND.read(arguments);
+    // Only `rqlite` gets here with such a mistake, and these are its texts.
+    match &given.line.stop {
+        _ if given.has("version") => return Ok(Action::Version),
+        Some((ParseError::HelpWanted, _)) => return Ok(Action::Help),
+        Some((ParseError::NeedsArgument(_), word)) => bail!("{word} needs a value"),
+        Some((_, word)) => bail!("unknown flag: {word}"),
+        None => {}
+    }
     let (mut accepts_any, mut stops_at_error, mut mode) = (false, false, None);
     let mut with_header = true;
-    let mut arguments = Arguments::new(arguments);
-    while let Some(flag) = arguments.next_flag() {
-        let (word, name) = (flag.word, flag.name.trim_start_matches('-'));
-        if name.is_empty() && flag.inline.is_none() {
-            // Only dashes: a comment of SQL.
-            arguments.positionals.push(word.to_owned());
-            continue;
-        }
-        if let Some(at) =
-            WITH_VALUE.iter().position(|(long, short)| [*long, *short].contains(&name))
-        {
-            let value = arguments.value(&flag);
-            values[at] = Some(value.with_context(|| format!("{word} needs a value"))?.to_owned());
-            continue;
-        }
-        let is_on = !matches!(flag.inline, Some("false" | "0"));
+    for &(name, value) in &given.line.flags {
+        let is_on = !matches!(value, Some("false" | "0"));
         match name {
-            "h" | "help" => return Ok(Action::Help),
-            "v" | "version" => return Ok(Action::Version),
-            "i" | "insecure" => accepts_any = is_on,
+            "insecure" => accepts_any = is_on,
             "bail" => stops_at_error = is_on,
-            // Flags of sqlite3.
             "header" => with_header = is_on,
             "noheader" => with_header = !is_on,
-            _ => mode = Some(Mode::named(name).with_context(|| format!("unknown flag: {word}"))?),
+            _ => mode = Mode::named(name).or(mode),
         }
     }
-    let [alternatives, scheme, host, port, prefix, ca, certificate, key, user, timeout] = values;
-    let mut rest = arguments.positionals;
+    let value = |name| given.value(name).map(str::to_owned);
+    let [scheme, host, port, prefix] = ["scheme", "host", "port", "prefix"].map(value);
+    let [ca, certificate, key] = ["ca-cert", "client-cert", "client-key"].map(value);
+    let [alternatives, user, timeout] = ["alternatives", "user", "http-timeout"].map(value);
+    let mut rest = given.line.operands.clone();
 
     if let Some(word) = rest.first().filter(|word| is_file(word)) {
         bail!(
@@ -128,10 +159,22 @@ pub fn parse(arguments: &[String], variable: impl Fn(&str) -> Option<String>) ->
         !ca.as_deref().is_some_and(is_sql),
         "-c names a file with certificates. SQL needs no flag: ferrolite shell 'SELECT 1'"
     );
+    let wrong = |what: &str, expected: &str, value: &str| match is_rqlite {
+        true => format!("{what} is {expected}, and not {value:?}"),
+        false => format!("{what} must be {expected}, not {value:?}"),
+    };
+    let address = |text: &str, scheme: &str| {
+        address(text, scheme).with_context(|| match is_rqlite {
+            true => format!("this is no address such as http://localhost:4001: {text:?}"),
+            false => {
+                format!("invalid address {text:?}: expected one such as http://localhost:4001")
+            }
+        })
+    };
     let named_by_flags = host.is_some() || port.is_some() || scheme.is_some();
     let scheme = scheme.unwrap_or_else(|| "http".to_owned());
     if !["http", "https"].contains(&scheme.as_str()) {
-        bail!("the scheme is http or https, and not {scheme:?}");
+        bail!(wrong("the scheme", "http or https", &scheme));
     }
     let first = if rest.first().is_some_and(|word| is_address(word)) {
         address(&rest.remove(0), &scheme)?
@@ -139,13 +182,13 @@ pub fn parse(arguments: &[String], variable: impl Fn(&str) -> Option<String>) ->
         variable("RQLITE_HOST").filter(|text| !named_by_flags && !text.is_empty())
     {
         if !node.contains("//") {
-            bail!("RQLITE_HOST is an address such as http://localhost:4001, and not {node:?}");
+            bail!(wrong("RQLITE_HOST", "an address such as http://localhost:4001", &node));
         }
         address(&node, &scheme)?
     } else {
         let host = host.unwrap_or_else(|| "127.0.0.1".to_owned());
         let port = port.unwrap_or_else(|| "4001".to_owned());
-        ensure!(port.parse::<u16>().is_ok(), "the port is a number, and not {port:?}");
+        ensure!(port.parse::<u16>().is_ok(), wrong("the port", "a number", &port));
         match host.contains(':') && !host.starts_with('[') {
             true => format!("{scheme}://[{host}]:{port}"),
             false => format!("{scheme}://{host}:{port}"),
@@ -170,7 +213,7 @@ pub fn parse(arguments: &[String], variable: impl Fn(&str) -> Option<String>) ->
     let files = certificate.map(PathBuf::from).zip(key.map(PathBuf::from));
     let certificate = files.map(|(certificate, key)| CertificateFiles { certificate, key });
     let timeout = timeout.as_deref().unwrap_or("30s");
-    let timeout = duration::parse_ns(timeout).ok().and_then(|ns| u64::try_from(ns).ok());
+    let timeout = duration::parse_setting_ns(timeout).ok().and_then(|ns| u64::try_from(ns).ok());
     let prefix = prefix.unwrap_or_default();
     let prefix = prefix.trim_matches('/');
     Ok(Action::Run(Box::new(Flags {
@@ -216,7 +259,7 @@ fn is_address(word: &str) -> bool {
 }
 
 /// Completes an address: `//host` gets a scheme, and every address a port.
-fn address(text: &str, scheme: &str) -> Result<String> {
+fn address(text: &str, scheme: &str) -> Option<String> {
     let (scheme, host) = match text.split_once("//") {
         Some(("", host)) => (scheme, host),
         Some((scheme, host)) => (scheme.trim_end_matches(':'), host),
@@ -224,10 +267,10 @@ fn address(text: &str, scheme: &str) -> Result<String> {
     };
     let host = host.trim_end_matches('/');
     if !["http", "https"].contains(&scheme) || host.is_empty() || host.contains(['/', '@', ' ']) {
-        bail!("this is no address such as http://localhost:4001: {text:?}");
+        return None;
     }
     let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    Ok(match has_port {
+    Some(match has_port {
         true => format!("{scheme}://{host}"),
         false => format!("{scheme}://{host}:4001"),
     })
@@ -242,7 +285,7 @@ mod tests {
         let variable = |name: &str| {
             variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
         };
-        match parse(&words, variable)? {
+        match parse(&words, false, variable)? {
             Action::Run(flags) => Ok(*flags),
             other => bail!("{other:?}"),
         }
@@ -268,6 +311,17 @@ mod tests {
         assert_eq!(flags.nodes, ["http://[::1]:4001", "http://b:1", "http://c:4001"]);
         assert_eq!(flags.user, Some(("a".to_owned(), "b:c".to_owned())));
         assert_eq!((flags.prefix.as_str(), flags.timeout), ("/x/", Duration::from_secs(30)));
+    }
+
+    #[test]
+    fn every_mode_is_a_flag_and_two_dashes_end_the_flags() {
+        for mode in Mode::ALL {
+            let flag = format!("-{}", mode.name());
+            assert_eq!(parsed(&[&flag, "-p", "1"], &[]).expect("valid").mode, Some(mode));
+        }
+        let flags = parsed(&["-tabs", "---", "-t=1d", "--", "-- note"], &[]).expect("valid");
+        assert_eq!((flags.mode, flags.timeout.as_secs()), (Some(Mode::Tsv), 24 * 3600));
+        assert_eq!(flags.statements, ["---", "-- note"]);
     }
 
     #[test]

@@ -28,7 +28,6 @@ mod results;
 mod sanitize;
 mod script;
 mod session;
-mod suggest;
 mod transaction;
 mod watch;
 
@@ -36,6 +35,7 @@ use super::command::failed;
 use crate::config::build_info;
 use crate::config::command_line::{FAILED, MISUSED, print};
 use crate::telemetry::logging::complain;
+use crate::text::suggest;
 use anyhow::Result;
 use editor::{Editor, Typed};
 use flags::{Action, Flags};
@@ -46,25 +46,27 @@ use script::Script;
 use session::{Flavor, Session};
 use std::io;
 
+pub(super) use flags::COMMAND;
 pub use flags::USAGE;
 
 /// Runs the shell with what follows its name on the command line. `program`: the name under which
 /// the program was called. Gives the exit status.
 pub fn run(arguments: &[String], program: &str) -> i32 {
     let flavor = if program == "rqlite" { Flavor::Rqlite } else { Flavor::Ferrolite };
-    let flags = match flags::parse(arguments, |name| std::env::var(name).ok()) {
-        Ok(Action::Run(flags)) => flags,
-        Ok(Action::Help) => return print(USAGE),
-        Ok(Action::Version) => {
-            let (version, commit) = (build_info::VERSION, build_info::COMMIT);
-            let time = build_info::BUILD_TIME;
-            return print(&format!("Version {version}, commit {commit}, built on {time}\n"));
-        }
-        Err(error) => {
-            complain(format_args!("{error:#}\n'ferrolite shell -h' explains every flag"));
-            return if flavor == Flavor::Rqlite { FAILED } else { MISUSED };
-        }
-    };
+    let flags =
+        match flags::parse(arguments, flavor == Flavor::Rqlite, |name| std::env::var(name).ok()) {
+            Ok(Action::Run(flags)) => flags,
+            Ok(Action::Help) => return print(USAGE),
+            Ok(Action::Version) => {
+                let (version, commit) = (build_info::VERSION, build_info::COMMIT);
+                let time = build_info::BUILD_TIME;
+                return print(&format!("Version {version}, commit {commit}, built on {time}\n"));
+            }
+            Err(error) => {
+                complain(format_args!("{error:#}\n'ferrolite shell -h' explains every flag"));
+                return if flavor == Flavor::Rqlite { FAILED } else { MISUSED };
+            }
+        };
     let is_interactive = flags.statements.is_empty() && isatty(io::stdin()) && isatty(io::stdout());
     let interrupt = Interrupt::default();
     let nodes = match Nodes::new(&flags, interrupt.clone()) {

@@ -4,6 +4,7 @@
 use super::registry::{Entry, Key, REQUEST_TIME_MAX};
 use super::settings::{Settings, TlsKeys};
 use crate::client::{self, Client, ClientSettings, ErrorKind};
+use crate::text::duration;
 use crate::text::json_config::{SettingsError, Text};
 use crate::text::url::without_secrets;
 use base64::Engine;
@@ -74,8 +75,14 @@ impl Etcd {
         }
         let tls = tls_config.unwrap_or_default().load().map_err(bad)?;
         let mut client = ClientSettings { tls: tls.settings.clone(), ..ClientSettings::default() };
-        let wrong = SettingsError::invalid("\"dial-timeout\" must be a number of nanoseconds");
-        if let ns @ 1.. = dial_timeout.map_or(Some(0), |ns| ns.as_u64()).ok_or(bad(wrong))? {
+        let wrong = SettingsError::invalid(
+            "\"dial-timeout\" must be a duration such as \"5s\", or a number of nanoseconds",
+        );
+        let ns = dial_timeout.map_or(Some(0), |time| match time {
+            Value::String(text) => duration::parse_setting_ns(&text).ok()?.try_into().ok(),
+            ns => ns.as_u64(),
+        });
+        if let ns @ 1.. = ns.ok_or(bad(wrong))? {
             client.connect_timeout = Duration::from_nanos(ns).max(DIAL_TIME_MIN);
         }
         Ok(Etcd {
@@ -231,12 +238,13 @@ mod tests {
     fn servers_and_key_are_taken_from_the_configuration() {
         let endpoints = |text: &str| etcd(text).expect("valid").endpoints.into_inner();
         assert_eq!(endpoints("{}"), ["http://localhost:2379"]);
+        assert!(etcd(r#"{"dial-timeout":"5s"}"#).is_ok());
         let text = r#"{"endpoints":["a:1","https://b:2/"],"dial-timeout":1000000000,"reject-old-cluster":true}"#;
         assert_eq!(endpoints(text), ["http://a:1", "https://b:2"]);
         let text = r#"{"endpoints":["a:1"],"tls_config":{"insecure_skip_verify":true}}"#;
         assert_eq!(endpoints(text), ["https://a:1"]);
         assert_eq!(STANDARD.decode(etcd("{}").expect("valid").key).expect("base64"), b"/db/leader");
-        for text in [r#"{"endpoints":"a:1"}"#, r#"{"dial-timeout":"5s"}"#, r#"{"password":5}"#] {
+        for text in [r#"{"endpoints":"a:1"}"#, r#"{"dial-timeout":"5"}"#, r#"{"password":5}"#] {
             assert!(
                 etcd(text).is_err_and(|error| error.starts_with("create etcd config: ")),
                 "{text}"

@@ -1,7 +1,7 @@
-//! Finds what somebody has meant with a word that does not exist.
+//! "Did you mean": finds the name that a mistyped word stands for.
 
 /// The name that differs least from the word, if it is similar enough.
-pub fn closest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn closest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word: Vec<char> = word.to_lowercase().chars().collect();
     let differences_max = (word.len() / 3).clamp(1, 3);
     let mut best = None;
@@ -16,6 +16,17 @@ pub fn closest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Opti
         }
     }
     best.map(|(_, name)| name)
+}
+
+/// Like [`closest`], but also takes the shortest name that begins or ends with the word.
+pub(crate) fn meant<'a>(
+    word: &str,
+    names: impl Iterator<Item = &'a str> + Clone,
+) -> Option<&'a str> {
+    let is_part = |name: &&str| word.len() > 2 && (name.starts_with(word) || name.ends_with(word));
+    // Every letter is close to every other one.
+    let words = names.filter(|name| name.len() > 1);
+    closest(word, words.clone()).or_else(|| words.filter(is_part).min_by_key(|name| name.len()))
 }
 
 /// How many letters must be added, removed, replaced or exchanged with their neighbour.

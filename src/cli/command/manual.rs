@@ -1,0 +1,76 @@
+//! The man page, and the generated part of `docs/flags.md`. Pure functions.
+
+use super::Command;
+use super::help::{ABOUT, OTHER_NAMES};
+use crate::config::{self, build_info};
+use crate::text::time;
+
+const MAN_END: &str = "\
+.SH EXIT STATUS
+0 for success, 1 for a failure, 2 for a wrong command line.
+.SH FILES
+.TP
+.I /etc/ferrolite/ferrolite.conf
+The flags of the systemd service.
+.TP
+.I /var/lib/ferrolite/data
+Its data directory.
+.SH SEE ALSO
+The guides in
+.IR /usr/share/doc/ferrolite/docs .
+";
+
+pub(crate) fn man_page(commands: &[Command]) -> String {
+    let built = build_info::BUILD_TIME.parse::<i64>().map(|s| time::utc_us(s * 1_000_000));
+    let date: String = built.unwrap_or_default().chars().take("2026-01-02".len()).collect();
+    let mut out = format!(
+        ".TH FERROLITE 1 \"{date}\" \"Ferrolite {}\" \"User Commands\"\n.nh\n.ad l\n\
+         .SH NAME\nferrolite \\- replicated SQLite database with an HTTP API\n\
+         .SH SYNOPSIS\n.B ferrolite\n.I command\n.RI [ arguments ]\n\
+         .SH DESCRIPTION\n{}\n{}\n.SH COMMANDS\n",
+        env!("CARGO_PKG_VERSION"),
+        roff(ABOUT),
+        roff(OTHER_NAMES),
+    );
+    let item = |term: &str, text: &str| format!(".TP\n\\fB{}\\fR\n{}\n", roff(term), roff(text));
+    out.extend(commands.iter().map(|command| item(command.name, command.summary)));
+    for command in commands {
+        out += &format!(".SH FERROLITE {}\n", command.name.to_uppercase());
+        out += &format!("\\fB{}\\fR\n", roff(&command.synopsis()));
+        for paragraph in [command.about].iter().chain(command.notes) {
+            out += &format!(".PP\n{}\n", roff(paragraph));
+        }
+        if !command.examples.is_empty() {
+            out += ".SS Examples\n";
+        }
+        for (purpose, words) in command.examples {
+            out += &item(&format!("ferrolite {} {words}", command.name), purpose);
+        }
+        for (heading, entries) in command.sections() {
+            out += &format!(".SS {heading}\n");
+            out.extend(entries.iter().map(|(flag, text)| item(&flag.synopsis(), text)));
+        }
+    }
+    out + MAN_END
+}
+
+fn roff(text: &str) -> String {
+    let text = text.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq");
+    format!("\\&{}", text.replace('µ', "\\(mc").replace('~', "\\(ti"))
+}
+
+/// The flags of a node by subject, and then those of the other commands.
+pub(crate) fn markdown(commands: &[Command]) -> String {
+    let mut out = config::help::markdown();
+    for command in commands.iter().filter(|command| command.name != "serve") {
+        let (name, synopsis) = (command.name, command.synopsis());
+        out += &format!("\n### ferrolite {name}\n\n`{synopsis}`: {}.\n", command.summary);
+        if !command.flags.is_empty() {
+            out += "\n| flag | meaning |\n|---|---|\n";
+        }
+        for flag in command.flags {
+            out += &format!("| `{}` | {} |\n", flag.synopsis().replace('|', "\\|"), flag.help);
+        }
+    }
+    out
+}

@@ -1,0 +1,210 @@
+//! What a row of the table of commands holds, how it reads a command line, and how a command ends.
+//! `help`, `manual` and `completions` write the rows for people and shells.
+
+pub(super) mod completions;
+pub(super) mod help;
+pub(super) mod manual;
+
+use crate::config::command_line::{self, FAILED, Line, MISUSED, Syntax, print};
+use crate::config::flags::{self, FLAGS, ROWS};
+use crate::config::{ExtensionsConfig, ParseError, parse};
+use crate::sys::machine::prepare_process;
+use crate::telemetry::logging::complain;
+use crate::text::{escape_controls, quote, suggest};
+use anyhow::{Result, bail};
+use std::fmt;
+
+/// One row of `cli::COMMANDS`. Texts are wrapped when they are printed.
+pub(crate) struct Command {
+    pub name: &'static str,
+    /// Its line in the list of commands: lower case, without a full stop.
+    pub summary: &'static str,
+    /// What follows the flags in the usage line. Choices are written `<a|b>`.
+    pub operands: &'static str,
+    /// The first paragraph of the help.
+    pub about: &'static str,
+    /// What each does, and the words after the command's name.
+    pub examples: &'static [(&'static str, &'static str)],
+    pub flags: &'static [Flag],
+    /// The paragraphs after the flags.
+    pub notes: &'static [&'static str],
+    pub syntax: Syntax,
+    /// It also takes the flags of `config::flags`, and reports their mistakes itself.
+    pub takes_node_flags: bool,
+    /// Gives the exit status.
+    pub run: fn(&Given) -> i32,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Flag {
+    pub name: &'static str,
+    /// Other names. The help shows only one that is a single letter.
+    pub aliases: &'static [&'static str],
+    /// What the help calls the value. Empty for a switch; choices are separated by `|`.
+    pub value: &'static str,
+    pub help: &'static str,
+    /// The heading of the section that begins with this flag.
+    pub heading: Option<&'static str>,
+}
+
+pub(crate) const fn flag(name: &'static str, value: &'static str, help: &'static str) -> Flag {
+    Flag { name, aliases: &[], value, help, heading: None }
+}
+
+pub(crate) const fn switch(name: &'static str, help: &'static str) -> Flag {
+    flag(name, "", help)
+}
+
+impl Flag {
+    pub const fn or(self, aliases: &'static [&'static str]) -> Flag {
+        Flag { aliases, ..self }
+    }
+
+    pub const fn begins(self, heading: &'static str) -> Flag {
+        Flag { heading: Some(heading), ..self }
+    }
+}
+
+impl Command {
+    /// A row with nothing but a name and a function.
+    pub const fn new(name: &'static str, run: fn(&Given) -> i32) -> Command {
+        Command {
+            name,
+            summary: "",
+            operands: "",
+            about: "",
+            examples: &[],
+            flags: &[],
+            notes: &[],
+            syntax: Syntax::Mixed,
+            takes_node_flags: false,
+            run,
+        }
+    }
+
+    /// Runs the command with the words after its name, and gives the exit status.
+    pub fn main(&'static self, words: &[String]) -> i32 {
+        let given = self.read(words);
+        match given.is_complete() {
+            _ if self.takes_node_flags => (self.run)(&given),
+            Ok(true) => (self.run)(&given),
+            Ok(false) => print(&help::of(self)),
+            Err(error) => self.misused(error),
+        }
+    }
+
+    pub fn read<'a>(&'static self, words: &'a [String]) -> Given<'a> {
+        let find = |name: &str| {
+            let own = self.flags.iter().find(|it| it.name == name || it.aliases.contains(&name));
+            own.map(|flag| (flag.name, !flag.value.is_empty()))
+                .or_else(|| parse::find_flag(name).filter(|_| self.takes_node_flags))
+        };
+        Given { command: self, words, line: command_line::read(words, self.syntax, find) }
+    }
+
+    /// Go's text of the error, with what was probably meant or expected.
+    pub fn explain(&self, error: &ParseError) -> String {
+        let text = escape_controls(&error.to_string(), &[]).into_owned();
+        match error {
+            ParseError::NotDefined(word) => {
+                let of_node = FLAGS.iter().filter(|_| self.takes_node_flags).map(|it| it.name);
+                match suggest::meant(word, self.flags.iter().map(|it| it.name).chain(of_node)) {
+                    Some(name) => format!(
+                        "{text}
+Did you mean -{name}?"
+                    ),
+                    None => text,
+                }
+            }
+            ParseError::InvalidValue { flag, value, reason, .. } => {
+                let why = flags::find(flag).map_or(*reason, |at| parse::explain(&ROWS[at], reason));
+                format!("invalid value {} for flag -{flag}: {why}", quote(value))
+            }
+            _ => text,
+        }
+    }
+
+    /// Reports a wrong command line. The help is not printed: the error would scroll out of sight.
+    pub fn misused(&self, error: impl fmt::Display) -> i32 {
+        misused(format_args!(
+            "{error:#}
+Run 'ferrolite {} -h' for usage.",
+            self.name
+        ))
+    }
+}
+
+/// The command line of a command.
+pub(crate) struct Given<'a> {
+    pub command: &'static Command,
+    pub words: &'a [String],
+    pub line: Line<'a>,
+}
+
+impl<'a> Given<'a> {
+    /// `false`: the help is wanted. The values of a node's flags are not checked here.
+    pub fn is_complete(&self) -> Result<bool> {
+        // The shell's switches take `=false`.
+        let switches = self.command.flags.iter().filter(|flag| flag.value.is_empty());
+        for flag in switches.filter(|_| self.command.syntax != Syntax::Sql) {
+            if self.value(flag.name).is_some() {
+                bail!("-{} takes no value", flag.name);
+            }
+        }
+        match &self.line.stop {
+            None => Ok(true),
+            Some((ParseError::HelpWanted, _)) => Ok(false),
+            Some((error, _)) => bail!(self.command.explain(error)),
+        }
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.line.flags.iter().any(|(given, _)| *given == name)
+    }
+
+    /// The last value of the flag.
+    pub fn value(&self, name: &str) -> Option<&'a str> {
+        self.line.flags.iter().rev().find_map(|(given, value)| value.filter(|_| *given == name))
+    }
+
+    /// The operands, if there are `N`.
+    pub fn operands<const N: usize>(&self) -> Result<&[String; N]> {
+        let Command { name, operands, .. } = self.command;
+        match (self.line.operands[..].try_into(), self.line.operands.len()) {
+            (Ok(all), _) => Ok(all),
+            _ if N == 0 => bail!("{name} takes no arguments"),
+            (_, count) if count < N => bail!("missing argument: {name} needs {operands}"),
+            _ => bail!("too many arguments: {name} takes {operands}"),
+        }
+    }
+
+    /// `-extensions-path` and `-extensions-trust`, which may be repeated.
+    pub fn extensions(&self) -> ExtensionsConfig {
+        let mut extensions = ExtensionsConfig::default();
+        for (name, value) in &self.line.flags {
+            extensions.take_flag(name, value.unwrap_or_default());
+        }
+        extensions
+    }
+
+    /// Does the work, and gives the exit status. An error in `options` is a wrong command line.
+    pub fn run<T>(&self, options: Result<T>, work: impl FnOnce(T) -> Result<i32>) -> i32 {
+        match options {
+            Ok(options) => {
+                prepare_process();
+                work(options).unwrap_or_else(|error| failed(format_args!("{error:#}")))
+            }
+            Err(error) => self.command.misused(error),
+        }
+    }
+}
+
+pub(super) fn failed(text: impl fmt::Display) -> i32 {
+    complain(text);
+    FAILED
+}
+
+pub(super) fn misused(text: impl fmt::Display) -> i32 {
+    complain(text);
+    MISUSED
+}

@@ -1,0 +1,98 @@
+//! The commands that describe the program: `help`, `flags`, `completions` and `version`.
+
+use super::command::{Command, Given, completions, help, manual, switch};
+use super::{COMMANDS, find, serve};
+use crate::config::command_line::print;
+use crate::config::{self, build_info};
+use crate::db::version::sqlite_version;
+use crate::telemetry::logging::complain;
+use crate::text::suggest;
+
+pub(super) const HELP: Command = Command {
+    summary: "print this list, or the help of a command",
+    operands: "[command]",
+    about: "Prints the list of commands, or the help of one.",
+    flags: &[
+        switch("man", "Print the man page of the whole program."),
+        switch("markdown", "Print all commands and their flags as Markdown."),
+    ],
+    ..Command::new("help", print_help)
+};
+
+pub(super) const FLAGS: Command = Command {
+    summary: "list the flags of serve",
+    about: "Lists the flags of ferrolite serve.",
+    flags: &[switch("markdown", "Print Markdown tables.")],
+    ..Command::new("flags", print_flags)
+};
+
+pub(super) const COMPLETIONS: Command = Command {
+    summary: "print the completion script for bash, zsh or fish",
+    operands: "<bash|zsh|fish>",
+    about: "Prints the script with which a shell completes commands and flags.",
+    examples: &[
+        ("bash", "bash > ~/.local/share/bash-completion/completions/ferrolite"),
+        ("zsh, with ~/.zfunc in fpath", "zsh > ~/.zfunc/_ferrolite"),
+        ("fish", "fish > ~/.config/fish/completions/ferrolite.fish"),
+    ],
+    ..Command::new("completions", print_completions)
+};
+
+pub(super) const VERSION: Command = Command {
+    summary: "print the version",
+    about: "Prints the versions of Ferrolite and SQLite.",
+    ..Command::new("version", |_| {
+        print(&(build_info::version_line("ferrolite", sqlite_version()) + "\n"))
+    })
+};
+
+fn print_help(given: &Given) -> i32 {
+    match given.line.operands.first().map(|word| find(word).ok_or(word)) {
+        _ if given.has("man") => print(&manual::man_page(COMMANDS)),
+        _ if given.has("markdown") => print(&manual::markdown(COMMANDS)),
+        Some(Ok(command)) => print(&help::of(command)),
+        topic => {
+            let status = print(&help::overview(COMMANDS));
+            if let Some(Err(word)) = topic {
+                let hint =
+                    meant(word).map(|name| format!("\nDid you mean 'ferrolite help {name}'?"));
+                complain(format_args!("\nunknown command: {word}{}", hint.unwrap_or_default()));
+            }
+            status
+        }
+    }
+}
+
+fn print_flags(given: &Given) -> i32 {
+    match given.operands() {
+        Ok([]) if given.has("markdown") => print(&config::help::markdown()),
+        Ok([]) => print(&help::of(&serve::COMMAND)),
+        Err(error) => given.command.misused(error),
+    }
+}
+
+fn print_completions(given: &Given) -> i32 {
+    match given.operands().map(|[shell]| shell.as_str()) {
+        Ok("bash") => print(&completions::bash(COMMANDS)),
+        Ok("zsh") => print(&completions::zsh(COMMANDS)),
+        Ok("fish") => print(&completions::fish(COMMANDS)),
+        Ok(other) => {
+            given.command.misused(format!("unknown shell {other:?}: use bash, zsh or fish"))
+        }
+        Err(error) => given.command.misused(error),
+    }
+}
+
+fn meant(word: &str) -> Option<&'static str> {
+    suggest::meant(word, COMMANDS.iter().map(|command| command.name))
+}
+
+/// The error for a first argument that is not a command.
+pub(super) fn unknown(word: &str, arguments: &[String]) -> String {
+    let advice = match meant(word) {
+        Some(name) => format!("Did you mean 'ferrolite {name}'?"),
+        None if matches!(word, "start" | "run") => "Did you mean 'ferrolite serve'?".to_owned(),
+        None => format!("To run a node: ferrolite serve {word} {}", arguments.join(" ")),
+    };
+    format!("unknown command: {word}\n{}", advice.trim_end())
+}
