@@ -16,7 +16,7 @@ RUN if ! dpkg -s ca-certificates curl >/dev/null 2>&1; then \
 
 ARG TARGETARCH
 COPY target/dist/image/${TARGETARCH:-amd64}/ /usr/
-COPY packaging/container/docker-entrypoint.sh packaging/container/healthcheck.sh /usr/bin/
+COPY packaging/container/*.sh /usr/bin/
 
 LABEL org.opencontainers.image.title="Ferrolite" \
       org.opencontainers.image.description="A replicated SQLite database with an HTTP API" \

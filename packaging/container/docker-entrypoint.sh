@@ -19,33 +19,30 @@ fail() {
     exit 1
 }
 
-# Prints the value of a flag among the arguments; fails if the flag is absent.
-given_value() {
-    local i
-    for ((i = ${#given[@]} - 1; i >= 0; i--)); do
-        case ${given[i]} in
-            -"$1" | --"$1") echo "${given[i + 1]-}" && return ;;
-            -"$1"=* | --"$1"=*) echo "${given[i]#*=}" && return ;;
-        esac
-    done
-    return 1
-}
+# shellcheck source=packaging/container/ferrolite-settings.sh
+source "$(dirname "$0")/ferrolite-settings.sh"
 
+# Adds the flag $1 unless it is set. $2, from a variable of the image, overrides only the file of
+# -config. $3 is the default.
 default() {
-    given_value "$1" >/dev/null || defaults+=("-$1=$2")
+    if given_value "$1" >/dev/null; then
+        return
+    elif [ -n "$2" ] || ! file_value "$1" >/dev/null; then
+        defaults+=("-$1=${2:-${3-}}")
+    fi
 }
 
 host=$(hostname -f 2>/dev/null || hostname)
+default node-id "${NODE_ID-}" "$(hostname)"
 # An address without a host covers IPv4 and, where there is one, IPv6.
-http=$(given_value http-addr || echo "${HTTP_ADDR:-:4001}")
-raft=$(given_value raft-addr || echo "${RAFT_ADDR:-:4002}")
-default node-id "${NODE_ID:-$(hostname)}"
-default http-addr "$http"
-default raft-addr "$raft"
+default http-addr "${HTTP_ADDR-}" :4001
+default raft-addr "${RAFT_ADDR-}" :4002
+http=$(given_value http-addr || printenv HTTP_ADDR | grep . || file_value http-addr || echo :4001)
+raft=$(given_value raft-addr || printenv RAFT_ADDR | grep . || file_value raft-addr || echo :4002)
 # With this discovery mode the node finds its own IP address; other machines may not know its name.
-[ "$(given_value disco-mode)" != lan ] || host=
-default http-adv-addr "${HTTP_ADV_ADDR:-${host:+$host:${http##*:}}}"
-default raft-adv-addr "${RAFT_ADV_ADDR:-${host:+$host:${raft##*:}}}"
+[ "$(setting disco-mode)" != lan ] || host=
+default http-adv-addr "${HTTP_ADV_ADDR-}" "${host:+$host:${http##*:}}"
+default raft-adv-addr "${RAFT_ADV_ADDR-}" "${host:+$host:${raft##*:}}"
 [ -z "${ENABLE_FK-}" ] || default fk true
 
 for variable in SQLITE_EXTENSIONS CUSTOM_SQLITE_EXTENSIONS_PATH; do

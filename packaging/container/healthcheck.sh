@@ -1,25 +1,21 @@
 #!/bin/bash
-# Asks the node of this container for /readyz. Its address and scheme come from its command line.
+# Asks the node of this container for /readyz. Its address and scheme come from its settings.
 set -uo pipefail
 
 # Not always process 1: the container may have an init.
 pid=
 for process in /proc/[0-9]*; do
-    mapfile -d '' words 2>/dev/null <"$process/cmdline" || continue
-    case "${words[0]-} ${words[1]-}" in
+    mapfile -d '' given 2>/dev/null <"$process/cmdline" || continue
+    case "${given[0]-} ${given[1]-}" in
         *ferrolite\ serve | *rqlited\ *) pid=${process#/proc/} && break ;;
     esac
 done
 [ -n "$pid" ] || { echo "no node is running"; exit 1; }
 
-address=localhost:4001 scheme=http
-for i in "${!words[@]}"; do
-    case ${words[i]/#--/-} in
-        -http-addr) address=${words[i + 1]} ;;
-        -http-addr=*) address=${words[i]#*=} ;;
-        -http-cert | -http-cert=?*) scheme=https ;;
-    esac
-done
+# shellcheck source=packaging/container/ferrolite-settings.sh
+source "$(dirname "$0")/ferrolite-settings.sh"
+address=$(setting http-addr || echo localhost:4001) scheme=http
+[ -z "$(setting http-cert)" ] || scheme=https
 case ${address%:*} in
     "" | 0.0.0.0 | "[::]") address=localhost:${address##*:} ;;
 esac
