@@ -1,10 +1,10 @@
 //! `ferrolite verify`: its help and its flags.
 
-use super::command::{Command, Given};
+use super::command::{Command, Given, switch};
 use super::restore::{
     BACKUP, CLUSTER, EXTENSIONS_PATH, EXTENSIONS_TRUST, HISTORY, IDENTITY, SOURCE, options,
 };
-use crate::backup::continuous::verify;
+use crate::backup::continuous::{Output, verify};
 
 pub(crate) const COMMAND: Command = Command {
     summary: "run a restore test on each backup",
@@ -13,7 +13,15 @@ pub(crate) const COMMAND: Command = Command {
             backup gets a restore test: it is restored into a temporary file, and must have the \
             content that the leader's database had. Then the newest state is restored as by \
             ferrolite restore. The exit status is 1 if something is wrong.",
-    flags: &[CLUSTER, BACKUP, HISTORY, IDENTITY, EXTENSIONS_PATH, EXTENSIONS_TRUST],
+    flags: &[
+        switch("json", "Print the report as JSON."),
+        CLUSTER,
+        BACKUP,
+        HISTORY,
+        IDENTITY,
+        EXTENSIONS_PATH,
+        EXTENSIONS_TRUST,
+    ],
     notes: &[
         SOURCE,
         "The temporary file is as large as the database. It is created in TMPDIR, or else in /tmp.",
@@ -22,5 +30,8 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 fn main(given: &Given) -> i32 {
-    given.run(options(given), |(options, [_])| verify(&options).map(|()| 0).map_err(Into::into))
+    given.run(options(given), |(options, [_])| {
+        Output::run(given.has("json"), |output| verify(&options, output))?;
+        Ok(0)
+    })
 }

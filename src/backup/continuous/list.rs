@@ -1,28 +1,33 @@
 //! Prints what can be restored, for `ferrolite backups`.
 
 use super::inventory::{Choice, Wanted};
-use super::restore::{RestoreOptions, find};
+use super::output::Output;
+use super::restore::{RestoreOptions, find_with};
 use crate::backup::error::BackupError;
-use crate::config::command_line::say;
+use serde_json::{Value, json};
 
-pub fn list(options: &RestoreOptions) -> Result<(), BackupError> {
-    let inventory = find(options)?;
-    say(inventory.table());
-    let has_singles = inventory.singles.is_some();
-    inventory.fork_lists().for_each(say);
-    match (inventory.choose(&Wanted::NEWEST), inventory.catalog.clusters.len()) {
-        (Err(BackupError::Forked(_)), _) => {}
-        (Err(_), _) => {
-            say("It is not clear which is the newest: a restore needs -cluster or -backup.")
+pub(crate) fn list(options: &RestoreOptions, output: &Output) -> Result<(), BackupError> {
+    let inventory = find_with(options, output)?;
+    output.parts(&inventory.parts(), None);
+    inventory.singles.iter().for_each(|singles| output.singles(singles, None));
+    inventory.fork_lists().for_each(|forked| output.note(forked));
+    let clusters = inventory.catalog.clusters.len();
+    // Without a choice, the newest is the last line of the table.
+    let has_choice = clusters + usize::from(inventory.singles.is_some()) > 1;
+    let newest =
+        |value, name| output.newest(value, has_choice.then(|| format!("The newest: {name}")));
+    match inventory.choose(&Wanted::NEWEST) {
+        Err(BackupError::Forked(_)) => output.newest(Value::Null, None),
+        Err(_) => {
+            let text = "It is not clear which is the newest: a restore needs -cluster or -backup.";
+            output.newest(Value::Null, Some(text.to_owned()));
         }
-        (Ok(Choice::Single(_, single)), 1..) => {
-            say(format_args!("The newest: {}", single.entry.name))
+        Ok(Choice::Single(_, single)) => {
+            newest(json!({"backup": single.entry.name}), single.entry.name.clone());
         }
-        (Ok(Choice::Continuous(cluster, _)), count) if count > 1 || has_singles => {
-            say(format_args!("The newest: cluster {cluster}"))
+        Ok(Choice::Continuous(cluster, _)) => {
+            newest(json!({"cluster": cluster.to_string()}), format!("cluster {cluster}"));
         }
-        // It is the last line of the table.
-        _ => {}
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 
 use super::data_dir::Target;
 use super::inventory::{Inventory, Wanted};
+use super::output::Output;
 use super::recovery::{self, Recovered};
 use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
@@ -26,13 +27,20 @@ pub struct RestoreOptions {
 }
 
 pub(super) fn find(options: &RestoreOptions) -> Result<Inventory, BackupError> {
+    find_with(options, &Output::new(false))
+}
+
+pub(super) fn find_with(
+    options: &RestoreOptions,
+    output: &Output,
+) -> Result<Inventory, BackupError> {
     let source = &options.source;
     let location = Location::from_text(source).map_err(BackupError::other)?;
     let warnings = match source.ends_with(".json") {
         true => warnings::of_destination(Path::new(source)),
         false => location.unused_credentials(),
     };
-    warnings.iter().for_each(|warning| say(format_args!("Attention: {warning}.")));
+    warnings.iter().for_each(|warning| output.note(format_args!("Attention: {warning}.")));
     let keys = match &options.identity {
         Some(path) => Keys::of_identity_file(path)?,
         None if source.ends_with(".json") && Path::new(source).is_file() => {
@@ -41,7 +49,7 @@ pub(super) fn find(options: &RestoreOptions) -> Result<Inventory, BackupError> {
         None => Keys::default(),
     };
     let inventory = Inventory::find(&location, &keys, &Cancel::default())?;
-    inventory.warning().into_iter().for_each(say);
+    inventory.warning().into_iter().for_each(|warning| output.note(warning));
     Ok(inventory)
 }
 

@@ -13,6 +13,7 @@ use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::cancel::Cancel;
 use crate::text::size::friendly;
 use crate::text::time::utc_us;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -99,22 +100,30 @@ impl Singles {
 
     /// A table of them. `verdicts`: one for each; `None`: they were not tested.
     pub fn table(&self, verdicts: Option<&[Verdict]>) -> String {
-        let row = |(at, single): (usize, &Single)| {
-            let verified = match verdicts.map(|verdicts| &verdicts[at]) {
-                None => "no",
-                Some(Verdict::Good) => "yes",
-                Some(Verdict::Readable) => "readable",
-                Some(Verdict::Bad(_)) => "damaged",
-                Some(Verdict::Locked(_)) => "no key",
-            };
-            [
-                single.entry.name.clone(),
-                utc_us(single.stored_us()),
-                friendly(single.entry.bytes),
-                verified.to_owned(),
-            ]
+        let row = |(single, verified): (&Single, &str)| {
+            let Entry { name, bytes, .. } = &single.entry;
+            [name.clone(), utc_us(single.stored_us()), friendly(*bytes), verified.to_owned()]
         };
-        table::of_singles(&self.survey.backups.iter().enumerate().map(row).collect::<Vec<_>>())
+        table::of_singles(&self.rows(verdicts).map(row).collect::<Vec<_>>())
+    }
+
+    pub(super) fn as_json(&self, verdicts: Option<&[Verdict]>) -> Value {
+        let row = |(single, verified): (&Single, &str)| {
+            let (Entry { name, bytes, .. }, time) = (&single.entry, utc_us(single.stored_us()));
+            json!({"name": name, "stored_at": time, "bytes": bytes, "verified": verified})
+        };
+        self.rows(verdicts).map(row).collect()
+    }
+
+    fn rows(&self, verdicts: Option<&[Verdict]>) -> impl Iterator<Item = (&Single, &'static str)> {
+        let verified = move |at: usize| match verdicts.map(|verdicts| &verdicts[at]) {
+            None => "no",
+            Some(Verdict::Good) => "yes",
+            Some(Verdict::Readable) => "readable",
+            Some(Verdict::Bad(_)) => "damaged",
+            Some(Verdict::Locked(_)) => "no key",
+        };
+        self.survey.backups.iter().enumerate().map(move |(at, single)| (single, verified(at)))
     }
 
     /// Restores each into a temporary file, and compares its content with what the node has noted.

@@ -1,10 +1,11 @@
-//! What a destination holds, as a table for people.
+//! What a destination holds, as a table for people, or as JSON.
 
 use super::catalog::{Backups, Point, Range};
-use super::fingerprint::{Fingerprint, FingerprintDigest};
+use super::fingerprint::Fingerprint;
 use crate::text::size::friendly;
 use crate::text::time;
 use raft::{ClusterId, Index};
+use serde_json::{Value, json};
 
 const COLUMNS: usize = 8;
 const HEAD: [&str; COLUMNS] =
@@ -28,24 +29,11 @@ pub struct Part<'a> {
 /// Each part with the ranges of its log in which every moment can be restored. `damages`: all
 /// that was found when every object was read; `None`: only names were read.
 pub fn of_parts(parts: &[Part<'_>], damages: Option<&[Damage]>) -> String {
-    let own =
-        [false, true].map(|fk| Fingerprint::now(fk).map(|fingerprint| fingerprint.digest()).ok());
     let mut lines = Vec::new();
-    for Part { cluster, history, backups } in parts {
-        let history = history.map(|id| format!(", history {id}")).unwrap_or_default();
-        lines.push(format!("cluster {cluster}{history}"));
-        let is_in = |damage: &Damage, range: &Range| {
-            damage.cluster == *cluster
-                && damage.first <= range.to.index
-                && damage.last >= range.from.index
-        };
-        let verified = |range: &Range| match damages {
-            None => "no",
-            Some(damages) if damages.iter().any(|damage| is_in(damage, range)) => "damaged",
-            Some(_) => "yes",
-        };
-        let ranges = backups.ranges();
-        let rows: Vec<_> = ranges.iter().map(|range| row(range, &own, verified(range))).collect();
+    for part in parts {
+        let history = part.history.map(|id| format!(", history {id}")).unwrap_or_default();
+        lines.push(format!("cluster {}{history}", part.cluster));
+        let rows: Vec<_> = part.rows(damages).iter().map(Row::cells).collect();
         if rows.is_empty() {
             lines.push("  nothing that can be restored: no base backup is complete".to_owned());
             continue;
@@ -55,28 +43,75 @@ pub fn of_parts(parts: &[Part<'_>], damages: Option<&[Damage]>) -> String {
     lines.join("\n")
 }
 
+pub(super) fn parts_as_json(parts: &[Part<'_>], damages: Option<&[Damage]>) -> Value {
+    let of_part = |part: &Part<'_>| {
+        let ranges: Value = part.rows(damages).iter().map(Row::as_json).collect();
+        json!({"cluster": part.cluster.to_string(), "history": part.history, "ranges": ranges})
+    };
+    parts.iter().map(of_part).collect()
+}
+
 /// Single backups: each with its name, the time when it was stored, its size, and whether it could
 /// be restored.
 pub fn of_singles(rows: &[[String; 4]]) -> String {
     aligned(["backup", "stored at", "size", "verified"], rows).join("\n")
 }
 
-fn row(range: &Range, own: &[Option<FingerprintDigest>], verified: &str) -> [String; COLUMNS] {
-    let time = |point: Point| match point.time_us {
-        0 => "-".to_owned(),
-        time_us => time::utc_us(time_us),
-    };
-    let build = if own.contains(&Some(range.rules)) { "this" } else { "another" };
-    [
-        time(range.from),
-        time(range.to),
-        range.from.index.to_string(),
-        range.to.index.to_string(),
-        range.bases.to_string(),
-        friendly(range.bytes),
-        build.to_owned(),
-        verified.to_owned(),
-    ]
+struct Row {
+    range: Range,
+    build: &'static str,
+    verified: &'static str,
+}
+
+impl Part<'_> {
+    fn rows(&self, damages: Option<&[Damage]>) -> Vec<Row> {
+        let own = [false, true].map(|fk| Fingerprint::now(fk).map(|it| it.digest()).ok());
+        let row = |range: Range| {
+            let is_within = |damage: &Damage| {
+                damage.cluster == self.cluster
+                    && damage.first <= range.to.index
+                    && damage.last >= range.from.index
+            };
+            let verified = match damages {
+                None => "no",
+                Some(damages) if damages.iter().any(is_within) => "damaged",
+                Some(_) => "yes",
+            };
+            let build = if own.contains(&Some(range.rules)) { "this" } else { "another" };
+            Row { range, build, verified }
+        };
+        self.backups.ranges().into_iter().map(row).collect()
+    }
+}
+
+fn time_of(point: Point) -> Option<String> {
+    (point.time_us != 0).then(|| time::utc_us(point.time_us))
+}
+
+impl Row {
+    fn cells(&self) -> [String; COLUMNS] {
+        let Row { range, build, verified } = self;
+        let [from, to] = [range.from, range.to].map(|it| time_of(it).unwrap_or("-".to_owned()));
+        [
+            from,
+            to,
+            range.from.index.to_string(),
+            range.to.index.to_string(),
+            range.bases.to_string(),
+            friendly(range.bytes),
+            (*build).to_owned(),
+            (*verified).to_owned(),
+        ]
+    }
+
+    fn as_json(&self) -> Value {
+        let Row { range, build, verified } = self;
+        json!({
+            "from_time": time_of(range.from), "to_time": time_of(range.to),
+            "from_index": range.from.index.0, "to_index": range.to.index.0,
+            "base_backups": range.bases, "bytes": range.bytes, "build": build, "verified": verified,
+        })
+    }
 }
 
 fn aligned<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> Vec<String> {

@@ -4,52 +4,63 @@ use super::catalog::{Backups, Catalog, Moment, Segment};
 use super::destination::{Destination, RestoreError};
 use super::inventory::{Inventory, Wanted};
 use super::name::SegmentName;
+use super::output::Output;
 use super::progress::Meter;
 use super::recovery;
-use super::restore::{RestoreOptions, find, load_extensions};
+use super::restore::{RestoreOptions, find_with, load_extensions};
 use super::restore_test::{self, User};
 use super::segment;
 use super::single::{Singles, Verdict};
-use super::table::{self, Damage};
+use super::table::Damage;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::work_dir::{self, WorkDir};
-use crate::config::command_line::say;
 use crate::text::size::friendly;
 
 /// Checks every object, and then restores the newest state into a temporary directory.
-pub fn verify(options: &RestoreOptions) -> Result<(), BackupError> {
+pub(crate) fn verify(options: &RestoreOptions, output: &Output) -> Result<(), BackupError> {
     let temporary = std::env::temp_dir();
     // A file of somebody else may be in the way of this, but not of the check.
     let _ = work_dir::clear(&temporary);
     let work = WorkDir::create(&temporary).context(temporary.display());
     let work = work.advise(": name a writable directory in TMPDIR")?;
     load_extensions(options, &work.path)?;
-    let inventory = find(options)?;
+    let inventory = find_with(options, output)?;
     let (summary, choice) =
-        (verify_objects(&inventory, &options.wanted), inventory.choose(&options.wanted));
+        (verify_objects(&inventory, &options.wanted, output), inventory.choose(&options.wanted));
     // The error shows the histories of its own cluster.
     let shown = match (&summary, &choice) {
         (Ok(_), Err(BackupError::Forked(forked))) => Some(&forked.cluster),
         _ => None,
     };
-    inventory.fork_lists().filter(|it| Some(&it.cluster) != shown).for_each(say);
+    inventory.fork_lists().filter(|it| Some(&it.cluster) != shown).for_each(|it| output.note(it));
     let (summary, choice) = (summary?, choice?);
     let recovered =
-        recovery::of_choice(&inventory, &choice, Moment::Newest, &work.path, &|line| say(line))?;
+        recovery::of_choice(&inventory, &choice, Moment::Newest, &work.path, &|line| {
+            output.note(line)
+        })?;
     recovered.difference.map(Failed).map_or(Ok(()), Err)?;
-    summary.iter().for_each(say);
+    summary.iter().for_each(|line| output.note(line));
     Ok(())
 }
 
 /// Prints what it finds. If all is good, gives the lines that say so.
-fn verify_objects(inventory: &Inventory, wanted: &Wanted) -> Result<Vec<String>, BackupError> {
+fn verify_objects(
+    inventory: &Inventory,
+    wanted: &Wanted,
+    output: &Output,
+) -> Result<Vec<String>, BackupError> {
     let Inventory { catalog, singles, .. } = inventory;
-    let continuous = (!catalog.clusters.is_empty()).then(|| verify_continuous(inventory, wanted));
-    continuous.into_iter().chain(singles.as_ref().map(verify_singles)).collect()
+    let continuous =
+        (!catalog.clusters.is_empty()).then(|| verify_continuous(inventory, wanted, output));
+    continuous.into_iter().chain(singles.as_ref().map(|it| verify_singles(it, output))).collect()
 }
 
-fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, BackupError> {
+fn verify_continuous(
+    inventory: &Inventory,
+    wanted: &Wanted,
+    output: &Output,
+) -> Result<String, BackupError> {
     let Inventory { destination, catalog, .. } = inventory;
     let mut meter = Meter::new(catalog.clusters.values().map(Backups::bytes).sum());
     let (mut objects, mut found, temporary) = (0, Vec::new(), std::env::temp_dir());
@@ -83,15 +94,15 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, B
     let locked: Vec<_> = locked.map(|(error, ..)| error).collect();
     let damages: Vec<Damage> = found.iter().map(|(_, _, damage)| *damage).collect();
     let mut parts = inventory.parts();
-    say(table::of_parts(&parts, locked.is_empty().then_some(&damages)));
+    output.parts(&parts, locked.is_empty().then_some(&damages));
     for (error, ..) in &found {
-        say(error);
+        output.problem(error);
     }
     parts.retain(|it| it.history.is_none() || it.history == wanted.history.as_deref());
     let ranges = parts.iter().flat_map(|it| it.backups.ranges());
     let gaps: Vec<_> = ranges.filter_map(|range| range.gap).collect();
     for (first, last) in &gaps {
-        say(format_args!(
+        output.problem(format_args!(
             "No moment from entry {first} to {last} can be restored: the log is missing."
         ));
     }
@@ -108,9 +119,9 @@ fn verify_continuous(inventory: &Inventory, wanted: &Wanted) -> Result<String, B
     }
 }
 
-fn verify_singles(singles: &Singles) -> Result<String, BackupError> {
+fn verify_singles(singles: &Singles, output: &Output) -> Result<String, BackupError> {
     let verdicts = singles.verify();
-    say(singles.table(Some(&verdicts)));
+    output.singles(singles, Some(&verdicts));
     let (mut damaged, mut locked) = (0, 0);
     for (single, verdict) in singles.survey.backups.iter().zip(&verdicts) {
         let (count, problem) = match verdict {
@@ -118,11 +129,11 @@ fn verify_singles(singles: &Singles) -> Result<String, BackupError> {
             Verdict::Locked(problem) => (&mut locked, problem),
             Verdict::Good | Verdict::Readable => continue,
         };
-        say(format_args!("{}: {problem}", single.entry.name));
+        output.problem(format_args!("{}: {problem}", single.entry.name));
         *count += 1;
     }
     if verdicts.contains(&Verdict::Readable) {
-        say(
+        output.note(
             "\"readable\": it is a sound database. It was made without \"verify\" or by a newer release, so nobody knows what it must contain.",
         );
     }

@@ -13,6 +13,7 @@ mod gaps;
 mod journals;
 mod minio;
 mod order;
+mod reports;
 
 use crate::support::group::{Group, status};
 use crate::support::node::free_port;

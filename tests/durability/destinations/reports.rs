@@ -1,0 +1,49 @@
+//! `backups -json` and `verify -json`: one object on stdout, also if the command fails.
+
+use super::*;
+
+fn report(site: &Site, command: &str, source: &str) -> Value {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+    program.args([command, "-json", source]).current_dir(site.dir.path());
+    let output = program.envs(site.environment.clone()).output().expect("the program runs");
+    let report: Value = serde_json::from_slice(&output.stdout).expect("nothing but one object");
+    assert_eq!(report["ok"], output.status.success(), "{report}");
+    assert_eq!(report["error"].is_null(), output.status.success(), "{report}");
+    report
+}
+
+#[test]
+fn a_periodic_backup_is_listed_and_its_damage_reported() {
+    let site = Site::new(&with(periodic(), "verify"));
+    let mut node = site.launch("node").start();
+    back_up(&node, 1);
+    node.kill9();
+    let listed = report(&site, "backups", "backup.json");
+    let bytes = std::fs::read(site.path("nas/db")).expect("the backup");
+    assert_eq!(listed["newest"], json!({"backup": "db"}), "{listed}");
+    assert_eq!(listed["periodic"][0]["bytes"], bytes.len());
+    assert_eq!(listed["periodic"][0]["verified"], "no");
+    assert_eq!(report(&site, "verify", "backup.json")["periodic"][0]["verified"], "yes");
+
+    std::fs::write(site.path("nas/db"), &bytes[..bytes.len() / 2]).expect("writable");
+    let verified = report(&site, "verify", "backup.json");
+    assert!(verified["ok"] == false && verified["problems"][0].is_string(), "{verified}");
+    assert_eq!(verified["periodic"][0]["verified"], "damaged");
+    assert_eq!(report(&site, "backups", "nowhere")["ok"], false);
+}
+
+#[test]
+fn continuous_backups_are_listed_with_their_ranges() {
+    let site = Site::new(&continuous());
+    let mut node = site.launch("node").start();
+    let index = back_up(&node, 1);
+    poll("a base backup", LIMIT, || backups(&node)["verified"]["ok"].as_bool());
+    node.kill9();
+    for (command, verified) in [("backups", "no"), ("verify", "yes")] {
+        let found = report(&site, command, "backup.json");
+        let ranges = found["continuous"][0]["ranges"].as_array().expect("a list");
+        let newest = ranges.last().expect("a range");
+        assert!(newest["to_index"].as_u64() >= Some(index), "{found}");
+        assert_eq!(newest["verified"], verified, "{found}");
+    }
+}
