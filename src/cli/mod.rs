@@ -2,6 +2,7 @@
 //! its work. The name of the program or its first argument chooses one, which runs on the main
 //! thread.
 
+mod access;
 pub(crate) mod backups;
 pub mod bench;
 mod check;
@@ -14,6 +15,7 @@ mod recover;
 pub(crate) mod restore;
 mod serve;
 pub mod shell;
+mod status;
 pub(crate) mod verify;
 
 use anyhow::{Result, anyhow};
@@ -27,6 +29,7 @@ const COMMANDS: &[Command] = &[
     serve::COMMAND,
     check::COMMAND,
     shell::COMMAND,
+    status::COMMAND,
     restore::COMMAND,
     recover::COMMAND,
     backups::COMMAND,

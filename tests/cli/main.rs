@@ -9,4 +9,5 @@ mod help;
 mod import;
 mod settings;
 mod shell;
+mod status;
 mod systemd;

@@ -1,0 +1,79 @@
+//! `ferrolite status`: the state of a cluster on one screen. `survey` asks, `report` concludes.
+
+mod report;
+mod survey;
+
+use super::access::{self, Access, CA_CERT, CERT, INSECURE, KEY, USER};
+use super::command::{Command, Given, flag, switch};
+use crate::config::command_line::{FAILED, print, say};
+use crate::text::duration;
+use anyhow::{Context, Result, bail};
+use report::Report;
+use serde_json::json;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(6);
+
+pub(super) const COMMAND: Command = Command {
+    summary: "show the members, their lag, the last backup and the alarms",
+    operands: "[URL]",
+    about: "Shows the state of a cluster or an edge replica. It asks the node at the URL, and then \
+            each member at the address that it advertises.",
+    examples: &[("the node on this machine", ""), ("for a script", "-json https://db.example.com")],
+    flags: &[
+        switch("json", "Print the report as JSON."),
+        flag("timeout", "DURATION", "Timeout of a request (default 6s)."),
+        USER,
+        CA_CERT,
+        CERT,
+        KEY,
+        INSECURE,
+    ],
+    notes: &[
+        "The default URL is RQLITE_HOST, or else http://localhost:4001. The credentials may come \
+         from RQLITE_USER, as in the shell. They need the permission \"status\".",
+        "The exit status is 1 if a person is needed: a member has an alarm, a voter is \
+         unreachable, there is no leader, or the node does not answer.",
+    ],
+    ..Command::new("status", main)
+};
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn options(given: &Given) -> Result<(String, Access, Duration)> {
+    let url = match &given.line.operands[..] {
+        [] => variable("RQLITE_HOST").unwrap_or_else(|| "http://localhost:4001".to_owned()),
+        [url] => url.clone(),
+        _ => bail!("too many arguments: status takes one URL"),
+    };
+    let mut access = Access::of(given)?;
+    if let (None, Some(user)) = (&access.credentials, variable("RQLITE_USER")) {
+        access.credentials = Some(access::credentials("RQLITE_USER", &user)?);
+    }
+    let timeout = |text| {
+        let ns = duration::parse_ns(text).ok().and_then(|ns| u64::try_from(ns).ok());
+        ns.filter(|ns| *ns > 0)
+            .map(Duration::from_nanos)
+            .context("-timeout must be a time such as 5s")
+    };
+    Ok((url, access, given.value("timeout").map_or(Ok(TIMEOUT), timeout)?))
+}
+
+fn main(given: &Given) -> i32 {
+    let is_json = given.has("json");
+    given.run(options(given), |(url, access, timeout)| {
+        let survey = survey::take(&url, access, timeout).inspect_err(|error| {
+            if is_json {
+                say(format_args!("{:#}", json!({"ok": false, "error": format!("{error:#}")})));
+            }
+        })?;
+        let (report, mut text) = (Report::of(&survey), String::new());
+        match is_json {
+            true => text = serde_json::to_string_pretty(&report)? + "\n",
+            false => report.write(&mut text)?,
+        }
+        Ok(print(&text).max(if report.ok { 0 } else { FAILED }))
+    })
+}

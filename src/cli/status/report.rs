@@ -1,0 +1,247 @@
+//! What `ferrolite status` concludes from the answers, as JSON and as text. It asks nothing.
+
+use super::survey::{Member, Survey};
+use crate::text::time::ZERO;
+use crate::text::{duration, escape_controls};
+use comfy_table::{Table, presets};
+use serde::Serialize;
+use serde_json::Value;
+use std::fmt::{self, Write};
+use std::time::Duration;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    /// No person is needed.
+    pub ok: bool,
+    leader: Option<String>,
+    feature_level: Option<u64>,
+    members: Vec<MemberState>,
+    /// The part `edge` of `/status`, if the node is an edge replica.
+    edge: Option<Value>,
+    /// `None`: the leader could not be asked.
+    backups: Option<Vec<Backup>>,
+    alarms: Vec<Alarm>,
+    /// What could not be found out.
+    unknown: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct MemberState {
+    id: String,
+    role: &'static str,
+    url: Option<String>,
+    version: Option<String>,
+    reachable: bool,
+    /// Entries that it lacks of those that the leader has committed.
+    lag_entries: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Backup {
+    kind: &'static str,
+    destination: Option<String>,
+    /// `None`: this leader has stored none yet.
+    time: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Alarm {
+    node: String,
+    name: String,
+    detail: String,
+}
+
+fn text(value: &Value) -> Option<String> {
+    value.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
+}
+
+fn alarms_of<'a>(node: &'a str, status: &'a Value) -> impl Iterator<Item = Alarm> + 'a {
+    status["alarms"].as_array().into_iter().flatten().map(|alarm| Alarm {
+        node: node.to_owned(),
+        name: text(&alarm["name"]).unwrap_or_default(),
+        detail: text(&alarm["detail"]).unwrap_or_default(),
+    })
+}
+
+fn backups_of(status: &Value) -> Vec<Backup> {
+    let kinds = [
+        ("periodic", "auto_backups", "upload_destination", "last_upload_time"),
+        ("continuous", "continuous_backups", "place", "sent_time"),
+    ];
+    let of_kind = |(kind, part, destination, time)| {
+        let part: &Value = status.get::<&str>(part)?;
+        let time = text(part.get::<&str>(time).unwrap_or(&Value::Null)).filter(|it| it != ZERO);
+        Some(Backup { kind, destination: part.get::<&str>(destination).and_then(text), time })
+    };
+    kinds.into_iter().filter_map(of_kind).collect()
+}
+
+impl Member {
+    fn known_status(&self) -> Option<&Value> {
+        self.status.as_ref()?.as_ref().ok()
+    }
+
+    fn state(&self, leader: Option<&Member>) -> MemberState {
+        let entry = &self.entry;
+        let applied =
+            self.known_status().and_then(|it| it["store"]["raft"]["applied_index"].as_u64());
+        let committed = leader.and_then(|leader| leader.entry["raft_index"].as_u64());
+        let index = applied.or(entry["raft_index"].as_u64());
+        let version = text(&entry["version"]);
+        MemberState {
+            id: text(&entry["id"]).unwrap_or_default(),
+            role: match (entry["leader"] == true, entry["voter"] == true) {
+                (true, _) => "leader",
+                (_, true) => "follower",
+                _ => "read replica",
+            },
+            url: text(&entry["api_addr"]),
+            version: version.map(|it| it.rsplit("+ferrolite.").next().unwrap_or(&it).to_owned()),
+            reachable: entry["reachable"] == true,
+            lag_entries: committed.zip(index).map(|(all, own)| all.saturating_sub(own)),
+        }
+    }
+}
+
+impl Report {
+    pub fn of(Survey { own, members }: &Survey) -> Report {
+        let leader =
+            members.iter().find(|it| it.entry["leader"] == true && it.entry["reachable"] == true);
+        let states: Vec<_> = members.iter().map(|member| member.state(leader)).collect();
+        let own_id = text(&own["store"]["node_id"]).unwrap_or_else(|| "this node".to_owned());
+        let edge = own.get("edge").cloned();
+        // The node may be no member, because it has not joined yet or was removed.
+        let (mut alarms, mut unknown): (Vec<_>, _) =
+            (alarms_of(&own_id, own).collect(), Vec::new());
+        let mut raise = |node: &str, name: &str, detail: String| {
+            alarms.push(Alarm { node: node.to_owned(), name: name.to_owned(), detail });
+        };
+        // Nodes raise these two only after a while.
+        if leader.is_none() && edge.is_none() {
+            raise(&own_id, "no_leader", "this node cannot reach a leader".to_owned());
+        }
+        for (member, MemberState { id, .. }) in members.iter().zip(&states) {
+            if member.status.is_none() && member.entry["voter"] == true {
+                let why = text(&member.entry["error"]).unwrap_or_else(|| "no answer".to_owned());
+                raise(id, "unreachable", why);
+            }
+        }
+        for (member, MemberState { id, .. }) in members.iter().zip(&states) {
+            match &member.status {
+                Some(Ok(status)) if *id != own_id => alarms.extend(alarms_of(id, status)),
+                Some(Err(why)) => unknown.push(format!("the alarms of {id}: {why}")),
+                _ => {}
+            }
+        }
+        let mut has_no_leader = false;
+        alarms.retain(|it| it.name != "no_leader" || !std::mem::replace(&mut has_no_leader, true));
+        Report {
+            ok: alarms.is_empty(),
+            leader: leader.and_then(|leader| text(&leader.entry["id"])),
+            feature_level: own["upgrade"]["level"].as_u64(),
+            members: states,
+            edge,
+            backups: leader.and_then(Member::known_status).map(backups_of),
+            alarms,
+            unknown,
+        }
+    }
+
+    fn write_members(&self, out: &mut String) -> fmt::Result {
+        let mut table = Table::new();
+        table.load_style(presets::NOTHING).set_header(["id", "role", "url", "version", "lag"]);
+        for MemberState { id, role, url, version, reachable, lag_entries } in &self.members {
+            let lag = match lag_entries {
+                _ if !reachable => "unreachable".to_owned(),
+                Some(entries) => entries.to_string(),
+                None => "-".to_owned(),
+            };
+            let [url, version] = [url, version].map(|it| it.as_deref().unwrap_or("-"));
+            table.add_row(
+                [id, *role, url, version, &lag].map(|it| escape_controls(it, &[]).to_string()),
+            );
+        }
+        table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
+        writeln!(out, "{}\n", table.trim_fmt())
+    }
+
+    pub fn write(&self, out: &mut String) -> fmt::Result {
+        if !self.members.is_empty() {
+            self.write_members(out)?;
+        }
+        let mut line = |label: &str, text: &str| {
+            writeln!(out, "{:<15}{}", format!("{label}:"), escape_controls(text, &[]))
+        };
+        if let Some(edge) = &self.edge {
+            let field = |key: &str| text(&edge[key]).unwrap_or_default();
+            line("Edge replica", &format!("{}, source {}", field("state"), field("source")))?;
+            let age =
+                edge["age_seconds"].as_f64().and_then(|it| Duration::try_from_secs_f64(it).ok());
+            line("Age", &age.map_or("unknown".to_owned(), duration::format))?;
+            text(&edge["error"]).iter().try_for_each(|error| line("Last error", error))?;
+        } else {
+            line("Leader", self.leader.as_deref().unwrap_or("none"))?;
+            self.feature_level.iter().try_for_each(|it| line("Feature level", &it.to_string()))?;
+            match self.backups.as_deref() {
+                None => line("Last backup", "unknown")?,
+                Some([]) => line("Last backup", "no automatic backups are configured")?,
+                Some(backups) => {
+                    backups.iter().try_for_each(|Backup { kind, destination, time }| {
+                        let time = time.as_deref().unwrap_or("none since this leader began");
+                        let destination = destination.as_deref().unwrap_or("-");
+                        line("Last backup", &format!("{time} ({kind}, to {destination})"))
+                    })?
+                }
+            }
+        }
+        self.unknown.iter().try_for_each(|text| line("Unknown", text))?;
+        for Alarm { node, name, detail } in &self.alarms {
+            line("Alarm", &format!("{node}: {name}: {detail}"))?;
+        }
+        if self.ok { line("Alarms", "none") } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn member(id: &str, is_voter: bool, status: Option<Result<Value, String>>) -> Member {
+        let entry = json!({
+            "id": id, "voter": is_voter, "leader": id == "a", "reachable": status.is_some(),
+            "raft_index": 9, "version": "v10.3.0+ferrolite.0.4.0",
+        });
+        Member { entry, status }
+    }
+
+    fn report(other: Member) -> (Value, String) {
+        let own = json!({"store": {"node_id": "a"}, "auto_backups": {"last_upload_time": ZERO}});
+        let members = vec![member("a", true, Some(Ok(own.clone()))), other];
+        let (report, mut text) = (Report::of(&Survey { own, members }), String::new());
+        report.write(&mut text).unwrap();
+        (serde_json::to_value(report).unwrap(), text)
+    }
+
+    #[test]
+    fn a_person_is_needed_for_an_alarm_of_any_member_and_for_a_lost_voter() {
+        let alarmed = json!({"alarms": [{"name": "clock", "detail": "it has\u{1b}[2J jumped"}]});
+        let (found, text) = report(member("b", false, Some(Ok(alarmed))));
+        assert_eq!((&found["ok"], &found["alarms"][0]["node"]), (&json!(false), &json!("b")));
+        assert!(text.contains("b: clock: it has") && !text.contains('\u{1b}'), "{text}");
+        assert_eq!(report(member("b", true, None)).0["ok"], false);
+        // Read replicas come and go, and the address of a member may be private.
+        assert_eq!(report(member("b", false, None)).0["ok"], true);
+        let (found, text) = report(member("b", true, Some(Err("no route".to_owned()))));
+        assert!(found["ok"] == true && text.contains("the alarms of b: no route"), "{text}");
+    }
+
+    #[test]
+    fn lag_counts_what_a_member_has_not_applied() {
+        let status = json!({"store": {"raft": {"applied_index": 2}}});
+        let (found, text) = report(member("b", true, Some(Ok(status))));
+        assert_eq!(found["members"][1]["lag_entries"], 7);
+        assert_eq!(found["members"][1]["version"], "0.4.0");
+        assert!(text.contains("none since this leader began"), "{text}");
+    }
+}

@@ -1,0 +1,99 @@
+//! Asks a node, and then the other members, for the state of their cluster.
+
+use crate::cli::access::Access;
+use crate::client::{Client, ClientSettings, ErrorKind, Target};
+use anyhow::{Context, Result, anyhow, ensure};
+use serde_json::Value;
+use std::time::Duration;
+
+/// The answers, as they came.
+pub(super) struct Survey {
+    /// `/status` of the node that was named.
+    pub own: Value,
+    pub members: Vec<Member>,
+}
+
+pub(super) struct Member {
+    /// Its entry in `/nodes`.
+    pub entry: Value,
+    /// Its `/status`, or why that is unknown. `None`: the cluster cannot reach it.
+    pub status: Option<Result<Value, String>>,
+}
+
+struct Asker {
+    client: Client,
+    credentials: Option<(String, String)>,
+    timeout: Duration,
+}
+
+pub(super) fn take(url: &str, access: Access, timeout: Duration) -> Result<Survey> {
+    // As curl does.
+    let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
+    let Target { uri, endpoint, credentials } = Target::parse(&url)?;
+    let base = format!("{endpoint}{}", uri.path().trim_end_matches('/'));
+    let tls = access.tls;
+    let settings = ClientSettings { tls, connect_timeout: timeout, ..ClientSettings::default() };
+    let credentials = credentials.or(access.credentials);
+    let asker = Asker { client: Client::new(settings)?, credentials, timeout };
+
+    let own = asker.get(&base, "/status")?;
+    ensure!(own["build"].is_object(), "{base} does not answer as a node does");
+    if own["edge"].is_object() {
+        return Ok(Survey { own, members: Vec::new() });
+    }
+    // The node must give up on a member before this command gives up on the node.
+    let wait_ms = timeout.as_millis() / 2;
+    let nodes =
+        asker.get(&base, &format!("/nodes?nonvoters&ver=2&raft_index&timeout={wait_ms}ms"))?;
+    let status_of = |entry: &Value| match entry["api_addr"].as_str() {
+        _ if entry["id"] == own["store"]["node_id"] => Some(Ok(own.clone())),
+        Some(api) if entry["reachable"] == true => Some(asker.ask_member(&base, api)),
+        _ => None,
+    };
+    let entries = nodes["nodes"].as_array().map_or(&[][..], Vec::as_slice);
+    let members = std::thread::scope(|scope| {
+        let asking: Vec<_> = entries.iter().map(|it| scope.spawn(|| status_of(it))).collect();
+        let statuses = asking.into_iter().map(|it| it.join().expect("a request does not panic"));
+        entries
+            .iter()
+            .cloned()
+            .zip(statuses)
+            .map(|(entry, status)| Member { entry, status })
+            .collect()
+    });
+    Ok(Survey { own, members })
+}
+
+impl Asker {
+    fn ask_member(&self, named: &str, api: &str) -> Result<Value, String> {
+        // Behind a proxy that ends TLS, members advertise plain addresses.
+        if self.credentials.is_some() && named.starts_with("https:") && !api.starts_with("https:") {
+            return Err(format!(
+                "{api} was not asked, because the password would not be encrypted"
+            ));
+        }
+        self.get(api, "/status").map_err(|error| format!("{error:#}"))
+    }
+
+    fn get(&self, base: &str, path: &str) -> Result<Value> {
+        let mut request =
+            self.client.get(&format!("{base}{path}")).attempts(1).timeout(self.timeout);
+        if let Some((name, password)) = &self.credentials {
+            request = request.basic(name, password);
+        }
+        let text = request.send().and_then(|answer| answer.ok()?.text()).map_err(|error| {
+            let advice = match error.kind() {
+                ErrorKind::Status(401) if self.credentials.is_none() => "; log in with -user",
+                ErrorKind::Status(401) => {
+                    "; the password is wrong, or the user lacks the permission \"status\""
+                }
+                ErrorKind::Status(404) => "; is this the HTTP address of a node?",
+                _ => "",
+            };
+            anyhow!("{error}{advice}")
+        })?;
+        serde_json::from_str(&text)
+            .ok()
+            .with_context(|| format!("{base} does not answer as a node does"))
+    }
+}

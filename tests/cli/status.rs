@@ -1,0 +1,78 @@
+//! `ferrolite status` on real nodes.
+
+use crate::support::group::Group;
+use crate::support::node::free_port;
+use crate::support::{Node, TempDir, poll};
+use serde_json::{Value, json};
+use std::process::Command;
+use std::time::Duration;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// The exit status, stdout and stderr.
+fn status(port: u16, flags: &[&str]) -> (i32, String, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ferrolite"));
+    command.env_clear().arg("status").args(flags).arg(format!("127.0.0.1:{port}"));
+    let output = command.output().expect("the program runs");
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    (output.status.code().expect("no signal"), text(output.stdout), text(output.stderr))
+}
+
+/// Waits for a report that fits. The exit status must agree with each one.
+fn wait_for(port: u16, what: &str, fits: impl Fn(&Value) -> bool) -> Value {
+    poll(what, LIMIT, || {
+        let (code, out, _) = status(port, &["-json"]);
+        let report: Value = serde_json::from_str(&out).expect("nothing but one object");
+        assert_eq!(code, i32::from(report["ok"] == false), "{report}");
+        fits(&report).then_some(report)
+    })
+}
+
+fn has_alarm(report: &Value, node: Option<&str>, name: &str) -> bool {
+    let mut alarms = report["alarms"].as_array().into_iter().flatten();
+    alarms.any(|it| it["name"] == name && node.is_none_or(|node| it["node"] == node))
+}
+
+#[test]
+fn it_shows_the_members_and_fails_when_a_voter_or_the_quorum_is_lost() {
+    let mut group = Group::start("status", 3, &[]);
+    let port = group.node(0).port();
+    let is_current = |report: &Value| (0..3).all(|at| report["members"][at]["lag_entries"] == 0);
+    let report = wait_for(port, "a healthy cluster", |it| it["ok"] == true && is_current(it));
+    assert_eq!(report["members"][2]["version"], env!("CARGO_PKG_VERSION"));
+    let text = poll("the same as text", LIMIT, || Some(status(port, &[])).filter(|it| it.0 == 0)).1;
+    assert!(["n1", "n2", "n3", "leader", "follower"].iter().all(|it| text.contains(it)), "{text}");
+
+    group.kill(2);
+    wait_for(port, "the lost voter", |it| has_alarm(it, Some("n3"), "unreachable"));
+    group.kill(1);
+    let report = wait_for(port, "the lost quorum", |it| has_alarm(it, None, "no_leader"));
+    assert_eq!(report["ok"], false);
+}
+
+#[test]
+fn it_shows_the_alarm_of_another_member() {
+    let mut group = Group::start("status-alarm", 1, &[]);
+    group.add(&["-raft-non-voter", "-disk-min-free=1000000000000000000"]);
+    wait_for(group.node(0).port(), "the alarm", |it| has_alarm(it, Some("n2"), "disk_space"));
+}
+
+#[test]
+fn it_logs_in_and_says_why_it_has_no_answer() {
+    let dir = TempDir::new("status-login");
+    let file = dir.path().join("users.json");
+    let users = json!([
+        {"username": "*", "perms": ["ready"]},
+        {"username": "ann", "password": "secret", "perms": ["status"]},
+    ]);
+    std::fs::write(&file, users.to_string()).expect("writable");
+    let node = Node::start(&dir.path().join("n1"), &[&format!("-auth={}", file.display())]);
+    for (flags, advice) in [(&[][..], "-user"), (&["-user", "ann:x"], "the password is wrong")] {
+        let (code, _, error) = status(node.port(), flags);
+        assert!(code == 1 && error.contains(advice), "{error}");
+    }
+    let (_, out, error) = status(node.port(), &["-user", "ann:secret"]);
+    assert!(out.contains("leader"), "{out}{error}");
+    let report = wait_for(free_port(), "a report", |_| true);
+    assert!(report["ok"] == false && report["error"].is_string(), "{report}");
+}
