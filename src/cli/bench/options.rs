@@ -25,7 +25,7 @@ pub(crate) const COMMAND: Command = Command {
         flag("batch", "N", "Statements in each write (default 1)."),
         switch("queue", "Use queued writes."),
         flag("read", "SQL", "Your own query."),
-        flag("write", "SQL", "Your own write. It changes your data!"),
+        flag("write", "SQL", "Your own write. It changes your data."),
         flag("get", "PATH", "Send only GET requests for this path, such as /readyz."),
         flag("duration", "DURATION", "How long to measure (default 10s).").begins("Load"),
         flag("connections", "N", "Number of connections (default 16)."),
