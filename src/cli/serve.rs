@@ -28,6 +28,8 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
         complain(build_info::version_line(program, sqlite_version()));
         return 0;
     }
+    let format = logging::Format::from_name(raw.text("log-format")).unwrap_or_default();
+    logging::set_format(program, format);
     prepare_process();
     let config = Config::from_flags(&raw);
     let log_level = match &config {
@@ -38,7 +40,6 @@ pub fn run(name: &str, usage_name: &str, words: &[String], arguments: &[String])
             return status_of_refusal(&raw);
         }
     };
-    let format = logging::Format::from_name(raw.text("log-format")).unwrap_or_default();
     if let Err(error) = logging::start_as(program, format, log_level) {
         return failed(format_args!("fatal: there is no thread for the log: {error}"));
     }

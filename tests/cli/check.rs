@@ -90,7 +90,7 @@ fn all_errors_are_reported_in_the_words_of_a_start() {
     for flags in &mistakes[..5] {
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         let exit = Launch::new(&launch.dir, &flags).spawn().wait_exit();
-        let last = exit.log.lines().last().and_then(|line| line.splitn(4, ' ').nth(3));
+        let last = exit.log.lines().last().and_then(|line| Some(line.split_once(" [ERROR] ")?.1));
         let line = format!("error: {}\n", last.expect("a log line"));
         assert!(exit.code == Some(1) && report.contains(&line), "{line}{report}");
     }

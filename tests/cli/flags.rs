@@ -166,8 +166,8 @@ fn a_missing_data_directory_is_logged() {
         let text = "failed to parse command-line flags: missing required argument: DataPath";
         let line = outcome.stderr.strip_suffix('\n').expect("a line");
         let date =
-            line.strip_prefix("[rqlited] ").and_then(|line| line.strip_suffix(text)).expect(line);
-        assert_eq!(date.len(), "2026/01/02 03:04:05 ".len(), "{line}");
+            line.strip_prefix("[ferrolite] ").and_then(|line| line.strip_suffix(text)).expect(line);
+        assert_eq!(date.len(), "2026/01/02 03:04:05 [ERROR] ".len(), "{line}");
     }
 }
 
@@ -799,7 +799,7 @@ fn the_first_log_lines_show_the_settings_without_secrets() {
 
     assert!(banner.contains("Ferrolite v10."), "{banner}");
     assert!(
-        lines[0].starts_with("[rqlited] 20")
+        lines[0].starts_with("[ferrolite] 20")
             && lines[0].contains(" ferrolite starting, version v10."),
         "{lines:?}"
     );

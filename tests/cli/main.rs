@@ -6,5 +6,6 @@ mod support;
 mod check;
 mod flags;
 mod import;
+mod logs;
 mod shell;
 mod systemd;

@@ -1,15 +1,16 @@
-//! Log lines on stderr: `[component] YYYY/MM/DD HH:MM:SS message`. The form is that of rqlite,
-//! because operators search their logs for it.
+//! Log lines on stderr. `line` has their forms, and `filter` chooses which are shown.
 //!
 //! Every thread logs through the macros of the `log` crate. The target is the component:
 //! `log::info!(target: "store", "...")`. Without a target the first module of the path is used.
-//! Lines about Raft show their level, and `-raft-log-level` filters them. All other lines are shown
-//! from INFO up; with a `-raft-log-level` below WARN, DEBUG lines are shown too.
+//! An error needs an operator, or ends the process. A warning is a fault that the node gets over by
+//! itself, or a risky setting.
 //!
 //! Logging never waits for the program that reads stderr: a line goes into a bounded queue
 //! (`queue`), and the thread `log` writes it. A line that cannot be written is dropped, because a
 //! problem with the log must not stop a node.
 
+mod filter;
+mod line;
 mod queue;
 mod rate_limit;
 
@@ -17,27 +18,28 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 use std::io::{self, Write};
 use std::panic::PanicHookInfo;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::Builder;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crossbeam_channel::bounded;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
-use crate::text::{escape_controls, time};
+use crate::text::escape_controls;
+use filter::Filter;
+use line::{Event, Style};
 use queue::LogQueue;
 
 pub use rate_limit::Rarely;
 
-/// The component of lines about the whole process. It is rqlite's name, because programs that read
-/// the log match it.
+/// The target of lines about the whole process. They show the name of the program.
 pub const PROCESS: &str = "rqlited";
 
-/// The component whose lines show their level.
+/// The component that `-raft-log-level` filters.
 pub const RAFT: &str = "raft";
 
-/// Libraries that log every call at debug level. Only their warnings and errors are shown.
-const LIBRARIES: [&str; 4] = ["polling", "mio", "ureq", "native_tls"];
+/// The component of audit lines.
+pub(crate) const AUDIT: &str = "audit";
 
 /// How long the process waits at its end until the last lines are written. If the reader of stderr
 /// has not read them by then, it has probably stopped reading.
@@ -63,18 +65,32 @@ impl Format {
     }
 }
 
+static STYLE: OnceLock<Style> = OnceLock::new();
+
+/// Chooses the form of everything that this process writes to stderr from now on, also before the
+/// log is started. A second call has no effect.
+pub(crate) fn set_format(program: &str, format: Format) {
+    let _ = STYLE.set(Style { format, is_rqlited: program == PROCESS });
+}
+
+fn style() -> Style {
+    STYLE.get().copied().unwrap_or_default()
+}
+
 /// Starts logging, also of panics. A second call has no effect.
 pub fn start(raft_level: LevelFilter) -> io::Result<()> {
     start_as("ferrolite", Format::Text, raft_level)
 }
 
 /// The same for the program with this name.
-pub(crate) fn start_as(_program: &str, _format: Format, raft_level: LevelFilter) -> io::Result<()> {
-    let queue = Arc::new(LogQueue::default());
-    let logger = Logger { filter: Filter::new(raft_level), queue: Arc::clone(&queue) };
-    let level_max = logger.filter.others.max(raft_level);
+pub(crate) fn start_as(program: &str, format: Format, raft_level: LevelFilter) -> io::Result<()> {
+    set_format(program, format);
+    let rust_log = std::env::var_os("RUST_LOG").unwrap_or_default();
+    let (filter, invalid) = Filter::new(raft_level, &rust_log.to_string_lossy());
+    let level_max = filter.level_max();
+    let queue = Arc::new(LogQueue::new(style()));
     // This fails only if a logger is set already, for example by a test. That logger then stays.
-    if log::set_boxed_logger(Box::new(logger)).is_err() {
+    if log::set_boxed_logger(Box::new(Logger { filter, queue: Arc::clone(&queue) })).is_err() {
         return Ok(());
     }
     log::set_max_level(level_max);
@@ -84,33 +100,10 @@ pub(crate) fn start_as(_program: &str, _format: Format, raft_level: LevelFilter)
         .stack_size(128 * 1024)
         .spawn(move || queue.run(&mut io::stderr()))?;
     std::panic::set_hook(Box::new(move |info| log_panic(info, &panics)));
+    if let Some(error) = invalid {
+        log::warn!(target: PROCESS, "RUST_LOG is ignored: {error}");
+    }
     Ok(())
-}
-
-/// The lowest level that is shown.
-#[derive(Clone, Copy)]
-struct Filter {
-    raft: LevelFilter,
-    others: LevelFilter,
-}
-
-impl Filter {
-    fn new(raft: LevelFilter) -> Filter {
-        Filter {
-            raft,
-            others: if raft > LevelFilter::Warn { LevelFilter::Debug } else { LevelFilter::Info },
-        }
-    }
-
-    fn shows(self, metadata: &Metadata) -> bool {
-        let target = metadata.target();
-        let most = match component(target) {
-            RAFT => self.raft,
-            _ if LIBRARIES.iter().any(|library| target.starts_with(library)) => LevelFilter::Warn,
-            _ => self.others,
-        };
-        metadata.level() <= most
-    }
 }
 
 struct Logger {
@@ -120,12 +113,13 @@ struct Logger {
 
 impl Log for Logger {
     fn enabled(&self, metadata: &Metadata) -> bool {
-        self.filter.shows(metadata)
+        self.filter.enables(metadata)
     }
 
     fn log(&self, record: &Record) {
-        if self.filter.shows(record.metadata()) {
-            let line = Line { record, at: SystemTime::now() }.to_string();
+        if self.filter.shows(record) {
+            let message = record.args().to_string();
+            let line = style().line(&Event::now(record.level(), record.target(), &message));
             self.queue.put(&line, record.level() == Level::Error);
         }
     }
@@ -143,24 +137,34 @@ fn log_panic(info: &PanicHookInfo, queue: &LogQueue) {
     let thread = std::thread::current();
     let location = info.location().map_or_else(String::new, |location| format!(" at {location}"));
     let text = info.payload_as_str().unwrap_or("no message");
-    log::error!(target: PROCESS, "thread '{}' panicked{location}: {text}", thread.name().unwrap_or("?"));
+    let message = format!("thread '{}' panicked{location}: {text}", thread.name().unwrap_or("?"));
     let backtrace = Backtrace::capture();
-    if backtrace.status() == BacktraceStatus::Captured {
-        queue.put(&backtrace.to_string(), true);
-    }
+    let backtrace =
+        (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());
+    let event =
+        Event { backtrace: backtrace.as_deref(), ..Event::now(Level::Error, PROCESS, &message) };
+    queue.put(&style().line(&event), true);
     queue.flush(FINAL_WAIT_MAX);
 }
 
 /// Writes a line to stderr before the log is started. Unlike `eprintln!`, which panics if stderr is
 /// closed, it ignores errors.
 pub fn complain(text: impl fmt::Display) {
-    let line = format!("{}\n", escape_controls(&text.to_string(), &['\n', '\t']));
+    let text = text.to_string();
+    let line = match style().format {
+        Format::Text => escape_controls(&text, &['\n', '\t']).into_owned(),
+        Format::Json => style().line(&Event::now(Level::Error, PROCESS, &text)),
+    } + "\n";
     run_with_timeout(FINAL_WAIT_MAX, move || drop(io::stderr().write_all(line.as_bytes())));
 }
 
 /// Writes the banner to stdout. It ignores errors and does not wait long, because a node must start
 /// even if its stdout is closed or not read.
 pub fn greet(text: String) {
+    // The runtime of a container merges stdout into the log.
+    if style().format == Format::Json {
+        return;
+    }
     run_with_timeout(BANNER_WAIT_MAX, move || {
         let mut out = io::stdout().lock();
         drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
@@ -181,108 +185,49 @@ fn run_with_timeout(limit: Duration, act: impl FnOnce() + Send + 'static) {
     }
 }
 
-struct Line<'a> {
-    record: &'a Record<'a>,
-    at: SystemTime,
-}
-
-impl fmt::Display for Line<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let component = component(self.record.target());
-        write!(f, "[{component}] {} ", time::log_local(self.at))?;
-        if component == RAFT {
-            f.write_str(match self.record.level() {
-                Level::Error => "[ERROR] ",
-                Level::Warn => "[WARN]  ",
-                Level::Info => "[INFO]  ",
-                Level::Debug => "[DEBUG] ",
-                Level::Trace => "[TRACE] ",
-            })?;
-        }
-        // One event is one line. The message may contain text from a client, and a newline in it
-        // must not look like another event, nor an escape command a terminal.
-        f.write_str(&escape_controls(&self.record.args().to_string(), &['\t']))
+/// A target without the name of this crate. Its first part is the component.
+fn path(target: &str) -> &str {
+    match target {
+        "ferrolite" => PROCESS,
+        _ => target.strip_prefix("ferrolite::").unwrap_or(target),
     }
-}
-
-/// The component of a target: the target itself, or the first module of a module path.
-fn component(target: &str) -> &str {
-    let path = match target.strip_prefix("ferrolite") {
-        Some("") => return PROCESS,
-        Some(rest) => rest.strip_prefix("::").unwrap_or(target),
-        None => target,
-    };
-    path.split("::").next().unwrap_or(path)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::UNIX_EPOCH;
+    use serde_json::Value;
+    use std::io::{BufRead, BufReader};
+    use std::process::{Command, Stdio};
 
-    fn line(target: &str, level: Level, message: &str) -> String {
-        let args = format_args!("{message}");
-        let record = Record::builder().target(target).level(level).args(args).build();
-        Line { record: &record, at: UNIX_EPOCH }.to_string()
-    }
-
+    /// A process has one logger, so the test runs itself as a child.
     #[test]
-    fn a_line_has_the_component_then_the_time_then_the_message() {
-        let text = line("http", Level::Info, "service listening on 127.0.0.1:4001");
-        let (head, message) = text.split_at("[http] 1970/01/01 00:00:00 ".len());
-        assert!(head.starts_with("[http] 19"), "{text}");
-        assert_eq!(message, "service listening on 127.0.0.1:4001");
-        assert!(line("store", Level::Error, "x").ends_with(" x"));
-    }
-
-    #[test]
-    fn only_lines_about_raft_show_their_level() {
-        assert!(line("raft", Level::Warn, "slow: ms=3").ends_with(" [WARN]  slow: ms=3"));
-        assert!(line("raft", Level::Error, "bad").ends_with(" [ERROR] bad"));
-        assert!(!line("mux", Level::Warn, "bad").contains("WARN"));
-    }
-
-    #[test]
-    fn the_first_module_of_a_path_is_the_component() {
-        for (target, expected) in [
-            ("raft", "raft"),
-            ("raft::wal", "raft"),
-            ("ferrolite", "rqlited"),
-            ("ferrolite::http::engine", "http"),
-            ("snapshot-store", "snapshot-store"),
-            ("ferrolite_bench", "ferrolite_bench"),
-        ] {
-            assert_eq!(component(target), expected, "{target}");
+    fn a_panic_and_its_backtrace_are_one_json_object() {
+        const IS_CHILD: &str = "FERROLITE_TEST_LOG_CHILD";
+        if std::env::var_os(IS_CHILD).is_some() {
+            start_as("ferrolite", Format::Json, LevelFilter::Warn).expect("the log starts");
+            let thread = Builder::new().name("doomed".into()).spawn(|| panic!("one\ntwo"));
+            assert!(thread.expect("a thread starts").join().is_err());
+            // The parent closes stdin when it has read the line.
+            return drop(io::stdin().read_line(&mut String::new()));
         }
-    }
-
-    #[test]
-    fn newlines_and_changes_of_direction_in_a_message_are_escaped() {
-        assert!(line("http", Level::Info, "a\r\n[raft] forged").ends_with("a\\r\\n[raft] forged"));
-        assert!(line("http", Level::Info, "a\u{202e}b").ends_with("a\\u202eb"));
-    }
-
-    #[test]
-    fn the_raft_level_filters_lines_about_raft_and_debug_lines_of_the_rest() {
-        use LevelFilter::{Debug, Error, Info, Off, Trace, Warn};
-        for (raft_level, target, shown) in [
-            (Off, "raft", None),
-            (Error, "raft", Some(Level::Error)),
-            (Warn, "raft", Some(Level::Warn)),
-            (Warn, "raft::wal", Some(Level::Warn)),
-            (Trace, "raft", Some(Level::Trace)),
-            (Off, "store", Some(Level::Info)),
-            (Warn, "store", Some(Level::Info)),
-            (Info, "store", Some(Level::Debug)),
-            (Debug, "store", Some(Level::Debug)),
-            (Trace, "store", Some(Level::Debug)),
-            (Trace, "polling::epoll", Some(Level::Warn)),
-        ] {
-            let filter = Filter::new(raft_level);
-            let passes = |level: &Level| {
-                filter.shows(&Metadata::builder().target(target).level(*level).build())
-            };
-            assert_eq!(Level::iter().filter(passes).last(), shown, "{raft_level} {target}");
-        }
+        let mut child = Command::new(std::env::current_exe().expect("the test has a path"))
+            .arg("a_panic_and_its_backtrace_are_one_json_object")
+            .envs([(IS_CHILD, "1"), ("RUST_BACKTRACE", "1"), ("RUST_LOG", "off")])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the test starts");
+        let mut lines = BufReader::new(child.stderr.take().expect("it is piped")).lines();
+        let line = lines.next().expect("there is a line").expect("it is UTF-8");
+        assert!(child.wait().expect("the child ends").success());
+        assert_eq!(lines.count(), 0);
+        let object: Value = serde_json::from_str(&line).expect(&line);
+        assert_eq!([&object["level"], &object["component"]], ["ERROR", "ferrolite"]);
+        let message = object["message"].as_str().expect("a text");
+        assert!(message.starts_with("thread 'doomed' panicked at "), "{message}");
+        assert!(message.ends_with(": one\ntwo"), "{message}");
+        assert!(object["backtrace"].as_str().is_some_and(|it| it.contains('\n')), "{line}");
     }
 }

@@ -3,10 +3,11 @@
 //! lines are dropped and counted, and a line with their number is written in their place.
 
 use super::PROCESS;
-use crate::text::time;
+use super::line::{Event, Style};
+use log::Level;
 use parking_lot::{Condvar, Mutex};
 use std::io::Write;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// Most bytes of lines that wait to be written.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
@@ -18,8 +19,8 @@ const FOR_ERRORS_BYTES: usize = 128 * 1024;
 const WRITE_BYTES_MAX: usize = 4096;
 
 /// The queue of log lines.
-#[derive(Default)]
 pub struct LogQueue {
+    style: Style,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -35,19 +36,22 @@ struct State {
 }
 
 impl State {
-    fn report_missing(&mut self) {
+    fn report_missing(&mut self, style: Style) {
         if self.missing > 0 {
-            let at = time::log_local(SystemTime::now());
             let count = std::mem::take(&mut self.missing);
-            let line = format!(
-                "[{PROCESS}] {at} {count} lines are missing here: they came faster than this log was read\n"
-            );
+            let message =
+                format!("{count} lines are missing here: they came faster than this log was read");
+            let line = style.line(&Event::now(Level::Warn, PROCESS, &message)) + "\n";
             self.waiting.extend_from_slice(line.as_bytes());
         }
     }
 }
 
 impl LogQueue {
+    pub(super) fn new(style: Style) -> LogQueue {
+        LogQueue { style, state: Mutex::default(), changed: Condvar::new() }
+    }
+
     /// Takes a line without its newline, or drops it if the queue is full. Never waits.
     pub fn put(&self, line: &str, is_error: bool) {
         let capacity = WAITING_BYTES_MAX - if is_error { 0 } else { FOR_ERRORS_BYTES };
@@ -56,7 +60,7 @@ impl LogQueue {
             state.missing += 1;
             return;
         }
-        state.report_missing();
+        state.report_missing(self.style);
         state.waiting.extend_from_slice(line.as_bytes());
         state.waiting.push(b'\n');
         self.changed.notify_all();
@@ -90,7 +94,7 @@ impl LogQueue {
         while state.waiting.is_empty() && state.missing == 0 {
             self.changed.wait(&mut state);
         }
-        state.report_missing();
+        state.report_missing(self.style);
         state.is_writing = true;
         std::mem::take(&mut state.waiting)
     }
@@ -117,7 +121,7 @@ mod tests {
     /// A queue that writes into a pipe, and the end of the pipe to read from.
     fn piped() -> (Arc<LogQueue>, io::PipeReader) {
         let (reader, mut writer): (_, PipeWriter) = io::pipe().expect("a pipe can be made");
-        let queue = Arc::new(LogQueue::default());
+        let queue = Arc::new(LogQueue::new(Style::default()));
         let own = Arc::clone(&queue);
         std::thread::spawn(move || own.run(&mut writer));
         (queue, reader)
@@ -164,6 +168,15 @@ mod tests {
         // Later lines are written as before.
         queue.put("and on", false);
         assert_eq!(read_until(&mut reader, "and on\n"), "and on\n");
+    }
+
+    #[test]
+    fn the_count_of_dropped_lines_has_the_format_of_the_log() {
+        let queue = LogQueue::new(Style { format: super::super::Format::Json, is_rqlited: true });
+        queue.put(&"-".repeat(WAITING_BYTES_MAX), false);
+        let notice: serde_json::Value = serde_json::from_slice(&queue.next_lines()).expect("JSON");
+        assert_eq!([&notice["level"], &notice["component"]], ["WARN", "rqlited"]);
+        assert!(notice["message"].as_str().is_some_and(|it| it.starts_with("1 lines are missing")));
     }
 
     #[test]
