@@ -11,7 +11,7 @@ use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
 use rustyline::hint::{Hint, Hinter};
 use rustyline::history::FileHistory;
-use rustyline::validate::{ValidationContext, ValidationResult, Validator};
+use rustyline::validate::Validator;
 use rustyline::{CompletionType, Config, Context, Helper};
 use std::path::PathBuf;
 
@@ -114,12 +114,13 @@ pub struct Editor {
     editor: rustyline::Editor<Assistant, FileHistory>,
     /// `None`: there is no home directory, or nobody wants a history.
     history: Option<PathBuf>,
+    by_line: bool,
 }
 
 /// What was typed.
 pub enum Typed {
     Text(String),
-    /// Ctrl-C: forget the line.
+    /// Ctrl-C: forget the statement.
     Nothing,
     /// Ctrl-D.
     End,
@@ -143,26 +144,41 @@ impl Editor {
             .max_history_size(size)?
             .history_ignore_dups(true)?
             .history_ignore_space(true)
-            .auto_add_history(true)
             .completion_type(CompletionType::List)
             .build();
-        let assistant =
-            Assistant { by_line: flavor == Flavor::Rqlite, with_colours, names: Vec::new() };
+        let assistant = Assistant { with_colours, ..Assistant::default() };
         let mut editor = rustyline::Editor::with_config(config).map_err(Error::msg)?;
         editor.set_helper(Some(assistant));
         if let Some(path) = &history {
             let _ = editor.load_history(path);
         }
-        Ok(Editor { editor, history })
+        Ok(Editor { editor, history, by_line: flavor == Flavor::Rqlite })
     }
 
+    /// Reads lines until their last statement is complete. They are one entry of the history.
     pub fn read(&mut self, prompt: &str) -> Result<Typed> {
-        match self.editor.readline(prompt) {
-            Ok(text) => Ok(Typed::Text(text)),
-            Err(ReadlineError::Interrupted) => Ok(Typed::Nothing),
-            Err(ReadlineError::Eof) => Ok(Typed::End),
-            // Its text has the cause already.
-            Err(error) => Err(Error::msg(error)),
+        let continuation = format!("{:>width$}", "...> ", width = prompt.chars().count());
+        let mut script = Script::new(self.by_line);
+        let mut text = String::new();
+        loop {
+            if let Some(assistant) = self.editor.helper_mut() {
+                assistant.before.clone_from(&text);
+            }
+            let prompt = if text.is_empty() { prompt } else { &continuation };
+            let lines = match self.editor.readline(prompt) {
+                Ok(lines) => lines + "\n",
+                Err(ReadlineError::Interrupted) => return Ok(Typed::Nothing),
+                Err(ReadlineError::Eof) => return Ok(Typed::End),
+                // Its text has the cause already.
+                Err(error) => return Err(Error::msg(error)),
+            };
+            script.lines(&lines);
+            text += &lines;
+            if !script.is_open() {
+                text.pop();
+                self.editor.add_history_entry(&text).map_err(Error::msg)?;
+                return Ok(Typed::Text(text));
+            }
         }
     }
 
@@ -200,8 +216,10 @@ impl Editor {
 }
 
 /// Helps the library while a line is edited.
+#[derive(Default)]
 struct Assistant {
-    by_line: bool,
+    /// The earlier lines of a statement that has not ended yet.
+    before: String,
     with_colours: bool,
     /// Tables and columns.
     names: Vec<String>,
@@ -284,21 +302,12 @@ impl Completer for Assistant {
         position: usize,
         _: &Context<'_>,
     ) -> rustyline::Result<(usize, Vec<String>)> {
-        Ok(self.complete_word(&line[..position]))
+        let (start, found) = self.complete_word(&format!("{}{}", self.before, &line[..position]));
+        Ok((start.saturating_sub(self.before.len()), found))
     }
 }
 
-impl Validator for Assistant {
-    /// Enter ends the input if its last statement is complete. Otherwise it begins a new line.
-    fn validate(&self, context: &mut ValidationContext) -> rustyline::Result<ValidationResult> {
-        let mut script = Script::new(self.by_line);
-        script.lines(context.input());
-        Ok(match script.is_open() {
-            true => ValidationResult::Incomplete,
-            false => ValidationResult::Valid(None),
-        })
-    }
-}
+impl Validator for Assistant {}
 
 impl Highlighter for Assistant {
     fn highlight_prompt<'b, 's: 'b, 'p: 'b>(
@@ -324,16 +333,16 @@ impl Hinter for Assistant {
     type Hint = Note;
 
     /// Enter has begun a new line, and somebody may wonder why nothing happens.
-    fn hint(&self, line: &str, position: usize, _: &Context<'_>) -> Option<Note> {
-        if position < line.len() || !line.ends_with('\n') {
+    fn hint(&self, line: &str, _: usize, _: &Context<'_>) -> Option<Note> {
+        if self.before.is_empty() || !line.is_empty() {
             return None;
         }
-        let mut script = Script::new(self.by_line);
-        script.lines(line);
+        let mut script = Script::new(false);
+        script.lines(&self.before);
         script.line(";");
         Some(Note(match script.is_open() {
-            true => "   (a quote or a comment is still open)",
-            false => "   (a semicolon ends the statement, Ctrl-C forgets it)",
+            true => "(a quote or a comment is still open)",
+            false => "(a semicolon ends the statement, Ctrl-C discards it)",
         }))
     }
 }
@@ -360,7 +369,7 @@ mod tests {
     #[test]
     fn words_are_completed_by_what_may_stand_there() {
         let names = ["flights", "From_Date", "id"].map(str::to_owned).to_vec();
-        let assistant = Assistant { by_line: false, with_colours: false, names };
+        let assistant = Assistant { names, ..Assistant::default() };
         for (line, start, expected) in [
             (".ta", 0, &[".tables "][..]),
             ("select * f", 9, &["flights", "From_Date", "foreign", "from"]),

@@ -1,6 +1,7 @@
 //! Notices statements that rely on what a connection of SQLite keeps, but a node forgets at the end
 //! of a transaction: the counters of earlier writes, and temporary objects.
 
+use crate::db::policy::authorizer::TEXT_TEMP;
 use crate::db::session::kind::{self, Kind};
 use crate::db::tokens::{Token, Tokens};
 
@@ -70,6 +71,18 @@ impl LostState {
             self.is_moved[1..].fill(true);
             self.is_lost[1] = false;
         }
+    }
+}
+
+/// The error of a statement that was sent outside a transaction. A node says that temporary objects
+/// are not allowed, because it sees a request that ends with their creation.
+pub fn reword(error: &str) -> &str {
+    match error.starts_with(TEXT_TEMP) {
+        true => {
+            "a temporary table, index, trigger or view ends with its transaction: create and use \
+             it between BEGIN and COMMIT"
+        }
+        false => error,
     }
 }
 

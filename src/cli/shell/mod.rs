@@ -76,7 +76,7 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     let mut session = Session::new(flavor, &flags, nodes, is_interactive);
     if let Err(error) = greet(&mut session) {
         session.complain(&format!(
-            "ERR! {error:#}\nNo node answers. To start one: ferrolite serve DIRECTORY"
+            "{error:#}\nNo node answers. To start one: ferrolite serve DIRECTORY"
         ));
         return FAILED;
     }
@@ -93,7 +93,7 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
         }
     };
     if let Err(error) = done {
-        session.complain(&format!("ERR! {error:#}"));
+        session.complain(&format!("{error:#}"));
         return FAILED;
     }
     if flavor == Flavor::Rqlite {
@@ -117,7 +117,7 @@ fn greet(session: &mut Session) -> Result<()> {
     session.say(if is_rqlite {
         "Welcome to the rqlite CLI."
     } else {
-        "Welcome to the shell of Ferrolite."
+        "Welcome to the Ferrolite shell."
     });
     session.say("Enter \".help\" for usage hints.");
     session.say(format_args!("Connected to {url} running version {version}"));
@@ -129,7 +129,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
     if flags.statements.is_empty() {
         session.script = Some("line ".to_owned());
         if let Err(error) = commands::run_lines(session, io::stdin().lock()) {
-            session.complain(&format!("ERR! stdin: {error}"));
+            session.complain(&format!("stdin: {error}"));
         }
     }
     for text in &flags.statements {

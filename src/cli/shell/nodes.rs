@@ -278,7 +278,7 @@ impl Nodes {
             // The next command does not wait for the same node again.
             self.leave();
         }
-        bail!(failure.context("there is no node to ask")?)
+        bail!(failure.context("no node is available")?)
     }
 
     /// After Ctrl-C: has the statements of the last request cancelled. Their random key names them,
@@ -291,7 +291,7 @@ impl Nodes {
         let (status, text) = (answer.status(), answer.text().unwrap_or_default());
         match (status, text.trim()) {
             (200, _) => Ok(()),
-            (_, "") => bail!("the node cancels nothing (status {status})"),
+            (_, "") => bail!("the node refused to cancel (status {status})"),
             (_, text) => bail!("{text}"),
         }
     }
@@ -357,7 +357,7 @@ impl Nodes {
         let text = self.send(&Call::get(path))?.text()?;
         serde_json::from_str(&text)
             .ok()
-            .with_context(|| format!("this is no answer of a node: {text:.200}"))
+            .with_context(|| format!("unexpected response from the server: {text:.200}"))
     }
 
     /// `leader`, `follower` and the like; `None` if the node does not say it at once.

@@ -4,7 +4,7 @@ use super::commands;
 use super::editor::KEYWORDS;
 use super::flags::Flags;
 use super::format::{Format, Mode, Style};
-use super::lost_state::LostState;
+use super::lost_state::{self, LostState};
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
 use super::pragmas::{self, Pragmas};
@@ -20,7 +20,7 @@ use crate::db::session::kind::Kind;
 use crate::db::split;
 use crate::db::tokens::{self, Tokens};
 use crate::sys::cancel::Cancel;
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use std::fmt;
 use std::io::{self, Write};
 
@@ -34,6 +34,14 @@ pub enum Flavor {
     /// Scripts for rqlite's shell see what they know: its greeting, its modes, a statement on each
     /// line, and the status 0 after errors of SQL.
     Rqlite,
+}
+
+/// An error of SQL. Unlike other errors, it begins with `Error` in rqlite's shell too.
+#[derive(Debug, thiserror::Error)]
+#[error("Error{location}: {text}")]
+struct StatementError {
+    location: String,
+    text: String,
 }
 
 #[derive(Clone, Debug)]
@@ -135,13 +143,13 @@ impl Session {
                 return;
             }
             let done = match &input {
-                Input::Command(line) => {
-                    commands::run(self, line).map_err(|error| anyhow!("ERR! {error:#}"))
-                }
+                Input::Command(line) => commands::run(self, line),
                 Input::Sql(sql, line) => self.sql(sql, *line),
             };
-            if let Err(error) = done {
-                self.complain(&format!("{error:#}"));
+            match done.map_err(anyhow::Error::downcast::<StatementError>) {
+                Ok(()) => {}
+                Err(Ok(error)) => self.report(&error.to_string()),
+                Err(Err(error)) => self.complain(&format!("{error:#}")),
             }
             if let Err(error) = self.out.end_command() {
                 self.stop_writing(&error);
@@ -156,6 +164,11 @@ impl Session {
 
     /// Reports an error. Scripts get the status 1.
     pub fn complain(&mut self, text: &str) {
+        let prefix = if self.flavor == Flavor::Rqlite { "ERR!" } else { "Error:" };
+        self.report(&format!("{prefix} {text}"));
+    }
+
+    fn report(&mut self, text: &str) {
         self.has_failed = true;
         self.has_ended |= self.settings.stops_at_error && !self.is_interactive;
         let text = harmless(text);
@@ -181,7 +194,7 @@ impl Session {
         }
         let _ = self.out.redirect(None, false);
         if !is_enough {
-            self.complain(&format!("ERR! {name}: {error}"));
+            self.complain(&format!("{name}: {error}"));
         }
     }
 
@@ -241,8 +254,7 @@ impl Session {
     ) -> Result<()> {
         self.pragmas.set(setting, value);
         let read = format!("PRAGMA {}", setting.name());
-        let answer =
-            self.ask_in_transaction(&[&read, "ROLLBACK"], "level=none").context("Error")?;
+        let answer = self.ask_in_transaction(&[&read, "ROLLBACK"], "level=none")?;
         if answer.status() == 404 && !self.nodes.is_ferrolite() {
             // rqlite sets it on a connection of its own.
             self.pragmas = Pragmas::default();
@@ -292,7 +304,7 @@ impl Session {
             if is_commit {
                 return open.commit(&mut self.nodes).map_err(|error| match self.is_interrupted() {
                     true => self.cancel(&[sql]),
-                    false => error.context("Error"),
+                    false => error,
                 });
             }
             open.roll_back(&mut self.nodes);
@@ -338,7 +350,9 @@ impl Session {
                 }
                 Ok(None) => {}
                 // What is pasted behind a failed BEGIN must not run statement by statement.
-                Err(why) => self.say(format_args!("The node cannot hold a transaction: {why:#}.")),
+                Err(why) => self.say(format_args!(
+                    "The node cannot begin an interactive transaction: {why:#}."
+                )),
             }
             self.say("The statements up to COMMIT run together, at COMMIT.");
         }
@@ -377,7 +391,7 @@ impl Session {
     /// Reports a transaction that a script has begun and not ended.
     pub fn end_script(&mut self) {
         if self.transaction.take().is_some() {
-            self.complain("Error: the last transaction has no COMMIT, and was not run");
+            self.complain("the last transaction has no COMMIT, and was not run");
         }
     }
 
@@ -445,7 +459,7 @@ impl Session {
         let answer = match answer {
             Ok(answer) => answer,
             Err(_) if self.is_interrupted() => return Err(self.cancel(&texts)),
-            Err(error) => bail!("ERR! {error:#}"),
+            Err(error) => return Err(error),
         };
         // A node of rqlite does not know `exact`. It gives a BLOB as a list.
         let is_exact = self.flavor == Flavor::Ferrolite && self.nodes.is_ferrolite();
@@ -468,13 +482,17 @@ impl Session {
         let error = printer.error;
         match read {
             Ok(()) => error.map_or(Ok(()), |(at, text)| {
-                bail!(self.explain(&text, statements.get(at).or(statements.last())) + end)
+                let is_alone = statements.len() == 1 && end.is_empty() && self.open.is_none();
+                let text = if is_alone && is_exact { lost_state::reword(&text) } else { &text };
+                let mut error = self.explain(text, statements.get(at).or(statements.last()));
+                error.text += end;
+                bail!(error)
             }),
             Err(Failure::Request(text)) => bail!(self.explain(&text, statements.first())),
             // In a transaction, rows arrive only when the statement has ended.
-            Err(_) if self.is_interrupted() && self.open.is_some() => bail!("ERR! interrupted"),
+            Err(_) if self.is_interrupted() && self.open.is_some() => bail!("interrupted"),
             Err(_) if self.is_interrupted() => Err(self.cancel(&texts)),
-            Err(Failure::Answer(error)) => bail!("ERR! the answer is not complete: {error}"),
+            Err(Failure::Answer(error)) => bail!("incomplete response: {error}"),
             Err(Failure::Receiver(error)) => {
                 self.stop_writing(&error);
                 Ok(())
@@ -487,20 +505,20 @@ impl Session {
         if let Some(open) = &self.open {
             let state = if open.abort(&mut self.nodes) { "is" } else { "may not be" };
             return anyhow!(
-                "ERR! interrupted: the transaction {state} rolled back. Leave it with ROLLBACK"
+                "interrupted: the transaction {state} rolled back. Leave it with ROLLBACK"
             );
         }
         let only_reads = statements.iter().all(|sql| !may_write(sql));
         match self.nodes.cancel_last(only_reads) {
             // A read also ends with its connection.
-            _ if only_reads => anyhow!("ERR! interrupted"),
-            Ok(()) => anyhow!("ERR! interrupted: the statement was cancelled"),
-            Err(error) => error.context("ERR! interrupted, but the write may take effect"),
+            _ if only_reads => anyhow!("interrupted"),
+            Ok(()) => anyhow!("interrupted: the statement was cancelled"),
+            Err(error) => error.context("interrupted, but the write may take effect"),
         }
     }
 
     /// An error of SQL with its line in the script, and with what was perhaps meant.
-    fn explain(&self, text: &str, statement: Option<&(String, u64)>) -> String {
+    fn explain(&self, text: &str, statement: Option<&(String, u64)>) -> StatementError {
         let script = self.script.as_ref().filter(|_| self.flavor == Flavor::Ferrolite);
         let location = script.zip(statement).map(|(script, (sql, line))| {
             let comments = &sql[..sql.len() - without_comments(sql).len()];
@@ -516,14 +534,15 @@ impl Session {
                 .filter(|found| !found.eq_ignore_ascii_case(word)),
             Some(SqlError::TooLarge) if self.flavor == Flavor::Ferrolite => {
                 let (value, sql) = (VALUE_BYTES_MAX >> 20, SQL_BYTES_MAX >> 20);
-                return format!(
-                    "Error{location}: {text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
+                let text = format!(
+                    "{text}. The fixed limits are {value} MiB for a row and {sql} MiB for a statement"
                 );
+                return StatementError { location, text };
             }
             _ => None,
         };
         let advice = meant.map(|meant| format!(". Do you mean {meant}?")).unwrap_or_default();
-        format!("Error{location}: {text}{advice}")
+        StatementError { location, text: format!("{text}{advice}") }
     }
 
     fn style(&self) -> Style {

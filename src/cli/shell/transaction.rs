@@ -33,7 +33,7 @@ impl Transaction {
         }
         let text = accepted(answer)?.text()?;
         let begun: Value = serde_json::from_str(&text).unwrap_or_default();
-        let id = begun["transaction"].as_str().context("the node has begun no transaction")?;
+        let id = begun["transaction"].as_str().context("the node did not begin a transaction")?;
         let (path, in_use) = (format!("{PATH}/{id}"), Arc::new(Mutex::new(())));
         let (alive, ended) = bounded(0);
         let (mut nodes, lock) = (nodes.try_clone()?, Arc::clone(&in_use));

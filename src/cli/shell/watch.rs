@@ -75,7 +75,7 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
             Ok(answer) if answer.status() == 200 => {
                 if std::mem::take(&mut is_away) {
                     let address = session.nodes.address().to_owned();
-                    session.say(format_args!("{address} goes on."));
+                    session.say(format_args!("Continuing with {address}."));
                 }
                 follow(session, answer, &mut cursor, is_json)
             }
@@ -89,15 +89,17 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
             End::Unread => return Ok(()),
             End::Gap { cursor: next, text } => {
                 cursor = Some(next);
-                session.complain(&format!("ERR! some changes are missing: {text}"));
+                session.complain(&format!("some changes are missing: {text}"));
             }
             End::Disabled => bail!(TEXT_OFF),
-            End::Refused(text) => bail!("this node does not tell its changes: {text}"),
+            End::Refused(text) => bail!("cannot read the change stream of this node: {text}"),
             End::Gone if session.is_interrupted() => {}
             End::Gone => {
                 if cursor.is_some() && !std::mem::replace(&mut is_away, true) {
                     let address = session.nodes.address().to_owned();
-                    session.say(format_args!("{address} has gone. Asking the others."));
+                    session.say(format_args!(
+                        "Lost the connection to {address}. Trying the other nodes."
+                    ));
                 }
                 session.nodes.leave();
                 session.nodes.cancel().sleep(PAUSE);

@@ -71,7 +71,7 @@ fn what_does_not_last_is_reported() {
         (&*format!("INSERT INTO p VALUES(1); {child}"), 1, "last_insert_rowid() sees only"),
         ("DELETE FROM p; SELECT changes();", 1, "changes() sees only"),
         ("DELETE FROM p; BEGIN; SELECT total_changes(); COMMIT;", 0, "total_changes() sees only"),
-        ("CREATE TEMP TABLE t(x);", 1, "temporary"),
+        ("CREATE TEMP TABLE t(x);", 1, "create and use it between BEGIN and COMMIT"),
         ("SAVEPOINT a;", 1, "transaction"),
         (
             "BEGIN; CREATE TABLE temp.t(x); DELETE FROM t; COMMIT; SELECT * FROM t;",

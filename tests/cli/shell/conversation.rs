@@ -57,6 +57,30 @@ fn keys_work_as_in_other_shells() {
 }
 
 #[test]
+fn an_open_statement_has_a_continuation_prompt_and_is_one_entry_of_the_history() {
+    let place = Place::new();
+    let mut terminal = place.talk(80);
+    terminal.keys("SELECT 4000 +\r");
+    terminal.see("  ...> ");
+    terminal.keys("2 FRO\t (SELECT 1);\r");
+    terminal.see("4002");
+    terminal.see("leader> ");
+    terminal.keys(&format!("{UP}\r"));
+    terminal.see("4002");
+    terminal.see("leader> ");
+    // Ctrl-C discards the earlier lines too.
+    terminal.keys("SELECT 'half\r");
+    terminal.see("still open");
+    terminal.keys(CTRL_C);
+    terminal.see("leader> ");
+    terminal.keys("SELECT 4000 + 3;\r");
+    terminal.see("4003");
+    terminal.see("leader> ");
+    terminal.keys(".nonsense\r");
+    terminal.see("Error: unknown command");
+}
+
+#[test]
 fn who_knows_other_shells_gets_along() {
     let place = Place::new();
     place.print(&["CREATE TABLE penguins(species, bill_length)"], "");

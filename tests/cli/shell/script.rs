@@ -54,7 +54,7 @@ fn a_script_from_windows_runs() {
     place.write("latin.sql", b"SELECT 1 AS a;\nSELECT 'M\xfcller';\n");
     let outcome = place.shell(&["-csv", ".read latin.sql"], "");
     assert_eq!((outcome.status, outcome.out.as_str()), (1, "a\n1\n"));
-    assert_eq!(outcome.errors, "ERR! latin.sql: line 2 is not UTF-8. Save the file as UTF-8\n");
+    assert_eq!(outcome.errors, "Error: latin.sql: line 2 is not UTF-8. Save the file as UTF-8\n");
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn a_full_disk_does_not_keep_the_next_results() {
     let outcome = Place::new()
         .shell(&["-list"], ".output /dev/full\nSELECT 1;\nSELECT 2;\n.output\nSELECT 3;\n");
     assert_eq!((outcome.status, outcome.out.as_str()), (1, "2\n3\n"));
-    assert_eq!(outcome.errors, "ERR! /dev/full: No space left on device (os error 28)\n");
+    assert_eq!(outcome.errors, "Error: /dev/full: No space left on device (os error 28)\n");
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn a_user_may_do_what_the_permissions_say() {
         let outcome = place.shell(&words, "");
         assert_eq!(
             (outcome.status, outcome.errors.as_str()),
-            (1, "ERR! unauthorized\n"),
+            (1, "Error: unauthorized\n"),
             "{words:?}"
         );
     }

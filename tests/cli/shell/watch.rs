@@ -99,7 +99,8 @@ fn another_node_goes_on_without_a_gap_or_a_double() {
     terminal.see("Ctrl-C ends it.");
     // Its node goes before the first change. Then the next one goes as well.
     place.node.kill9();
-    let next = terminal.see(" goes on.");
+    terminal.see("Continuing with ");
+    let next = terminal.see("\n");
     for at in 0..30 {
         write(&others[at % 2], &format!("INSERT INTO t VALUES({})", 1000 + at));
     }
@@ -107,7 +108,7 @@ fn another_node_goes_on_without_a_gap_or_a_double() {
     let is_next = |node: &Node| next.contains(&format!(":{}", node.port()));
     let at = others.iter().position(is_next).expect("it is one of the others");
     others[at].kill9();
-    let mut shown = terminal.see(" goes on.");
+    let mut shown = terminal.see("Continuing with ");
     for at in 30..60 {
         write(&place.node, &format!("INSERT INTO t VALUES({})", 1000 + at));
     }

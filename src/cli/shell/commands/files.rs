@@ -179,7 +179,7 @@ pub fn read(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.first().context("please specify an input file to read from")?;
     refuse_foreign_dump(name)?;
     let file = File::open(name).context(name.to_owned())?;
-    ensure!(session.depth != DEPTH_MAX, "{} is read by itself", quote(name));
+    ensure!(session.depth != DEPTH_MAX, "{} reads itself recursively", quote(name));
     session.depth += 1;
     let before = session.script.replace(format!("{name}:"));
     let done = run_lines(session, BufReader::new(file));

@@ -33,7 +33,7 @@ const COMMANDS: &[Command] = &[
     command(".backup", "FILE", "Write a backup of the database into FILE", files::backup),
     command(".bail", "[on|off]", "End a script at its first error", settings::bail),
     command(".blobarray", "[on|off]", "Show BLOBs as lists of bytes", settings::blob_array),
-    command(".boot", "FILE", "Give a single node the database in FILE", files::boot),
+    command(".boot", "FILE", "Initialize a single node with the database in FILE", files::boot),
     command(".cancel", "ID", "Cancel a statement or transaction of .activity", cluster::cancel),
     command(
         ".changes",
@@ -56,8 +56,8 @@ const COMMANDS: &[Command] = &[
     command(".help", "[COMMAND]", "Show this text", help),
     command(".import", "FILE TABLE", "Load CSV, JSON or xlsx; .help import", super::import::run),
     command(".indexes", "[TABLE]", "Show the indexes", schema::indexes),
-    command(".leader", "", "Show which node leads", cluster::leader),
-    command(".maxrows", "[N]", "Most rows of a table on the screen", settings::rows_max),
+    command(".leader", "", "Show the leader", cluster::leader),
+    command(".maxrows", "[N]", "Show at most N rows of a table", settings::rows_max),
     command(
         ".mode",
         "[table|csv|tsv|spreadsheet|json|line|list|markdown|insert [TABLE]|column]",
@@ -83,8 +83,8 @@ const COMMANDS: &[Command] = &[
     command(".ready", "", "Show whether this node is ready", cluster::ready),
     command(".reap", "", "Delete old snapshots", cluster::reap),
     command(".remove", "NODEID", "Remove a node from the cluster", cluster::remove),
-    command(".restore", "FILE", "Replace the database by that in FILE", files::restore),
-    command(".schema", "[TABLE]", "Show the SQL that made the tables", schema::schema),
+    command(".restore", "FILE", "Replace the database with the one in FILE", files::restore),
+    command(".schema", "[TABLE]", "Show the CREATE statements", schema::schema),
     command(".show", "", "Show the settings", settings::show),
     command(".snapshot", "[N]", "Compact the log, and keep N entries", cluster::snapshot),
     command(".status", "[KEY]", "Show the state of this node", cluster::status),
@@ -125,7 +125,7 @@ fn words(line: &str) -> Result<Vec<String>> {
         let (word, behind) = match first {
             '\'' | '"' => rest[1..]
                 .split_once(first)
-                .with_context(|| format!("a quote has no end: {rest}"))?,
+                .with_context(|| format!("unterminated quote: {rest}"))?,
             _ => rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len())),
         };
         words.push(word.to_owned());

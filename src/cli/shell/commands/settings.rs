@@ -114,7 +114,7 @@ pub fn rows_max(session: &mut Session, arguments: &[String]) -> Result<()> {
         return write(session, &session.settings.rows_max.to_string());
     };
     session.settings.rows_max =
-        wanted.parse().ok().with_context(|| format!("this is no number of rows: {wanted}"))?;
+        wanted.parse().ok().with_context(|| format!("invalid number of rows: {wanted}"))?;
     Ok(())
 }
 
@@ -152,9 +152,8 @@ pub fn show(session: &mut Session, _: &[String]) -> Result<()> {
 }
 
 pub fn quit(session: &mut Session, arguments: &[String]) -> Result<()> {
-    let status = |word: &String| {
-        word.parse().ok().with_context(|| format!("this is no exit status: {word}"))
-    };
+    let status =
+        |word: &String| word.parse().ok().with_context(|| format!("invalid exit status: {word}"));
     session.status = arguments.first().map(status).transpose()?;
     session.has_ended = true;
     Ok(())
