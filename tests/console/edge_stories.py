@@ -34,10 +34,10 @@ def an_edge_replica_is_listed_and_has_a_console(browser, server, folder):
     expect(page.get_by_role("cell", name="tea")).to_be_visible()
     expect(page.locator("#state")).to_have_text(NAME + " · edge replica")
     page.get_by_role("link", name="Query").click()
-    for sql, level, answer in (("SELECT upper(item) FROM prices", "normal", "TEA"), ("DELETE FROM prices", "normal", url),
-                               ("SELECT 'local' || item FROM prices", "this node's copy", "localtea"), ("SELECT 1", "newest", url)):
+    for sql, level, answer in (("SELECT upper(item) FROM prices", "default", "TEA"), ("DELETE FROM prices", "default", url),
+                               ("SELECT 'local' || item FROM prices", "none (local)", "localtea"), ("SELECT 1", "linearizable", url)):
         page.get_by_role("textbox", name="SQL").fill(sql)
-        page.get_by_label("How fresh").select_option(label=level)
+        page.get_by_label("Consistency level").select_option(label=level)
         page.get_by_role("button", name="Run").click()
         expect(page.locator(".results")).to_contain_text(answer)
     page.get_by_role("link", name="Backups").click()

@@ -22,7 +22,7 @@ export async function showBackups(container) {
         h(
           "p",
           {},
-          "A backup is a SQLite file that every SQLite program opens. It is taken while the node works.",
+          "A backup is a SQLite file that every SQLite program opens. It is taken while the node is running.",
         ),
         h(
           "div",
@@ -95,13 +95,13 @@ function cards(status) {
   }
   if (found.length === 0) {
     found.push(
-      card("Automatic backups", "Nothing makes backups of this database.", "off", [
+      card("Automatic backups", "Automatic backups are not configured.", "off", [
         ["To begin", "start the nodes with -auto-backup FILE"],
       ]),
     );
   }
   if (status.last_backup_time)
-    found.push(card("Last backup by hand", null, ago(status.last_backup_time), []));
+    found.push(card("Last manual backup", null, ago(status.last_backup_time), []));
   return found;
 }
 
@@ -122,7 +122,7 @@ function card(title, problem, value, facts) {
 
 /** Fetches the file with the user's password, so that a plain link would not do. */
 async function download(parameters, ending) {
-  say("The backup is on its way…");
+  say("Downloading the backup…");
   try {
     const content = await (await call(`db/backup${parameters}`)).blob();
     const url = URL.createObjectURL(content);

@@ -11,8 +11,8 @@ import { bytes, count, duration } from "./values.js";
 import { PERIOD_MS, SAMPLES_MAX, lastEdge, lastStatus, poll, samples, whenWatched } from "./watch.js";
 
 const MEASURES = [
-  { key: "writes", label: "Writes each second", show: (value) => short(value) },
-  { key: "reads", label: "Reads each second", show: (value) => short(value) },
+  { key: "writes", label: "Writes per second", show: (value) => short(value) },
+  { key: "reads", label: "Reads per second", show: (value) => short(value) },
   { key: "memory", label: "Memory", show: bytes },
   { key: "disk", label: "Disk", show: bytes },
 ];
@@ -32,7 +32,7 @@ export async function showCluster(container) {
   const whole = h(
     "details",
     {},
-    h("summary", {}, "Everything this node says of itself"),
+    h("summary", {}, "Full status of this node"),
     h("pre", { tabindex: 0 }),
   );
   whole.addEventListener("toggle", async () => {
@@ -101,7 +101,7 @@ function nodePicture(nodes, own, links) {
   const voters = nodes.filter((node) => node.voter).length;
   const spare = working - Math.floor(voters / 2) - 1;
   const summary = !leader
-    ? "There is no leader, so that nothing can be written."
+    ? "There is no leader, so nothing can be written."
     : spare > 0
       ? `The cluster has a quorum: ${spare === 1 ? "one node" : `${spare} nodes`} may fail.`
       : voters === 1

@@ -41,6 +41,8 @@ const CONTROLS = [
   ["empty_rows", "Keep empty rows", "csv xlsx", ["yes", "no"]],
   ["keep_going", "Skip bad rows", "csv json xlsx", ["yes", "no"]],
 ];
+/** These choose a part of the file, and are never folded away. */
+const PARTS = ["member", "sheet", "key"];
 /** @type {Record<string, string>} */
 const DEFAULTS = { empty_rows: "no", keep_going: "no" };
 
@@ -73,11 +75,13 @@ export async function previewImport(file) {
   title.defaultValue = freeName(file.name, taken);
   title.addEventListener("input", () => {
     const isTaken = taken.some((text) => text.toLowerCase() === title.value.toLowerCase());
-    title.setCustomValidity(isTaken ? "There is a table of this name." : "");
+    title.setCustomValidity(isTaken ? "A table with this name already exists." : "");
   });
   const total = h("span", { class: "note end", role: "status" });
   const bar = h("progress", { "aria-label": "Read" });
   const result = h("div", { class: "decisions" });
+  // It outlives the previews, so that it stays open while somebody changes options.
+  const folded = h("details", {});
   const start = h("button", { class: "main" }, "Import");
   /** @param {string} table */
   const queryFor = (table) => `table=${encodeURIComponent(table)}&${options}`;
@@ -113,7 +117,7 @@ export async function previewImport(file) {
       total.textContent = report.rows_in_file === undefined ? "" : rows(report.rows_in_file);
       const isFirst = !result.firstChild && document.activeElement === into;
       const focused = document.activeElement?.getAttribute("aria-label");
-      result.replaceChildren(...decisions(report, options, change));
+      result.replaceChildren(...decisions(report, options, change, folded));
       start.disabled = Boolean(report.cause);
       if (isFirst) start.focus();
       else if (focused) result.querySelector(`[aria-label="${CSS.escape(focused)}"]`)?.focus();
@@ -150,16 +154,26 @@ export async function previewImport(file) {
  * @param {Report} report
  * @param {URLSearchParams} options
  * @param {Change} change
+ * @param {HTMLDetailsElement} folded
  */
-function decisions(report, options, change) {
+function decisions(report, options, change, folded) {
   const { cause, notes = [], preview } = report;
+  /** @param {boolean} isPart */
+  const fields = (isPart) => {
+    const wanted = CONTROLS.filter(([option]) => PARTS.includes(option) === isPart);
+    const shown = controls(wanted, report, options, change).filter(Boolean);
+    return shown.length > 0 ? [h("div", { class: "controls" }, shown)] : [];
+  };
+  folded.replaceChildren(h("summary", {}, "Options"), ...fields(false));
+  if (cause || notes.length > 0) folded.open = true;
   const resets = LISTS.filter((option) => options.has(option)).map((option) => {
     const onclick = () => change(option, null);
     const reset = h("button", { type: "button", "aria-label": `Reset ${option}`, onclick }, "×");
     return h("span", { class: "chip" }, reset, `${option} ${options.getAll(option).join(", ")}`);
   });
   return [
-    h("div", { class: "controls" }, controls(report, options, change)),
+    ...fields(true),
+    folded,
     resets.length > 0 && h("div", { class: "bar" }, resets),
     cause && h("p", { class: "failure", role: "alert" }, withHints(cause, change)),
     ...notes.map((note) => h("p", { class: "remark" }, withHints(note, change))),
@@ -168,13 +182,14 @@ function decisions(report, options, change) {
 }
 
 /**
+ * @param {typeof CONTROLS} wanted
  * @param {Report} report
  * @param {URLSearchParams} options
  * @param {Change} change
  */
-function controls({ decisions: decided = {}, choices = {} }, options, change) {
+function controls(wanted, { decisions: decided = {}, choices = {} }, options, change) {
   const format = decided.format ?? (choices.sheet ? "xlsx" : "csv");
-  return CONTROLS.map(([option, label, formats, fixed]) => {
+  return wanted.map(([option, label, formats, fixed]) => {
     const found = decided[option] ?? DEFAULTS[option];
     const chosen = options.get(option) ?? "";
     if (!(formats.includes(format) || decided[option] || choices[option] || chosen)) return null;

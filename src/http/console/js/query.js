@@ -18,15 +18,15 @@ import { count, duration, rows as rowsText } from "./values.js";
 const ROWS_MAX = 1000;
 const DRAFT = "draft";
 const LEVELS = [
-  ["", "normal"],
-  ["linearizable", "newest"],
-  ["strong", "newest, through the log"],
-  ["none", "this node's copy"],
+  ["", "default"],
+  ["linearizable", "linearizable"],
+  ["strong", "strong"],
+  ["none", "none (local)"],
 ];
 
 export async function showQuery(container, _, parameters) {
   const results = h("div", { class: "results", "aria-live": "polite" });
-  const level = select({ "aria-label": "How fresh" }, LEVELS, "");
+  const level = select({ "aria-label": "Consistency level" }, LEVELS, "");
   const together = h("input", { type: "checkbox" });
   const text = editor(
     "SQL",
@@ -79,7 +79,7 @@ export async function showQuery(container, _, parameters) {
   const copyLink = async () => {
     history.replaceState(null, "", queryAddress(text.text(), true));
     await navigator.clipboard?.writeText(location.href);
-    say("The address of this page leads to this query. It is copied.");
+    say("The link to this query is copied.");
   };
   container.replaceChildren(
     h("h1", { class: "hidden" }, "Query"),
@@ -109,7 +109,7 @@ export async function showQuery(container, _, parameters) {
           together,
           "all or nothing",
         ),
-        h("label", { class: "inline" }, "Freshness", level),
+        h("label", { class: "inline" }, "Consistency level", level),
       ),
     ),
     results,

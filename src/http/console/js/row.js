@@ -24,7 +24,7 @@ export async function openRow(table, key, changed) {
   const [values] = await rowsOf(
     `SELECT ${columns} FROM ${name(table.name)} ${whereKey(table, key)}`,
   );
-  if (!values) throw new ApiError("This row does not exist any more.");
+  if (!values) throw new ApiError("This row no longer exists.");
   edit(table, values, key, changed);
 }
 
@@ -193,7 +193,7 @@ async function update(table, key, values, edited) {
     `UPDATE ${name(table.name)} SET ${set} ${whereKey(table, key)}${old}`,
   );
   if (!result.rows_affected)
-    throw new ApiError("Somebody else has changed this row. Close it and open it again.");
+    throw new ApiError("Someone else has changed this row. Close it and open it again.");
 }
 
 async function change(statement) {

@@ -118,7 +118,7 @@ export async function showRows(container, about, parameters, total) {
         state.filters.length > 0
           ? empty(
               "No such rows",
-              "No row passes all filters.",
+              "No row matches all filters.",
               h("a", { class: "button", href: tableAddress(about.name) }, "Remove the filters"),
             )
           : empty(

@@ -40,7 +40,7 @@ function ask() {
             "p",
             {},
             wasSignedIn
-              ? "This name and password do not allow it. Try others."
+              ? "Wrong name or password, or this user lacks the permission."
               : "This node asks for a name and a password.",
           ),
           h("label", {}, "Name", name),

@@ -110,7 +110,7 @@ LIMIT ${POINTS_MAX}`;
       result.replaceChildren(
         rows.length > 0
           ? chart(rows, 0, 1, title)
-          : empty("Nothing to draw", "No row passes all filters."),
+          : empty("Nothing to draw", "No row matches all filters."),
       );
     } catch (error) {
       result.replaceChildren(failure(error));

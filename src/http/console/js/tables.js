@@ -157,7 +157,7 @@ export async function showStart(container) {
           },
           "Write SQL",
         ),
-        h("button", { onclick: makeExample }, "Make an example"),
+        h("button", { onclick: makeExample }, "Create an example"),
       ),
     );
     return;

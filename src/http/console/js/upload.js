@@ -48,7 +48,7 @@ export async function upload(file, query, signal, show) {
       else report = event;
     }
   }
-  if (report === null) throw new Error("The answer of the node is not complete.");
+  if (report === null) throw new Error("The response of the node is incomplete.");
   return report;
 }
 
