@@ -46,6 +46,8 @@ pub(crate) struct Rules {
     pub cancels_all_work: bool,
     /// As in SQLite, a view may get a trigger before its tables exist.
     pub accepts_early_triggers: bool,
+    /// The error of one savepoint too many says that BEGIN counts as one.
+    pub explains_savepoint_limit: bool,
 }
 
 impl Rules {
@@ -68,6 +70,7 @@ impl Rules {
             has_temporary_in_requests: fifth,
             cancels_all_work: fifth,
             accepts_early_triggers: fifth,
+            explains_savepoint_limit: fifth,
         }
     }
 }

@@ -24,7 +24,12 @@ impl SessionRun {
                 return Ok(Stepped::Done(Err(statement::no_transaction(&control))));
             }
             Control::Savepoint(_) if open == SAVEPOINTS_MAX => {
-                let text = format!("more than {SAVEPOINTS_MAX} savepoints are open");
+                let text = match db.rules.explains_savepoint_limit {
+                    true => format!(
+                        "too many savepoints: the limit is {SAVEPOINTS_MAX}, and BEGIN counts as one"
+                    ),
+                    false => format!("more than {SAVEPOINTS_MAX} savepoints are open"),
+                };
                 return Ok(failed(Code::ERROR, text));
             }
             Control::Begin(_) | Control::Savepoint(_) => (&[Set], open),

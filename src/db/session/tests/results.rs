@@ -55,6 +55,18 @@ fn changes_stays_the_same_for_each_row_of_a_statement_with_triggers() {
 }
 
 #[test]
+fn the_error_of_one_savepoint_too_many_keeps_its_text_at_level_4() {
+    let script = [&["BEGIN"][..], &["SAVEPOINT s"; 256]].concat();
+    for (level, text) in [
+        (Level::FOURTH, "more than 256 savepoints are open"),
+        (Level::FIFTH, "too many savepoints: the limit is 256, and BEGIN counts as one"),
+    ] {
+        let answers = at_level(level, &INDEXED).run(&script);
+        assert!(!answers[255].contains("savepoints") && answers[256].contains(text), "{answers:?}");
+    }
+}
+
+#[test]
 fn a_statement_that_fails_in_autocommit_leaves_no_rows() {
     let script = ["INSERT OR REPLACE INTO t VALUES (7, 'd'), ('x', 'e')", "SELECT count(*) FROM t"];
     assert_eq!(at_level(Level::FOURTH, &INDEXED).run(&script)[1], "3");
