@@ -164,7 +164,7 @@ impl Membership {
 }
 
 impl Malformed for MembershipError {
-    const TRUNCATED: Self = MembershipError("the membership is cut short");
+    const TRUNCATED: Self = MembershipError("the membership is truncated");
     const TRAILING: Self = MembershipError("bytes after the last member");
     const NOT_UTF8: Self = MembershipError("a text is not UTF-8");
 }

@@ -161,7 +161,7 @@ pub fn decode(bytes: &[u8]) -> Result<Envelope, WireError> {
 }
 
 impl Malformed for WireError {
-    const TRUNCATED: Self = WireError("the message is cut short");
+    const TRUNCATED: Self = WireError("the message is truncated");
     const TRAILING: Self = WireError("bytes after the message");
     const NOT_UTF8: Self = WireError("a text is not UTF-8");
 }

@@ -27,7 +27,7 @@ use std::path::Path;
 const KEYS: [&str; 6] = ["username", "password", "perms", "roles", "expires", "transaction_mode"];
 
 const DAY_US: i64 = 24 * 60 * 60 * 1_000_000;
-const NOT_EXPANDED: &str = "variables of the environment are not expanded in this file";
+const NOT_EXPANDED: &str = "environment variables are not expanded in this file";
 
 /// The content of the file.
 pub struct CredentialFile {
@@ -108,7 +108,7 @@ impl CredentialFile {
             if !seen.insert(entry.username.clone()) {
                 let here = location(number, Some(&entry.username));
                 file.warnings
-                    .push(format!("{here}: an earlier entry has the same name and does not count"));
+                    .push(format!("{here}: an earlier entry has the same name and is ignored"));
             }
             file.entries.push(entry);
         }
@@ -148,7 +148,7 @@ fn lint_password(name: &str, password: Option<&str>) -> Option<&'static str> {
     Some(match (name, password) {
         (EVERYBODY, None | Some("")) => return None,
         (EVERYBODY, Some(_)) => "the password is ignored: everybody has these permissions",
-        (_, None) => "no password, so that nobody can be this user",
+        (_, None) => "no password, so nobody can log in as this user",
         (_, Some("")) => "the password is empty",
         (_, Some(text)) if is_padded(text) => "the password begins or ends with white space",
         (_, Some(text)) if is_variable(text) => NOT_EXPANDED,
@@ -350,10 +350,10 @@ mod tests {
         assert!(unknown.starts_with(
             "entry 1 (user \"a\"): there is no permission \"exectue\"; there are all, join, "
         ));
-        assert_eq!(bare, "entry 2 (user \"b\"): no password, so that nobody can be this user");
+        assert_eq!(bare, "entry 2 (user \"b\"): no password, so nobody can log in as this user");
         assert_eq!(
             twice,
-            "entry 4 (user \"a\"): an earlier entry has the same name and does not count"
+            "entry 4 (user \"a\"): an earlier entry has the same name and is ignored"
         );
         assert!(CredentialFile::parse(b"[]").expect("valid").warnings.is_empty());
     }

@@ -99,7 +99,8 @@ impl PasswordHash {
             || lanes > LANES_MAX
         {
             return Err(HashError::Damaged(format!(
-                "it costs too much: m may be {MEMORY_KIB_MAX}, m times t {MEMORY_KIB_TIMES_PASSES_MAX}, p {LANES_MAX}"
+                "its cost is too high: m may be at most {MEMORY_KIB_MAX}, m times t \
+                 {MEMORY_KIB_TIMES_PASSES_MAX}, p {LANES_MAX}"
             )));
         }
         let decode = |text| STANDARD_NO_PAD.decode(text).map_err(|_| damaged("it is not base64"));
@@ -195,10 +196,10 @@ mod tests {
             Password::parse(text.to_owned()).err().unwrap_or_else(|| panic!("{text}")).to_string()
         };
         for (costs, expected) in [
-            ("m=65537,t=1,p=1", "costs too much"),
-            ("m=65536,t=5,p=1", "costs too much"),
-            ("m=4294967295,t=4294967295,p=1", "costs too much"),
-            ("m=64,t=1,p=17", "costs too much"),
+            ("m=65537,t=1,p=1", "cost is too high"),
+            ("m=65536,t=5,p=1", "cost is too high"),
+            ("m=4294967295,t=4294967295,p=1", "cost is too high"),
+            ("m=64,t=1,p=17", "cost is too high"),
             ("m=64,t=0,p=1", "damaged"),
             ("m=8,t=1,p=2", "damaged"),
             ("m=64,t=1", "needs the parameters"),

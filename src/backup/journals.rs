@@ -134,18 +134,19 @@ impl Merged {
     /// A node overwrites the end of its WAL (`db::apply::wal_squashing`), and what it leaves there
     /// looks like damage. Only the index can tell the two apart.
     fn apply(&self, wal: &File, index: &File) -> Result<Option<String>, BackupError> {
-        let found = WalFile::read(wal).advise(". Move it away to go on without its commits")?;
+        let found = WalFile::read(wal).advise(". Move it away to continue without its commits")?;
         let Some(found) = found else { return Ok(None) };
         let (readable, indexed) = (found.committed, found.committed_by(index));
         if let Some(indexed) = indexed.filter(|indexed| *indexed > readable) {
             return Err(Failed(format!(
-                "only {readable} of its {indexed} committed frames can be read. Move the -shm file away to go on with those"
+                "only {readable} of its {indexed} committed frames can be read. Move the -shm file \
+                 away to continue with those"
             )));
         }
         found.apply(wal, &File::options().read(true).write(true).open(&self.path)?)?;
         Ok(match found.end {
             End::Broken(frame) if indexed != Some(readable) => Some(format!(
-                "Attention: the -wal file is not valid from frame {frame} on, and SQLite ignores that part too. Check that the last writes are there."
+                "Warning: the -wal file is not valid from frame {frame} on, and SQLite ignores that part too. Check that the last writes are there."
             )),
             _ => None,
         })

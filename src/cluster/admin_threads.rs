@@ -37,7 +37,7 @@ impl AdminThreads {
         let before = self.running_count.fetch_add(1, Ordering::AcqRel);
         let running = RunningRequest(Arc::clone(&self.running_count));
         if before >= REQUESTS_MAX {
-            return answered(not_ready("too many requests about the membership at once"));
+            return answered(not_ready("too many concurrent membership requests"));
         }
         // Shared with the thread, so that there is still an answer if the thread cannot be started.
         let answered = Arc::new(Mutex::new(Some(answered)));

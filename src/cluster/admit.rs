@@ -162,7 +162,7 @@ impl Context<'_> {
             }
         }
         Err(AdminError::Invalid(format!(
-            "node {id} is a member and answers at {address}: give this node an id of its own (-node-id)"
+            "node {id} is a member and answers at {address}: give this node a unique id (-node-id)"
         )))
     }
 
@@ -264,8 +264,8 @@ impl Context<'_> {
         if request.has_log {
             log::warn!(
                 target: STORE,
-                "two nodes have the id {id}: the one at {address} replaces the one at {}. Give one of them an id of its \
-                 own (-node-id)",
+                "two nodes have the id {id}: the one at {address} replaces the one at {}. Give one \
+                 of them a unique id (-node-id)",
                 known.address
             );
             let mut displaced = self.displaced.lock();
@@ -273,7 +273,7 @@ impl Context<'_> {
                 displaced.insert(known.incarnation);
             }
         } else {
-            log::info!(target: STORE, "node {id} has lost its data and begins anew");
+            log::warn!(target: STORE, "node {id} has lost its data and rejoins as a new member");
         }
         self.remove_member(known.id.clone(), deadline).and_then(self, move |cx, ()| {
             log_rejoin(&known.id);

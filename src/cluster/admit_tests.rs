@@ -138,7 +138,7 @@ fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_answers() {
     scene.node.set_matched("b", 100);
     for (id, at) in [("a", "127.0.0.1:1"), ("b", "127.0.0.1:2")] {
         let text = format!(
-            "node {id} is a member and answers at {at}: give this node an id of its own (-node-id)"
+            "node {id} is a member and answers at {at}: give this node a unique id (-node-id)"
         );
         let elsewhere = scene.admit(&request(id, "127.0.0.1:9", 9));
         assert_eq!(refusal(&elsewhere), text);
@@ -177,7 +177,7 @@ fn a_member_gets_its_id_back_from_a_new_node_that_took_its_id() {
         assert_eq!((known.incarnation, &*known.address), (Incarnation(2), "127.0.0.1:2"));
         assert_eq!(known.suffrage, Suffrage::Learner, "it counts again when it has caught up");
         let answer = scene.admit_with_log(other.clone(), 1, 100);
-        assert!(refusal(&answer).contains("give this node an id of its own"), "{answer:?}");
+        assert!(refusal(&answer).contains("give this node a unique id"), "{answer:?}");
         scene.node.set_silent(silent);
         let answer = scene.admit_with_log(other.clone(), 1, 100);
         assert!(matches!(answer, CallAnswer::Joined { .. }), "{answer:?}");

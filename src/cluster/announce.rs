@@ -139,7 +139,7 @@ impl Context<'_> {
                 Ok(CallAnswer::Done) => false,
                 Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::NotReady => true,
                 other @ Ok(_) => {
-                    log::warn!(target: "cluster-bootstrap", "node {id} does not come in: {}", RequestError::from(other));
+                    log::warn!(target: "cluster-bootstrap", "node {id} cannot join: {}", RequestError::from(other));
                     false
                 }
                 Err(_) => true,
@@ -273,7 +273,7 @@ impl KeepAsking {
         let Some(target) = targets.get(failures.len()).cloned() else {
             let line = failures.join("; ");
             if line != self.logged {
-                log::warn!(target: "cluster-join", "this node hears no leader and goes on asking to be let in ({line})");
+                log::warn!(target: "cluster-join", "this node has no contact with a leader and keeps trying to join ({line})");
                 self.logged = line;
             }
             return self.round(cx);

@@ -148,9 +148,10 @@ impl Bootstrap {
             failures.push((
                 address,
                 format!(
-                    "this node has promised node {id} to be a member of its cluster and waits to hear what came of it. If node {id} \
-                     is gone for good, this node goes on when so many of that cluster's nodes wait in vain that it can never come about; \
-                     where they do not, stop them all and delete {} on each",
+                    "this node has promised node {id} to be a member of its cluster and waits for \
+                     the outcome. If node {id} is permanently lost, this node continues once so \
+                     many of that cluster's nodes have timed out that it cannot form; otherwise \
+                     stop them all and delete {} on each",
                     file.display()
                 ),
             ));
@@ -172,7 +173,8 @@ impl Bootstrap {
         for cluster in cx.with_bootstrap_state(BootstrapState::refuse) {
             log::warn!(
                 target: BOOTSTRAP,
-                "node {} does not answer since {}: this node takes no part in the cluster {cluster} any more that it was to form",
+                "node {} has not answered since {}: this node withdraws from the bootstrap of \
+                 cluster {cluster}",
                 promise.founder.id, crate::text::duration::format(silence)
             );
         }
@@ -258,7 +260,7 @@ impl Bootstrap {
 }
             }
             if !cx.with_bootstrap_state(|state| state.decide(&attempt)) {
-                return self.back_off(cx, &attempt, "another node forms a cluster");
+                return self.back_off(cx, &attempt, "another node is bootstrapping a cluster");
             }
             let servers: Vec<String> =
                 attempt.members.iter().map(|m| format!("{} at {}", m.id, m.address)).collect();

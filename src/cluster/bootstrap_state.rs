@@ -208,7 +208,7 @@ impl BootstrapState {
         if let Some(address) = self.twin_of(&candidate) {
             let id = &candidate.id;
             return refused(&format!(
-                "another node {id} waits at {address}: give each node an id of its own (-node-id)"
+                "another node {id} waits at {address}: give each node a unique id (-node-id)"
             ));
         }
         let known = self.heard.contains_key(&candidate.id);
@@ -253,7 +253,7 @@ impl BootstrapState {
             }
         }
         if !self.is_voter_of(&plan.membership) || self.refused.contains(&plan.cluster) {
-            return refused("not a member of that cluster in this life");
+            return refused("not a member of that cluster with this data directory");
         }
         // Another node may have the id of the founder. It could not say how the attempt ended.
         let life = |plan: &ClusterPlan| plan.membership.get(founder).map(|f| f.incarnation);
@@ -272,12 +272,12 @@ impl BootstrapState {
                 Some((known, _)) if Some(known.incarnation) == life(&plan) => {
                     (Founder { id: founder.clone(), address: known.address.clone() }, Vec::new())
                 }
-                _ => return not_ready("has not heard of the founder yet"),
+                _ => return not_ready("has not been contacted by the bootstrapping node yet"),
             },
         };
         let is_new = !plans.contains(&plan);
         if is_new && plans.len() >= PLANS_MAX {
-            return not_ready("waits to hear what came of earlier promises");
+            return not_ready("waits for the outcome of an earlier bootstrap");
         }
         if is_new {
             plans.push(plan);
@@ -425,7 +425,7 @@ impl BootstrapState {
     /// Another node says that a cluster is formed. Checks whether this node is a member.
     pub fn on_formed(&mut self, cluster: ClusterId, membership: &Membership) -> CallAnswer {
         if !self.is_voter_of(membership) {
-            return refused("not a member of that cluster in this life");
+            return refused("not a member of that cluster with this data directory");
         }
         self.belongs_to(cluster)
     }
@@ -434,8 +434,9 @@ impl BootstrapState {
     pub fn belongs_to(&mut self, cluster: ClusterId) -> CallAnswer {
         if self.refuses(cluster) {
             return refused(
-                "it has waited for its founder in vain and takes no part in that cluster any more. If no majority of its voters does, \
-                 it cannot come about: stop the founder, empty its directory, and start it again",
+                "it timed out waiting for the bootstrapping node and has withdrawn from that \
+                 cluster. Without a majority of its voters the cluster cannot form: stop the \
+                 bootstrapping node, empty its directory, and start it again",
             );
         }
         match self.stage {

@@ -675,7 +675,7 @@ fn two_nodes_with_one_id_do_not_count_as_one_member() {
     };
     let is_refused = |answer: CallAnswer| {
         matches!(answer, CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })
-            if text.contains("give each node an id of its own"))
+            if text.contains("give each node a unique id"))
     };
     let mut node = bootstrap_state(2, 3, None);
     node.open();

@@ -75,10 +75,12 @@ pub fn why_barred(node: &str, data_dir: &Path, claim: &Claimant) -> String {
     let Claimant { by, address, .. } = claim;
     let (dir, file) = (data_dir.display(), data_dir.join(CLAIM_FILE));
     format!(
-        "node {node} is a member of the cluster of node {by} at {address}, but was started on an empty directory without -join and made a \
-         cluster of its own, to which clients have written. It serves nobody until this is decided. To be a member again: stop it, move \
-         {dir} away (db.sqlite there holds what was written) and start it with -join {address}. To keep the cluster of its own: remove node \
-         {node} from the other cluster, delete {}, and start it again",
+        "node {node} is a member of the cluster of node {by} at {address}, but was started on an \
+         empty directory without -join and made a cluster of its own, to which clients have \
+         written. It refuses all requests until this is decided. To be a member again: stop it, \
+         move {dir} away (db.sqlite there holds what was written) and start it with -join \
+         {address}. To keep the cluster of its own: remove node {node} from the other cluster, \
+         delete {}, and start it again",
         file.display()
     )
 }
@@ -130,8 +132,9 @@ impl Context<'_> {
         let Claimant { cluster, by, address } = claim;
         log::error!(
             target: "cluster",
-            "node {by} at {address} knows this node as a member of cluster {cluster}. Its own cluster {}, made {} ago on an empty directory, \
-             is a mistake: starting anew. If that cluster has lost its quorum, recover it at node {by} (ferrolite recover)",
+            "node {by} at {address} knows this node as a member of cluster {cluster}. Its own \
+             cluster {}, made {} ago on an empty directory, is a mistake: restarting. If that \
+             cluster has lost its quorum, recover it at node {by} (ferrolite recover)",
             control.cluster(), duration::format(control.age())
         );
         if let Err(error) = write(&self.settings.data_dir, claim) {

@@ -55,9 +55,11 @@ impl Conflict {
         let remedy = if lasts {
             let (new, old) = if is_ancestor { (here, there) } else { (there, here) };
             format!(
-                "To go on with the new cluster, stop all nodes of the old one, and start them with -rejoin -join {new}, which sets \
-                 their data aside (only -rejoin with -disco-mode). To go on with the old cluster, start the nodes of the new one with \
-                 -rejoin -join {old}. If that node is gone for good, or both are to stay, delete {}",
+                "To continue with the new cluster, stop all nodes of the old one, and start them \
+                 with -rejoin -join {new}, which sets their data aside (only -rejoin with \
+                 -disco-mode). To continue with the old cluster, start the nodes of the new one \
+                 with -rejoin -join {old}. If that node is permanently lost, or both are to stay, \
+                 delete {}",
                 settings.data_dir.join(FILE).display()
             )
         } else {

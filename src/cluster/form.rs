@@ -47,7 +47,7 @@ pub enum FormError {
     #[error("this node cannot be a member: {0}")]
     Membership(MembershipError),
     /// The system returns no random numbers.
-    #[error("no random numbers: {0}")]
+    #[error("cannot generate random numbers: {0}")]
     Random(io::Error),
 }
 

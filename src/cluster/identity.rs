@@ -169,7 +169,8 @@ pub fn draft(data_dir: &Path, node: &NodeId) -> Result<Identity, IdentityError> 
         Some(identity) if identity.cluster.is_none() => return Ok(identity),
         Some(_) => log::warn!(
             target: "store",
-            "the directory has lost its log: node {node} begins a new life and its cluster will send it everything anew"
+            "the directory has lost its log: node {node} rejoins as a new member, and its cluster \
+             will send it all data"
         ),
         None => {}
     }
@@ -262,7 +263,7 @@ pub fn rename(data_dir: &Path, node: &NodeId) -> Result<(), IdentityError> {
 pub fn write(data_dir: &Path, identity: &Identity) -> Result<(), IdentityError> {
     let replace = |name: &str| {
         if let Err(IdentityError::Unreadable { path, why }) = read_file(data_dir, name) {
-            log::error!(target: "store", "{}: {why}. It is set aside and written anew", path.display());
+            log::error!(target: "store", "{}: {why}. It is set aside and rewritten", path.display());
             std::fs::copy(path, data_dir.join(durable::damaged_name(name)))?;
         }
         durable::replace_sealed(data_dir, name, &render(identity))
@@ -311,25 +312,25 @@ fn plan_line(plan: &ClusterPlan) -> String {
 
 fn parse_plan(value: &str) -> Result<ClusterPlan, &'static str> {
     let (cluster, digits) = value.split_once(' ').ok_or("a cluster has no membership")?;
-    let bytes = hex::decode(digits).map_err(|_| "a membership is no row of bytes")?;
+    let bytes = hex::decode(digits).map_err(|_| "a membership is not validly encoded")?;
     let membership = Membership::decode(&bytes).map_err(|error| error.0)?;
     Ok(ClusterPlan { cluster: parse_cluster(cluster)?, membership })
 }
 
 fn parse_cluster(value: &str) -> Result<ClusterId, &'static str> {
-    u128::from_str_radix(value, 16).map(ClusterId).map_err(|_| "the cluster is no number")
+    u128::from_str_radix(value, 16).map(ClusterId).map_err(|_| "the cluster ID is not a number")
 }
 
 fn parse(text: &str) -> Result<Identity, &'static str> {
     let mut lines = text.lines();
     if !matches!(lines.next(), Some(HEADER | HEADER_1)) {
-        return Err("the file is no node identity of a version that this program knows");
+        return Err("the file is not a node identity in a supported format");
     }
     let (mut node, mut incarnation, mut cluster, mut founder_id, mut founder_address) =
         (None, None, None, None, None);
     let (mut plans, mut founding, mut refused) = (Vec::new(), None, Vec::new());
     loop {
-        let line = lines.next().ok_or("the file is cut short")?;
+        let line = lines.next().ok_or("the file is truncated")?;
         if line == "end" {
             break;
         }
@@ -351,7 +352,7 @@ fn parse(text: &str) -> Result<Identity, &'static str> {
         (Some(id), Some(address)) if !id.is_empty() => {
             Some(SavedPromise { founder: Founder { id: NodeId(id.into()), address }, plans })
         }
-        _ => return Err("a promise has only one half"),
+        _ => return Err("the record of a bootstrap is incomplete"),
     };
     Ok(Identity {
         node: NodeId(node.filter(|id| !id.is_empty()).ok_or("the node is missing")?.into()),

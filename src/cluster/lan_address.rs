@@ -120,7 +120,7 @@ impl Watch {
         let since = *self.gone_since.get_or_insert_with(Instant::now);
         let has_moved = since.elapsed() >= GONE_TIME;
         if has_moved {
-            log::warn!(target: "disco-lan", "this machine no longer has the address {own}: starting anew with its present one");
+            log::warn!(target: "disco-lan", "this machine no longer has the address {own}: restarting with its current one");
         }
         has_moved
     }

@@ -114,11 +114,11 @@ impl Context<'_> {
         }
         log::info!(target: "rqlited", "stepping down as Leader before shutdown");
         transfer(None, HAND_OVER_TIME_MAX).map(self, |_, outcome| match outcome {
-            Some(Ok(leader)) => log::info!(target: "store", "node {leader} leads now"),
+            Some(Ok(leader)) => log::info!(target: "store", "node {leader} is now the leader"),
             Some(Err(error)) => {
-                log::warn!(target: "store", "leadership was not handed over: {error}")
+                log::warn!(target: "store", "the leadership transfer failed: {error}")
             }
-            None => log::warn!(target: "store", "leadership was not handed over in time"),
+            None => log::warn!(target: "store", "the leadership transfer timed out"),
         })
     }
 }

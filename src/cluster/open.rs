@@ -311,7 +311,7 @@ impl Opener {
     pub(super) fn give_way(&self, other: &str, has_more: bool) -> Result<(), StartError> {
         let name = if has_more { "diverged" } else { "overtaken" };
         let moved_to = self.files.retire(name)?;
-        let why = format!("{other} has gone on with another history");
+        let why = format!("{other} has continued with another history");
         if has_more {
             diverged_database::write_reasons(&moved_to, &why)?;
         }
@@ -377,8 +377,9 @@ pub(crate) fn refuse_empty_start(dir: &Path) -> Result<(), StoreError> {
         return Ok(());
     };
     Err(StoreError::Undecided(format!(
-        "this node has set its data aside, and has got no other since. Start it with -join, or put the data back with \
-         ferrolite recover -put-back {} {}. To begin an empty cluster, use an empty directory",
+        "this node has set its data aside, and has received none since. Start it with -join, or \
+         put the data back with ferrolite recover -put-back {} {}. To begin an empty cluster, use \
+         an empty directory",
         newest.name,
         dir.display()
     )))
@@ -426,8 +427,9 @@ fn contradicts(cx: &Context, leader: String, mut marks: Vec<(Mark, bool)>) -> St
 
 fn why_same_id(cx: &Context, other: &Neighbour) -> String {
     format!(
-        "this node runs on a clone of the directory of {}, with the same id, and would begin another history. It serves nobody. \
-         Start it with a -node-id other than {} and with -join {}: nobody has written here, so it then joins by itself",
+        "this node runs on a clone of the directory of {}, with the same id, and would begin \
+         another history. It refuses all requests. Start it with a -node-id other than {} and with \
+         -join {}: nobody has written here, so it then joins by itself",
         other.name(),
         cx.settings.node,
         other.address
@@ -436,18 +438,21 @@ fn why_same_id(cx: &Context, other: &Neighbour) -> String {
 
 fn why_cloned_with(other: &Neighbour) -> String {
     format!(
-        "this node has a new address, and -join leads to {}, a clone of a member that still runs. So this node seems to be a clone \
-         too, and serves nobody. To make a separate cluster of the clones, give them a peers.json. To move this member, take that \
-         address out of -join",
+        "this node has a new address, and -join leads to {}, a clone of a member that still runs. \
+         So this node seems to be a clone too, and refuses all requests. To make a separate \
+         cluster of the clones, give them a peers.json. To move this member, take that address out \
+         of -join",
         other.name()
     )
 }
 
 fn why_rolled_back(cx: &Context, log_end: Index, ahead: &Neighbour) -> String {
     format!(
-        "{} has committed the log up to index {}, and that of this node, the only voter, ends at {log_end}: {} is an old copy or a \
-         clone, and would begin another history. It serves nobody. To keep the newer data, run ferrolite recover on that node, and \
-         start this one with -rejoin -join {}. To go back to this copy, stop this node and run ferrolite recover on it",
+        "{} has committed the log up to index {}, and that of this node, the only voter, ends at \
+         {log_end}: {} is an old copy or a clone, and would begin another history. It refuses all \
+         requests. To keep the newer data, run ferrolite recover on that node, and start this one \
+         with -rejoin -join {}. To go back to this copy, stop this node and run ferrolite recover \
+         on it",
         ahead.name(),
         ahead.info.commit_index,
         cx.settings.data_dir.display(),

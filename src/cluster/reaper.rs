@@ -151,7 +151,7 @@ impl Context<'_> {
                 .then(cx, move |cx, ()| cx.remove_if_silent(&contact, deadline))
         };
         self.exclusively(deadline, body).map(self, |_, it| {
-            it.unwrap_or(Err(ReapError::Postponed("another change is under way")))
+            it.unwrap_or(Err(ReapError::Postponed("another membership change is in progress")))
         })
     }
 

@@ -39,7 +39,7 @@ impl Context<'_> {
             Call::StepDown { target, wait } => {
                 self.step_down(target.map(|id| NodeId(id.into())), wait)
             }
-            _ => Step::Done(refused("not a question about the membership")),
+            _ => Step::Done(refused("not a membership request")),
         }
     }
 

@@ -64,10 +64,11 @@ impl Superseded {
     pub fn why_barred(&self, data_dir: &Path) -> String {
         let Superseded { by, address, .. } = self;
         format!(
-            "{by} has another history of the database: it was recovered or restored from this node's cluster, and goes on without \
-             this node, which serves nobody. To join it, start this node with -rejoin -join {address} (only -rejoin with \
-             -disco-mode), which sets its data aside. \
-             To go on with the old cluster instead, stop that node, delete {}, and start this node again",
+            "{by} has another history of the database: it was recovered or restored from this \
+             node's cluster, and continues without this node, which refuses all requests. To join \
+             it, start this node with -rejoin -join {address} (only -rejoin with -disco-mode), \
+             which sets its data aside. To continue with the old cluster instead, stop that node, \
+             delete {}, and start this node again",
             data_dir.join(FILE).display()
         )
     }

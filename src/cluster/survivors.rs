@@ -279,7 +279,8 @@ impl Comparison {
                 missing.map(|other| format!("{} at {}", other.id, other.address)).collect();
             log::info!(
                 target: "store",
-                "[recovery] comparing logs with the other nodes of the file; not there yet: {}. Each needs the same file and a new start",
+                "[recovery] comparing logs with the other nodes of the file; still waiting for: \
+                 {}. Each needs the same file and a restart",
                 missing.join(", ")
             );
         }

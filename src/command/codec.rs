@@ -60,7 +60,7 @@ const PARAMETER_BYTES_MIN: usize = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end too early, or there are fewer items than a count says.
-    #[error("the command is cut off")]
+    #[error("the command is truncated")]
     Truncated,
     /// An unknown version.
     #[error("command version {0} is not known")]
@@ -69,7 +69,7 @@ pub enum DecodeError {
     #[error("the command has an unknown tag {0}")]
     Tag(u8),
     /// A key or a list has an invalid length.
-    #[error("something in the command has the impossible length {0}")]
+    #[error("a field of the command has the invalid length {0}")]
     Length(usize),
     /// A text is not UTF-8.
     #[error("a text in the command is not UTF-8")]

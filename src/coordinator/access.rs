@@ -56,7 +56,7 @@ pub(super) fn operation(
 pub(super) enum BadWrite {
     #[error("a forwarded write cannot be read: {0}")]
     Unreadable(DecodeError),
-    #[error("a forwarded write is no request of a client")]
+    #[error("a forwarded write is not a client request")]
     NotOfClient,
     #[error("a forwarded write carries no request id")]
     NoRequestId,
@@ -132,7 +132,7 @@ pub(super) fn error_of(answer: Result<CallAnswer, CallError>, operation: Operati
     match answer {
         Ok(CallAnswer::NotLeader { .. }) => Error::NotLeader,
         Ok(CallAnswer::Failed(failure)) => failed(failure, operation),
-        Ok(_) => Error::Request("the leader gave an answer to another question".into()),
+        Ok(_) => Error::Request("unexpected type of response from the leader".into()),
         Err(error) => Error::Request(error.into_text()),
     }
 }
@@ -220,7 +220,7 @@ mod tests {
         let error = |call: &Call| operation(call, |_| false).expect_err("it must not").to_string();
         assert_eq!(
             error(&write(Action::Vacuum, true)),
-            "a forwarded write is no request of a client"
+            "a forwarded write is not a client request"
         );
         let execute = Action::Execute(Request::default());
         assert_eq!(error(&write(execute, false)), "a forwarded write carries no request id");

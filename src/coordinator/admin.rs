@@ -76,8 +76,9 @@ impl Coordinator {
         match done_rx.recv_timeout(SNAPSHOT_TIME_MAX) {
             Ok(result) => result.map_err(Error::from),
             Err(RecvTimeoutError::Timeout) => {
-                let text =
-                    format!("the snapshot is not done after {SNAPSHOT_TIME_MAX:?}; it goes on");
+                let text = format!(
+                    "the snapshot has not finished after {SNAPSHOT_TIME_MAX:?}; it continues in the background"
+                );
                 Err(Error::Request(text))
             }
             Err(RecvTimeoutError::Disconnected) => {

@@ -113,7 +113,7 @@ impl Coordinator {
         work_in_background();
         vars::cluster::NUM_BACKUP_REQ.add(1);
         let options = BackupOptions::decode(wanted)
-            .ok_or(Error::Request("the backup that is asked for is not known here".into()))?;
+            .ok_or(Error::Request("unsupported type of backup".into()))?;
         self.confirm_leader()?;
         let stream = self.backup_here(&options)?;
         let sent = feed.begin().and_then(|()| stream(feed));

@@ -23,8 +23,8 @@ use raft::{Envelope, Incarnation, Index, LogId, NodeId, Suffrage, Term};
 use std::sync::Arc;
 use std::time::Duration;
 
-const TEXT_UNLOGGED_FAILURES: &str = "the only node is damaged, and has let writes fail that a new \
-    member would apply. Restore it from a backup first";
+const TEXT_UNLOGGED_FAILURES: &str = "the only node is damaged, and writes have failed on it that \
+    a new member would apply. Restore it from a backup first";
 
 /// A new member would replay the log, which does not hold those decisions.
 fn has_unlogged_failures(node: &NodeHandle) -> bool {

@@ -175,7 +175,7 @@ fn poll_later(coordinator: Arc<Coordinator>, waiting: Arc<Mutex<Waiting>>, addre
         }
         let answered = later.lock().answered.take();
         if let Some(answered) = answered {
-            answered(Err(CallError::Unknown(format!("{address} does not lead any more"))));
+            answered(Err(CallError::Unknown(format!("{address} is no longer the leader"))));
         }
     });
     let mut state = waiting.lock();

@@ -59,8 +59,8 @@ impl Coordinator {
 /// `members` is what this node knows of the cluster, `links` its connections to them.
 pub(super) fn reason(own_id: &str, members: &[Member], links: &[PeerLink]) -> String {
     if !members.iter().any(|member| *member.id.0 == *own_id) {
-        return "this node is not among the members that it knows: it was removed, or is not let in yet. Started with -join and the address \
-                of a member it is let in"
+        return "this node is not in the cluster's membership: it was removed, or has not been \
+                added yet. To add it, start it with -join and the address of a member"
             .to_owned();
     }
     let voters: Vec<&Member> =
@@ -75,7 +75,8 @@ pub(super) fn reason(own_id: &str, members: &[Member], links: &[PeerLink]) -> St
         );
     }
     format!(
-        "a majority is missing. {reached} of {} voters can be reached from here, {needed} are needed. Out of reach: {}",
+        "there is no quorum. {reached} of {} voters can be reached from here, {needed} are needed. \
+         Unreachable: {}",
         voters.len(),
         missing.join("; ")
     )
@@ -130,8 +131,8 @@ mod tests {
             reason("n1", &three, &[link("n2", false), link("n3", false), link("r", true)]);
         assert_eq!(
             reported,
-            "a majority is missing. 1 of 3 voters can be reached from here, 2 are needed. Out of reach: node n2 (n2:4002: Connection \
-             refused); node n3 (n3:4002: Connection refused)"
+            "there is no quorum. 1 of 3 voters can be reached from here, 2 are needed. Out of \
+             reach: node n2 (n2:4002: Connection refused); node n3 (n3:4002: Connection refused)"
         );
         let reported = reason("n1", &three[..2], &[]);
         assert!(

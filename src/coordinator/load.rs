@@ -207,8 +207,8 @@ impl Coordinator {
 fn begin_load(wait_max: Duration) -> Result<(Permit, Staging), Error> {
     let permit = LOADS.enter_within(wait_max);
     let permit = permit.ok_or_else(|| Error::Request("load in progress".to_owned()))?;
-    let load =
-        random::u128().map_err(|error| Error::Request(format!("no random numbers: {error}")))?;
+    let load = random::u128()
+        .map_err(|error| Error::Request(format!("cannot generate random numbers: {error}")))?;
     Ok((permit, Staging::new(load)))
 }
 

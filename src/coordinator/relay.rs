@@ -57,7 +57,7 @@ impl Coordinator {
         let members = self.member().map(|node| node.members()).unwrap_or_default();
         let member = members.iter().find(|member| node_tag(&member.id.0) == holder);
         let Some((member, net)) = member.zip(self.net()) else {
-            return done(Err(CallError::NotSent("it is no member of the cluster".to_owned())));
+            return done(Err(CallError::NotSent("it is not a member of the cluster".to_owned())));
         };
         let pending = Arc::new(Mutex::new(Some(Pending { done: Box::new(done), probe: None })));
         let interval = (timeout / 2).clamp(PROBE_INTERVAL_MIN, CALL_TIMEOUT_MAX);

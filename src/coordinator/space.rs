@@ -154,12 +154,12 @@ impl Watcher {
             .max();
         let Some((_, next)) = next else { return };
         self.handed_over = Some(Instant::now());
-        log::warn!(target: "store", "the disk of this leader is nearly full: node {next} is to lead");
+        log::warn!(target: "store", "the disk of this leader is nearly full: transferring leadership to node {next}");
         self.node.transfer(
             Some(next),
             Box::new(|handed_over| {
                 if let Err(error) = handed_over {
-                    log::warn!(target: "store", "leadership was not handed over: {error}");
+                    log::warn!(target: "store", "the leadership transfer failed: {error}");
                 }
             }),
         );
@@ -222,7 +222,8 @@ pub(super) fn shortage(node: &NodeHandle) -> Option<String> {
             "the disk is nearly full: {free} are free, less than {min} (-disk-min-free)"
         )),
         Level::Full => Some(format!(
-            "the disk is full: {free} are free. This node takes no more log entries until there is space"
+            "the disk is full: {free} are free. This node accepts no more log entries until there \
+             is space"
         )),
     }
 }

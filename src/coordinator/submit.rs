@@ -88,5 +88,6 @@ impl Submission {
 }
 
 pub(super) fn random_id() -> Result<[u8; 16], Error> {
-    random::bytes().map_err(|error| Error::Request(format!("no random numbers: {error}")))
+    random::bytes()
+        .map_err(|error| Error::Request(format!("cannot generate random numbers: {error}")))
 }

@@ -10,7 +10,7 @@ const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SpaceError {
-    #[error("asking the disk for its free space: {0}")]
+    #[error("reading the free disk space: {0}")]
     Unknown(io::Error),
     #[error(
         "not enough free space {purpose}: it may need {needed} bytes on the disk, {free} are free"

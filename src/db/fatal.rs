@@ -183,7 +183,7 @@ impl Fatal {
                 ("the file is damaged: restore the whole data directory from a backup", false)
             }
             (_, Some(code::SQLITE_BUSY)) => {
-                ("another process holds the file: end it, then start the node again", false)
+                ("another process has locked the file: stop it, then start the node again", false)
             }
             (_, Some(code::SQLITE_NOMEM)) => (
                 "give it more memory, then start the node again: nothing that was acknowledged is lost",
@@ -198,14 +198,15 @@ impl Fatal {
                 true,
             ),
             (_, None) => (
-                "start the node again; if it ends the same way, restore the whole data directory from a backup",
+                "start the node again; if it fails the same way, restore the whole data directory \
+                 from a backup",
                 true,
             ),
         };
         match self.entry {
             Some(entry) if blames_entry => format!(
-                "{advice}; if it ends at entry {entry} each time, start every node of the cluster once with \
-                 -skip-entry {entry}, which lets that entry fail"
+                "{advice}; if it crashes at entry {entry} each time, start every node of the \
+                 cluster once with -skip-entry {entry}, which skips that entry"
             ),
             _ => advice.to_owned(),
         }

@@ -826,7 +826,7 @@ fn an_unreadable_entry_is_fatal_and_undoes_its_batch() {
         simulated::set(Some(Time { now: Instant::now(), wall_us: 0, step }));
         let fatal = node.writer.apply_batch(&batch).unwrap_err();
         simulated::set(None);
-        assert!(fatal.text.contains("cannot be read: the command is cut off"), "{}", fatal.text);
+        assert!(fatal.text.contains("cannot be read: the command is truncated"), "{}", fatal.text);
         assert!(fatal.advice().contains("version"), "{}", fatal.advice());
     };
     apply(&mut node, Duration::ZERO);
@@ -867,7 +867,7 @@ fn a_refused_file_is_not_changed() {
     let foreign = sqlite::Connection::open(&path, sqlite::Access::ReadWrite, None).unwrap();
     foreign.execute("CREATE TABLE t(x); INSERT INTO t VALUES(1)").unwrap();
     let before = look();
-    assert!(Writer::open(&path, &options).err().unwrap().text.contains("belongs to it"));
+    assert!(Writer::open(&path, &options).err().unwrap().text.contains("no cluster ID"));
     assert_as(&before);
     foreign.execute("PRAGMA journal_mode = WAL; INSERT INTO t VALUES(2)").unwrap();
     let before = look();

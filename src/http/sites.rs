@@ -46,7 +46,8 @@ pub fn strange_name(config: &HttpConfig, headers: &Headers) -> Option<String> {
     }
     let name = without_port(host);
     Some(format!(
-        "this node does not know its name {name}: use its address, or start it with -http-allow-origin http://{host}"
+        "unknown host name {name}: use its address, or start it with -http-allow-origin \
+         http://{host}"
     ))
 }
 

@@ -111,7 +111,11 @@ impl BulkSender {
                 FrameKind::SnapshotResume if reply.tag < length as u64 => {
                     return Ok(reply.tag as usize);
                 }
-                _ => return Err(io::Error::other("the peer does not say where an entry goes on")),
+                _ => {
+                    return Err(io::Error::other(
+                        "the peer sent no offset at which to resume an entry",
+                    ));
+                }
             }
         }
     }

@@ -515,7 +515,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
             1 => Fate::Open,
             2 => Fate::Past,
             3 => Fate::Withheld,
-            _ => return Err(CodecError("unknown fate of an entry")),
+            _ => return Err(CodecError("unknown outcome of an entry")),
         }),
         11 => CallAnswer::Readmissible { running: Duration::from_millis(rest.u64()?) },
         12 => CallAnswer::Extensions(
@@ -546,7 +546,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
 }
 
 impl Malformed for CodecError {
-    const TRUNCATED: Self = CodecError("the bytes are cut short");
+    const TRUNCATED: Self = CodecError("the bytes are truncated");
     const TRAILING: Self = CodecError("bytes are left over");
     const NOT_UTF8: Self = CodecError("a text is not UTF-8");
 }
@@ -596,7 +596,7 @@ impl<'a> Reader<'a> {
     /// Reads a list. Its length is checked against the remaining bytes first.
     fn clusters(&mut self) -> Result<Vec<ClusterId>, CodecError> {
         let count =
-            self.count(size_of::<u128>()).or(Err(CodecError("the clusters are cut short")))?;
+            self.count(size_of::<u128>()).or(Err(CodecError("the clusters are truncated")))?;
         (0..count).map(|_| self.cluster()).collect()
     }
 

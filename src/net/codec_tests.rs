@@ -198,7 +198,7 @@ fn every_answer_survives_and_damaged_ones_cause_no_panic() {
 fn a_false_length_allocates_nothing() {
     let mut bytes = vec![VERSION, 0, 8];
     bytes.extend_from_slice(&u32::MAX.to_le_bytes());
-    assert_eq!(decode_call(&bytes), Err(CodecError("the bytes are cut short")));
+    assert_eq!(decode_call(&bytes), Err(CodecError("the bytes are truncated")));
 }
 
 #[test]

@@ -13,11 +13,11 @@ pub(super) enum ConnectionError {
     Refused(Cause),
     #[error("connection closed: {0}")]
     Closed(Cause),
-    #[error("a {0} does not begin as it should")]
+    #[error("a {0} has an invalid header")]
     BadOpening(&'static str),
     #[error("{0} broken off: {1}")]
     BrokenOff(&'static str, Cause),
-    #[error("fetch broken off at its end: {0}")]
+    #[error("fetch aborted by the peer: {0}")]
     Unconfirmed(io::Error),
     #[error("snapshot not installed: {0}")]
     NotInstalled(String),

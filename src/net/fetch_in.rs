@@ -87,7 +87,7 @@ pub fn serve(
         stop_pings: stream.has(PINGS).then(|| start_pings(shared, stream)).flatten(),
     };
     let asked =
-        decode_fetch(&request).map_err(|error| format!("the request is not understood: {error}"));
+        decode_fetch(&request).map_err(|error| format!("the request cannot be decoded: {error}"));
     let given = asked
         .and_then(|(callers, wanted)| service.fetch(from, &callers, wanted, &mut feeder))
         .and_then(|()| {
@@ -137,7 +137,7 @@ impl Feeder<'_> {
             }
             FrameKind::KeepAlive => Ok(false),
             FrameKind::SnapshotDone => Ok(true),
-            _ => Err(io::Error::other("the asker does not answer as it should")),
+            _ => Err(io::Error::other("unexpected response from the requesting node")),
         }
     }
 
@@ -150,7 +150,7 @@ impl Feeder<'_> {
         let end = self.sent_bytes + self.chunk.len() as u64;
         while end - self.acknowledged_bytes > FETCH_WINDOW_BYTES {
             if self.listen()? {
-                return Err(io::Error::other("the asker wants no more"));
+                return Err(io::Error::other("the requesting node has cancelled the transfer"));
             }
         }
         if !self.chunks.is_busy() {

@@ -69,7 +69,7 @@ pub fn open(
     let (pieces_tx, pieces_rx) = bounded(FETCH_PIECES_MAX);
     let connection = Connection { stream: Arc::clone(&stream), cluster };
     let spawned = shared.threads.spawn("fetch", move || read(&stream, reader, &pieces_tx));
-    spawned.map_err(|error| NetError::Failed(format!("no thread for it: {error}")))?;
+    spawned.map_err(|error| NetError::Failed(format!("cannot start a thread: {error}")))?;
     connection
         .send(FrameKind::SnapshotOpen, 0, request)
         .map_err(|error| NetError::Lost(error.to_string()))?;
@@ -130,7 +130,7 @@ fn piece_of(frame: Frame<'_>) -> Result<Piece, NetError> {
 }
 
 fn unexpected_frame() -> NetError {
-    NetError::Failed("it does not answer as the giver of a fetch should".to_owned())
+    NetError::Failed("unexpected response to a fetch".to_owned())
 }
 
 impl Connection {

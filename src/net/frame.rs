@@ -113,10 +113,10 @@ pub enum FrameError {
     #[error("the connection ended in the middle of a frame")]
     Cut,
     /// Nothing arrived before the deadline.
-    #[error("nothing came in time")]
+    #[error("timed out waiting for data")]
     Idle,
     /// A frame has started but did not continue in time.
-    #[error("a frame began and did not go on")]
+    #[error("timed out in the middle of a frame")]
     Stalled,
     /// The other end does not use this protocol.
     #[error("the other end does not speak the protocol between nodes")]

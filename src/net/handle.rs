@@ -138,9 +138,9 @@ impl NetHandle {
             }
             match PeerLanes::start(shared, id.clone(), address.clone()) {
                 Ok(peer) => drop(now.insert(id.clone(), Arc::new(peer))),
-                Err(error) => {
-                    shared.problems.warn(&id.0, &format!("no thread for this peer: {error}"))
-                }
+                Err(error) => shared
+                    .problems
+                    .warn(&id.0, &format!("cannot start a thread for this peer: {error}")),
             }
         }
         for peer in before.values() {
@@ -187,7 +187,7 @@ impl NetHandle {
         self.call(address, call, timeout, done);
         outcome_rx
             .recv()
-            .unwrap_or_else(|_| Err(CallError::Unknown("the call was given up".to_owned())))
+            .unwrap_or_else(|_| Err(CallError::Unknown("the call was cancelled".to_owned())))
     }
 
     /// Starts to send a snapshot to the node `peer_id` at `address`. Waits until that node says

@@ -95,7 +95,9 @@ pub struct Welcome {
 /// Bytes that are not a valid handshake, or one of another protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    #[error("protocol {0} is spoken there and {PROTOCOL} here: run one version on all nodes")]
+    #[error(
+        "the peer uses protocol {0}, and this node uses {PROTOCOL}: run one version on all nodes"
+    )]
     Protocol(u16),
     #[error("{0}")]
     Malformed(&'static str),
@@ -114,9 +116,10 @@ pub struct Own {
 pub(crate) fn clone_text(node: &NodeId, here: &str, there: &str) -> String {
     let (node, here, there) = (printable(&node.0), printable(here), printable(there));
     format!(
-        "two processes run as node {node} on clones of one directory, at {there} and at {here}, and only the one that was there first, \
-         {there}, is listened to. Stop one of them. A clone of a directory is not a second node: empty the directory of the clone, and \
-         start it again with -join and a -node-id of its own"
+        "two processes run as node {node} on clones of one directory, at {there} and at {here}, \
+         and only the first one, {there}, is accepted. Stop one of them. A clone of a directory is \
+         not a second node: empty the directory of the clone, and start it again with -join and a \
+         -node-id of its own"
     )
 }
 
@@ -191,7 +194,7 @@ impl Hello {
             }
             None => {
                 return Err(format!(
-                    "node {} takes Raft messages only from members of its cluster",
+                    "node {} accepts Raft messages only from members of its cluster",
                     own.node_id
                 ));
             }
@@ -279,7 +282,7 @@ impl Own {
 }
 
 impl Malformed for HelloError {
-    const TRUNCATED: Self = HelloError::Malformed("the handshake is cut short");
+    const TRUNCATED: Self = HelloError::Malformed("the handshake is truncated");
     const TRAILING: Self = HelloError::Malformed("bytes after the handshake");
     const NOT_UTF8: Self = HelloError::Malformed("a text is not UTF-8");
 }

@@ -83,10 +83,7 @@ impl Hosts {
             Some(Host { error: Some(error), .. }) => {
                 Err(io::Error::new(error.kind(), error.to_string()))
             }
-            _ => Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "no name server says what the name stands for",
-            )),
+            _ => Err(io::Error::new(io::ErrorKind::TimedOut, "no name server resolves the name")),
         }
     }
 

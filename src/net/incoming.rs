@@ -200,7 +200,9 @@ impl NetAcceptor {
         };
         if let Err(error) = self.shared.threads.spawn("net-in", move || connection.run()) {
             // The connection was closed with the closure.
-            self.shared.problems.warn("accept", &format!("no thread for a connection: {error}"));
+            self.shared
+                .problems
+                .warn("accept", &format!("cannot start a thread for a connection: {error}"));
             std::thread::sleep(BACK_OFF);
         }
     }
@@ -297,7 +299,7 @@ impl Connection {
             }
         };
         if frame.kind != FrameKind::Hello {
-            return Err(Some(closed("it does not begin with a greeting")));
+            return Err(Some(closed("it does not begin with a handshake")));
         }
         let cluster = frame.cluster;
         let port = self.stream.remote().map_or(0, |remote| remote.port().into());
@@ -538,7 +540,7 @@ impl Connection {
         let answers = Arc::new(AnswerQueue::new(Arc::clone(&self.stream)));
         let (writer, owner) = (Arc::clone(&answers), Arc::clone(&self.shared));
         let started = self.shared.threads.spawn("call-out", move || writer.run(&owner));
-        started.map_err(|error| closed(format!("no thread for it: {error}")))?;
+        started.map_err(|error| closed(format!("cannot start a thread: {error}")))?;
         let ended = self.read_calls(hello, &answers);
         answers.close();
         ended
@@ -592,7 +594,7 @@ impl Connection {
             let call = match decode_call(&payload) {
                 Ok(call) => call,
                 Err(error) => {
-                    let text = format!("the call is not understood: {error}");
+                    let text = format!("the call cannot be decoded: {error}");
                     reply
                         .send(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text }));
                     continue;
@@ -607,7 +609,7 @@ impl Connection {
                     .and_then(|()| shared.builds.judge(&hello.node_id, hello.features))
             {
                 let text = refusal.to_string();
-                shared.problems.warn(&hello.node_id.0, &format!("not let in: {text}"));
+                shared.problems.warn(&hello.node_id.0, &format!("connection rejected: {text}"));
                 reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text }));
                 continue;
             }

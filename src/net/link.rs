@@ -132,7 +132,7 @@ impl Link {
         if is_full {
             drop(state);
             done.finish(Err(CallError::NotSent(format!(
-                "too many calls to {} are under way",
+                "too many calls to {} are in progress",
                 self.address
             ))));
             return None;
@@ -406,8 +406,8 @@ impl Link {
         let started =
             shared.threads.spawn("call-in", move || link.read(&incoming, reader, generation));
         if let Err(error) = started {
-            self.connection_lost(generation, "no thread for the connection");
-            self.fail_queued(&format!("no thread for the connection: {error}"));
+            self.connection_lost(generation, "cannot start a thread for the connection");
+            self.fail_queued(&format!("cannot start a thread for the connection: {error}"));
             return None;
         }
         Some((stream, generation))
@@ -559,7 +559,7 @@ impl Link {
                     }
                     continue;
                 }
-                Ok(_) => break "it sent what was not asked for".to_owned(),
+                Ok(_) => break "it sent an unexpected message".to_owned(),
                 // The writer closes idle connections.
                 Err(FrameError::Idle) => continue,
                 Err(error) => break error.to_string(),

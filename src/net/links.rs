@@ -38,7 +38,7 @@ impl Done {
 impl Drop for Done {
     fn drop(&mut self) {
         if let Some(continuation) = self.0.take() {
-            continuation(Err(CallError::Unknown("the call was given up".to_owned())));
+            continuation(Err(CallError::Unknown("the call was cancelled".to_owned())));
         }
     }
 }
@@ -154,7 +154,9 @@ impl Links {
         let link = Arc::new(Link::new(address, is_large));
         let (run, owner) = (Arc::clone(&link), Arc::clone(shared));
         let started = shared.threads.spawn(&format!("call-{address}"), move || run.run(&owner));
-        started.map_err(|it| CallError::NotSent(format!("no thread for the connection: {it}")))?;
+        started.map_err(|it| {
+            CallError::NotSent(format!("cannot start a thread for the connection: {it}"))
+        })?;
         state.of(is_large).insert(address.to_owned(), Arc::clone(&link));
         Ok(link)
     }

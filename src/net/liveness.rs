@@ -26,7 +26,7 @@ const ROUND_TRIPS: u32 = 4;
 const METERED_SHARE: u32 = 6;
 const METERED_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) const STALLED: &str = "the connection carries nothing, but a new one works";
+pub(super) const STALLED: &str = "the connection is stalled, but a new one works";
 
 /// Sends or returns a ping. Call it only between two frames.
 pub(super) fn ping(stream: &Stream) {

@@ -34,7 +34,7 @@ pub enum DialError {
     /// The other node has refused the connection, or it is not the expected one.
     #[error("{0}")]
     Refused(String),
-    #[error("the connection is no longer wanted")]
+    #[error("the connection was cancelled")]
     Cancelled,
 }
 
@@ -86,7 +86,7 @@ pub fn connect(
     let frame = match reader.next(&*stream, deadline, |_| HELLO_BYTES_MAX) {
         Ok(frame) => frame,
         Err(FrameError::Idle) => {
-            return Err(unreachable("it takes connections but does not answer".to_owned()));
+            return Err(unreachable("it accepts connections but does not answer".to_owned()));
         }
         Err(FrameError::Io(error)) => return Err(failed(address, &error)),
         Err(error) => return Err(unreachable(error.to_string())),
@@ -98,7 +98,7 @@ pub fn connect(
             Err(error) => return refused(error.to_string()),
         },
         FrameKind::Refusal => return refused(refusal(frame.payload)),
-        _ => return refused("it does not answer as a node should".to_owned()),
+        _ => return refused("its response is not that of a Ferrolite node".to_owned()),
     };
     if expected.is_some_and(|id| *id != welcome.node_id) {
         return refused(format!("node {} answers there", welcome.node_id));

@@ -70,7 +70,7 @@ impl Pacer {
         } else if let Some(position) = receipts(true)? {
             self.receipt(stream, position, true);
         } else if self.waits_since.get_or_insert(now).elapsed() > RECEIPT_WAIT_MAX {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the other end takes nothing"));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer has stopped reading"));
         }
         self.checked = Some(Instant::now());
         Ok(count)

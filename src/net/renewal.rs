@@ -37,7 +37,7 @@ fn renew(shared: &Arc<NetState>) {
     // A write may block until the cut.
     let asks = move || streams.iter().for_each(|stream| ask_caller(stream));
     if let Err(error) = shared.threads.spawn("net-renew", asks) {
-        log::warn!(target: "mux", "no thread to renew the connections of other nodes: {error}");
+        log::warn!(target: "mux", "cannot start a thread to renew the connections of other nodes: {error}");
     }
 }
 

@@ -142,13 +142,13 @@ impl Secure {
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             let text = match self.has_called {
-                true => "it takes connections but does not answer",
-                false => "nothing came in time",
+                true => "it accepts connections but does not answer",
+                false => "timed out waiting for data",
             };
             return Err(io::Error::new(io::ErrorKind::TimedOut, text));
         }
         if is_cancelled() {
-            return Err(io::Error::other("the connection is no longer wanted"));
+            return Err(io::Error::other("the connection was cancelled"));
         }
         // Strangers may begin hundreds of handshakes, whose threads must not wake up again and
         // again.
@@ -278,7 +278,7 @@ impl Secure {
                     let _ = self.socket.shutdown(Shutdown::Write);
                     let error = match error.kind() {
                         io::ErrorKind::WouldBlock => {
-                            io::Error::new(io::ErrorKind::TimedOut, "the other end takes nothing")
+                            io::Error::new(io::ErrorKind::TimedOut, "the peer has stopped reading")
                         }
                         _ => error,
                     };

@@ -95,7 +95,7 @@ pub trait Service: Send + Sync + 'static {
         feed: &mut dyn Feed,
     ) -> Result<(), String> {
         let _ = (from, callers, wanted, feed);
-        Err("this node gives nothing".to_owned())
+        Err("this node does not serve fetches".to_owned())
     }
 }
 
@@ -184,7 +184,7 @@ impl AnswerSender {
 impl Drop for AnswerSender {
     fn drop(&mut self) {
         if self.to.is_some() {
-            let text = "the node gave up this call without an answer".to_owned();
+            let text = "the node dropped this call without an answer".to_owned();
             self.deliver(CallAnswer::Failed(CallFailure { kind: FailureKind::Unknown, text }));
         }
     }
@@ -220,7 +220,7 @@ pub enum NetError {
     #[error("connection lost: {0}")]
     Lost(String),
     /// The other node has sent nothing for too long.
-    #[error("the other node has fallen silent")]
+    #[error("the other node has stopped responding")]
     Silent,
     /// The other node has reported an error.
     #[error("the other node failed: {0}")]

@@ -112,7 +112,7 @@ impl SnapshotSource for IncomingChunks<'_> {
         let frame = next.map_err(|error| match error {
             FrameError::Io(error) => error,
             FrameError::Idle | FrameError::Stalled => {
-                io::Error::new(io::ErrorKind::TimedOut, "the sender has fallen silent")
+                io::Error::new(io::ErrorKind::TimedOut, "the sender has stopped responding")
             }
             error => io::Error::new(io::ErrorKind::InvalidData, error),
         })?;

@@ -85,7 +85,7 @@ pub fn open(
 }
 
 fn unexpected_frame() -> NetError {
-    NetError::Failed("it does not answer as the receiver of a snapshot should".to_owned())
+    NetError::Failed("unexpected response to a snapshot".to_owned())
 }
 
 impl SnapshotSender {

@@ -227,7 +227,7 @@ fn connect_one(
                 ));
             }
             if is_cancelled() {
-                return Err(io::Error::other("the connection is no longer wanted"));
+                return Err(io::Error::other("the connection was cancelled"));
             }
             if wait(&socket, PollFlags::OUT, left.min(CONNECT_POLL_INTERVAL)) {
                 sockopt::socket_error(&socket)??;
@@ -549,7 +549,7 @@ fn write_plain(
                     if Instant::now() < deadline => {}
                 io::ErrorKind::WouldBlock => {
                     let late =
-                        io::Error::new(io::ErrorKind::TimedOut, "the other end takes nothing");
+                        io::Error::new(io::ErrorKind::TimedOut, "the peer has stopped reading");
                     return Err((taken, late));
                 }
                 _ => return Err((taken, error)),

@@ -54,7 +54,7 @@ impl Repair {
     pub(super) fn keep(&mut self, disk: &Disk) {
         if let Err(cause) = self.try_keep(disk) {
             let _ = fs::remove_dir_all(self.data_dir.join(UNFINISHED_DIR));
-            log::error!(target: "store", "the database is replaced, and nothing was kept of it: {cause}");
+            log::error!(target: "store", "the database is replaced, and the old one was not kept: {cause}");
             self.unrecorded = self.record_loss(&cause).is_err().then_some(cause);
             return;
         }
@@ -173,7 +173,7 @@ pub(crate) fn alarms(data_dir: &Path) -> Vec<String> {
                 "The old one is kept as {} and may hold rows that the cluster lacks",
                 kept.display()
             ),
-            false => format!("Of the old one nothing was kept ({cause})"),
+            false => format!("The old one was not kept ({cause})"),
         };
         format!(
             "this node's database was replaced ({why}). {outcome}. To end this alarm, remove the directory {}",

@@ -95,7 +95,7 @@ impl EdgeReplica {
             None => return Ok(None),
             Some(Ok(database)) => database,
             Some(Err(fatal)) if fatal.is_damage() => {
-                log::error!(target: "store", "{}: its sound pages begin a new snapshot", text(&fatal));
+                log::error!(target: "store", "{}: its intact pages are reused for a new snapshot", text(&fatal));
                 return begin_snapshot_with_database(&options.data_dir).map(|()| None);
             }
             Some(Err(fatal)) => return Err(text(&fatal)),
@@ -293,7 +293,7 @@ impl EdgeReplica {
 
     fn stop(&self, fatal: &Fatal) -> ! {
         stop_process(
-            &format!("the database {} cannot be kept", self.database.file().display()),
+            &format!("the database {} cannot be maintained", self.database.file().display()),
             fatal,
         )
     }

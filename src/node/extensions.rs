@@ -144,8 +144,9 @@ impl Agreement {
             .collect();
         if !differing.is_empty() {
             let text = format!(
-                "the nodes were started with different extensions of SQLite (-extensions-path): this one has {}, {}. Until all have the \
-                 same, writes go on with those before: {}",
+                "the nodes were started with different extensions of SQLite (-extensions-path): \
+                 this one has {}, {}. Until all have the same, writes keep using the previous \
+                 ones: {}",
                 self.offered,
                 differing.join(", "),
                 self.in_force().extensions

@@ -17,8 +17,9 @@ pub fn refusal(data_dir: &Path) -> Option<String> {
     let found: Vec<&str> = NAMES.into_iter().filter(|name| data_dir.join(name).exists()).collect();
     (!found.is_empty()).then(|| {
         format!(
-            "{dir} is the data directory of an rqlite node (it has {}), and nothing in it was changed. To take its data over into a new \
-             directory: ferrolite import {dir} NEW_DIRECTORY. Then start this program on the new directory",
+            "{dir} is the data directory of an rqlite node (it has {}), and nothing in it was \
+             changed. To import its data into a new directory: ferrolite import {dir} \
+             NEW_DIRECTORY. Then start this program on the new directory",
             found.join(", "),
             dir = data_dir.display()
         )

@@ -49,7 +49,8 @@ pub enum NodeError {
     NoSpace(String),
     /// The payload is larger than an entry may be; nothing was proposed.
     #[error(
-        "the request makes a log entry of {bytes} bytes, the most is {bytes_max}: send it in parts"
+        "the request makes a log entry of {bytes} bytes, and the limit is {bytes_max}: send it in \
+         parts"
     )]
     TooLarge { bytes: usize, bytes_max: usize },
 }
@@ -80,7 +81,7 @@ pub enum AdminError {
     NotLeader,
     /// An earlier change is not finished, or the leader has just changed or is about to change. Ask
     /// again soon.
-    #[error("another change is under way, try again")]
+    #[error("another membership change is in progress, try again")]
     NotReady,
     #[error("already a member")]
     AlreadyMember,

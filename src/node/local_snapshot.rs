@@ -53,7 +53,9 @@ impl NodeHandle {
         let readers = Arc::clone(&self.readers);
         let may_go_on = move || {
             if pins.cancelled().load(Ordering::Acquire) {
-                return Err(io::Error::other("the node is stopping, or gets another database"));
+                return Err(io::Error::other(
+                    "the node is stopping, or its database is being replaced",
+                ));
             }
             if read.is_ended() {
                 return Err(io::Error::other(

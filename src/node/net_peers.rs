@@ -113,7 +113,7 @@ impl Transfer {
             match self.attempt(&source, &meta) {
                 Ok(()) => return Ok(last),
                 Err(TransferError::Connection(error)) if attempt < ATTEMPTS_MAX => {
-                    log::info!(target: "store", "the snapshot to node {} broke off, resuming it: {error}", self.peer);
+                    log::warn!(target: "store", "the snapshot to node {} was interrupted, resuming it: {error}", self.peer);
                 }
                 Err(error) => return Err(error),
             }
@@ -195,9 +195,9 @@ enum TransferError {
     Connection(#[from] NetError),
     #[error(transparent)]
     Database(#[from] Fatal),
-    #[error("the peer does not say which pages it needs")]
+    #[error("the peer sent no list of the pages that it needs")]
     BadReply,
-    #[error("the node is stopping, or gets another database")]
+    #[error("the node is stopping, or its database is being replaced")]
     Replaced,
     #[error("the thread of the snapshot panicked")]
     Panicked,

@@ -330,7 +330,7 @@ fn replica(
     config.timing = timing(&options.timing);
     config.address = options.raft_address.as_str().into();
     let mismatch = |error: &dyn fmt::Display| {
-        OpenError::Mismatch(format!("log and database do not fit: {error}"))
+        OpenError::Mismatch(format!("the log and the database do not match: {error}"))
     };
     let mut replica = Replica::new(config, recovered).map_err(|e| mismatch(&e))?;
     if pristine && let Origin::Formed { membership, .. } = origin {

@@ -106,7 +106,7 @@ impl Quarantine {
         let mark = format!("{why}{MARK_FORMAT}");
         if let Err(error) = durable::replace(&self.dir, MARK_FILE, mark.as_bytes()) {
             let what = format!(
-                "{why}, and the mark {} cannot be written",
+                "{why}, and the marker file {} cannot be written",
                 self.dir.join(MARK_FILE).display()
             );
             if error.kind() == io::ErrorKind::StorageFull {
@@ -143,10 +143,10 @@ impl Quarantine {
         if !self.on.swap(false, Ordering::AcqRel) {
             return;
         }
-        log::info!(target: "store", "this node's replica is good again, and it serves");
+        log::info!(target: "store", "this node's replica is repaired, and it serves requests again");
         if let Err(error) = durable::remove(&self.dir, MARK_FILE) {
             let what = format!(
-                "the mark {} cannot be removed, now that the replica is good",
+                "the replica is repaired, but the marker file {} cannot be removed",
                 self.dir.join(MARK_FILE).display()
             );
             stop_process(&what, &error);

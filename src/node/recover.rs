@@ -140,7 +140,7 @@ impl Store {
         if let Some(torn) = &found.torn {
             log::warn!(
                 target: "raft",
-                "the end of the log was torn by a crash and cut off: {} at byte {}: {}",
+                "truncated a torn write at the end of the log: {} at byte {}: {}",
                 torn.file, torn.offset, torn.reason
             );
         }
@@ -503,7 +503,8 @@ fn entry_to_skip(
     if index <= applied.index {
         log::warn!(
             target: "store",
-            "-skip-entry {index} has no effect: the database holds the log up to {applied}; leave the flag out from now on"
+            "-skip-entry {index} has no effect: the database holds the log up to {applied}; remove \
+             the flag from now on"
         );
         return Ok(None);
     }
@@ -518,11 +519,12 @@ fn entry_to_skip(
         wal.read(index..index.next(), SCAN_BYTES_MAX)?.pop().expect("the index lies in the log");
     if entry.kind != EntryKind::Command {
         let text = format!(
-            "-skip-entry {index}: this entry is Raft's own and changes no data, it cannot be skipped"
+            "-skip-entry {index}: this entry is internal to Raft and changes no data, so it cannot \
+             be skipped"
         );
         return Err(OpenError::Setup(text));
     }
-    log::warn!(target: "store", "entry {index} will not be applied but fail (-skip-entry)");
+    log::warn!(target: "store", "entry {index} will be skipped, and its request fails (-skip-entry)");
     Ok(Some(entry.id))
 }
 

@@ -130,7 +130,7 @@ impl Disk {
         let exists = path.exists();
         if exists && (free < self.min_bytes / 2 || level == Level::Ample) {
             if level > Level::Tight {
-                log::warn!(target: "store", "the disk has only {} free: its reserve of {} is given up", friendly(free), friendly(bytes));
+                log::warn!(target: "store", "the disk has only {} free: releasing its reserve of {}", friendly(free), friendly(bytes));
             }
             return fs::remove_file(path);
         }
@@ -250,7 +250,7 @@ pub fn watch_for_end(disk: Disk) {
     if let Some(free) = disk.free_bytes().filter(|free| *free < disk.min_bytes / 2)
         && let Err(error) = disk.keep_reserve(free, Level::Low)
     {
-        log::warn!(target: "store", "the reserve on the disk cannot be given up: {error}");
+        log::warn!(target: "store", "cannot release the reserved disk space: {error}");
     }
     let _ = DISK.set(disk);
 }
@@ -279,14 +279,15 @@ pub(crate) fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
     if lacks_space() {
         log::error!(
             target: "ferrolite",
-            "the disk of {} is full: when {} are free, this node starts again by itself",
+            "the disk of {} is full: when {} are free, this node restarts by itself",
             disk.dir.display(), friendly(disk.min_bytes)
         );
     } else {
         pause = SCRATCH_PAUSE;
         log::error!(
             target: "ferrolite",
-            "a statement has filled a disk with temporary files (SQLITE_TMPDIR names their directory): this node starts again in {} seconds",
+            "a statement has filled a disk with temporary files (SQLITE_TMPDIR names their \
+             directory): this node restarts in {} seconds",
             pause.as_secs()
         );
     }
@@ -296,7 +297,7 @@ pub(crate) fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
             return;
         }
     }
-    log::info!(target: "ferrolite", "the disk has space again: starting again");
+    log::info!(target: "ferrolite", "the disk has space again: restarting");
     restart();
 }
 
@@ -306,7 +307,7 @@ pub(crate) fn restart() {
     if DISK.get().is_some() {
         log::logger().flush();
         let error = disk::replace_process();
-        log::error!(target: "ferrolite", "the program cannot be started again: {error}");
+        log::error!(target: "ferrolite", "cannot restart the program: {error}");
     }
 }
 

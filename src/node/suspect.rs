@@ -68,7 +68,8 @@ pub fn fate(node: &NodeHandle, entry: Index) -> Fate {
 pub fn watch(node: NodeHandle, net: NetHandle, own_id: String, suspect: Suspect) -> io::Result<()> {
     log::warn!(
         target: "store",
-        "entry {} has ended this node {} times: it is not applied before the other nodes have said what became of it there",
+        "entry {} has crashed this node {} times: it is not applied until the other nodes report \
+         their outcome",
         suspect.entry, suspect.ends
     );
     let work = move || run(&node, &net, &own_id, suspect);
@@ -82,12 +83,12 @@ fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {
         let voices = ask(node, net, own_id, suspect.entry.index);
         match verdict(&voices, began.elapsed()) {
             Verdict::Past if suspect.ends < CRASHES_BEFORE_SNAPSHOT => {
-                log::warn!(target: "store", "other nodes have applied entry {}: it is tried once more", suspect.entry);
+                log::warn!(target: "store", "other nodes have applied entry {}: retrying it once", suspect.entry);
                 return node.try_again();
             }
             Verdict::Past => {
                 let text = format!(
-                    "entry {} has ended this node {} times, and others have applied it",
+                    "entry {} has crashed this node {} times, and others have applied it",
                     suspect.entry, suspect.ends
                 );
                 return node.distrust(&text);
@@ -96,7 +97,7 @@ fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {
                 if suspect.damaged && voices.len() == 1 {
                     check_file(node);
                 }
-                log::warn!(target: "store", "entry {} has ended a majority of the nodes: it is let fail", suspect.entry);
+                log::warn!(target: "store", "entry {} has crashed a majority of the nodes: skipping it", suspect.entry);
                 propose(node, suspect);
             }
             Verdict::Skip | Verdict::Wait => {}
@@ -152,7 +153,7 @@ fn ask(node: &NodeHandle, net: &NetHandle, own_id: &str, entry: Index) -> Vec<Vo
 /// Returns when the skip is applied, or this node does not lead any more.
 fn propose(node: &NodeHandle, suspect: Suspect) {
     if let Ok(Err(error)) = node.submit(Action::Skip { entry: suspect.entry }).recv() {
-        log::warn!(target: "store", "entry {} is not known to have been let fail: {error}", suspect.entry);
+        log::warn!(target: "store", "entry {} may not have been skipped: {error}", suspect.entry);
     }
 }
 
@@ -160,7 +161,7 @@ fn propose(node: &NodeHandle, suspect: Suspect) {
 /// whether the entry or the disk is the cause.
 fn check_file(node: &NodeHandle) {
     if let Err(fatal) = db::check_integrity(node.readers().path()) {
-        stop_process("the database cannot be kept", &format!("{fatal}; {}", fatal.advice()));
+        stop_process("the database cannot be maintained", &format!("{fatal}; {}", fatal.advice()));
     }
 }
 

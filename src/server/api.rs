@@ -104,7 +104,7 @@ impl HttpApi {
         self.queue.stop_collecting();
         let cut = self.engine.stop(config.http.shutdown_timeout);
         if cut > 0 {
-            log::warn!(target: "http", "{cut} requests were cut off at the stop");
+            log::warn!(target: "http", "{cut} requests were aborted at shutdown");
         }
         // This rolls back the transactions that are still open.
         drop(self.streams);

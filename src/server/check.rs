@@ -86,7 +86,8 @@ fn scan(config: &Config) -> Result<()> {
         log::warn!("{shown} is not verified, because another process has begun to use it");
     } else if let Some(found) = checksums::report(&path, &damaged) {
         bail!(
-            "{shown} is damaged: {found}. A member of a cluster gets a sound copy from the others; restore a single node from a backup"
+            "{shown} is damaged: {found}. A member of a cluster gets an intact copy from the \
+             others; restore a single node from a backup"
         );
     }
     Ok(())

@@ -124,7 +124,7 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
         let resolved = ServerConfig { base, ..config.clone() };
         let server = match start(&resolved, launch, &events, &reloader) {
             Err(error) if events.has_signal() => {
-                log::info!(target: "rqlited", "a signal has ended the start: {error:#}");
+                log::info!(target: "rqlited", "startup was interrupted by a signal: {error:#}");
                 return Ok(());
             }
             Err(error) if space::is_used_up() => {
@@ -484,7 +484,7 @@ fn credentials(config: &Config, reloader: &Reloader) -> Result<(Arc<AccessContro
     let join_as = config.auth.join_as.clone();
     let (file, user) =
         read_credentials(&path, join_as.as_deref()).context("failed to get credential store")?;
-    let access = Arc::new(AccessControl::of(&file).context("no random numbers")?);
+    let access = Arc::new(AccessControl::of(&file).context("cannot generate random numbers")?);
     let (needed, name) = match config.cluster.non_voter {
         true => (Permission::JoinReadOnly, "join-read-only"),
         false => (Permission::Join, "join"),
@@ -502,7 +502,7 @@ fn credentials(config: &Config, reloader: &Reloader) -> Result<(Arc<AccessContro
     let files = vec![path.clone()];
     let reload = move || -> Result<()> {
         let (file, user) = read_credentials(&path, join_as.as_deref())?;
-        to_access.replace(&file).context("no random numbers")?;
+        to_access.replace(&file).context("cannot generate random numbers")?;
         to_user.set(user);
         Ok(())
     };
@@ -595,9 +595,9 @@ impl Server {
             let next = node.shared().applier.applied.get().next();
             log::warn!(
                 target: "rqlited",
-                "the stop is not done after {limit:?}: ending the process while entry {next} or a later one is being \
-                 applied. Nothing acknowledged is lost: SQLite undoes what is unfinished, and the next start applies it \
-                 from the log"
+                "shutdown has not finished after {limit:?}: ending the process while entry {next} \
+                 or a later one is being applied. Nothing acknowledged is lost: SQLite undoes what \
+                 is unfinished, and the next start applies it from the log"
             );
             log::logger().flush();
             blame_machine();
@@ -652,8 +652,9 @@ fn warn_of_openness(config: &Config) {
         NodeProtection::Certificates(settings) if settings.callers.is_some() => {}
         NodeProtection::Certificates(_) => log::warn!(
             target: "mux",
-            "the traffic between nodes is encrypted, but whoever reaches {address} can read and change all data, because callers need no \
-             certificate. To demand one, start every node with -node-verify-client"
+            "the traffic between nodes is encrypted, but whoever reaches {address} can read and \
+             change all data, because callers need no certificate. To require one, start every \
+             node with -node-verify-client"
         ),
     }
 }
@@ -678,8 +679,8 @@ fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>> {
         let found = addresses[0].ip();
         log::warn!(
             target: "rqlited",
-            "on this machine {host} stands for {found} (see /etc/hosts), so no other machine can reach this node at {addr}: use -{flags}-addr \
-             0.0.0.0:{port} -{flags}-adv-addr {addr}"
+            "on this machine {host} resolves to {found} (see /etc/hosts), so no other machine can \
+             reach this node at {addr}: use -{flags}-addr 0.0.0.0:{port} -{flags}-adv-addr {addr}"
         );
     }
     Ok(addresses)

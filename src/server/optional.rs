@@ -57,6 +57,7 @@ impl<T: Send + 'static> Optional<T> {
     pub fn end(self) -> Option<T> {
         self.cancel.cancel();
         let _ = self.retrying.map(JoinHandle::join);
-        std::mem::replace(&mut *self.started.lock(), Err(anyhow::anyhow!("the node stops"))).ok()
+        std::mem::replace(&mut *self.started.lock(), Err(anyhow::anyhow!("the node is stopping")))
+            .ok()
     }
 }

@@ -30,7 +30,7 @@ pub(crate) fn denial_to_read(path: &Path, tree: &Path) -> Option<String> {
 pub(crate) fn denial_to_create(dir: &Path) -> Option<String> {
     let nearest = dir.ancestors().find(|path| path.symlink_metadata().is_ok())?;
     if !nearest.is_dir() {
-        let what = if nearest.exists() { "not a directory" } else { "a link to nothing" };
+        let what = if nearest.exists() { "not a directory" } else { "a dangling symbolic link" };
         return Some(format!("{} is {what}", nearest.display()));
     }
     if nearest == dir {

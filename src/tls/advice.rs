@@ -35,7 +35,8 @@ pub fn explain(uses_key: bool, has_called: bool, error: io::Error) -> io::Error 
             "it has no cluster key, or another one: give all nodes a copy of one key file".to_owned()
         }
         (true, true) => {
-            "it shows a certificate, and this node has a cluster key: give all nodes -cluster-key, or all of them certificates"
+            "it presents a certificate, and this node has a cluster key: give all nodes \
+             -cluster-key, or all of them certificates"
                 .to_owned()
         }
         (true, false) if fault == Fault::HandshakeFailure => {
@@ -51,7 +52,8 @@ pub fn explain(uses_key: bool, has_called: bool, error: io::Error) -> io::Error 
             "it does not accept the certificate of this node ({text}): check -node-ca-cert there and -node-cert here"
         ),
         (false, false) if fault == Fault::NoCertificate => {
-            "it shows no certificate, and -node-verify-client demands one: start it with -node-cert and -node-key".to_owned()
+            "it presents no certificate, and -node-verify-client requires one: start it with \
+             -node-cert and -node-key".to_owned()
         }
         (_, false) => format!("{text}: check -node-cert there and -node-ca-cert here"),
     };

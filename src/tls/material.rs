@@ -66,9 +66,10 @@ impl Certificate {
         });
         let key = key.map_err(|_| wrong(match is_locked {
             true => format!(
-                "the private key is locked with a passphrase; write it without one with openssl pkey -in {name} -out FILE"
+                "the private key is encrypted with a passphrase; write it without one with openssl \
+                 pkey -in {name} -out FILE"
             ),
-            false => "no private key in PEM form is in this file".to_owned(),
+            false => "no private key in PEM format was found in this file".to_owned(),
         }))?;
         if !chain[0].public_key().is_ok_and(|public| key.public_eq(&public)) {
             let other = files.certificate.display();
@@ -107,7 +108,9 @@ pub(super) fn certificates_in(pem: &[u8]) -> Vec<X509> {
 pub(super) fn read_certificates(path: &Path) -> Result<Vec<X509>, SetupError> {
     let found = certificates_in(&read_file(path)?);
     match found.is_empty() {
-        true => Err(SetupError::content(path, "no certificate in PEM form is in this file")),
+        true => {
+            Err(SetupError::content(path, "no certificate in PEM format was found in this file"))
+        }
         false => Ok(found),
     }
 }

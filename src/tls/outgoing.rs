@@ -39,7 +39,7 @@ impl Connector {
         };
         let with_system = settings.authorities_pem.is_none();
         if trusted.is_empty() && !with_system {
-            return Err("no certificate in PEM form is in the text of the authorities".to_owned());
+            return Err("the CA text contains no certificate in PEM format".to_owned());
         }
         let store = store_of(&trusted, with_system).map_err(text)?;
         builder.set_verify_cert_store(store).map_err(text)?;

@@ -173,7 +173,7 @@ fn the_codes_of_openssl_lead_to_the_right_advice() {
     let (one, two) = pair();
     let ends = [anonymous.expect("valid").connect(one, "localhost"), good.accept(two)];
     let [_, called] = advice(ends.map(|end| end.expect("memory")), [&good, &good]);
-    assert!(called.starts_with("it shows no certificate"), "{called}");
+    assert!(called.starts_with("it presents no certificate"), "{called}");
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn a_new_certificate_is_used_and_a_bad_one_is_not() {
     assert!(server.days_left() > 300);
     std::fs::write(&files.certificate, "no certificate").expect("writable");
     let error = server.reload().expect_err("refused");
-    assert!(error.contains("no certificate in PEM form"), "{error}");
+    assert!(error.contains("no certificate in PEM format"), "{error}");
     let settings = ClientSettings {
         authorities_pem: Some(std::fs::read(pki.authority()).expect("readable")),
         ..ClientSettings::default()

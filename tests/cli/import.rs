@@ -288,7 +288,7 @@ fn damage_is_reported_and_an_older_state_is_imported_only_on_request() {
     assert!(complaint.contains("00000001.wal is damaged: its checksum is"), "{complaint}");
     flip(&increment, 60);
     fs::remove_dir_all(full.parent().unwrap()).unwrap();
-    assert!(rqlite.refused(&["-from", "snapshot"]).contains("the full snapshot is missing"));
+    assert!(rqlite.refused(&["-from", "snapshot"]).contains("the others are based is missing"));
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn the_import_needs_a_stopped_rqlite_and_a_new_directory() {
     };
     let (code, complaint) = code_and_text(&rqlite.dir(), &rqlite.dir().join("a/b"));
     assert!(
-        code == Some(1) && complaint.contains("lies in the directory of rqlite"),
+        code == Some(1) && complaint.contains("is inside the directory of rqlite"),
         "{complaint}"
     );
     let (code, complaint) = code_and_text(&rqlite.dir(), rqlite.home.path());

@@ -343,7 +343,7 @@ fn a_queued_write_keeps_its_credentials_and_a_refused_one_blocks_no_other() {
     let reply = call_as(follower, "root", "POST", "/db/execute?queue&wait", &insert(8));
     assert_eq!(reply.status, 200, "{}", reply.text());
     assert_eq!(values(), json!([[1], [2], [4], [5], [7], [8]]));
-    let line = "queued writes dropped, they cannot be written: remote Execute";
+    let line = "queued writes dropped, because they cannot be written: remote Execute";
     let dropped = || Some(follower.log().matches(line).count()).filter(|count| *count >= 2);
     assert_eq!(poll(line, LIMIT, dropped), 2, "{}", follower.log());
     assert_discreet(&group);

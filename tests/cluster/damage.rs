@@ -392,7 +392,7 @@ fn a_single_node_computes_a_bad_frame_again_from_its_log() {
     group.node(0).execute(&json!([WRITE, "INSERT INTO other VALUES(1)"]).to_string());
     flip_in(&group, 0, "db.sqlite-wal");
     let _ = group.node(0).client().post("/verify", "");
-    group.node(0).wait_for_log("to compute it from the log");
+    group.node(0).wait_for_log("restarting to rebuild it from the log");
     // A write that the restart interrupts is in the log, and its repetition would count twice.
     group.node(0).wait_for_log("applying the entries after");
     group.node(0).wait_for_alarms("db.sqlite-wal was damaged");

@@ -498,7 +498,7 @@ fn files_are_checked_before_a_port_is_opened() {
         (vec![format!("-cluster-key={bad}")], "make one with: ferrolite key"),
         (
             vec![format!("-node-cert={bad}"), format!("-node-key={bad}")],
-            "no certificate in PEM form",
+            "no certificate in PEM format",
         ),
     ] {
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();

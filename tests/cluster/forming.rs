@@ -172,7 +172,7 @@ fn a_member_emptied_during_a_manual_recovery_cannot_vote_as_its_former_self() {
     group.wait_voters(3);
     group.assert_equal_copies(&["t"]);
     let leader = group.leader();
-    group.node(leader).wait_for_log("node n3 has lost its data and begins anew");
+    group.node(leader).wait_for_log("node n3 has lost its data and rejoins as a new member");
     // n2 has sent messages, so its incarnation is known. Without its data it counts as a new node,
     // too.
     let victim = if leader == 1 { 0 } else { 1 };

@@ -303,7 +303,7 @@ fn a_node_without_a_quorum_names_the_missing_members() {
         why.as_str().filter(|why| why.contains(&group.raft_address(0))).map(str::to_owned)
     });
     assert!(told.contains("1 of 2 voters") && told.contains("node n1 ("), "{told}");
-    group.node(1).wait_for_log("no leader: a majority is missing");
+    group.node(1).wait_for_log("no leader: there is no quorum");
 }
 
 #[test]

@@ -145,11 +145,11 @@ fn a_repair_goes_on_and_says_so_if_the_disk_keeps_nothing() {
     diverge(&mut group, victim, "lost");
     detect(&group, victim);
     await_repair(&group, victim);
-    group.node(victim).wait_for_log("nothing was kept");
+    group.node(victim).wait_for_log("old one was not kept");
     group.kill(victim);
     group.restart(victim);
     let [dir] = &set_aside(&group, victim)[..] else { panic!("{}", group.node(victim).log()) };
     let said = alarms(&group, victim);
-    assert!(said.contains("nothing was kept") && said.contains("No space left"), "{said}");
+    assert!(said.contains("old one was not kept") && said.contains("No space left"), "{said}");
     assert!(names(&said, dir) && !dir.join("db.sqlite").exists(), "{said}");
 }

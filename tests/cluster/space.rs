@@ -191,7 +191,7 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
     let body = serde_json::json!([large]).to_string();
     // Its outcome is not known: the log holds it, and there is no room for the rows.
     group.node(0).execute_in_background(&body);
-    group.node(0).wait_for_log("this node starts again by itself");
+    group.node(0).wait_for_log("this node restarts by itself");
     let count = |group: &Group| {
         let reply =
             group.node(0).client().post("/db/query?level=none", r#"["SELECT count(*) FROM t"]"#);
@@ -201,7 +201,7 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
     group.node(0).wait_raised("applier_stopped");
     disk.resize(1 << 30);
     poll("the write after a start", LIMIT, || (count(&group)? == ROWS + 1).then_some(()));
-    group.node(0).wait_for_log("the disk has space again: starting again");
+    group.node(0).wait_for_log("the disk has space again: restarting");
     group.node(0).wait_cleared("applier_stopped");
     assert!(
         group.nodes[0].as_mut().expect("it runs").try_exit().is_none(),
@@ -243,7 +243,7 @@ fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
         node.execute_in_background(DELETE);
         poll("the node to wait", LIMIT, || {
             assert!(node.try_exit().is_none(), "it has ended after a write to {path}");
-            node.log().contains("this node starts again by itself").then_some(())
+            node.log().contains("this node restarts by itself").then_some(())
         });
         armed.disarm();
         disk.resize(1 << 30);

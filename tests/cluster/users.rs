@@ -144,7 +144,7 @@ fn a_removed_user_gets_no_more_changes() {
     for mut listener in [rows, answers] {
         let told = std::iter::from_fn(|| listener.next())
             .map(|(_, data)| data.to_string())
-            .find(|data| data.contains("after") || data.contains("may no longer follow"));
+            .find(|data| data.contains("after") || data.contains("no longer authorized"));
         assert!(told.as_ref().is_some_and(|data| !data.contains("after")), "{told:?}");
     }
 }

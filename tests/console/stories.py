@@ -76,7 +76,7 @@ def download(page, act):
 @story
 def an_empty_database_says_how_to_begin(page, node):
     expect(page.get_by_text("This database is empty")).to_be_visible()
-    page.get_by_role("button", name="Make an example").click()
+    page.get_by_role("button", name="Create an example").click()
     expect(page.locator("h1")).to_have_text("planets")
     expect(page.get_by_text("8 rows")).to_be_visible()
     assert cells(page, 3) == ["3", "Earth", "1", "6371.0"]
@@ -175,7 +175,7 @@ def a_row_is_added_changed_and_deleted(page, node):
     page.locator("#field-note").fill("mine")
     node.client().execute(["UPDATE pets SET note = 'other'"])
     page.get_by_role("button", name="Save").click()
-    expect(page.get_by_text("Somebody else has changed this row")).to_be_visible()
+    expect(page.get_by_text("Someone else has changed this row")).to_be_visible()
     page.get_by_role("button", name="Delete row").click()
     page.get_by_role("button", name="Delete", exact=True).click()
     expect(page.get_by_text("No rows yet")).to_be_visible()
@@ -511,6 +511,21 @@ def a_late_preview_does_not_change_the_name_that_is_being_typed(page, node):
 
 
 @story
+def the_options_of_a_clean_file_are_folded_away(page, node):
+    import_file(page, "clean.csv", b"id,name\n1,fiona\n2,declan\n")
+    expect(page.get_by_role("cell", name="fiona")).to_be_visible()
+    expect(page.get_by_label("Separator")).to_be_hidden()
+    found = Axe().run(page)
+    assert found.violations_count == 0, found.generate_report()
+    page.get_by_text("Options", exact=True).click()
+    page.get_by_label("Separator").select_option("none")
+    expect(page.get_by_role("cell", name="1,fiona")).to_be_visible()
+    page.get_by_label("Separator").select_option("comma")
+    expect(page.get_by_role("cell", name="fiona", exact=True)).to_be_visible()
+    assert import_as(page, node, "clean") == "id INTEGER,name TEXT(1,'fiona')(2,'declan')"
+
+
+@story
 def each_decision_about_a_file_can_be_changed(page, node):
     import_file(page, "stock.csv", b"Stock\nitem;stock;day;code\nTea;1.200;01/02/2024;5\n")
     expect(page.get_by_role("alert")).to_contain_text('"1.200" is ambiguous')
@@ -715,7 +730,7 @@ def a_page_of_another_site_can_do_nothing(browser, node):
     assert node.client().query("SELECT count(*) FROM planets") == [[8]]
     # A name of the attacker that leads to this machine makes his page the node's own, as the browser sees it.
     answer = page.goto("http://rebound.example:%d/db/query?q=SELECT+1" % node.port)
-    assert answer.status == 403 and "does not know its name" in answer.text(), answer.text()
+    assert answer.status == 403 and "unknown host name" in answer.text(), answer.text()
     page.close()
     site.shutdown()
 

@@ -89,7 +89,7 @@ fn each_change_is_backed_up_once_and_tried_out() {
         node.execute(r#"["INSERT INTO t VALUES('b')"]"#);
         wait_for(&node, "num_verifies_ok", count);
     }
-    let left = poll("old backups are deleted", LIMIT, || {
+    let left = poll("old backups were deleted", LIMIT, || {
         Some(place.backups()).filter(|left| left.len() == 3)
     });
     assert_eq!(left[0], "20200101000000_db.sqlite.gz", "what others have made stays");

@@ -323,9 +323,9 @@ fn stop_and_skip_an_endless_write(level: u8) {
     let mut node = Launch::new(&data, &[&format!("-skip-entry={entry}"), flags[0]]).start();
     assert_eq!(node.number("SELECT n FROM t"), 7, "the write after it must be applied");
     let skipped = |line: &str| {
-        line.contains(&format!("entry {entry}@")) && line.contains("was not applied but failed")
+        line.contains(&format!("entry {entry}@")) && line.contains("was skipped, because")
     };
-    node.wait_for_log("was not applied but failed");
+    node.wait_for_log("was skipped, because");
     assert!(node.log().lines().any(skipped), "{}", node.log());
     assert_eq!(node.terminate().code, Some(0));
     assert_eq!(launch.start().number("SELECT count(*) FROM t"), 1);

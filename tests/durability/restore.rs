@@ -230,7 +230,7 @@ fn each_kind_of_object_is_missed_by_name() {
             let is_named = match (kind, is_missing) {
                 ("bases", true) => said.contains("every description of a base backup is missing"),
                 // Nothing tells the name of an object that is gone, but its entries are known.
-                ("log", true) => said.contains("of the log") && said.contains("in no good object"),
+                ("log", true) => said.contains("of the log") && said.contains("missing or damaged"),
                 _ => said.contains(&name) && said.contains("Nothing was restored"),
             };
             assert!(is_named, "{kind}, missing: {is_missing}: {said}");

@@ -134,7 +134,8 @@ impl World<'_> {
     pub(super) fn leader_that_refuses_set_back(&self) -> Option<usize> {
         let at = self.model.set_back?;
         self.views.get(&at).filter(|view| !view.is_ready && !view.serves)?;
-        let mut alarmed = self.views.iter().filter(|(_, view)| view.alarms.contains("set back"));
+        let mut alarmed =
+            self.views.iter().filter(|(_, view)| view.alarms.contains("data was rolled back"));
         alarmed.find(|(other, _)| **other != at).map(|(other, _)| *other)
     }
 

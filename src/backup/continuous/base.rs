@@ -103,7 +103,7 @@ impl Description {
         let found = parse(content).ok_or_else(|| bad("it cannot be read"))?;
         match (found.meta.cluster, found.meta.applied) == (name.cluster, name.applied) {
             true => Ok(found),
-            false => Err(bad("it describes another base than its name tells")),
+            false => Err(bad("it describes another base than its name indicates")),
         }
     }
 
@@ -200,7 +200,7 @@ impl BaseSnapshot {
         let content = snapshot.source.content(&|| snapshot.check().is_ok());
         let Some(content) = content? else {
             snapshot.check()?;
-            return Err(Failed("the snapshot had to end".into()));
+            return Err(Failed("the snapshot was aborted".into()));
         };
         let meta = snapshot.source.meta().clone();
         let checksum = snapshot.source.checksum().expect("all pages were read");

@@ -122,7 +122,7 @@ impl Checks {
             )
         });
         let warning = self.other_results().filter(|(_, fails)| !fails);
-        let warning = warning.map(|(text, _)| format!("Attention: {text}"));
+        let warning = warning.map(|(text, _)| format!("Warning: {text}"));
         checked.into_iter().chain(unchecked).chain(warning).collect()
     }
 
@@ -176,7 +176,7 @@ mod tests {
         assert!(text.contains("entries 6 and 8") && text.ends_with("-to-index 5."), "{text}");
         checks.note_foreign(Index(7), "sqlite 3.0");
         assert_eq!(checks.difference(), None);
-        assert_eq!(checks.summary().last(), Some(&format!("Attention: {text}")));
+        assert_eq!(checks.summary().last(), Some(&format!("Warning: {text}")));
         checks.computed.insert(Index(10), [1; 32]);
         checks.compare(Index(10), &[1; 32]);
         assert_eq!(checks.summary(), ["Content hashes that match: 1, the last at entry 10."]);

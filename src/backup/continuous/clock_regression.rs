@@ -75,5 +75,5 @@ fn pass(destination: &Destination, name: &SegmentName, time_us: i64) -> Result<P
         }
         point = Point { index: entry.id.index, time_us: next_us };
     }
-    Err(RestoreError::bad(&name.text(), "its entries have other times than its name tells"))
+    Err(RestoreError::bad(&name.text(), "its entries have other times than its name indicates"))
 }

@@ -29,10 +29,7 @@ pub const WORK_DIR: &str = "restore.tmp";
 /// Why a node must not be started on its directory.
 pub fn refusal(dir: &Path) -> Option<String> {
     dir.join(WORK_DIR).exists().then(|| {
-        format!(
-            "a restore into {} has not come to its end: run ferrolite restore again",
-            dir.display()
-        )
+        format!("a restore into {} did not finish: run ferrolite restore again", dir.display())
     })
 }
 
@@ -98,7 +95,7 @@ impl Target {
         origin: &Origin,
         forks: Forks,
     ) -> Result<(), BackupError> {
-        let on_disk = "the restored files cannot be kept";
+        let on_disk = "the restored files cannot be saved";
         let cluster = ClusterId(random::u128().context(on_disk)?);
         let applied = database.begin_cluster(cluster).map_err(fatal)?;
         database.checkpoint().map_err(fatal)?;

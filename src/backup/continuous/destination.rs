@@ -63,7 +63,7 @@ pub(super) fn fatal(fatal: Fatal) -> RestoreError {
 }
 
 pub(super) fn on_disk(error: io::Error) -> RestoreError {
-    RestoreError::Failed(format!("the disk refuses: {error}"))
+    RestoreError::Failed(format!("disk error: {error}"))
 }
 
 /// A storage with continuous backups, the signal that cancels reads from it, and its keys.

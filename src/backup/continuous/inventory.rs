@@ -289,7 +289,8 @@ impl Inventory {
 
 fn no_bases(location: &Location) -> BackupError {
     Failed(format!(
-        "{location}: every description of a base backup is missing, which should lie in {BASES}. Without one, nothing can be restored."
+        "{location}: every description of a base backup is missing, which should be in {BASES}. \
+         Without one, nothing can be restored."
     ))
 }
 

@@ -159,7 +159,7 @@ fn past_clock_steps(
         Found::ByTime => Ok(moment),
         Found::At(index) => {
             report(
-                "Attention: a clock was set back. Writes with a wrong time count by their position in the log.",
+                "Warning: a clock was set back. Writes with a wrong time count by their position in the log.",
             );
             Ok(Moment::Index(index))
         }
@@ -192,7 +192,7 @@ fn warn_of_missing_writes(moment: Moment, backups: &Backups, time_us: i64, repor
     let newest = newest.chain(backups.bases.iter().map(|base| base.name.time_us)).max();
     if let Some(ahead_us) = newest.filter(|time_us| super::is_to_come(*time_us)) {
         report(&format!(
-            "Attention: a clock was ahead, and a write has the time {}. What follows that write can only be restored with -to-index.",
+            "Warning: a clock was ahead, and a write has the time {}. What follows that write can only be restored with -to-index.",
             time::utc_us(ahead_us)
         ));
     } else if wanted_us > time_us && newest == Some(time_us) {
@@ -208,10 +208,10 @@ fn explain(no_plan: &NoPlan, moment: Moment, bad: &BadObjects) -> String {
         Reason::TooOld => "There is no other base backup to begin with.".to_owned(),
         Reason::TooNew => "The backups do not reach that far.".to_owned(),
         Reason::Missing { first, last } if first == last => {
-            format!("Entry {first} of the log is in no good object.")
+            format!("Entry {first} of the log is missing or damaged.")
         }
         Reason::Missing { first, last } => {
-            format!("The entries {first} to {last} of the log are in no good object.")
+            format!("The entries {first} to {last} of the log are missing or damaged.")
         }
         Reason::OtherRules { from, .. } => {
             format!("The entries from {from} on were applied by another build.")

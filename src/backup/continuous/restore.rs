@@ -32,7 +32,7 @@ pub(super) fn find(options: &RestoreOptions) -> Result<Inventory, BackupError> {
         true => warnings::of_destination(Path::new(source)),
         false => location.unused_credentials(),
     };
-    warnings.iter().for_each(|warning| say(format_args!("Attention: {warning}.")));
+    warnings.iter().for_each(|warning| say(format_args!("Warning: {warning}.")));
     let keys = match &options.identity {
         Some(path) => Keys::of_identity_file(path)?,
         None if source.ends_with(".json") && Path::new(source).is_file() => {

@@ -31,7 +31,7 @@ use std::io::{self, Read, Write};
 pub const OBJECT_BYTES_MAX: u64 = raft::wal::PAYLOAD_BYTES_MAX + 2 * PART_BYTES as u64;
 const FORMAT: u64 = 1;
 const ENCRYPTED_FORMAT: u64 = 2;
-const UNREADABLE: &str = "its head cannot be read";
+const UNREADABLE: &str = "its header cannot be read";
 const LEVEL: i32 = 3;
 const CHECK_BYTES: usize = 32;
 /// Enough for a few recipients.
@@ -179,7 +179,7 @@ impl<'a> Stored<'a> {
         if blake3::hash(content).as_bytes() != check {
             return Err(bad(DAMAGED));
         }
-        let end = memchr::memchr(b'\n', content).ok_or_else(|| bad("it has no head"))?;
+        let end = memchr::memchr(b'\n', content).ok_or_else(|| bad("it has no header"))?;
         let head: Value = serde_json::from_slice(&content[..end]).map_err(|_| bad(UNREADABLE))?;
         if head["format"] != FORMAT && head["format"] != ENCRYPTED_FORMAT {
             return Err(bad(NEWER_FORMAT));
@@ -358,7 +358,7 @@ impl Iterator for Entries<'_> {
             let is_last = entry.id.index == self.name.last.index;
             let is_named = (entry.id, EntryHash::of(&entry)) == (self.name.last, self.name.hash);
             match is_last && !is_named {
-                true => Err(bad("its last entry is not the one that its name tells")),
+                true => Err(bad("its last entry is not the one in its name")),
                 false => Ok(entry),
             }
         });

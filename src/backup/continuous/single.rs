@@ -88,13 +88,13 @@ impl Singles {
     pub fn warning(&self) -> Option<String> {
         if let Some(why) = &self.survey.unlisted {
             return Some(format!(
-                "Attention: backups with a time in their names cannot be listed: {why}"
+                "Warning: backups with a time in their names cannot be listed: {why}"
             ));
         }
         let last = self.survey.last_upload.as_deref()?;
         let is_ours = objects::split_stamp(last).map_or(last, |(_, name)| name) == self.name;
         (is_ours && self.survey.named(last).is_none())
-            .then(|| format!("Attention: the backup that was made last, {last}, is missing."))
+            .then(|| format!("Warning: the backup that was made last, {last}, is missing."))
     }
 
     /// A table of them. `verdicts`: one for each; `None`: they were not tested.
@@ -153,7 +153,7 @@ pub fn instead_of_backups(location: &Location, found: &[Entry]) -> Option<String
     }
     if found.iter().any(|entry| entry.name.starts_with(&format!("{WAL_DIR}/"))) {
         return Some(format!(
-            "{location} is the data directory of a node, and no backup. For its data, name {}",
+            "{location} is the data directory of a node, not a backup. For its data, name {}",
             below(DATABASE_FILE)
         ));
     }
@@ -162,7 +162,7 @@ pub fn instead_of_backups(location: &Location, found: &[Entry]) -> Option<String
     Some(match newest.name.ends_with(".json") {
         true => format!("there are no backups at {location}, but there is {}", newest.name),
         false => format!(
-            "{location} is no backup. Name one of the objects in it, such as {}",
+            "{location} is not a backup. Name one of the objects in it, such as {}",
             below(&newest.name)
         ),
     })

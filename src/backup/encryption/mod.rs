@@ -207,7 +207,7 @@ fn parse_recipient(text: &str) -> Result<Recipient, &'static str> {
     if text.to_ascii_lowercase().starts_with(&format!("age1{}", "q".repeat(51))) {
         return Err("is a placeholder that consists of zeros");
     }
-    #[allow(deprecated, reason = "the age of most distributions knows no other keys")]
+    #[allow(deprecated, reason = "age in most distributions supports no other keys")]
     if let Ok(recipient) = text.parse::<age::x25519::Recipient>() {
         return Ok(Arc::new(recipient));
     }

@@ -249,7 +249,7 @@ impl Restore {
             if end.is_cancelled() {
                 let timeout = duration::format(timeout);
                 fetched =
-                    fetched.context(format!("it is not done within the timeout of {timeout}"));
+                    fetched.context(format!("it did not finish within the timeout of {timeout}"));
             }
             end.cancel();
             fetched

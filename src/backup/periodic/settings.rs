@@ -144,7 +144,8 @@ impl RestoreSettings {
         refuse_unknown(&keys, if continuous { CONTINUOUS_KEYS } else { KEYS }.split(' '))?;
         if continue_on_failure && continue_if_missing {
             return Err(SettingsError::invalid(
-                "\"continue_on_failure\" also starts empty when the storage is away: set only one of it and \"continue_if_missing\"",
+                "\"continue_on_failure\" also starts empty when the storage is unreachable: set \
+                 only one of it and \"continue_if_missing\"",
             ));
         }
         // Continuous backups need no name. But a forgotten one must not start an empty database.

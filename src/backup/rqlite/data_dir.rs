@@ -238,7 +238,7 @@ impl Snapshot {
                 .into_iter()
                 .find(|path| path.exists());
             if base.is_none() && own_wals.is_empty() {
-                return Err(Failed(format!("snapshot {id} is not whole: it holds no data")));
+                return Err(Failed(format!("snapshot {id} is incomplete: it holds no data")));
             }
             own_wals.append(&mut wals);
             wals = own_wals;
@@ -248,7 +248,7 @@ impl Snapshot {
             let is_packed = base.ends_with("state.bin");
             return Ok(Snapshot { id: ids[0], base, is_packed, wals, bytes });
         }
-        Err(Failed("the full snapshot is missing to which the others belong".into()))
+        Err(Failed("the full snapshot on which the others are based is missing".into()))
     }
 
     /// How many files with changes belong to it.

@@ -33,10 +33,7 @@ pub fn refusal(config: &Config) -> Option<String> {
     let (dir, cluster) = (&config.data_dir, &config.cluster);
     if !dir.join(DATABASE_FILE).exists() {
         return dir.join(WORK_DIR).exists().then(|| {
-            format!(
-                "an import into {} has not come to its end: run ferrolite import again",
-                dir.display()
-            )
+            format!("an import into {} did not finish: run ferrolite import again", dir.display())
         });
     }
     let is_alone = cluster.join.is_empty()

@@ -32,7 +32,7 @@ What may be missing: writes that rqlite had in its log (raft.db) but had not yet
 applied when it ended. After a regular stop there are none. After a crash, start
 rqlite once more, wait until its /readyz answers 200, stop it, and import again.";
 
-const REBUILT: &str = ". If it is damaged: rqlite makes it anew from its log when it is started.";
+const REBUILT: &str = ". If it is damaged: rqlite rebuilds it from its log when it is started.";
 const NAME_EXTENSION: &str = ". If rqlite had an extension for it, name it with -extensions-path";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,8 +58,8 @@ pub fn import(options: &ImportOptions) -> Result<(), BackupError> {
     let ExtensionsConfig { paths, trusted } = &options.extensions;
     extensions::provide(&target.dir.join(WORK_DIR), paths, trusted).map_err(BackupError::other)?;
     let taken = take(options.from, source.live.as_ref(), source.snapshot, &target)?;
-    let counted = target.finish().context("The new database cannot be kept").advise(".")?;
-    say(format_args!("Taken over: {}, {counted}. It is sound.", taken.what));
+    let counted = target.finish().context("The new database cannot be saved").advise(".")?;
+    say(format_args!("Imported: {}, {counted}. It passed the integrity check.", taken.what));
     say(if taken.is_live { NOT_APPLIED } else { NEWER_IN_LOG });
     say(format_args!("Next: ferrolite serve {}", options.target.display()));
     Ok(())
@@ -195,7 +195,7 @@ impl Target {
             false => dir.canonicalize().ok(),
         });
         if outermost.is_some_and(|dir| dir.starts_with(&source)) {
-            return Err(Failed(format!("{} lies in the directory of rqlite.", dir.display())));
+            return Err(Failed(format!("{} is inside the directory of rqlite.", dir.display())));
         }
         create_durably(dir).context(failed)?;
         let target = Target { dir: dir.to_owned(), existed, is_done: false };

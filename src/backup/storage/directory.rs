@@ -347,7 +347,7 @@ fn check_limits(cancel: &Cancel, until: Option<Instant>) -> Result<(), Error> {
         return Err(Error::new(ErrorKind::Cancelled, "cancelled"));
     }
     if until.is_some_and(|until| Instant::now() >= until) {
-        return Err(Error::new(ErrorKind::Timeout, "it is not done in time"));
+        return Err(Error::new(ErrorKind::Timeout, "the operation timed out"));
     }
     Ok(())
 }

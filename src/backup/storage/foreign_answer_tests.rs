@@ -30,7 +30,7 @@ fn open(settings: &Value) -> Arc<dyn Storage> {
 
 fn misunderstood<T: Debug>(result: Result<T, Error>) {
     let error = result.expect_err("the storage has not answered");
-    assert!(error.to_string().contains("the answer is not what"), "{error}");
+    assert!(error.to_string().contains("unexpected response"), "{error}");
     assert_eq!(error.kind(), ErrorKind::Temporary, "it may pass");
 }
 

@@ -219,8 +219,7 @@ impl Gcs {
     }
 
     fn misunderstood(&self, error: impl fmt::Display) -> Error {
-        let text =
-            format!("gs://{}: the answer is not what this service answers: {error}", self.bucket);
+        let text = format!("gs://{}: unexpected response: {error}", self.bucket);
         Error::new(ErrorKind::Temporary, text)
     }
 
@@ -347,7 +346,7 @@ impl Gcs {
                     // A proxy or the portal of a network may say "200 OK" to everything.
                     return match self.read_json::<Object>(answer)?.size {
                         Some(size) if size == total => Ok(end),
-                        _ => Err(self.misunderstood("it does not tell the size of the object")),
+                        _ => Err(self.misunderstood("the response lacks the size of the object")),
                     };
                 }
                 if answer.status() != 308 {
@@ -357,7 +356,7 @@ impl Gcs {
                 let has = answer.header("range").and_then(|range| range.rsplit_once('-'));
                 let has = has.and_then(|(_, last)| last.parse::<u64>().ok()).map_or(0, |n| n + 1);
                 if has < sent || has > end || has == sent && !retries.wait() {
-                    return Err(self.misunderstood("it has not taken the bytes that were sent"));
+                    return Err(self.misunderstood("it did not accept the bytes that were sent"));
                 }
                 rest = &part[part.len() - (end - has) as usize..];
                 sent = has;

@@ -288,7 +288,7 @@ fn from_url(scheme: &str, rest: &str) -> Result<Location, SettingsError> {
             ("s3", "path_style") => sub["force_path_style"] = (value != "false").into(),
             ("gs", "credentials") if !value.is_empty() => sub["credentials_path"] = value.into(),
             ("gs", "credentials") => return invalid(format!("{name:?} names no file")),
-            _ => return invalid(format!("{scheme}:// knows no parameter {name:?}")),
+            _ => return invalid(format!("{scheme}:// has no parameter {name:?}")),
         }
     }
     // Services that are not Amazon's rarely have a name for each bucket.

@@ -40,7 +40,7 @@ fn in_text(text: &str) -> Option<Vec<String>> {
     let (endpoint, filter) = (text_of("endpoint"), text_of("table_filter"));
     warn_if(
         endpoint.contains('$') || text_of("service_id").contains('$'),
-        "variables of the environment are not expanded in this file",
+        "environment variables are not expanded in this file",
     );
     warn_if(
         is_given("tls") && !endpoint.starts_with("https://"),

@@ -170,7 +170,7 @@ impl Key for Consul {
             let value = STANDARD.decode(entry["Value"].as_str().unwrap_or_default()).ok()?;
             Some(Entry { value, version: entry["ModifyIndex"].as_u64()? })
         };
-        entry().map(Some).ok_or_else(|| "the answer is not one of Consul".to_owned())
+        entry().map(Some).ok_or_else(|| "not a valid Consul response".to_owned())
     }
 
     fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
@@ -180,7 +180,7 @@ impl Key for Consul {
         match answer.map_err(|error| error.to_string())?.trim() {
             "true" => Ok(true),
             "false" => Ok(false),
-            _ => Err("the answer is not one of Consul".to_owned()),
+            _ => Err("not a valid Consul response".to_owned()),
         }
     }
 }

@@ -27,7 +27,7 @@ enum EtcdError {
     /// It comes from how etcd is set up, and has this remedy.
     #[error("{0} ({1})")]
     Setup(client::Error, &'static str),
-    #[error("{0}: the answer is not one of etcd")]
+    #[error("{0}: not a valid etcd response")]
     OtherService(String),
     /// One for each endpoint.
     #[error("{}", .0.iter().map(EtcdError::to_string).collect::<Vec<_>>().join("; "))]
@@ -203,7 +203,7 @@ impl Key for Etcd {
         let Some(found) = answer["kvs"].get(0) else { return Ok(None) };
         let value = STANDARD.decode(found["value"].as_str().unwrap_or_default()).ok();
         let entry = value.zip(number(&found["mod_revision"]));
-        let (value, version) = entry.ok_or("the answer is not one of etcd")?;
+        let (value, version) = entry.ok_or("not a valid etcd response")?;
         Ok(Some(Entry { value, version }))
     }
 

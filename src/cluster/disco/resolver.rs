@@ -142,7 +142,8 @@ impl Resolver {
         let id = random::u64()? as u16;
         let mut query = Packet::new_query(id);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
-        let owner = Name::new(name).map_err(|it| invalid(format!("{name:?} is no name: {it}")))?;
+        let owner = Name::new(name)
+            .map_err(|it| invalid(format!("{name:?} is not a valid DNS name: {it}")))?;
         let (kind, class) = (QTYPE::TYPE(TYPE::SRV), QCLASS::CLASS(CLASS::IN));
         query.questions.push(Question::new(owner, kind, class, false));
         let bytes = query.build_bytes_vec().map_err(io::Error::other)?;
@@ -225,7 +226,7 @@ fn read_answer(bytes: &[u8], query: &Packet) -> io::Result<Option<Vec<Service>>>
             asked.eq_ignore_ascii_case(&wanted)
         });
     if !is_ours {
-        return Err(invalid("an answer to another question"));
+        return Err(invalid("a response to a different query"));
     }
     if packet.has_flags(PacketFlag::TRUNCATION) {
         return Ok(None);

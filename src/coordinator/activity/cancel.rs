@@ -174,7 +174,9 @@ impl Coordinator {
             at_end(me.node().map_or_else(unavailable, |node| work(&me, node)));
         };
         if let Err(error) = std::thread::Builder::new().name("cancel".into()).spawn(run) {
-            finish(Verdict::Unavailable(format!("no thread for the cancellation: {error}")));
+            finish(Verdict::Unavailable(format!(
+                "cannot start a thread for the cancellation: {error}"
+            )));
         }
     }
 

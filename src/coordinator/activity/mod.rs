@@ -132,7 +132,7 @@ enum NoReport {
     Stopping,
     #[error("no answer within {0:?}")]
     Timeout(Duration),
-    #[error("it refuses the question, as releases before 0.3.0 do: {0}")]
+    #[error("it rejects the request, as releases before 0.3.0 do: {0}")]
     Refused(String),
     #[error("{0}")]
     Failed(String),

@@ -143,7 +143,7 @@ impl Write {
             Ok(CallAnswer::Written { id, outcome }) => match Outcome::decode(&outcome) {
                 Ok(outcome) => self.applied(AppliedEntry { id, outcome }, Some(leader)),
                 Err(error) => {
-                    self.misunderstood(format!("the leader's answer cannot be read: {error}"))
+                    self.misunderstood(format!("the leader's response cannot be decoded: {error}"))
                 }
             },
             Ok(CallAnswer::NotLeader { .. }) => self.later(now, Error::NotLeader),
@@ -158,7 +158,7 @@ impl Write {
                 FailureKind::NotReady => self.later(now, Error::Request(failure.text)),
                 FailureKind::Unknown => self.lost(now, Error::Request(failure.text)),
             },
-            Ok(_) => self.misunderstood("the leader gave an answer to another question".into()),
+            Ok(_) => self.misunderstood("unexpected type of response from the leader".into()),
             Err(CallError::NotSent(text)) => self.later(now, Error::Request(text)),
             Err(CallError::Unknown(text)) => self.lost(now, Error::Request(text)),
         }

@@ -66,7 +66,7 @@ fn an_unreadable_answer_makes_the_outcome_unknown() {
     let id = LogId { term: Term(1), index: Index(90) };
     let answer = Ok(CallAnswer::Written { id, outcome: Vec::new() });
     let text = error(write.answered(now, answer, String::new()));
-    assert!(text.starts_with("the leader's answer cannot be read: "), "{text}");
+    assert!(text.starts_with("the leader's response cannot be decoded: "), "{text}");
     assert!(text.ends_with("(outcome unknown: ask again with Idempotency-Key k)"), "{text}");
 }
 

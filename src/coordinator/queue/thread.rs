@@ -252,7 +252,7 @@ impl QueueThread {
     /// must not be sent twice.
     fn drop_batch(&mut self, error: &Error) {
         vars::http::QUEUED_EXECUTIONS_FAILED.add(1);
-        let text = format!("queued writes dropped, they cannot be written: {error}");
+        let text = format!("queued writes dropped, because they cannot be written: {error}");
         log::error!(target: "http", "{text}");
         // A client that waits learns of it in its answer.
         if self.batch.iter().take(self.under_way).any(|queued| queued.waiter.is_none()) {
@@ -279,7 +279,7 @@ impl QueueThread {
     fn close(mut self) {
         if !self.batch.is_empty() {
             let error = Error::QueueClosed;
-            log::error!(target: "http", "{} queued requests could not be written before the stop", self.batch.len());
+            log::error!(target: "http", "{} queued requests could not be written before shutdown", self.batch.len());
             self.under_way = self.batch.len();
             self.drop_batch(&error);
         }

@@ -226,7 +226,7 @@ impl Job {
     fn stopped(&self) -> Error {
         match self.need {
             Need::Entry { .. } | Need::Vacuum | Need::Commit | Need::Question => {
-                Error::OutcomeUnknown { why: "the node stops".to_owned(), key: None }
+                Error::OutcomeUnknown { why: "the node is stopping".to_owned(), key: None }
             }
             _ => Error::StoreNotOpen,
         }

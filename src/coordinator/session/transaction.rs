@@ -87,7 +87,9 @@ fn changes_only_rows(sql: &str) -> bool {
 
 /// How a session's work on a layer begins.
 pub fn start(state: SessionState, vm_steps_max: u64) -> Result<Start, SqlError> {
-    let no_seed = |error| SqlError::new(Code::UNAVAILABLE, format!("no random numbers: {error}"));
+    let no_seed = |error| {
+        SqlError::new(Code::UNAVAILABLE, format!("cannot generate random numbers: {error}"))
+    };
     let seed = random::u64().map_err(no_seed)?;
     Ok(Start { state, seed, vm_steps_max, time_us: now_us(), is_new: true })
 }

@@ -133,7 +133,7 @@ impl Groups<'_> {
             }
             if round > 0 {
                 return Err(Fatal::new(format!(
-                    "entry {} came to something else the second time",
+                    "entry {} had a different result the second time",
                     entries[done].0
                 )));
             }

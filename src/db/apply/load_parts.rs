@@ -129,7 +129,7 @@ impl LoadParts {
     }
 
     fn forget(&mut self) -> Result<(), Fatal> {
-        const DOING: &str = "letting the parts of a load go";
+        const DOING: &str = "deleting the parts of a load";
         if self.under_way.take().is_some() {
             self.is_changed = true;
             own_table::run_with(&mut self.delete_parts, &[], DOING)?;

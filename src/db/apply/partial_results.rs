@@ -297,7 +297,7 @@ pub(crate) fn resume(connection: &Connection, rules: Rules) -> Result<Resumed, F
     while statement.step().map_err(failed)? == Step::Row {
         let row = statement.column_bytes(0);
         add_row(&mut resumed, row, rules)
-            .ok_or_else(|| Fatal::new("what an unfinished entry came to cannot be read"))?;
+            .ok_or_else(|| Fatal::new("the results of an unfinished entry cannot be read"))?;
     }
     match resumed.within {
         Some(_) => Ok(resumed),

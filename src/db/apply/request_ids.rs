@@ -450,7 +450,7 @@ impl RequestIds {
                 own_table::run_with(
                     &mut self.delete,
                     &[ValueRef::Integer(rowid_of(kept.index))],
-                    "letting a request id go",
+                    "deleting a request id",
                 )?;
                 self.trimmed_to[class as usize] = kept.index;
                 self.undo.push(Undo::Trimmed(class, kept));
@@ -463,7 +463,7 @@ impl RequestIds {
             bytes[8..].copy_from_slice(&self.trimmed_to[1].0.to_le_bytes());
             connection
                 .overwrite_blob(c"sqlite_ferrolite", c"value", ROW_TRIMMED, &bytes)
-                .map_err(|error| Fatal::sqlite("letting request ids go", &error))?;
+                .map_err(|error| Fatal::sqlite("deleting request ids", &error))?;
         }
         Ok(())
     }

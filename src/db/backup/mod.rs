@@ -187,7 +187,7 @@ fn pin(path: &Path, may_go_on: &MayGoOn) -> Result<super::sqlite::Connection, Fa
         drop(connection);
         if Instant::now() >= deadline {
             let text = format!(
-                "the entry after {} takes long and is half applied: try again later",
+                "the entry after {} is still being applied: try again later",
                 record.applied
             );
             return Err(Fatal::new(text));

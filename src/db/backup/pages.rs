@@ -73,7 +73,7 @@ impl Stripped {
             Overlay::new(page_bytes, pages, Box::new(move |page, out| source.read(page, out)));
         let stripped = Stripped { overlay, page_bytes, may_go_on: may_go_on.clone(), extensions };
         drop_own_table(&stripped.overlay)
-            .map_err(|error| stripped.failed("leaving out our own table", &error))?;
+            .map_err(|error| stripped.failed("omitting the internal table", &error))?;
         Ok(stripped)
     }
 
@@ -133,7 +133,7 @@ pub(in crate::db) fn drop_own_table(overlay: &Overlay) -> Result<(), SqliteError
     const DIGITS: usize = 11;
     let random = random::u64().map_err(|error| SqliteError {
         code: code::SQLITE_ERROR,
-        text: format!("no random numbers: {error}"),
+        text: format!("cannot generate random numbers: {error}"),
     })?;
     let hex = format!("{random:016x}");
     let name = format!("gone_{}", &hex[..DIGITS]);

@@ -35,7 +35,7 @@ pub enum ExtensionError {
     Invalid(String),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("it is no zip file: {0}")]
+    #[error("it is not a zip file: {0}")]
     Zip(rawzip::Error),
     /// `context` names the file or directory.
     #[error("{context}: {cause}")]
@@ -95,7 +95,8 @@ pub(crate) fn check_paths(data_dir: &Path, paths: &[PathBuf]) -> Result<(), Exte
     let dir = data_dir.join(DIR);
     paths.iter().find(|path| is_in(path, &dir)).map_or(Ok(()), |path| {
         invalid(format!(
-            "-extensions-path names {}, but the server makes the directory {} anew at each start: move your files to another directory",
+            "-extensions-path names {}, but the server recreates the directory {} at each start: \
+             move your files to another directory",
             path.display(),
             dir.display()
         ))
@@ -228,7 +229,7 @@ fn take_zip(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
         let path = entry.file_path();
         let name = plain_name(&String::from_utf8_lossy(path.as_ref()), "zip")?;
         if entry.is_dir() || entry.mode().is_symlink() {
-            return invalid(format!("zip file contains {name}, which is no file"));
+            return invalid(format!("zip file contains {name}, which is not a regular file"));
         }
         let stored = archive.get_entry(entry.wayfinder()).map_err(failed)?;
         match entry.compression_method() {
@@ -241,7 +242,7 @@ fn take_zip(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
             }
             _ => {
                 return invalid(format!(
-                    "{name} is compressed in an unusual way: use zip's default"
+                    "{name} uses an unsupported compression method: use zip's default"
                 ));
             }
         }
@@ -250,7 +251,7 @@ fn take_zip(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
 }
 
 fn take_tar(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
-    let failed = |error: io::Error| within("it is no tar.gz file", error);
+    let failed = |error: io::Error| within("it is not a tar.gz file", error);
     let file = File::open(path).map_err(failed)?;
     // A bomb may also lie between the files, where the reader looks for the next one.
     let unpacked = GzDecoder::new(file).take(2 * BYTES_MAX);
@@ -269,7 +270,7 @@ fn take_tar(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
         }
         let name = plain_name(&name, "tar.gz")?;
         if !kind.is_file() {
-            return invalid(format!("tar.gz file contains {name}, which is no file"));
+            return invalid(format!("tar.gz file contains {name}, which is not a regular file"));
         }
         taker.take(&name, entry)?;
     }

@@ -23,7 +23,7 @@ pub struct Row {
 /// Moves the row before all others and closes the gap that it leaves, inside a transaction. The
 /// connection must be allowed to write to the catalogue.
 pub fn move_to_front(connection: &Connection) -> Result<(), Fatal> {
-    let failed = |error| Fatal::sqlite("putting our own table first", &error);
+    let failed = |error| Fatal::sqlite("moving the internal table to the front", &error);
     let position = || {
         let sql =
             format!("SELECT rowid FROM sqlite_schema WHERE name = '{RESERVED_TABLE}' LIMIT 1");
@@ -45,7 +45,7 @@ pub fn move_to_front(connection: &Connection) -> Result<(), Fatal> {
 /// The same for a database from before this rule, or one that was rebuilt by a process that then
 /// died. The connection is not DEFENSIVE yet.
 pub fn settle(connection: &Connection) -> Result<(), Fatal> {
-    let failed = |error| Fatal::sqlite("putting our own table first", &error);
+    let failed = |error| Fatal::sqlite("moving the internal table to the front", &error);
     connection.execute("BEGIN IMMEDIATE; PRAGMA writable_schema = ON").map_err(failed)?;
     move_to_front(connection)?;
     connection.execute("PRAGMA writable_schema = OFF; COMMIT").map_err(failed)
@@ -58,7 +58,7 @@ pub fn hide(connection: &Connection, noticed: &Noticed, ddl: bool) -> Result<Opt
     if !noticed.reads_catalogue || ddl && !noticed.creates_table_as_select() {
         return Ok(None);
     }
-    let failed = |error| Fatal::sqlite("taking our own table out of the catalogue", &error);
+    let failed = |error| Fatal::sqlite("removing the internal table from the schema", &error);
     let find = |column| {
         format!(
             "SELECT {column} FROM sqlite_schema WHERE name = '{RESERVED_TABLE}' AND rowid <= 0 LIMIT 1"
@@ -91,7 +91,7 @@ pub fn show(connection: &Connection, row: Option<Row>) -> Result<(), Fatal> {
     write(connection, |connection| {
         connection
             .execute(&sql)
-            .map_err(|error| Fatal::sqlite("putting our own table back", &error))
+            .map_err(|error| Fatal::sqlite("restoring the internal table", &error))
     })
 }
 

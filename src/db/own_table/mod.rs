@@ -21,7 +21,7 @@ use crate::db::sqlite::{Connection, PreparedStatement, Step};
 pub fn prepare(connection: &Connection, sql: &str) -> Result<PreparedStatement, Fatal> {
     connection
         .prepare_internal(sql)
-        .map_err(|error| Fatal::sqlite("preparing SQL of our own", &error))
+        .map_err(|error| Fatal::sqlite("preparing an internal statement", &error))
 }
 
 /// Prepares the statement that writes one row. Its parameters are the id and the value. A row with

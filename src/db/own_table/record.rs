@@ -191,8 +191,7 @@ impl Record {
             return match connection.query_integer(holds).map_err(failed)? {
                 None => Ok(None),
                 Some(_) => {
-                    let text =
-                        "the database holds tables, but says of no cluster that it belongs to it";
+                    let text = "the database holds tables, but no cluster ID";
                     Err(Fatal::new(text).with_advice(ADVICE_FOREIGN))
                 }
             };
@@ -355,7 +354,7 @@ pub fn read_skipped(connection: &Connection) -> Result<Vec<LogId>, Fatal> {
     let bytes = read_row(connection, ROW_SKIPPED)?.unwrap_or_default();
     match bytes.as_chunks() {
         (ids, []) => Ok(ids.iter().map(decode_id).collect()),
-        _ => Err(Fatal::damaged("the list of entries that were passed over has an unknown size")),
+        _ => Err(Fatal::damaged("the list of skipped entries has an unknown size")),
     }
 }
 
@@ -366,7 +365,7 @@ pub fn write_skipped(connection: &Connection, id: LogId) -> Result<(), Fatal> {
     let bytes: Vec<u8> =
         ids[ids.len().saturating_sub(SKIPPED_MAX)..].iter().flat_map(|id| encode_id(*id)).collect();
     let mut put = own_table::prepare_put(connection)?;
-    own_table::write_row(&mut put, ROW_SKIPPED, &bytes, "noting an entry that is passed over")
+    own_table::write_row(&mut put, ROW_SKIPPED, &bytes, "recording a skipped entry")
 }
 
 /// Marks the database as copied up to this entry.

@@ -67,7 +67,7 @@ impl Library {
         let Some(symbol) = found else {
             let names: Vec<_> = names.iter().map(|name| name.to_string_lossy()).collect();
             return Err(format!(
-                "it is no extension of SQLite: it has no function {}",
+                "it is not a SQLite extension: it has no function {}",
                 names.join(" or ")
             ));
         };
@@ -124,7 +124,7 @@ fn last_error() -> String {
     unsafe {
         let text = libc::dlerror();
         match text.is_null() {
-            true => "the system does not say why".to_owned(),
+            true => "unknown error".to_owned(),
             false => CStr::from_ptr(text).to_string_lossy().into_owned(),
         }
     }
@@ -306,6 +306,6 @@ mod tests {
         assert!(error.contains("file too short") || error.contains("invalid ELF"), "{error}");
         std::fs::remove_file(&path).unwrap();
         let error = Library::load(Path::new("libc.so.6"), "c.so").unwrap_err();
-        assert!(error.contains("no extension of SQLite"), "{error}");
+        assert!(error.contains("not a SQLite extension"), "{error}");
     }
 }

@@ -150,8 +150,8 @@ impl SnapshotReader {
     /// Takes a snapshot of the whole database as it is now.
     pub fn open(path: &Path) -> Result<SnapshotReader, Fatal> {
         let (connection, record) = snapshot::pin(path)?;
-        let copy_id =
-            random::u128().map_err(|error| Fatal::new(format!("no random numbers: {error}")))?;
+        let copy_id = random::u128()
+            .map_err(|error| Fatal::new(format!("cannot generate random numbers: {error}")))?;
         let number = |pragma: &str| own_table::number::<u64>(&connection, pragma);
         let page_bytes = u32::try_from(number("PRAGMA page_size")?)
             .map_err(|_| Fatal::new("the pages are too large"))?;

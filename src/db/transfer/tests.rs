@@ -250,7 +250,7 @@ fn a_damaged_or_short_snapshot_is_refused() {
 
     let mut target = SnapshotWriter::create(dir.dir(), &meta).unwrap();
     target.write(&chunk[..chunk.len() - 1]).unwrap();
-    assert!(target.finish(checksum).unwrap_err().contains("not whole"));
+    assert!(target.finish(checksum).unwrap_err().contains("incomplete"));
 
     let mut target = SnapshotWriter::create(dir.dir(), &meta).unwrap();
     target.write(&chunk).unwrap();

@@ -211,7 +211,7 @@ impl SnapshotWriter {
         let SnapshotWriter { dir, meta, file, hash, received, .. } = self;
         let path = dir.join(INCOMING_FILE);
         if received != meta.bytes() {
-            let text = format!("the snapshot is not whole: {received} of {} bytes", meta.bytes());
+            let text = format!("the snapshot is incomplete: {received} of {} bytes", meta.bytes());
             return Err(Fatal::damaged(&text));
         }
         if hash.checksum() != checksum {

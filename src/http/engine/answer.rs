@@ -106,7 +106,9 @@ impl Conn {
                 output
             }
             Err(error) => {
-                log::warn!("an answer is cut off, there is no space to keep it: {error}");
+                log::warn!(
+                    "a response was truncated, because there is no space to buffer it: {error}"
+                );
                 count(&shared.counters.cut);
                 return NextStep::Close;
             }

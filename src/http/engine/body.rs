@@ -136,6 +136,6 @@ impl BodySink {
 }
 
 fn no_capacity(error: &std::io::Error) -> Refusal {
-    log::warn!("a request's body cannot be kept in the scratch folder: {error}");
+    log::warn!("cannot write a request body to the scratch directory: {error}");
     NO_CAPACITY
 }

@@ -42,7 +42,7 @@ impl Executor {
             None => {
                 let thread = std::thread::Builder::new().stack_size(WORKER_STACK_BYTES);
                 if let Err(error) = thread.name("http-work".to_owned()).spawn(work) {
-                    log::warn!("a request is dropped, there is no thread for it: {error}");
+                    log::warn!("a request was dropped, because no thread can be started: {error}");
                 }
             }
         }

@@ -75,7 +75,9 @@ fn vouched(call: &ApiCall) -> Callers {
 fn response(verdict: Verdict) -> Response {
     match verdict {
         Verdict::Cancelled => reply::json(r#"{"cancelled":true}"#),
-        Verdict::NotRunning => reply::text_error(404, "this is not running, or has already ended"),
+        Verdict::NotRunning => {
+            reply::text_error(404, "no such statement or transaction is running")
+        }
         Verdict::Waiting(_) => reply::text_error(409, TEXT_WAITING),
         Verdict::Impossible(why) => reply::text_error(409, why),
         Verdict::Unavailable(why) => reply::text_error(503, why),

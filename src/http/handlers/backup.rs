@@ -42,7 +42,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
             }
             Err(error) => {
                 if let Error::Request(text) = &error {
-                    log::error!(target: "http", "there is no backup: {text}");
+                    log::error!(target: "http", "the backup failed: {text}");
                 }
                 refusal(&call, &error)
             }
@@ -58,10 +58,10 @@ fn send(stream: BackupStream, out: &mut dyn Write) -> io::Result<()> {
         let _ = out.flush();
         match error.kind() {
             io::ErrorKind::Other => {
-                log::error!(target: "http", "a backup was cut off and is not whole: {error}")
+                log::error!(target: "http", "a backup was cut off and is incomplete: {error}")
             }
             _ => {
-                log::warn!(target: "http", "a backup was cut off, because its client took no more: {error}")
+                log::warn!(target: "http", "a backup was cut off, because its client stopped reading: {error}")
             }
         }
     }

@@ -38,10 +38,10 @@ const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const ERROR_KEY: &[u8] = b"\"error\":";
 
 const TEXT_OFF: &str = "no changes are kept: start the nodes with -changes-size 256MB";
-const TEXT_REFUSED: &str = "the users of this node have changed: you may no longer follow";
+const TEXT_REFUSED: &str = "the users of this node have changed: you are no longer authorized";
 const TEXT_BEHIND: &str =
     "this node is far behind that id and cannot reach the leader: try again, or try another node";
-const TEXT_COMING: &str = "the list of changes is about to begin: try again in a moment";
+const TEXT_COMING: &str = "the change stream is starting: try again in a moment";
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
     let last = call.request.headers.get("last-event-id");

@@ -17,7 +17,7 @@ pub fn vars(call: ApiCall, reply: ApiReply) {
 pub fn pprof(call: ApiCall, reply: ApiReply) {
     let text = match call.request.path.as_str() {
         "/debug/pprof/cmdline" => call.api.launch.words.join("\0"),
-        _ => "profiles of this server are taken from outside, with perf\n".to_owned(),
+        _ => "this server has no built-in profiler: use perf\n".to_owned(),
     };
     reply.send(reply::body(200, headers::TEXT, text));
 }

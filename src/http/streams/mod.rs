@@ -191,7 +191,7 @@ pub(super) fn readable(route: &Route, refusal: Response) -> Response {
 
 /// The handler of the routes if the front has no [`Streams`].
 pub(super) fn unavailable(_: ApiCall, reply: ApiReply) {
-    reply.send(reply::text_error(501, "this server has no transactions"));
+    reply.send(reply::text_error(501, "transactions are not available on this server"));
 }
 
 /// `GET /v2` and the like.

@@ -90,7 +90,7 @@ pub(super) fn forward(
                 }
                 return back.resume(move |back| failed(Unserved::Ended, back));
             }
-            let unreadable = || CallError::Unknown("its answer cannot be read".to_owned());
+            let unreadable = || CallError::Unknown("its response cannot be decoded".to_owned());
             match answer.and_then(|bytes| response(bytes).ok_or_else(unreadable)) {
                 Ok(response) => back.resume(move |back| back.send(response)),
                 Err(error) => back.resume(move |back| failed(Unserved::Failed(error), back)),

@@ -112,7 +112,7 @@ fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> 
     };
     let ticket =
         Ticket::decode(id, &asked.caller).filter(|ticket| ticket.kind == Kind::Transaction);
-    let unknown = || failure(404, "TRANSACTION_UNKNOWN", "this is no id of a transaction of yours");
+    let unknown = || failure(404, "TRANSACTION_UNKNOWN", "unknown transaction id");
     Ok((verb, ticket.ok_or_else(unknown)?))
 }
 
@@ -323,7 +323,7 @@ fn status(error: &SqlError) -> u16 {
 
 fn not_open() -> Response {
     let text = format!(
-        "this transaction is not open: it has ended, was silent for {} s, or its node has restarted",
+        "this transaction is not open: it has ended, was idle for {} s, or its node has restarted",
         SILENCE_MAX.as_secs()
     );
     failure(404, "TRANSACTION_UNKNOWN", &text)

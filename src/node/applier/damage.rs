@@ -116,7 +116,7 @@ impl Applier {
         };
         // The log does not hold this decision, so a replay must not meet the entry again.
         self.writer.commit_full().ok()?;
-        log::warn!(target: "store", "entry {id} has failed, because it needs a damaged page");
+        log::error!(target: "store", "entry {id} has failed, because it needs a damaged page");
         self.show_skipped();
         self.publish(id);
         Some(if outcome.repeat == Repeat::First {

@@ -54,7 +54,7 @@ impl Applier {
             log::error!(target: "store", "the log cannot replace the damaged -wal file, so its damaged pages are lost");
             return false;
         }
-        log::error!(target: "store", "the -wal file is damaged: the next start computes it from the log");
+        log::error!(target: "store", "the -wal file is damaged: the next start rebuilds it from the log");
         let _ = self.writer.connection().set_checkpoint_on_close(false);
         self.keep_wal();
         self.note.may_set_back(self.writer.applied().id);
@@ -76,7 +76,7 @@ impl Applier {
     fn start_again(&mut self) {
         // With the note, the next start applies all of this again before it serves.
         if self.keep_wal() && self.note.may_set_back(self.writer.applied().id) {
-            log::error!(target: "store", "the -wal file is damaged: starting again, to compute it from the log");
+            log::error!(target: "store", "the -wal file is damaged: restarting to rebuild it from the log");
             space::restart();
         }
     }

@@ -250,7 +250,7 @@ impl Applier {
     /// the skip is applied, for the same reason.
     fn hear_skip(&mut self, entry: LogId) {
         if !self.writer.has_skipped(entry).unwrap_or_else(|fatal| self.stop(&fatal)) {
-            self.distrust(&format!("entry {entry} was applied here, and the cluster let it fail"));
+            self.distrust(&format!("entry {entry} was applied here, but the cluster skipped it"));
         }
     }
 
@@ -357,8 +357,8 @@ impl Applier {
         self.writer.commit_full().unwrap_or_else(|fatal| self.stop(&fatal));
         log::warn!(
             target: "store",
-            "entry {} was not applied but failed: it had ended the nodes that tried. If -skip-entry is set, do the same on \
-             every node of the cluster, and leave the flag out from now on",
+            "entry {} was skipped, because it crashed the nodes that applied it. If -skip-entry is \
+             set, do the same on every node of the cluster, and remove the flag from now on",
             entry.id
         );
         let lost =
@@ -421,7 +421,7 @@ impl Applier {
     }
 
     fn stop(&self, fatal: &Fatal) -> ! {
-        let what = format!("the database {} cannot be kept", self.writer.file().display());
+        let what = format!("the database {} cannot be maintained", self.writer.file().display());
         let why = format!("{fatal}; {}", fatal.advice());
         // For as long as the process waits for space.
         self.state.is_applying.store(false, Ordering::Relaxed);

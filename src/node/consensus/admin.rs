@@ -29,8 +29,8 @@ impl Consensus {
     pub(super) fn transfer(&mut self, target: Option<NodeId>, done: TransferDone) {
         match self.replica.transfer(target.as_ref()) {
             Ok(to) => {
-                log::info!(target: "store", "handing leadership over to node {to}");
-                self.end_transfer(Err(AdminError::Failed("overtaken by another transfer".into())));
+                log::info!(target: "store", "transferring leadership to node {to}");
+                self.end_transfer(Err(AdminError::Failed("superseded by another transfer".into())));
                 self.transferring = Some(done);
             }
             Err(error) => self.effects.answer(done, Err(transfer_error(error))),

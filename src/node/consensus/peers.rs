@@ -189,7 +189,7 @@ impl Consensus {
                 self.state.alarms.raise(Alarm::Removed, "", text);
             }
             Standing::Member(_) if matches!(before, Standing::Removed(_)) => {
-                log::info!(target: "store", "this node was let into the cluster again");
+                log::info!(target: "store", "this node was added to the cluster again");
                 self.state.alarms.clear(Alarm::Removed, "");
             }
             _ => {}
@@ -260,15 +260,16 @@ fn alarm_text(alarm: &raft::Alarm) -> String {
     use raft::Alarm;
     match alarm {
         Alarm::DiskStalled => {
-            "the disk of the log made no progress for too long: leadership is given up".to_owned()
+            "the disk of the log made no progress for too long: stepping down as leader".to_owned()
         }
         Alarm::PeerLostEntries { peer, acknowledged, has } => format!(
-            "node {peer} had acknowledged the log up to {acknowledged} and now holds it only up to {has}: its data was \
-             set back. Restart this node, the leader, or transfer the leadership: in a new term the entries are sent again"
+            "node {peer} had acknowledged the log up to {acknowledged} and now holds it only up to \
+             {has}: its data was rolled back. Restart this node, the leader, or transfer the \
+             leadership: in a new term the entries are sent again"
         ),
         Alarm::TwoLeaders { term, other } => format!(
-            "node {other} claims to lead term {term}, which this node leads: the files of one of them were copied or set \
-             back. Stop both and compare them"
+            "node {other} claims to lead term {term}, which this node leads: the files of one of \
+             them were cloned or rolled back. Stop both and compare them"
         ),
     }
 }

@@ -155,7 +155,7 @@ impl Consensus {
                 self.state.signals.verify_wanted.store(true, Ordering::Release);
             }
             Err(error) => {
-                log::warn!(target: "store", "a snapshot of the database did not get through to node {peer}: {error}");
+                log::warn!(target: "store", "failed to send a snapshot of the database to node {peer}: {error}");
                 self.replica.snapshot_failed(&peer);
                 // The replica asks again when it hears from the peer.
                 self.snapshots.resting.insert(peer, self.now.at + TRANSFER_RETRY_INTERVAL);
@@ -190,7 +190,7 @@ impl Consensus {
             }
             Err(error) => {
                 let why = format!(
-                    "the snapshot up to {} is of no use here: {error:?}",
+                    "the snapshot up to {} cannot be installed: {error:?}",
                     snapshot.meta.last
                 );
                 self.effects.answer(snapshot.done, Err(why));

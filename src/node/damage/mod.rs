@@ -25,11 +25,11 @@ const NAMED_PAGES_MAX: usize = 4;
 pub(super) const UNARCHIVED_SKIPS_MAX: usize = 64;
 
 const ADVICE_MEMBER: &str = "This node repairs itself as soon as a healthy node leads";
-const ADVICE_ALONE: &str = "No other voter can repair it, and old backups are kept. Stop the node, run \
-     ferrolite restore BACKUP NEW_DIRECTORY on a sound disk, and start it there. Without a backup, \
-     GET /db/backup?fmt=sql&noleader saves what can be read";
-const ADVICE_REPLICA: &str =
-    "This node repairs itself as soon as it reaches a read replica with an equal, sound database";
+const ADVICE_ALONE: &str = "No other voter can repair it, and old backups are kept. Stop the node, \
+     run ferrolite restore BACKUP NEW_DIRECTORY on a healthy disk, and start it there. Without a \
+     backup, GET /db/backup?fmt=sql&noleader saves what can be read";
+const ADVICE_REPLICA: &str = "This node repairs itself as soon as it reaches a read replica with an identical, intact \
+     database";
 
 /// Any thread may use it.
 #[derive(Default)]

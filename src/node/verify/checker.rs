@@ -217,7 +217,7 @@ impl Checker {
             Occasion::Automatic { began, follows_mismatch } => (began, follows_mismatch),
         };
         if let Err(error) = result {
-            log::warn!(target: "store", "the divergence check was not made: {error}");
+            log::warn!(target: "store", "the divergence check did not run: {error}");
         }
         if self.cx.node.is_leader() && !self.cx.node.shared().is_stopping() {
             self.timetable.restart();
@@ -261,7 +261,8 @@ fn alarm_of_old_leader(answer: &CallAnswer) -> Option<&'static str> {
             "replicas differed while nodes ran with different SQLite versions: see the log of the leader",
         ),
         CallAnswer::Failed(failure) if failure.kind == FailureKind::Unauthorized => Some(
-            "this node has another SQLite than a leader of release 0.1.0, and may not ask it to compare the replicas: call POST /verify",
+            "this node has a different SQLite version than a leader of release 0.1.0, and may not \
+             ask it to compare the replicas: call POST /verify",
         ),
         _ => None,
     }

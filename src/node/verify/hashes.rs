@@ -136,7 +136,7 @@ impl SharedState {
         // Write it down before other nodes can ask for it: this node must still know the hash when
         // it reads the verdict, also after a restart.
         if let Err(error) = self.copy.quarantine.keep_hash(index, hash) {
-            log::warn!(target: "store", "the database hash at index {index} cannot be written down: {error}");
+            log::warn!(target: "store", "the database hash at index {index} cannot be saved: {error}");
             return None;
         }
         Some(hash)

@@ -112,7 +112,7 @@ pub(crate) fn answer(node: &NodeHandle, call: &Call) -> CallAnswer {
             if state.damage.is_proven() || state.copy.quarantine.is_marked() {
                 refused(NO_VOTE)
             } else if hashes.will_never_come(index, applied) {
-                refused("the replica was not hashed there, and cannot be any more")
+                refused("the replica has no hash at that index, and has moved past it")
             } else {
                 CallAnswer::Hash(hashes.get(index))
             }
@@ -154,7 +154,7 @@ pub(super) fn propose(
 }
 
 /// The answer when another check is under way.
-pub const BUSY: &str = "another check is under way: its outcome will be in the log of the leader";
+pub const BUSY: &str = "another check is in progress: its outcome will be in the log of the leader";
 
 /// Called with the result of a check, on the thread `verify`.
 pub type CheckDone = Box<dyn FnOnce(Result<Report, String>) + Send>;

@@ -35,7 +35,7 @@ impl Origin {
     pub fn adopt_offer(&self) {
         let Some(sender) = self.offered.lock().take() else { return };
         if let Err(error) = durable::replace_sealed(&self.dir, SENDER_FILE, &sender) {
-            log::warn!(target: "store", "the sender of the snapshot cannot be written down: {error}");
+            log::warn!(target: "store", "the sender of the snapshot cannot be saved: {error}");
         }
         *self.sender.lock() = Some(sender);
     }

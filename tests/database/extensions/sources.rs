@@ -123,14 +123,14 @@ tarred('t-hard', 'a.so', tarfile.LNKTYPE); tarred('t-fifo', 'a.so', tarfile.FIFO
         ("z-dir", "zip file contains subdirectories"),
         ("z-abs", "zip file contains subdirectories"),
         ("z-back", "zip file contains subdirectories"),
-        ("z-link", "which is no file"),
+        ("z-link", "which is not a regular file"),
         ("t-up", "tar.gz file contains subdirectories"),
         ("t-sub", "tar.gz file contains subdirectories"),
         ("t-dir", "tar.gz file contains subdirectories"),
         ("t-abs", "tar.gz file contains subdirectories"),
-        ("t-link", "which is no file"),
-        ("t-hard", "which is no file"),
-        ("t-fifo", "which is no file"),
+        ("t-link", "which is not a regular file"),
+        ("t-hard", "which is not a regular file"),
+        ("t-fifo", "which is not a regular file"),
     ] {
         let log = refusal(&dir, &[&flag(&[&dir.path().join(name)])]);
         assert!(log.contains(text), "{name}: {log}");

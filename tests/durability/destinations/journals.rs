@@ -28,7 +28,7 @@ fn a_single_node_with_a_damaged_log_is_saved_with_all_its_rows() {
 
     site.run(&["verify", "old/db.sqlite"]).expect("it is sound");
     let said = site.run(&["restore", "old/db.sqlite", "new"]).expect("it is sound");
-    assert!(!said.contains("Attention"), "{said}");
+    assert!(!said.contains("Warning"), "{said}");
     assert_eq!(site.launch_with("new", &[]).start().number(COUNT), 200);
 
     site.destination["sub"] = json!({"dir": site.path("old"), "name": "db.sqlite"});

@@ -65,15 +65,18 @@ fn unusable_files_stop_the_start_and_are_named() {
         key: pki.path(key),
     };
     for (pair, expected) in [
-        (with("good.pem", "locked.key"), "locked.key: the private key is locked with a passphrase"),
+        (
+            with("good.pem", "locked.key"),
+            "locked.key: the private key is encrypted with a passphrase",
+        ),
         (
             with("good.pem", "other.key"),
             "other.key: this private key does not belong to the certificate in",
         ),
         (with("none.pem", "good.key"), "none.pem: No such file or directory"),
-        (with("empty.pem", "good.key"), "empty.pem: no certificate in PEM form"),
-        (with("good.key", "good.pem"), "good.key: no certificate in PEM form"),
-        (with("good.pem", "good.pem"), "good.pem: no private key in PEM form"),
+        (with("empty.pem", "good.key"), "empty.pem: no certificate in PEM format"),
+        (with("good.key", "good.pem"), "good.key: no certificate in PEM format"),
+        (with("good.pem", "good.pem"), "good.pem: no private key in PEM format"),
     ] {
         let mut server = Server::spawn(&pair.flags());
         let exit = server.node.wait_exit();

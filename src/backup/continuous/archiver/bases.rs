@@ -251,7 +251,7 @@ impl Archiver {
                 known.base_failures = 0;
                 // If this fails, the next leader tests it once more.
                 let _ = self.calls.put(&name.passed(), b"");
-                log::info!(target: "archive", "the base backup up to entry {index} was restored and is good");
+                log::info!(target: "archive", "the base backup up to entry {index} passed its restore test");
                 // Older ones stay as long as no newer one is known to be good.
                 known.old.is_search_due = true;
             }

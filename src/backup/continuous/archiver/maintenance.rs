@@ -100,8 +100,7 @@ impl Maintenance {
     pub fn alarms(&self) -> impl Iterator<Item = String> {
         let running = self.auditing.thread.as_ref().and(self.auditing.next);
         let hanging = running.filter(|since| since.elapsed() > AUDIT_TIME_USUAL);
-        let hanging =
-            hanging.map(|_| "the check of the backups does not come to an end".to_owned());
+        let hanging = hanging.map(|_| "the check of the backups does not finish".to_owned());
         let problems = [
             &self.fork,
             &self.loss,
@@ -141,7 +140,7 @@ impl Maintenance {
             }
             Ok(Remaining { alarm: None, count }) => {
                 if self.failed_backfills == 1 {
-                    log::info!(target: "archive", "older gaps in the archive: {count}; ferrolite verify lists them");
+                    log::warn!(target: "archive", "older gaps in the archive: {count}; ferrolite verify lists them");
                 }
                 (pause, self.backfilling.problem) = (OLD_GAPS_PAUSE, None);
             }

@@ -150,7 +150,7 @@ impl Archive {
         let (destination, lag) = (self.settings.location.to_string(), self.settings.lag);
         log::info!(target: "archive", "continuous backups go to {destination}, every {lag:?}");
         age::watch_clock();
-        let no_thread = |error| format!("there is no thread for continuous backups: {error}");
+        let no_thread = |error| format!("cannot start the thread for continuous backups: {error}");
         let report = Arc::clone(&self.report);
         report.access.watch(&self.storage, format!("{BASES}probe"), &cancel).map_err(no_thread)?;
         coordinator.show(Arc::clone(&report) as _, Alarm::ContinuousBackups);
@@ -406,7 +406,7 @@ impl Archiver {
     fn works_again(&mut self) {
         self.failures = 0;
         if self.logged_failure.take().is_some() {
-            log::info!(target: "archive", "continuous backups go on");
+            log::info!(target: "archive", "continuous backups have resumed");
             if let Some(known) = &mut self.known {
                 known.maintenance.audit_anew();
             }
@@ -421,7 +421,7 @@ impl Archiver {
         if self.logged_failure.as_ref().is_none_or(|(_, at)| at.elapsed() >= REMIND_INTERVAL) {
             log::warn!(
                 target: "archive",
-                "continuous backups do not work at present, the log is kept for them meanwhile: {text}"
+                "continuous backups are failing, and the log is retained until they resume: {text}"
             );
             self.logged_failure = Some((text, Instant::now()));
         } else if let Some((logged_failure, _)) = &mut self.logged_failure {

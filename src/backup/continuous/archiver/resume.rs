@@ -204,7 +204,7 @@ impl Archiver {
                 Ok(is_same.then_some(Position { hash: Some(hash), ..found }))
             }
             Err(LogReadError::Dropped(first)) => Ok((first == found.last).then_some(found)),
-            Err(LogReadError::Stopped) => Err(BackupError::Failed("the node stops".into())),
+            Err(LogReadError::Stopped) => Err(BackupError::Failed("the node is stopping".into())),
         }
     }
 }

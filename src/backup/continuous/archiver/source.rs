@@ -167,7 +167,7 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
 fn unreadable(error: LogReadError) -> Result<Option<Made>, BackupError> {
     match error {
         LogReadError::Dropped(_) => Ok(None),
-        LogReadError::Stopped => Err(BackupError::Failed("the node stops".into())),
+        LogReadError::Stopped => Err(BackupError::Failed("the node is stopping".into())),
     }
 }
 

@@ -178,7 +178,7 @@ impl Uploader {
         match tested {
             Ok(()) => {
                 vars::uploader::NUM_VERIFIES_OK.add(1);
-                log::info!(target: "uploader", "the backup {name} was restored and is whole");
+                log::info!(target: "uploader", "the backup {name} passed its restore test");
                 current.untested = None;
             }
             Err(failure) => {
@@ -211,8 +211,8 @@ impl Uploader {
         let deleted = objects::delete_expired(survey, storage, &current.name, &cluster, keep, now);
         match &deleted {
             Ok(0) => {}
-            Ok(count) => log::info!(target: "uploader", "{count} old backups are deleted"),
-            Err(error) => log::warn!(target: "uploader", "old backups stay: {error}"),
+            Ok(count) => log::info!(target: "uploader", "{count} old backups were deleted"),
+            Err(error) => log::warn!(target: "uploader", "old backups cannot be deleted: {error}"),
         }
         current.has_older = deleted.is_err();
         self.report.state.lock().retention =

@@ -101,7 +101,7 @@ impl Service for Reporter {
         let upload = state.problem.as_ref().map(|why| format!("no backup: {why}"));
         let silence = state.silent_since.map(|since| since.elapsed());
         let silence = silence.filter(|silence| *silence > SILENCE_USUAL).map(|silence| {
-            format!("no backup: the storage has not taken any data for {} s", silence.as_secs())
+            format!("no backup: the storage has not accepted any data for {} s", silence.as_secs())
         });
         let problems = [upload, silence, test].into_iter().flatten();
         problems.chain(state.findings()).chain(self.access.alarm()).collect()
@@ -126,7 +126,7 @@ mod tests {
         };
         let report = Reporter { plan, access: Arc::default(), state: Mutex::default() };
         report.state.lock().silent_since = Instant::now().checked_sub(2 * SILENCE_USUAL);
-        assert!(report.alarms()[0].contains("has not taken any data"));
+        assert!(report.alarms()[0].contains("has not accepted any data"));
         report.state.lock().silent_since = Some(Instant::now());
         assert_eq!(report.alarms(), [""; 0]);
     }

@@ -210,7 +210,7 @@ impl<R: Read> Read for WhileLeading<R> {
         self.report.state.lock().silent_since = Some(Instant::now());
         match self.node.is_leader() {
             true => Ok(count),
-            false => Err(io::Error::other("this node does not lead any more")),
+            false => Err(io::Error::other("this node is no longer the leader")),
         }
     }
 }

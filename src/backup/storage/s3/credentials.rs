@@ -146,7 +146,7 @@ impl Finder<'_> {
             _ if depth > CHAIN_MAX => return Err(wrong("is in a cycle of source_profile")),
             Some(profile) => profile,
             None if name == "default" && depth == 0 => Section::new(),
-            None => return Err(wrong("is in no shared file")),
+            None => return Err(wrong("is not in any shared file")),
         };
         let value = |key: &str| profile.get(key).cloned();
         let own = match (value("aws_access_key_id"), value("aws_secret_access_key")) {
@@ -248,7 +248,7 @@ impl Finder<'_> {
         let endpoint = endpoint.trim_end_matches('/');
         // This is the last source: the reason is usually that the others are empty.
         let absent = |error: &dyn fmt::Display| {
-            let why = "they are not in the configuration, the environment or a shared file, and this machine gives none";
+            let why = "they are not in the configuration, the environment or a shared file, and the metadata service provides none";
             none(format_args!("{why}: {error}"))
         };
         let client = self.clients.direct()?;
@@ -322,5 +322,5 @@ fn read(file: &str) -> Result<String, Error> {
 }
 
 fn keys_in(answer: Answer) -> Result<Keys, Error> {
-    Keys::read(answer)?.0.ok_or_else(|| none("the answer of this machine's service holds none"))
+    Keys::read(answer)?.0.ok_or_else(|| none("the response of the metadata service contains none"))
 }

@@ -340,7 +340,7 @@ impl S3 {
     }
 
     fn misunderstood(&self, error: impl fmt::Display) -> Error {
-        let text = format!("{}: the answer is not what S3 answers: {error}", self.display_url(""));
+        let text = format!("{}: unexpected response: {error}", self.display_url(""));
         Error::new(ErrorKind::Temporary, text)
     }
 

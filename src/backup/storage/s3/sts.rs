@@ -36,7 +36,7 @@ impl Sts<'_> {
             };
             clock_s += error_s.unwrap_or(0);
             if !((error_s.is_some() || refusal.needs_retry()) && retries.wait()) {
-                let text = format!("role {role} is not given to this node: {refusal}");
+                let text = format!("cannot assume role {role}: {refusal}");
                 return Err(Error::new(refusal.kind(), text));
             }
         }

@@ -226,7 +226,7 @@ fn the_identity_is_the_configured_one_or_none() {
         ("region", &web[1..], Err("needs AWS_WEB_IDENTITY_TOKEN_FILE")),
         ("keys", &web[1..], Ok("file")),
         ("a", &web[1..], Ok("file+a")),
-        ("misspelt", &[], Err("is in no shared file")),
+        ("misspelt", &[], Err("is not in any shared file")),
     ] {
         let chosen = [("AWS_CONFIG_FILE", config.path()), ("AWS_PROFILE", profile)];
         match open(&server, &[&chosen, variables].concat()).head("a", LIMIT) {

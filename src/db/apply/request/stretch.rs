@@ -37,7 +37,7 @@ impl RequestRun<'_> {
         self.scope.is_alone = true;
         match ran {
             Ran::NeedsAlone => {
-                Err(Fatal::new("a statement came to something else the second time"))
+                Err(Fatal::new("a statement had a different result the second time"))
             }
             ran => Ok(Some(ran)),
         }

@@ -239,7 +239,9 @@ impl<'a> Reader<'a> {
 
     fn condition(&mut self, depth: usize) -> Read<Condition> {
         if depth > CONDITION_DEPTH_MAX {
-            return Err(fault(format!("a condition may have {CONDITION_DEPTH_MAX} levels")));
+            return Err(fault(format!(
+                "a condition may have at most {CONDITION_DEPTH_MAX} levels"
+            )));
         }
         let (mut kind, mut step, mut inner, mut list) = (None, None, None, None);
         self.object("a condition", |reader, key| {
@@ -323,7 +325,7 @@ impl<'a> Reader<'a> {
                 let integer = string.as_deref().or(number).and_then(|digits| digits.parse().ok());
                 integer
                     .map(Value::Integer)
-                    .ok_or_else(|| fault("an integer needs a value of 64 bits"))
+                    .ok_or_else(|| fault("an integer value must fit in 64 bits"))
             }
             "float" => {
                 let real = number.and_then(|digits| digits.parse().ok());
@@ -379,7 +381,7 @@ impl<'a> Reader<'a> {
 
     fn integer<T: std::str::FromStr>(&mut self, name: &str) -> Read<T> {
         let integer = self.scanner.number().ok().and_then(|digits| digits.parse().ok());
-        integer.ok_or_else(|| fault(format!("{name} must be an integer of 32 bits")))
+        integer.ok_or_else(|| fault(format!("{name} must be a 32-bit integer")))
     }
 
     /// Fails unless the next value begins with `mark`.
@@ -468,7 +470,7 @@ mod tests {
     #[test]
     fn an_error_names_its_cause() {
         for (text, error) in [
-            (r#"{"type":"integer","value":"9223372036854775808"}"#, "a value of 64 bits"),
+            (r#"{"type":"integer","value":"9223372036854775808"}"#, "must fit in 64 bits"),
             (r#"{"type":"float","value":null}"#, "a float needs a number"),
             (r#"{"type":"blob","base64":"!"}"#, "not valid base64"),
             (r#"{"type":"date"}"#, "unknown type of value: date"),

@@ -68,7 +68,7 @@ impl Fault {
         let message = match &body {
             _ if is_reworded => return Response { status, headers, body },
             ResponseBody::Bytes(text) => String::from_utf8_lossy(text).trim_end().to_owned(),
-            _ if status == 405 => "this path takes only POST".to_owned(),
+            _ if status == 405 => "this path accepts only POST".to_owned(),
             _ => format!("HTTP status {status}"),
         };
         let fault = match status {

@@ -318,7 +318,7 @@ impl Connection {
             return Err(broken(format!("stream_id {stream} is in use")));
         }
         if self.lanes.len() >= STREAMS_MAX {
-            let text = format!("a connection may have {STREAMS_MAX} streams");
+            let text = format!("a connection may have at most {STREAMS_MAX} streams");
             return Ok(Err(Fault::new("STREAMS_TOO_MANY", text)));
         }
         let idle = Some((self.shared.streams.session(first_state()), None));

@@ -40,7 +40,7 @@ impl Reader<'_> {
                 Ok(())
             })?;
         } else {
-            sql = Some(self.string("a statement that is no object")?);
+            sql = Some(self.string("a statement must be an object")?);
         }
         Ok(Statement { sql: needed(sql, "q")?.into_owned(), parameters })
     }
@@ -49,7 +49,7 @@ impl Reader<'_> {
         if self.scanner.peek() != Some(b'{') {
             let parameter =
                 |reader: &mut Self| Ok(Parameter { name: None, value: reader.plain_value()? });
-            return self.list("params that are no object", parameter);
+            return self.list("params must be an object", parameter);
         }
         // `object` would skip a member that is null.
         self.scanner.take(b'{')?;
@@ -74,11 +74,11 @@ impl Reader<'_> {
                     true => digits.parse().ok().map(Value::Real),
                     false => digits.parse().ok().map(Value::Integer),
                 };
-                return number.ok_or_else(|| fault("an integer needs a value of 64 bits"));
+                return number.ok_or_else(|| fault("an integer value must fit in 64 bits"));
             }
             _ => {
                 let mut base64 = None;
-                self.object("a value that is no number, string or null", |reader, key| {
+                self.object("a value must be a number, a string or null", |reader, key| {
                     match key {
                         "base64" => base64 = Some(reader.string("base64")?),
                         _ => reader.scanner.skip()?,

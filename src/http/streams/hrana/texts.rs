@@ -46,7 +46,7 @@ impl Texts {
             return Err(Fault::protocol(format!("sql_id {id} is in use")));
         }
         if sql.len() > TEXT_BYTES_MAX {
-            let text = format!("a stored SQL text may have {TEXT_BYTES_MAX} bytes");
+            let text = format!("a stored SQL text may have at most {TEXT_BYTES_MAX} bytes");
             return Err(Fault::new("SQL_STORE_TOO_LARGE", text));
         }
         let bytes = self.bytes + ENTRY_BYTES + sql.len() as u64;
