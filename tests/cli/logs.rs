@@ -1,7 +1,7 @@
 //! The log of a node: levels, `RUST_LOG` and `-log-format json`.
 
 use crate::support::TempDir;
-use crate::support::node::Launch;
+use crate::support::node::{Launch, free_port};
 use serde_json::Value;
 use std::process::Command;
 
@@ -46,7 +46,8 @@ fn under_the_name_rqlited_only_json_shows_the_level() {
     std::fs::write(&file, "").unwrap();
     let log = |format| {
         let mut command = Command::new(&program);
-        command.args([format, "-http-addr=127.0.0.1:0", "-raft-addr=127.0.0.1:0"]).arg(&file);
+        let addresses = ["http", "raft"].map(|it| format!("-{it}-addr=127.0.0.1:{}", free_port()));
+        command.arg(format).args(addresses).arg(&file);
         String::from_utf8(command.env_remove("RUST_LOG").output().unwrap().stderr).unwrap()
     };
     let (text, last) = (log("-log-format=text"), objects(&log("-log-format=json")).pop().unwrap());

@@ -621,7 +621,7 @@ def a_running_statement_is_seen_and_stopped(page, node):
 @story
 def a_backup_is_downloaded_and_restored(page, node):
     page.get_by_role("link", name="Backups").click()
-    expect(page.get_by_text("Nothing makes backups")).to_be_visible()
+    expect(page.get_by_text("Automatic backups are not configured")).to_be_visible()
     content = download(page, lambda: page.get_by_role("button", name="Download a backup").click())
     assert content.startswith(b"SQLite format 3\0")
     for name, data in (("b.sqlite", content), ("b.sqlite.gz", node.client().call("GET", "/db/backup?compress")[1])):
@@ -751,7 +751,7 @@ def a_user_signs_in(browser, server, folder):
             page.get_by_label("Name").fill("ada")
             page.get_by_label("Password").fill("wrong")
             page.get_by_role("button", name="Sign in").click()
-            expect(page.get_by_text("do not allow it")).to_be_visible()
+            expect(page.get_by_text("Wrong name or password")).to_be_visible()
             page.get_by_label("Name").fill("ada")
             page.get_by_label("Password").fill("püss")
             page.get_by_role("button", name="Sign in").click()
