@@ -169,7 +169,7 @@ fn the_import_of_a_killed_node_has_all_that_it_had_applied() {
     rqlite.run("PRAGMA cache_size=2; BEGIN; INSERT INTO t VALUES(printf('9%099999d', 0)); UPDATE t SET mark = '9'");
     rqlite.kill(60);
     let report = rqlite.taken(&[]);
-    assert!(report.contains("Taken over: the database as of 2026-01-01T00:01:01Z (after index 9 of the log), tables: 5, rows: 5."), "{report}");
+    assert!(report.contains("Imported: the database as of 2026-01-01T00:01:01Z (after index 9 of the log), tables: 5, rows: 5."), "{report}");
     assert!(report.contains("ends within a transaction, which is left out"), "{report}");
     assert!(report.contains("What may be missing"), "{report}");
 
