@@ -114,6 +114,6 @@ fn nothing_is_kept_if_the_node_would_be_short_of_space() {
     let scratch = quarantined("lost");
     repair(&scratch, u64::MAX);
     let [alarm] = &alarms(scratch.dir())[..] else { panic!("one alarm is expected") };
-    assert!(alarm.contains(WHY) && alarm.contains("nothing was kept (the disk has"), "{alarm}");
+    assert!(alarm.contains(WHY) && alarm.contains("was not kept (the disk has"), "{alarm}");
     assert!(!repairs(scratch.dir())[0].1.join(DATABASE_FILE).exists());
 }

@@ -56,7 +56,7 @@ fn changes_stays_the_same_for_each_row_of_a_statement_with_triggers() {
 
 #[test]
 fn the_error_of_one_savepoint_too_many_keeps_its_text_at_level_4() {
-    let script = [&["BEGIN"][..], &["SAVEPOINT s"; 256]].concat();
+    let script = [&["BEGIN"][..], &["SAVEPOINT s"; 256], &["ROLLBACK"]].concat();
     for (level, text) in [
         (Level::FOURTH, "more than 256 savepoints are open"),
         (Level::FIFTH, "too many savepoints: the limit is 256, and BEGIN counts as one"),

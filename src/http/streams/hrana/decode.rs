@@ -487,7 +487,10 @@ mod tests {
     fn a_deep_condition_does_not_overflow_the_stack() {
         let condition = r#"{"type":"not","cond":"#.repeat(100_000);
         let text = format!(r#"{{"batch":{{"steps":[{{"condition":{condition}"#);
-        assert_eq!(body(&text, Some(Shape::Batch)), Err(fault("a condition may have 32 levels")));
+        assert_eq!(
+            body(&text, Some(Shape::Batch)),
+            Err(fault("a condition may have at most 32 levels"))
+        );
     }
 
     #[test]
