@@ -131,8 +131,8 @@ mod tests {
             reason("n1", &three, &[link("n2", false), link("n3", false), link("r", true)]);
         assert_eq!(
             reported,
-            "there is no quorum. 1 of 3 voters can be reached from here, 2 are needed. Out of \
-             reach: node n2 (n2:4002: Connection refused); node n3 (n3:4002: Connection refused)"
+            "there is no quorum. 1 of 3 voters can be reached from here, 2 are needed. Unreachable: \
+             node n2 (n2:4002: Connection refused); node n3 (n3:4002: Connection refused)"
         );
         let reported = reason("n1", &three[..2], &[]);
         assert!(

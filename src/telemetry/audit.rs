@@ -7,7 +7,6 @@
 //! A text that anybody but this program has chosen is quoted and cut, so it cannot pass for a field
 //! or a line.
 
-use super::logging::AUDIT;
 use crate::text::quote;
 use parking_lot::Mutex;
 use std::fmt::{Display, Write};
@@ -64,7 +63,7 @@ impl Line {
     }
 
     pub fn log(self) {
-        log::info!(target: AUDIT, "{}", self.text);
+        log::info!(target: "audit", "{}", self.text);
     }
 
     /// Logs it unless there are too many.
@@ -80,7 +79,7 @@ impl Line {
 pub(crate) fn report_omitted() {
     let omitted = REFUSALS.lock().end_period(Instant::now());
     if omitted > 0 {
-        log::info!(target: AUDIT, "event=refusals-omitted count={omitted}");
+        log::info!(target: "audit", "event=refusals-omitted count={omitted}");
     }
 }
 

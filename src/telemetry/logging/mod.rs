@@ -39,7 +39,7 @@ pub const PROCESS: &str = "rqlited";
 pub const RAFT: &str = "raft";
 
 /// The component of audit lines.
-pub(crate) const AUDIT: &str = "audit";
+const AUDIT: &str = "audit";
 
 /// How long the process waits at its end until the last lines are written. If the reader of stderr
 /// has not read them by then, it has probably stopped reading.
