@@ -10,7 +10,8 @@ pub const CREDENTIAL_BYTES_MAX: usize = 4096;
 /// A user's name and password. A caller without credentials is anonymous and has an empty name.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// The name, a colon and the password. A request needs several copies. `None` if both are empty.
+    /// The name, a colon and the password. A request needs several copies. `None` if both are
+    /// empty.
     text: Option<Arc<str>>,
     name_bytes: usize,
 }
