@@ -65,7 +65,10 @@ fn run(program: &str, mut raw: RawFlags) -> i32 {
         complain(build_info::version_line(program, sqlite_version()));
         return 0;
     }
-    if let Err(error) = sources::complete(&mut raw, std::env::var_os) {
+    let completed = sources::complete(&mut raw, std::env::var_os);
+    let format = logging::Format::from_name(raw.text("log-format")).unwrap_or_default();
+    logging::set_format(program, format);
+    if let Err(error) = completed {
         complain(&error);
         return status_of_source(&error);
     }
@@ -83,7 +86,6 @@ fn run(program: &str, mut raw: RawFlags) -> i32 {
             return status_of_refusal(&raw);
         }
     };
-    let format = logging::Format::from_name(raw.text("log-format")).unwrap_or_default();
     if let Err(error) = logging::start_as(program, format, log_level) {
         return failed(format_args!("fatal: cannot start the logging thread: {error}"));
     }

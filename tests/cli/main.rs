@@ -7,6 +7,7 @@ mod check;
 mod flags;
 mod help;
 mod import;
+mod logs;
 mod settings;
 mod shell;
 mod status;
