@@ -45,6 +45,9 @@ pub struct Evidence {
     pub values: u64,
     pub missing: Sighting,
     pub nulls: Sighting,
+    /// Texts that the option `null` names, and those that are blank but not NULL.
+    pub named_nulls: Sighting,
+    pub blanks: Sighting,
     pub booleans: Sighting,
     pub blobs: Sighting,
     /// Texts without quotes that have spaces around them.
@@ -92,7 +95,10 @@ impl Evidence {
             }
             _ => {}
         }
-        if cell.text.is_empty() || options.is_null(cell.text) {
+        if options.is_null(cell.text) {
+            return self.named_nulls.add(line, cell.text);
+        }
+        if cell.kind == Kind::Null {
             return;
         }
         if let Some(integer) = number::small_integer(cell.text) {
@@ -104,7 +110,7 @@ impl Evidence {
                 self.padded.add(line, cell.text);
             }
             if text.is_empty() {
-                return;
+                return self.blanks.add(line, cell.text);
             }
             if is_missing(text) && options.has_default_nulls() {
                 return self.missing.add(line, text);

@@ -60,6 +60,14 @@ pub fn detect(
     Ok(())
 }
 
+/// Whether the file may come from a program that quotes no field, as most that write tabs do.
+pub fn may_lack_quoting(reader: &mut TableReader, options: &Options) -> bool {
+    options.quote.is_none()
+        && reader.dialect.quote == Quote::Double
+        && matches!(reader.dialect.separator, Some(b'\t' | b'|'))
+        && !starts_quoted(&Sample::of(reader, options.skip.unwrap_or(0)))
+}
+
 /// `None`: the file has one column.
 fn best_separator(
     reader: &mut TableReader,
@@ -213,13 +221,15 @@ fn regular<'a>(records: impl Iterator<Item = &'a Record>) -> usize {
 }
 
 /// Higher is better. `None`: the separator does not divide the header.
-fn score(sample: &Sample, has_columns: bool) -> Option<(Reverse<usize>, usize)> {
+fn score(sample: &Sample, has_columns: bool) -> Option<(bool, Reverse<usize>, usize)> {
     let top = sample.top()?;
     let rows = || sample.from(top);
     if sample.records[top].len() == 1 && !(has_columns && regular(rows()) > 0) {
         return None;
     }
-    let has_quote = |cell: Cell| cell.kind == Kind::Bare && cell.text.contains('"');
+    let is_json = |text: &str| text.starts_with(['{', '[']) && text.ends_with(['}', ']']);
+    let has_quote =
+        |cell: Cell| cell.kind == Kind::Bare && cell.text.contains('"') && !is_json(cell.text);
     let is_undivided = |record: &&Record| record.len() == 1;
     let misfits = rows().count() - regular(rows()) + usize::from(sample.error.is_some());
     let misquoted = rows().filter(|record| record.cells().any(has_quote)).count();
@@ -227,8 +237,11 @@ fn score(sample: &Sample, has_columns: bool) -> Option<(Reverse<usize>, usize)> 
         + sample.skipped.iter().filter(is_undivided).count();
     // Without a header, the right separator also shows the most values in the first row.
     let typed = sample.records[top].filled().filter(|(_, text)| is_typed(text));
+    // The wrong separator leaves stray quotes in most rows of a file with quoting.
+    let strays = rows().filter(|record| record.has_stray_quote).count();
+    let keeps_all = misfits + titles == 0 && 2 * strays < rows().count();
     // A title is less of a surprise than a broken row.
-    Some((Reverse(2 * (misfits + misquoted) + titles), typed.count()))
+    Some((keeps_all, Reverse(2 * (misfits + misquoted) + titles), typed.count()))
 }
 
 /// Whether there is a space behind each separator, or the columns are aligned with spaces.

@@ -94,6 +94,14 @@ fn is_total(record: &Record) -> bool {
     })
 }
 
+/// What may call for another pass over the file.
+pub struct Faults {
+    pub stray_quote_line: Option<u64>,
+    /// Rows with another number of fields than the rest.
+    pub ragged: u64,
+    pub longest_row: usize,
+}
+
 pub struct Survey<'a> {
     layout: &'a Layout,
     options: &'a Options,
@@ -107,6 +115,7 @@ pub struct Survey<'a> {
     /// Rows with values beyond the last column.
     pub too_wide: Sighting,
     ragged: u64,
+    longest_row: usize,
     /// Without a header, rows that have another number of fields than those before.
     uneven: Sighting,
     stray_quotes: Sighting,
@@ -136,6 +145,7 @@ impl<'a> Survey<'a> {
             footer: VecDeque::new(),
             too_wide: Sighting::default(),
             ragged: 0,
+            longest_row: 0,
             uneven: Sighting::default(),
             stray_quotes: Sighting::default(),
             subtotals: Sighting::default(),
@@ -178,6 +188,14 @@ impl<'a> Survey<'a> {
         }
         survey.sum_up(&empty, &filler);
         Ok(survey)
+    }
+
+    pub fn faults(&self) -> Faults {
+        Faults {
+            stray_quote_line: self.stray_quotes.any().then_some(self.stray_quotes.line),
+            ragged: self.ragged + self.uneven.count,
+            longest_row: self.longest_row,
+        }
     }
 
     /// Takes a row, or holds it back. `is_set_off`: an empty line is above it.
@@ -292,6 +310,7 @@ impl<'a> Survey<'a> {
 
     fn take(&mut self, record: &Record) {
         self.rows += 1;
+        self.longest_row = self.longest_row.max(record.bytes());
         let (found, line) = (record.len(), record.line);
         let width = self.layout.width.unwrap_or(found);
         if self.format == Format::Csv && self.rows > 1 && width != self.columns.len() {
@@ -366,8 +385,10 @@ impl<'a> Survey<'a> {
         let Sighting { count, line, sample } = &self.stray_quotes;
         if *count > 0 {
             let (sample, rows) = (shown(sample), counted(*count, "row"));
-            let text =
-                format!("the quotes in {sample} do not enclose the field, and stay in it ({rows})");
+            let text = format!(
+                "the quotes in {sample} do not enclose the field, and stay in it ({rows}). Quotes \
+                 around a whole field are removed"
+            );
             self.notes.push(Message::at(*line, text).hint("quote", "none", "keeps all quotes"));
         }
     }

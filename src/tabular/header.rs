@@ -195,8 +195,20 @@ pub fn is_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool 
         let text =
             format!("this line names the columns, though {} looks like a value", shown(value));
         notes.push(Message::at(record.line, text).hint("header", 0, "makes it a row"));
+    } else if names + labels + years == 0 && !rows.is_empty() && !has_other_case(record, &rows) {
+        let text = "this line is taken for the header, which is a guess: it looks like the rows";
+        notes.push(Message::at(record.line, text).hint("header", 0, "makes it a row"));
     }
     true
+}
+
+/// Whether the record has no capital letter, and all values of some column begin with one.
+fn has_other_case(record: &Record, rows: &[&Record]) -> bool {
+    let is_capitalised = |column: usize| {
+        rows.iter().all(|row| row.get(column).text.trim_start().starts_with(char::is_uppercase))
+    };
+    record.cells().all(|cell| !cell.text.contains(char::is_uppercase))
+        && record.filled().any(|(column, _)| is_capitalised(column))
 }
 
 /// Where a table without a header starts: a first row with few values is no title.

@@ -193,6 +193,15 @@ impl<'a> Inference<'a> {
             let note = about(name, &seen.blobs, "is stored as a BLOB");
             self.notes.push(note.type_hint(name, "TEXT", "keeps the text"));
         }
+        let is_text = matches!(column.conversion, Conversion::Text | Conversion::Untyped);
+        let markers = [&seen.named_nulls, &seen.missing, &seen.blanks];
+        for marker in &markers[..if is_text { 1 } else { 3 }] {
+            if marker.any() && column.is_required {
+                let rows = counted(marker.count, "row");
+                let text = format!("is stored as text, since the column is NOT NULL ({rows})");
+                self.notes.push(about(name, marker, &text));
+            }
+        }
         if seen.nulls.any() && column.is_required {
             let (name, rows) = (shown(name), counted(seen.nulls.count, "row"));
             let text = format!("column {name} is NOT NULL, and gets an empty text ({rows})");
@@ -220,7 +229,7 @@ impl<'a> Inference<'a> {
             let is_mixed = number::is_number(&reading.misfits.sample);
             (
                 &reading.misfits,
-                if is_mixed { "has another decimal mark" } else { "is no exact number" },
+                if is_mixed { "has another decimal mark" } else { "is not an exact number" },
             )
         } else if seen.strings.any() {
             (&seen.strings, "is a string")
@@ -308,7 +317,7 @@ impl<'a> Inference<'a> {
             self.notes.push(about(
                 name,
                 misfits,
-                &format!("is no exact number, and goes to SQLite as it is written ({rows})"),
+                &format!("is not an exact number, and goes to SQLite as it is written ({rows})"),
             ));
         }
         if seen.with_unit.any() && !drops_unit {
@@ -336,7 +345,7 @@ impl<'a> Inference<'a> {
             let others = seen.values - seen.iso_dates - seen.valid_dates[chosen? as usize];
             if others > 0 {
                 let text = format!(
-                    "column {}: what is no such date stays as it is written ({})",
+                    "column {}: values that are not such dates stay as they are written ({})",
                     shown(name),
                     counted(others, "row")
                 );
@@ -348,7 +357,7 @@ impl<'a> Inference<'a> {
         let is_plain = !seen.ambiguous_dates.any() || seen.dates_with_points == dates.count;
         let order = own_order(seen).or(is_plain.then_some(Order::Dmy)).or(self.order);
         let (value, why) = match order.filter(|order| fits(seen, *order)) {
-            _ if seen.texts.any() => (&seen.texts, "is no date"),
+            _ if seen.texts.any() => (&seen.texts, "is not a date"),
             _ if all < seen.values => (dates, "stands among numbers"),
             _ if seen.strings.any() => (dates, "is a string"),
             _ if is_version_name(name) => (dates, "may be an identifier"),

@@ -10,7 +10,7 @@
 //! | `sample`, `dialect`, `header`, `layout` | find the separator, the quotes and the header in the first records |
 //! | `number`, `date`, `literal`, `escape` | the spellings of values |
 //! | `first_pass`, `column_stats` | the first pass: which records are rows, and what each column holds |
-//! | `affinity`, `infer`, `column`, `plan` | the decisions |
+//! | `affinity`, `infer`, `column`, `row_size`, `plan` | the decisions |
 //! | `load`, `batches`, `target` | the second pass |
 //! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
 
@@ -39,6 +39,7 @@ mod plan;
 mod property_tests;
 mod read;
 mod record;
+mod row_size;
 mod sample;
 mod target;
 #[cfg(test)]

@@ -3,19 +3,20 @@
 use super::column::{Column, Conversion};
 use super::column_stats::Evidence;
 use super::dialect;
-use super::first_pass::{Progress, Role, Survey, roles};
+use super::first_pass::{Faults, Progress, Role, Survey, roles};
 use super::infer::{Inference, unanimous};
 use super::layout::{self, Layout, TableColumn};
 use super::message::{Message, TEXT_CHANGED, shown};
-use super::options::{Format, Named, Options, Type};
+use super::options::{Format, Named, Options, Quote, Type};
 use super::read::{Dialect, TableReader};
 use super::record::{Record, Visit};
+use super::row_size::{self, LargeRows};
 use crate::command::Value;
 use std::collections::HashSet;
 
 const PREVIEW_ROWS: usize = 6;
 /// The limit of the database.
-const COLUMNS_MAX: usize = 2000;
+pub const COLUMNS_MAX: usize = 2000;
 
 pub struct Plan {
     pub table: String,
@@ -27,8 +28,11 @@ pub struct Plan {
     pub notes: Vec<Message>,
     /// Why the file cannot be imported with these options.
     pub obstacle: Option<Message>,
+    /// Rows that the database is known to refuse.
+    pub refused: u64,
     pub(super) options: Options,
     layout: Layout,
+    faults: Faults,
 }
 
 impl Plan {
@@ -40,10 +44,44 @@ impl Plan {
         existing: &[TableColumn],
         progress: &mut Progress,
     ) -> Result<Plan, Message> {
-        let is_new = existing.is_empty();
         if reader.format() == Format::Csv {
             dialect::detect(reader, &options, options.like_sqlite3 && existing.len() > 1)?;
         }
+        let (notes, dialect) = (reader.notes.clone(), reader.dialect);
+        let mut plan = Plan::decide(reader, options.clone(), table, existing, progress)?;
+        // A program that quotes fields leaves no stray quote, so the others are text too.
+        if let Some(line) = plan.faults.stray_quote_line
+            && dialect::may_lack_quoting(reader, &options)
+        {
+            let note = Message::at(line, "these quotes enclose no field, so all quotes are text")
+                .hint("quote", "double", "removes those around whole fields");
+            (reader.notes, reader.dialect.quote) = ([notes, vec![note]].concat(), Quote::None);
+            match Plan::decide(reader, options, table, existing, progress) {
+                Ok(bare) if bare.faults.ragged <= plan.faults.ragged => plan = bare,
+                _ => reader.dialect = dialect,
+            }
+        }
+        if row_size::may_exceed(plan.faults.longest_row) && plan.obstacle.is_none() {
+            let mut large = LargeRows::default();
+            plan.read(reader, &mut |record| {
+                large.add(record.line, plan.values(record));
+                Ok(true)
+            })?;
+            plan.refused = large.count();
+            large.report(&plan.options, &mut plan.notes, &mut plan.obstacle);
+        }
+        Ok(plan)
+    }
+
+    /// Makes the plan for the dialect that the reader has.
+    fn decide(
+        reader: &mut TableReader,
+        options: Options,
+        table: &str,
+        existing: &[TableColumn],
+        progress: &mut Progress,
+    ) -> Result<Plan, Message> {
+        let is_new = existing.is_empty();
         let layout = Layout::of(reader, &options, existing)?;
         let mut survey = Survey::of(reader, &layout, &options, is_new, progress)?;
         let is_named = layout.names.is_some() || reader.has_keys();
@@ -113,6 +151,11 @@ impl Plan {
             )));
         }
 
+        if is_new && table.to_ascii_lowercase().starts_with("sqlite_") {
+            obstacle = Some(Message::new("SQLite reserves the names that begin with sqlite_"));
+        }
+
+        let faults = survey.faults();
         let mut notes = [std::mem::take(&mut reader.notes), survey.notes, inference.notes].concat();
         notes.extend(unfilled(existing, &columns).filter(|_| survey.rows > 0));
         Ok(Plan {
@@ -123,8 +166,10 @@ impl Plan {
             columns,
             notes,
             obstacle: obstacle.or(inference.obstacle),
+            refused: 0,
             options,
             layout,
+            faults,
         })
     }
 

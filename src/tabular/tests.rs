@@ -42,6 +42,7 @@ fn plan(bytes: &[u8], query: &str) -> Result<(TableReader, Plan), Message> {
             ));
         }
     }
+    Dump::open(&Input::memory(bytes.to_vec()), &options)?;
     let mut reader = TableReader::open(Input::memory(bytes.to_vec()), "", &options)?;
     let plan = Plan::make(&mut reader, options, "t", &table, &mut |_, _| Ok(()))?;
     Ok((reader, plan))
@@ -306,7 +307,7 @@ fn dates_become_iso_unless_they_are_ambiguous() {
         ("a\n01/02/24\n", "dates=mdy", "a('2024-01-02')", ""),
         ("a\n31/01/24\n", "", "a('31/01/24')", "no century"),
         ("a\n13/01/2024\n01/13/2024\n", "", "a('13/01/2024')('01/13/2024')", "another order"),
-        ("a\n28.02.2023\n29.02.2023\n", "", "a('28.02.2023')('29.02.2023')", "is no date"),
+        ("a\n28.02.2023\n29.02.2023\n", "", "a('28.02.2023')('29.02.2023')", "is not a date"),
         ("a\n31.01.2024\n", "dates=keep", "a('31.01.2024')", ""),
         ("a\n1.2.24\n", "", "a('1.2.24')", ""),
     ]);

@@ -49,7 +49,7 @@ impl DefaultValue {
         let constant =
             |literal, bytes: &[u8]| Some(DefaultValue::Constant(literal, bytes.to_vec()));
         if let [charset, text] = words.0
-            && charset.text().starts_with('_')
+            && (charset.text().starts_with('_') || charset.is("date") || charset.is("timestamp"))
             && text.kind == Kind::Text
         {
             return constant(Literal::Text, &text.bytes);

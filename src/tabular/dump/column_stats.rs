@@ -3,7 +3,8 @@
 
 use super::engine::Engine;
 use super::reader::{Field, Literal};
-use super::value::{Type, is_readable_time, is_uuid, number, zoned};
+use super::time::{is_readable_time, zoned};
+use super::value::{Type, boolean, is_uuid, number};
 use crate::command::Value;
 use crate::tabular::affinity::Affinity;
 use crate::tabular::message::Sighting;
@@ -56,6 +57,10 @@ pub struct Evidence {
     pub respelled: Values,
     pub not_numbers: Sighting,
     pub bad_times: Sighting,
+    /// Values to which the declared type gives a meaning that the import does not.
+    pub unconverted: Sighting,
+    pub nulls: Sighting,
+    pub zeros: Sighting,
     pub undecodable: Sighting,
 }
 
@@ -71,14 +76,34 @@ impl Evidence {
     pub fn add(&mut self, declared: Option<Type>, field: Field, line: u64, allowance: &mut usize) {
         let Field { literal, bytes, .. } = field;
         self.fields += u64::from(literal != Literal::Default);
+        if literal == Literal::Null {
+            self.nulls.add(line, "");
+        }
         if matches!(literal, Literal::Null | Literal::Default) {
             return;
         }
         self.values += 1;
         self.uuids += u64::from(is_uuid(bytes));
         match declared {
-            Some(Type::Bytes | Type::Bits | Type::Boolean) => return,
-            Some(Type::Time) if !is_readable_time(bytes) => sight(&mut self.bad_times, line, bytes),
+            Some(Type::Boolean) if boolean(bytes).is_none() => {
+                return sight(&mut self.unconverted, line, bytes);
+            }
+            Some(Type::Bytes | Type::Opaque | Type::Bits | Type::Boolean) => return,
+            Some(Type::Integer) if literal == Literal::Binary && bytes.len() < 8 => return,
+            Some(Type::Integer) if bytes == b"0" => self.zeros.add(line, "0"),
+            // The servers round it.
+            Some(Type::Integer) if literal == Literal::Number && bytes.contains(&b'.') => {
+                sight(&mut self.unconverted, line, bytes);
+            }
+            Some(Type::Choice) if literal == Literal::Number => {
+                sight(&mut self.unconverted, line, bytes);
+            }
+            Some(of) if of.is_time() => {
+                let iso = of.respelled_time(bytes);
+                if !is_readable_time(iso.as_ref().map_or(bytes, String::as_bytes)) {
+                    sight(&mut self.bad_times, line, bytes);
+                }
+            }
             Some(_) => {}
             None => self.add_spelling(field),
         }
@@ -145,7 +170,7 @@ impl Evidence {
         match target {
             _ if is_postgres && all(self.zoned) => Type::Time,
             Some(Affinity::Text) => Type::Text,
-            _ if is_postgres && all(self.byteas) => Type::Bytes,
+            _ if is_postgres && (all(self.byteas) || all(self.binaries)) => Type::Bytes,
             _ if is_copied && all(self.booleans) => Type::Boolean,
             Some(Affinity::Blob) => Type::Bytes,
             Some(Affinity::Integer | Affinity::Numeric) if all(self.bits) => Type::Bits,

@@ -49,9 +49,10 @@ impl Creator<'_> {
         let Some(id) = id else { return };
         // A dump of data alone does not say whose a sequence is, but PostgreSQL's name for it does.
         let usual = Name { bare: format!("{}_{id}_seq", table.name.bare), ..table.name.clone() };
-        let own = table.position(&id).and_then(|at| table.columns[at].sequence.clone());
-        let sequence = own.unwrap_or(usual);
+        let column = table.position(&id).map(|at| &table.columns[at]);
+        let sequence = column.and_then(|it| it.sequence.clone()).unwrap_or(usual);
         let last = self.found.sequences.get(&sequence).and_then(|(_, last)| *last);
+        let last = last.or(column.and_then(|it| it.last_id));
         self.continued.insert(sequence);
         if let Some(last) = last.or(table.last_id).filter(|last| *last > 0) {
             let name = literal(&destination.name);
@@ -156,7 +157,7 @@ impl Creator<'_> {
         foreign: &ForeignKey,
     ) -> Result<String, &'static str> {
         let (no_parent, no_column) = ("that table is not imported", "it lacks a column");
-        let at = self.found.schema.find(&foreign.parent).ok_or(no_parent)?;
+        let at = self.found.schema.resolve(&foreign.parent).ok_or(no_parent)?;
         let parent = &self.found.schema.tables[at];
         let other = self.destinations[at].as_ref().ok_or(no_parent)?;
         let names = if foreign.parent_columns.is_empty() {

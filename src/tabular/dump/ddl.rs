@@ -5,7 +5,7 @@ use super::engine::Engine;
 use super::lexer::Kind;
 use super::reader::Statement;
 use super::schema::{Column, Role, Schema};
-use super::table_parser::{Context, steps_by_one};
+use super::table_parser::{Context, before_start, steps_by_one};
 use super::tokens::{Name, Namespace, Words};
 use super::value::Type;
 use crate::tabular::message::{Message, Sighting, counted};
@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// All statements that leave something in memory, counted as in `Statement::bytes`.
 const DEFINITIONS_BYTES_MAX: usize = 128 << 20;
-const OF_SESSION: [&str; 11] = [
+const OF_SESSION: [&str; 12] = [
+    "end",
     "set",
     "use",
     "lock",
@@ -37,6 +38,8 @@ pub struct Definitions {
     pub sequences: HashMap<Name, (u64, Option<i64>)>,
     /// MySQL compares the texts of some table without regard to case.
     pub ignores_case: bool,
+    /// In bytes of the dump.
+    pub longest_row: usize,
     types: HashMap<String, Type>,
     omissions: Vec<Message>,
     reported: HashSet<String>,
@@ -62,7 +65,9 @@ impl Definitions {
                 format!("the dump is damaged before some rows: {words}"),
             ));
         }
-        if words.starts("set time_zone") && !is_utc(words) {
+        let sets_zone = ["set time_zone", "set timezone", "set time zone"];
+        let drops_rows = words.starts("drop table") && self.has_rows(words, namespace);
+        if sets_zone.iter().any(|it| words.starts(it)) && !is_utc(words) || drops_rows {
             self.leave_out(statement, namespace);
         }
         if words.is_empty() || words.eat_any(&OF_SESSION).is_some() {
@@ -75,7 +80,8 @@ impl Definitions {
         let types = std::mem::take(&mut self.types);
         let context = Context { engine, line, namespace, types: &types };
         let (mut new_type, verb) = (None, words);
-        let is_followed = if words.eat_any(&["create table", "create unlogged table"]).is_some() {
+        let creations = ["create table", "create unlogged table", "create or replace table"];
+        let is_followed = if words.eat_any(&creations).is_some() {
             if !statement.is_whole() {
                 return Err(Message::at(line, "the definition of this table is too long"));
             }
@@ -85,8 +91,9 @@ impl Definitions {
         } else if words.eat_any(&["create index", "create unique index"]).is_some() {
             self.create_index(&context, verb.starts("create unique"), words).is_some()
         } else if words.eat_any(&["create sequence", "create unlogged sequence"]).is_some() {
+            words.eat("if not exists");
             let name = words.name(namespace);
-            name.map(|name| self.sequences.insert(name, (line, None))).is_some()
+            name.map(|name| self.sequences.insert(name, (line, before_start(words)))).is_some()
                 && steps_by_one(words)
         } else if words.eat_any(&["create domain", "create type"]).is_some() {
             let (name, _) = (words.path().pop(), words.eat("as"));
@@ -109,6 +116,13 @@ impl Definitions {
             ));
         }
         Ok(())
+    }
+
+    /// Whether one of the tables that `DROP TABLE` names has rows so far.
+    fn has_rows(&self, mut words: Words, namespace: &Namespace) -> bool {
+        words.eat_any(&["drop table if exists", "drop table"]);
+        let mut tables = words.list().filter_map(|mut it| self.schema.find(&it.name(namespace)?));
+        tables.any(|at| self.schema.tables[at].rows > 0)
     }
 
     /// The statements that are left out, apart from the parts of tables.
@@ -148,10 +162,13 @@ impl Definitions {
     }
 
     fn create_table(&mut self, context: &Context, mut words: Words) -> Result<bool, Message> {
-        words.eat("if not exists");
+        let may_exist = words.eat("if not exists");
         let Some(name) = words.name(context.namespace) else { return Ok(false) };
-        if self.schema.find(&name).is_some() {
-            let text = format!("{name} is defined twice, or behind its rows");
+        if let Some(at) = self.schema.find(&name) {
+            if may_exist && self.schema.tables[at].defined_columns.is_some() {
+                return Ok(true);
+            }
+            let text = format!("{name} is defined twice, or after its rows");
             return Err(Message::at(context.line, text));
         }
         let find = |schema: &Schema, mut words: Words| schema.find(&words.name(context.namespace)?);
@@ -172,6 +189,16 @@ impl Definitions {
             self.schema.tables[at].leave_out(context.line, what);
         }
         for item in items.list().filter(|item| !context.is_constraint(*item)) {
+            let mut like = item;
+            if like.eat("like") {
+                let model = find(&self.schema, like).map(|at| &self.schema.tables[at].columns);
+                let columns: Vec<_> =
+                    model.into_iter().flatten().map(Column::without_options).collect();
+                columns.into_iter().try_for_each(|column| self.put_column(at, column))?;
+                let what = format_args!("the keys and defaults of {item}");
+                self.schema.tables[at].leave_out(context.line, what);
+                continue;
+            }
             match context.column(&mut self.schema.tables[at], item) {
                 Some(column) => self.put_column(at, column)?,
                 None => self.schema.tables[at].leave_out(context.line, item),
@@ -183,6 +210,12 @@ impl Definitions {
         table.defined_columns = Some(table.columns.len());
         table.role = whole.map_or(Role::Table, Role::PartitionOf);
         table.last_id = last_id(words);
+        if words.has("select") {
+            table.leave_out(context.line, "the rows and columns of its SELECT");
+        }
+        if words.has("myisam") && !std::mem::take(&mut table.foreign_keys).is_empty() {
+            table.leave_out(context.line, "its foreign keys, which MyISAM ignores too");
+        }
         if words.has("partition by") {
             table.leave_out(context.line, "its partitioning: it gets the rows of all partitions");
         }
@@ -193,7 +226,9 @@ impl Definitions {
             table.leave_out(context.line, "its comment");
         }
         let is_binary = words.0.iter().any(|it| it.text().ends_with("_bin") || it.is("binary"));
-        let has_text = table.columns.iter().any(|column| column.declared == Some(Type::Text));
+        let is_text =
+            |it: &Column| matches!(it.declared, Some(Type::Text | Type::Padded | Type::Choice));
+        let has_text = table.columns.iter().any(is_text);
         let names_one =
             items.0.iter().any(|it| it.kind == Kind::Word && it.text().ends_with("_ci"));
         self.ignores_case |=
@@ -217,7 +252,7 @@ impl Definitions {
         // `pg_dump --clean` drops what it is about to define.
         let is_cleaning = words.starts("drop") || words.starts("alter") && words.has("drop");
         let switches = ["disable keys", "enable keys", "disable trigger all", "enable trigger all"];
-        let at = self.schema.find(&name);
+        let at = self.schema.resolve(&name);
         if is_cleaning && at.is_none() || words.eat_any(&switches).is_some() {
             return Some(());
         }
@@ -242,12 +277,28 @@ impl Definitions {
         if words.starts("auto_increment") {
             table.last_id = last_id(words);
         } else if words.eat("add") {
-            context.is_constraint(words).then(|| context.constraint(table, words))?;
-        } else if words.eat("modify") {
-            // phpMyAdmin adds AUTO_INCREMENT so, behind the rows.
+            if context.is_constraint(words) {
+                context.constraint(table, words);
+                return Some(());
+            }
+            // Rows that exist would get the default, and a position would move other columns.
+            let is_simple = table.rows == 0 && !words.has("first") && !words.has("after");
+            is_simple.then_some(())?;
+            words.eat("column");
+            words.eat("if not exists");
+            table.position(&{ words }.identifier()?).is_none().then_some(())?;
             let column = context.column(table, words)?;
-            let position = table.position(&column.name)?;
-            table.columns[position].is_serial = column.is_serial;
+            table.defined_columns = Some(table.columns.len() + 1);
+            self.schema.add_column(at, column).ok()?;
+        } else if words.eat_any(&["modify column", "modify"]).is_some() {
+            // phpMyAdmin adds AUTO_INCREMENT so, behind the rows.
+            let is_moved = words.has("first") || words.has("after");
+            let column = context.column(table, words)?;
+            let position = table.position(&column.name).filter(|_| !is_moved)?;
+            let old = &mut table.columns[position];
+            (table.rows == 0 || old.declared == column.declared).then_some(())?;
+            let (name, seen) = (std::mem::take(&mut old.name), std::mem::take(&mut old.seen));
+            *old = Column { name, seen, ..column };
         } else {
             words.eat_any(&["alter column", "alter"])?;
             let position = table.position(&words.identifier()?)?;
@@ -262,10 +313,11 @@ impl Definitions {
     }
 
     fn create_index(&mut self, context: &Context, is_unique: bool, mut words: Words) -> Option<()> {
+        words.eat("concurrently");
         words.eat("if not exists");
-        let name = words.identifier();
+        let name = if words.starts("on") { None } else { words.identifier() };
         words.eat_any(&["on only", "on"])?;
-        let at = self.schema.find(&words.name(context.namespace)?)?;
+        let at = self.schema.resolve(&words.name(context.namespace)?)?;
         let table = &mut self.schema.tables[at];
         let index = context.index(table, name, is_unique, words)?;
         table.indexes.push(index);

@@ -3,12 +3,14 @@
 use super::catalog::Existing;
 use super::column_stats::Values;
 use super::engine::Engine;
+use super::reader::OnConflict;
 use super::schema::{Column, Table};
 use super::value::Type;
 use crate::tabular::affinity::Affinity;
 use crate::tabular::layout;
 use crate::tabular::message::{Message, Sighting, counted, shown};
 use crate::tabular::options::{self, Options};
+use crate::tabular::plan::COLUMNS_MAX;
 use std::collections::HashSet;
 
 /// A table of the database that gets rows of the dump.
@@ -28,7 +30,7 @@ pub struct Target {
 
 impl Target {
     pub(super) fn is_time(&self) -> bool {
-        self.conversion == Type::Time || self.type_name.contains("TIME")
+        self.conversion.is_time() || self.type_name.contains("TIME")
     }
 }
 
@@ -56,6 +58,8 @@ pub struct Matcher<'a> {
     pub options: &'a Options,
     pub notes: Vec<Message>,
     pub obstacle: Option<Message>,
+    /// At least so many rows will be refused.
+    pub refused: u64,
 }
 
 impl Matcher<'_> {
@@ -73,6 +77,10 @@ impl Matcher<'_> {
         if table.rows > 0 && columns.iter().all(Option::is_none) {
             let error = Message::at(table.line, format!("{name} has no column to import"));
             self.refuse(error.type_hint(&name, "skip", "leaves the table out"));
+        }
+        if columns.iter().flatten().count() > COLUMNS_MAX {
+            let text = format!("{name} exceeds the limit of {COLUMNS_MAX} columns");
+            self.refuse(Message::at(table.line, text).type_hint(&name, "skip", "leaves it out"));
         }
         Destination { name, rows: table.rows, columns, existing }
     }
@@ -132,10 +140,32 @@ impl Matcher<'_> {
                     format!("{path} is called {own}: SQLite ignores case in names"),
                 );
             }
+            self.check_nulls(table, column, &path, conversion);
             self.report_values(table, column, &path, conversion, conversion.sql());
             Some(Target { name: own, type_name: conversion.sql().to_owned(), conversion })
         };
         table.columns.iter().map(target).collect()
+    }
+
+    /// Finds the NULLs that a new table would refuse.
+    fn check_nulls(&mut self, table: &Table, column: &Column, path: &str, conversion: Type) {
+        let is_key = table.primary_key.iter().any(|it| it.eq_ignore_ascii_case(&column.name));
+        let is_rowid = is_key && table.primary_key.len() == 1 && conversion == Type::Integer;
+        let is_required = is_key || column.is_required && !column.is_generated;
+        let has_default = column.default.as_ref().and_then(|it| it.sql(self.engine, conversion));
+        let omitted = table.rows.saturating_sub(column.seen.fields);
+        let count = column.seen.nulls.count + if has_default.is_some() { 0 } else { omitted };
+        if count == 0 || !is_required || is_rowid || table.on_conflict != OnConflict::Fail {
+            return;
+        }
+        let text = format!("{path} is NOT NULL, but has no value in {}", counted(count, "row"));
+        let nulls = &column.seen.nulls;
+        let message = Message::at(if nulls.any() { nulls.line } else { table.line }, text);
+        self.refused = self.refused.max(count);
+        match self.options.keeps_going {
+            true => self.notes.push(message),
+            false => self.refuse(message.hint("keep_going", "yes", "leaves out bad rows")),
+        }
     }
 
     fn existing_columns(&mut self, table: &Table, existing: &Existing) -> Vec<Option<Target>> {
@@ -201,7 +231,9 @@ impl Matcher<'_> {
             let inferred = || column.seen.inferred(self.engine, table.is_copied, Some(affinity));
             let conversion = match chosen.or(column.declared).unwrap_or_else(inferred) {
                 number if number.is_number() && affinity == Affinity::Text => Type::Text,
-                Type::Text if own.type_name == "CHAR(32)" && column.seen.has_only_uuids() => {
+                Type::Text | Type::Padded
+                    if own.type_name == "CHAR(32)" && column.seen.has_only_uuids() =>
+                {
                     self.note(
                         table.line,
                         format!("{path} gets its UUIDs without hyphens, to fit CHAR(32)"),
@@ -242,11 +274,22 @@ impl Matcher<'_> {
         type_name: &str,
     ) {
         let (seen, affinity) = (&column.seen, Affinity::of(type_name));
-        if matches!(conversion, Type::Boolean | Type::Bits | Type::Bytes) {
+        let (of, engine) = (&column.type_name, self.engine.name());
+        let fate = format!("is stored as it is written, which {engine} does not do for {of}");
+        self.notes.extend(first(&seen.unconverted, path, &fate));
+        if column.is_serial && self.engine == Engine::Mysql {
+            let fate = "stays 0. Without NO_AUTO_VALUE_ON_ZERO, MySQL gives such a row the next id";
+            self.notes.extend(first(&seen.zeros, path, fate));
+        }
+        if conversion == Type::Opaque {
+            let text =
+                format!("{path} has the type {of}, and keeps the bytes that {engine} writes");
+            self.note(table.line, text);
+        }
+        if matches!(conversion, Type::Boolean | Type::Bits | Type::Bytes | Type::Opaque) {
             return;
         }
         if conversion == Type::Unmatched {
-            let (of, engine) = (&column.type_name, self.engine.name());
             self.note(
                 table.line,
                 format!("{path} has the type {of}, and keeps the text that {engine} writes"),
@@ -267,7 +310,7 @@ impl Matcher<'_> {
             self.notes.extend(first(
                 &seen.not_numbers,
                 path,
-                "is no number, and is stored as it is",
+                "is not a number, and is stored as it is",
             ));
         }
         let fate = "stays a text that SQLite's date functions do not read";

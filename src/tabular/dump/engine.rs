@@ -1,5 +1,6 @@
-//! Recognises the dumps of PostgreSQL and MySQL by their first lines.
+//! Recognises SQL, and the database that it is written for.
 
+use super::syntax::{Dialect, Findings, is_sql};
 use crate::coordinator::{is_encrypted, is_packed};
 use crate::tabular::read::UNPACKED_BYTES_MAX;
 use crate::text::file::utf16;
@@ -7,7 +8,8 @@ use crate::text::script::after_comments;
 use flate2::read::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader, Read};
 
-const START_BYTES: u64 = 16 * 1024;
+/// The comments at the top of a script may hold a whole licence.
+const START_BYTES: u64 = 1 << 20;
 
 /// The database that has written a dump. MariaDB counts as MySQL.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,8 +21,14 @@ pub enum Engine {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Recognised {
     Dump(Engine),
-    /// INSERTs in the spelling of mysqldump but without an escape, which SQLite reads alike.
-    PortableInserts,
+    /// SQLite runs it too, but it is written for this engine.
+    Portable(Engine),
+    /// SQLite cannot run it, and nothing shows which database can.
+    Standard,
+    /// It is written for the database of this name, which the import does not read.
+    Unsupported(&'static str),
+    /// Nothing shows that SQLite cannot run it.
+    Sqlite,
     /// The custom, directory or tar format of pg_dump.
     Archive,
 }
@@ -35,33 +43,6 @@ const HEADERS: [(&str, Engine); 5] = [
     ("MySQL dump 1", Engine::Mysql),
     ("MariaDB dump 1", Engine::Mysql),
     ("phpMyAdmin SQL Dump", Engine::Mysql),
-];
-
-/// How the first statement of a dump without comments begins.
-const STATEMENTS: [(&str, Engine); 23] = [
-    ("\\restrict ", Engine::Postgres),
-    ("\\connect ", Engine::Postgres),
-    ("SET statement_timeout ", Engine::Postgres),
-    ("SET client_encoding ", Engine::Postgres),
-    ("SET standard_conforming_strings ", Engine::Postgres),
-    ("SET session_replication_role ", Engine::Postgres),
-    ("SET default_transaction_read_only ", Engine::Postgres),
-    ("SELECT pg_catalog.", Engine::Postgres),
-    ("CREATE TABLE public.", Engine::Postgres),
-    ("INSERT INTO public.", Engine::Postgres),
-    ("DROP TABLE IF EXISTS \"public\".", Engine::Postgres),
-    ("CREATE TABLE \"public\".", Engine::Postgres),
-    ("INSERT INTO \"public\".", Engine::Postgres),
-    ("/*M!", Engine::Mysql),
-    ("LOCK TABLES ", Engine::Mysql),
-    ("SET NAMES ", Engine::Mysql),
-    ("SET @", Engine::Mysql),
-    ("SET FOREIGN_KEY_CHECKS", Engine::Mysql),
-    ("SET SQL_MODE", Engine::Mysql),
-    ("set autocommit=", Engine::Mysql),
-    ("CREATE DATABASE /*!", Engine::Mysql),
-    ("USE `", Engine::Mysql),
-    ("INSERT  IGNORE INTO `", Engine::Mysql),
 ];
 
 /// SQLite reads these too.
@@ -96,61 +77,107 @@ pub fn is_trailer(comment: &str) -> bool {
         || comment.starts_with("PostgreSQL database") && comment.ends_with("dump complete")
 }
 
-/// Reads only the first lines, unless they are INSERTs that could be of MySQL or of SQLite.
-pub fn recognise(mut content: impl Read) -> io::Result<Option<Recognised>> {
+/// `None`: it is no SQL. Also gives the line of the first statement that SQLite cannot run, if that
+/// has decided. A script that SQLite can run may be read to its end.
+pub fn recognise(mut content: impl Read) -> io::Result<Option<(Recognised, Option<u64>)>> {
     let mut start = Vec::new();
     content.by_ref().take(START_BYTES).read_to_end(&mut start)?;
     if start.starts_with(b"PGDMP") || start.starts_with(b"toc.dat\0") {
-        return Ok(Some(Recognised::Archive));
+        return Ok(Some((Recognised::Archive, None)));
     }
-    let text = utf16(&start).unwrap_or(encoding_rs::UTF_8).decode(&start).0;
-    let text =
-        text.lines().filter(|line| !has_start(line, &CHATTER)).collect::<Vec<_>>().join("\n");
+    let encoding = utf16(&start);
+    let decoded = encoding.unwrap_or(encoding_rs::UTF_8).decode(&start).0;
+    let text = decoded.split(['\n', '\r']).filter(|line| !has_start(line, &CHATTER));
+    let text = text.collect::<Vec<_>>().join("\n");
     let sql = after_comments(&text);
-    let mut comments =
-        text[..text.len() - sql.len()].lines().filter_map(|it| it.strip_prefix("--"));
-    let named = comments.find_map(|comment| {
-        let comment = comment.trim_start_matches(['-', ' ']);
-        HEADERS.iter().find(|(header, _)| comment.starts_with(header))
-    });
-    if let Some(engine) = named.map(|(_, engine)| *engine).or_else(|| of_statement(sql)) {
-        return Ok(Some(Recognised::Dump(engine)));
+    let comments = &text[..text.len() - sql.len()];
+    if let Some(engine) = by_first_lines(comments, sql) {
+        return Ok(Some((Recognised::Dump(engine), None)));
     }
-    match has_start(sql, &INSERTS) {
-        true => by_first_escape(BufReader::new(start.as_slice().chain(content))),
-        false => Ok(None),
+    if !is_sql(sql) {
+        return Ok(None);
     }
+    // Of UTF-16, only the start is examined.
+    let content = match encoding {
+        Some(_) => decoded.as_bytes().chain(content.take(0)),
+        None => start.as_slice().chain(content.take(u64::MAX)),
+    };
+    let mut escape = FirstEscape { content, next: Escape::None };
+    let found = Findings::of(BufReader::new(&mut escape))?;
+    let recognised = match (found.foreign_line, found.dialect(comments)) {
+        (Some(_), Dialect::Postgres) => Recognised::Dump(Engine::Postgres),
+        (Some(_), Dialect::Mysql) => Recognised::Dump(Engine::Mysql),
+        (Some(_), Dialect::SqlServer) => Recognised::Unsupported("SQL Server"),
+        (Some(_), Dialect::Oracle) => Recognised::Unsupported("Oracle"),
+        (Some(_), Dialect::Standard) => Recognised::Standard,
+        (None, _) if has_start(sql, &INSERTS) => match escape.next {
+            Escape::None | Escape::Begun => Recognised::Portable(Engine::Mysql),
+            // mysqldump writes a backslash only before these.
+            Escape::Of(byte) if b"0nrZ\\'\"".contains(&byte) => Recognised::Dump(Engine::Mysql),
+            Escape::Of(_) => Recognised::Sqlite,
+        },
+        (None, Dialect::Postgres) if found.has_foreign_numbering() => {
+            Recognised::Portable(Engine::Postgres)
+        }
+        (None, Dialect::Mysql) if found.has_foreign_numbering() => {
+            Recognised::Portable(Engine::Mysql)
+        }
+        (None, _) => Recognised::Sqlite,
+    };
+    Ok(Some((recognised, found.foreign_line)))
 }
 
 fn has_start(text: &str, starts: &[&str]) -> bool {
     starts.iter().any(|start| text.starts_with(start))
 }
 
-fn of_statement(sql: &str) -> Option<Engine> {
-    let line = sql.lines().next()?.trim_end();
-    let has_blob = || [",0x", "(0x", "_binary '"].iter().any(|blob| sql.contains(blob));
-    if has_start(line, &["DROP TABLE ", "CREATE TABLE "]) && sql.contains(") ENGINE=")
-        || has_start(line, &INSERTS) && has_blob()
-    {
-        return Some(Engine::Mysql);
-    }
-    let version = line.strip_prefix("/*!");
-    if version.is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit())) {
-        return Some(Engine::Mysql);
-    }
-    if line.starts_with("COPY ") && line.ends_with(" FROM stdin;") {
-        return Some(Engine::Postgres);
-    }
-    STATEMENTS.iter().find(|(start, _)| line.starts_with(start)).map(|(_, engine)| *engine)
+/// Finds the dumps that SQLite may run without an error, but with other values.
+fn by_first_lines(comments: &str, sql: &str) -> Option<Engine> {
+    let named = comments.lines().filter_map(|it| it.strip_prefix("--")).find_map(|comment| {
+        let comment = comment.trim_start_matches(['-', ' ']);
+        HEADERS.iter().find(|(header, _)| comment.starts_with(header))
+    });
+    let first = &sql[..sql.floor_char_boundary(16 * 1024)];
+    let has_blob = || [",0x", "(0x", "_binary '"].iter().any(|blob| first.contains(blob));
+    let version = sql.strip_prefix("/*!");
+    let is_mysql = version.is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
+        || sql.starts_with("/*M!")
+        || has_start(sql, &INSERTS) && has_blob();
+    named.map(|(_, engine)| *engine).or(is_mysql.then_some(Engine::Mysql))
 }
 
-/// mysqldump writes a backslash only before a few characters.
-fn by_first_escape(mut content: impl BufRead) -> io::Result<Option<Recognised>> {
-    content.skip_until(b'\\')?;
-    Ok(match content.bytes().find(|byte| !matches!(byte, Ok(0))).transpose()? {
-        None => Some(Recognised::PortableInserts),
-        Some(byte) => b"0nrZ\\'\"".contains(&byte).then_some(Recognised::Dump(Engine::Mysql)),
-    })
+#[derive(Clone, Copy)]
+enum Escape {
+    None,
+    Begun,
+    Of(u8),
+}
+
+/// Notes the byte behind the first backslash that is read.
+struct FirstEscape<R> {
+    content: R,
+    next: Escape,
+}
+
+impl<R: Read> Read for FirstEscape<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.content.read(buffer)?;
+        let mut rest = &buffer[..count];
+        if let (Escape::None, Some(at)) = (self.next, memchr::memchr(b'\\', rest)) {
+            (self.next, rest) = (Escape::Begun, &rest[at + 1..]);
+        }
+        if let (Escape::Begun, [byte, ..]) = (self.next, rest) {
+            self.next = Escape::Of(*byte);
+        }
+        Ok(count)
+    }
+}
+
+pub fn unsupported(database: &str) -> String {
+    format!(
+        "this is a script for {database}, which can be neither loaded nor imported: export each \
+         table as CSV, and import those files"
+    )
 }
 
 /// Why SQLite must not run this file, which may be gzipped: it is the dump of another database, or
@@ -165,13 +192,20 @@ pub fn refusal(content: impl Read) -> Option<String> {
         false => recognise(content),
     };
     // The caller reads the file next, and reports why that fails.
-    match recognised.ok()?? {
-        Recognised::Archive => Some(TEXT_ARCHIVE.to_owned()),
-        Recognised::PortableInserts => None,
-        Recognised::Dump(engine) => Some(format!(
-            "this is a dump of {}, and none of it was run: import it with POST /db/import, or \
-             .import FILE in the shell. If it is converted to SQLite's SQL, begin it with SELECT 1;",
-            engine.name()
-        )),
-    }
+    let (recognised, line) = recognised.ok()??;
+    let what = match recognised {
+        Recognised::Portable(_) | Recognised::Sqlite => return None,
+        Recognised::Archive => return Some(TEXT_ARCHIVE.to_owned()),
+        Recognised::Unsupported(database) => return Some(unsupported(database)),
+        Recognised::Dump(engine) => engine.name(),
+        Recognised::Standard => "another database",
+    };
+    let reason = match line {
+        Some(line) => format!("SQLite cannot run the statement in line {line}"),
+        None => "If it is converted to SQLite's SQL, begin it with SELECT 1;".to_owned(),
+    };
+    Some(format!(
+        "this is a dump of {what}, and none of it was run: import it with POST /db/import, or \
+         .import FILE in the shell. {reason}"
+    ))
 }

@@ -45,6 +45,7 @@ pub fn survey(
             if row.fields().all(|field| field.literal == Literal::Default) {
                 return Err(Message::at(row.line, format!("a row of {} has no value", head.table)));
             }
+            found.longest_row = found.longest_row.max(row.bytes());
             let width = row.fields().len();
             let route = match &mut route {
                 Some(route) if route.columns.len() == width => route,

@@ -5,6 +5,7 @@ use super::engine::{CHATTER, Engine, is_header, is_trailer};
 use crate::tabular::escape::unescape;
 use crate::tabular::message::Message;
 use crate::tabular::record::{RECORD_BYTES_MAX, too_large};
+use encoding_rs::{Encoding, UTF_8};
 use std::io::{self, Read};
 
 const PIECE_BYTES: usize = 64 * 1024;
@@ -38,6 +39,8 @@ pub struct Lexer<'a> {
     pub delimiter: Vec<u8>,
     /// A backslash begins an escape in ordinary strings.
     pub has_escapes: bool,
+    /// That of strings, for the characters that an escape gives by their number.
+    pub encoding: &'static Encoding,
     /// The comment that begins a dump has not been followed by the one that ends it.
     pub lacks_trailer: bool,
 }
@@ -57,6 +60,7 @@ impl<'a> Lexer<'a> {
             line: 1,
             delimiter: b";".to_vec(),
             has_escapes: engine == Engine::Mysql,
+            encoding: UTF_8,
             lacks_trailer: false,
         };
         lexer.eat(b"\xef\xbb\xbf")?;
@@ -134,10 +138,12 @@ impl<'a> Lexer<'a> {
 
     /// Between statements, the next line if it is for psql or mysql and not for the server.
     pub fn client_command(&mut self) -> Result<Option<String>, Message> {
-        self.skip_blanks()?;
+        self.skip_blanks(true)?;
         let rest = self.ahead(LOOKAHEAD_BYTES)?;
-        let mut starts = ["\\", "DELIMITER ", "delimiter "].into_iter().chain(CHATTER);
-        if !starts.any(|start| rest.starts_with(start.as_bytes())) {
+        let has = |start: &str| {
+            rest.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start.as_bytes()))
+        };
+        if !["\\", "delimiter ", "source "].into_iter().chain(CHATTER).any(has) {
             return Ok(None);
         }
         let mut line = Vec::new();
@@ -145,11 +151,15 @@ impl<'a> Lexer<'a> {
         Ok(Some(String::from_utf8_lossy(&line).into_owned()))
     }
 
-    fn skip_blanks(&mut self) -> Result<(), Message> {
+    /// Within a statement of MySQL, `--` begins a comment only before white space.
+    fn skip_blanks(&mut self, is_between_statements: bool) -> Result<(), Message> {
         let (is_mysql, mut is_inside) = (self.engine == Engine::Mysql, self.is_in_conditional);
         loop {
             match self.ahead(4)? {
                 [byte, ..] if byte.is_ascii_whitespace() => self.advance(1),
+                [b'-', b'-', b'!'..=b'~' | 0x80.., ..] if is_mysql && !is_between_statements => {
+                    break;
+                }
                 [b'-', b'-', ..] => self.line_comment()?,
                 [b'#', ..] if is_mysql => self.line_comment()?,
                 [b'*', b'/', ..] if is_inside => {
@@ -159,10 +169,11 @@ impl<'a> Lexer<'a> {
                 [b'/', b'*', ..] => {
                     self.advance(2);
                     let mut version = Vec::new();
-                    if is_mysql && (self.eat(b"!")? || self.eat(b"M!")?) {
+                    let is_run = is_mysql && (self.eat(b"!")? || self.eat(b"M!")?);
+                    if is_run {
                         self.take_while(&mut version, |byte| byte.is_ascii_digit())?;
                     }
-                    if version.is_empty() || version == NEVER {
+                    if !is_run || version == NEVER {
                         self.block_comment(!is_mysql)?;
                     } else {
                         is_inside = true;
@@ -200,7 +211,7 @@ impl<'a> Lexer<'a> {
 
     /// The next token. Its content, without quotes and escapes, is appended to `out`.
     pub fn token(&mut self, out: &mut Vec<u8>) -> Result<Kind, Message> {
-        self.skip_blanks()?;
+        self.skip_blanks(false)?;
         self.ahead(LOOKAHEAD_BYTES)?;
         let (rest, is_mysql) = (&self.buffer[self.at..], self.engine == Engine::Mysql);
         if rest.first() == self.delimiter.first() && rest.starts_with(&self.delimiter) {
@@ -210,22 +221,42 @@ impl<'a> Lexer<'a> {
         let start = out.len();
         Ok(match *rest {
             [] => Kind::EndOfFile,
-            [b'\'', ..] => self.quoted(out, self.has_escapes).map(|()| Kind::Text)?,
-            [b'"', ..] => self.quoted(out, is_mysql).map(|()| Kind::Name)?,
+            [b'\'', ..] => self.string(out, self.has_escapes).map(|()| Kind::Text)?,
+            [b'"', ..] => self.quoted(out, is_mysql && self.has_escapes).map(|()| Kind::Name)?,
             [b'`', ..] if is_mysql => self.quoted(out, false).map(|()| Kind::Name)?,
-            [prefix @ (b'E' | b'e' | b'B' | b'b' | b'X' | b'x' | b'N'), b'\'', ..] => {
+            [prefix @ (b'E' | b'e' | b'B' | b'b' | b'X' | b'x' | b'N' | b'n'), b'\'', ..] => {
                 self.advance(1);
-                self.quoted(out, self.has_escapes || prefix.eq_ignore_ascii_case(&b'e'))?;
-                match prefix.to_ascii_lowercase() {
-                    b'x' if is_mysql => self.decode_hex(out, start)?,
-                    b'b' if is_mysql => self.decode_bits(out, start)?,
+                self.string(out, self.has_escapes || prefix.eq_ignore_ascii_case(&b'e'))?;
+                match (prefix.to_ascii_lowercase(), is_mysql) {
+                    (b'x', true) => self.decode_digits(out, start, 4)?,
+                    (b'b', true) => self.decode_digits(out, start, 1)?,
+                    (b'x', false) => self.spell_bits(out, start)?,
+                    // Its type is `character`, which loses its padding in any other type.
+                    (b'n', false) => {
+                        out.truncate(start + without_padding(&out[start..]).len());
+                        Kind::Text
+                    }
                     _ => Kind::Text,
                 }
             }
-            [b'0', b'x', ..] if is_mysql => {
+            [b'U' | b'u', b'&', quote @ (b'\'' | b'"'), ..] if !is_mysql => {
+                self.advance(2);
+                self.unicode_quoted(out)?;
+                if quote == b'"' { Kind::Name } else { Kind::Text }
+            }
+            [b'0', base @ (b'x' | b'b'), digit, ..] if is_mysql && digit.is_ascii_hexdigit() => {
                 self.advance(2);
                 self.take_while(out, |byte| byte.is_ascii_hexdigit())?;
-                self.decode_hex(out, start)?
+                self.decode_digits(out, start, if base == b'x' { 4 } else { 1 })?
+            }
+            // Some tools write an empty BLOB so.
+            [b'0', b'x', ..] if is_mysql => {
+                self.advance(2);
+                Kind::Binary
+            }
+            [b'0', base @ (b'x' | b'X' | b'o' | b'O' | b'b' | b'B'), ..] if !is_mysql => {
+                self.advance(2);
+                self.based_integer(out, base)?
             }
             [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => self.number(out)?,
             [b'$', ..] if !is_mysql => self.dollar_quoted(out)?,
@@ -244,6 +275,9 @@ impl<'a> Lexer<'a> {
 
     fn number(&mut self, out: &mut Vec<u8>) -> Result<Kind, Message> {
         self.take_while(out, |byte| byte.is_ascii_digit() || byte == b'.')?;
+        while self.engine == Engine::Postgres && self.eat(b"_")? {
+            self.take_while(out, |byte| byte.is_ascii_digit() || byte == b'.')?;
+        }
         if let [e @ (b'e' | b'E'), next @ (b'+' | b'-' | b'0'..=b'9'), ..] = *self.ahead(2)? {
             out.extend([e, next]);
             self.advance(2);
@@ -252,12 +286,92 @@ impl<'a> Lexer<'a> {
         Ok(Kind::Number)
     }
 
+    /// Reads the digits behind PostgreSQL's `0x`, `0o` or `0b`, and appends decimal ones.
+    fn based_integer(&mut self, out: &mut Vec<u8>, base: u8) -> Result<Kind, Message> {
+        let mut digits = Vec::new();
+        self.take_while(&mut digits, is_word_byte)?;
+        let radix = match base.to_ascii_lowercase() {
+            b'x' => 16,
+            b'o' => 8,
+            _ => 2,
+        };
+        let value = u128::from_str_radix(&String::from_utf8_lossy(&digits).replace('_', ""), radix);
+        out.extend(value.map_err(|_| self.invalid("number"))?.to_string().bytes());
+        Ok(Kind::Number)
+    }
+
+    /// Strings with only white space between them are one.
+    fn string(&mut self, out: &mut Vec<u8>, has_escapes: bool) -> Result<(), Message> {
+        loop {
+            self.quoted(out, has_escapes)?;
+            let is_mysql = self.engine == Engine::Mysql;
+            let rest = self.ahead(LOOKAHEAD_BYTES)?;
+            let gap =
+                rest.iter().take(LOOKAHEAD_BYTES - 1).take_while(|it| it.is_ascii_whitespace());
+            let gap = gap.count();
+            if rest.get(gap) != Some(&b'\'') || !is_mysql && !rest[..gap].contains(&b'\n') {
+                return Ok(());
+            }
+            self.advance(gap);
+        }
+    }
+
+    /// `U&'d\0061t\+000061'`, perhaps with `UESCAPE '!'` behind it.
+    fn unicode_quoted(&mut self, out: &mut Vec<u8>) -> Result<(), Message> {
+        let (mut text, mut escape) = (Vec::new(), Vec::new());
+        self.quoted(&mut text, false)?;
+        self.skip_blanks(false)?;
+        if self.ahead(7)?.get(..7).is_some_and(|it| it.eq_ignore_ascii_case(b"uescape")) {
+            self.advance(7);
+            self.skip_blanks(false)?;
+            self.quoted(&mut escape, false)?;
+        }
+        let (escape, mut rest) = (escape.first().copied().unwrap_or(b'\\'), &text[..]);
+        while let Some(at) = memchr::memchr(escape, rest) {
+            out.extend(&rest[..at]);
+            rest = &rest[at..];
+            if rest.get(1) == Some(&escape) {
+                out.push(escape);
+                rest = &rest[2..];
+            } else {
+                let found = code_point(rest, &[(&[escape, b'+'], 6), (&[escape], 4)]);
+                rest = &rest[self.push_character(found, out)?..];
+            }
+        }
+        out.extend(rest);
+        Ok(())
+    }
+
+    /// Takes the result of `code_point`, and gives its length.
+    fn push_character(
+        &self,
+        found: Option<(char, usize)>,
+        out: &mut Vec<u8>,
+    ) -> Result<usize, Message> {
+        let (character, count) = found.ok_or_else(|| self.invalid("Unicode escape"))?;
+        match self.encoding.encode(character.encode_utf8(&mut [0; 4])) {
+            (bytes, _, false) => out.extend(bytes.iter()),
+            _ => return Err(self.invalid(&format!("character for {}", self.encoding.name()))),
+        }
+        Ok(count)
+    }
+
+    fn invalid(&self, what: &str) -> Message {
+        Message::at(self.line, format!("invalid {what}"))
+    }
+
     fn quoted(&mut self, out: &mut Vec<u8>, has_escapes: bool) -> Result<(), Message> {
         let quote = self.byte()?;
         let escape = if has_escapes { b'\\' } else { quote };
         loop {
             self.take_until(out, |rest| memchr::memchr2(quote, escape, rest))?;
-            if self.byte()? != quote {
+            let is_unicode = self.engine == Engine::Postgres
+                && matches!(self.ahead(LOOKAHEAD_BYTES)?, [b'\\', b'u' | b'U', ..]);
+            if is_unicode {
+                let found = code_point(&self.buffer[self.at..], &[(b"\\u", 4), (b"\\U", 8)]);
+                let count = self.push_character(found, out)?;
+                self.advance(count);
+            } else if self.byte()? != quote {
                 let engine = self.engine;
                 let count = unescape(engine, self.ahead(4)?, out);
                 self.advance(count);
@@ -289,19 +403,43 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    fn decode_hex(&self, out: &mut Vec<u8>, start: usize) -> Result<Kind, Message> {
-        let bytes = hex::decode(&out[start..]);
-        let bytes = bytes.map_err(|why| Message::at(self.line, format!("a bad BLOB: {why}")))?;
-        out.splice(start.., bytes);
+    /// Makes bytes of digits that have so many `bits` each. The first byte may lack some.
+    fn decode_digits(&self, out: &mut Vec<u8>, start: usize, bits: u32) -> Result<Kind, Message> {
+        let byte = |digits: &[u8]| {
+            let add = |sum: u32, it: &u8| Some(sum << bits | char::from(*it).to_digit(1 << bits)?);
+            digits.iter().try_fold(0, add).map(|sum| sum as u8)
+        };
+        let bytes: Option<Vec<u8>> =
+            out[start..].rchunks(8 / bits as usize).rev().map(byte).collect();
+        out.splice(start.., bytes.ok_or_else(|| self.invalid("digit in a binary string"))?);
         Ok(Kind::Binary)
     }
 
-    fn decode_bits(&self, out: &mut Vec<u8>, start: usize) -> Result<Kind, Message> {
-        let digits = str::from_utf8(&out[start..]).ok();
-        let bits = digits.and_then(|digits| u64::from_str_radix(digits, 2).ok());
-        let bits = bits.ok_or_else(|| Message::at(self.line, "a bad string of bits"))?;
-        let bytes = (out.len() - start).div_ceil(8).min(8);
-        out.splice(start.., bits.to_be_bytes().into_iter().skip(8 - bytes));
-        Ok(Kind::Binary)
+    /// In PostgreSQL, `X'1F'` is the bit string `00011111`.
+    fn spell_bits(&self, out: &mut Vec<u8>, start: usize) -> Result<Kind, Message> {
+        let spelled = |digit: &u8| Some(format!("{:04b}", char::from(*digit).to_digit(16)?));
+        let bits: Option<String> = out[start..].iter().map(spelled).collect();
+        out.splice(start.., bits.ok_or_else(|| self.invalid("digit in a bit string"))?.bytes());
+        Ok(Kind::Text)
     }
+}
+
+pub fn without_padding(text: &[u8]) -> &[u8] {
+    &text[..text.iter().rposition(|byte| *byte != b' ').map_or(0, |last| last + 1)]
+}
+
+/// The character of the escape that `text` begins with, or of a surrogate pair, and the bytes that
+/// spell it. Each of the `forms` is a prefix and a count of hexadecimal digits.
+fn code_point(text: &[u8], forms: &[(&[u8], usize)]) -> Option<(char, usize)> {
+    let unit = |text: &[u8]| {
+        let (prefix, count) = forms.iter().find(|(prefix, _)| text.starts_with(prefix))?;
+        let digits = str::from_utf8(text[prefix.len()..].get(..*count)?).ok()?;
+        Some((u32::from_str_radix(digits, 16).ok()?, prefix.len() + count))
+    };
+    let (first, length) = unit(text)?;
+    char::from_u32(first).map(|character| (character, length)).or_else(|| {
+        let (second, more) = unit(&text[length..])?;
+        let pair = [u16::try_from(first).ok()?, u16::try_from(second).ok()?];
+        Some((char::decode_utf16(pair).next()?.ok()?, length + more))
+    })
 }

@@ -5,10 +5,11 @@ use super::engine::Engine;
 use super::plan::DumpPlan;
 use super::reader::{Head, Item, Literal, OnConflict, Reader, Row};
 use super::value::Type;
+use crate::command::Value;
 use crate::db::quote::literal;
-use crate::tabular::batches::{Batcher, Insert};
+use crate::tabular::batches::Insert;
 use crate::tabular::message::{Message, TEXT_CHANGED, counted};
-use crate::tabular::target::{Database, Target};
+use crate::tabular::target::Database;
 use std::sync::Arc;
 
 /// How rows of one shape are written.
@@ -55,13 +56,13 @@ impl Shape {
     }
 }
 
-/// Hands all rows to the batcher, until it takes no more.
-pub fn read_rows<T: Target>(
+/// Hands all rows to `take`, with their lines, until it takes no more.
+pub fn read_rows(
     engine: Engine,
     reader: &mut Reader,
     plan: &DumpPlan,
     keeps_going: bool,
-    batcher: &mut Batcher<T>,
+    mut take: impl FnMut(&Arc<Insert>, u64, &mut dyn Iterator<Item = Value>) -> bool,
 ) -> Result<(), Message> {
     let (mut last, mut rows): (Option<(Head, Shape)>, u64) = (None, 0);
     while let Some(item) = reader.item()? {
@@ -74,8 +75,8 @@ pub fn read_rows<T: Target>(
             };
             let Some(insert) = &shape.insert else { continue };
             let fields = row.fields().zip(&shape.conversions);
-            let values = fields.filter_map(|(field, of)| Some((*of)?.value(engine, field)));
-            if !batcher.push(insert, row.line, values) {
+            let mut values = fields.filter_map(|(field, of)| Some((*of)?.value(engine, field)));
+            if !take(insert, row.line, &mut values) {
                 return Ok(());
             }
             rows += 1;

@@ -1,4 +1,4 @@
-//! Imports the plain dumps of `pg_dump` and `mysqldump`.
+//! Imports plain dumps and scripts for PostgreSQL and MySQL.
 //!
 //! None of their SQL is run. As for other files, a first pass sees every value and makes a plan,
 //! and a second pass writes ordinary INSERTs. No SQL parser from a library is used, because those
@@ -6,10 +6,10 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | `engine`, `charset` | recognise a dump and its encoding |
+//! | `engine`, `syntax`, `charset` | recognise a dump, its dialect and its encoding |
 //! | `lexer`, `tokens`, `reader` | turn it into statements and rows |
 //! | `ddl`, `table_parser`, `column_default`, `schema` | find the tables in the statements |
-//! | `value`, `column_stats`, `first_pass` | the types, and what the first pass learns from the values |
+//! | `value`, `time`, `column_stats`, `first_pass` | the types, and what the first pass learns from the values |
 //! | `catalog`, `destination`, `create`, `plan` | the decisions |
 //! | `load` | the second pass |
 
@@ -27,9 +27,13 @@ mod load;
 mod plan;
 mod reader;
 mod schema;
+#[cfg(test)]
+mod script_tests;
+mod syntax;
 mod table_parser;
 #[cfg(test)]
 mod tests;
+mod time;
 mod tokens;
 mod value;
 
@@ -41,10 +45,11 @@ use super::first_pass::Progress;
 use super::message::Message;
 use super::options::{Format, Named, Options};
 use super::read::{self, Choice, Content, Input, Text};
+use super::row_size::{self, LargeRows};
 use super::target::{Database, run_all};
 use crate::text::file::utf16;
 use encoding_rs::{Encoding, UTF_8};
-use engine::{Recognised, TEXT_ARCHIVE, recognise};
+use engine::{Recognised, TEXT_ARCHIVE, recognise, unsupported};
 use reader::Reader;
 use std::io::{self, Read};
 
@@ -59,7 +64,7 @@ pub struct Dump {
 }
 
 impl Dump {
-    /// `None`: the file is no dump, or the options name another format.
+    /// `None`: the file is no SQL, or the options name another format.
     pub fn open(input: &Input, options: &Options) -> Result<Option<Dump>, Message> {
         let named = match options.format {
             Some(Format::Postgres) => Some(Engine::Postgres),
@@ -71,11 +76,23 @@ impl Dump {
         let Some(mut content) = read::unpack(input, options, &mut choices)? else {
             return Ok(None);
         };
-        let engine = match (recognise(content.open()?)?, named) {
+        let mut notes: Vec<Message> = choices.iter().filter_map(Choice::note).collect();
+        let engine = match (recognise(content.open()?)?.map(|it| it.0), named) {
             (Some(Recognised::Archive), _) => return Err(Message::new(TEXT_ARCHIVE)),
-            (_, Some(engine)) | (Some(Recognised::Dump(engine)), None) => engine,
-            (Some(Recognised::PortableInserts), None) => Engine::Mysql,
-            (None, None) => return Ok(None),
+            (_, Some(engine)) => engine,
+            (Some(Recognised::Dump(engine) | Recognised::Portable(engine)), _) => engine,
+            (Some(Recognised::Standard), _) => {
+                let note = "the SQL does not show which database it is for, and is read as \
+                            PostgreSQL's";
+                let effect = "reads backslashes in strings as escapes";
+                notes.push(Message::new(note).hint("format", "mysql", effect));
+                Engine::Postgres
+            }
+            (Some(Recognised::Unsupported(name)), _) => {
+                return Err(Message::new(unsupported(name)));
+            }
+            (Some(Recognised::Sqlite), _) => return Err(read::sql_error()),
+            (None, _) => return Ok(None),
         };
         let utf16 = utf16(&content.start()?);
         if let Some(encoding) =
@@ -84,7 +101,6 @@ impl Dump {
             let name = encoding.name();
             return Err(Message::new(format!("a dump in {name} cannot be read: make it in UTF-8")));
         }
-        let notes = choices.iter().filter_map(Choice::note).collect();
         Ok(Some(Dump {
             engine,
             input: input.clone(),
@@ -134,8 +150,18 @@ impl Dump {
             notes.push(Message::new(format!("it is read as {}", reader.encoding().name())));
         }
         drop(reader);
+        let has_long_row = row_size::may_exceed(found.longest_row);
         let mut plan = DumpPlan::make(engine, found, &self.options, only, database)?;
         plan.notes.splice(..0, notes);
+        if has_long_row && plan.obstacle.is_none() {
+            let mut large = LargeRows::default();
+            load::read_rows(engine, &mut self.reader()?, &plan, false, |_, line, values| {
+                large.add(line, values);
+                true
+            })?;
+            plan.refused += large.count();
+            large.report(&self.options, &mut plan.notes, &mut plan.obstacle);
+        }
         Ok(plan)
     }
 
@@ -153,7 +179,10 @@ impl Dump {
             run_all(database, plan.statements.clone())?;
             outcome.has_created = plan.tables().any(|(_, table)| table.is_new());
             write_rows(database, &mut outcome, plan.rows, progress, |batcher| {
-                load::read_rows(engine, &mut self.reader()?, plan, keeps_going, batcher)
+                let reader = &mut self.reader()?;
+                load::read_rows(engine, reader, plan, keeps_going, |insert, line, values| {
+                    batcher.push(insert, line, values)
+                })
             })
         };
         outcome.error = work().err();

@@ -22,6 +22,8 @@ pub struct DumpPlan {
     pub notes: Vec<Message>,
     /// Why the dump cannot be imported with these options.
     pub obstacle: Option<Message>,
+    /// Rows that the database is known to refuse.
+    pub refused: u64,
     pub(super) schema: Schema,
     /// One for each table of the schema. `None`: it is not imported.
     pub(super) destinations: Vec<Option<Destination>>,
@@ -39,7 +41,8 @@ impl DumpPlan {
         let omissions = found.take_omissions();
         let catalog = Catalog::read(database)?;
         let names = names(&found.schema);
-        let mut matcher = Matcher { engine, options, notes: Vec::new(), obstacle: None };
+        let mut matcher =
+            Matcher { engine, options, notes: Vec::new(), obstacle: None, refused: 0 };
         let mut destinations = Vec::new();
         for (table, name) in found.schema.tables.iter().zip(&names) {
             let is_wanted = |name: &&String| {
@@ -81,8 +84,8 @@ impl DumpPlan {
         notes.sort_by_key(|note| note.line);
         notes.extend(general_notes(&found, &destinations));
         let rows = destinations.iter().flatten().map(|destination| destination.rows).sum();
-        let (obstacle, schema) = (matcher.obstacle, found.schema);
-        Ok(DumpPlan { rows, statements, notes, obstacle, schema, destinations })
+        let (obstacle, refused, schema) = (matcher.obstacle, matcher.refused, found.schema);
+        Ok(DumpPlan { rows, statements, notes, obstacle, refused, schema, destinations })
     }
 
     /// The tables that are imported, each with its number in `Outcome::stored_in`.

@@ -2,7 +2,7 @@
 //! statement may be larger than the memory.
 
 use super::charset;
-use super::engine::Engine;
+use super::engine::{CHATTER, Engine};
 use super::lexer::{Kind, Lexer};
 use super::tokens::{Name, Namespace, Token, Words};
 use crate::tabular::escape::unescape;
@@ -40,6 +40,8 @@ impl Statement {
 #[derive(PartialEq)]
 pub struct Head {
     pub table: Name,
+    /// The statement names the schema or the database of the table.
+    pub is_qualified: bool,
     pub columns: Option<Vec<String>>,
 }
 
@@ -87,6 +89,10 @@ pub struct Row {
 }
 
 impl Row {
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     pub fn fields(&self) -> impl ExactSizeIterator<Item = Field<'_>> {
         let mut start = 0;
         self.ends.iter().map(move |&(literal, end)| {
@@ -130,8 +136,10 @@ impl<'a> Reader<'a> {
     ) -> io::Result<Reader<'a>> {
         let schema = if engine == Engine::Postgres { "public" } else { "" }.to_owned();
         let (bytes, ends) = Default::default();
+        let mut lexer = Lexer::new(input, engine)?;
+        lexer.encoding = encoding.unwrap_or(UTF_8);
         Ok(Reader {
-            lexer: Lexer::new(input, engine)?,
+            lexer,
             engine,
             position: Position::BetweenStatements,
             row: Row { line: 0, bytes, ends, encoding: encoding.unwrap_or(UTF_8) },
@@ -162,7 +170,15 @@ impl<'a> Reader<'a> {
     pub fn item(&mut self) -> Result<Option<Item>, Message> {
         while self.row()?.is_some() {}
         while let Some(command) = self.lexer.client_command()? {
-            self.follow_command(&command);
+            let line = self.lexer.line.saturating_sub(1).max(1);
+            if !self.follow_command(&command, line)? {
+                let token = Token { kind: Kind::Name, bytes: command.into(), is_folded: false };
+                return Ok(Some(Item::Statement(Statement {
+                    line,
+                    tokens: vec![token],
+                    bytes: 0,
+                })));
+            }
         }
         let Some(statement) = self.statement(true)? else { return Ok(None) };
         let mut words = Words(&statement.tokens);
@@ -174,29 +190,32 @@ impl<'a> Reader<'a> {
             self.follow_setting(&statement)?;
             return Ok(Some(Item::Statement(statement)));
         };
-        words.eat_any(&["delayed", "low_priority"]);
+        words.eat_any(&["delayed", "low_priority", "high_priority"]);
         self.on_conflict = match verb {
             "replace" => OnConflict::Replace,
             "insert" if words.eat("ignore") => OnConflict::Ignore,
             _ => OnConflict::Fail,
         };
         words.eat("into");
-        let table = words.name(&self.namespace).ok_or_else(unreadable)?;
-        let columns = words.columns();
+        let path = words.path();
+        let is_qualified = path.len() > 1;
+        let table = Name::new(path, &self.namespace).ok_or_else(unreadable)?;
+        let has_list = { words }.symbol(b'(');
+        let columns = has_list.then(|| words.columns().ok_or_else(unreadable)).transpose()?;
         words.eat("overriding system value");
-        let ending = if verb == "copy" { "from stdin" } else { "values" };
+        let endings: &[_] = if verb == "copy" { &["from stdin"] } else { &["values", "value"] };
         if words.eat("default values") {
             self.statement(false)?;
             return Ok(Some(Item::Statement(statement)));
         }
-        if !(words.eat(ending) && words.is_empty() && statement.is_whole()) {
+        if !(words.eat_any(endings).is_some() && words.is_empty() && statement.is_whole()) {
             return Err(unreadable());
         }
         self.position = if verb == "copy" { Position::InCopy } else { Position::InValues };
         if verb == "copy" {
             self.lexer.rest_of_line(&mut self.line)?;
         }
-        Ok(Some(Item::Rows(Head { table, columns })))
+        Ok(Some(Item::Rows(Head { table, is_qualified, columns })))
     }
 
     /// The tokens up to the delimiter. With `stops_at_rows`, an INSERT ends behind `VALUES`.
@@ -220,7 +239,9 @@ impl<'a> Reader<'a> {
             }
             is_after_begin = token.is("begin");
             let first = statement.tokens.first();
-            let has_rows = token.is("values")
+            let is_name = |last: &Token| last.is("into") || last.kind == Kind::Symbol(b'.');
+            let has_rows = (token.is("values") || token.is("value"))
+                && !statement.tokens.last().is_some_and(is_name)
                 && parentheses == 0
                 && first.is_some_and(|first| first.is("insert") || first.is("replace"));
             statement.bytes = statement.bytes.saturating_add(TOKEN_BYTES + token.bytes.len());
@@ -240,47 +261,73 @@ impl<'a> Reader<'a> {
         if kind != Kind::Binary && str::from_utf8(&bytes).is_err() {
             bytes = self.row.encoding.decode_without_bom_handling(&bytes).0.into_owned().into();
         }
-        Ok(Token { kind, bytes })
+        Ok(Token { kind, bytes, is_folded: kind == Kind::Word && self.engine == Engine::Postgres })
     }
 
-    fn follow_command(&mut self, command: &str) {
-        match command.split_once(' ').map(|(verb, rest)| (verb, rest.trim())) {
-            Some(("DELIMITER" | "delimiter", delimiter)) if (1..=16).contains(&delimiter.len()) => {
-                self.lexer.delimiter = delimiter.into();
+    /// `false`: the command may do something that the import leaves out.
+    fn follow_command(&mut self, command: &str, line: u64) -> Result<bool, Message> {
+        let (verb, rest) = command.split_once(' ').unwrap_or((command, ""));
+        let rest = rest.trim();
+        match verb.to_ascii_lowercase().as_str() {
+            "delimiter" if (1..=16).contains(&rest.len()) => self.lexer.delimiter = rest.into(),
+            "\\connect" | "\\c" => {
+                let name = rest.rsplit_once("dbname=").map_or(rest, |(_, name)| name);
+                self.namespace.database = name.trim_matches(['"', '\'', ';']).to_owned();
             }
-            Some(("\\connect", target)) => {
-                let name = target.rsplit_once("dbname=").map_or(target, |(_, name)| name);
-                self.namespace.database = name.trim_matches(['"', '\'']).to_owned();
-            }
-            _ => {}
+            "\\encoding" => self.set_encoding(rest.trim_matches(['\'', ';']), line)?,
+            "\\restrict" | "\\unrestrict" | "\\echo" | "\\set" | "\\pset" | "\\timing" => {}
+            _ => return Ok(CHATTER.iter().any(|start| command.starts_with(start))),
         }
+        Ok(true)
+    }
+
+    fn set_encoding(&mut self, name: &str, line: u64) -> Result<(), Message> {
+        if !self.is_encoding_fixed {
+            self.row.encoding = charset::named(name).ok_or_else(|| {
+                let text = format!("the encoding {} cannot be read", shown(name));
+                Message::at(line, text + ": make the dump in UTF-8")
+            })?;
+            self.lexer.encoding = self.row.encoding;
+        }
+        Ok(())
     }
 
     /// Some statements change how the later ones are read.
     fn follow_setting(&mut self, statement: &Statement) -> Result<(), Message> {
         let mut words = Words(&statement.tokens);
-        let Some(setting) = words.eat_any(&[
-            "use",
-            "set names",
-            "set client_encoding",
-            "set search_path",
-            "set standard_conforming_strings",
-        ]) else {
+        if words.eat("use") {
+            self.namespace.database = words.identifier().unwrap_or_default();
+        }
+        if !words.eat("set") {
             return Ok(());
-        };
-        let _ = words.symbol(b'=') || words.eat("to");
-        let value = words.take().map_or("", Token::text);
-        match setting {
-            "use" => self.namespace.database = value.to_owned(),
-            "set search_path" if !value.is_empty() => self.namespace.schema = value.to_owned(),
-            "set standard_conforming_strings" => self.lexer.has_escapes = value == "off",
-            "set names" | "set client_encoding" if !self.is_encoding_fixed => {
-                self.row.encoding = charset::named(value).ok_or_else(|| {
-                    let text = format!("the encoding {} cannot be read", shown(value));
-                    Message::at(statement.line, text + ": make the dump in UTF-8")
-                })?;
+        }
+        words.eat_any(&["session", "local"]);
+        for mut assignment in words.list() {
+            if assignment.seek("sql_mode") && assignment.symbol(b'=') {
+                let is_off = |it: &Token| it.text().to_uppercase().contains("NO_BACKSLASH_ESCAPES");
+                self.lexer.has_escapes = !assignment.0.iter().any(is_off);
             }
-            _ => {}
+        }
+        let setting = words.eat_any(&[
+            "names",
+            "character set",
+            "client_encoding",
+            "search_path",
+            "schema",
+            "standard_conforming_strings",
+        ]);
+        let _ = words.symbol(b'=') || words.eat("to");
+        let mut values = words.list().filter_map(|mut item| {
+            item.identifier().or_else(|| Some(item.take()?.text().to_owned()))
+        });
+        let value = values.find(|it| !["", "$user", "default"].contains(&&*it.to_lowercase()));
+        match setting.zip(value) {
+            Some(("search_path" | "schema", schema)) => self.namespace.schema = schema,
+            Some(("standard_conforming_strings", value)) => {
+                self.lexer.has_escapes = matches!(&*value, "off" | "false" | "no" | "0");
+            }
+            Some((_, encoding)) => self.set_encoding(&encoding, statement.line)?,
+            None => {}
         }
         Ok(())
     }
@@ -333,6 +380,9 @@ impl<'a> Reader<'a> {
             let literal = self.literal()?;
             self.row.end_field(literal)?;
             next = self.lexer.token(&mut self.row.bytes)?;
+            if next == Kind::Symbol(b':') && matches!(literal, Literal::Text | Literal::Null) {
+                next = self.skip_cast()?;
+            }
             if !matches!(next, Kind::Symbol(b',' | b')')) {
                 return Err(self.unexpected(next));
             }
@@ -343,7 +393,8 @@ impl<'a> Reader<'a> {
             Kind::End => {}
             Kind::Word if after.is("on") => {
                 let tokens = self.statement(false)?.map(|it| it.tokens).unwrap_or_default();
-                if !Words(&tokens).starts("conflict do nothing") {
+                let mut clause = Words(&tokens);
+                if !(clause.eat("conflict") && clause.has("do nothing")) {
                     return Err(self.unexpected(after.kind));
                 }
                 self.on_conflict = OnConflict::Ignore;
@@ -352,6 +403,20 @@ impl<'a> Reader<'a> {
         }
         self.position = Position::BetweenStatements;
         Ok(())
+    }
+
+    /// Goes behind the type in `'{}'::jsonb`, and gives the next token. The column converts.
+    fn skip_cast(&mut self) -> Result<Kind, Message> {
+        let mut is_in_size = false;
+        loop {
+            match self.token()?.kind {
+                Kind::Word | Kind::Name | Kind::Symbol(b':' | b'.' | b'[' | b']') => {}
+                Kind::Symbol(b'(') => is_in_size = true,
+                Kind::Number | Kind::Symbol(b',') if is_in_size => {}
+                Kind::Symbol(b')') if is_in_size => is_in_size = false,
+                kind => return Ok(kind),
+            }
+        }
     }
 
     /// Appends the next value to the row.
@@ -364,36 +429,65 @@ impl<'a> Reader<'a> {
             Kind::Name if self.engine == Engine::Mysql => return Ok(Literal::Text),
             Kind::Number => return Ok(Literal::Number),
             Kind::Binary => return Ok(Literal::Binary),
-            Kind::Symbol(b'-') => {
-                bytes.push(b'-');
+            Kind::Symbol(sign @ (b'-' | b'+')) => {
+                bytes.extend((sign == b'-').then_some(sign));
                 kind = self.lexer.token(bytes)?;
                 if kind == Kind::Number {
                     return Ok(Literal::Number);
                 }
             }
-            Kind::Word => {
-                bytes[start..].make_ascii_lowercase();
-                let (literal, digit) = match &bytes[start..] {
-                    b"null" => (Literal::Null, None),
-                    b"default" => (Literal::Default, None),
-                    b"true" => (Literal::Number, Some(b'1')),
-                    b"false" => (Literal::Number, Some(b'0')),
-                    b"_binary" => (Literal::Binary, None),
-                    _ => return Err(self.unexpected(kind)),
-                };
+            Kind::Word if bytes[start..].eq_ignore_ascii_case(b"null") => {
                 bytes.truncate(start);
-                bytes.extend(digit);
-                if literal != Literal::Binary {
-                    return Ok(literal);
-                }
-                kind = self.lexer.token(bytes)?;
-                if matches!(kind, Kind::Text | Kind::Binary) {
-                    return Ok(literal);
-                }
+                return Ok(Literal::Null);
+            }
+            Kind::Word => {
+                let word = bytes.split_off(start).to_ascii_lowercase();
+                return self.literal_behind(&word);
             }
             _ => {}
         }
         Err(self.unexpected(kind))
+    }
+
+    /// Appends the value that begins with this word.
+    fn literal_behind(&mut self, word: &[u8]) -> Result<Literal, Message> {
+        let literal = match word {
+            b"default" => return Ok(Literal::Default),
+            b"true" | b"false" => {
+                self.row.bytes.push(if word == b"true" { b'1' } else { b'0' });
+                return Ok(Literal::Number);
+            }
+            b"decode" | b"unhex" => return self.hex_call(),
+            b"_binary" => Literal::Binary,
+            b"date" | b"time" | b"timestamp" | b"timestamptz" | b"interval" => Literal::Text,
+            // MySQL's `_utf8mb4'text'` names the encoding of one string.
+            [b'_', name @ ..] if self.is_encoding(name) => Literal::Text,
+            _ => return Err(self.unexpected(Kind::Word)),
+        };
+        match self.lexer.token(&mut self.row.bytes)? {
+            Kind::Text | Kind::Binary => Ok(literal),
+            kind => Err(self.unexpected(kind)),
+        }
+    }
+
+    fn is_encoding(&self, name: &[u8]) -> bool {
+        charset::named(&String::from_utf8_lossy(name)) == Some(self.row.encoding)
+    }
+
+    /// The arguments of `decode('00ff', 'hex')` or `unhex('00ff')`, as desktop tools write bytes.
+    fn hex_call(&mut self) -> Result<Literal, Message> {
+        let (open, digits, mut next) = (self.token()?, self.token()?, self.token()?);
+        if next.kind == Kind::Symbol(b',') && self.token()?.text().eq_ignore_ascii_case("hex") {
+            next = self.token()?;
+        }
+        let kinds = [Kind::Symbol(b'('), Kind::Text, Kind::Symbol(b')')];
+        match hex::decode(&digits.bytes) {
+            Ok(bytes) if [open.kind, digits.kind, next.kind] == kinds => {
+                self.row.bytes.extend(bytes)
+            }
+            _ => return Err(self.unexpected(next.kind)),
+        }
+        Ok(Literal::Binary)
     }
 
     fn unexpected(&mut self, kind: Kind) -> Message {
@@ -402,10 +496,11 @@ impl<'a> Reader<'a> {
         if kind == Kind::EndOfFile || self.token().is_ok_and(|it| it.kind == Kind::EndOfFile) {
             return self.lexer.cut_off();
         }
-        let engine = self.engine.name();
-        Message::at(
-            line,
-            format!("this INSERT holds more than the plain values of a {engine} dump"),
-        )
+        let text = format!(
+            "this INSERT holds more than plain values, and the import computes no expression. Run \
+             the script in {}, and import a dump of the result",
+            self.engine.name()
+        );
+        Message::at(line, text)
     }
 }

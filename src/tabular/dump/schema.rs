@@ -23,11 +23,23 @@ pub struct Column {
     /// A sequence or `AUTO_INCREMENT` numbers the new rows.
     pub is_serial: bool,
     pub sequence: Option<Name>,
+    /// The number before the first one of an identity.
+    pub last_id: Option<i64>,
     pub is_generated: bool,
     pub seen: Evidence,
 }
 
 impl Column {
+    pub fn without_options(&self) -> Column {
+        Column {
+            default: None,
+            sequence: None,
+            is_serial: false,
+            is_generated: false,
+            ..self.without_evidence()
+        }
+    }
+
     pub fn without_evidence(&self) -> Column {
         Column {
             name: self.name.clone(),
@@ -121,6 +133,23 @@ impl Schema {
         self.numbers.get(name).copied()
     }
 
+    /// The table that a statement means. MySQL on Windows and macOS ignores the case of its name.
+    pub fn resolve(&self, name: &Name) -> Option<usize> {
+        self.find(name).or_else(|| {
+            name.namespace.schema.is_empty().then_some(())?;
+            self.only(|it| {
+                it.namespace == name.namespace && it.bare.eq_ignore_ascii_case(&name.bare)
+            })
+        })
+    }
+
+    /// The defined table with such a name, if there is just one.
+    fn only(&self, fits: impl Fn(&Name) -> bool) -> Option<usize> {
+        let tables = self.tables.iter().enumerate();
+        let mut found = tables.filter(|(_, it)| it.defined_columns.is_some() && fits(&it.name));
+        found.next().filter(|_| found.next().is_none()).map(|(at, _)| at)
+    }
+
     pub fn add_table(&mut self, name: Name, line: u64) -> usize {
         self.numbers.insert(name.clone(), self.tables.len());
         self.tables.push(Table { name, line, ..Table::default() });
@@ -148,8 +177,14 @@ impl Schema {
 
     /// Adds the table and the columns that rows of `width` fields need, if they are not known.
     pub fn declare(&mut self, head: &Head, width: usize, line: u64) -> Result<(), Message> {
-        let table = self.find(&head.table);
+        // A search path may lead to any schema of the database.
+        let is_on_path = |it: &Name| {
+            it.bare == head.table.bare && it.namespace.database == head.table.namespace.database
+        };
+        let table = self.resolve(&head.table);
+        let table = table.or_else(|| self.only(is_on_path).filter(|_| !head.is_qualified));
         let table = table.unwrap_or_else(|| self.add_table(head.table.clone(), line));
+        self.numbers.insert(head.table.clone(), table);
         let own = &mut self.tables[table];
         let names = match &head.columns {
             Some(names) => names.clone(),

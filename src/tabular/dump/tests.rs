@@ -16,6 +16,7 @@ const SAMPLES: [&[u8]; 4] = [
 #[test]
 fn only_dumps_are_recognised() {
     let (postgres, mysql) = (Recognised::Dump(Engine::Postgres), Recognised::Dump(Engine::Mysql));
+    let sqlite = Some(Recognised::Sqlite);
     for (start, expected) in [
         ("\u{feff}--\r\n-- PostgreSQL database dump\r\n", Some(postgres)),
         ("SET session_replication_role = replica;", Some(postgres)),
@@ -23,19 +24,20 @@ fn only_dumps_are_recognised() {
         ("mysqldump: [Warning] Using a password\n-- MySQL dump 10.13", Some(mysql)),
         ("/*!40101 SET @saved_cs_client = 1 */;", Some(mysql)),
         ("INSERT INTO `t` VALUES (1,'a'),(2,'it\\'s');", Some(mysql)),
-        ("INSERT INTO `t` VALUES (1,'a');", Some(Recognised::PortableInserts)),
-        ("INSERT INTO `t` VALUES (1,'C:\\temp');", None),
+        ("INSERT INTO `t` VALUES (1,'a');", Some(Recognised::Portable(Engine::Mysql))),
+        ("INSERT INTO `t` VALUES (1,'C:\\temp');", sqlite),
         ("# Sequel Ace\n/*\n Navicat\n*/\nSET NAMES utf8mb4;", Some(mysql)),
         ("DROP TABLE IF EXISTS `t`;\nCREATE TABLE `t` (a int) ENGINE=InnoDB;", Some(mysql)),
         ("INSERT INTO `t` VALUES (0x4142);", Some(mysql)),
-        ("DROP TABLE IF EXISTS `t`;\nCREATE TABLE `t` (a int);", None),
+        ("DROP TABLE IF EXISTS `t`;\nCREATE TABLE `t` (a int);", sqlite),
         ("PGDMP\u{1}", Some(Recognised::Archive)),
-        ("-- converted from a MySQL dump 10.13\nCREATE TABLE `t`(a);", None),
-        ("CREATE TABLE t(a);\n-- PostgreSQL database dump\n", None),
+        ("-- converted from a MySQL dump 10.13\nCREATE TABLE `t`(a);", sqlite),
+        ("CREATE TABLE t(a);\n-- PostgreSQL database dump\n", sqlite),
         ("SET,COPY\n1,2\n", None),
         ("", None),
     ] {
-        assert_eq!(recognise(start.as_bytes()).expect("it is in memory"), expected, "{start}");
+        let found = recognise(start.as_bytes()).expect("it is in memory");
+        assert_eq!(found.map(|it| it.0), expected, "{start}");
     }
 }
 
@@ -80,7 +82,9 @@ fn the_first_pass_refuses_rows_that_the_second_could_not_write() {
 #[test]
 fn tokens_may_straddle_the_pieces_in_which_a_dump_is_read() {
     for sample in SAMPLES {
-        let Ok(Some(Recognised::Dump(engine))) = recognise(sample) else { panic!("it is a dump") };
+        let Ok(Some((Recognised::Dump(engine), _))) = recognise(sample) else {
+            panic!("it is a dump")
+        };
         let expected = rows(engine, sample).expect("it is valid");
         for before_border in (0..sample.len() as u64).step_by(41) {
             let padding = b"/*".chain(io::repeat(b' ').take((64 << 10) - 4 - before_border));

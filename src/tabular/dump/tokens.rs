@@ -10,6 +10,8 @@ pub struct Token {
     pub kind: Kind,
     /// UTF-8, except in a BLOB.
     pub bytes: Vec<u8>,
+    /// As a name it stands for its lower case, as all words of PostgreSQL do.
+    pub is_folded: bool,
 }
 
 impl Token {
@@ -50,7 +52,11 @@ impl Name {
 
     /// A name that is written in a string, as in `nextval('public."Users_id_seq"')`.
     pub fn in_string(text: &str, current: &Namespace) -> Option<Name> {
-        Name::new(text.split('.').map(|part| part.trim_matches('"').to_owned()).collect(), current)
+        let part = |part: &str| match part.starts_with('"') {
+            true => part.trim_matches('"').to_owned(),
+            false => part.to_ascii_lowercase(),
+        };
+        Name::new(text.split('.').map(part).collect(), current)
     }
 }
 
@@ -122,7 +128,7 @@ impl<'a> Words<'a> {
 
     pub fn identifier(&mut self) -> Option<String> {
         let token = self.of_kind(Kind::Word).or_else(|| self.of_kind(Kind::Name))?;
-        Some(token.text().to_owned())
+        Some(if token.is_folded { token.text().to_ascii_lowercase() } else { token.text().into() })
     }
 
     /// Identifiers with dots between them.
@@ -172,7 +178,7 @@ impl<'a> Words<'a> {
 
     /// A list of columns in parentheses.
     pub fn columns(&mut self) -> Option<Vec<String>> {
-        self.group()?.list().map(|mut item| item.identifier()).collect()
+        self.group()?.list().map(|mut it| it.identifier().filter(|_| it.is_empty())).collect()
     }
 }
 

@@ -1,14 +1,17 @@
 //! The types of PostgreSQL and MySQL, and how their values become those of SQLite.
 
 use super::engine::Engine;
-use super::lexer::Kind;
+use super::lexer::without_padding;
 use super::reader::{Field, Literal};
+use super::time::{in_iso, in_utc, zoned};
 use super::tokens::Words;
 use crate::command::Value;
 use crate::tabular::escape::unescape;
-use jiff::SignedDuration;
-use jiff::civil::DateTime;
 use std::borrow::Cow;
+
+/// The integer types that number new rows.
+pub const SERIALS: [&str; 6] =
+    ["smallserial", "serial", "bigserial", "serial2", "serial4", "serial8"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Type {
@@ -22,9 +25,20 @@ pub enum Type {
     /// MySQL's BIT, which a dump writes as bytes.
     Bits,
     Bytes,
-    /// A date, a time of day, or both.
+    /// MySQL's geometries and vectors, which keep the bytes that the dump has.
+    Opaque,
+    Date,
+    /// A date with a time of day. PostgreSQL ignores an offset in it.
+    Timestamp,
+    /// The same with a time zone.
+    Instant,
+    /// A time of day, or any value with an offset.
     Time,
     Text,
+    /// `character(n)`, whose trailing spaces do not count.
+    Padded,
+    /// MySQL's ENUM and SET, in which a number stands for some of the texts.
+    Choice,
     /// A UUID for a column of 32 characters, where Django and SQLAlchemy leave out its hyphens.
     HexUuid,
     /// SQLite has nothing like it, so it keeps the text that the dump has.
@@ -33,33 +47,67 @@ pub enum Type {
     AsWritten,
 }
 
+/// The words that may follow the first one in the name of a type.
+const MODIFIERS: [&str; 15] = [
+    "precision",
+    "varying",
+    "character",
+    "char",
+    "varchar",
+    "varbinary",
+    "with time zone",
+    "without time zone",
+    "signed",
+    "unsigned",
+    "zerofill",
+    "binary",
+    "byte",
+    "ascii",
+    "unicode",
+];
+
 impl Type {
-    /// The type of this declaration, if it is one of the engine's own.
+    /// The type of this declaration. `None`: SQLite has nothing like it, or a word is unknown.
     pub fn declared(engine: Engine, mut words: Words) -> Option<Type> {
-        if words.0.iter().any(|token| token.kind == Kind::Symbol(b'[')) {
-            return Some(Type::Unmatched);
-        }
         let name = words.path().pop()?.to_ascii_lowercase();
-        let scale = words.group().and_then(|sizes| sizes.list().nth(1)?.integer());
-        Some(match name.as_str() {
-            "smallint" | "integer" | "bigint" | "int" | "int2" | "int4" | "int8" | "oid"
-            | "tinyint" | "mediumint" | "year" | "smallserial" | "serial" | "bigserial" => {
-                Type::Integer
+        let (mut modifiers, mut scale) = (Vec::new(), None);
+        while !words.is_empty() {
+            match words.group() {
+                Some(sizes) => scale = sizes.list().nth(1).and_then(|mut it| it.integer()),
+                None => modifiers.push(words.eat_any(&MODIFIERS)?),
             }
+        }
+        let has = |word: &str| modifiers.contains(&word);
+        Some(match name.as_str() {
+            "smallint" | "integer" | "bigint" | "int" | "int1" | "int2" | "int3" | "int4"
+            | "int8" | "oid" | "tinyint" | "mediumint" | "middleint" | "year" => Type::Integer,
+            name if SERIALS.contains(&name) => Type::Integer,
             "real" | "double" | "float" | "float4" | "float8" => Type::Float,
-            "numeric" | "decimal" if scale.is_some_and(|scale| scale > 0) => Type::Fixed,
-            "numeric" | "decimal" => Type::Decimal,
+            "numeric" | "decimal" | "dec" | "fixed" if scale > Some(0) => Type::Fixed,
+            "numeric" | "decimal" | "dec" | "fixed" => Type::Decimal,
+            "boolean" | "bool" if engine == Engine::Mysql => Type::Integer,
             "boolean" | "bool" => Type::Boolean,
-            "date" | "time" | "timetz" | "timestamp" | "timestamptz" | "datetime" => Type::Time,
-            "text" | "character" | "char" | "varchar" | "bpchar" | "name" | "citext"
-            | "tinytext" | "mediumtext" | "longtext" | "enum" | "set" | "json" | "jsonb"
-            | "xml" | "uuid" | "inet" | "inet4" | "inet6" | "cidr" | "macaddr" => Type::Text,
+            "date" => Type::Date,
+            "timestamp" if has("with time zone") => Type::Instant,
+            "timestamptz" => Type::Instant,
+            "timestamp" | "datetime" => Type::Timestamp,
+            "time" | "timetz" => Type::Time,
+            _ if has("byte") || has("varbinary") => Type::Bytes,
+            "character" | "char" | "nchar" | "national" if has("varying") || has("varchar") => {
+                Type::Text
+            }
+            "character" | "char" | "nchar" | "national" | "bpchar" => Type::Padded,
+            "enum" | "set" if engine == Engine::Mysql => Type::Choice,
+            "text" | "varchar" | "nvarchar" | "varcharacter" | "name" | "citext" | "tinytext"
+            | "mediumtext" | "longtext" | "long" | "enum" | "json" | "jsonb" | "xml" | "uuid"
+            | "inet" | "inet4" | "inet6" | "cidr" | "macaddr" | "macaddr8" => Type::Text,
             "bytea" | "binary" | "varbinary" | "blob" | "tinyblob" | "mediumblob" | "longblob" => {
                 Type::Bytes
             }
-            "bit" if engine == Engine::Mysql => Type::Bits,
-            // The rest of MySQL's types are geometries and vectors.
-            _ if engine == Engine::Mysql => Type::Bytes,
+            _ if engine == Engine::Postgres => return None,
+            "bit" => Type::Bits,
+            "geometry" | "point" | "linestring" | "polygon" | "multipoint" | "multilinestring"
+            | "multipolygon" | "geometrycollection" | "geomcollection" | "vector" => Type::Opaque,
             _ => return None,
         })
     }
@@ -70,8 +118,9 @@ impl Type {
             Type::Integer | Type::Boolean | Type::Bits => "INTEGER",
             Type::Float | Type::Fixed => "REAL",
             Type::Decimal => "NUMERIC",
-            Type::Bytes => "BLOB",
-            Type::Time | Type::Text | Type::HexUuid | Type::Unmatched => "TEXT",
+            Type::Bytes | Type::Opaque => "BLOB",
+            Type::Date | Type::Timestamp | Type::Instant | Type::Time => "TEXT",
+            Type::Text | Type::Padded | Type::Choice | Type::HexUuid | Type::Unmatched => "TEXT",
             Type::AsWritten => "",
         }
     }
@@ -80,23 +129,50 @@ impl Type {
         matches!(self, Type::Integer | Type::Float | Type::Fixed | Type::Decimal)
     }
 
+    pub fn is_time(self) -> bool {
+        matches!(self, Type::Date | Type::Timestamp | Type::Instant | Type::Time)
+    }
+
+    /// The value in ISO 8601, if this type has a date and the value is spelled in another way.
+    pub fn respelled_time(self, bytes: &[u8]) -> Option<String> {
+        in_iso(bytes, self != Type::Date).filter(|_| self != Type::Time)
+    }
+
+    fn time(self, engine: Engine, bytes: &[u8]) -> Option<String> {
+        let iso = self.respelled_time(bytes);
+        let bytes = iso.as_ref().map_or(bytes, String::as_bytes);
+        let converted = match (self, engine) {
+            (Type::Timestamp, Engine::Postgres) => zoned(bytes).map(|(local, _)| local.to_owned()),
+            _ => in_utc(bytes),
+        };
+        converted.or(iso)
+    }
+
     /// What does not fit the type stays as it is written, as a BLOB if it is no text.
     #[inline]
     pub fn value(self, engine: Engine, field: Field) -> Value {
         let Field { literal, bytes, .. } = field;
+        let field = Field {
+            bytes: if self == Type::Padded { without_padding(bytes) } else { bytes },
+            ..field
+        };
         let converted = match (self, literal) {
             (_, Literal::Null | Literal::Default) => Some(Value::Null),
-            (Type::Bytes, _) if engine == Engine::Postgres => bytea(bytes).map(Value::Blob),
-            (Type::Bytes, _) => Some(Value::Blob(bytes.to_vec())),
+            (Type::Bytes, Literal::Text) if engine == Engine::Postgres => {
+                bytea(bytes).map(Value::Blob)
+            }
+            (Type::Bytes | Type::Opaque, _) => Some(Value::Blob(bytes.to_vec())),
             (Type::Bits, Literal::Text | Literal::Binary) => bits(bytes),
-            (Type::Boolean, _) if matches!(bytes, b"t" | b"true") => Some(Value::Integer(1)),
-            (Type::Boolean, _) if matches!(bytes, b"f" | b"false") => Some(Value::Integer(0)),
+            (Type::Integer, Literal::Binary) if bytes.len() < 8 => bits(bytes),
+            (Type::Boolean, _) => boolean(bytes).map(|it| Value::Integer(it.into())),
             (Type::HexUuid, _) if is_uuid(bytes) => {
                 Some(Value::Text(bytes.iter().copied().filter(|byte| *byte != b'-').collect()))
             }
-            (Type::Text | Type::HexUuid, _) => None,
+            (Type::Text | Type::Padded | Type::Choice | Type::HexUuid, _) => None,
             (_, Literal::Binary) => Some(Value::Blob(bytes.to_vec())),
-            (Type::Time, _) => in_utc(bytes).map(|text| Value::Text(text.into_bytes())),
+            _ if self.is_time() => {
+                self.time(engine, bytes).map(|text| Value::Text(text.into_bytes()))
+            }
             (Type::Unmatched, _) | (Type::AsWritten, Literal::Text) => None,
             _ => number(bytes),
         };
@@ -105,6 +181,16 @@ impl Type {
             None => Value::Blob(bytes.to_vec()),
         })
     }
+}
+
+/// PostgreSQL takes any start of these words that is unique.
+pub fn boolean(bytes: &[u8]) -> Option<bool> {
+    let bytes = bytes.trim_ascii();
+    let begins = |word: &&str| {
+        word.as_bytes().get(..bytes.len()).is_some_and(|it| it.eq_ignore_ascii_case(bytes))
+    };
+    let is_true = ["true", "yes", "on", "1"].iter().any(begins);
+    (is_true != ["false", "no", "off", "0"].iter().any(begins)).then_some(is_true)
 }
 
 /// SQLite has no NaN, so that stays a text.
@@ -135,7 +221,8 @@ fn bits(bytes: &[u8]) -> Option<Value> {
 /// Reads the hex format of PostgreSQL's `bytea`, and the older one with octal escapes.
 fn bytea(mut text: &[u8]) -> Option<Vec<u8>> {
     if let Some(digits) = text.strip_prefix(b"\\x") {
-        return hex::decode(digits).ok();
+        let spaced = || digits.iter().copied().filter(|it| *it != b' ').collect::<Vec<_>>();
+        return hex::decode(digits).or_else(|_| hex::decode(spaced())).ok();
     }
     let mut bytes = Vec::with_capacity(text.len());
     while let Some(at) = memchr::memchr(b'\\', text) {
@@ -148,44 +235,4 @@ fn bytea(mut text: &[u8]) -> Option<Vec<u8>> {
     }
     bytes.extend_from_slice(text);
     Some(bytes)
-}
-
-/// Splits `2024-01-05 10:00:00+05:30`, or a time without a date, into local time and offset.
-pub fn zoned(bytes: &[u8]) -> Option<(&str, SignedDuration)> {
-    let text = str::from_utf8(bytes).ok()?;
-    let (local, offset) = text.split_at(text.rfind(['+', '-'])?);
-    let parts =
-        offset[1..].split(':').map(|part| part.parse::<u8>().ok().filter(|_| part.len() == 2));
-    let mut units = [3600, 60, 1].into_iter();
-    let seconds = parts.map(|part| Some(i64::from(part?) * units.next()?)).sum::<Option<i64>>()?;
-    let sign = if offset.starts_with('-') { -1 } else { 1 };
-    local.contains(':').then_some((local, SignedDuration::from_secs(sign * seconds)))
-}
-
-/// SQLite reads only offsets with hours and minutes, and only texts of one zone sort by time.
-pub fn in_utc(bytes: &[u8]) -> Option<String> {
-    let (local, offset) = zoned(bytes)?;
-    if offset.is_zero() {
-        return Some(format!("{local}+00:00"));
-    }
-    if !local.contains(' ') {
-        let time = local.parse::<jiff::civil::Time>().ok()?;
-        return Some(format!("{}+00:00", time.wrapping_sub(offset)));
-    }
-    let utc = local.parse::<DateTime>().ok()?.checked_sub(offset).ok()?;
-    (utc.year() > 0).then(|| format!("{} {}+00:00", utc.date(), utc.time()))
-}
-
-/// Whether SQLite's date functions read this value, which PostgreSQL or MySQL calls a time.
-pub fn is_readable_time(bytes: &[u8]) -> bool {
-    let is_in_range = match *bytes {
-        [_, _, _, _, b'-', b'0', b'0', ..] | [_, _, _, _, b'-', _, _, b'-', b'0', b'0', ..] => {
-            false
-        }
-        [b'0'..=b'9', _, _, _, b'-', ..] => !bytes.ends_with(b"BC"),
-        [b'0'..=b'2', _, b':', ..] => bytes[..2] <= b"24"[..],
-        _ => false,
-    };
-    let has_offset = || zoned(bytes).is_some_and(|(_, offset)| !offset.is_zero());
-    is_in_range && (!has_offset() || in_utc(bytes).is_some())
 }

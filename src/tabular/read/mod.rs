@@ -16,7 +16,6 @@ pub use text::Text;
 use super::message::{Message, shown};
 use super::options::{Format, Options};
 use super::record::Visit;
-use crate::text::script::after_comments;
 use encoding_rs::Encoding;
 use workbook::Workbook;
 use zip::ZipArchive;
@@ -27,12 +26,8 @@ const OTHER_WORKBOOK: &str =
     "an office document that is not xlsx, or has a password: save it as xlsx or CSV";
 const OTHER_PACKING: &str = "compressed twice, or not with gzip or zip: unpack it first";
 const MARKUP: &str = "XML or a web page: save the table as CSV";
-const SQL: &str = "SQL: run it with .read or /db/load";
-/// How SQL begins behind its comments.
-const SQL_STARTS: [&str; 6] =
-    ["CREATE TABLE ", "CREATE DATABASE ", "DROP TABLE ", "INSERT INTO ", "PRAGMA ", "BEGIN;"];
 /// The first bytes of files that people mistake for tables, and what they are.
-const FOREIGN: [(&[u8], &str); 19] = [
+const FOREIGN: [(&[u8], &str); 15] = [
     (b"SQLite format 3\0", "a SQLite database: load it with .restore or /db/load"),
     (b"\xd0\xcf\x11\xe0", OTHER_WORKBOOK),
     (b"PAR1\x15", "a Parquet file: save the table as CSV"),
@@ -41,10 +36,6 @@ const FOREIGN: [(&[u8], &str); 19] = [
     (b"<!doctype", MARKUP),
     (b"<html", MARKUP),
     (b"<table", MARKUP),
-    (b"PRAGMA foreign_keys", SQL),
-    (b"BEGIN TRANSACTION;", SQL),
-    (b"CREATE TABLE ", SQL),
-    (b"INSERT INTO ", SQL),
     (GZIP, OTHER_PACKING),
     (ZIP, "a workbook or an archive inside of a compressed file: unpack it first"),
     (b"PK\x05\x06", "an empty archive"),
@@ -143,6 +134,7 @@ impl TableReader {
             let ending = name.trim_end_matches(".gz").rsplit_once('.').map_or("", |(_, end)| end);
             let is_json = match (options.format, ending) {
                 (Some(format), _) => format == Format::Json,
+                (None, "sql") => return Err(sql_error()),
                 (None, "json" | "jsonl" | "ndjson") => true,
                 (None, "csv" | "tsv") => {
                     if json::is_json(Text::new(&mut content, encoding)?) {
@@ -267,6 +259,12 @@ pub fn unpack(
     Ok(Some(Content::Member(archive, index)))
 }
 
+pub fn sql_error() -> Message {
+    Message::new("this is SQL: run it with .read or /db/load")
+        .hint("format", "mysql", "or postgresql imports it as a dump")
+        .hint("format", "csv", "reads it as a table")
+}
+
 fn refuse_foreign(start: &[u8], options: &Options) -> Result<(), Message> {
     let start = start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start).trim_ascii_start();
     let has = |at: usize, magic: &[u8]| {
@@ -274,15 +272,8 @@ fn refuse_foreign(start: &[u8], options: &Options) -> Result<(), Message> {
     };
     let is_tar = has(257, b"ustar\0") || has(257, b"ustar  \0");
     let found = FOREIGN.iter().find(|(magic, _)| has(0, magic)).map(|(_, what)| *what);
-    let text = String::from_utf8_lossy(start);
-    let is_sql = SQL_STARTS.iter().any(|sql| after_comments(&text).starts_with(sql));
-    let found = found.or(is_sql.then_some(SQL));
-    let found = found.filter(|what| options.format.is_none() || ![SQL, MARKUP].contains(what));
+    let found = found.filter(|what| options.format.is_none() || *what != MARKUP);
     match found.or(is_tar.then_some("a tar archive: unpack it first")) {
-        Some(SQL) => {
-            let error = Message::new(format!("this is {SQL}"));
-            Err(error.hint("format", "mysql", "or postgresql imports it as a dump"))
-        }
         Some(what) => Err(Message::new(format!("this is {what}"))),
         None => Ok(()),
     }

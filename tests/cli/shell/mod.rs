@@ -3,6 +3,7 @@
 mod connection;
 mod conversation;
 mod dumps;
+mod foreign_scripts;
 mod import;
 mod inputs;
 mod rqlite;

@@ -1,9 +1,9 @@
 //! `.import` of a dump of PostgreSQL or MySQL.
 
-use super::{finish, located, progress};
+use super::{finish, finish_dry_run, located, progress};
 use crate::cli::shell::session::Session;
 use crate::tabular::{Dump, DumpPlan};
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use std::time::Instant;
 
 /// `only` names the one table to import.
@@ -30,7 +30,7 @@ pub fn run(
             "{} rows would go into the database: format {format}; {tables}",
             plan.rows
         ));
-        return plan.obstacle.map_or(Ok(()), |obstacle| bail!(located(file, obstacle)));
+        return finish_dry_run(file, plan.obstacle, plan.refused);
     }
     session.schema_is_old = true;
     let mut bar = progress(session, "writing");

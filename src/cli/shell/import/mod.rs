@@ -26,7 +26,7 @@ table is made: the header names the columns, and the values decide the types. If
 the table exists, every line is a row: --skip 1 leaves out a header. Without TABLE,
 the name of the file is that of the table. What no option says, the file decides.
 
-A plain dump of pg_dump or mysqldump fills all its tables, or only TABLE, and makes
+A SQL dump of PostgreSQL or MySQL fills all its tables, or only TABLE, and makes
 those that are missing. There, --type takes TABLE.COLUMN:TYPE or TABLE:skip.
 
   --dry-run               show the decisions and the first rows, and store nothing
@@ -170,7 +170,7 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
             &names,
             rows.into_iter().map(|row| row.into_iter().map(cell).collect()).collect(),
         )?;
-        return plan.obstacle.map(locate).map_or(Ok(()), Err);
+        return finish_dry_run(file, plan.obstacle, plan.refused);
     }
 
     session.schema_is_old |= plan.is_new;
@@ -186,6 +186,13 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
         Some(table),
         &format!("({:.1} s): {summary}", began.elapsed().as_secs_f64()),
     )
+}
+
+/// Fails if the import would.
+fn finish_dry_run(file: &str, obstacle: Option<Message>, refused: u64) -> Result<()> {
+    obstacle.map_or(Ok(()), |obstacle| Err(anyhow!(located(file, obstacle))))?;
+    ensure!(refused == 0, "{refused} rows would be refused");
+    Ok(())
 }
 
 /// Says what has become of the rows. A dump has no single table.

@@ -1,0 +1,107 @@
+//! Scripts without the header of a dump program are recognised by their statements.
+
+use super::engine::{Engine, Recognised, recognise, refusal};
+
+fn check(expected: Option<Recognised>, scripts: &[&str]) {
+    for script in scripts {
+        let found = recognise(script.as_bytes()).expect("it is in memory");
+        assert_eq!(found.map(|it| it.0), expected, "{script:.200}");
+        let is_loaded = matches!(expected, None | Some(Recognised::Sqlite | Recognised::Portable(_)));
+        assert_eq!(refusal(script.as_bytes()).is_none(), is_loaded, "{script:.200}");
+    }
+}
+
+#[test]
+fn a_foreign_script_shows_its_database() {
+    let licence = format!("/* {} */\nCREATE EXTENSION citext;", "licence\n".repeat(9000));
+    let rows = "INSERT INTO t VALUES (1);\n".repeat(50_000);
+    let late = format!("DROP TABLE t;\n{rows}ALTER TABLE t OWNER TO app;");
+    check(
+        Some(Recognised::Dump(Engine::Postgres)),
+        &[
+            &licence,
+            &late,
+            "drop table if exists t cascade;\ncreate table t (id serial);",
+            "INSERT INTO public.t (a) VALUES\n\t (1);",
+            "DROP DATABASE IF EXISTS shop;\n\\c shop;\n",
+            "/* For PostgreSql */ CREATE TABLE t (a INT);\nINSERT INTO t VALUES (N'a');",
+            "CREATE TABLE t (a text DEFAULT 'x'::text);",
+        ],
+    );
+    check(
+        Some(Recognised::Dump(Engine::Mysql)),
+        &[
+            "-- Copyright Oracle\nDROP DATABASE IF EXISTS `Shop`;",
+            "create table t (id int not null auto_increment, primary key (id));",
+            "CREATE TABLE t (a text);\nINSERT INTO t VALUES ('it\\'s');\n",
+            "DROP TABLE IF EXISTS t;\r\nCREATE TABLE t (a int) engine = InnoDB;",
+            "CREATE DATABASE shop;\nUSE shop;\nCREATE TABLE t (a int);",
+            "START TRANSACTION;\nSET time_zone = '+00:00';",
+        ],
+    );
+    check(
+        Some(Recognised::Unsupported("SQL Server")),
+        &[
+            "USE shop\nGO\nCREATE TABLE t (a int)\nGO\n",
+            "USE [shop]\nGO\nSET ANSI_NULLS ON\nGO\n",
+            "IF EXISTS (SELECT name FROM master.dbo.sysdatabases)\nBEGIN\n DROP DATABASE [a];\nEND",
+            "DROP TABLE t;\nCREATE TABLE [dbo].[t] ([a] INT);",
+            "CREATE TABLE t (id INT IDENTITY(1,1), a NVARCHAR(MAX));",
+        ],
+    );
+    check(
+        Some(Recognised::Unsupported("Oracle")),
+        &[
+            "DROP USER shop CASCADE;\nconn shop/secret\nCREATE TABLE t (a VARCHAR2(9));",
+            "REM Made by hand\nSET DEFINE OFF\nCREATE TABLE t (a NUMBER(4));",
+        ],
+    );
+    check(
+        Some(Recognised::Standard),
+        &[
+            "CREATE TABLE t (a INT);\nALTER TABLE t ADD CONSTRAINT k PRIMARY KEY (a);",
+            "INSERT INTO shop.t VALUES (1);",
+        ],
+    );
+}
+
+#[test]
+fn what_sqlite_can_run_is_not_foreign() {
+    let long = format!("INSERT INTO t VALUES ('C:\\'){};", ", ('text')".repeat(40_000));
+    check(
+        Some(Recognised::Sqlite),
+        &[
+            &long,
+            "/* Also for MySQL */\nDROP TABLE IF EXISTS [t];\nCREATE TABLE [t] ([a] NVARCHAR(9));",
+            "CREATE TABLE `t` (serial int(11), n integer unsigned, v VARCHAR2(3), j jsonb);",
+            "CREATE TABLE t (a);\nINSERT INTO main.t SELECT n 'alias' FROM u; -- SET a; 'b",
+            "CREATE TRIGGER g AFTER INSERT ON t BEGIN\n UPDATE sequence SET a = CASE 1 WHEN 1 \
+             THEN 2 END;\n DELETE FROM schema;\nEND;",
+            "ALTER TABLE t RENAME COLUMN owner TO keeper;",
+            "INSERT INTO t VALUES ('a;\nSET x = 1;');",
+            "CREATE TABLE t (a);\nINSRT INTO t VALUES (1);",
+            "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;",
+            "create unique index i on t (a);",
+            "SELECT 1;",
+        ],
+    );
+    check(Some(Recognised::Portable(Engine::Postgres)), &["CREATE TABLE t (id SERIAL);"]);
+}
+
+#[test]
+fn a_table_with_words_of_sql_is_a_table() {
+    check(
+        None,
+        &[
+            "Create table now\n1\n",
+            "Create date,Drop table,Owner\n1,2,3\n",
+            "Set name;Pieces;\nCastle;500;\n",
+            "Update;Select;\n1;2;\n",
+            "Use of land\nforest\n",
+            "id,query\n1,\"SELECT 1;\nINSERT INTO t VALUES (1);\"\n",
+            "query\tms\nINSERT INTO t VALUES (1);\t5\n",
+            "# made by x\na,b\n",
+            "[{\"sql\": \"DROP TABLE t;\"}]",
+        ],
+    );
+}

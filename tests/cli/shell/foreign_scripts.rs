@@ -1,0 +1,168 @@
+//! Scripts that no dump program has written, and files that are easy to misread. PostgreSQL 18 and
+//! MySQL store the values that are expected of `postgres-script.sql` and `mysql-script.sql`.
+
+use super::Place;
+use super::dumps::assert_notes;
+use super::import::content;
+
+#[test]
+fn a_script_gets_the_meaning_that_it_has_in_its_database() {
+    let place = Place::with_flags(&["-fk"]);
+    for (file, sql, expected) in [
+        ("nvarchar.sql", "SELECT typeof(name) FROM bands WHERE name = 'Oak'", "text\n"),
+        ("block-comment.sql", "SELECT * FROM pets", "1\n"),
+        ("adminer-postgres.sql", "SELECT * FROM pets", "1\n"),
+        ("name-case.sql", "SELECT name, id FROM sqlite_schema, pets", "pets|1\n"),
+        ("double-minus.sql", "SELECT count(*) FROM a, b", "4\n"),
+        ("char-padding.sql", "SELECT count(*) FROM t WHERE code = 'ab'", "1\n"),
+        ("begin-first.sql", "SELECT * FROM t", "1\n"),
+        ("not-enforced.sql", "SELECT count(*) FROM pragma_foreign_key_list('audit')", "0\n"),
+    ] {
+        let report = place.import_dump("", &place.input(file));
+        assert_eq!(place.list(sql), expected, "{file}");
+        assert_eq!(report.to_string().contains("not enforced"), file == "not-enforced.sql");
+        for table in place.list("SELECT name FROM sqlite_schema").lines() {
+            place.print(&[&format!("DROP TABLE {table}")], "");
+        }
+    }
+}
+
+#[test]
+fn the_spellings_and_clauses_of_postgresql_are_read_or_noted() {
+    let place = Place::new();
+    assert_notes(
+        &place.import_dump("", &place.input("postgres-script.sql")),
+        &[
+            "CREATE DOMAIN Year",
+            "types.list has the type integer ARRAY",
+            "parent.during has the type int4range",
+            "left out of parent: EXCLUDE USING gist",
+            "left out of child: loose REFERENCES parent NOT ENFORCED",
+            "left out of child: one NULLS NOT DISTINCT",
+            "NOT NULL maybe NOT VALID",
+            "the keys and defaults of LIKE spellings",
+            "the limits of types",
+        ],
+    );
+    assert_eq!(
+        place.list("SELECT min(id), group_concat(t, '|') FROM spellings"),
+        "100|é😀😀AA|data\\|a!|onetwo|Edinburgh|it's|a\\n|00011111|31|1000\n"
+    );
+    assert_eq!(
+        place.list("SELECT c, v, b, d, ts, local, tz, hex(raw), y, n FROM types"),
+        "a|a |1|1962-02-18|2021-01-01 00:00:00|2021-01-01 10:00:00|2021-01-01 04:30:00+00:00|\
+         00FF|007|1.5\n"
+    );
+    assert_eq!(place.list("SELECT loose, added, twin.* FROM child, twin"), "9|x|1|a\n");
+    let schema = place.list("SELECT sql FROM sqlite_schema WHERE tbl_name = 'child'");
+    assert_eq!((schema.matches("REFERENCES").count(), schema.matches("INDEX").count()), (1, 2));
+    assert!(schema.contains("DEFERRABLE INITIALLY DEFERRED"), "{schema}");
+}
+
+#[test]
+fn the_spellings_and_clauses_of_mysql_are_read_or_noted() {
+    let place = Place::new();
+    assert_notes(
+        &place.import_dump("", &place.input("mysql-script.sql")),
+        &[
+            "types.e: \"2\" is stored as it is written",
+            "types.p has the type POINT",
+            "its foreign keys, which MyISAM ignores too",
+            "the limits of types",
+            "collations",
+        ],
+    );
+    assert_eq!(
+        place.list("SELECT max(id), group_concat(t, '|') FROM spellings"),
+        "7|ab|é|A|q\"\\%|A|run|C:\\new\\\n"
+    );
+    assert_eq!(
+        place.list("SELECT c, hex(v), quote(raw), quote(b), f, rowid, flag, d FROM types"),
+        "a|6109|X'0ABC'|X'7A'|1.5|16|2|1962-02-18 00:00:00\n"
+    );
+}
+
+#[test]
+fn what_a_script_leaves_open_is_noted() {
+    let place = Place::new();
+    for (script, note) in [
+        ("CREATE SCHEMA s;\nCREATE TABLE t (a int);", "does not show which database"),
+        ("SET NAMES utf8;\nCREATE TABLE t (a WIDGET);", "t.a has the type WIDGET"),
+        ("SET NAMES utf8;\nCREATE TABLE t (a int NULL SHINY);", "left out of t: a SHINY"),
+        ("USE `s`;\nCREATE TABLE t (a int);\nsource rows.sql\n", "left out: source rows.sql"),
+        ("CREATE TABLE public.t (a int);\n\\i rows.sql\n", "left out: \\\\i rows.sql"),
+        ("CREATE TABLE public.t (a int);\nINSERT INTO t VALUES (1.5);", "stored as it is written"),
+    ] {
+        let report = place.import_dump("dry_run", script.as_bytes())["notes"].to_string();
+        assert!(report.contains(note), "{script}: {report}");
+    }
+}
+
+#[test]
+fn a_foreign_script_drops_no_table_and_never_becomes_rows() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE pets(id)", "INSERT INTO pets VALUES(7)"], "");
+    let of_server = b"DROP TABLE pets;\nGO\nCREATE TABLE [dbo].[pets] ([id] INT);\n";
+    for (path, body, expected) in [
+        ("/db/load", &place.input("adminer-postgres.sql")[..], "dump of PostgreSQL"),
+        ("/db/load", of_server, "script for SQL Server"),
+        ("/db/import?table=t", of_server, "script for SQL Server"),
+        ("/db/import", b"/* a, b */\ncreate table t(a);\n", "this is SQL"),
+        ("/db/import?table=t&name=a.sql", b"VACUUM;\nANALYZE;\n", "this is SQL"),
+    ] {
+        let (status, text) = place.send(path, body);
+        assert!(status == 400 && text.contains(expected), "{path}: {text}");
+    }
+    assert_eq!(place.list("SELECT name, id FROM sqlite_schema, pets"), "pets|7\n");
+}
+
+#[test]
+fn a_table_keeps_its_rows_and_each_guess_is_noted() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t(id INTEGER, qty INTEGER NOT NULL DEFAULT 0)"], "");
+    let report = place.import_dump("table=t", &place.input("marker.csv"));
+    assert_notes(&report, &["\"NA\" is stored as text"]);
+    assert_eq!(report["notes"][0]["line"], 3);
+
+    let report = place.import_dump("table=trees", &place.input("only-words.csv"));
+    assert_notes(&report, &["header, which is a guess"]);
+    assert_eq!(report["notes"][0]["hints"][0]["option"], "header");
+
+    assert_notes(&place.import_dump("table=events", &place.input("json-column.tsv")), &[]);
+    assert_eq!(place.list("SELECT count(kind), sum(id = props ->> 'a') FROM events"), "6|6\n");
+
+    let titles = place.input("literal-quotes.tsv");
+    assert_notes(&place.import_dump("table=titles", &titles), &["all quotes are text"]);
+    let rows = r#"n INTEGER,title TEXT(1,'"Hi"')(2,'"Hi"_again')(3,'plain')"#;
+    assert_eq!(content(&place, "titles"), rows);
+    let late = format!("n\ttitle\n{}2\t\"Hi\"_again\n", "1\t\"Hi\"\n".repeat(500));
+    place.import_dump("table=late", late.as_bytes());
+    assert_eq!(place.node.number("SELECT count(*) FROM late WHERE title LIKE '\"Hi\"%'"), 501);
+}
+
+#[test]
+fn a_dry_run_refuses_what_the_import_would() {
+    let place = Place::new();
+    let copy = |of: &str, value: &str| {
+        format!("CREATE TABLE public.t (a {of});\nCOPY t FROM stdin;\n\\\\x41\n{value}\n\\.\n")
+    };
+    let (large, half) = ("a".repeat(17 << 20), "a".repeat(9 << 20));
+    let columns: Vec<String> = (0..2001).map(|at| format!("c{at} int")).collect();
+    for (body, expected) in [
+        (copy("text", &large), "line 4: the row exceeds the database's limit of 16 MiB"),
+        (format!("a,b\n1,2\n{half},{half}\n"), "line 3: the row exceeds the database's limit"),
+        (copy("text NOT NULL", "\\N"), "line 4: t.a is NOT NULL"),
+        (format!("CREATE TABLE public.t ({});\n", columns.join(",")), "limit of 2000 columns"),
+    ] {
+        for path in ["/db/import?table=t&dry_run", "/db/import?table=t"] {
+            let (status, text) = place.send(path, body.as_bytes());
+            assert!(status == 400 && text.contains(expected), "{path}: {text:.500}");
+        }
+    }
+    place.write("null.sql", copy("text NOT NULL", "\\N"));
+    let outcome = place.shell(&[".import --dry-run null.sql"], "");
+    assert!(outcome.status != 0 && outcome.errors.contains("would be refused"));
+    assert_eq!(place.list(".tables"), "");
+    // Two digits are one byte.
+    place.import_dump("dry_run", copy("bytea", &format!("\\\\x{large}")).as_bytes());
+}
