@@ -64,6 +64,7 @@ pub fn detect(
 pub fn may_lack_quoting(reader: &mut TableReader, options: &Options) -> bool {
     options.quote.is_none()
         && reader.dialect.quote == Quote::Double
+        && !reader.dialect.escapes
         && matches!(reader.dialect.separator, Some(b'\t' | b'|'))
         && !starts_quoted(&Sample::of(reader, options.skip.unwrap_or(0)))
 }

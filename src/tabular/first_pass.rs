@@ -96,6 +96,7 @@ fn is_total(record: &Record) -> bool {
 
 /// What may call for another pass over the file.
 pub struct Faults {
+    /// A field has a quote that no program with quoting would write, and that matters for others.
     pub stray_quote_line: Option<u64>,
     /// Rows with another number of fields than the rest.
     pub ragged: u64,
@@ -116,6 +117,9 @@ pub struct Survey<'a> {
     pub too_wide: Sighting,
     ragged: u64,
     longest_row: usize,
+    /// The first field without quotes around it that has one, and whether any field is in quotes.
+    bare_quote_line: Option<u64>,
+    has_quoting: bool,
     /// Without a header, rows that have another number of fields than those before.
     uneven: Sighting,
     stray_quotes: Sighting,
@@ -146,6 +150,8 @@ impl<'a> Survey<'a> {
             too_wide: Sighting::default(),
             ragged: 0,
             longest_row: 0,
+            bare_quote_line: None,
+            has_quoting: false,
             uneven: Sighting::default(),
             stray_quotes: Sighting::default(),
             subtotals: Sighting::default(),
@@ -192,7 +198,7 @@ impl<'a> Survey<'a> {
 
     pub fn faults(&self) -> Faults {
         Faults {
-            stray_quote_line: self.stray_quotes.any().then_some(self.stray_quotes.line),
+            stray_quote_line: self.bare_quote_line.filter(|_| self.has_quoting),
             ragged: self.ragged + self.uneven.count,
             longest_row: self.longest_row,
         }
@@ -312,6 +318,10 @@ impl<'a> Survey<'a> {
         self.rows += 1;
         self.longest_row = self.longest_row.max(record.bytes());
         let (found, line) = (record.len(), record.line);
+        self.has_quoting = self.has_quoting || has_quotes(record);
+        if self.bare_quote_line.is_none() && record.has_bare_quote() {
+            self.bare_quote_line = Some(line);
+        }
         let width = self.layout.width.unwrap_or(found);
         if self.format == Format::Csv && self.rows > 1 && width != self.columns.len() {
             self.uneven.add(line, record.label());

@@ -1,7 +1,7 @@
 //! No guess is silent: headers, escapes, spellings that may not be numbers, and limits.
 
 use super::record::{FIELDS_MAX, RECORD_BYTES_MAX};
-use super::tests::{check, import};
+use super::tests::{GUESS, check, import};
 
 #[test]
 fn a_first_row_that_is_like_the_others_is_kept() {
@@ -48,7 +48,7 @@ fn a_first_row_that_is_like_the_others_is_kept() {
 fn a_header_stays_a_header() {
     for (file, is_doubtful) in [
         ("name,city\nAnn,Rome\nBob,Oslo\n", false),
-        ("c1,c2\nv1,v2\n", false),
+        ("c1,c2\nv1,v2\n", true),
         ("q1,q2\nq1,q2\nyes,no\n", false),
         ("t,f\n1,2\n", false),
         ("email,site\na@example.com,https://example.com\n", false),
@@ -60,7 +60,7 @@ fn a_header_stays_a_header() {
         ("region,2024-01-01,2024-02-01\nx,1,2\n", true),
         ("region,0-17,18-64\nx,1,2\n", true),
         ("region,2019-20\nx,12%\n", true),
-        ("name,Q1 2024\nx,\n", false),
+        ("name,Q1 2024\nx,\n", true),
         ("name,1,2,3\nx,5,2,9\n", true),
         (",0,1\n0,0.5,0.25\n", true),
         ("\"name\",\"5\"\n\"x\",7\n", true),
@@ -99,7 +99,7 @@ fn escapes_are_read_where_the_file_shows_them() {
         ("a\n\\101\\x42\\303\\251\\Z\\q\n", "escapes=yes", "a('ABé\x1aq')", ""),
         ("a\n\\377\n", "escapes=yes", "", "2: the bytes of an escape"),
         ("a\tb\n\\\\x00ff\t\\N\n", "into=a BLOB&into=b INT", "a,b([0, 255],NULL)", read),
-        ("a\tb\nx\\ny\t\\N\n", "escapes=no", "a,b('x\\ny','\\N')", ""),
+        ("a\tb\nx\\ny\t\\N\n", "escapes=no", "a,b('x\\ny','\\N')", GUESS),
     ]);
 }
 
@@ -112,7 +112,7 @@ fn other_backslashes_stay() {
         (r"bin\", "escapes=yes"),
         (r"\\server\temp", "escapes=yes"),
         (r"two\nlines", "escapes=yes"),
-        (r"\d+\\", ""),
+        (r"\d+\\", GUESS),
         (r#"{"a":"b\\c\n\"d\""}"#, ""),
     ] {
         let (file, table) = (format!("a\tb\n{value}\tx\n"), format!("a,b('{value}','x')"));
@@ -131,6 +131,21 @@ fn an_escape_may_cross_the_end_of_a_piece_anywhere() {
         let (table, _) = import(format!("a\tb\n{long}\\\\é\r\\\n\t\\N\n").as_bytes(), "");
         assert!(table == format!("a,b('{long}\\é\r\n',NULL)"), "{length}");
     }
+}
+
+#[test]
+fn a_file_without_quoting_keeps_its_quotes_and_all_its_rows() {
+    check(&[
+        ("a\tb\n1\t\"x\"\n2\t5\" y\n", "", "a,b(1,'\"x\"')(2,'5\" y')", "3: a quote here"),
+        ("a\tb\n1\t\"x\ty\"\n2\t5\" y\n", "", "a,b(1,'x\ty')(2,'5\" y')", ""),
+        (
+            "a|b\n1|x\n2|y \"z\", u\n3|y \"z\", v\n",
+            "",
+            "a,b(1,'x')(2,'y \"z\", u')(3,'y \"z\", v')",
+            "",
+        ),
+        ("a\n1\nlost\n", "into=a INT 1&null=lost", "a(1)('lost')", "3: column \"a\": \"lost\""),
+    ]);
 }
 
 #[test]

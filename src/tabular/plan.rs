@@ -53,8 +53,11 @@ impl Plan {
         if let Some(line) = plan.faults.stray_quote_line
             && dialect::may_lack_quoting(reader, &options)
         {
-            let note = Message::at(line, "these quotes enclose no field, so all quotes are text")
-                .hint("quote", "double", "removes those around whole fields");
+            let note = Message::at(
+                line,
+                "a quote here does not enclose its field, so all quotes are text",
+            )
+            .hint("quote", "double", "removes those around whole fields");
             (reader.notes, reader.dialect.quote) = ([notes, vec![note]].concat(), Quote::None);
             match Plan::decide(reader, options, table, existing, progress) {
                 Ok(bare) if bare.faults.ragged <= plan.faults.ragged => plan = bare,

@@ -108,6 +108,12 @@ impl Record {
         self.cells().map(|cell| cell.text.trim()).enumerate().filter(|(_, text)| !text.is_empty())
     }
 
+    /// Whether a field that is not in quotes has one.
+    pub fn has_bare_quote(&self) -> bool {
+        self.text.contains('"')
+            && self.cells().any(|it| it.kind == Kind::Bare && it.text.contains('"'))
+    }
+
     /// The first text.
     pub fn label(&self) -> &str {
         self.filled().next().map_or("", |(_, text)| text)

@@ -16,7 +16,7 @@ pub fn may_exceed(bytes: usize) -> bool {
 pub struct LargeRows(Sighting);
 
 impl LargeRows {
-    /// Measures the row as SQLite stores it: a header with the length of each value, and the values.
+    /// Measures the row as SQLite stores it, with the length of each value in a header.
     pub fn add(&mut self, line: u64, values: impl Iterator<Item = Value>) {
         let stored = |value| match value {
             Value::Text(bytes) | Value::Blob(bytes) => {

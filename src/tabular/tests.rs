@@ -3,6 +3,9 @@
 use super::*;
 use crate::command::Value;
 
+/// The note on a header of words above words.
+pub const GUESS: &str = "header, which is a guess";
+
 /// Takes so many requests, and loses the answer to the next one.
 struct Memory {
     values: Vec<Value>,
@@ -124,8 +127,8 @@ fn a_type_is_chosen_only_if_no_value_loses_anything() {
 #[test]
 fn quotes_line_ends_and_separators_are_understood() {
     check(&[
-        ("a,b\r\nx,\"\"\r,y", "", "a,b('x','')(NULL,'y')", ""),
-        ("a;b\n\"x;\"\"y\"\"\nz\";5\" pipe\n", "", "a,b('x;\"y\"\nz','5\" pipe')", ""),
+        ("a,b\r\nx,\"\"\r,y", "", "a,b('x','')(NULL,'y')", GUESS),
+        ("a;b\n\"x;\"\"y\"\"\nz\";5\" pipe\n", "", "a,b('x;\"y\"\nz','5\" pipe')", GUESS),
         ("\"a,b\"\tc\n", "", "a,b,c", ""),
         ("a,b\n\n1\n", "", "a,b(1,NULL)", "3: expected 2 columns"),
         ("a,b\n1,2\n3,4,5\n", "", "", "3: the row has more fields"),
@@ -134,11 +137,11 @@ fn quotes_line_ends_and_separators_are_understood() {
         ("a,b\n\"C:\\\",1\n", "", "a,b('C:\\',1)", ""),
         ("'a','b'\n'x, y',1\n", "", "a,b('x, y',1)", ""),
         ("a\tb\n\"x\t1\n12\"\t2\n", "", "a,b('\"x',1)('12\"',2)", ""),
-        ("a  | b\nxy | z\n", "", "a,b('xy','z')", ""),
+        ("a  | b\nxy | z\n", "", "a,b('xy','z')", GUESS),
         ("a,b\n x ,1\n", "", "a,b(' x ',1)", "trim=yes"),
         ("a,b\n1,x;y;z\n2,u;v;w\n", "", "a,b(1,'x;y;z')(2,'u;v;w')", ""),
-        ("a;b, c, d\nx;e, f, g\n", "", "a,b, c, d('x','e, f, g')", ""),
-        ("a\nx\ny, z\nw\n", "", "a('x')('y, z')('w')", ""),
+        ("a;b, c, d\nx;e, f, g\n", "", "a,b, c, d('x','e, f, g')", GUESS),
+        ("a\nx\ny, z\nw\n", "", "a('x')('y, z')('w')", GUESS),
         ("a b\n1 2\n", "", "a b('1 2')", "separator=space"),
         ("a\0,\0b\0\n\0x\0,\0y\0", "", "a,b('x','y')", "UTF-16LE"),
         ("a\nx'00ff'\n\"x'00ff'\"\n", "", "a([0, 255])('x'00ff'')", "as a BLOB"),
@@ -155,8 +158,8 @@ fn what_surrounds_a_table_is_left_out_with_a_note() {
         ("# from: x, y\na,b\nx,1\n", "", "a,b('x',1)", "1 line"),
         ("Sales\na,b\nx,y\n", "", "a,b('x','y')", "Sales"),
         ("Sales,,\n,a,b\n,x,1\n", "", "a,b('x',1)", "Sales"),
-        (",a,b\nx,y,z\nu,v,w\n", "", "column1,a,b('x','y','z')('u','v','w')", ""),
-        ("#a,b\nx,y\nu,v\n", "", "#a,b('x','y')('u','v')", ""),
+        (",a,b\nx,y,z\nu,v,w\n", "", "column1,a,b('x','y','z')('u','v','w')", GUESS),
+        ("#a,b\nx,y\nu,v\n", "", "#a,b('x','y')('u','v')", GUESS),
         ("a,2023,2024\nx,1,2\n", "", "a,2023,2024('x',1,2)", ""),
         ("1;2\n3;4\n", "", "column1,column2(1,2)(3,4)", "header=1"),
         ("x,1\ny,2\n", "header=1", "x,1('y',2)", ""),
@@ -164,7 +167,7 @@ fn what_surrounds_a_table_is_left_out_with_a_note() {
         ("a,b\nx,1\ny,2\nTotal,3\n\nSource: z\n", "", "a,b('x',1)('y',2)", "4: the footer"),
         ("a,b\nx,1\nTotal,3\n", "", "a,b('x',1)('Total',3)", "footer=1"),
         ("a,b\nx,1\nTotal,1\ny,2\n", "", "a,b('x',1)('Total',1)('y',2)", ""),
-        ("a,b\nx,1\ny,z\n", "footer=1", "a,b('x',1)", ""),
+        ("a,b\nx,1\ny,z\n", "footer=1", "a,b('x',1)", GUESS),
         ("a,b\n,\nx,1\n", "empty_rows=yes", "a,b(NULL,NULL)('x',1)", ""),
         ("a\n1\n\n2\n\n\n", "", "a(1)(NULL)(2)", "footer=0"),
     ]);
@@ -175,7 +178,7 @@ fn lines_between_the_rows_are_left_out_with_a_note() {
     let rows = "a,b('x',1)('y',2)";
     check(&[
         ("a,b\nx,1\n\u{feff}a,b\ny,2\n", "", rows, "3: \"\\u{feff}a\" is left out"),
-        ("a,b\nx,y\na,b\n", "empty_rows=yes", "a,b('x','y')('a','b')", ""),
+        ("a,b\nx,y\na,b\n", "empty_rows=yes", "a,b('x','y')('a','b')", GUESS),
         ("a,b\nx,1\n# later\ny,2\n", "", rows, "empty_rows=yes"),
         ("| a | b |\n|---|--:|\n| x | 1 |\n| y | 2 |\n", "header=1", rows, "ruler"),
         (" a | b\n---+---\n x | 1\n y | 2\n(2 rows)\n", "", rows, "ruler"),
@@ -290,7 +293,7 @@ fn numbers_are_read_or_named() {
         ("a\n$3.50\n-$2\n", "", "a('$3.50')('-$2')", "type=a:REAL"),
         ("a\n$3.50\n-$2\n€1\n", "type=a:real", "a(3.5)(-2)('€1')", "4: column"),
         ("a\n1\n2\nlost\n", "", "a('1')('2')('lost')", "null=lost"),
-        ("a\n1\nlost\n", "null=lost", "a(1)(NULL)", ""),
+        ("a\n1\nlost\n", "null=lost", "a(1)(NULL)", GUESS),
         ("version\n1.30\n1.31\n", "", "version('1.30')('1.31')", "may be a version"),
         ("a\n1\n", "type=b:text", "", "no such column"),
     ]);

@@ -275,7 +275,8 @@ impl Matcher<'_> {
     ) {
         let (seen, affinity) = (&column.seen, Affinity::of(type_name));
         let (of, engine) = (&column.type_name, self.engine.name());
-        let fate = format!("is stored as it is written, which {engine} does not do for {of}");
+        let fate =
+            format!("is stored as it is written, though {engine} would convert or refuse it");
         self.notes.extend(first(&seen.unconverted, path, &fate));
         if column.is_serial && self.engine == Engine::Mysql {
             let fate = "stays 0. Without NO_AUTO_VALUE_ON_ZERO, MySQL gives such a row the next id";

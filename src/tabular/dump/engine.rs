@@ -4,7 +4,7 @@ use super::syntax::{Dialect, Findings, is_sql};
 use crate::coordinator::{is_encrypted, is_packed};
 use crate::tabular::read::UNPACKED_BYTES_MAX;
 use crate::text::file::utf16;
-use crate::text::script::after_comments;
+use crate::text::script::{after_comments, has_cr_lines};
 use flate2::read::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -88,7 +88,7 @@ pub fn recognise(mut content: impl Read) -> io::Result<Option<(Recognised, Optio
     let encoding = utf16(&start);
     let decoded = encoding.unwrap_or(encoding_rs::UTF_8).decode(&start).0;
     let text = decoded.split(['\n', '\r']).filter(|line| !has_start(line, &CHATTER));
-    let text = text.collect::<Vec<_>>().join("\n");
+    let text = text.collect::<Vec<_>>().join("\n").replace('\u{a0}', " ");
     let sql = after_comments(&text);
     let comments = &text[..text.len() - sql.len()];
     if let Some(engine) = by_first_lines(comments, sql) {
@@ -97,10 +97,11 @@ pub fn recognise(mut content: impl Read) -> io::Result<Option<(Recognised, Optio
     if !is_sql(sql) {
         return Ok(None);
     }
-    // Of UTF-16, only the start is examined.
-    let content = match encoding {
-        Some(_) => decoded.as_bytes().chain(content.take(0)),
-        None => start.as_slice().chain(content.take(u64::MAX)),
+    // Of UTF-16 and of lines that end with CR alone, only the start is examined.
+    let content = match (encoding, has_cr_lines(decoded.as_bytes())) {
+        (_, true) => text.as_bytes().chain(content.take(0)),
+        (Some(_), _) => decoded.as_bytes().chain(content.take(0)),
+        (None, _) => start.as_slice().chain(content.take(u64::MAX)),
     };
     let mut escape = FirstEscape { content, next: Escape::None };
     let found = Findings::of(BufReader::new(&mut escape))?;

@@ -146,9 +146,14 @@ impl<'a> Lexer<'a> {
         if !["\\", "delimiter ", "source "].into_iter().chain(CHATTER).any(has) {
             return Ok(None);
         }
+        Ok(Some(String::from_utf8_lossy(&self.line_of_text()?).into_owned()))
+    }
+
+    /// The bytes before the next LF or CR.
+    fn line_of_text(&mut self) -> Result<Vec<u8>, Message> {
         let mut line = Vec::new();
-        self.rest_of_line(&mut line)?;
-        Ok(Some(String::from_utf8_lossy(&line).into_owned()))
+        self.take_until(&mut line, |rest| memchr::memchr2(b'\n', b'\r', rest))?;
+        Ok(line)
     }
 
     /// Within a statement of MySQL, `--` begins a comment only before white space.
@@ -187,8 +192,7 @@ impl<'a> Lexer<'a> {
     }
 
     fn line_comment(&mut self) -> Result<(), Message> {
-        let mut line = Vec::new();
-        self.rest_of_line(&mut line)?;
+        let line = self.line_of_text()?;
         let comment = String::from_utf8_lossy(&line[..line.len().min(LOOKAHEAD_BYTES)]);
         let comment = comment.trim_start_matches(['-', ' ']).trim_end();
         self.lacks_trailer = (self.lacks_trailer || is_header(comment)) && !is_trailer(comment);

@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
     pub fn item(&mut self) -> Result<Option<Item>, Message> {
         while self.row()?.is_some() {}
         while let Some(command) = self.lexer.client_command()? {
-            let line = self.lexer.line.saturating_sub(1).max(1);
+            let line = self.lexer.line;
             if !self.follow_command(&command, line)? {
                 let token = Token { kind: Kind::Name, bytes: command.into(), is_folded: false };
                 return Ok(Some(Item::Statement(Statement {

@@ -6,7 +6,8 @@ fn check(expected: Option<Recognised>, scripts: &[&str]) {
     for script in scripts {
         let found = recognise(script.as_bytes()).expect("it is in memory");
         assert_eq!(found.map(|it| it.0), expected, "{script:.200}");
-        let is_loaded = matches!(expected, None | Some(Recognised::Sqlite | Recognised::Portable(_)));
+        let is_loaded =
+            matches!(expected, None | Some(Recognised::Sqlite | Recognised::Portable(_)));
         assert_eq!(refusal(script.as_bytes()).is_none(), is_loaded, "{script:.200}");
     }
 }
@@ -20,6 +21,8 @@ fn a_foreign_script_shows_its_database() {
         Some(Recognised::Dump(Engine::Postgres)),
         &[
             &licence,
+            "-- old\rDROP TABLE t;\rCREATE TABLE public.t (a int);\r",
+            "\\echo \"Hello, you\"\n-- next\nCREATE TABLE t (a int);",
             &late,
             "drop table if exists t cascade;\ncreate table t (id serial);",
             "INSERT INTO public.t (a) VALUES\n\t (1);",
@@ -83,6 +86,10 @@ fn what_sqlite_can_run_is_not_foreign() {
             "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;",
             "create unique index i on t (a);",
             "SELECT 1;",
+            "DROP\u{a0}TABLE\u{a0}t;",
+            "SELECT a,\n  b FROM t;",
+            "BEGIN;CREATE TABLE t (a);",
+            "CREATE TABLE t (a int(11))\nINSERT INTO t VALUES (1)\n",
         ],
     );
     check(Some(Recognised::Portable(Engine::Postgres)), &["CREATE TABLE t (id SERIAL);"]);
@@ -97,6 +104,7 @@ fn a_table_with_words_of_sql_is_a_table() {
             "Create date,Drop table,Owner\n1,2,3\n",
             "Set name;Pieces;\nCastle;500;\n",
             "Update;Select;\n1;2;\n",
+            "Begin;End\n1;2\n",
             "Use of land\nforest\n",
             "id,query\n1,\"SELECT 1;\nINSERT INTO t VALUES (1);\"\n",
             "query\tms\nINSERT INTO t VALUES (1);\t5\n",

@@ -5,11 +5,13 @@
 
 use crate::db::syntax::SyntaxChecker;
 use crate::db::tokens::{Token, pieces};
+use crate::text::script::after_comments;
 use std::collections::HashSet;
 use std::io::{self, BufRead};
 
 /// Only so much of each statement is examined.
 const STATEMENT_BYTES_MAX: usize = 256 * 1024;
+const OPENING_BYTES_MAX: usize = 4096;
 /// The rows of an INSERT are all spelled alike.
 const INSERT_BYTES_MAX: usize = 1024;
 /// Behind the first foreign statement, so many more may show the dialect.
@@ -61,8 +63,10 @@ const MARKS: [(Dialect, &str); 5] = [
     (
         Dialect::Standard,
         "^ SET|^ GRANT|^ REVOKE|^ TRUNCATE|^ START TRANSACTION|^ COMMENT ON|^ LOCK|\
-         DATABASE|SCHEMA|SEQUENCE|^ CREATE TYPE|^ DROP TYPE|^ CREATE USER|^ DROP USER|\
-         ^ CREATE ROLE|^ CREATE OR REPLACE|^ CREATE FUNCTION|^ CREATE PROCEDURE|CASCADE ;|\
+         ^ CREATE DATABASE|^ DROP DATABASE|^ ALTER DATABASE|^ CREATE SCHEMA|^ DROP SCHEMA|\
+         ^ CREATE SEQUENCE|^ DROP SEQUENCE|^ ALTER SEQUENCE|^ CREATE TYPE|^ DROP TYPE|\
+         ^ CREATE USER|^ DROP USER|^ CREATE ROLE|\
+         ^ CREATE OR REPLACE|^ CREATE FUNCTION|^ CREATE PROCEDURE|CASCADE ;|\
          AS IDENTITY|N '|DATE '|TIMESTAMP '|DEFAULT NOW (|USING BTREE",
     ),
 ];
@@ -73,16 +77,16 @@ const ALTERATIONS: &str = "ALTER TABLE ONLY|ALTER TABLE IF EXISTS|OWNER TO|ADD P
 
 /// The first words of statements, in any dialect.
 const OPENINGS: &str = "^ INSERT INTO|^ INSERT OR|^ INSERT IGNORE|^ REPLACE INTO|^ DELETE FROM|\
-     ^ BEGIN ;|^ BEGIN TRANSACTION|^ BEGIN WORK|^ BEGIN IMMEDIATE|^ BEGIN EXCLUSIVE|^ COMMIT ;|\
+     ^ BEGIN TRANSACTION|^ BEGIN WORK|^ BEGIN IMMEDIATE|^ BEGIN EXCLUSIVE|\
      ^ START TRANSACTION|^ LOCK TABLES|^ TRUNCATE TABLE|^ COMMENT ON TABLE|^ IF EXISTS (|\
      ^ IF NOT EXISTS (|^ IF OBJECT_ID (|^ IF DB_ID (|^ USE [|^ USE `|^ SET ANSI_NULLS|\
-     ^ SET NOCOUNT|^ SET IDENTITY_INSERT|^ SET QUOTED_IDENTIFIER|^ SET DEFINE|^ DO $$|\
-     ^ \\ CONNECT|^ \\ RESTRICT|^ \\ SET|^ INSERT [";
+     ^ SET NOCOUNT|^ SET IDENTITY_INSERT|^ SET QUOTED_IDENTIFIER|^ SET DEFINE|^ DO $$|^ INSERT [";
 /// These begin a statement only if it ends with a semicolon, since a title may begin so too.
 const VERBS: &str = "^ SET|^ USE|^ SELECT|^ UPDATE|^ PRAGMA|^ GRANT|^ REVOKE|^ COPY|^ WITH|\
-                     ^ TRUNCATE|^ DELIMITER|^ \\ C|^ ATTACH|^ DECLARE";
+                     ^ TRUNCATE|^ DELIMITER|^ ATTACH|^ DECLARE|^ BEGIN ;";
+const NEXT: &str = "^ CREATE|^ DROP|^ ALTER|^ INSERT|^ UPDATE|^ DELETE|^ SELECT|^ .";
 const OBJECTS: &str = "TABLE|DATABASE|SCHEMA|SEQUENCE|INDEX|VIEW|TRIGGER|TYPE|DOMAIN|EXTENSION|\
-                       FUNCTION|PROCEDURE|USER|ROLE|SESSION";
+                       FUNCTION|PROCEDURE|USER|ROLE|SESSION|OPERATOR|AGGREGATE|TABLESPACE";
 
 /// The tokens with a space around each. Words are in capitals, numbers are `0`, and what is in
 /// quotes is its first quote. The schemas `public` and `dbo` are words also in quotes.
@@ -119,9 +123,8 @@ fn has_any(shape: &str, patterns: &str) -> bool {
 
 /// Whether the text begins with a statement. It has no comments at its start.
 fn begins_with_statement(sql: &str) -> bool {
-    let sql = &sql[..sql.floor_char_boundary(STATEMENT_BYTES_MAX)];
-    let shape = shape(sql);
-    let line = sql.lines().next().unwrap_or_default();
+    let start = |sql: &str| shape(&sql[..sql.floor_char_boundary(OPENING_BYTES_MAX)]);
+    let (shape, line) = (start(sql), sql.lines().next().unwrap_or_default());
     // In `Create table,Owner` and `Insert into;Count`, a separator follows the words.
     let words: Vec<&str> = shape.split(' ').skip(2).take(8).collect();
     let is_word = |word: &&str| word.starts_with(|c: char| c.is_alphabetic() || "\"`[".contains(c));
@@ -130,16 +133,28 @@ fn begins_with_statement(sql: &str) -> bool {
     let is_definition = matches!(words[0], "CREATE" | "DROP" | "ALTER")
         && words[..count.saturating_sub(1)].iter().any(|it| OBJECTS.split('|').any(|o| o == *it))
         && (has_end() || matches!(words.get(count), Some(&("(" | "."))));
-    let is_one_statement = || {
-        let code = line.split("--").next().unwrap_or_default().trim_end();
-        code.ends_with(';') && code.contains(' ') && !matches!(words.get(1), Some(&("," | ";")))
-    };
-    is_definition || has_any(&shape, OPENINGS) || has_any(&shape, VERBS) && is_one_statement()
+    // In `Update date;Name`, no statement follows the semicolon.
+    let ends_in_line = line.split_once(';').is_some_and(|(before, behind)| {
+        let next = start(behind);
+        (before.contains(' ') || words[0] == "BEGIN")
+            && (next == " ^ "
+                || [OPENINGS, VERBS, "^ CREATE|^ DROP"].iter().any(|it| has_any(&next, it)))
+    });
+    let is_query = ["SELECT", "select", "WITH", "UPDATE"].iter().any(|verb| sql.starts_with(verb))
+        && has_any(shape.split(" ; ").next().unwrap_or_default(), "FROM|SET")
+        && has_end();
+    is_definition
+        || has_any(&shape, OPENINGS)
+        || has_any(&shape, VERBS) && (ends_in_line || is_query)
 }
 
 /// Whether this start of a file, behind its comments, is SQL. A few lines that no database knows
 /// may come first, such as the commands of a client.
-pub fn is_sql(sql: &str) -> bool {
+pub fn is_sql(mut sql: &str) -> bool {
+    let is_command = |sql: &str| matches!(sql.as_bytes(), [b'\\' | b'.', b'a'..=b'z', ..]);
+    while is_command(sql) {
+        sql = after_comments(sql.split_once('\n').map_or("", |(_, rest)| rest));
+    }
     let first = sql.lines().next().unwrap_or_default();
     let may_be_table = first.trim_end_matches(';').contains(['\t', ',', ';', '|', '{', '"'])
         && !has_any(&shape(first), VERBS);
@@ -268,12 +283,15 @@ struct Statement {
 
 impl Statement {
     fn is_rejected(&self, checker: &SyntaxChecker, sql: &str) -> bool {
-        if self.is_whole {
-            return checker.check(sql).is_err();
-        }
         // The last token may be cut off. SQLite reports a missing end at the first position.
-        let last = pieces(sql).last().map_or(0, |(_, text)| text.len());
-        checker.check(&sql[..sql.len() - last]).is_err_and(|it| (it.line, it.column) != (1, 1))
+        let cut = if self.is_whole { None } else { pieces(sql).last() };
+        let checked = checker.check(&sql[..sql.len() - cut.map_or(0, |(_, text)| text.len())]);
+        checked.is_err_and(|error| match (error.line, error.column) {
+            (1, 1) => self.is_whole,
+            // rqlite's shell takes a line without a semicolon for a statement.
+            (line, 1) => !sql.lines().nth(line - 1).is_some_and(|it| has_any(&shape(it), NEXT)),
+            _ => true,
+        })
     }
 }
 

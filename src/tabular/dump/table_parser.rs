@@ -229,7 +229,8 @@ impl Context<'_> {
     pub fn constraint(&self, table: &mut Table, item: Words) {
         if self.add_constraint(table, item).is_none() {
             // The note has only the start of a long constraint.
-            let state = if item.has("not enforced") { ", which is not enforced" } else { "" };
+            let is_cut = item.has("not enforced") && item.to_string().ends_with("...");
+            let state = if is_cut { " NOT ENFORCED" } else { "" };
             table.leave_out(self.line, format_args!("{item}{state}"));
         }
     }

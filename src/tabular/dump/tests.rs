@@ -67,6 +67,12 @@ fn a_dump_that_ends_within_its_rows_is_refused() {
 }
 
 #[test]
+fn a_comment_ends_with_its_line() {
+    let dump = "-- a\rINSERT INTO t VALUES (1); -- b\rINSERT INTO t VALUES (2);\n";
+    assert_eq!(rows(Engine::Postgres, dump.as_bytes()), Ok(2));
+}
+
+#[test]
 fn the_first_pass_refuses_rows_that_the_second_could_not_write() {
     for (dump, expected) in [
         ("INSERT INTO t VALUES (1);\nINSERT INTO t (id) VALUES (2);", "public.t has no column id"),

@@ -194,10 +194,10 @@ impl fmt::Display for Words<'_> {
                 _ => token.text().to_owned(),
             };
             let is_symbol = |of: &[u8]| matches!(token.kind, Kind::Symbol(it) if of.contains(&it));
-            let is_operator = is_symbol(b"<>=!|");
+            let is_operator = is_symbol(b"<>=!|&");
             if !(is_glued
                 || is_symbol(b".,:)[]")
-                || is_operator && text.ends_with(['<', '>', '!', '|']))
+                || is_operator && text.ends_with(['<', '>', '!', '|', '&']))
             {
                 text.push(' ');
             }

@@ -20,7 +20,7 @@ fn a_script_gets_the_meaning_that_it_has_in_its_database() {
     ] {
         let report = place.import_dump("", &place.input(file));
         assert_eq!(place.list(sql), expected, "{file}");
-        assert_eq!(report.to_string().contains("not enforced"), file == "not-enforced.sql");
+        assert_eq!(report.to_string().contains("NOT ENFORCED"), file == "not-enforced.sql");
         for table in place.list("SELECT name FROM sqlite_schema").lines() {
             place.print(&[&format!("DROP TABLE {table}")], "");
         }
