@@ -240,8 +240,10 @@ impl<'a> Reader<'a> {
             is_after_begin = token.is("begin");
             let first = statement.tokens.first();
             let is_name = |last: &Token| last.is("into") || last.kind == Kind::Symbol(b'.');
-            let has_rows = (token.is("values") || token.is("value"))
-                && !statement.tokens.last().is_some_and(is_name)
+            let is_synonym = self.engine == Engine::Mysql
+                && token.is("value")
+                && !statement.tokens.last().is_some_and(is_name);
+            let has_rows = (token.is("values") || is_synonym)
                 && parentheses == 0
                 && first.is_some_and(|first| first.is("insert") || first.is("replace"));
             statement.bytes = statement.bytes.saturating_add(TOKEN_BYTES + token.bytes.len());

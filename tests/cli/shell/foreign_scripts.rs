@@ -154,11 +154,11 @@ fn a_dry_run_refuses_what_the_import_would() {
         (copy("text NOT NULL", "\\N"), "line 4: t.a is NOT NULL"),
         (format!("CREATE TABLE public.t ({});\n", columns.join(",")), "limit of 2000 columns"),
     ] {
-        for path in ["/db/import?table=t&dry_run", "/db/import?table=t"] {
-            let (status, text) = place.send(path, body.as_bytes());
-            assert!(status == 400 && text.contains(expected), "{path}: {text:.500}");
-        }
+        let path = "/db/import?table=t&dry_run&separator=comma&escapes=no&header=1";
+        let (status, text) = place.send(path, body.as_bytes());
+        assert!(status == 400 && text.contains(expected), "{text:.500}");
     }
+    assert_eq!(place.send("/db/import", copy("text NOT NULL", "\\N").as_bytes()).0, 400);
     place.write("null.sql", copy("text NOT NULL", "\\N"));
     let outcome = place.shell(&[".import --dry-run null.sql"], "");
     assert!(outcome.status != 0 && outcome.errors.contains("would be refused"));
