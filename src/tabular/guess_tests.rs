@@ -211,6 +211,14 @@ fn a_file_past_a_limit_is_refused() {
 }
 
 #[test]
+fn a_row_that_is_too_large_for_the_database_is_found_before_any_write() {
+    let half = "x".repeat(9 << 20);
+    let file = format!("a,b\n1,2\n{half},{half}\n");
+    let (table, notes) = import(file.as_bytes(), "separator=comma&escapes=no&header=1");
+    assert!(table.is_empty() && notes.contains("3: the row exceeds the database's"), "{notes}");
+}
+
+#[test]
 fn a_huge_field_in_quotes_is_not_divided_into_rows() {
     let field = format!("{}\n", "x".repeat(1 << 20)).repeat((RECORD_BYTES_MAX >> 20) * 3 / 2);
     let file = format!("a\tb\n1\t\"{field}\"\n");

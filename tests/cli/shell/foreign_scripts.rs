@@ -146,16 +146,14 @@ fn a_dry_run_refuses_what_the_import_would() {
     let copy = |of: &str, value: &str| {
         format!("CREATE TABLE public.t (a {of});\nCOPY t FROM stdin;\n\\\\x41\n{value}\n\\.\n")
     };
-    let (large, half) = ("a".repeat(17 << 20), "a".repeat(9 << 20));
+    let large = "a".repeat(17 << 20);
     let columns: Vec<String> = (0..2001).map(|at| format!("c{at} int")).collect();
     for (body, expected) in [
         (copy("text", &large), "line 4: the row exceeds the database's limit of 16 MiB"),
-        (format!("a,b\n1,2\n{half},{half}\n"), "line 3: the row exceeds the database's limit"),
         (copy("text NOT NULL", "\\N"), "line 4: t.a is NOT NULL"),
         (format!("CREATE TABLE public.t ({});\n", columns.join(",")), "limit of 2000 columns"),
     ] {
-        let path = "/db/import?table=t&dry_run&separator=comma&escapes=no&header=1";
-        let (status, text) = place.send(path, body.as_bytes());
+        let (status, text) = place.send("/db/import?dry_run", body.as_bytes());
         assert!(status == 400 && text.contains(expected), "{text:.500}");
     }
     assert_eq!(place.send("/db/import", copy("text NOT NULL", "\\N").as_bytes()).0, 400);
