@@ -94,6 +94,15 @@ fn is_total(record: &Record) -> bool {
     })
 }
 
+/// What may call for another pass over the file.
+pub struct Faults {
+    /// A field has a quote that no program with quoting would write, and that matters for others.
+    pub stray_quote_line: Option<u64>,
+    /// Rows with another number of fields than the rest.
+    pub ragged: u64,
+    pub longest_row: usize,
+}
+
 pub struct Survey<'a> {
     layout: &'a Layout,
     options: &'a Options,
@@ -107,6 +116,10 @@ pub struct Survey<'a> {
     /// Rows with values beyond the last column.
     pub too_wide: Sighting,
     ragged: u64,
+    longest_row: usize,
+    /// The first field without quotes around it that has one, and whether any field is in quotes.
+    bare_quote_line: Option<u64>,
+    has_quoting: bool,
     /// Without a header, rows that have another number of fields than those before.
     uneven: Sighting,
     stray_quotes: Sighting,
@@ -136,6 +149,9 @@ impl<'a> Survey<'a> {
             footer: VecDeque::new(),
             too_wide: Sighting::default(),
             ragged: 0,
+            longest_row: 0,
+            bare_quote_line: None,
+            has_quoting: false,
             uneven: Sighting::default(),
             stray_quotes: Sighting::default(),
             subtotals: Sighting::default(),
@@ -178,6 +194,14 @@ impl<'a> Survey<'a> {
         }
         survey.sum_up(&empty, &filler);
         Ok(survey)
+    }
+
+    pub fn faults(&self) -> Faults {
+        Faults {
+            stray_quote_line: self.bare_quote_line.filter(|_| self.has_quoting),
+            ragged: self.ragged + self.uneven.count,
+            longest_row: self.longest_row,
+        }
     }
 
     /// Takes a row, or holds it back. `is_set_off`: an empty line is above it.
@@ -292,7 +316,12 @@ impl<'a> Survey<'a> {
 
     fn take(&mut self, record: &Record) {
         self.rows += 1;
+        self.longest_row = self.longest_row.max(record.bytes());
         let (found, line) = (record.len(), record.line);
+        self.has_quoting = self.has_quoting || has_quotes(record);
+        if self.bare_quote_line.is_none() && record.has_bare_quote() {
+            self.bare_quote_line = Some(line);
+        }
         let width = self.layout.width.unwrap_or(found);
         if self.format == Format::Csv && self.rows > 1 && width != self.columns.len() {
             self.uneven.add(line, record.label());
@@ -366,8 +395,10 @@ impl<'a> Survey<'a> {
         let Sighting { count, line, sample } = &self.stray_quotes;
         if *count > 0 {
             let (sample, rows) = (shown(sample), counted(*count, "row"));
-            let text =
-                format!("the quotes in {sample} do not enclose the field, and stay in it ({rows})");
+            let text = format!(
+                "the quotes in {sample} do not enclose the field, and stay in it ({rows}). Quotes \
+                 around a whole field are removed"
+            );
             self.notes.push(Message::at(*line, text).hint("quote", "none", "keeps all quotes"));
         }
     }
