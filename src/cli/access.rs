@@ -15,7 +15,7 @@ pub(super) const KEY: Flag = flag("key", "FILE", "The private key of -cert.");
 pub(super) const INSECURE: Flag = switch("insecure", "Accept any certificate.");
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Access {
+pub(crate) struct Access {
     /// Name and password. Those in a URL take precedence.
     pub credentials: Option<(String, String)>,
     pub tls: TlsSettings,

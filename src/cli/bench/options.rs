@@ -1,11 +1,10 @@
 //! The command line of `ferrolite bench`. Pure.
 
 use super::load::LoadSettings;
-use super::server::Access;
 use super::workload::{SqlWork, Work};
+use crate::cli::access::{Access, CA_CERT, CERT, INSECURE, KEY, USER};
 use crate::cli::command::{Command, Given, flag, switch};
 use crate::text::duration;
-use crate::tls::CertificateFiles;
 use anyhow::{Context, Result, bail, ensure};
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -34,11 +33,11 @@ pub(crate) const COMMAND: Command = Command {
         switch("new-connections", "Open a new connection for each request."),
         flag("timeout", "DURATION", "Timeout of a request (default 10s)."),
         flag("threads", "N", "Number of sending threads (default 1)."),
-        flag("user", "NAME:PASSWORD", "Credentials for basic authentication.").begins("Authentication and TLS"),
-        flag("ca-cert", "FILE", "Trust only servers with a certificate of this CA."),
-        flag("cert", "FILE", "The client certificate for mTLS. Needs -key."),
-        flag("key", "FILE", "The private key of -cert."),
-        switch("insecure", "Accept any certificate."),
+        USER,
+        CA_CERT,
+        CERT,
+        KEY,
+        INSECURE,
         flag("compare", "URL", "Also measure a second server, alternating, and print the ratio of \
             throughput, or with -rate of latency.").begins("Results"),
         flag("rounds", "N", "Measurements of each server with -compare (default 3)."),
@@ -69,10 +68,8 @@ pub struct Options {
 
 impl Options {
     pub(super) fn new(given: &Given) -> Result<Options> {
-        let (mut access, mut sql, mut other) = (Access::default(), SqlWork::default(), None);
-        let mut load = LoadSettings::default();
-        let (mut certificate, mut key, mut get): (Option<PathBuf>, Option<PathBuf>, _) =
-            (None, None, None);
+        let (access, mut sql, mut other) = (Access::of(given)?, SqlWork::default(), None);
+        let (mut load, mut get) = (LoadSettings::default(), None);
         let (mut rounds, mut is_json, mut svg) = (None, false, None);
         for &(name, value) in &given.line.flags {
             let value = value.unwrap_or_default();
@@ -90,17 +87,7 @@ impl Options {
                 "new-connections" => load.keeps_connections = false,
                 "timeout" => load.timeout = time(name, value)?,
                 "threads" => load.threads = number(name, value, 1, 1_000)?,
-                "user" => {
-                    let pair = value.split_once(':').context("-user must be NAME:PASSWORD")?;
-                    access.credentials = Some((pair.0.to_owned(), pair.1.to_owned()));
-                }
-                "ca-cert" => {
-                    let pem = std::fs::read(text(name, value)?);
-                    access.tls.authorities_pem = Some(pem.context(format!("-ca-cert {value}"))?);
-                }
-                "cert" => certificate = Some(text(name, value)?.into()),
-                "key" => key = Some(text(name, value)?.into()),
-                "insecure" => access.tls.accepts_any = true,
+                "user" | "ca-cert" | "cert" | "key" | "insecure" => {}
                 "compare" => other = Some(text(name, value)?),
                 "rounds" => rounds = Some(number(name, value, 1, 1_000)?),
                 "json" => is_json = true,
@@ -108,11 +95,6 @@ impl Options {
                 _ => unreachable!("-{name} is in the table, but has no meaning"),
             }
         }
-        access.tls.certificate = match (certificate, key) {
-            (None, None) => None,
-            (Some(certificate), Some(key)) => Some(CertificateFiles { certificate, key }),
-            _ => bail!("-cert and -key must be given together"),
-        };
         let mut urls = given.line.operands.clone();
         match urls.len() {
             0 => urls.push("http://localhost:4001".to_owned()),

@@ -1,7 +1,8 @@
 //! The server that is measured: its address, its encryption, and what proves who we are.
 
 use super::stream::Stream;
-use crate::client::{Client, ClientSettings, Proxies, Target, TlsSettings, basic, host_and_port};
+use crate::cli::access::Access;
+use crate::client::{Client, ClientSettings, Proxies, Target, basic, host_and_port};
 use crate::tls::Connector;
 use anyhow::{Context, Result, anyhow, bail};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
@@ -9,14 +10,6 @@ use serde_json::Value;
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
-
-/// How to get in.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Access {
-    /// Name and password. Those in a URL go before.
-    pub credentials: Option<(String, String)>,
-    pub tls: TlsSettings,
-}
 
 pub struct Server {
     /// Scheme, host and port.

@@ -197,7 +197,7 @@ fn an_encrypted_server_is_measured_with_its_authority_and_a_password() {
     }
     let error = line("").expect_err("the authority is unknown");
     assert!(error.contains("certificate"), "{error}");
-    assert_eq!(ClientSettings::default(), server::Access::default().tls);
+    assert_eq!(ClientSettings::default(), crate::cli::access::Access::default().tls);
 }
 
 #[test]
