@@ -37,9 +37,9 @@ program=$work/ferrolite-$arch
     export CARGO_ZIGBUILD_ZIG_COMMAND=$zig
     [ -d "$(rustc --print target-libdir --target "$target")" ] || use_debian_rust
     # Zig strips everything or nothing, and backtraces need the symbol table.
-    OPENSSL_NO_VENDOR=0 CARGO_PROFILE_RELEASE_STRIP=none CFLAGS="-g0 ${CFLAGS-}" \
-        cargo zigbuild --locked --release --target "$target.$glibc" --target-dir "$work/cargo"
-    linked=$work/cargo/$target/release/ferrolite
+    OPENSSL_NO_VENDOR=0 CARGO_PROFILE_DIST_STRIP=none CFLAGS="-g0 ${CFLAGS-}" \
+        cargo zigbuild --locked --profile dist --target "$target.$glibc" --target-dir "$work/cargo"
+    linked=$work/cargo/$target/dist/ferrolite
     # A backtrace names only functions. The symbols of data would add half a megabyte.
     "$gnu-readelf" --syms --wide "$linked" | awk '$4 == "FUNC" { print $8 }' >"$program.functions"
     "$gnu-objcopy" --strip-all --keep-symbols="$program.functions" "$linked" "$program"

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""The instructions that a release build runs for one write, one read and one transaction, compared with those in instructions.json.
+"""The instructions that the profile `dist` runs for one write, one read and one transaction, compared with those in instructions.json.
 
-    instructions.py --server target/release/ferrolite [--record] [--profiles DIR] [--auth]
+    instructions.py --server target/dist/ferrolite [--record] [--profiles DIR] [--auth]
 
 Needs valgrind. Unlike a time, the count does not depend on what else the machine does. It covers all threads, but not the kernel. One node
 runs under callgrind, with one client and without polling. After a warm-up, the counters are zeroed before a series of requests and dumped after it. The
