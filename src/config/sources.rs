@@ -5,7 +5,7 @@ use super::flags::{self, FLAGS, FlagKind, ROWS, Row};
 use super::launch::hide_config;
 use super::parse::{FlagValue, RawFlags, explain, read_value};
 use crate::text::file::read_text;
-use crate::text::url::without_secrets;
+use crate::text::url::{HIDDEN, without_secrets};
 use crate::text::{escape_controls, quote, suggest};
 use std::ffi::OsString;
 use std::{fmt, io};
@@ -77,9 +77,23 @@ fn variable_of(flag: &str) -> String {
 }
 
 fn read(row: &Row, text: &str) -> Result<FlagValue, String> {
+    // Later errors would quote it as the name of a file.
+    if is_content(row, text) {
+        return Err(format!("{} takes the path of a file, not its content", row.flag.name));
+    }
     read_value(row, text).map_err(|reason| {
         format!("invalid value {} for {}: {}", quote(text), row.flag.name, explain(row, reason))
     })
+}
+
+/// Whether a flag that names a file was given what belongs into that file.
+fn is_content(row: &Row, text: &str) -> bool {
+    const BEGINNINGS: [&str; 4] = ["{", "[", "-----BEGIN", "ferrolite-key-1-"];
+    let is_login = row.flag.name == "follow-credentials" && text.contains(':');
+    let is_secret = is_login && !text.starts_with(['/', '.'])
+        || text.trim().contains('\n')
+        || BEGINNINGS.iter().any(|it| text.trim_start().starts_with(it));
+    is_secret && row.value.ends_with(flags::FILE) && !row.value.contains("JSON")
 }
 
 fn take_file(raw: &mut RawFlags, path: &str, text: &str) -> Result<(), SourceError> {
@@ -151,6 +165,8 @@ pub(crate) fn misspelt(variable: String) -> Option<String> {
 pub(crate) fn shown(row: &Row, value: &FlagValue) -> String {
     let hide = |text: &String| without_secrets(&hide_config(text));
     let text = match value {
+        // A password may have a comma, and its URL no scheme.
+        FlagValue::List(items) if items.iter().any(|it| it.contains('@')) => HIDDEN.to_owned(),
         FlagValue::List(items) => items.iter().map(hide).collect::<Vec<_>>().join(","),
         _ => hide(&value.to_text(row)),
     };
@@ -198,6 +214,25 @@ mod tests {
             let found = file(&format!("fk = true\r\n# é\n{text}")).expect_err(text);
             assert!(found.starts_with(&format!("f, line 3: {error}")), "{found}");
             assert!(!found.contains("s3cret"), "{found}");
+        }
+    }
+
+    #[test]
+    fn a_secret_in_the_place_of_its_file_is_refused_and_not_shown() {
+        for text in [
+            "cluster-key = 'ferrolite-key-1-s3cret'",
+            "http-key = \"-----BEGIN PRIVATE KEY-----\\ns3cret\"",
+            "auth = '[{\"password\": \"s3cret\"}]'",
+            "cdc-config = ' {\"endpoint\": \"http://h/s3cret\"}'",
+            "follow-credentials = 'u:s3cret'",
+        ] {
+            let error = file(text).expect_err(text);
+            assert!(error.ends_with("not its content") && !error.contains("s3cret"), "{error}");
+        }
+        file("disco-config = '{}'\nfollow-credentials = '/etc/a:b'").expect("valid");
+        let row = &ROWS[flags::find("follow").expect("a flag")];
+        for text in ["u:s3cret@h:1", "http://u:s3,cret@h:1"] {
+            assert_eq!(shown(row, &read(row, text).expect("a list")), HIDDEN);
         }
     }
 

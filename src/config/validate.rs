@@ -2,6 +2,7 @@
 //! our own. Nothing here resolves a name, opens a port or prints. The disk is read only to check
 //! whether the paths of extensions exist.
 
+use crate::text::url::without_secrets;
 use std::path::Path;
 
 use super::address::{is_port, is_unspecified, split_host_port};
@@ -167,7 +168,10 @@ fn joining(raw: &RawFlags) -> Check {
     for address in join {
         refuse_if(
             split_host_port(address).is_none(),
-            format!("{address} is an invalid join address"),
+            format!(
+                "{} is an invalid join address",
+                if address.contains('@') { without_secrets(address) } else { address.clone() }
+            ),
         )?;
     }
     if expect == 0 && !join.is_empty() {
