@@ -179,8 +179,8 @@ fn a_missing_data_directory_is_explained_and_rqlited_logs_it() {
         let text = "failed to parse command-line flags: missing required argument: DataPath";
         let line = outcome.stderr.strip_suffix('\n').expect("a line");
         let date =
-            line.strip_prefix("[ferrolite] ").and_then(|line| line.strip_suffix(text)).expect(line);
-        assert_eq!(date.len(), "2026/01/02 03:04:05 [ERROR] ".len(), "{line}");
+            line.strip_prefix("[rqlited] ").and_then(|line| line.strip_suffix(text)).expect(line);
+        assert_eq!(date.len(), "2026/01/02 03:04:05 ".len(), "{line}");
     }
 }
 

@@ -19,7 +19,10 @@ pub(super) const COMMAND: Command = Command {
     operands: "[URL]",
     about: "Shows the state of a cluster or an edge replica. It asks the node at the URL, and then \
             each member at the address that it advertises.",
-    examples: &[("the node on this machine", ""), ("for a script", "-json https://db.example.com")],
+    examples: &[
+        ("a cluster, through any of its nodes", "db1:4001"),
+        ("for a script", "-json https://db.example.com"),
+    ],
     flags: &[
         switch("json", "Print the report as JSON."),
         flag("timeout", "DURATION", "Timeout of a request (default 6s)."),
@@ -53,7 +56,7 @@ fn options(given: &Given) -> Result<(String, Access, Duration)> {
         access.credentials = Some(access::credentials("RQLITE_USER", &user)?);
     }
     let timeout = |text| {
-        let ns = duration::parse_ns(text).ok().and_then(|ns| u64::try_from(ns).ok());
+        let ns = duration::parse_setting_ns(text).ok().and_then(|ns| u64::try_from(ns).ok());
         ns.filter(|ns| *ns > 0)
             .map(Duration::from_nanos)
             .context("-timeout must be a time such as 5s")

@@ -1,7 +1,7 @@
 //! What `ferrolite status` concludes from the answers, as JSON and as text. It asks nothing.
 
 use super::survey::{Member, Survey};
-use crate::text::time::ZERO;
+use crate::text::time::parse_us;
 use crate::text::{duration, escape_controls};
 use comfy_table::{Table, presets};
 use serde::Serialize;
@@ -40,7 +40,7 @@ struct MemberState {
 struct Backup {
     kind: &'static str,
     destination: Option<String>,
-    /// `None`: this leader has stored none yet.
+    /// `None`: this leader has stored none yet, or none with a write in it.
     time: Option<String>,
 }
 
@@ -70,7 +70,8 @@ fn backups_of(status: &Value) -> Vec<Backup> {
     ];
     let of_kind = |(kind, part, destination, time)| {
         let part: &Value = status.get::<&str>(part)?;
-        let time = text(part.get::<&str>(time).unwrap_or(&Value::Null)).filter(|it| it != ZERO);
+        let time = text(part.get::<&str>(time).unwrap_or(&Value::Null))
+            .filter(|it| parse_us(it).is_some_and(|us| us > 0));
         Some(Backup { kind, destination: part.get::<&str>(destination).and_then(text), time })
     };
     kinds.into_iter().filter_map(of_kind).collect()
@@ -187,7 +188,8 @@ impl Report {
                 Some([]) => line("Last backup", "no automatic backups are configured")?,
                 Some(backups) => {
                     backups.iter().try_for_each(|Backup { kind, destination, time }| {
-                        let time = time.as_deref().unwrap_or("none since this leader began");
+                        let time =
+                            time.as_deref().unwrap_or("no write was backed up by this leader yet");
                         let destination = destination.as_deref().unwrap_or("-");
                         line("Last backup", &format!("{time} ({kind}, to {destination})"))
                     })?
@@ -205,6 +207,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::text::time::ZERO;
     use serde_json::json;
 
     fn member(id: &str, is_voter: bool, status: Option<Result<Value, String>>) -> Member {
@@ -216,7 +219,10 @@ mod tests {
     }
 
     fn report(other: Member) -> (Value, String) {
-        let own = json!({"store": {"node_id": "a"}, "auto_backups": {"last_upload_time": ZERO}});
+        let own = json!({
+            "store": {"node_id": "a"}, "auto_backups": {"last_upload_time": ZERO},
+            "continuous_backups": {"sent_time": "1970-01-01T00:00:00Z"},
+        });
         let members = vec![member("a", true, Some(Ok(own.clone()))), other];
         let (report, mut text) = (Report::of(&Survey { own, members }), String::new());
         report.write(&mut text).unwrap();
@@ -237,11 +243,20 @@ mod tests {
     }
 
     #[test]
+    fn the_time_of_a_backup_is_shown_as_the_node_gives_it() {
+        for time in ["2026-12-29T10:00:22Z", "2026-12-29T11:00:22+01:00", "2026-12-29T10:00:22.5Z"]
+        {
+            let backups = backups_of(&json!({"auto_backups": {"last_upload_time": time}}));
+            assert_eq!(backups[0].time.as_deref(), Some(time));
+        }
+    }
+
+    #[test]
     fn lag_counts_what_a_member_has_not_applied() {
         let status = json!({"store": {"raft": {"applied_index": 2}}});
         let (found, text) = report(member("b", true, Some(Ok(status))));
         assert_eq!(found["members"][1]["lag_entries"], 7);
         assert_eq!(found["members"][1]["version"], "0.4.0");
-        assert!(text.contains("none since this leader began"), "{text}");
+        assert_eq!(text.matches("no write was backed up").count(), 2, "{text}");
     }
 }
