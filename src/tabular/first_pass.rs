@@ -7,7 +7,7 @@ use super::message::{Message, Sighting, counted, shown};
 use super::number::{self, Mark};
 use super::options::{FOOTER_ROWS_MAX, Format, Options};
 use super::read::TableReader;
-use super::record::{Kind, RECORD_BYTES_MAX, Record, too_large};
+use super::record::{Cell, Kind, RECORD_BYTES_MAX, Record, too_large};
 use super::sample::{is_comment, is_typed};
 use std::collections::VecDeque;
 
@@ -103,6 +103,34 @@ pub struct Faults {
     pub longest_row: usize,
 }
 
+/// How the values of a column are written.
+#[derive(Clone, Default)]
+struct Quoting {
+    quoted: u64,
+    bare: u64,
+    /// A value begins with a quote that does not enclose it.
+    has_stray: bool,
+    /// A value in quotes has an escaped one.
+    has_escaped: bool,
+}
+
+impl Quoting {
+    fn add(&mut self, cell: Cell) {
+        if cell.kind == Kind::Quoted {
+            self.quoted += 1;
+            self.has_escaped = self.has_escaped || cell.text.contains('"');
+        } else if cell.kind == Kind::Bare {
+            self.bare += 1;
+            self.has_stray |= cell.text.starts_with('"');
+        }
+    }
+
+    /// Whether a program has written the quotes, and they are not those of a few titles.
+    fn is_proven(&self) -> bool {
+        self.has_escaped || !self.has_stray && self.quoted >= (2 * self.bare).max(1)
+    }
+}
+
 pub struct Survey<'a> {
     layout: &'a Layout,
     options: &'a Options,
@@ -117,9 +145,9 @@ pub struct Survey<'a> {
     pub too_wide: Sighting,
     ragged: u64,
     longest_row: usize,
-    /// The first field without quotes around it that has one, and whether any field is in quotes.
+    /// The first field without quotes around it that has one.
     bare_quote_line: Option<u64>,
-    has_quoting: bool,
+    quoting: Vec<Quoting>,
     /// Without a header, rows that have another number of fields than those before.
     uneven: Sighting,
     stray_quotes: Sighting,
@@ -151,7 +179,7 @@ impl<'a> Survey<'a> {
             ragged: 0,
             longest_row: 0,
             bare_quote_line: None,
-            has_quoting: false,
+            quoting: Vec::new(),
             uneven: Sighting::default(),
             stray_quotes: Sighting::default(),
             subtotals: Sighting::default(),
@@ -197,8 +225,10 @@ impl<'a> Survey<'a> {
     }
 
     pub fn faults(&self) -> Faults {
+        let is_in_doubt = self.quoting.iter().any(|it| it.quoted > 0)
+            && !self.quoting.iter().any(Quoting::is_proven);
         Faults {
-            stray_quote_line: self.bare_quote_line.filter(|_| self.has_quoting),
+            stray_quote_line: self.bare_quote_line.filter(|_| is_in_doubt),
             ragged: self.ragged + self.uneven.count,
             longest_row: self.longest_row,
         }
@@ -318,7 +348,8 @@ impl<'a> Survey<'a> {
         self.rows += 1;
         self.longest_row = self.longest_row.max(record.bytes());
         let (found, line) = (record.len(), record.line);
-        self.has_quoting = self.has_quoting || has_quotes(record);
+        self.quoting.resize(self.quoting.len().max(found), Quoting::default());
+        self.quoting.iter_mut().zip(record.cells()).for_each(|(column, cell)| column.add(cell));
         if self.bare_quote_line.is_none() && record.has_bare_quote() {
             self.bare_quote_line = Some(line);
         }

@@ -149,6 +149,35 @@ fn a_file_without_quoting_keeps_its_quotes_and_all_its_rows() {
 }
 
 #[test]
+fn a_stray_quote_does_not_outvote_quoted_columns() {
+    for (file, table) in [
+        ("a|b\n\"Al\"|\"5\"\n\"Bo\"|\"6\"\n5\" x|\"7\"\n", "a,b('Al',5)('Bo',6)('5\" x',7)"),
+        ("a\tb\n1\t\"a \"\"b\"\"\"\n2\t5\" x\n3\ty\n", "a,b(1,'a \"b\"')(2,'5\" x')(3,'y')"),
+        ("a\tb\tc\n1\t\"Al\"\t{\"a\":1}\n", "a,b,c(1,'Al','{\"a\":1}')"),
+    ] {
+        assert_eq!(import(file.as_bytes(), "").0, table);
+    }
+}
+
+#[test]
+fn a_title_may_be_the_name_of_the_only_column() {
+    assert!(import(b"name\nSmith, John\nDoe, Jane\n", "").1.contains("separator=none"));
+}
+
+#[test]
+fn a_small_schema_in_a_zip_does_not_hide_the_rows() {
+    use std::io::{Cursor, Write};
+    let mut zip = zip::ZipWriter::new(Cursor::new(Vec::new()));
+    let rows = format!("a\tb\n{}", "1\t2\n".repeat(50));
+    for (name, text) in [("data.txt", &*rows), ("schema.sql", "CREATE TABLE t (a, b);")] {
+        zip.start_file(name, zip::write::SimpleFileOptions::default()).expect("it is in memory");
+        zip.write_all(text.as_bytes()).expect("it is in memory");
+    }
+    let file = zip.finish().expect("it is in memory").into_inner();
+    assert_eq!(import(&file, "").0, format!("a,b{}", "(1,2)".repeat(50)));
+}
+
+#[test]
 fn single_quotes_are_removed_only_where_they_enclose_fields() {
     check(&[
         ("a,b\n'x, y',1\nz,2\n", "", "a,b('x, y',1)('z',2)", "quote=double"),

@@ -118,11 +118,15 @@ impl Layout {
             if let Some(title) = sample.records[..top].iter().find(|record| !record.is_blank()) {
                 let (lines, label) = (counted(top as u64, "line"), shown(title.label()));
                 let text = format!("the title {label} is left out ({lines} above the table)");
-                notes.push(Message::at(title.line, text).hint(
-                    "skip",
-                    0,
-                    "starts at the first line",
-                ));
+                let note =
+                    Message::at(title.line, text).hint("skip", 0, "starts at the first line");
+                // It may be the name of the one column, whose values have commas.
+                let may_be_name =
+                    reader.dialect.separator == Some(b',') && top == 1 && title.len() == 1;
+                notes.push(match may_be_name && options.separator.is_none() {
+                    true => note.hint("separator", "none", "reads each line as one value"),
+                    false => note,
+                });
             }
         }
         if has_header {

@@ -16,6 +16,13 @@ const NAMED_CHARS_MAX: usize = 80;
 /// A REAL keeps any decimal number of so many digits.
 const SAFE_DIGITS: usize = 15;
 
+/// Whether a number has no exponent, no leading zero, and digits on both sides of its point.
+fn is_plain(number: &[u8]) -> bool {
+    let digits = number.strip_prefix(b"-").unwrap_or(number);
+    !matches!(digits, [b'.', ..] | [.., b'.'] | [b'0', b'0'..=b'9', ..])
+        && !digits.iter().any(u8::is_ascii_alphabetic)
+}
+
 /// Values of one kind: how many there are, and the first ones with their lines.
 #[derive(Default)]
 pub struct Values {
@@ -40,6 +47,11 @@ pub struct Evidence {
     /// Fields that are not `DEFAULT`, and those of them that are not NULL.
     pub fields: u64,
     values: u64,
+    /// The rows without a value, and the times of the first and the last of them.
+    pub missing: u64,
+    pub gaps: Option<(u64, u64)>,
+    /// A value has a cast that may change it.
+    pub has_cast: bool,
     /// Of the values, those that are spelled like each type.
     integers: u64,
     quoted: u64,
@@ -93,6 +105,10 @@ impl Evidence {
             Some(Type::Integer) if bytes == b"0" => self.zeros.add(line, "0"),
             // The servers round it.
             Some(Type::Integer) if literal == Literal::Number && bytes.contains(&b'.') => {
+                sight(&mut self.unconverted, line, bytes);
+            }
+            // The servers store the number as they would print it.
+            Some(Type::Text | Type::Padded) if literal == Literal::Number && !is_plain(bytes) => {
                 sight(&mut self.unconverted, line, bytes);
             }
             Some(Type::Choice) if literal == Literal::Number => {

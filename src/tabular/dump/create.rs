@@ -19,6 +19,7 @@ pub struct Creator<'a> {
     /// The names of all tables and indexes, in lower case.
     pub taken: HashSet<String>,
     pub statements: Vec<String>,
+    pub closing: Vec<String>,
     pub notes: Vec<Message>,
     /// The sequences that the ids of a table continue.
     pub continued: HashSet<Name>,
@@ -31,6 +32,11 @@ fn targets<'a, 'b>(
     names: impl IntoIterator<Item = &'b String>,
 ) -> Option<Vec<&'a Target>> {
     names.into_iter().map(|name| destination.columns[table.position(name)?].as_ref()).collect()
+}
+
+/// What a counter was at a time. `earlier` has the time of each change and the value before it.
+fn value_at(time: u64, earlier: &[(u64, Option<i64>)], last: Option<i64>) -> Option<i64> {
+    earlier.iter().find(|(changed, _)| *changed > time).map_or(last, |(_, before)| *before)
 }
 
 fn listed(targets: &[&Target]) -> String {
@@ -51,19 +57,44 @@ impl Creator<'_> {
         let usual = Name { bare: format!("{}_{id}_seq", table.name.bare), ..table.name.clone() };
         let column = table.position(&id).map(|at| &table.columns[at]);
         let sequence = column.and_then(|it| it.sequence.clone()).unwrap_or(usual);
-        let last = self.found.sequences.get(&sequence).and_then(|(_, last)| *last);
-        let last = last.or(column.and_then(|it| it.last_id));
-        self.continued.insert(sequence);
-        if let Some(last) = last.or(table.last_id).filter(|last| *last > 0) {
-            let name = literal(&destination.name);
-            self.statements.push(match destination.is_new() {
-                true => format!("INSERT INTO sqlite_sequence(name, seq) VALUES({name}, {last})"),
-                false => format!(
-                    "UPDATE sqlite_sequence SET seq = max(seq, {last}) WHERE name = {name}; \
-                     INSERT INTO sqlite_sequence(name, seq) SELECT {name}, {last} \
-                     WHERE {name} NOT IN (SELECT name FROM sqlite_sequence)"
-                ),
-            });
+        let last_at = |time: u64| {
+            let last = self.found.sequences.get(&sequence).and_then(|(_, last)| *last);
+            let earlier = self.found.earlier_ids.get(&sequence).map_or(&[][..], Vec::as_slice);
+            let last = value_at(time, earlier, last).or(column.and_then(|it| it.last_id));
+            last.or(value_at(time, &table.earlier_ids, table.last_id)).filter(|last| *last > 0)
+        };
+        // Rows without an id are numbered from where the counter stands at the first of them.
+        let gaps = column.map_or(table.filled, |it| it.seen.gaps);
+        let (from, to) = gaps.unwrap_or((u64::MAX, u64::MAX));
+        let (first, middle, last) = (last_at(from), last_at(to), last_at(u64::MAX));
+        let name = literal(&destination.name);
+        let raise = |last: i64| {
+            format!(
+                "UPDATE sqlite_sequence SET seq = max(seq, {last}) WHERE name = {name}; \
+                 INSERT INTO sqlite_sequence(name, seq) SELECT {name}, {last} \
+                 WHERE {name} NOT IN (SELECT name FROM sqlite_sequence)"
+            )
+        };
+        self.statements.extend(first.map(|first| match destination.is_new() {
+            true => format!("INSERT INTO sqlite_sequence(name, seq) VALUES({name}, {first})"),
+            false => raise(first),
+        }));
+        self.closing.extend(last.filter(|_| last != first).map(raise));
+        let has_given = column.is_some_and(|it| it.seen.fields > it.seen.nulls.count);
+        let cause = match self.continued.insert(sequence) {
+            false => "another table uses the same sequence",
+            true if first != middle => "the script changes the counter between them",
+            true if has_given && self.engine == Engine::Postgres => "other rows have an id",
+            true => return,
+        };
+        if gaps.is_some() {
+            let text = format!(
+                "{}.{id}: rows without an id may get other ids than in {}, because {cause}. SQLite \
+                 continues from the highest id of the table",
+                destination.name,
+                self.engine.name()
+            );
+            self.notes.push(Message::at(table.line, text));
         }
     }
 

@@ -36,6 +36,10 @@ pub struct Definitions {
     pub schema: Schema,
     /// Where each sequence is first named, and the last number that it has handed out.
     pub sequences: HashMap<Name, (u64, Option<i64>)>,
+    /// The time of each `setval` of a sequence, and its last number before.
+    pub earlier_ids: HashMap<Name, Vec<(u64, Option<i64>)>>,
+    /// The statements so far, apart from those with rows.
+    pub time: u64,
     /// MySQL compares the texts of some table without regard to case.
     pub ignores_case: bool,
     /// In bytes of the dump.
@@ -56,6 +60,7 @@ impl Definitions {
         namespace: &Namespace,
     ) -> Result<(), Message> {
         let (mut words, line) = (Words(&statement.tokens), statement.line);
+        self.time += 1;
         // A stray line makes one statement of itself and the rows behind it.
         let holds_rows = words.has("from stdin")
             || words.has("insert into") && !words.starts("create") && !words.starts("insert");
@@ -275,6 +280,7 @@ impl Definitions {
         }
         let table = &mut self.schema.tables[at];
         if words.starts("auto_increment") {
+            table.earlier_ids.push((self.time, table.last_id));
             table.last_id = last_id(words);
         } else if words.eat("add") {
             if context.is_constraint(words) {
@@ -297,6 +303,8 @@ impl Definitions {
             let position = table.position(&column.name).filter(|_| !is_moved)?;
             let old = &mut table.columns[position];
             (table.rows == 0 || old.declared == column.declared).then_some(())?;
+            let has_default = old.default.is_some() || column.default.is_some();
+            (old.seen.fields >= table.rows || !has_default).then_some(())?;
             let (name, seen) = (std::mem::take(&mut old.name), std::mem::take(&mut old.seen));
             *old = Column { name, seen, ..column };
         } else {
@@ -304,6 +312,8 @@ impl Definitions {
             let position = table.position(&words.identifier()?)?;
             let column = &mut table.columns[position];
             match words.eat_any(&["set default", "set not null", "add"])? {
+                // The earlier rows that leave the column out would get the new default.
+                "set default" if column.seen.fields < table.rows => return None,
                 "set default" => context.set_default(column, words).then_some(())?,
                 "add" => context.set_generated(column, words, &mut words).then_some(())?,
                 _ => column.is_required = true,
@@ -331,8 +341,9 @@ impl Definitions {
             let name = arguments.next()?.of_kind(Kind::Text)?.text();
             let value = arguments.next()?.integer()?;
             let last = value - i64::from(arguments.next().is_some_and(|it| it.starts("false")));
-            let entry = self.sequences.entry(Name::in_string(name, context.namespace)?);
-            entry.or_insert((context.line, None)).1 = Some(last);
+            let name = Name::in_string(name, context.namespace)?;
+            let entry = self.sequences.entry(name.clone()).or_insert((context.line, None));
+            self.earlier_ids.entry(name).or_default().push((self.time, entry.1.replace(last)));
         }
         matches!(function.as_str(), "setval" | "set_config").then_some(())
     }

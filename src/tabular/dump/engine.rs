@@ -77,9 +77,9 @@ pub fn is_trailer(comment: &str) -> bool {
         || comment.starts_with("PostgreSQL database") && comment.ends_with("dump complete")
 }
 
-/// `None`: it is no SQL. Also gives the line of the first statement that SQLite cannot run, if that
-/// has decided. A script that SQLite can run may be read to its end.
-pub fn recognise(mut content: impl Read) -> io::Result<Option<(Recognised, Option<u64>)>> {
+/// `None`: it is no SQL. Also names the first statement that SQLite cannot run, if that has
+/// decided. A script that SQLite can run may be read to its end.
+pub fn recognise(mut content: impl Read) -> io::Result<Option<(Recognised, Option<String>)>> {
     let mut start = Vec::new();
     content.by_ref().take(START_BYTES).read_to_end(&mut start)?;
     if start.starts_with(b"PGDMP") || start.starts_with(b"toc.dat\0") {
@@ -125,7 +125,9 @@ pub fn recognise(mut content: impl Read) -> io::Result<Option<(Recognised, Optio
         }
         (None, _) => Recognised::Sqlite,
     };
-    Ok(Some((recognised, found.foreign_line)))
+    let error = found.error.map(|error| format!(": {error}")).unwrap_or_default();
+    let reason = |line| format!("SQLite cannot run the statement in line {line}{error}");
+    Ok(Some((recognised, found.foreign_line.map(reason))))
 }
 
 fn has_start(text: &str, starts: &[&str]) -> bool {
@@ -193,17 +195,17 @@ pub fn refusal(content: impl Read) -> Option<String> {
         false => recognise(content),
     };
     // The caller reads the file next, and reports why that fails.
-    let (recognised, line) = recognised.ok()??;
+    let (recognised, reason) = recognised.ok()??;
+    let advice = "If it is converted to SQLite's SQL, begin it with SELECT 1;";
+    let reason = reason.as_deref().unwrap_or(advice);
     let what = match recognised {
         Recognised::Portable(_) | Recognised::Sqlite => return None,
         Recognised::Archive => return Some(TEXT_ARCHIVE.to_owned()),
-        Recognised::Unsupported(database) => return Some(unsupported(database)),
+        Recognised::Unsupported(database) => {
+            return Some(format!("{}. {reason}", unsupported(database)));
+        }
         Recognised::Dump(engine) => engine.name(),
         Recognised::Standard => "another database",
-    };
-    let reason = match line {
-        Some(line) => format!("SQLite cannot run the statement in line {line}"),
-        None => "If it is converted to SQLite's SQL, begin it with SELECT 1;".to_owned(),
     };
     Some(format!(
         "this is a dump of {what}, and none of it was run: import it with POST /db/import, or \

@@ -60,6 +60,19 @@ pub fn survey(
                 let column = &mut table.columns[*at];
                 column.seen.add(column.declared, field, row.line, &mut allowance);
             }
+            for cast in &row.casts {
+                let Some(column) = route.columns.get(cast.field) else { continue };
+                let column = &mut table.columns[*column];
+                if cast.matters_in(column.declared) && !column.seen.has_cast {
+                    column.seen.has_cast = true;
+                    let name = &column.name;
+                    let what = format!("the casts of values for {name}, which may change them");
+                    table.leave_out(row.line, what);
+                }
+            }
+        }
+        if let Some(route) = &route {
+            found.schema.tables[route.table].date_rows(found.time);
         }
         if let Some(route) = route.as_ref().filter(|_| reader.on_conflict != OnConflict::Fail) {
             found.schema.tables[route.table].on_conflict = reader.on_conflict;

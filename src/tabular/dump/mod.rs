@@ -61,6 +61,12 @@ pub struct Dump {
     /// PowerShell saves the output of a program so.
     utf16: Option<&'static Encoding>,
     notes: Vec<Message>,
+    /// Only its statements show that it is a dump.
+    is_guessed: bool,
+}
+
+fn or_table(error: Message) -> Message {
+    error.hint("format", "csv", "reads it as a table, if it is no SQL")
 }
 
 impl Dump {
@@ -77,7 +83,9 @@ impl Dump {
             return Ok(None);
         };
         let mut notes: Vec<Message> = choices.iter().filter_map(Choice::note).collect();
-        let engine = match (recognise(content.open()?)?.map(|it| it.0), named) {
+        let recognised = recognise(content.open()?)?;
+        let is_guessed = named.is_none() && recognised.as_ref().is_some_and(|it| it.1.is_some());
+        let engine = match (recognised.map(|it| it.0), named) {
             (Some(Recognised::Archive), _) => return Err(Message::new(TEXT_ARCHIVE)),
             (_, Some(engine)) => engine,
             (Some(Recognised::Dump(engine) | Recognised::Portable(engine)), _) => engine,
@@ -89,7 +97,7 @@ impl Dump {
                 Engine::Postgres
             }
             (Some(Recognised::Unsupported(name)), _) => {
-                return Err(Message::new(unsupported(name)));
+                return Err(or_table(Message::new(unsupported(name))));
             }
             (Some(Recognised::Sqlite), _) => return Err(read::sql_error()),
             (None, _) => return Ok(None),
@@ -108,6 +116,7 @@ impl Dump {
             options: options.clone(),
             utf16,
             notes,
+            is_guessed,
         }))
     }
 
@@ -137,10 +146,14 @@ impl Dump {
         progress: &mut Progress,
     ) -> Result<DumpPlan, Message> {
         let (engine, input, mut notes) = (self.engine, self.input.clone(), self.notes.clone());
+        let is_guessed = self.is_guessed;
         let mut reader = self.reader()?;
         let found = first_pass::survey(engine, &mut reader, &mut || {
             let (done, total) = input.progress();
             progress(done, total)
+        })
+        .map_err(|error| {
+            if is_guessed && error.line.is_some() { or_table(error) } else { error }
         })?;
         if reader.lacks_trailer() {
             let text = "the dump lacks the comment that ends a complete one, so it may be cut off";
@@ -186,6 +199,9 @@ impl Dump {
             })
         };
         outcome.error = work().err();
+        if outcome.error.is_none() && !plan.closing.is_empty() {
+            outcome.error = run_all(database, plan.closing.clone()).err();
+        }
         if outcome.error.is_none() {
             outcome.notes = load::check_foreign_keys(plan, database);
         }

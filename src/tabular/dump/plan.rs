@@ -19,6 +19,8 @@ pub struct DumpPlan {
     pub rows: u64,
     /// They create the missing tables, and continue the ids of all tables.
     pub statements: Vec<String>,
+    /// They raise the counters of ids that the dump changes behind the rows that they number.
+    pub(super) closing: Vec<String>,
     pub notes: Vec<Message>,
     /// Why the dump cannot be imported with these options.
     pub obstacle: Option<Message>,
@@ -67,13 +69,14 @@ impl DumpPlan {
             destinations: &destinations,
             taken: catalog.names().chain(names.iter().map(|it| it.to_ascii_lowercase())).collect(),
             statements: Vec::new(),
+            closing: Vec::new(),
             notes: matcher.notes,
             continued: HashSet::new(),
         };
         for (table, destination) in imported(&found.schema, &destinations) {
             creator.add(table, destination);
         }
-        let Creator { statements, mut notes, continued, .. } = creator;
+        let Creator { statements, closing, mut notes, continued, .. } = creator;
         if only.is_none() {
             let unused = found.sequences.iter().filter(|(name, _)| !continued.contains(name));
             let note = |(name, (line, _)): (_, &(u64, _))| {
@@ -85,7 +88,7 @@ impl DumpPlan {
         notes.extend(general_notes(&found, &destinations));
         let rows = destinations.iter().flatten().map(|destination| destination.rows).sum();
         let (obstacle, refused, schema) = (matcher.obstacle, matcher.refused, found.schema);
-        Ok(DumpPlan { rows, statements, notes, obstacle, refused, schema, destinations })
+        Ok(DumpPlan { rows, statements, closing, notes, obstacle, refused, schema, destinations })
     }
 
     /// The tables that are imported, each with its number in `Outcome::stored_in`.

@@ -5,6 +5,7 @@ use super::charset;
 use super::engine::{CHATTER, Engine};
 use super::lexer::{Kind, Lexer};
 use super::tokens::{Name, Namespace, Token, Words};
+use super::value::Type;
 use crate::tabular::escape::unescape;
 use crate::tabular::message::{Message, shown};
 use crate::tabular::record::{FIELDS_MAX, too_large};
@@ -15,6 +16,7 @@ use std::io::{self, Read};
 /// The tokens of a statement without rows that are kept, counted as in `Statement::bytes`.
 const STATEMENT_BYTES_MAX: usize = 4 << 20;
 const TOKEN_BYTES: usize = 32;
+const CAST_TOKENS_MAX: usize = 16;
 
 pub enum Item {
     Statement(Statement),
@@ -79,9 +81,24 @@ impl<'a> Field<'a> {
     }
 }
 
+/// The type that a value has before the column converts it. The import does not apply it.
+pub struct Cast {
+    pub field: usize,
+    to: Type,
+    /// The type has a length or a precision that the value may exceed.
+    may_cut: bool,
+}
+
+impl Cast {
+    pub fn matters_in(&self, column: Option<Type>) -> bool {
+        self.may_cut || self.to != Type::Text && column.is_some_and(|column| column != self.to)
+    }
+}
+
 /// The reader fills the same one again and again, so that a row costs no allocation.
 pub struct Row {
     pub line: u64,
+    pub casts: Vec<Cast>,
     bytes: Vec<u8>,
     /// Each field, and where it ends in `bytes`.
     ends: Vec<(Literal, usize)>,
@@ -124,6 +141,8 @@ pub struct Reader<'a> {
     /// The user or a byte order mark has named the encoding, so the dump's own word is ignored.
     is_encoding_fixed: bool,
     pub namespace: Namespace,
+    /// The schema that comes back at the end of the transaction, after `SET LOCAL`.
+    outer_schema: Option<String>,
     /// That of the last `INSERT`, once all its rows are read.
     pub on_conflict: OnConflict,
 }
@@ -135,17 +154,18 @@ impl<'a> Reader<'a> {
         encoding: Option<&'static Encoding>,
     ) -> io::Result<Reader<'a>> {
         let schema = if engine == Engine::Postgres { "public" } else { "" }.to_owned();
-        let (bytes, ends) = Default::default();
+        let (casts, bytes, ends) = Default::default();
         let mut lexer = Lexer::new(input, engine)?;
         lexer.encoding = encoding.unwrap_or(UTF_8);
         Ok(Reader {
             lexer,
             engine,
             position: Position::BetweenStatements,
-            row: Row { line: 0, bytes, ends, encoding: encoding.unwrap_or(UTF_8) },
+            row: Row { line: 0, casts, bytes, ends, encoding: encoding.unwrap_or(UTF_8) },
             line: Vec::new(),
             is_encoding_fixed: encoding.is_some(),
             namespace: Namespace { database: String::new(), schema },
+            outer_schema: None,
             on_conflict: OnConflict::Fail,
         })
     }
@@ -294,20 +314,41 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    fn set_schema(&mut self, schema: String, is_local: bool) {
+        let before = std::mem::replace(&mut self.namespace.schema, schema);
+        self.outer_schema = is_local.then(|| self.outer_schema.take().unwrap_or(before));
+    }
+
     /// Some statements change how the later ones are read.
     fn follow_setting(&mut self, statement: &Statement) -> Result<(), Message> {
         let mut words = Words(&statement.tokens);
         if words.eat("use") {
             self.namespace.database = words.identifier().unwrap_or_default();
         }
+        if words.eat_any(&["commit", "end", "rollback"]).is_some()
+            && let Some(schema) = self.outer_schema.take()
+        {
+            self.namespace.schema = schema;
+        }
+        let resets = ["reset search_path", "reset all", "discard all"];
+        if self.engine == Engine::Postgres && words.eat_any(&resets).is_some() {
+            self.set_schema("public".to_owned(), false);
+        }
         if !words.eat("set") {
             return Ok(());
         }
-        words.eat_any(&["session", "local"]);
+        let is_local = words.eat_any(&["session", "local"]) == Some("local");
         for mut assignment in words.list() {
-            if assignment.seek("sql_mode") && assignment.symbol(b'=') {
+            let is_of_server = ["global", "persist", "persist_only"]
+                .iter()
+                .any(|scope| { assignment }.until(|mut rest| rest.symbol(b'=')).has(scope));
+            if !is_of_server && assignment.seek("sql_mode") && assignment.symbol(b'=') {
                 let is_off = |it: &Token| it.text().to_uppercase().contains("NO_BACKSLASH_ESCAPES");
-                self.lexer.has_escapes = !assignment.0.iter().any(is_off);
+                self.lexer.has_escapes = match assignment.0.iter().any(is_off) {
+                    true => assignment.starts("replace"),
+                    // A mode that is made from the present one keeps what it does not name.
+                    false => self.lexer.has_escapes || !assignment.has("sql_mode"),
+                };
             }
         }
         let setting = words.eat_any(&[
@@ -319,12 +360,15 @@ impl<'a> Reader<'a> {
             "standard_conforming_strings",
         ]);
         let _ = words.symbol(b'=') || words.eat("to");
+        if setting == Some("search_path") && words.starts("default") {
+            self.set_schema("public".to_owned(), is_local);
+        }
         let mut values = words.list().filter_map(|mut item| {
             item.identifier().or_else(|| Some(item.take()?.text().to_owned()))
         });
         let value = values.find(|it| !["", "$user", "default"].contains(&&*it.to_lowercase()));
         match setting.zip(value) {
-            Some(("search_path" | "schema", schema)) => self.namespace.schema = schema,
+            Some(("search_path" | "schema", schema)) => self.set_schema(schema, is_local),
             Some(("standard_conforming_strings", value)) => {
                 self.lexer.has_escapes = matches!(&*value, "off" | "false" | "no" | "0");
             }
@@ -338,6 +382,7 @@ impl<'a> Reader<'a> {
     pub fn row(&mut self) -> Result<Option<&Row>, Message> {
         self.row.bytes.clear();
         self.row.ends.clear();
+        self.row.casts.clear();
         let has_row = match self.position {
             Position::BetweenStatements => false,
             Position::InCopy => self.copy_row()?,
@@ -397,7 +442,7 @@ impl<'a> Reader<'a> {
                 let tokens = self.statement(false)?.map(|it| it.tokens).unwrap_or_default();
                 let mut clause = Words(&tokens);
                 if !(clause.eat("conflict") && clause.has("do nothing")) {
-                    return Err(self.unexpected(after.kind));
+                    return Err(self.not_plain(self.lexer.line));
                 }
                 self.on_conflict = OnConflict::Ignore;
             }
@@ -409,16 +454,30 @@ impl<'a> Reader<'a> {
 
     /// Goes behind the type in `'{}'::jsonb`, and gives the next token. The column converts.
     fn skip_cast(&mut self) -> Result<Kind, Message> {
-        let mut is_in_size = false;
-        loop {
-            match self.token()?.kind {
-                Kind::Word | Kind::Name | Kind::Symbol(b':' | b'.' | b'[' | b']') => {}
+        let (mut is_in_size, mut tokens) = (false, Vec::new());
+        let next = loop {
+            let token = self.token()?;
+            match token.kind {
+                Kind::Symbol(b':') => continue,
+                Kind::Word | Kind::Name | Kind::Symbol(b'.' | b'[' | b']') => {}
                 Kind::Symbol(b'(') => is_in_size = true,
                 Kind::Number | Kind::Symbol(b',') if is_in_size => {}
                 Kind::Symbol(b')') if is_in_size => is_in_size = false,
-                kind => return Ok(kind),
+                kind => break kind,
             }
+            if tokens.len() < CAST_TOKENS_MAX {
+                tokens.push(token);
+            }
+        };
+        let size = tokens.iter().find_map(|it| it.text().parse::<usize>().ok());
+        let (field, last) = (self.row.ends.len() - 1, self.row.fields().last());
+        let length = last.filter(|it| it.literal == Literal::Text).map(|it| it.bytes.len());
+        if let Some((to, length)) = Type::declared(self.engine, Words(&tokens)).zip(length) {
+            let is_text = matches!(to, Type::Text | Type::Padded);
+            let may_cut = size.is_some_and(|size| !is_text || size < length);
+            self.row.casts.push(Cast { field, to, may_cut });
         }
+        Ok(next)
     }
 
     /// Appends the next value to the row.
@@ -456,6 +515,10 @@ impl<'a> Reader<'a> {
         let literal = match word {
             b"default" => return Ok(Literal::Default),
             b"true" | b"false" => {
+                if self.engine == Engine::Postgres {
+                    let field = self.row.ends.len();
+                    self.row.casts.push(Cast { field, to: Type::Boolean, may_cut: false });
+                }
                 self.row.bytes.push(if word == b"true" { b'1' } else { b'0' });
                 return Ok(Literal::Number);
             }
@@ -498,6 +561,10 @@ impl<'a> Reader<'a> {
         if kind == Kind::EndOfFile || self.token().is_ok_and(|it| it.kind == Kind::EndOfFile) {
             return self.lexer.cut_off();
         }
+        self.not_plain(line)
+    }
+
+    fn not_plain(&self, line: u64) -> Message {
         let text = format!(
             "this INSERT holds more than plain values, and the import computes no expression. Run \
              the script in {}, and import a dump of the result",

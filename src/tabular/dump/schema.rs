@@ -93,6 +93,10 @@ pub struct Table {
     pub foreign_keys: Vec<ForeignKey>,
     /// The highest id that the table has handed out, if the definition says so.
     pub last_id: Option<i64>,
+    /// The time of each change of `last_id`, and its value before. See `Definitions::time`.
+    pub earlier_ids: Vec<(u64, Option<i64>)>,
+    /// The times of its first and its last row.
+    pub filled: Option<(u64, u64)>,
     /// The parts of the definition that are left out.
     pub omissions: Vec<Message>,
     pub rows: u64,
@@ -108,6 +112,18 @@ impl Table {
     pub fn position(&self, name: &str) -> Option<usize> {
         let exact = self.columns.iter().position(|column| column.name == name);
         exact.or_else(|| self.columns.iter().position(|it| it.name.eq_ignore_ascii_case(name)))
+    }
+
+    /// Records when the rows that were just counted came, and in which columns they lack a value.
+    pub fn date_rows(&mut self, time: u64) {
+        let extended = |span: Option<(u64, u64)>| Some((span.map_or(time, |it| it.0), time));
+        self.filled = extended(self.filled);
+        for Column { seen, .. } in &mut self.columns {
+            let missing = (self.rows + seen.nulls.count).saturating_sub(seen.fields);
+            if std::mem::replace(&mut seen.missing, missing) < missing {
+                seen.gaps = extended(seen.gaps);
+            }
+        }
     }
 
     pub fn leave_out(&mut self, line: u64, what: impl std::fmt::Display) {

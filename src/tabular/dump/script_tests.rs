@@ -24,6 +24,10 @@ fn a_foreign_script_shows_its_database() {
             "-- old\rDROP TABLE t;\rCREATE TABLE public.t (a int);\r",
             "\\echo \"Hello, you\"\n-- next\nCREATE TABLE t (a int);",
             &late,
+            "CREATE TABLE t (id uuid DEFAULT gen_random_uuid());",
+            "CREATE TABLE t (id serial, at timestamp); INSERT INTO t (at) VALUES (now());",
+            "INSERT INTO t VALUES (1, ARRAY['a','b']);",
+            "CREATE INDEX i ON t USING gin (b);",
             "drop table if exists t cascade;\ncreate table t (id serial);",
             "INSERT INTO public.t (a) VALUES\n\t (1);",
             "DROP DATABASE IF EXISTS shop;\n\\c shop;\n",
@@ -39,6 +43,7 @@ fn a_foreign_script_shows_its_database() {
             "CREATE TABLE t (a text);\nINSERT INTO t VALUES ('it\\'s');\n",
             "DROP TABLE IF EXISTS t;\r\nCREATE TABLE t (a int) engine = InnoDB;",
             "CREATE DATABASE shop;\nUSE shop;\nCREATE TABLE t (a int);",
+            "CREATE TABLE t (id int, name varchar(20), KEY by_name (name));",
             "START TRANSACTION;\nSET time_zone = '+00:00';",
         ],
     );
@@ -64,6 +69,8 @@ fn a_foreign_script_shows_its_database() {
         &[
             "CREATE TABLE t (a INT);\nALTER TABLE t ADD CONSTRAINT k PRIMARY KEY (a);",
             "INSERT INTO shop.t VALUES (1);",
+            "CREATE TABLE t (at timestamp(3) with time zone);",
+            "CREATE TABLE t (a text DEFAULT any_function());",
         ],
     );
 }
@@ -86,6 +93,20 @@ fn what_sqlite_can_run_is_not_foreign() {
             "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;",
             "create unique index i on t (a);",
             "SELECT 1;",
+            "CREATE TABLE only(a); ALTER TABLE only ADD modify `b`;",
+            "CREATE TABLE t (a, key varchar(9));",
+            "CREATE TABLE v(a INT UNSIGNED)\n  INSERT INTO v VALUES(1)\n",
+            "CREATE TABLE v(a INT UNSIGNED)\nPRAGMA user_version\n",
+            "CREATE TABLE v(a INT UNSIGNED)\nBEGIN\nREPLACE INTO v VALUES(1)\n",
+            "ALTER TABLE t ADD b\nCREATE TABLE u (a, UNIQUE (a))\n",
+            "INSERT INTO t VALUES (1,2),(3,4),\n(5,6),(7,8),\n(9,0),(1,1),\n(2,2);",
+            "// generated, do not edit\nINSERT INTO t VALUES(1,2);\n",
+            "INSERT t VALUES (1,'a');",
+            "COMMIT;INSERT INTO t VALUES (1,2);",
+            "UPSERT INTO t VALUES (1,2);",
+            "MERGE INTO t USING u ON a = b;",
+            "LOAD DATA INFILE 'a' INTO TABLE t;",
+            "CALL p(1,2);",
             "DROP\u{a0}TABLE\u{a0}t;",
             "SELECT a,\n  b FROM t;",
             "BEGIN;CREATE TABLE t (a);",
@@ -96,10 +117,25 @@ fn what_sqlite_can_run_is_not_foreign() {
 }
 
 #[test]
+fn a_refusal_quotes_the_error_of_sqlite() {
+    let text = refusal(&b"CREATE TABLE t (a TINYINT(1),, b);"[..]).expect("it has a mark");
+    assert!(text.ends_with("line 1: near \",\": syntax error"), "{text}");
+}
+
+#[test]
 fn a_table_with_words_of_sql_is_a_table() {
     check(
         None,
         &[
+            "Grant number;Grant title;Amount\n1;Roads;100\n",
+            "Set name;Set number;Year\nCastle;6080;1984\n",
+            "Grant report 2024;\nname;amount\nal;3\n",
+            "Create user id,note\n1,a;\n2,b\n",
+            "Use [kWh],Date\n12,2024-01-01\n",
+            "Update date;Update user;id\n2024-01-01;al;1\n",
+            "Begin work,End work,Name\n9,17,Al\n",
+            "Begin;Update;Name\n1;2;Al\n",
+            "step\nOpen the box\nInsert into the slot\nClose\n",
             "Create table now\n1\n",
             "Create date,Drop table,Owner\n1,2,3\n",
             "Set name;Pieces;\nCastle;500;\n",

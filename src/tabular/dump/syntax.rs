@@ -1,7 +1,8 @@
 //! Tells SQL from other text, and the dialect of a script from its statements.
 //!
 //! A script is foreign only if a statement has a mark of another database and SQLite cannot run
-//! it. So a valid script for SQLite is never foreign, and neither is one with a typing error.
+//! it. So a valid script for SQLite is never foreign. One with a typing error next to such a mark
+//! is, and therefore the refusal quotes SQLite's error.
 
 use crate::db::syntax::SyntaxChecker;
 use crate::db::tokens::{Token, pieces};
@@ -12,6 +13,9 @@ use std::io::{self, BufRead};
 /// Only so much of each statement is examined.
 const STATEMENT_BYTES_MAX: usize = 256 * 1024;
 const OPENING_BYTES_MAX: usize = 4096;
+const ERROR_CHARS_MAX: usize = 100;
+/// So many lines show whether a text is a table.
+const TABLE_LINES: usize = 20;
 /// The rows of an INSERT are all spelled alike.
 const INSERT_BYTES_MAX: usize = 1024;
 /// Behind the first foreign statement, so many more may show the dialect.
@@ -29,13 +33,14 @@ pub enum Dialect {
     Standard,
 }
 
-/// Patterns for `shape`, with `|` between them. `^` is the start of a statement.
+/// Patterns for `shape`, with `|` between them. `^` is the start of a statement, and `?` a name.
 const MARKS: [(Dialect, &str); 5] = [
     (
         Dialect::Postgres,
         "^ \\|^ COPY|FROM STDIN|^ DO|^ CREATE EXTENSION|^ CREATE DOMAIN|^ ALTER TABLE ONLY|\
          OWNER TO|AS ENUM|PUBLIC .|PG_CATALOG .|: :|$$|E '|SERIAL|BIGSERIAL|SMALLSERIAL|BYTEA|\
          JSONB|TIMESTAMPTZ|INT2|INT4|INT8|CHARACTER VARYING|WITHOUT TIME ZONE|NEXTVAL (|SETVAL (|\
+         GEN_RANDOM_UUID (|UUID_GENERATE_V4 (|ARRAY [|USING GIN|USING GIST|USING BRIN|\
          PLPGSQL|INHERITS (|SEARCH_PATH|CLIENT_ENCODING|STATEMENT_TIMEOUT|CLIENT_MIN_MESSAGES|\
          STANDARD_CONFORMING_STRINGS|SESSION_REPLICATION_ROLE|DEFAULT_TRANSACTION_READ_ONLY",
     ),
@@ -44,7 +49,8 @@ const MARKS: [(Dialect, &str); 5] = [
         "^ DELIMITER|^ USE|^ LOCK TABLES|^ UNLOCK TABLES|^ SET NAMES|^ SET @|^ SET AUTOCOMMIT|\
          ^ INSERT IGNORE|DATABASE `|EXISTS ` ;|FOREIGN_KEY_CHECKS|UNIQUE_CHECKS|SQL_MODE|\
          TIME_ZONE|AUTO_INCREMENT|ENGINE =|CHARSET|CHARACTER SET|UNSIGNED|ENUM ( '|COMMENT '|\
-         UNIQUE KEY|, KEY `|, INDEX|MEDIUMINT|TINYINT (|INT (|LONGTEXT|MEDIUMTEXT|LONGBLOB|\
+         UNIQUE KEY|, KEY `|, KEY ? ( ?|, KEY ( ?|, FULLTEXT KEY|\
+         , INDEX|MEDIUMINT|TINYINT (|INT (|LONGTEXT|MEDIUMTEXT|LONGBLOB|\
          ON UPDATE CURRENT_TIMESTAMP|ON DUPLICATE KEY|_BINARY '|\\'",
     ),
     (
@@ -67,24 +73,28 @@ const MARKS: [(Dialect, &str); 5] = [
          ^ CREATE SEQUENCE|^ DROP SEQUENCE|^ ALTER SEQUENCE|^ CREATE TYPE|^ DROP TYPE|\
          ^ CREATE USER|^ DROP USER|^ CREATE ROLE|\
          ^ CREATE OR REPLACE|^ CREATE FUNCTION|^ CREATE PROCEDURE|CASCADE ;|\
-         AS IDENTITY|N '|DATE '|TIMESTAMP '|DEFAULT NOW (|USING BTREE",
+         AS IDENTITY|N '|DATE '|TIMESTAMP '|DEFAULT ? (|USING BTREE|USING HASH|WITH TIME ZONE",
     ),
 ];
 
 /// SQLite has none of these, but looks for the table before it finds that out.
 const ALTERATIONS: &str = "ALTER TABLE ONLY|ALTER TABLE IF EXISTS|OWNER TO|ADD PRIMARY KEY|\
-                           ADD UNIQUE|FOREIGN KEY|PRIMARY KEY (|UNIQUE (|ADD KEY `|MODIFY `";
+                           ADD UNIQUE|FOREIGN KEY|PRIMARY KEY (|UNIQUE (|ADD KEY `|TABLE ? MODIFY";
 
 /// The first words of statements, in any dialect.
-const OPENINGS: &str = "^ INSERT INTO|^ INSERT OR|^ INSERT IGNORE|^ REPLACE INTO|^ DELETE FROM|\
+const OPENINGS: &str = "^ INSERT ALL INTO|^ LOAD DATA INFILE|^ LOAD DATA LOCAL|^ DELETE FROM|\
      ^ BEGIN TRANSACTION|^ BEGIN WORK|^ BEGIN IMMEDIATE|^ BEGIN EXCLUSIVE|\
      ^ START TRANSACTION|^ LOCK TABLES|^ TRUNCATE TABLE|^ COMMENT ON TABLE|^ IF EXISTS (|\
      ^ IF NOT EXISTS (|^ IF OBJECT_ID (|^ IF DB_ID (|^ USE [|^ USE `|^ SET ANSI_NULLS|\
      ^ SET NOCOUNT|^ SET IDENTITY_INSERT|^ SET QUOTED_IDENTIFIER|^ SET DEFINE|^ DO $$|^ INSERT [";
 /// These begin a statement only if it ends with a semicolon, since a title may begin so too.
 const VERBS: &str = "^ SET|^ USE|^ SELECT|^ UPDATE|^ PRAGMA|^ GRANT|^ REVOKE|^ COPY|^ WITH|\
-                     ^ TRUNCATE|^ DELIMITER|^ ATTACH|^ DECLARE|^ BEGIN ;";
-const NEXT: &str = "^ CREATE|^ DROP|^ ALTER|^ INSERT|^ UPDATE|^ DELETE|^ SELECT|^ .";
+                     ^ TRUNCATE|^ DELIMITER|^ ATTACH|^ DECLARE|^ BEGIN ;|^ COMMIT ;|\
+                     ^ CALL ? (|^ INSERT INTO|^ INSERT OR|^ INSERT IGNORE|^ REPLACE INTO";
+/// The starts of all statements of SQLite, and of the commands of its shell.
+const NEXT: &str = "^ CREATE|^ DROP|^ ALTER|^ INSERT|^ REPLACE|^ UPDATE|^ DELETE|^ SELECT|^ WITH|\
+                    ^ VALUES|^ PRAGMA|^ BEGIN|^ COMMIT|^ END|^ ROLLBACK|^ SAVEPOINT|^ RELEASE|\
+                    ^ ANALYZE|^ VACUUM|^ REINDEX|^ EXPLAIN|^ ATTACH|^ DETACH|^ .";
 const OBJECTS: &str = "TABLE|DATABASE|SCHEMA|SEQUENCE|INDEX|VIEW|TRIGGER|TYPE|DOMAIN|EXTENSION|\
                        FUNCTION|PROCEDURE|USER|ROLE|SESSION|OPERATOR|AGGREGATE|TABLESPACE";
 
@@ -109,26 +119,76 @@ fn shape(sql: &str) -> String {
 
 /// A single word at the start of an item of a list is the name of a column, and does not count.
 fn has(shape: &str, pattern: &str) -> bool {
+    let (pattern, tail) = pattern.split_at(pattern.find(" ?").unwrap_or(pattern.len()));
     shape.match_indices(pattern).any(|(at, _)| {
         let (before, behind) = (&shape[..at], &shape[at + pattern.len()..]);
         let is_name = (before.ends_with("( ") || before.ends_with(", "))
-            && !pattern.ends_with(['\'', '.', '$']);
-        before.ends_with(' ') && behind.starts_with(' ') && !is_name
+            && !pattern.ends_with(['\'', '.', '$', '[']);
+        let mut next = behind.split(' ');
+        let fits = |part| next.next().is_some_and(|it| it == part || part == "?" && is_word(it));
+        before.ends_with(' ') && behind.starts_with(' ') && !is_name && tail.split(' ').all(fits)
     })
+}
+
+fn is_word(token: &str) -> bool {
+    token.starts_with(|c: char| c.is_alphabetic() || "\"`[".contains(c))
 }
 
 fn has_any(shape: &str, patterns: &str) -> bool {
     patterns.split('|').any(|pattern| has(shape, pattern))
 }
 
+fn start(sql: &str) -> String {
+    shape(&sql[..sql.floor_char_boundary(OPENING_BYTES_MAX)])
+}
+
+/// Whether the first statement has a verb that adds rows, a table, and a source of the rows.
+fn adds_rows(shape: &str) -> bool {
+    let first = shape.split(" ; ").next().unwrap_or_default();
+    let words: Vec<&str> = first.split(' ').skip(2).take(8).collect();
+    let is_source =
+        |it: &&str| "( . VALUES SELECT SET DEFAULT USING WITH".split(' ').any(|s| s == *it);
+    let has_target = words.iter().take(4).any(|it| *it == "INTO") && words.iter().any(is_source);
+    matches!(words.first(), Some(&("INSERT" | "REPLACE" | "UPSERT" | "MERGE")))
+        && (has_target || has(first, "VALUES ("))
+}
+
+/// Whether most of the first lines are no statements, and have as many fields as the first one.
+fn is_table(text: &str) -> bool {
+    let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("--"));
+    let lines = lines.map(|line| &line[..line.floor_char_boundary(OPENING_BYTES_MAX)]);
+    let lines: Vec<&str> = lines.take(TABLE_LINES).collect();
+    let Some((first, rows)) = lines.split_first() else { return false };
+    [',', ';', '\t', '|'].into_iter().any(|separator| {
+        let count = separators(first, separator);
+        let is_row = |row: &str| {
+            separators(row, separator) == count
+                && separators(row.trim().trim_end_matches(separator), separator) > 0
+                && !begins_with_statement(row)
+        };
+        2 * rows.iter().filter(|row| is_row(row)).count() > rows.len()
+    })
+}
+
+/// Counts those outside of double quotes and parentheses.
+fn separators(line: &str, separator: char) -> usize {
+    let (mut depth, mut count) = (0_usize, 0);
+    for c in line.split('"').step_by(2).flat_map(str::chars) {
+        match c {
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            _ => count += usize::from(c == separator && depth == 0),
+        }
+    }
+    count
+}
+
 /// Whether the text begins with a statement. It has no comments at its start.
 fn begins_with_statement(sql: &str) -> bool {
-    let start = |sql: &str| shape(&sql[..sql.floor_char_boundary(OPENING_BYTES_MAX)]);
     let (shape, line) = (start(sql), sql.lines().next().unwrap_or_default());
     // In `Create table,Owner` and `Insert into;Count`, a separator follows the words.
     let words: Vec<&str> = shape.split(' ').skip(2).take(8).collect();
-    let is_word = |word: &&str| word.starts_with(|c: char| c.is_alphabetic() || "\"`[".contains(c));
-    let count = words.iter().copied().take_while(is_word).count();
+    let count = words.iter().take_while(|word| is_word(word)).count();
     let has_end = || sql.lines().take(200).any(|line| line.trim_end().ends_with(';'));
     let is_definition = matches!(words[0], "CREATE" | "DROP" | "ALTER")
         && words[..count.saturating_sub(1)].iter().any(|it| OBJECTS.split('|').any(|o| o == *it))
@@ -136,7 +196,7 @@ fn begins_with_statement(sql: &str) -> bool {
     // In `Update date;Name`, no statement follows the semicolon.
     let ends_in_line = line.split_once(';').is_some_and(|(before, behind)| {
         let next = start(behind);
-        (before.contains(' ') || words[0] == "BEGIN")
+        (before.contains(' ') || matches!(words[0], "BEGIN" | "COMMIT"))
             && (next == " ^ "
                 || [OPENINGS, VERBS, "^ CREATE|^ DROP"].iter().any(|it| has_any(&next, it)))
     });
@@ -144,6 +204,7 @@ fn begins_with_statement(sql: &str) -> bool {
         && has_any(shape.split(" ; ").next().unwrap_or_default(), "FROM|SET")
         && has_end();
     is_definition
+        || adds_rows(&shape)
         || has_any(&shape, OPENINGS)
         || has_any(&shape, VERBS) && (ends_in_line || is_query)
 }
@@ -154,6 +215,9 @@ pub fn is_sql(mut sql: &str) -> bool {
     let is_command = |sql: &str| matches!(sql.as_bytes(), [b'\\' | b'.', b'a'..=b'z', ..]);
     while is_command(sql) {
         sql = after_comments(sql.split_once('\n').map_or("", |(_, rest)| rest));
+    }
+    if is_table(sql) {
+        return adds_rows(&start(sql));
     }
     let first = sql.lines().next().unwrap_or_default();
     let may_be_table = first.trim_end_matches(';').contains(['\t', ',', ';', '|', '{', '"'])
@@ -166,9 +230,13 @@ pub fn is_sql(mut sql: &str) -> bool {
     });
     let stores = |rest: &str| {
         let start = shape(&rest[..rest.floor_char_boundary(64)]);
-        has_any(&start, "^ CREATE TABLE|^ INSERT INTO") && begins_with_statement(rest)
+        // In a table, more fields would follow the statement.
+        let line = rest.lines().next().unwrap_or_default().trim_end();
+        has_any(&start, "^ CREATE TABLE|^ INSERT")
+            && (!may_be_table || [");", "(", "VALUES"].iter().any(|end| line.ends_with(end)))
+            && begins_with_statement(rest)
     };
-    begins_with_statement(sql) || !may_be_table && later.any(stores)
+    begins_with_statement(sql) || later.any(stores)
 }
 
 /// What the statements of a script show.
@@ -176,6 +244,8 @@ pub fn is_sql(mut sql: &str) -> bool {
 pub struct Findings {
     /// The line of the first foreign statement.
     pub foreign_line: Option<u64>,
+    /// What SQLite says about that statement.
+    pub error: Option<String>,
     marks: HashSet<(Dialect, &'static str)>,
     has_backticks: bool,
 }
@@ -196,10 +266,14 @@ impl Findings {
                 return Ok(Findings::default());
             }
             let has_mark = found.add_marks(&shape, is_insert);
-            let is_rejected = || checker.as_ref().is_some_and(|it| statement.is_rejected(it, &sql));
-            if found.foreign_line.is_none() && (is_impossible(&shape) || has_mark && is_rejected())
-            {
-                found.foreign_line = Some(statement.line);
+            if found.foreign_line.is_none() {
+                let checker = checker.as_ref().filter(|_| has_mark);
+                found.error = checker.and_then(|it| statement.error(it, &sql));
+                // An extension may have this function, so it counts only behind another mark.
+                let calls_now = is_insert && !found.marks.is_empty() && shape.contains(" NOW ( ) ");
+                if found.error.is_some() || calls_now || is_impossible(&shape) {
+                    found.foreign_line = Some(statement.line);
+                }
             }
             left -= usize::from(found.foreign_line.is_some());
             // SQLite's rules cannot split what follows these.
@@ -261,6 +335,16 @@ impl Findings {
 
 /// Whether SQLite cannot run the statement, although a check of its syntax may not say so.
 fn is_impossible(shape: &str) -> bool {
+    // A script without semicolons goes on with other statements.
+    let shape = &shape[..shape[3..].find(" CREATE ").map_or(shape.len(), |at| at + 4)];
+    // A table may have the name `only`.
+    let shape = &["ADD", "DROP", "ALTER"].iter().fold(shape.to_owned(), |shape, verb| {
+        shape.replacen(
+            &format!("^ ALTER TABLE ONLY {verb} "),
+            &format!("^ ALTER TABLE T {verb} "),
+            1,
+        )
+    });
     let verbs = ["INSERT INTO ", "CREATE TABLE IF NOT EXISTS ", "CREATE TABLE "];
     let name = verbs.iter().find_map(|verb| shape[3..].strip_prefix(verb));
     let schema = name.and_then(|it| it.split_once(' ')).filter(|(_, rest)| rest.starts_with('.'));
@@ -282,16 +366,18 @@ struct Statement {
 }
 
 impl Statement {
-    fn is_rejected(&self, checker: &SyntaxChecker, sql: &str) -> bool {
+    fn error(&self, checker: &SyntaxChecker, sql: &str) -> Option<String> {
         // The last token may be cut off. SQLite reports a missing end at the first position.
         let cut = if self.is_whole { None } else { pieces(sql).last() };
         let checked = checker.check(&sql[..sql.len() - cut.map_or(0, |(_, text)| text.len())]);
-        checked.is_err_and(|error| match (error.line, error.column) {
-            (1, 1) => self.is_whole,
-            // rqlite's shell takes a line without a semicolon for a statement.
-            (line, 1) => !sql.lines().nth(line - 1).is_some_and(|it| has_any(&shape(it), NEXT)),
-            _ => true,
-        })
+        let error = checked.err().filter(|it| self.is_whole || (it.line, it.column) != (1, 1))?;
+        // rqlite's shell takes a line without a semicolon for a statement. SQLite may read the
+        // next verb as a name, and stumble only over a later token.
+        let starts = sql.match_indices('\n').map(|(at, _)| at + 1).take(error.line - 1);
+        let mut nearest = starts.skip(error.line.saturating_sub(3));
+        let follows_whole = nearest
+            .any(|at| has_any(&start(&sql[at..]), NEXT) && checker.check(&sql[..at]).is_ok());
+        (!follows_whole).then(|| error.message.chars().take(ERROR_CHARS_MAX).collect())
     }
 }
 

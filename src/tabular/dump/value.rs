@@ -1,7 +1,7 @@
 //! The types of PostgreSQL and MySQL, and how their values become those of SQLite.
 
 use super::engine::Engine;
-use super::lexer::without_padding;
+use super::lexer::{Kind, without_padding};
 use super::reader::{Field, Literal};
 use super::time::{in_iso, in_utc, zoned};
 use super::tokens::Words;
@@ -69,6 +69,12 @@ const MODIFIERS: [&str; 15] = [
 impl Type {
     /// The type of this declaration. `None`: SQLite has nothing like it, or a word is unknown.
     pub fn declared(engine: Engine, mut words: Words) -> Option<Type> {
+        // PostgreSQL's `"char"` is one byte, and has no padding.
+        if engine == Engine::Postgres
+            && words.0.last().is_some_and(|it| it.kind == Kind::Name && it.text() == "char")
+        {
+            return Some(Type::Text);
+        }
         let name = words.path().pop()?.to_ascii_lowercase();
         let (mut modifiers, mut scale) = (Vec::new(), None);
         while !words.is_empty() {

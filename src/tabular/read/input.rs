@@ -148,8 +148,8 @@ pub fn choose_member(
         let rank = match base.rsplit('.').next() {
             _ if base.starts_with("readme") || base.starts_with("licen") => 0,
             Some("csv" | "tsv" | "tab" | "jsonl" | "ndjson") => 4,
-            Some("json" | "xlsx" | "sql") => 3,
-            Some("txt" | "dat") => 2,
+            Some("json" | "xlsx") => 3,
+            Some("txt" | "dat" | "sql") => 2,
             _ => 1,
         };
         ranks.push((rank, member.size(), index));

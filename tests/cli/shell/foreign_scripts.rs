@@ -99,6 +99,88 @@ fn what_a_script_leaves_open_is_noted() {
 }
 
 #[test]
+fn a_statement_affects_only_the_rows_behind_it() {
+    let place = Place::new();
+    let serial = "CREATE TABLE t (id serial PRIMARY KEY, a text); INSERT INTO t (a) VALUES ('a');";
+    let auto = serial.replace("serial", "int AUTO_INCREMENT");
+    let counter = "SELECT id, seq FROM t, sqlite_sequence";
+    let (all, other) = ("SELECT * FROM t", "CREATE TABLE t (a int); CREATE TABLE s.t (a int);");
+    let one = "INSERT INTO t VALUES (1);";
+    let mode = |value: &str| {
+        format!("CREATE TABLE t (a text); SET {value}; INSERT INTO t VALUES ('a\\\\b');")
+    };
+    for (format, script, sql, expected, note) in [
+        ("postgresql", format!("{serial} SELECT setval('t_id_seq', 50);"), counter, "1|50\n", ""),
+        ("mysql", format!("{auto} ALTER TABLE t AUTO_INCREMENT=51;"), counter, "1|50\n", ""),
+        (
+            "mysql",
+            format!("{auto} ALTER TABLE t AUTO_INCREMENT=51; INSERT INTO t (a) VALUES ('b');"),
+            "SELECT min(id) FROM t",
+            "1\n",
+            "changes the counter between them",
+        ),
+        (
+            "postgresql",
+            format!("{serial} INSERT INTO t VALUES (9, 'b'), (DEFAULT, 'c');"),
+            "SELECT min(id) FROM t",
+            "1\n",
+            "t.id: rows without an id may get other ids",
+        ),
+        (
+            "postgresql",
+            "CREATE TABLE t (a int, b int DEFAULT 5); INSERT INTO t (a) VALUES (3); \
+             ALTER TABLE t ALTER b SET DEFAULT 9;"
+                .to_owned(),
+            all,
+            "3|5\n",
+            "left out of t: ALTER b SET DEFAULT 9",
+        ),
+        (
+            "postgresql",
+            "CREATE TABLE t (a \"char\", b text); INSERT INTO t VALUES (' ', 'abc'::varchar(2));"
+                .to_owned(),
+            "SELECT quote(a) FROM t",
+            "' '\n",
+            "left out of t: the casts of values for b",
+        ),
+        (
+            "postgresql",
+            format!("{other} SET search_path TO s; SET search_path TO DEFAULT; {one}"),
+            all,
+            "1\n",
+            "",
+        ),
+        (
+            "postgresql",
+            format!("{other} SET LOCAL search_path TO s; COMMIT; {one}"),
+            all,
+            "1\n",
+            "",
+        ),
+        ("mysql", mode("GLOBAL sql_mode = 'NO_BACKSLASH_ESCAPES'"), all, "a\\b\n", ""),
+        (
+            "mysql",
+            mode("sql_mode = REPLACE(@@sql_mode, 'NO_BACKSLASH_ESCAPES', '')"),
+            all,
+            "a\\b\n",
+            "",
+        ),
+        (
+            "mysql",
+            mode("sql_mode = 'NO_BACKSLASH_ESCAPES', sql_mode = CONCAT(@@sql_mode, ',X')"),
+            all,
+            "a\\\\b\n",
+            "",
+        ),
+    ] {
+        let report = place.import_dump(&format!("format={format}"), script.as_bytes());
+        assert_eq!(place.list(sql), expected, "{script}");
+        assert!(report["notes"].to_string().contains(note), "{script}: {report}");
+        place.print(&["DROP TABLE t", "DROP TABLE IF EXISTS s_t"], "");
+    }
+}
+
+#[test]
 fn a_foreign_script_drops_no_table_and_never_becomes_rows() {
     let place = Place::new();
     place.print(&["CREATE TABLE pets(id)", "INSERT INTO pets VALUES(7)"], "");
