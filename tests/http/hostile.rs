@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-/// The memory limit for the process. Its budget leaves something for the code of a debug build.
-const RSS_BYTES_MAX: u64 = 100 << 20;
+/// The memory limit for the process, without its code. The budget leaves 24 MiB for that, which is
+/// too little for a debug build.
+const DATA_BYTES_MAX: u64 = 70 << 20;
 const BUDGET: &str = "-memory-budget=96MiB";
 /// The maximum number of threads that handle requests (`-http-workers`).
 const WORKERS: u64 = 64;
@@ -81,12 +82,9 @@ impl Siege {
         self.honest.join().expect("the normal client panicked, see above");
         let calls = self.rounds.load(Ordering::Relaxed);
         let usage = self.node.usage();
-        println!("{} MB at most", usage.peak_rss_bytes >> 20);
-        assert!(
-            usage.peak_rss_bytes < RSS_BYTES_MAX,
-            "memory rose to {} MB",
-            usage.peak_rss_bytes >> 20
-        );
+        let peak = usage.peak_rss_bytes - crate::support::procfs::code_bytes(self.node.pid());
+        println!("{} MB at most", peak >> 20);
+        assert!(peak < DATA_BYTES_MAX, "memory rose to {} MB", peak >> 20);
         let honest = self.node.number("SELECT count(*) FROM honest");
         assert_eq!(honest, i64::from(calls), "acknowledged writes of the normal client");
         // The server starts up to 64 workers, each with a read connection (three descriptors), when

@@ -35,3 +35,21 @@ pub fn usage(pid: u32) -> Usage {
         fds: fs::read_dir(format!("/proc/{pid}/fd")).expect("the process is ours").count() as u64,
     }
 }
+
+/// The resident part of the program and its libraries.
+pub fn code_bytes(pid: u32) -> u64 {
+    let program = fs::read_link(format!("/proc/{pid}/exe")).expect("the process is ours");
+    let maps = fs::read_to_string(format!("/proc/{pid}/smaps")).expect("the process runs");
+    let (program, mut is_code, mut kib) = (program.to_string_lossy(), false, 0);
+    for line in maps.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Rss:", size, _] if is_code => kib += size.parse::<u64>().expect("a number"),
+            [range, access, ..] if range.contains('-') => {
+                is_code =
+                    !access.contains('w') && (line.ends_with(&*program) || line.contains(".so"));
+            }
+            _ => {}
+        }
+    }
+    kib * 1024
+}
