@@ -2,6 +2,7 @@
 //! these forms. All functions are pure, except that `time` reads the time zone of the machine and
 //! `expand` its environment. `file`, `json_config` and `lint` are for what people write.
 
+pub(crate) mod columns;
 pub mod duration;
 pub mod expand;
 pub mod file;

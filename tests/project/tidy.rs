@@ -154,7 +154,7 @@ const PARTS: &[(&str, &[&str])] = &[
     ("backup", &["storage", "*", "periodic", "warnings", "continuous", "check", "rqlite"]),
     ("changes", &["*", "cdc"]),
     ("cluster", &["disco", "*"]),
-    ("cli", &["command", "shell", "bench", "*"]),
+    ("cli", &["command", "access", "shell", "bench", "*"]),
     ("server", &["startup", "*"]),
 ];
 

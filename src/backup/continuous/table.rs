@@ -2,6 +2,7 @@
 
 use super::catalog::{Backups, Point, Range};
 use super::fingerprint::Fingerprint;
+use crate::text::columns::aligned;
 use crate::text::size::friendly;
 use crate::text::time;
 use raft::{ClusterId, Index};
@@ -38,7 +39,7 @@ pub fn of_parts(parts: &[Part<'_>], damages: Option<&[Damage]>) -> String {
             lines.push("  nothing that can be restored: no base backup is complete".to_owned());
             continue;
         }
-        lines.extend(aligned(HEAD, &rows));
+        lines.extend(indented(HEAD, &rows));
     }
     lines.join("\n")
 }
@@ -54,7 +55,7 @@ pub(super) fn parts_as_json(parts: &[Part<'_>], damages: Option<&[Damage]>) -> V
 /// Single backups: each with its name, the time when it was stored, its size, and whether it could
 /// be restored.
 pub fn of_singles(rows: &[[String; 4]]) -> String {
-    aligned(["backup", "stored at", "size", "verified"], rows).join("\n")
+    indented(["backup", "stored at", "size", "verified"], rows).join("\n")
 }
 
 struct Row {
@@ -114,14 +115,6 @@ impl Row {
     }
 }
 
-fn aligned<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> Vec<String> {
-    let head = head.map(str::to_owned);
-    let all = || std::iter::once(&head).chain(rows);
-    let width = |column: usize| all().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..N).map(width).collect();
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        format!("  {}", cells.collect::<Vec<_>>().join("  ")).trim_end().to_owned()
-    };
-    all().map(line).collect()
+fn indented<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> Vec<String> {
+    aligned(head, rows).into_iter().map(|line| format!("  {line}")).collect()
 }

@@ -2,8 +2,7 @@
 
 use super::survey::{Member, Survey};
 use crate::text::time::parse_us;
-use crate::text::{duration, escape_controls};
-use comfy_table::{Table, presets};
+use crate::text::{columns, duration, escape_controls};
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::{self, Write};
@@ -149,21 +148,18 @@ impl Report {
     }
 
     fn write_members(&self, out: &mut String) -> fmt::Result {
-        let mut table = Table::new();
-        table.load_style(presets::NOTHING).set_header(["id", "role", "url", "version", "lag"]);
-        for MemberState { id, role, url, version, reachable, lag_entries } in &self.members {
+        let row = |MemberState { id, role, url, version, reachable, lag_entries }: &MemberState| {
             let lag = match lag_entries {
                 _ if !reachable => "unreachable".to_owned(),
                 Some(entries) => entries.to_string(),
                 None => "-".to_owned(),
             };
             let [url, version] = [url, version].map(|it| it.as_deref().unwrap_or("-"));
-            table.add_row(
-                [id, *role, url, version, &lag].map(|it| escape_controls(it, &[]).to_string()),
-            );
-        }
-        table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
-        writeln!(out, "{}\n", table.trim_fmt())
+            [id, *role, url, version, &lag].map(|it| escape_controls(it, &[]).into_owned())
+        };
+        let rows: Vec<_> = self.members.iter().map(row).collect();
+        let lines = columns::aligned(["id", "role", "url", "version", "lag"], &rows);
+        writeln!(out, "{}\n", lines.join("\n"))
     }
 
     pub fn write(&self, out: &mut String) -> fmt::Result {
