@@ -1,4 +1,4 @@
-//! The commands of the program, one module each: its row of [`COMMANDS`], and the call that does
+//! The commands of the program, one module each: its row of `COMMANDS`, and the call that does
 //! its work. The name of the program or its first argument chooses one, which runs on the main
 //! thread.
 

@@ -53,8 +53,13 @@ fn it_shows_the_members_and_fails_when_a_voter_or_the_quorum_is_lost() {
 #[test]
 fn it_shows_the_alarm_of_another_member() {
     let mut group = Group::start("status-alarm", 1, &[]);
-    group.add(&["-raft-non-voter", "-disk-min-free=1125899906842624"]);
-    wait_for(group.node(0).port(), "the alarm", |it| has_alarm(it, Some("n2"), "disk_space"));
+    let dir = TempDir::new("status-users");
+    let file = dir.path().join("users.json");
+    std::fs::write(&file, r#"[{"username": "*", "perms": ["all"]}]"#).expect("writable");
+    group.add(&["-raft-non-voter", &format!("-auth={}", file.display())]);
+    std::fs::write(&file, "[").expect("writable");
+    group.node(1).signal(libc::SIGHUP);
+    wait_for(group.node(0).port(), "the alarm", |it| has_alarm(it, Some("n2"), "reload"));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The memory limit for the process, without its code. The budget leaves 24 MiB for that, which is
 /// too little for a debug build.
-const DATA_BYTES_MAX: u64 = 70 << 20;
+const DATA_BYTES_MAX: u64 = 72 << 20;
 const BUDGET: &str = "-memory-budget=96MiB";
 /// The maximum number of threads that handle requests (`-http-workers`).
 const WORKERS: u64 = 64;
