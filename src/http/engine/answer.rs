@@ -173,7 +173,7 @@ impl Conn {
 
     /// The answer was sent completely.
     pub(super) fn answer_sent(&mut self, worker: &mut Worker) -> NextStep {
-        worker.shared.guard(self.token, None);
+        worker.shared.drop_pass(self.token);
         if self.mode.keep_alive {
             self.stage = ConnStage::Head(HeadScan::default(), None);
             return NextStep::Again;

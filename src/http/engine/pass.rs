@@ -7,6 +7,7 @@ use super::slots::{CUT, ConnToken, Phase, RECHECK, RESUME};
 use super::worker::Worker;
 use super::{Responder, Response, responder};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The right to one request, or to a WebSocket.
 pub(crate) trait Pass: Send + Sync {
@@ -24,16 +25,23 @@ impl Responder {
     /// To be called by the handler.
     pub(crate) fn guard(&self, pass: Arc<dyn Pass>) {
         if let Some(responder::Target::Connection(shared, token)) = &self.target {
-            shared.guard(*token, Some(pass));
+            shared.guard(*token, pass);
         }
     }
 }
 
 impl EngineShared {
     /// Only the worker that owns the connection may call it.
-    pub(super) fn guard(&self, token: ConnToken, pass: Option<Arc<dyn Pass>>) {
-        *self.slots.at(token.index()).pass.lock() =
-            pass.map(|pass| Held { pass, was_invalid: false });
+    pub(super) fn guard(&self, token: ConnToken, pass: Arc<dyn Pass>) {
+        self.has_passes.store(true, Ordering::Relaxed);
+        *self.slots.at(token.index()).pass.lock() = Some(Held { pass, was_invalid: false });
+    }
+
+    /// Only the worker that owns the connection may call it.
+    pub(super) fn drop_pass(&self, token: ConnToken) {
+        if self.has_passes.load(Ordering::Relaxed) {
+            *self.slots.at(token.index()).pass.lock() = None;
+        }
     }
 
     /// Wakes each connection whose pass is invalid, so that a feed or a WebSocket can say why it

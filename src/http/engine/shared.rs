@@ -64,6 +64,8 @@ pub struct EngineShared {
     worker_is_coming: AtomicBool,
     jobs_waker: Waker,
     pub(super) drain: Drain,
+    /// A connection has had a pass. Without users none ever has.
+    pub(super) has_passes: AtomicBool,
     /// The engine takes no new requests.
     pub stopping: AtomicBool,
     /// The engine sends no more answers.
@@ -99,6 +101,7 @@ impl EngineShared {
             worker_is_coming: AtomicBool::new(false),
             jobs_waker,
             drain: Drain::default(),
+            has_passes: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             cutting: AtomicBool::new(false),
             ending: AtomicBool::new(false),

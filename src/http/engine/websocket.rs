@@ -83,7 +83,7 @@ pub struct Line {
 impl Line {
     /// The connection ends when `pass` becomes invalid. Only for the methods of a [`Dialog`].
     pub fn guard(&self, pass: Arc<dyn Pass>) {
-        self.shared.guard(self.token, Some(pass));
+        self.shared.guard(self.token, pass);
     }
 
     /// Has [`Dialog::collect`] called.
