@@ -1,4 +1,4 @@
-//! A cache of prepared statements by their text. It removes the least recently used statement
+//! A cache of prepared statements by their text. It removes the least recently used statements
 //! first. Also walks through a string of several statements.
 //!
 //! A statement is removed from the cache while it runs and put back afterwards, so that it cannot
@@ -160,11 +160,12 @@ impl<M> StatementCache<M> {
         self.slots.clear();
     }
 
+    /// Removes an eighth at once, so that SQL with literals does not cost a scan for each statement.
     fn evict_oldest(&mut self) {
-        let oldest =
-            self.slots.iter().min_by_key(|(_, slot)| slot.used_at).map(|(key, _)| key.clone());
-        if let Some(key) = oldest {
-            self.slots.remove(&key);
+        let mut times: Vec<u64> = self.slots.values().map(|slot| slot.used_at).collect();
+        times.sort_unstable();
+        if let Some(&limit) = times.get(self.capacity / 8) {
+            self.slots.retain(|_, slot| slot.used_at > limit);
         }
     }
 }
@@ -174,4 +175,23 @@ impl<M> StatementCache<M> {
 /// and many PRAGMAs compute their result when they are compiled.
 fn is_reusable(statement: &PreparedStatement) -> bool {
     !statement.is_explain() && tokens::leading(statement.sql()) != Leading::Pragma
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_statement_in_use_outlasts_any_number_of_others() {
+        let connection = Connection::in_memory().unwrap();
+        let (mut cache, mut prepared) = (StatementCache::new(16), 0);
+        for number in 1..=100 {
+            for sql in ["SELECT 0", &format!("SELECT {number}")] {
+                let next = cache.next(&connection, &mut Script::new(sql), |_| prepared += 1);
+                cache.put(next.unwrap().unwrap());
+                assert!(cache.slots.len() <= 16);
+            }
+        }
+        assert_eq!(prepared, 101);
+    }
 }
