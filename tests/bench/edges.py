@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What 1,000 connected edge replicas cost their source: ten real nodes, and light clients that check the chain of segments.
 
-    edges.py --server target/release/ferrolite [--edges 1000] [--real 10] [--seconds 8] [--plain] [--idle-seconds 135] [--idle-only]
+    edges.py --server target/release/ferrolite [--edges 1000] [--real 10] [--seconds 4] [--plain] [--idle-seconds 135] [--idle-only]
 
 One node is the source, with TLS unless --plain is given. All share this machine, so the real nodes, which apply every write, take processor
 time from the source. Meanwhile an idle replica with -metered-link runs in two network namespaces, which needs root and `ip`. It asks anew every
@@ -15,6 +15,7 @@ import json
 import multiprocessing
 import os
 import resource
+import statistics
 import subprocess
 import tempfile
 import threading
@@ -33,6 +34,7 @@ from pynode import bench, certificate
 
 BUDGET_MB = 256
 ROWS = 10_000
+ROUNDS = 3
 WRITE = "UPDATE readings SET value = random() WHERE id = {n}"
 WRITES_PER_S = 100
 MONTH_S = 30 * 24 * 3600
@@ -191,7 +193,7 @@ class Lab:
             rig.wait_until(lambda it=node: ask(it, "/status?key=edge.applied_index") >= index, "a real node is still behind", 120)
 
     def lag(self) -> Iterator[Row]:
-        began, seconds = time.monotonic(), 2 * self.options.seconds
+        began, seconds = time.monotonic(), 4 * self.options.seconds
         cpu = self.source.cpu_seconds(), self.crowd("report")["cpu_s"]
         polled: list[list[tuple[int, float]]] = [[] for _ in self.real]
         clients = [node.client() for node in self.real]
@@ -251,41 +253,60 @@ class Lab:
         if any(content != contents[0] for content in contents):
             raise Failed("a real node has other rows than the source")
 
-    def measure(self) -> Iterator[Row]:
-        alone, (threads, memory) = [self.rate()], self.size()
+    def connect_light(self) -> None:
+        index = self.write(WRITE.format(n=1))
+        self.crowd("forget")
         self.crowd("come", 1)
-        rig.wait_until(lambda: self.crowd("behind", 0) < self.light, "the first light client does not follow")
+        rig.wait_until(lambda: self.crowd("behind", index) < self.light, "the first light client does not follow")
         self.crowd("come")
         self.catch_up()
-        with_light = self.rate()
-        self.catch_up()
+
+    def connect_real(self) -> None:
         for node in self.real:
             node.start()
         self.catch_up()
+
+    def rates(self) -> Iterator[Row]:
+        """The speed of a shared machine drifts, so the runs with and without followers take turns."""
+        alone, light, everyone = [], [], []
+        for _ in range(ROUNDS):
+            self.leave()
+            alone.append(self.rate())
+            self.connect_light()
+            light.append(self.rate())
+            self.connect_real()
+            everyone.append(self.rate())
+        base, base_cpu = map(statistics.mean, zip(*alone, strict=True))
+        yield ["writes/s of 16 clients without them", f"{', '.join(f'{rate:.0f}' for rate, _ in alone)}; {base_cpu:.0f} us of the source for each", ""]
+        for who, runs in ((f"{self.light} light clients", light), (f"those and {len(self.real)} real nodes", everyone)):
+            rate, cpu = map(statistics.mean, zip(*runs, strict=True))
+            yield [f"with {who}", f"{rate / base:.2f} of that; {cpu:.0f} us of the source for each", "0.8"]
+
+    def measure(self) -> Iterator[Row]:
+        # What writes alone make the source allocate does not count.
+        self.rate()
+        threads, memory = self.size()
+        self.connect_light()
+        self.rate()
+        self.connect_real()
         yield from self.lag()
         connected, (threads_now, memory_now) = sum(edge["connected"] for edge in ask(self.source, "/edges")["edges"]), self.size()
         if connected != self.options.edges:
             raise Failed(f"the source lists {connected} connected edge replicas")
         yield [f"threads of the source with {connected} connected", f"{threads_now}, and {threads} without them", "none for each"]
         yield ["memory of the source for each, with the shared segments", f"{(memory_now - memory) / connected / 1e3:.0f} kB", "under 100 kB"]
-        with_all = self.rate()
+        yield from self.rates()
         self.catch_up()
         yield self.come_back(False)
         yield self.come_back(True)
         self.check_equal()
-        self.leave()
-        alone.append(self.rate())
-        base, base_cpu = (sum(figures) / 2 for figures in zip(*alone, strict=True))
-        yield ["writes/s of 16 clients without them, before and after", f"{alone[0][0]:.0f} and {alone[1][0]:.0f}; {base_cpu:.0f} us of the source for each", ""]
-        for who, (rate, cpu) in ((f"{self.light} light clients", with_light), (f"those and {len(self.real)} real nodes", with_all)):
-            yield [f"with {who}", f"{rate / base:.2f} of that; {cpu:.0f} us of the source for each", "0.8"]
 
 
 def main() -> None:
     parser = rig.arguments(__doc__)
     parser.add_argument("--edges", type=rig.positive, default=1000)
     parser.add_argument("--real", type=rig.positive, default=10, help="how many of them are real nodes")
-    parser.add_argument("--seconds", type=rig.positive, default=8, help="of each measurement of the write rate; the lag takes twice that")
+    parser.add_argument("--seconds", type=rig.positive, default=4, help="of each measurement of the write rate; the lag takes four times that")
     parser.add_argument("--plain", action="store_true")
     parser.add_argument("--idle-seconds", type=rig.positive, default=135)
     parser.add_argument("--idle-only", action="store_true")

@@ -155,7 +155,7 @@ class Follower:
 
 
 class Crowd:
-    """Its methods `come`, `leave`, `behind`, `arrivals` and `report` are called through a pipe."""
+    """Its methods `come`, `leave`, `forget`, `behind`, `arrivals` and `report` are called through a pipe."""
 
     def __init__(self, port: int, authority: str | None, login: str, count: int) -> None:
         self.port, self.login, self.cluster = port, login, ""
@@ -212,6 +212,11 @@ class Crowd:
         for follower in self.followers:
             follower.close()
             follower.task = follower.live()
+
+    def forget(self) -> None:
+        """All but the first lose their place in the log, so that they need not fetch what they miss."""
+        for follower in self.followers[1:]:
+            follower.at = None
 
     def behind(self, index: int) -> int:
         return sum(not (follower.is_following and follower.at[0] >= index) for follower in self.followers)
