@@ -8,7 +8,6 @@ use crate::http::params::Flag;
 use crate::http::reply::ApiReply;
 use crate::http::{exact, results};
 use crate::telemetry::vars;
-use std::sync::Arc;
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = if call.request.method == "GET" {
@@ -29,7 +28,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
 struct Waiting {
     call: ApiCall,
     request: Request,
-    options: Arc<ReadOptions>,
+    options: ReadOptions,
 }
 
 /// Waits until this node may read at the chosen level, and then reads on a worker. No thread is
@@ -38,11 +37,11 @@ pub(super) fn read(call: ApiCall, reply: ApiReply, request: Request, purpose: Re
     let mut options = read_options(&call, purpose);
     // With it, the client can cancel the read.
     options.idempotency_key = super::idempotency_key(&call).unwrap_or_default();
-    let (backend, options) = (call.api.backend.clone(), Arc::new(options));
-    let read = Box::new(Waiting { call, request, options: Arc::clone(&options) });
+    let backend = call.api.backend.clone();
+    let read = Box::new(Waiting { call, request, options: options.clone() });
     let done = Box::new(move |permit| {
         reply.send_with(move || match read.call.params.has(Flag::Exact) {
-            true => exact::read(read.call, permit, read.request, (*read.options).clone()),
+            true => exact::read(read.call, permit, read.request, read.options),
             false => results::read(&read.call, permit, &read.request, &read.options),
         })
     });
