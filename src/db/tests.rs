@@ -167,13 +167,16 @@ fn checkpoints_on_another_thread_lose_nothing_and_keep_the_wal_small() {
     let readers = Readers::open(&node.scratch.file(), ReaderOptions::default());
     node.writer.attach_readers(std::sync::Arc::new(readers));
     node.execute(&["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]);
+    // A debug build draws random bytes too slowly to fill the WAL quickly.
+    node.execute(&["CREATE TABLE noise AS SELECT randomblob(2002000) AS x"]);
     let wal = node.scratch.dir().join("db.sqlite-wal");
     let (mut rounds, mut in_background) = (0, 0);
     // It takes two fillings of the WAL in quick succession.
     while in_background < 3 {
         rounds += 1;
         assert!(rounds < 2000, "no checkpoint runs on another thread");
-        node.execute(&[&format!("REPLACE INTO t VALUES({rounds} % 4, randomblob(2000000))")]);
+        let row = format!("SELECT {rounds} % 4, substr(x, {rounds}, 2000000) FROM noise");
+        node.execute(&[&format!("REPLACE INTO t {row}")]);
         node.writer.squash_wal(|| true).unwrap();
         node.writer.tidy_up(false).unwrap();
         let background = &node.writer.applier.observers.checkpoints.background;
