@@ -43,8 +43,12 @@ impl Random {
     }
 
     pub fn fill(&mut self, bytes: &mut [u8]) {
-        for chunk in bytes.chunks_mut(4) {
-            chunk.copy_from_slice(&self.next_u32().to_le_bytes()[..chunk.len()]);
+        let (words, rest) = bytes.as_chunks_mut();
+        for word in words {
+            *word = self.next_u32().to_le_bytes();
+        }
+        if !rest.is_empty() {
+            rest.copy_from_slice(&self.next_u32().to_le_bytes()[..rest.len()]);
         }
     }
 
@@ -74,10 +78,9 @@ impl Random {
             quarter_round(&mut state, 2, 7, 8, 13);
             quarter_round(&mut state, 3, 4, 9, 14);
         }
-        for (word, start) in state.iter_mut().zip(start) {
-            *word = word.wrapping_add(start);
+        for at in 0..BLOCK_WORDS {
+            self.block[at] = state[at].wrapping_add(start[at]);
         }
-        self.block = state;
         self.counter += 1;
         self.used = 0;
     }

@@ -29,10 +29,12 @@ pub(super) struct Block {
 
 /// Continues SQLite's checksum over `bytes`, in the byte order of this machine.
 pub(super) fn checksum(before: [u32; 2], bytes: &[u8]) -> [u32; 2] {
-    bytes.as_chunks::<4>().0.chunks_exact(2).fold(before, |[first, second], words| {
-        let first = first.wrapping_add(u32::from_ne_bytes(words[0])).wrapping_add(second);
-        [first, second.wrapping_add(u32::from_ne_bytes(words[1])).wrapping_add(first)]
-    })
+    let [mut first, mut second] = before;
+    for &[one, other] in bytes.as_chunks().0.as_chunks().0 {
+        first = first.wrapping_add(u32::from_ne_bytes(one)).wrapping_add(second);
+        second = second.wrapping_add(u32::from_ne_bytes(other)).wrapping_add(first);
+    }
+    [first, second]
 }
 
 /// Version, unused, number of changes, flags and page size, frames, pages of the database; then two
