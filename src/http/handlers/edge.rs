@@ -19,28 +19,49 @@ pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
     reply.send(reply::text_error(501, "this server has no edge replicas"));
 }
 
-pub(crate) fn serve(source: &Arc<Source>, path: &'static str, call: ApiCall, reply: ApiReply) {
-    if path == LOG_PATH || call.request.method == "GET" {
-        return reply.send(answer(source, path, &call, None));
-    }
-    let (own, body_bytes) = (Arc::clone(source), call.request.body.len());
-    let start =
-        move |permit| reply.resume(move |reply| reply.send(answer(&own, path, &call, permit)));
-    source.scans.enter(body_bytes, Box::new(start));
+/// What an edge replica asks for.
+enum Asked {
+    Log(Report),
+    /// From this page on.
+    Pages(u64),
+    /// The pages that differ from the hashes in the body, which have this key. It takes a scan.
+    Differences(u128),
 }
 
-fn answer(
-    source: &Arc<Source>,
-    path: &str,
-    call: &ApiCall,
-    permit: Option<ScanPermit>,
-) -> Response {
-    match frames(source, path, call, permit) {
-        Err(invalid) => reply::text_error(400, invalid),
-        Ok(Err(Unavailable(why))) => {
+fn asked(path: &str, call: &ApiCall) -> Result<Asked, &'static str> {
+    let query: HashMap<String, String> = params::pairs(&call.request.query).collect();
+    if path == LOG_PATH {
+        let report = Report::parse(&query, call.caller.username(), call.request.peer.ip());
+        return report.map(Asked::Log).ok_or("cluster and after must name an entry of the log");
+    }
+    if call.request.method == "GET" {
+        let from = query.get("from").map_or(Ok(u64::MAX), |from| from.parse());
+        return from.map(Asked::Pages).map_err(|_| "from must be the number of a page");
+    }
+    let key = query.get("key").and_then(|key| u128::from_str_radix(key, 16).ok());
+    key.map(Asked::Differences).ok_or("key must be the hexadecimal key of the hashes")
+}
+
+pub(crate) fn serve(source: &Arc<Source>, path: &str, call: ApiCall, reply: ApiReply) {
+    match asked(path, &call) {
+        Err(invalid) => reply.send(reply::text_error(400, invalid)),
+        Ok(Asked::Log(report)) => reply.send(answer(source.log(report))),
+        Ok(Asked::Pages(from)) => reply.send(answer(source.pages(from))),
+        Ok(Asked::Differences(key)) => {
+            let (own, body_bytes) = (Arc::clone(source), call.request.body.len());
+            let scan = move |permit| answer(differences(&own, permit, key, &call));
+            let start = move |permit| reply.resume(move |reply| reply.send(scan(permit)));
+            source.scans.enter(body_bytes, Box::new(start));
+        }
+    }
+}
+
+fn answer(frames: Result<Box<dyn Frames>, Unavailable>) -> Response {
+    match frames {
+        Err(Unavailable(why)) => {
             reply::with(reply::text_error(503, why), headers::RETRY_AFTER, "1")
         }
-        Ok(Ok(frames)) => {
+        Ok(frames) => {
             let answer =
                 Response { body: ResponseBody::Feed(Box::new(Sent(frames))), ..reply::empty(200) };
             let answer = reply::with(answer, headers::CONTENT_TYPE, "application/octet-stream");
@@ -49,32 +70,20 @@ fn answer(
     }
 }
 
-/// The outer error is the client's.
-fn frames(
+fn differences(
     source: &Arc<Source>,
-    path: &str,
-    call: &ApiCall,
     permit: Option<ScanPermit>,
-) -> Result<Result<Box<dyn Frames>, Unavailable>, &'static str> {
-    let query: HashMap<String, String> = params::pairs(&call.request.query).collect();
-    if path == LOG_PATH {
-        let report = Report::parse(&query, call.caller.username(), call.request.peer.ip());
-        return Ok(source.log(report.ok_or("cluster and after must name an entry of the log")?));
-    }
-    if call.request.method == "GET" {
-        let from = query.get("from").map_or(Ok(u64::MAX), |from| from.parse());
-        return Ok(source.pages(from.map_err(|_| "from must be the number of a page")?));
-    }
-    let key = query.get("key").and_then(|key| u128::from_str_radix(key, 16).ok());
-    let key = key.ok_or("key must be the hexadecimal key of the hashes")?;
-    Ok(match &call.request.body {
+    key: u128,
+    call: &ApiCall,
+) -> Result<Box<dyn Frames>, Unavailable> {
+    match &call.request.body {
         Body::Memory(hashes) => source.differences(permit, key, &mut &hashes[..]),
         Body::File { file, .. } => {
             let mut file: &std::fs::File = file;
             let rewound = file.rewind().map_err(|error| Unavailable(error.to_string()));
             rewound.and_then(|()| source.differences(permit, key, &mut BufReader::new(file)))
         }
-    })
+    }
 }
 
 struct Sent(Box<dyn Frames>);
