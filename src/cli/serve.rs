@@ -86,7 +86,7 @@ fn run(program: &str, mut raw: RawFlags) -> i32 {
             return status_of_refusal(&raw);
         }
     };
-    if let Err(error) = logging::start_as(program, format, log_level) {
+    if let Err(error) = logging::start(log_level) {
         return failed(format_args!("fatal: cannot start the logging thread: {error}"));
     }
     let config = match config {

@@ -79,12 +79,6 @@ fn style() -> Style {
 
 /// Starts logging, also of panics. A second call has no effect.
 pub fn start(raft_level: LevelFilter) -> io::Result<()> {
-    start_as("ferrolite", Format::Text, raft_level)
-}
-
-/// The same for the program with this name.
-pub(crate) fn start_as(program: &str, format: Format, raft_level: LevelFilter) -> io::Result<()> {
-    set_format(program, format);
     let rust_log = std::env::var_os("RUST_LOG").unwrap_or_default();
     let (filter, invalid) = Filter::new(raft_level, &rust_log.to_string_lossy());
     let level_max = filter.level_max();
@@ -205,7 +199,8 @@ mod tests {
     fn a_panic_and_its_backtrace_are_one_json_object() {
         const IS_CHILD: &str = "FERROLITE_TEST_LOG_CHILD";
         if std::env::var_os(IS_CHILD).is_some() {
-            start_as("ferrolite", Format::Json, LevelFilter::Warn).expect("the log starts");
+            set_format("ferrolite", Format::Json);
+            start(LevelFilter::Warn).expect("the log starts");
             let thread = Builder::new().name("doomed".into()).spawn(|| panic!("one\ntwo"));
             assert!(thread.expect("a thread starts").join().is_err());
             // The parent closes stdin when it has read the line.
