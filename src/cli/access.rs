@@ -1,7 +1,8 @@
-//! The flags with which `bench` and `status` log in to a node, and trust its certificate.
+//! How commands reach a node: its URL, the credentials, and the certificates. `bench` and `status`
+//! share the flags, and `status` and the shell share the variables.
 
 use super::command::{Flag, Given, flag, switch};
-use crate::client::TlsSettings;
+use crate::client::{Target, TlsSettings};
 use crate::tls::CertificateFiles;
 use anyhow::{Context, Result, bail};
 
@@ -27,7 +28,48 @@ pub(super) fn credentials(what: &str, text: &str) -> Result<(String, String)> {
     Ok((pair.0.to_owned(), pair.1.to_owned()))
 }
 
+/// What the variables of the environment name. An empty one names nothing.
+pub(super) struct Defaults {
+    pub node: Option<String>,
+    /// `NAME:PASSWORD`.
+    pub user: Option<String>,
+}
+
+impl Defaults {
+    pub const NODE: &str = "RQLITE_HOST";
+    pub const USER: &str = "RQLITE_USER";
+
+    pub fn of(variable: impl Fn(&str) -> Option<String>) -> Defaults {
+        let read = |name| variable(name).filter(|value| !value.is_empty());
+        Defaults { node: read(Self::NODE), user: read(Self::USER) }
+    }
+}
+
+/// What to do about a response with this status, as the end of a sentence.
+pub(super) fn advice(status: u16, has_credentials: bool) -> &'static str {
+    match status {
+        401 if has_credentials => {
+            "; the name or the password is wrong, or the user lacks a permission"
+        }
+        401 => "; it wants a name and a password: see -user",
+        404 => "; is this the HTTP address of a node?",
+        _ => "",
+    }
+}
+
 impl Access {
+    /// The node at a URL with the credentials for it, and the path before each of its routes, which
+    /// is empty unless a proxy serves them below one. As in curl, the default scheme is `http`.
+    pub(super) fn target(&self, url: &str) -> Result<(Target, String)> {
+        let mut target = match url.contains("://") {
+            true => Target::parse(url)?,
+            false => Target::parse(&format!("http://{}", url.trim_start_matches("//")))?,
+        };
+        target.credentials = target.credentials.take().or_else(|| self.credentials.clone());
+        let prefix = target.uri.path().trim_end_matches('/').to_owned();
+        Ok((target, prefix))
+    }
+
     pub fn of(given: &Given) -> Result<Access> {
         let file = |name| match given.value(name) {
             Some("") => bail!("-{name} needs a value"),
@@ -49,5 +91,24 @@ impl Access {
         };
         let credentials = given.value("user").map(|it| credentials("-user", it)).transpose()?;
         Ok(Access { credentials, tls })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_may_lack_its_scheme_and_its_credentials_win() {
+        let pair = |name: &str| Some((name.to_owned(), "x".to_owned()));
+        let access = Access { credentials: pair("flag"), ..Access::default() };
+        for (url, base, name) in [
+            ("db:5", "http://db:5", "flag"),
+            ("//db:5/", "http://db:5", "flag"),
+            ("https://url:x@db:5/sql/", "https://db:5/sql", "url"),
+        ] {
+            let (target, prefix) = access.target(url).expect("a valid URL");
+            assert_eq!((target.endpoint + &prefix, target.credentials), (base.into(), pair(name)));
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! The server that is measured: its address, its encryption, and what proves who we are.
 
 use super::stream::Stream;
-use crate::cli::access::Access;
+use crate::cli::access::{Access, advice};
 use crate::client::{Client, ClientSettings, Proxies, Target, basic, host_and_port};
 use crate::tls::Connector;
 use anyhow::{Context, Result, anyhow, bail};
@@ -29,9 +29,7 @@ pub struct Server {
 impl Server {
     /// Finds the server and connects to it once.
     pub fn find(url: &str, access: &Access, timeout: Duration) -> Result<Server> {
-        // As curl does.
-        let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-        let Target { uri, endpoint, credentials } = Target::parse(&url)?;
+        let (Target { uri, endpoint, credentials }, prefix) = access.target(url)?;
         let (host, port) = host_and_port(&uri);
         let host = host.trim_matches(['[', ']']).to_owned();
         let settings = ClientSettings {
@@ -41,7 +39,6 @@ impl Server {
             connect_timeout: timeout,
             ..ClientSettings::default()
         };
-        let credentials = credentials.or_else(|| access.credentials.clone());
         let address = first_that_accepts(&host, port, timeout).context(endpoint.clone())?;
         let tls = (uri.scheme_str() == Some("https")).then(|| Connector::new(&access.tls));
         Ok(Server {
@@ -49,7 +46,7 @@ impl Server {
             tls: tls.transpose().map_err(|error| anyhow!(error))?,
             client: Client::new(settings)?,
             authorization: credentials.map(|(name, password)| basic(&name, &password)),
-            prefix: uri.path().trim_end_matches('/').to_owned(),
+            prefix,
             endpoint,
             host,
         })
@@ -113,12 +110,7 @@ impl Server {
             request = request.header("authorization", value);
         }
         let answer = request.header("content-type", "application/json").send()?;
-        let advice = match answer.status() {
-            401 if self.authorization.is_none() => "; it wants a name and a password: see -user",
-            401 => "; the name or the password is wrong, or this user may not do it",
-            404 => "; is this the HTTP address of a node?",
-            _ => "",
-        };
+        let advice = advice(answer.status(), self.authorization.is_some());
         let text = answer.ok().and_then(|answer| answer.text());
         let text = text.map_err(|error| anyhow!("{error}{advice}"))?;
         check_results(&text).with_context(|| self.endpoint.clone())

@@ -2,6 +2,7 @@
 
 use super::editor::KEYWORDS;
 use super::format::Mode;
+use crate::cli::access::Defaults;
 use crate::cli::command::{Command, flag, switch};
 use crate::config::ParseError;
 use crate::config::command_line::Syntax;
@@ -171,6 +172,7 @@ pub fn parse(
             }
         })
     };
+    let defaults = Defaults::of(variable);
     let named_by_flags = host.is_some() || port.is_some() || scheme.is_some();
     let scheme = scheme.unwrap_or_else(|| "http".to_owned());
     if !["http", "https"].contains(&scheme.as_str()) {
@@ -178,11 +180,9 @@ pub fn parse(
     }
     let first = if rest.first().is_some_and(|word| is_address(word)) {
         address(&rest.remove(0), &scheme)?
-    } else if let Some(node) =
-        variable("RQLITE_HOST").filter(|text| !named_by_flags && !text.is_empty())
-    {
+    } else if let Some(node) = defaults.node.filter(|_| !named_by_flags) {
         if !node.contains("//") {
-            bail!(wrong("RQLITE_HOST", "an address such as http://localhost:4001", &node));
+            bail!(wrong(Defaults::NODE, "an address such as http://localhost:4001", &node));
         }
         address(&node, &scheme)?
     } else {
@@ -201,7 +201,7 @@ pub fn parse(
             nodes.push(address(other, &scheme)?);
         }
     }
-    let user = match user.or_else(|| variable("RQLITE_USER")).filter(|user| !user.is_empty()) {
+    let user = match user.or(defaults.user).filter(|user| !user.is_empty()) {
         None => None,
         Some(user) => {
             let (name, password) =

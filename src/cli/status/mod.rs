@@ -3,7 +3,7 @@
 mod report;
 mod survey;
 
-use super::access::{self, Access, CA_CERT, CERT, INSECURE, KEY, USER};
+use super::access::{self, Access, CA_CERT, CERT, Defaults, INSECURE, KEY, USER};
 use super::command::{Command, Given, flag, switch};
 use crate::config::command_line::{FAILED, print, say};
 use crate::text::duration;
@@ -41,19 +41,16 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("status", main)
 };
 
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
 fn options(given: &Given) -> Result<(String, Access, Duration)> {
+    let defaults = Defaults::of(|name| std::env::var(name).ok());
     let url = match &given.line.operands[..] {
-        [] => variable("RQLITE_HOST").unwrap_or_else(|| "http://localhost:4001".to_owned()),
+        [] => defaults.node.unwrap_or_else(|| "http://localhost:4001".to_owned()),
         [url] => url.clone(),
         _ => bail!("too many arguments: status takes one URL"),
     };
     let mut access = Access::of(given)?;
-    if let (None, Some(user)) = (&access.credentials, variable("RQLITE_USER")) {
-        access.credentials = Some(access::credentials("RQLITE_USER", &user)?);
+    if let (None, Some(user)) = (&access.credentials, defaults.user) {
+        access.credentials = Some(access::credentials(Defaults::USER, &user)?);
     }
     let timeout = |text| {
         let ns = duration::parse_setting_ns(text).ok().and_then(|ns| u64::try_from(ns).ok());

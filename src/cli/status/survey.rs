@@ -1,6 +1,6 @@
 //! Asks a node, and then the other members, for the state of their cluster.
 
-use crate::cli::access::Access;
+use crate::cli::access::{Access, advice};
 use crate::client::{Client, ClientSettings, ErrorKind, Target};
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::Value;
@@ -27,13 +27,10 @@ struct Asker {
 }
 
 pub(super) fn take(url: &str, access: Access, timeout: Duration) -> Result<Survey> {
-    // As curl does.
-    let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-    let Target { uri, endpoint, credentials } = Target::parse(&url)?;
-    let base = format!("{endpoint}{}", uri.path().trim_end_matches('/'));
+    let (Target { endpoint, credentials, .. }, prefix) = access.target(url)?;
+    let base = format!("{endpoint}{prefix}");
     let tls = access.tls;
     let settings = ClientSettings { tls, connect_timeout: timeout, ..ClientSettings::default() };
-    let credentials = credentials.or(access.credentials);
     let asker = Asker { client: Client::new(settings)?, credentials, timeout };
 
     let own = asker.get(&base, "/status")?;
@@ -83,11 +80,7 @@ impl Asker {
         }
         let text = request.send().and_then(|answer| answer.ok()?.text()).map_err(|error| {
             let advice = match error.kind() {
-                ErrorKind::Status(401) if self.credentials.is_none() => "; log in with -user",
-                ErrorKind::Status(401) => {
-                    "; the password is wrong, or the user lacks the permission \"status\""
-                }
-                ErrorKind::Status(404) => "; is this the HTTP address of a node?",
+                ErrorKind::Status(status) => advice(status, self.credentials.is_some()),
                 _ => "",
             };
             anyhow!("{error}{advice}")
