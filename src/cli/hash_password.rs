@@ -21,9 +21,6 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("hash-password", main)
 };
 
-/// What the command does. `ferrolite hash-password -h` prints more.
-pub const USAGE: &str = COMMAND.about;
-
 /// Runs the command. Returns the exit status.
 pub fn run(arguments: &[String]) -> i32 {
     COMMAND.main(arguments)

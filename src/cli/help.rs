@@ -16,6 +16,7 @@ pub(super) const HELP: Command = Command {
         switch("man", "Print the man page of the whole program."),
         switch("markdown", "Print all commands and their flags as Markdown."),
     ],
+    is_lenient: true,
     ..Command::new("help", print_help)
 };
 
@@ -41,6 +42,7 @@ pub(super) const COMPLETIONS: Command = Command {
 pub(super) const VERSION: Command = Command {
     summary: "print the version",
     about: "Prints the versions of Ferrolite and SQLite.",
+    is_lenient: true,
     ..Command::new("version", |_| {
         print(&(build_info::version_line("ferrolite", sqlite_version()) + "\n"))
     })

@@ -35,9 +35,6 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("import", main)
 };
 
-/// What the command does. `ferrolite import -h` prints more.
-pub const USAGE: &str = COMMAND.about;
-
 /// Runs the command with what follows `import` on the command line. Gives the exit status.
 pub fn run(arguments: &[String]) -> i32 {
     COMMAND.main(arguments)

@@ -50,7 +50,8 @@ pub(crate) mod root {
 
     pub mod import {
         pub use crate::backup::rqlite::first_start;
-        pub use crate::cli::import::{USAGE, run};
+        pub use crate::cli::import::run;
+        pub use crate::released::cli::IMPORT_USAGE as USAGE;
     }
 }
 

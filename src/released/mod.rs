@@ -29,7 +29,8 @@ pub(crate) mod root {
 
 pub(crate) mod auth {
     pub mod hash_command {
-        pub use crate::cli::hash_password::{USAGE, run};
+        pub use crate::cli::hash_password::run;
+        pub use crate::released::cli::HASH_PASSWORD_USAGE as USAGE;
     }
 }
 

@@ -99,6 +99,26 @@ fn other_mistakes_say_what_is_expected() {
 }
 
 #[test]
+fn help_and_version_succeed_whatever_follows() {
+    for (line, plain) in [
+        ("version --short", "version"),
+        ("--version -x y", "version"),
+        ("help -all", "help"),
+        ("-h ---", "help"),
+        ("help restore -v", "help restore"),
+    ] {
+        let (status, out, _) = run_as("ferrolite", line);
+        assert_eq!((status, out), (0, printed(plain)), "{line}");
+    }
+}
+
+#[test]
+fn released_texts_stay() {
+    assert!(ferrolite::cli::bench::USAGE.contains("\nUsage: ferrolite bench [flags] [URL]\n"));
+    assert!(ferrolite::node::verify::BUSY.starts_with("another check is under way: "));
+}
+
+#[test]
 fn rqlited_and_rqlite_keep_their_texts() {
     assert!(run_as("rqlited", "-h").1.contains("\n  -http-addr string\n    \tAddress on which"));
     for (line, error) in [

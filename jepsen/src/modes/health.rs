@@ -12,14 +12,9 @@ use std::time::Duration;
 /// The time for hashing the largest database of a run.
 const VERIFY_LIMIT: Duration = Duration::from_secs(180);
 /// Errors of the server that pass: its own check is running, as after each snapshot, or the leader
-/// has changed. Release 0.3.0 has the second text in place of the first.
-const PASSING: [&str; 5] = [
-    "another check is in progress",
-    "another check is under way",
-    "not leader",
-    "leader not found",
-    "leadership lost",
-];
+/// has changed.
+const PASSING: [&str; 4] =
+    ["another check is under way", "not leader", "leader not found", "leadership lost"];
 /// How long an election may keep a node from being ready.
 const ELECTION_LIMIT: Duration = Duration::from_secs(20);
 /// Log texts that no fault of a run may cause: a database that differs, two leaders, a log that was

@@ -28,7 +28,9 @@ mod tests;
 mod workload;
 
 pub(super) use options::COMMAND;
-pub use options::USAGE;
+
+#[doc(hidden)]
+pub use crate::released::cli::BENCH_USAGE as USAGE;
 
 use super::command::Given;
 use crate::config::command_line;

@@ -48,9 +48,6 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::new("bench", super::main)
 };
 
-/// What the command does. `ferrolite bench -h` prints more.
-pub const USAGE: &str = COMMAND.about;
-
 const LEVELS: &str = "none|weak|linearizable|strong|auto";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -31,6 +31,8 @@ pub(crate) struct Command {
     pub syntax: Syntax,
     /// It also takes the flags of `config::flags`, and reports their mistakes itself.
     pub takes_node_flags: bool,
+    /// A wrong flag is reported, but the command runs and succeeds.
+    pub is_lenient: bool,
     /// Gives the exit status.
     pub run: fn(&Given) -> i32,
 }
@@ -78,6 +80,7 @@ impl Command {
             notes: &[],
             syntax: Syntax::Mixed,
             takes_node_flags: false,
+            is_lenient: false,
             run,
         }
     }
@@ -89,6 +92,11 @@ impl Command {
             _ if self.takes_node_flags => (self.run)(&given),
             Ok(true) => (self.run)(&given),
             Ok(false) => print(&help::of(self)),
+            Err(error) if self.is_lenient => {
+                let status = (self.run)(&given);
+                complain(error);
+                status
+            }
             Err(error) => self.misused(error),
         }
     }

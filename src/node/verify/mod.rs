@@ -153,8 +153,8 @@ pub(super) fn propose(
     }
 }
 
-/// The answer when another check is under way.
-pub const BUSY: &str = "another check is in progress: its outcome will be in the log of the leader";
+/// The answer when another check is under way. Clients match this text.
+pub const BUSY: &str = "another check is under way: its outcome will be in the log of the leader";
 
 /// Called with the result of a check, on the thread `verify`.
 pub type CheckDone = Box<dyn FnOnce(Result<Report, String>) + Send>;
