@@ -98,6 +98,8 @@ fn is_total(record: &Record) -> bool {
 pub struct Faults {
     /// A field has a quote that no program with quoting would write, and that matters for others.
     pub stray_quote_line: Option<u64>,
+    /// Not all such quotes are inch marks: the texts have quotations of their own.
+    pub has_quotations: bool,
     /// Rows with another number of fields than the rest.
     pub ragged: u64,
     pub longest_row: usize,
@@ -147,6 +149,8 @@ pub struct Survey<'a> {
     longest_row: usize,
     /// The first field without quotes around it that has one.
     bare_quote_line: Option<u64>,
+    /// The first of them whose quote begins a quotation.
+    quotation_line: Option<u64>,
     quoting: Vec<Quoting>,
     /// Without a header, rows that have another number of fields than those before.
     uneven: Sighting,
@@ -179,6 +183,7 @@ impl<'a> Survey<'a> {
             ragged: 0,
             longest_row: 0,
             bare_quote_line: None,
+            quotation_line: None,
             quoting: Vec::new(),
             uneven: Sighting::default(),
             stray_quotes: Sighting::default(),
@@ -228,7 +233,8 @@ impl<'a> Survey<'a> {
         let is_in_doubt = self.quoting.iter().any(|it| it.quoted > 0)
             && !self.quoting.iter().any(Quoting::is_proven);
         Faults {
-            stray_quote_line: self.bare_quote_line.filter(|_| is_in_doubt),
+            stray_quote_line: self.quotation_line.or(self.bare_quote_line).filter(|_| is_in_doubt),
+            has_quotations: self.quotation_line.is_some(),
             ragged: self.ragged + self.uneven.count,
             longest_row: self.longest_row,
         }
@@ -352,6 +358,9 @@ impl<'a> Survey<'a> {
         self.quoting.iter_mut().zip(record.cells()).for_each(|(column, cell)| column.add(cell));
         if self.bare_quote_line.is_none() && record.has_bare_quote() {
             self.bare_quote_line = Some(line);
+        }
+        if self.quotation_line.is_none() && record.has_bare_quotation() {
+            self.quotation_line = Some(line);
         }
         let width = self.layout.width.unwrap_or(found);
         if self.format == Format::Csv && self.rows > 1 && width != self.columns.len() {

@@ -136,7 +136,9 @@ fn an_escape_may_cross_the_end_of_a_piece_anywhere() {
 #[test]
 fn a_file_without_quoting_keeps_its_quotes_and_all_its_rows() {
     check(&[
-        ("a\tb\n1\t\"x\"\n2\t5\" y\n", "", "a,b(1,'\"x\"')(2,'5\" y')", "3: a quote here"),
+        ("a\tb\n1\t\"x\"\n2\ta \"y\"\n", "", "a,b(1,'\"x\"')(2,'a \"y\"')", "3: a quote here"),
+        ("a\tb\n1\t\"x\"\n2\t5\" y\n", "", "a,b(1,'x')(2,'5\" y')", "quote=none"),
+        ("a\tb\n1\t\"x\"\n2\t5\" x 3\"\n", "", "a,b(1,'x')(2,'5\" x 3\"')", "quote=none"),
         ("a\tb\n1\t\"x\ty\"\n2\t5\" y\n", "", "a,b(1,'x\ty')(2,'5\" y')", ""),
         (
             "a|b\n1|x\n2|y \"z\", u\n3|y \"z\", v\n",

@@ -49,7 +49,7 @@ impl Plan {
         }
         let (notes, dialect) = (reader.notes.clone(), reader.dialect);
         let mut plan = Plan::decide(reader, options.clone(), table, existing, progress)?;
-        // A program that quotes fields leaves no stray quote, so the others are text too.
+        // A program that quotes fields leaves no quotation bare, so the other quotes are text too.
         if let Some(line) = plan.faults.stray_quote_line
             && dialect::may_lack_quoting(reader, &options)
         {
@@ -59,9 +59,15 @@ impl Plan {
             )
             .hint("quote", "double", "removes those around whole fields");
             (reader.notes, reader.dialect.quote) = ([notes, vec![note]].concat(), Quote::None);
-            match Plan::decide(reader, options, table, existing, progress) {
-                Ok(bare) if bare.faults.ragged <= plan.faults.ragged => plan = bare,
-                _ => reader.dialect = dialect,
+            let bare = Plan::decide(reader, options, table, existing, progress).ok();
+            match bare.filter(|bare| bare.faults.ragged <= plan.faults.ragged) {
+                Some(bare) if plan.faults.has_quotations => plan = bare,
+                other => {
+                    reader.dialect = dialect;
+                    let text = "a quote here is text, but those around whole fields are removed";
+                    let note = Message::at(line, text).hint("quote", "none", "keeps all quotes");
+                    plan.notes.extend(other.map(|_| note));
+                }
             }
         }
         if row_size::may_exceed(plan.faults.longest_row) && plan.obstacle.is_none() {

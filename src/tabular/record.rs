@@ -114,6 +114,14 @@ impl Record {
             && self.cells().any(|it| it.kind == Kind::Bare && it.text.contains('"'))
     }
 
+    /// Whether such a quote begins a quotation, unlike the inch mark in `5" nail`.
+    pub fn has_bare_quotation(&self) -> bool {
+        let opens = |text: &str| {
+            text.match_indices('"').any(|(at, _)| !text[..at].ends_with(char::is_alphanumeric))
+        };
+        self.text.contains('"') && self.cells().any(|it| it.kind == Kind::Bare && opens(it.text))
+    }
+
     /// The first text.
     pub fn label(&self) -> &str {
         self.filled().next().map_or("", |(_, text)| text)
