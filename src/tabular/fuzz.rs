@@ -29,7 +29,7 @@ impl Database for Sink {
 /// The second pass does not find the rows of the first.
 pub fn fuzz_file(bytes: &[u8]) {
     let (input, options) = (Input::memory(bytes.to_vec()), Options::default());
-    if let Ok(Some(mut dump)) = Dump::open(&input, &options) {
+    if let Ok(Some(mut dump)) = Dump::open(&input, "", &options) {
         let plan = dump.plan(None, &mut Sink, &mut |_, _| Ok(()));
         if let Some(plan) = plan.ok().filter(|plan| plan.obstacle.is_none()) {
             let outcome = dump.load(&plan, &mut Sink, &mut |_, _| Ok(()));

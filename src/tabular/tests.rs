@@ -45,7 +45,7 @@ fn plan(bytes: &[u8], query: &str) -> Result<(TableReader, Plan), Message> {
             ));
         }
     }
-    Dump::open(&Input::memory(bytes.to_vec()), &options)?;
+    Dump::open(&Input::memory(bytes.to_vec()), "", &options)?;
     let mut reader = TableReader::open(Input::memory(bytes.to_vec()), "", &options)?;
     let plan = Plan::make(&mut reader, options, "t", &table, &mut |_, _| Ok(()))?;
     Ok((reader, plan))

@@ -1,6 +1,7 @@
 //! Recognises SQL, and the database that it is written for.
 
-use super::syntax::{Dialect, Findings, is_sql};
+use super::dialect::{Dialect, Findings};
+use super::sql_or_table::is_sql;
 use crate::coordinator::{is_encrypted, is_packed};
 use crate::tabular::read::UNPACKED_BYTES_MAX;
 use crate::text::file::utf16;
@@ -78,8 +79,12 @@ pub fn is_trailer(comment: &str) -> bool {
 }
 
 /// `None`: it is no SQL. Also names the first statement that SQLite cannot run, if that has
-/// decided. A script that SQLite can run may be read to its end.
-pub fn recognise(mut content: impl Read) -> io::Result<Option<(Recognised, Option<String>)>> {
+/// decided. A script that SQLite can run may be read to its end. `is_named_table`: the file is
+/// called `.csv` or `.tsv`.
+pub fn recognise(
+    mut content: impl Read,
+    is_named_table: bool,
+) -> io::Result<Option<(Recognised, Option<String>)>> {
     let mut start = Vec::new();
     content.by_ref().take(START_BYTES).read_to_end(&mut start)?;
     if start.starts_with(b"PGDMP") || start.starts_with(b"toc.dat\0") {
@@ -87,18 +92,20 @@ pub fn recognise(mut content: impl Read) -> io::Result<Option<(Recognised, Optio
     }
     let encoding = utf16(&start);
     let decoded = encoding.unwrap_or(encoding_rs::UTF_8).decode(&start).0;
-    let text = decoded.split(['\n', '\r']).filter(|line| !has_start(line, &CHATTER));
-    let text = text.collect::<Vec<_>>().join("\n").replace('\u{a0}', " ");
+    let has_cr_lines = has_cr_lines(decoded.as_bytes());
+    let lines = decoded.split(|c| c == '\n' || c == '\r' && has_cr_lines);
+    let lines = lines.map(|line| line.trim_end_matches('\r')).filter(|it| !has_start(it, &CHATTER));
+    let text = lines.collect::<Vec<_>>().join("\n").replace('\u{a0}', " ");
     let sql = after_comments(&text);
     let comments = &text[..text.len() - sql.len()];
     if let Some(engine) = by_first_lines(comments, sql) {
         return Ok(Some((Recognised::Dump(engine), None)));
     }
-    if !is_sql(sql) {
+    if !is_sql(sql, is_named_table) {
         return Ok(None);
     }
     // Of UTF-16 and of lines that end with CR alone, only the start is examined.
-    let content = match (encoding, has_cr_lines(decoded.as_bytes())) {
+    let content = match (encoding, has_cr_lines) {
         (_, true) => text.as_bytes().chain(content.take(0)),
         (Some(_), _) => decoded.as_bytes().chain(content.take(0)),
         (None, _) => start.as_slice().chain(content.take(u64::MAX)),
@@ -191,8 +198,8 @@ pub fn refusal(content: impl Read) -> Option<String> {
         return Some("this file is encrypted with age, and was not loaded: decrypt it first, with age -d -i KEY FILE".to_owned());
     }
     let recognised = match is_packed(content.fill_buf().ok()?) {
-        true => recognise(MultiGzDecoder::new(content).take(UNPACKED_BYTES_MAX)),
-        false => recognise(content),
+        true => recognise(MultiGzDecoder::new(content).take(UNPACKED_BYTES_MAX), false),
+        false => recognise(content, false),
     };
     // The caller reads the file next, and reports why that fails.
     let (recognised, reason) = recognised.ok()??;
@@ -205,7 +212,12 @@ pub fn refusal(content: impl Read) -> Option<String> {
             return Some(format!("{}. {reason}", unsupported(database)));
         }
         Recognised::Dump(engine) => engine.name(),
-        Recognised::Standard => "another database",
+        Recognised::Standard => {
+            return Some(format!(
+                "none of this script was run. If it is a dump of another database, import it with \
+                 POST /db/import, or .import FILE in the shell. {reason}"
+            ));
+        }
     };
     Some(format!(
         "this is a dump of {what}, and none of it was run: import it with POST /db/import, or \

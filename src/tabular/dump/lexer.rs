@@ -5,6 +5,7 @@ use super::engine::{CHATTER, Engine, is_header, is_trailer};
 use crate::tabular::escape::unescape;
 use crate::tabular::message::Message;
 use crate::tabular::record::{RECORD_BYTES_MAX, too_large};
+use crate::text::script::has_cr_lines;
 use encoding_rs::{Encoding, UTF_8};
 use std::io::{self, Read};
 
@@ -35,6 +36,8 @@ pub struct Lexer<'a> {
     engine: Engine,
     /// Inside of `/*!50003 ... */`, whose content MySQL runs.
     is_in_conditional: bool,
+    /// A CR ends a comment. In MySQL it does not, unless an editor has ended all lines so.
+    ends_at_cr: bool,
     pub line: u64,
     pub delimiter: Vec<u8>,
     /// A backslash begins an escape in ordinary strings.
@@ -57,6 +60,7 @@ impl<'a> Lexer<'a> {
             at: 0,
             engine,
             is_in_conditional: false,
+            ends_at_cr: true,
             line: 1,
             delimiter: b";".to_vec(),
             has_escapes: engine == Engine::Mysql,
@@ -64,6 +68,7 @@ impl<'a> Lexer<'a> {
             lacks_trailer: false,
         };
         lexer.eat(b"\xef\xbb\xbf")?;
+        lexer.ends_at_cr = engine == Engine::Postgres || has_cr_lines(&lexer.buffer);
         Ok(lexer)
     }
 
@@ -149,10 +154,11 @@ impl<'a> Lexer<'a> {
         Ok(Some(String::from_utf8_lossy(&self.line_of_text()?).into_owned()))
     }
 
-    /// The bytes before the next LF or CR.
+    /// The bytes before the end of the line.
     fn line_of_text(&mut self) -> Result<Vec<u8>, Message> {
-        let mut line = Vec::new();
-        self.take_until(&mut line, |rest| memchr::memchr2(b'\n', b'\r', rest))?;
+        let (mut line, end) = (Vec::new(), if self.ends_at_cr { b'\r' } else { b'\n' });
+        self.take_until(&mut line, |rest| memchr::memchr2(b'\n', end, rest))?;
+        line.pop_if(|last| *last == b'\r');
         Ok(line)
     }
 

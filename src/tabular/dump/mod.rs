@@ -6,7 +6,8 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | `engine`, `syntax`, `charset` | recognise a dump, its dialect and its encoding |
+//! | `engine`, `sql_or_table`, `dialect`, `charset` | recognise a dump, its dialect and its encoding |
+//! | `statements`, `shape` | split SQL for that, and find patterns in it |
 //! | `lexer`, `tokens`, `reader` | turn it into statements and rows |
 //! | `ddl`, `table_parser`, `column_default`, `schema` | find the tables in the statements |
 //! | `value`, `time`, `column_stats`, `first_pass` | the types, and what the first pass learns from the values |
@@ -20,6 +21,7 @@ mod column_stats;
 mod create;
 mod ddl;
 mod destination;
+mod dialect;
 mod engine;
 mod first_pass;
 mod lexer;
@@ -29,7 +31,9 @@ mod reader;
 mod schema;
 #[cfg(test)]
 mod script_tests;
-mod syntax;
+mod shape;
+mod sql_or_table;
+mod statements;
 mod table_parser;
 #[cfg(test)]
 mod tests;
@@ -70,8 +74,9 @@ fn or_table(error: Message) -> Message {
 }
 
 impl Dump {
-    /// `None`: the file is no SQL, or the options name another format.
-    pub fn open(input: &Input, options: &Options) -> Result<Option<Dump>, Message> {
+    /// `None`: the file is no SQL, or the options name another format. `name` is that of the file,
+    /// or empty.
+    pub fn open(input: &Input, name: &str, options: &Options) -> Result<Option<Dump>, Message> {
         let named = match options.format {
             Some(Format::Postgres) => Some(Engine::Postgres),
             Some(Format::Mysql) => Some(Engine::Mysql),
@@ -83,7 +88,8 @@ impl Dump {
             return Ok(None);
         };
         let mut notes: Vec<Message> = choices.iter().filter_map(Choice::note).collect();
-        let recognised = recognise(content.open()?)?;
+        let is_named_table = matches!(&*read::ending(name, &choices), "csv" | "tsv");
+        let recognised = recognise(content.open()?, is_named_table)?;
         let is_guessed = named.is_none() && recognised.as_ref().is_some_and(|it| it.1.is_some());
         let engine = match (recognised.map(|it| it.0), named) {
             (Some(Recognised::Archive), _) => return Err(Message::new(TEXT_ARCHIVE)),

@@ -4,7 +4,7 @@ use super::engine::{Engine, Recognised, recognise, refusal};
 
 fn check(expected: Option<Recognised>, scripts: &[&str]) {
     for script in scripts {
-        let found = recognise(script.as_bytes()).expect("it is in memory");
+        let found = recognise(script.as_bytes(), false).expect("it is in memory");
         assert_eq!(found.map(|it| it.0), expected, "{script:.200}");
         let is_loaded =
             matches!(expected, None | Some(Recognised::Sqlite | Recognised::Portable(_)));
@@ -27,6 +27,7 @@ fn a_foreign_script_shows_its_database() {
             "CREATE TABLE t (id uuid DEFAULT gen_random_uuid());",
             "CREATE TABLE t (id serial, at timestamp); INSERT INTO t (at) VALUES (now());",
             "INSERT INTO t VALUES (1, ARRAY['a','b']);",
+            "INSERT INTO t VALUES (1);\nINSERT INTO t VALUES ('{}'::jsonb);",
             "CREATE INDEX i ON t USING gin (b);",
             "drop table if exists t cascade;\ncreate table t (id serial);",
             "INSERT INTO public.t (a) VALUES\n\t (1);",
@@ -44,6 +45,12 @@ fn a_foreign_script_shows_its_database() {
             "DROP TABLE IF EXISTS t;\r\nCREATE TABLE t (a int) engine = InnoDB;",
             "CREATE DATABASE shop;\nUSE shop;\nCREATE TABLE t (a int);",
             "CREATE TABLE t (id int, name varchar(20), KEY by_name (name));",
+            "DROP TABLE t;\n# the table\nCREATE TABLE t (a int);",
+            "INSERT INTO t VALUES ('a');\nINSERT INTO t VALUES ('5\\'');\n",
+            "DROP TABLE t; INSERT INTO u VALUES (1);\n# more\nINSERT INTO u VALUES (2);",
+            "DROP TABLE t; #it's new\nCREATE TABLE t (a int);",
+            "CREATE TABLE t (a int, # it's the key\n b int);",
+            "--\n-- a='x\ry'\n/*!40101 SET NAMES utf8 */;",
             "START TRANSACTION;\nSET time_zone = '+00:00';",
         ],
     );
@@ -61,6 +68,7 @@ fn a_foreign_script_shows_its_database() {
         Some(Recognised::Unsupported("Oracle")),
         &[
             "DROP USER shop CASCADE;\nconn shop/secret\nCREATE TABLE t (a VARCHAR2(9));",
+            "REM one\nREM two\nINSERT INTO t VALUES (1);\n",
             "REM Made by hand\nSET DEFINE OFF\nCREATE TABLE t (a NUMBER(4));",
         ],
     );
@@ -68,6 +76,8 @@ fn a_foreign_script_shows_its_database() {
         Some(Recognised::Standard),
         &[
             "CREATE TABLE t (a INT);\nALTER TABLE t ADD CONSTRAINT k PRIMARY KEY (a);",
+            "DROP TABLE t;\nCREATE TABLE t (a int) ANY UNKNOWN CLAUSE;",
+            "INSERT INTO t VALUES (NULL);\nINSERT INTO t VALUES (N'a');",
             "INSERT INTO shop.t VALUES (1);",
             "CREATE TABLE t (at timestamp(3) with time zone);",
             "CREATE TABLE t (a text DEFAULT any_function());",
@@ -93,6 +103,17 @@ fn what_sqlite_can_run_is_not_foreign() {
             "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;",
             "create unique index i on t (a);",
             "SELECT 1;",
+            "SELECT 1",
+            "SELECT a, b\nFROM t\n",
+            "select count(*) from t",
+            "VACUUM;",
+            "vacuum;\nanalyze t;\nreindex;\n",
+            "SAVEPOINT a;\nRELEASE a;\n",
+            "EXPLAIN QUERY PLAN SELECT 1;",
+            "VALUES (1, 2);",
+            "DROP TABLE t;\nCREATE TABLE t (a);\n# the end\n",
+            "Welcome\nto the server\nINSERT INTO t VALUES (1);\nINSERT INTO t VALUES (2);\n",
+            "Welcome\nto the server\nCREATE TABLE t (\n a\n);\n",
             "CREATE TABLE only(a); ALTER TABLE only ADD modify `b`;",
             "CREATE TABLE t (a, key varchar(9));",
             "CREATE TABLE v(a INT UNSIGNED)\n  INSERT INTO v VALUES(1)\n",
@@ -141,6 +162,14 @@ fn a_table_with_words_of_sql_is_a_table() {
             "Set name;Pieces;\nCastle;500;\n",
             "Update;Select;\n1;2;\n",
             "Begin;End\n1;2\n",
+            "Release\nv1\n",
+            "Release notes;\nfirst\nsecond\n",
+            "Commit\n",
+            "Select name\nAl\n",
+            "Select id,name\nx,y\n",
+            "Vacuum;Price\nsmall;3\n",
+            "note\nhello\nINSERT INTO t VALUES(1);\nbye\n",
+            "query\n\"SELECT 1;\"\nINSERT INTO t VALUES(1);\n",
             "Use of land\nforest\n",
             "id,query\n1,\"SELECT 1;\nINSERT INTO t VALUES (1);\"\n",
             "query\tms\nINSERT INTO t VALUES (1);\t5\n",
@@ -148,4 +177,14 @@ fn a_table_with_words_of_sql_is_a_table() {
             "[{\"sql\": \"DROP TABLE t;\"}]",
         ],
     );
+}
+
+#[test]
+fn under_the_name_of_a_table_sql_must_begin_with_a_statement() {
+    let is_sql = |text: &str, is_named_table| {
+        recognise(text.as_bytes(), is_named_table).expect("it is in memory").is_some()
+    };
+    let rows = "INSERT INTO t VALUES (1);\n".repeat(2);
+    let column = format!("query\n{rows}");
+    assert!(is_sql(&rows, true) && is_sql(&column, false) && !is_sql(&column, true));
 }

@@ -36,7 +36,7 @@ fn only_dumps_are_recognised() {
         ("SET,COPY\n1,2\n", None),
         ("", None),
     ] {
-        let found = recognise(start.as_bytes()).expect("it is in memory");
+        let found = recognise(start.as_bytes(), false).expect("it is in memory");
         assert_eq!(found.map(|it| it.0), expected, "{start}");
     }
 }
@@ -88,7 +88,7 @@ fn the_first_pass_refuses_rows_that_the_second_could_not_write() {
 #[test]
 fn tokens_may_straddle_the_pieces_in_which_a_dump_is_read() {
     for sample in SAMPLES {
-        let Ok(Some((Recognised::Dump(engine), _))) = recognise(sample) else {
+        let Ok(Some((Recognised::Dump(engine), _))) = recognise(sample, false) else {
             panic!("it is a dump")
         };
         let expected = rows(engine, sample).expect("it is valid");

@@ -130,8 +130,7 @@ impl TableReader {
         let reader = if let Some(mut content) = unpack(&input, options, &mut choices)? {
             refuse_foreign(&content.start()?, options)?;
             let encoding = text::encoding(&mut content, options.encoding, &mut notes)?;
-            let name = choices.first().map_or(name, Choice::name).to_lowercase();
-            let ending = name.trim_end_matches(".gz").rsplit_once('.').map_or("", |(_, end)| end);
+            let ending = &*ending(name, &choices);
             let is_json = match (options.format, ending) {
                 (Some(format), _) => format == Format::Json,
                 (None, "sql") => return Err(sql_error()),
@@ -222,6 +221,12 @@ impl TableReader {
         }
         Ok(Vec::new())
     }
+}
+
+/// The ending of the name of the file, or of the chosen member of its archive, in lower case.
+pub fn ending(name: &str, choices: &[Choice]) -> String {
+    let name = choices.first().map_or(name, Choice::name).to_lowercase();
+    name.trim_end_matches(".gz").rsplit_once('.').map_or("", |(_, end)| end).to_owned()
 }
 
 /// `None`: the file is a workbook.

@@ -157,6 +157,8 @@ fn a_statement_affects_only_the_rows_behind_it() {
             "1\n",
             "",
         ),
+        ("mysql", format!("CREATE TABLE t (a int);\n-- WHERE: b='x\ry'\n{one}"), all, "1\n", ""),
+        ("mysql", format!("-- old\rCREATE TABLE t (a int);\r-- rows\r{one}"), all, "1\n", ""),
         ("mysql", mode("GLOBAL sql_mode = 'NO_BACKSLASH_ESCAPES'"), all, "a\\b\n", ""),
         (
             "mysql",
@@ -187,6 +189,10 @@ fn a_foreign_script_drops_no_table_and_never_becomes_rows() {
     let of_server = b"DROP TABLE pets;\nGO\nCREATE TABLE [dbo].[pets] ([id] INT);\n";
     for (path, body, expected) in [
         ("/db/load", &place.input("adminer-postgres.sql")[..], "dump of PostgreSQL"),
+        ("/db/load", b"DROP TABLE pets;\n# new\nCREATE TABLE pets (id int);", "line 2: # begins"),
+        ("/db/load", b"DROP TABLE pets;\nCREATE TABLE pets (id int) PCTFREE 5;", "none of this"),
+        ("/db/import?table=t", b"VACUUM;\n", "this is SQL"),
+        ("/db/import?table=t&name=a.csv", b"SELECT a, b\nFROM t\n", "this is SQL"),
         ("/db/load", of_server, "script for SQL Server"),
         ("/db/import?table=t", of_server, "script for SQL Server"),
         ("/db/import", b"/* a, b */\ncreate table t(a);\n", "this is SQL"),
@@ -212,6 +218,9 @@ fn a_table_keeps_its_rows_and_each_guess_is_noted() {
 
     assert_notes(&place.import_dump("table=events", &place.input("json-column.tsv")), &[]);
     assert_eq!(place.list("SELECT count(kind), sum(id = props ->> 'a') FROM events"), "6|6\n");
+
+    let queries = format!("query\n{}", "INSERT INTO t VALUES (1);\n".repeat(2));
+    assert_eq!(place.import_dump("table=log&name=log.CSV", queries.as_bytes())["rows"], 2);
 
     let titles = place.input("literal-quotes.tsv");
     assert_notes(&place.import_dump("table=titles", &titles), &["all quotes are text"]);

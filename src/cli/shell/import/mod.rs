@@ -147,7 +147,7 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
     let Arguments { file, table, options, is_dry } = parse(arguments)?;
     let locate = |message| anyhow!(located(file, message));
     let input = open(file).map_err(|error| locate(error.into()))?;
-    if let Some(dump) = Dump::open(&input, &options).map_err(locate)? {
+    if let Some(dump) = Dump::open(&input, file, &options).map_err(locate)? {
         return dump::run(session, dump, file, table, is_dry);
     }
     let stem = || Path::new(file).file_name()?.to_str()?.split('.').next();

@@ -83,7 +83,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         Body::Memory(bytes) => Input::memory(bytes),
         Body::File { file, bytes } => Input::file(file, bytes),
     };
-    let dump = Dump::open(&input, &params.options);
+    let dump = Dump::open(&input, &params.name, &params.options);
     if params.table.is_empty() && matches!(dump, Ok(None)) {
         let text = "the parameter table is missing: /db/import?table=NAME";
         return reply.send(reply::text_error(400, text));
