@@ -46,7 +46,7 @@ fn a_foreign_script_shows_its_database() {
             "CREATE DATABASE shop;\nUSE shop;\nCREATE TABLE t (a int);",
             "CREATE TABLE t (id int, name varchar(20), KEY by_name (name));",
             "DROP TABLE t;\n# the table\nCREATE TABLE t (a int);",
-            "INSERT INTO t VALUES ('a');\nINSERT INTO t VALUES ('5\\'');\n",
+            "INSERT INTO t VALUES ('a');\nINSERT INTO t VALUES ('it\\'s');\n",
             "DROP TABLE t; INSERT INTO u VALUES (1);\n# more\nINSERT INTO u VALUES (2);",
             "DROP TABLE t; #it's new\nCREATE TABLE t (a int);",
             "CREATE TABLE t (a int, # it's the key\n b int);",
