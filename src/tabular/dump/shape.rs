@@ -14,7 +14,9 @@ pub fn shape(sql: &str) -> String {
         match token {
             None => continue,
             Some(Token::Quoted(name @ ("public" | "dbo"))) => shape += &name.to_ascii_uppercase(),
-            Some(Token::Quoted(inner)) if inner.ends_with('\\') => shape += "\\'",
+            Some(Token::Quoted(inner)) if inner.ends_with('\\') || inner.contains("\\'") => {
+                shape += "\\'"
+            }
             Some(Token::Quoted(_)) => shape += &text[..1],
             Some(Token::Word(_)) if text.starts_with('$') => shape += "$$",
             Some(Token::Word(_)) if text.as_bytes()[0].is_ascii_digit() => shape.push('0'),

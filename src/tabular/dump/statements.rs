@@ -28,6 +28,9 @@ impl Statement {
     pub fn error(&self, checker: &SyntaxChecker, sql: &str) -> Option<String> {
         // The last token may be cut off. SQLite reports a missing end at the first position.
         let cut = if self.is_whole { None } else { pieces(sql).last() };
+        // Behind MySQL's `'5\''`, SQLite takes the rest of the script for a string.
+        let cut =
+            cut.filter(|(_, text)| !(text.contains("\\'") && text.trim_end().ends_with(");")));
         let checked = checker.check(&sql[..sql.len() - cut.map_or(0, |(_, text)| text.len())]);
         let error = checked.err().filter(|it| self.is_whole || (it.line, it.column) != (1, 1))?;
         // rqlite's shell takes a line without a semicolon for a statement. SQLite may read the
