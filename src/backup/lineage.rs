@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_undisputed_successor_is_the_newest() {
+    fn only_a_successor_without_a_rival_is_the_newest() {
         let (a, child) = (|last| timeline("a", last, &[]), |name| timeline(name, 5, &[("a", 9)]));
         assert_eq!(names(&[a(9), child("b")]), "b");
         assert_eq!(names(&[a(9), child("b"), timeline("c", 2, &[("b", 5)])]), "c");

@@ -1,7 +1,7 @@
 //! Released names of `backup`, and released forms of its functions.
 
 use crate::backup::lineage::Origin;
-use crate::backup::periodic::{fetch_single, survey::Survey};
+use crate::backup::periodic::{download, survey::Survey};
 use std::path::Path;
 
 pub use crate::backup::periodic::{BackupSettings, Backups, Keep, Plan, Restore};
@@ -16,7 +16,7 @@ impl Restore {
             let survey = Survey::take(&*storage, &name)?;
             let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);
             Ok((
-                fetch_single(&*storage, keys, name, dir)?,
+                download(&*storage, keys, name, dir)?,
                 Origin::of(&survey.timelines),
                 Default::default(),
             ))

@@ -4,7 +4,7 @@
 use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
 use super::calls::Calls;
 use super::destination::{Destination, RestoreError};
-use super::fork_detection::Watch;
+use super::fork_detection::ForkDetector;
 use super::name::{BaseName, SegmentName};
 use super::segment::{OBJECT_BYTES_MAX, Stored};
 use super::timeline;
@@ -35,7 +35,7 @@ pub struct Audit {
     /// The objects that were good, as they were listed.
     good: BTreeMap<String, Entry>,
     pub rivalry: Option<String>,
-    pub watch: Watch,
+    pub detector: ForkDetector,
 }
 
 /// The prefixes of the log chains that hold these segments.
@@ -74,7 +74,7 @@ impl Audit {
             watched = log_chains(expected.segments.keys());
             watched.extend([log_chain, BaseName::prefix(cluster)]);
         }
-        self.watch.round(calls, destination, node, &watched).map_err(failed)?;
+        self.detector.round(calls, destination, node, &watched).map_err(failed)?;
         if self.rounds.is_multiple_of(RIVALRY_ROUNDS) || self.rivalry.is_some() {
             let timelines = timeline::read(destination, &[]).map_err(failed)?;
             self.rivalry = lineage::rivalry(&timelines, &expected.base.cluster.to_string());

@@ -3,15 +3,15 @@
 use super::catalog::{BadObjects, Moment};
 use super::destination::RestoreError;
 use super::inventory::{Choice, Inventory, Wanted};
+use super::periodic_backups::READ_TIME_MAX;
 use super::recovery::recover;
 use super::segment::Segment;
-use super::single::READ_TIME_MAX;
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::lineage::Origin;
 use crate::backup::periodic::restore_test::Fetched;
-use crate::backup::periodic::{Restore, fetch_single};
+use crate::backup::periodic::{Restore, download};
 use crate::backup::storage::{Location, Storage};
 use crate::backup::work_dir::{self, WorkDir};
 use crate::node::epoch::Forks;
@@ -45,7 +45,9 @@ pub(crate) fn restorable(
 ) -> Result<Option<String>, BackupError> {
     let inventory = Inventory::find(location, keys, cancel)?;
     match inventory.choose(&Wanted::NEWEST)? {
-        Choice::Single(singles, single) => try_keys(&*singles.storage, &single.entry.name, keys)?,
+        Choice::Periodic(periodic, backup) => {
+            try_keys(&*periodic.storage, &backup.entry.name, keys)?
+        }
         Choice::Continuous(cluster, _) => {
             let (backups, destination) =
                 (&inventory.catalog.clusters[&cluster], &inventory.destination);
@@ -86,12 +88,16 @@ fn fetch(
             end = index;
             fetched
         }
-        Choice::Single(singles, single) => {
-            log::info!(target: "downloader", "restoring the backup {}", single.entry.name);
+        Choice::Periodic(periodic, backup) => {
+            log::info!(target: "downloader", "restoring the backup {}", backup.entry.name);
             work_dir::clear(dir).context(dir.display())?;
-            match singles.merged(single, dir, &|line| log::warn!(target: "downloader", "{line}"))? {
+            match periodic.merged(
+                backup,
+                dir,
+                &|line| log::warn!(target: "downloader", "{line}"),
+            )? {
                 Some(merged) => merged,
-                None => fetch_single(&*singles.storage, keys, &single.entry.name, dir)?,
+                None => download(&*periodic.storage, keys, &backup.entry.name, dir)?,
             }
         }
     };

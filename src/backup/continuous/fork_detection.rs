@@ -15,36 +15,39 @@ const FORK_ROUNDS: usize = 10;
 
 /// Why a plain restore would not give this node's data.
 #[derive(Clone, Debug)]
-pub struct Dispute {
+pub struct DetectedFork {
     pub alarm: String,
     /// The newest object of each history. Empty: the destination shows only the other one so far.
     pub tips: Vec<String>,
 }
 
 /// Lists all objects of the cluster.
-pub fn examine(destination: &Destination, node: &NodeHandle) -> Result<Option<Dispute>, Error> {
+pub fn examine(
+    destination: &Destination,
+    node: &NodeHandle,
+) -> Result<Option<DetectedFork>, Error> {
     let cluster = node.shared().facts.cluster;
     let backups = Backups::read(&*destination.storage, cluster)?;
     let forks = forks::find(destination, cluster, &backups)?;
     if forks.is_empty() {
         let is_foreign = backups.tip().is_some_and(|tip| history::owns(node, tip) == Some(false));
-        return Ok(is_foreign.then(|| Dispute { alarm: history::alarm([]), tips: Vec::new() }));
+        return Ok(is_foreign.then(|| DetectedFork { alarm: history::alarm([]), tips: Vec::new() }));
     }
     let is_rival = |fork: &&Fork| history::owns(node, fork.tip.1) != Some(true);
     let alarm = history::alarm(forks.iter().filter(is_rival).map(|fork| &fork.summary));
-    Ok(Some(Dispute { alarm, tips: forks.into_iter().map(|fork| fork.tip.0).collect() }))
+    Ok(Some(DetectedFork { alarm, tips: forks.into_iter().map(|fork| fork.tip.0).collect() }))
 }
 
 /// What one audit hands to the next.
 #[derive(Default)]
-pub struct Watch {
+pub struct ForkDetector {
     /// Objects that are no news.
     seen: BTreeSet<String>,
     rounds: usize,
-    pub dispute: Option<Dispute>,
+    pub fork: Option<DetectedFork>,
 }
 
-impl Watch {
+impl ForkDetector {
     /// Lists `prefixes`, and examines the destination if they hold a new base, or a segment that
     /// this node's log contradicts.
     pub fn round(
@@ -54,7 +57,7 @@ impl Watch {
         node: &NodeHandle,
         prefixes: &BTreeSet<String>,
     ) -> Result<(), Error> {
-        let mut is_due = self.dispute.as_ref().is_some_and(|Dispute { tips, .. }| {
+        let mut is_due = self.fork.as_ref().is_some_and(|DetectedFork { tips, .. }| {
             tips.is_empty()
                 || self.rounds.is_multiple_of(FORK_ROUNDS)
                 || !tips.iter().all(|name| calls.has(name).unwrap_or(true))
@@ -65,12 +68,12 @@ impl Watch {
         }
         let is_foreign = |mark: Mark| history::owns(node, mark) == Some(false);
         let is_news = |name: &String| match SegmentName::parse(name) {
-            Some(segment) => self.dispute.is_none() && is_foreign(segment.mark()),
+            Some(segment) => self.fork.is_none() && is_foreign(segment.mark()),
             None => BaseName::parse(name).is_some(),
         };
         is_due = is_due || listed.difference(&self.seen).any(is_news);
         if is_due {
-            self.dispute = examine(destination, node)?;
+            self.fork = examine(destination, node)?;
         }
         // A round that lists the bases lists all that is watched.
         if listed.iter().any(|name| BaseName::parse(name).is_some()) {

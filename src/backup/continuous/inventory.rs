@@ -4,7 +4,7 @@ use super::catalog::{Backups, Catalog, Moment};
 use super::destination::Destination;
 use super::forks::{self, Fork};
 use super::name::{BASES, LOG, PAGES, parse_cluster};
-use super::single::{self, Singles};
+use super::periodic_backups::{self, PeriodicBackups};
 use super::table::{self, Part};
 use super::timeline;
 use crate::backup::encryption::{Keys, marker};
@@ -12,7 +12,7 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
 use crate::backup::periodic::forks::Branch;
-use crate::backup::periodic::survey::Single;
+use crate::backup::periodic::survey::PeriodicBackup;
 use crate::backup::storage::{Error, Location};
 use crate::node::epoch;
 use crate::sys::cancel::Cancel;
@@ -41,13 +41,13 @@ impl Wanted {
 pub enum Choice<'a> {
     /// With the objects of the chosen history, if the cluster has several.
     Continuous(ClusterId, Option<&'a Backups>),
-    Single(&'a Singles, &'a Single),
+    Periodic(&'a PeriodicBackups, &'a PeriodicBackup),
 }
 
 /// The history that the operator names.
 pub enum Picked<'a> {
     Continuous(ClusterId, &'a Fork),
-    Periodic(&'a Singles, &'a Branch),
+    Periodic(&'a PeriodicBackups, &'a Branch),
 }
 
 pub struct Inventory {
@@ -55,7 +55,7 @@ pub struct Inventory {
     pub destination: Destination,
     pub catalog: Catalog,
     /// `None`: there are none.
-    pub singles: Option<Singles>,
+    pub periodic: Option<PeriodicBackups>,
     timelines: Vec<Timeline>,
     /// Of each cluster in the catalog. Empty: it has one history.
     forks: BTreeMap<ClusterId, Vec<Fork>>,
@@ -79,28 +79,28 @@ impl Inventory {
             Ok(catalog) => (catalog, None),
         };
         let is_continuous = !catalog.clusters.is_empty();
-        let (singles, unasked) = match Singles::find(location, keys, cancel) {
+        let (periodic, unasked) = match PeriodicBackups::find(location, keys, cancel) {
             Err(error) if error.may_pass() => return Err(error.into()),
             Err(error) => (None, location.directory_and_name().is_ok().then_some(error)),
-            Ok(singles) if is_continuous && singles.survey.unlisted.is_some() => (None, None),
-            Ok(singles) => (Some(singles), None),
+            Ok(periodic) if is_continuous && periodic.survey.unlisted.is_some() => (None, None),
+            Ok(periodic) => (Some(periodic), None),
         };
-        let loss = singles.as_ref().and_then(Singles::warning);
-        let singles = singles.filter(|singles| !singles.survey.backups.is_empty());
-        let periodic = singles.as_ref().map_or(&[][..], |singles| &singles.survey.timelines);
+        let loss = periodic.as_ref().and_then(PeriodicBackups::warning);
+        let periodic = periodic.filter(|periodic| !periodic.survey.backups.is_empty());
+        let known = periodic.as_ref().map_or(&[][..], |periodic| &periodic.survey.timelines);
         let holds =
             |prefix| destination.storage.list(prefix, LIST_TIME_MAX).is_ok_and(|it| !it.is_empty());
         let timelines = match unread {
-            _ if is_continuous => timeline::read(&destination, periodic)?,
+            _ if is_continuous => timeline::read(&destination, known)?,
             None if holds(PAGES) || holds(LOG) => return Err(no_bases(location)),
-            _ if singles.is_some() => periodic.to_vec(),
+            _ if periodic.is_some() => known.to_vec(),
             Some(error) => return Err(error.into()),
             None => {
                 let mut found = destination.storage.list("", LIST_TIME_MAX)?;
                 found.retain(|entry| !entry.name.ends_with(marker::NAME));
                 return Err(no_backups(
                     location,
-                    single::instead_of_backups(location, &found),
+                    periodic_backups::instead_of_backups(location, &found),
                     loss,
                     unasked,
                 ));
@@ -111,7 +111,7 @@ impl Inventory {
             forks.insert(*cluster, forks::find(&destination, *cluster, backups)?);
         }
         let location = location.clone();
-        Ok(Inventory { location, destination, catalog, singles, timelines, forks })
+        Ok(Inventory { location, destination, catalog, periodic, timelines, forks })
     }
 
     /// # Errors
@@ -120,9 +120,9 @@ impl Inventory {
         let continuous = self.forks.iter().find_map(|(cluster, forks)| {
             Some(Picked::Continuous(*cluster, forks.iter().find(|it| it.summary.id == id)?))
         });
-        let periodic = self.singles.as_ref().and_then(|singles| {
-            let branch = singles.survey.branches.iter().find(|it| it.summary.id == id)?;
-            Some(Picked::Periodic(singles, branch))
+        let periodic = self.periodic.as_ref().and_then(|periodic| {
+            let branch = periodic.survey.branches.iter().find(|it| it.summary.id == id)?;
+            Some(Picked::Periodic(periodic, branch))
         });
         continuous.or(periodic).ok_or_else(|| {
             let known: String = self.fork_lists().map(|list| format!("\n{list}")).collect();
@@ -133,7 +133,7 @@ impl Inventory {
     /// The histories of a cluster, if it has several.
     fn fork_list(&self, cluster: &str) -> Option<Forked> {
         let forks = parse_cluster(cluster).and_then(|cluster| self.forks.get(&cluster));
-        let branches = self.singles.iter().flat_map(|it| it.survey.branches_of(cluster));
+        let branches = self.periodic.iter().flat_map(|it| it.survey.branches_of(cluster));
         let summaries = forks.into_iter().flatten().map(|it| it.summary.clone());
         let histories: Vec<_> = summaries.chain(branches.map(|it| it.summary.clone())).collect();
         (!histories.is_empty()).then(|| Forked { cluster: cluster.to_owned(), histories })
@@ -143,7 +143,7 @@ impl Inventory {
     /// taken from continuous backups.
     pub(super) fn fork_point(&self, choice: &Choice<'_>, replayed: Index) -> epoch::Forks {
         let point = match choice {
-            Choice::Single(_, single) => single.id.clone().map(|id| (id.cluster, id.index)),
+            Choice::Periodic(_, backup) => backup.id.clone().map(|id| (id.cluster, id.index)),
             Choice::Continuous(cluster, _) => Some((cluster.to_string(), replayed.0)),
         };
         // Clones write different entries at the same indexes.
@@ -171,7 +171,7 @@ impl Inventory {
 
     /// What a cluster that is restored from here replaces.
     pub fn origin(&self) -> Origin {
-        let family = self.singles.iter().flat_map(Singles::family);
+        let family = self.periodic.iter().flat_map(PeriodicBackups::family);
         Origin::of(&lineage::ordered(self.timelines.iter().cloned().chain(family)))
     }
 
@@ -191,8 +191,8 @@ impl Inventory {
     }
 
     fn choose_cluster(&self, wanted: &Wanted) -> Result<Choice<'_>, BackupError> {
-        let survey = self.singles.as_ref().map(|singles| &singles.survey);
-        let (continuous, single) = match (&wanted.backup, wanted.cluster, survey) {
+        let survey = self.periodic.as_ref().map(|periodic| &periodic.survey);
+        let (continuous, backup) = match (&wanted.backup, wanted.cluster, survey) {
             (Some(name), ..) => (None, survey.and_then(|survey| survey.named(name))),
             (None, None, Some(survey)) if self.catalog.clusters.is_empty() => {
                 (None, survey.newest()?)
@@ -206,19 +206,19 @@ impl Inventory {
                 (Some(cluster), survey.and_then(|it| it.newest_of(&cluster.to_string())))
             }
         };
-        let single = self.singles.as_ref().zip(single);
+        let backup = self.periodic.as_ref().zip(backup);
         let is_newest = wanted.moment == Moment::Newest;
         let end =
             continuous.and_then(|cluster| Some(self.catalog.clusters.get(&cluster)?.tip()?.id));
         // The cluster may have made one kind of backup first, and then the other.
-        let is_ahead = |single: &Single| {
-            end.zip(single.id.as_ref()).is_none_or(|(end, id)| {
+        let is_ahead = |backup: &PeriodicBackup| {
+            end.zip(backup.id.as_ref()).is_none_or(|(end, id)| {
                 is_newest
-                    && (single.term().unwrap_or(end.term.0), id.index) > (end.term.0, end.index.0)
+                    && (backup.term().unwrap_or(end.term.0), id.index) > (end.term.0, end.index.0)
             })
         };
-        let why = match (single.filter(|(_, single)| is_ahead(single)), continuous) {
-            (Some((all, single)), _) if is_newest => return Ok(Choice::Single(all, single)),
+        let why = match (backup.filter(|(_, backup)| is_ahead(backup)), continuous) {
+            (Some((all, backup)), _) if is_newest => return Ok(Choice::Periodic(all, backup)),
             (Some(_), _) => "a single backup holds only one moment. Leave out -to-time and -to-index, and name one of these".to_owned(),
             (None, Some(cluster)) if end.is_some() => return Ok(Choice::Continuous(cluster, None)),
             (None, Some(cluster)) => format!("there is no complete backup of cluster {cluster}. Name another one with -cluster"),
@@ -230,7 +230,7 @@ impl Inventory {
     /// A periodic backup without metadata, such as a copied one, has no position in the log. If it
     /// was made after the last backup of `cluster`, the operator must choose.
     fn refuse_unordered(&self, cluster: ClusterId) -> Result<(), BackupError> {
-        let last = self.singles.as_ref().and_then(|singles| singles.survey.backups.last());
+        let last = self.periodic.as_ref().and_then(|periodic| periodic.survey.backups.last());
         let own = self.timelines.iter().find(|it| it.cluster == cluster.to_string());
         match last.filter(|last| last.id.is_none()).zip(own) {
             Some((last, own)) if last.made_us() > own.began_us.max(own.ended_us) => {
@@ -277,13 +277,13 @@ impl Inventory {
 
     pub fn table(&self) -> String {
         let continuous = Some(table::of_parts(&self.parts(), None)).filter(|it| !it.is_empty());
-        let singles = self.singles.as_ref().map(|singles| singles.table(None));
-        continuous.into_iter().chain(singles).collect::<Vec<_>>().join("\n")
+        let periodic = self.periodic.as_ref().map(|periodic| periodic.table(None));
+        continuous.into_iter().chain(periodic).collect::<Vec<_>>().join("\n")
     }
 
     /// Why there may be newer data than a plain restore gives.
     pub fn warning(&self) -> Option<String> {
-        self.singles.as_ref()?.warning()
+        self.periodic.as_ref()?.warning()
     }
 }
 

@@ -32,6 +32,7 @@ mod list;
 mod move_history;
 mod name;
 mod output;
+mod periodic_backups;
 mod progress;
 mod recovery;
 pub mod replay;
@@ -41,7 +42,6 @@ pub(crate) mod restore_test;
 mod retention;
 mod segment;
 mod settings;
-mod single;
 mod table;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -4,8 +4,8 @@
 use super::forks::Fork;
 use super::inventory::Picked;
 use super::name::BaseName;
+use super::periodic_backups::{PeriodicBackups, READ_TIME_MAX};
 use super::restore::{RestoreOptions, find};
-use super::single::{READ_TIME_MAX, Singles};
 use super::timeline;
 use crate::backup::error::BackupError;
 use crate::backup::history::set_aside_prefix;
@@ -22,7 +22,7 @@ pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> 
             move_continuous(&*inventory.destination.storage, cluster, fork, &prefix)
                 .map(|()| format!("{}/{prefix}", inventory.location))
         }
-        Picked::Periodic(singles, branch) => move_periodic(singles, branch, &prefix)
+        Picked::Periodic(periodic, branch) => move_periodic(periodic, branch, &prefix)
             .and_then(|()| inventory.location.directory_and_name())
             .map(|(directory, name)| format!("{directory}/{prefix}{name}")),
     }?;
@@ -36,11 +36,11 @@ fn copy(storage: &dyn Storage, name: &str, prefix: &str, metadata: &Metadata) ->
     storage.put(&format!("{prefix}{name}"), &mut content, None, metadata, READ_TIME_MAX).map(drop)
 }
 
-fn move_periodic(singles: &Singles, branch: &Branch, prefix: &str) -> Result<(), Error> {
-    for backup in branch.own.iter().filter_map(|name| singles.survey.named(name)) {
-        copy(&*singles.storage, &backup.entry.name, prefix, &backup.metadata)?;
+fn move_periodic(periodic: &PeriodicBackups, branch: &Branch, prefix: &str) -> Result<(), Error> {
+    for backup in branch.own.iter().filter_map(|name| periodic.survey.named(name)) {
+        copy(&*periodic.storage, &backup.entry.name, prefix, &backup.metadata)?;
     }
-    branch.own.iter().try_for_each(|name| singles.storage.delete(name, ASK_TIME_MAX))
+    branch.own.iter().try_for_each(|name| periodic.storage.delete(name, ASK_TIME_MAX))
 }
 
 fn move_continuous(

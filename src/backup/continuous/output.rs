@@ -1,7 +1,7 @@
 //! Where `ferrolite backups` and `ferrolite verify` put their findings: on stdout as they come, or
 //! into one JSON object, which is printed at the end.
 
-use super::single::{Singles, Verdict};
+use super::periodic_backups::{PeriodicBackups, Verdict};
 use super::table::{self, Damage, Part};
 use crate::backup::error::BackupError;
 use crate::config::command_line::say;
@@ -49,8 +49,8 @@ impl Output {
         }
     }
 
-    pub(super) fn singles(&self, singles: &Singles, verdicts: Option<&[Verdict]>) {
-        self.set("periodic", || singles.as_json(verdicts), || Some(singles.table(verdicts)));
+    pub(super) fn periodic(&self, periodic: &PeriodicBackups, verdicts: Option<&[Verdict]>) {
+        self.set("periodic", || periodic.as_json(verdicts), || Some(periodic.table(verdicts)));
     }
 
     /// What a restore would choose. People need no `text` where it is obvious.

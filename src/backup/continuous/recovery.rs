@@ -7,9 +7,9 @@ use super::data_dir::of_file;
 use super::destination::{Destination, RestoreError};
 use super::inventory::{Choice, Inventory};
 use super::name::{BaseName, PAGES};
+use super::periodic_backups::{PeriodicBackups, READ_TIME_MAX};
 use super::progress::Meter;
 use super::replay::{self, Replay};
-use super::single::{READ_TIME_MAX, Singles};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::db::LogicalHash;
@@ -44,12 +44,12 @@ pub fn of_choice(
     report: Reporter<'_>,
 ) -> Result<Recovered, BackupError> {
     match *choice {
-        Choice::Single(singles, single) => {
-            let name = &single.entry.name;
-            report(&format!("Restoring the backup {name} ({})", friendly(single.entry.bytes)));
-            let file = match singles.merged(single, dir, report)? {
+        Choice::Periodic(periodic, backup) => {
+            let name = &backup.entry.name;
+            report(&format!("Restoring the backup {name} ({})", friendly(backup.entry.bytes)));
+            let file = match periodic.merged(backup, dir, report)? {
                 Some(merged) => merged.file,
-                None => unpack(singles, name, dir).context(name)?,
+                None => unpack(periodic, name, dir).context(name)?,
             };
             let database = of_file(file, dir)?;
             Ok(Recovered { database, what: name.clone(), difference: None })
@@ -68,9 +68,9 @@ pub fn of_choice(
 }
 
 /// Writes the object to a file, decrypted and decompressed.
-fn unpack(singles: &Singles, name: &str, dir: &Path) -> io::Result<File> {
+fn unpack(periodic: &PeriodicBackups, name: &str, dir: &Path) -> io::Result<File> {
     let mut file = disk::unnamed_file(dir)?;
-    let content = singles.keys.decrypt(singles.storage.get(name, READ_TIME_MAX)?)?;
+    let content = periodic.keys.decrypt(periodic.storage.get(name, READ_TIME_MAX)?)?;
     io::copy(&mut unpacked_stream(content)?, &mut file)?;
     Ok(file)
 }

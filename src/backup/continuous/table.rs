@@ -52,9 +52,9 @@ pub(super) fn parts_as_json(parts: &[Part<'_>], damages: Option<&[Damage]>) -> V
     parts.iter().map(of_part).collect()
 }
 
-/// Single backups: each with its name, the time when it was stored, its size, and whether it could
+/// Periodic backups: each with its name, the time when it was stored, its size, and whether it could
 /// be restored.
-pub fn of_singles(rows: &[[String; 4]]) -> String {
+pub fn of_periodic(rows: &[[String; 4]]) -> String {
     indented(["backup", "stored at", "size", "verified"], rows).join("\n")
 }
 

@@ -5,12 +5,12 @@ use super::destination::{Destination, RestoreError};
 use super::inventory::{Inventory, Wanted};
 use super::name::SegmentName;
 use super::output::Output;
+use super::periodic_backups::{PeriodicBackups, Verdict};
 use super::progress::Meter;
 use super::recovery;
 use super::restore::{RestoreOptions, find_with, load_extensions};
 use super::restore_test::{self, User};
 use super::segment;
-use super::single::{Singles, Verdict};
 use super::table::Damage;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
@@ -50,10 +50,10 @@ fn verify_objects(
     wanted: &Wanted,
     output: &Output,
 ) -> Result<Vec<String>, BackupError> {
-    let Inventory { catalog, singles, .. } = inventory;
+    let Inventory { catalog, periodic, .. } = inventory;
     let continuous =
         (!catalog.clusters.is_empty()).then(|| verify_continuous(inventory, wanted, output));
-    continuous.into_iter().chain(singles.as_ref().map(|it| verify_singles(it, output))).collect()
+    continuous.into_iter().chain(periodic.as_ref().map(|it| verify_periodic(it, output))).collect()
 }
 
 fn verify_continuous(
@@ -119,17 +119,17 @@ fn verify_continuous(
     }
 }
 
-fn verify_singles(singles: &Singles, output: &Output) -> Result<String, BackupError> {
-    let verdicts = singles.verify();
-    output.singles(singles, Some(&verdicts));
+fn verify_periodic(periodic: &PeriodicBackups, output: &Output) -> Result<String, BackupError> {
+    let verdicts = periodic.verify();
+    output.periodic(periodic, Some(&verdicts));
     let (mut damaged, mut locked) = (0, 0);
-    for (single, verdict) in singles.survey.backups.iter().zip(&verdicts) {
+    for (backup, verdict) in periodic.survey.backups.iter().zip(&verdicts) {
         let (count, problem) = match verdict {
             Verdict::Bad(problem) => (&mut damaged, problem),
             Verdict::Locked(problem) => (&mut locked, problem),
             Verdict::Good | Verdict::Readable => continue,
         };
-        output.problem(format_args!("{}: {problem}", single.entry.name));
+        output.problem(format_args!("{}: {problem}", backup.entry.name));
         *count += 1;
     }
     if verdicts.contains(&Verdict::Readable) {

@@ -3,7 +3,7 @@
 //! Each backup names the last entry of its log. Two entries rarely have one index, so a leader
 //! also compares the backups with its own log, and its next backup excludes those that differ.
 
-use super::survey::Single;
+use super::survey::PeriodicBackup;
 use crate::backup::history::{self, Mark, Summary, Trail};
 use crate::backup::storage::Metadata;
 use raft::{Index, LogId, Term};
@@ -39,7 +39,7 @@ pub fn metadata(entry: Option<Mark>, excluded: &[Mark], writer: String) -> Metad
     all.filter(|(_, value)| !value.is_empty()).map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
-impl Single {
+impl PeriodicBackup {
     /// `None` for releases before 0.3.
     pub fn last_entry(&self) -> Option<Mark> {
         Mark::parse(self.metadata.get(ENTRY)?)
@@ -61,8 +61,8 @@ impl Single {
 
     /// Whether it was made although its leader saw the backup of a later term. A deposed leader
     /// begins none.
-    fn defies(&self, later: &Single) -> bool {
-        let times = |it: &Single| it.stamp_us.zip(it.after_us());
+    fn defies(&self, later: &PeriodicBackup) -> bool {
+        let times = |it: &PeriodicBackup| it.stamp_us.zip(it.after_us());
         times(self).zip(times(later)).is_some_and(|((own_us, saw_us), (later_us, later_saw_us))| {
             later_saw_us < later_us && later_us <= saw_us && later_us < own_us
         })
@@ -72,14 +72,14 @@ impl Single {
 #[derive(Default)]
 struct Line<'a> {
     /// The newest first.
-    backups: Vec<&'a Single>,
+    backups: Vec<&'a PeriodicBackup>,
     trail: Trail,
     identities: HashSet<Mark>,
     excluded: HashSet<Mark>,
 }
 
 /// The histories among `all`, which are in their order. Empty: there is only one.
-pub fn find(all: &[Single], cluster: &str) -> Vec<Branch> {
+pub fn find(all: &[PeriodicBackup], cluster: &str) -> Vec<Branch> {
     let backups = all.iter().filter(|it| it.is_of(cluster));
     let backups: Vec<_> = backups.filter_map(|it| Some((it, it.identity()?))).collect();
     let first_of_term: BTreeMap<_, _> = backups.iter().rev().map(|it| (it.1.id.term, it)).collect();
@@ -155,7 +155,7 @@ mod tests {
             let modified = UNIX_EPOCH + Duration::from_secs(second);
             names.push(stamped("b", modified));
             let entry = Entry { name: stamped("b", modified), bytes: 1, modified };
-            survey.backups.push(Single::new(entry, all, "b"));
+            survey.backups.push(PeriodicBackup::new(entry, all, "b"));
             survey.sort();
         }
         assert_eq!(survey.newest().is_ok(), survey.branches.is_empty());

@@ -21,7 +21,7 @@ pub mod settings;
 pub(crate) mod survey;
 
 pub use restore::Restore;
-pub(crate) use restore::fetch_single;
+pub(crate) use restore::download;
 pub use service::{Backups, Plan};
 pub use settings::{BackupSettings, Keep, RestoreSettings};
 

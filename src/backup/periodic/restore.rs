@@ -258,7 +258,7 @@ impl Restore {
 }
 
 /// Fetches a periodic backup for a restore.
-pub(crate) fn fetch_single(
+pub(crate) fn download(
     storage: &dyn Storage,
     keys: &Keys,
     name: &str,

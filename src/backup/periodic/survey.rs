@@ -19,7 +19,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const TERM: &str = "ferrolite-term";
 const REPLACES: &str = "ferrolite-replaces";
 const AFTER: &str = "ferrolite-after";
-/// Its cluster has started empty, so it does not replace the backup with this [`Single::label`].
+/// Its cluster has started empty, so it does not replace the backup with this [`PeriodicBackup::label`].
 pub(super) const UNRESTORED: &str = "ferrolite-unrestored";
 pub(super) const UNSTAMPED: &str = "unstamped";
 
@@ -32,7 +32,7 @@ const COPIED_US: i64 = 3600 * 1_000_000;
 
 /// One backup.
 #[derive(Clone, Debug)]
-pub struct Single {
+pub struct PeriodicBackup {
     pub entry: Entry,
     pub metadata: Metadata,
     pub id: Option<Id>,
@@ -40,11 +40,11 @@ pub struct Single {
     pub stamp_us: Option<i64>,
 }
 
-impl Single {
-    pub(super) fn new(entry: Entry, metadata: Metadata, name: &str) -> Single {
+impl PeriodicBackup {
+    pub(super) fn new(entry: Entry, metadata: Metadata, name: &str) -> PeriodicBackup {
         let stamp = split_stamp(&entry.name).filter(|_| entry.name != name);
         let stamp_us = stamp.map(|(stamp_us, _)| stamp_us + 999_999);
-        Single { id: Id::from_metadata(&metadata), entry, metadata, stamp_us }
+        PeriodicBackup { id: Id::from_metadata(&metadata), entry, metadata, stamp_us }
     }
 
     pub fn stored_us(&self) -> i64 {
@@ -102,7 +102,7 @@ impl Single {
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     /// From the oldest to the newest.
-    pub backups: Vec<Single>,
+    pub backups: Vec<PeriodicBackup>,
     pub timelines: Vec<Timeline>,
     /// Of the clusters that have several histories.
     pub branches: Vec<Branch>,
@@ -155,7 +155,7 @@ impl Survey {
             };
             // Another history must not drop out of sight.
             inspects_all |= metadata.contains_key(EXCLUDES);
-            survey.backups.push(Single::new(entry, metadata, name));
+            survey.backups.push(PeriodicBackup::new(entry, metadata, name));
         }
         survey.backups.reverse();
         survey.sort();
@@ -163,18 +163,19 @@ impl Survey {
     }
 
     pub(super) fn sort(&mut self) {
-        self.timelines = lineage::ordered(self.backups.iter().filter_map(Single::timeline));
-        self.backups.sort_by_key(Single::made_us);
+        self.timelines = lineage::ordered(self.backups.iter().filter_map(PeriodicBackup::timeline));
+        self.backups.sort_by_key(PeriodicBackup::made_us);
         // After a recovery by hand, a higher term may have a lower index. A backup of release 0.1
         // has no term, and counts with that of the one before it.
         let mut terms = vec![0; self.timelines.len()];
-        let mut position = |backup: &Single| {
+        let mut position = |backup: &PeriodicBackup| {
             let rank = self.timelines.iter().position(|it| backup.is_of(&it.cluster))?;
             terms[rank] = backup.term().unwrap_or(terms[rank]);
             Some((rank, terms[rank], backup.id.as_ref()?.index))
         };
         let mut positioned: Vec<_> = self.backups.drain(..).map(|it| (position(&it), it)).collect();
-        let is_last_upload = |it: &Single| self.last_upload.as_ref() == Some(&it.entry.name);
+        let is_last_upload =
+            |it: &PeriodicBackup| self.last_upload.as_ref() == Some(&it.entry.name);
         positioned.sort_by_key(|(position, it)| (*position, is_last_upload(it)));
         self.backups = positioned.into_iter().map(|(_, backup)| backup).collect();
         let branches = self.timelines.iter().flat_map(|it| forks::find(&self.backups, &it.cluster));
@@ -188,7 +189,7 @@ impl Survey {
             .sort_by_key(|it| it.id.is_none() && (it.made_us() > seen_us || is_last_upload(it)));
     }
 
-    pub fn named(&self, name: &str) -> Option<&Single> {
+    pub fn named(&self, name: &str) -> Option<&PeriodicBackup> {
         self.backups.iter().find(|it| it.entry.name == name)
     }
 
@@ -196,7 +197,7 @@ impl Survey {
         self.branches.iter().filter(move |it| it.cluster == cluster)
     }
 
-    pub fn newest_of(&self, cluster: &str) -> Option<&Single> {
+    pub fn newest_of(&self, cluster: &str) -> Option<&PeriodicBackup> {
         self.backups.iter().rfind(|it| it.is_of(cluster))
     }
 
@@ -204,7 +205,7 @@ impl Survey {
     ///
     /// # Errors
     /// The choices, if there are several.
-    pub fn newest(&self) -> Result<Option<&Single>, BackupError> {
+    pub fn newest(&self) -> Result<Option<&PeriodicBackup>, BackupError> {
         let heads = lineage::heads(&self.timelines);
         if let [Timeline { cluster, .. }] = heads[..] {
             let histories: Vec<_> =
@@ -224,7 +225,7 @@ impl Survey {
             },
             [] => return Ok(None),
         };
-        let line = |it: &Single| {
+        let line = |it: &PeriodicBackup| {
             let of = it.id.as_ref().map(|id| format!(" (-cluster {})", id.cluster));
             format!(
                 "\n  -backup {}   stored at {}{}",
@@ -238,13 +239,13 @@ impl Survey {
     }
 
     /// The backup without metadata that the cluster of `backup` has failed to restore.
-    pub(super) fn unrestored_by(&self, backup: &Single) -> Option<&Single> {
+    pub(super) fn unrestored_by(&self, backup: &PeriodicBackup) -> Option<&PeriodicBackup> {
         let label = backup.metadata.get(UNRESTORED)?;
         self.backups.iter().find(|it| it.id.is_none() && it.label() == *label)
     }
 
     /// Only the time of its file speaks for `last`, and copying files changes their times.
-    fn is_doubtful(&self, before: &Single, last: &Single) -> bool {
+    fn is_doubtful(&self, before: &PeriodicBackup, last: &PeriodicBackup) -> bool {
         let has_doubt = match &self.last_upload {
             Some(name) => *name != last.entry.name,
             None => {
@@ -299,7 +300,7 @@ mod tests {
             metadata.extend(survey.marks(term, None));
         }
         let entry = Entry { name: name.into(), bytes: 1, modified: UNIX_EPOCH + DAY * (day - 1) };
-        survey.backups.push(Single::new(entry, metadata, "b"));
+        survey.backups.push(PeriodicBackup::new(entry, metadata, "b"));
         survey.sort();
         Some(survey.newest().ok()??.entry.name.clone())
     }

@@ -9,7 +9,7 @@ use super::{Archiver, Known, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
 use crate::backup::continuous::catalog::BadObjects;
 use crate::backup::continuous::destination::RestoreError;
-use crate::backup::continuous::fork_detection::{self, Dispute, Watch};
+use crate::backup::continuous::fork_detection::{self, DetectedFork, ForkDetector};
 use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::Old;
 use crate::backup::error::BackupError;
@@ -207,12 +207,12 @@ impl Archiver {
         known.maintenance.deleting.start("archive-delete", move || {
             let mut work = || {
                 // Another history may need what this one does not, even a segment that was joined.
-                let mut watch = Watch::default();
+                let mut detector = ForkDetector::default();
                 match keep {
-                    Some(_) => watch.dispute = fork_detection::examine(&destination, &node)?,
-                    None => watch.round(&calls, &destination, &node, &log_chains(&old.names))?,
+                    Some(_) => detector.fork = fork_detection::examine(&destination, &node)?,
+                    None => detector.round(&calls, &destination, &node, &log_chains(&old.names))?,
                 }
-                if watch.dispute.is_some() {
+                if detector.fork.is_some() {
                     old = Old::default();
                     return Ok(());
                 }
@@ -233,9 +233,9 @@ impl Archiver {
             if let (None, Some(rivalry)) = (&known.maintenance.rivalry, &audit.rivalry) {
                 log::warn!(target: "archive", "{rivalry}");
             }
-            let dispute = audit.watch.dispute.clone();
+            let fork = audit.detector.fork.clone();
             (known.maintenance.rivalry, known.maintenance.audit) = (audit.rivalry.clone(), audit);
-            self.answer(known, dispute);
+            self.answer(known, fork);
             self.end_audit(known, &base, result);
         }
         let Known { maintenance, bases, is_broken, .. } = known;
@@ -255,9 +255,9 @@ impl Archiver {
     }
 
     /// Raises the alarm, and sees to it that a restore finds both histories.
-    fn answer(&self, known: &mut Known, dispute: Option<Dispute>) {
+    fn answer(&self, known: &mut Known, fork: Option<DetectedFork>) {
         let maintenance = &mut known.maintenance;
-        let Some(Dispute { alarm, tips }) = dispute else {
+        let Some(DetectedFork { alarm, tips }) = fork else {
             known.is_outdated |= maintenance.fork.take().is_some();
             maintenance.is_announced = false;
             return;

@@ -5,7 +5,7 @@ use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX};
 use crate::backup::periodic::restore_test::{self, Failure};
-use crate::backup::periodic::survey::Single;
+use crate::backup::periodic::survey::PeriodicBackup;
 use crate::backup::storage::{Error, ErrorKind};
 use crate::backup::{empty_start, lineage};
 use crate::telemetry::vars;
@@ -114,7 +114,7 @@ impl Uploader {
 
     /// With `timestamp` nothing is overwritten. But a backup without metadata names no cluster, so
     /// it would pass for an older one of this cluster.
-    pub(super) fn stamped_unrestored(&self) -> Option<&Single> {
+    pub(super) fn stamped_unrestored(&self) -> Option<&PeriodicBackup> {
         let survey = &self.known.survey;
         if !self.plan.settings.timestamp {
             return None;
@@ -195,7 +195,7 @@ impl Uploader {
     }
 
     pub(super) fn delete_old(&mut self) {
-        if self.known.dispute.is_open()
+        if self.known.detector.has_fork()
             || self.stamped_unrestored().is_some()
             || self.node.shared().damage.is_proven()
         {

@@ -3,12 +3,12 @@
 use super::Uploader;
 use crate::backup::history::{self, Mark};
 use crate::backup::periodic::forks::Branch;
-use crate::backup::periodic::survey::Single;
+use crate::backup::periodic::survey::PeriodicBackup;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// What the leader of one term knows of other histories.
 #[derive(Default)]
-pub(super) struct Dispute {
+pub(super) struct ForkDetector {
     /// Whether the backup with this identity is of this node's history. `None`: it cannot tell.
     verdicts: HashMap<Mark, Option<bool>>,
     /// Those of this leader, even if they seemed to fail, back to the oldest that is listed. Its
@@ -22,8 +22,8 @@ pub(super) struct Dispute {
     answered: Option<Mark>,
 }
 
-impl Dispute {
-    pub fn is_open(&self) -> bool {
+impl ForkDetector {
+    pub fn has_fork(&self) -> bool {
         !self.foreign.is_empty()
     }
 
@@ -36,12 +36,12 @@ impl Uploader {
     /// Gives the alarm. Forgets the current backup if a new one is needed.
     pub(super) fn detect_fork(&mut self) -> Option<String> {
         let (cluster, node, known) = (self.cluster(), &self.node, &mut self.known);
-        let (survey, dispute) = (&known.survey, &mut known.dispute);
+        let (survey, detector) = (&known.survey, &mut known.detector);
         let mut verdicts = HashMap::new();
         for backup in survey.backups.iter().filter(|it| it.is_of(&cluster)) {
             let Some(identity) = backup.identity() else { continue };
             let judge = || {
-                if dispute.uploads.contains(&identity) {
+                if detector.uploads.contains(&identity) {
                     return Some(true);
                 }
                 if history::is_across_recovery(identity.id.term, node.term()) {
@@ -51,43 +51,43 @@ impl Uploader {
                 by_log.or_else(|| history::is_since_election(node, identity.id).then_some(false))
             };
             // An entry beyond this node's log may lack its verdict because no quorum answered.
-            let known = dispute.verdicts.get(&identity).copied();
+            let known = detector.verdicts.get(&identity).copied();
             let known = known.filter(|it| it.is_some() || identity.id.index < node.leads_from());
             verdicts.insert(identity, known.unwrap_or_else(judge));
         }
-        let own = verdicts.keys().filter(|mark| dispute.uploads.contains(mark));
+        let own = verdicts.keys().filter(|mark| detector.uploads.contains(mark));
         let oldest = own.map(|mark| mark.id.index).min().unwrap_or_default();
-        dispute.uploads.retain(|mark| mark.id.index >= oldest);
-        dispute.verdicts = verdicts;
+        detector.uploads.retain(|mark| mark.id.index >= oldest);
+        detector.verdicts = verdicts;
 
-        let verdict = |backup: &Single| *dispute.verdicts.get(&backup.identity()?)?;
+        let verdict = |backup: &PeriodicBackup| *detector.verdicts.get(&backup.identity()?)?;
         let of_name = |name: &str| verdict(survey.named(name)?);
         let branches: Vec<_> = survey.branches_of(&cluster).collect();
         let may_be_own = |it: &&&Branch| !it.own.iter().any(|name| of_name(name) == Some(false));
         let own = branches.iter().filter(may_be_own);
         let own = own.max_by_key(|it| (of_name(it.tip()), it.summary.index)).map(|it| it.tip());
         let rivals: Vec<_> = branches.iter().filter(|it| Some(it.tip()) != own).collect();
-        let is_foreign = |it: &&Single| it.is_of(&cluster) && verdict(it) == Some(false);
+        let is_foreign = |it: &&PeriodicBackup| it.is_of(&cluster) && verdict(it) == Some(false);
         let judged: Vec<_> = survey.backups.iter().filter(is_foreign).collect();
 
         let tips = rivals.iter().filter_map(|it| survey.named(it.tip()));
         let excluded = judged.last().copied().into_iter().chain(tips);
-        let mut excluded: Vec<_> = excluded.filter_map(Single::identity).collect();
+        let mut excluded: Vec<_> = excluded.filter_map(PeriodicBackup::identity).collect();
         excluded.dedup();
         let names = judged.iter().map(|it| &it.entry.name);
         let foreign: BTreeSet<_> =
             names.chain(rivals.iter().flat_map(|it| &it.own)).cloned().collect();
 
         // Until a backup excludes the other history, a restore takes that one.
-        let is_hidden = branches.is_empty() && excluded.first() != dispute.answered.as_ref();
-        let is_over = foreign.is_empty() && dispute.is_open();
+        let is_hidden = branches.is_empty() && excluded.first() != detector.answered.as_ref();
+        let is_over = foreign.is_empty() && detector.has_fork();
         let is_taken = known.current.as_ref().is_some_and(|it| foreign.contains(&it.name));
         if is_hidden || is_over || is_taken {
-            dispute.answered = excluded.first().copied();
+            detector.answered = excluded.first().copied();
             (known.current, known.is_urgent) = (None, true);
         }
-        (dispute.foreign, dispute.excluded) = (foreign, excluded);
+        (detector.foreign, detector.excluded) = (foreign, excluded);
         let rivals = rivals.iter().map(|it| &it.summary);
-        dispute.is_open().then(|| history::alarm(rivals))
+        detector.has_fork().then(|| history::alarm(rivals))
     }
 }

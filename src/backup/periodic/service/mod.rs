@@ -16,7 +16,7 @@ mod upload;
 
 use super::objects;
 use super::settings::BackupSettings;
-use super::survey::{Single, Survey};
+use super::survey::{PeriodicBackup, Survey};
 use crate::backup::access::Access;
 use crate::backup::age::{self, unix_us};
 use crate::backup::encryption::Keys;
@@ -33,7 +33,7 @@ use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crate::text::duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
-use fork_detection::Dispute;
+use fork_detection::ForkDetector;
 use parking_lot::Mutex;
 use raft::Term;
 use report::{Reporter, State};
@@ -175,7 +175,7 @@ struct Known {
     /// The last attempt to renew the survey has succeeded.
     is_surveyed: bool,
     replaced: Option<Replaced>,
-    dispute: Dispute,
+    detector: ForkDetector,
     /// The next backup does not wait for the interval.
     is_urgent: bool,
 }
@@ -263,7 +263,7 @@ impl Uploader {
         self.check_destination();
         let (cluster, index, settings) =
             (self.cluster(), self.changed_index(), &self.plan.settings);
-        let (survey, foreign) = (&self.known.survey, &self.known.dispute.foreign);
+        let (survey, foreign) = (&self.known.survey, &self.known.detector.foreign);
         if self.known.is_urgent {
             return Wait::new(Duration::ZERO);
         }
@@ -340,7 +340,7 @@ impl Uploader {
 }
 
 /// What is left of the interval after this backup, by the less patient of its times.
-fn rest_after(backup: &Single, interval: Duration, now_us: i64) -> Duration {
+fn rest_after(backup: &PeriodicBackup, interval: Duration, now_us: i64) -> Duration {
     let rest = |since_us| rest_of(interval, since_us, now_us);
     rest(backup.stored_us()).min(backup.stamp_us.map_or(interval, rest))
 }

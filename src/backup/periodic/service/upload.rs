@@ -9,7 +9,7 @@ use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::forks;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id, RECIPIENTS};
 use crate::backup::periodic::pipe::pipe;
-use crate::backup::periodic::survey::{Single, UNRESTORED, UNSTAMPED};
+use crate::backup::periodic::survey::{PeriodicBackup, UNRESTORED, UNSTAMPED};
 use crate::backup::storage::{DESCRIPTION, Kind, Metadata, metadata_path};
 use crate::coordinator::LeaderBackup;
 use crate::db::backup::{BackupOptions, Format};
@@ -32,16 +32,17 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
 impl Uploader {
     pub(super) fn upload(&mut self) -> Result<(), BackupError> {
         let Plan { storage, keys, name, .. } = &self.plan;
-        let was_encrypted = self.known.survey.backups.last().and_then(Single::recipients).is_some();
+        let was_encrypted =
+            self.known.survey.backups.last().and_then(PeriodicBackup::recipients).is_some();
         marker::admit(&**storage, &marker::beside(name), keys, was_encrypted)?;
         let (began, time) = (Instant::now(), SystemTime::now());
-        if self.known.dispute.is_open() {
+        if self.known.detector.has_fork() {
             history::distinguish(&self.node);
         }
         let LeaderBackup { index, hash, stream } = self.snapshot()?;
         // After the snapshot, so that it stands for all that is in there.
         let entry = history::own_mark(&self.node, self.node.applied());
-        self.known.dispute.note_upload(entry);
+        self.known.detector.note_upload(entry);
         let (pins, cancel) = (Arc::clone(&self.node.shared().copy.pins), self.plan.cancel.clone());
         // The node must not wait for the storage when it stops or gets another database.
         let must_end = move || pins.cancelled().load(Ordering::Acquire) || cancel.is_cancelled();
@@ -65,7 +66,7 @@ impl Uploader {
             self.known.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
         metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
-        metadata.extend(forks::metadata(entry, &self.known.dispute.excluded, writer));
+        metadata.extend(forks::metadata(entry, &self.known.detector.excluded, writer));
         metadata.extend(self.plan.keys.label().map(|it| (RECIPIENTS.to_owned(), it.to_owned())));
         if self.may_hold_unrestored() {
             metadata.insert(UNRESTORED.to_owned(), UNSTAMPED.to_owned());
@@ -104,7 +105,8 @@ impl Uploader {
     /// Scripts for rqlite expect no such files. `None`: `keep`, `verify` or a fork needs it.
     pub(super) fn interim_metadata(&self, name: &str) -> Option<PathBuf> {
         let (settings, location) = (&self.plan.settings, &self.plan.settings.location);
-        let is_needed = settings.keep.is_some() || settings.verify || self.known.dispute.is_open();
+        let is_needed =
+            settings.keep.is_some() || settings.verify || self.known.detector.has_fork();
         (location.kind() == Kind::File && !is_needed)
             .then(|| metadata_path(&Path::new(&location.to_string()).with_file_name(name), "meta"))
     }
@@ -155,8 +157,8 @@ impl Uploader {
         let (survey, cluster) = (&self.known.survey, self.cluster());
         let others = survey.timelines.iter().rev().filter(|it| it.cluster != cluster);
         let last = others.take(REPLACED_MAX).filter_map(|it| survey.newest_of(&it.cluster));
-        let is_rival = |it: &&Single| {
-            it.identity().is_some_and(|it| self.known.dispute.excluded.contains(&it))
+        let is_rival = |it: &&PeriodicBackup| {
+            it.identity().is_some_and(|it| self.known.detector.excluded.contains(&it))
         };
         last.chain(survey.backups.iter().filter(is_rival))
             .chain(survey.named(&self.plan.name))
@@ -171,7 +173,7 @@ impl Uploader {
         let (Plan { settings, name, .. }, known) = (&self.plan, &self.known);
         match &known.current {
             _ if settings.timestamp => self.free_name(time),
-            _ if !known.dispute.foreign.contains(name) && !self.may_hold_unrestored() => {
+            _ if !known.detector.foreign.contains(name) && !self.may_hold_unrestored() => {
                 name.clone()
             }
             Some(current) if current.name != *name && !known.is_shared(&current.name) => {

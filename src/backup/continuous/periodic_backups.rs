@@ -1,4 +1,4 @@
-//! Single backups, as `-auto-backup` makes them without `continuous`, for the commands.
+//! The periodic backups at a location, for the commands and `-auto-restore`.
 
 use super::table;
 use crate::backup::encryption::Keys;
@@ -6,7 +6,7 @@ use crate::backup::error::{BackupError, Context};
 use crate::backup::journals;
 use crate::backup::lineage::Timeline;
 use crate::backup::periodic::restore_test::Fetched;
-use crate::backup::periodic::survey::{Single, Survey};
+use crate::backup::periodic::survey::{PeriodicBackup, Survey};
 use crate::backup::periodic::{objects, restore_test};
 use crate::backup::storage::{Entry, Error, Kind, Location, Storage};
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
@@ -35,7 +35,7 @@ pub enum Verdict {
 }
 
 /// The object that a location names, and those that have a time before this name.
-pub struct Singles {
+pub struct PeriodicBackups {
     pub storage: Arc<dyn Storage>,
     pub keys: Keys,
     name: String,
@@ -44,11 +44,15 @@ pub struct Singles {
     pub survey: Survey,
 }
 
-impl Singles {
-    pub fn find(location: &Location, keys: &Keys, cancel: &Cancel) -> Result<Singles, Error> {
+impl PeriodicBackups {
+    pub fn find(
+        location: &Location,
+        keys: &Keys,
+        cancel: &Cancel,
+    ) -> Result<PeriodicBackups, Error> {
         let (storage, name) = location.open_object(cancel)?;
         let path = (location.kind() == Kind::File).then(|| location.to_string().into());
-        Ok(Singles {
+        Ok(PeriodicBackups {
             survey: Survey::take(&*storage, &name)?,
             storage,
             keys: keys.clone(),
@@ -60,14 +64,14 @@ impl Singles {
     /// The database with its `-wal` or `-journal` file, as one file in `dir`. `None`: it has none.
     pub fn merged(
         &self,
-        single: &Single,
+        backup: &PeriodicBackup,
         dir: &Path,
         warn: &dyn Fn(&str),
     ) -> Result<Option<Fetched>, BackupError> {
-        let name = &single.entry.name;
+        let name = &backup.entry.name;
         let merged = match &self.path {
             // A node has made it, in one file. What lies beside it belongs to an earlier one.
-            _ if single.id.is_some() => Ok(None),
+            _ if backup.id.is_some() => Ok(None),
             Some(path) => journals::merge_file(&path.with_file_name(name), dir, &self.keys),
             None if self.survey.unlisted.is_some() => Ok(None),
             None => journals::merge_object(&*self.storage, name, dir, &self.keys),
@@ -100,22 +104,25 @@ impl Singles {
 
     /// A table of them. `verdicts`: one for each; `None`: they were not tested.
     pub fn table(&self, verdicts: Option<&[Verdict]>) -> String {
-        let row = |(single, verified): (&Single, &str)| {
-            let Entry { name, bytes, .. } = &single.entry;
-            [name.clone(), utc_us(single.stored_us()), friendly(*bytes), verified.to_owned()]
+        let row = |(backup, verified): (&PeriodicBackup, &str)| {
+            let Entry { name, bytes, .. } = &backup.entry;
+            [name.clone(), utc_us(backup.stored_us()), friendly(*bytes), verified.to_owned()]
         };
-        table::of_singles(&self.rows(verdicts).map(row).collect::<Vec<_>>())
+        table::of_periodic(&self.rows(verdicts).map(row).collect::<Vec<_>>())
     }
 
     pub(super) fn as_json(&self, verdicts: Option<&[Verdict]>) -> Value {
-        let row = |(single, verified): (&Single, &str)| {
-            let (Entry { name, bytes, .. }, time) = (&single.entry, utc_us(single.stored_us()));
+        let row = |(backup, verified): (&PeriodicBackup, &str)| {
+            let (Entry { name, bytes, .. }, time) = (&backup.entry, utc_us(backup.stored_us()));
             json!({"name": name, "stored_at": time, "bytes": bytes, "verified": verified})
         };
         self.rows(verdicts).map(row).collect()
     }
 
-    fn rows(&self, verdicts: Option<&[Verdict]>) -> impl Iterator<Item = (&Single, &'static str)> {
+    fn rows(
+        &self,
+        verdicts: Option<&[Verdict]>,
+    ) -> impl Iterator<Item = (&PeriodicBackup, &'static str)> {
         let verified = move |at: usize| match verdicts.map(|verdicts| &verdicts[at]) {
             None => "no",
             Some(Verdict::Good) => "yes",
@@ -123,17 +130,17 @@ impl Singles {
             Some(Verdict::Bad(_)) => "damaged",
             Some(Verdict::Locked(_)) => "no key",
         };
-        self.survey.backups.iter().enumerate().map(move |(at, single)| (single, verified(at)))
+        self.survey.backups.iter().enumerate().map(move |(at, backup)| (backup, verified(at)))
     }
 
     /// Restores each into a temporary file, and compares its content with what the node has noted.
     pub fn verify(&self) -> Vec<Verdict> {
-        let verify = |single @ Single { entry, metadata, .. }: &Single| {
+        let verify = |backup @ PeriodicBackup { entry, metadata, .. }: &PeriodicBackup| {
             let content = objects::content(metadata);
             let (dir, limit) = (std::env::temp_dir(), READ_TIME_MAX);
             let fetch =
                 || restore_test::fetch(&*self.storage, &self.keys, &entry.name, &dir, limit);
-            let tested = match self.merged(single, &dir, &|_| {})? {
+            let tested = match self.merged(backup, &dir, &|_| {})? {
                 Some(merged) => restore_test::test(merged, None),
                 None => restore_test::test(fetch()?, content.as_ref()),
             };
