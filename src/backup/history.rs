@@ -2,6 +2,11 @@
 //!
 //! A clone or an old copy of a data directory keeps the cluster id, and may reach the same terms
 //! and indexes as its original. It shows itself by another entry at the same index.
+//!
+//! Both kinds sort their objects into histories in one way: from the newest to the oldest, each
+//! object joins the histories that it fits ([`joined_by`]), and a fork is a history with objects of
+//! its own ([`forks_among`]). Only the test whether an object fits is theirs, because a periodic
+//! backup has metadata, and a segment has the entries themselves.
 
 use super::error::BackupError;
 use super::lineage::AMBIGUOUS;
@@ -14,7 +19,7 @@ use crate::sys::oneshot;
 use crate::text::size::friendly;
 use crate::text::time::utc_us;
 use raft::{Index, LogId, LogRange, Term};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
@@ -141,6 +146,50 @@ pub fn set_aside_prefix(id: &str) -> String {
     format!("set-aside-{id}/")
 }
 
+/// One of several histories of a cluster.
+#[derive(Clone, Debug)]
+pub struct Fork<B> {
+    pub summary: Summary,
+    /// With those from before the histories parted.
+    pub backups: B,
+    /// The names of the objects that no other history has. Never empty.
+    pub own: BTreeSet<String>,
+    /// The name of its newest object, and the last entry in it.
+    pub tip: String,
+    pub last: Mark,
+}
+
+/// The histories that an object joins: those that it `fits`, or else a new one.
+pub fn joined_by<L: Default>(
+    lines: &mut Vec<L>,
+    mut fits: Vec<bool>,
+) -> impl Iterator<Item = &mut L> {
+    if !fits.contains(&true) {
+        lines.push(L::default());
+        fits.push(true);
+    }
+    lines.iter_mut().zip(fits).filter_map(|(line, fits)| fits.then_some(line))
+}
+
+/// Each history with those of its `names` that no other has. Empty: there is only one.
+pub fn forks_among<L>(
+    lines: Vec<L>,
+    names: impl Fn(&L) -> Vec<String>,
+) -> Vec<(L, BTreeSet<String>)> {
+    if lines.len() < 2 {
+        return Vec::new();
+    }
+    let mut holders = HashMap::<String, usize>::new();
+    for name in lines.iter().flat_map(&names) {
+        *holders.entry(name).or_default() += 1;
+    }
+    let with_own = |line| {
+        let own = names(&line).into_iter().filter(|name| holders[name] == 1).collect();
+        (line, own)
+    };
+    lines.into_iter().map(with_own).collect()
+}
+
 /// What tells a history from its rivals, for the operator.
 #[derive(Clone, Debug)]
 pub struct Summary {
@@ -174,6 +223,14 @@ const CAUSE: &str = "a clone or an old copy of a data directory has used this de
 pub struct Forked {
     pub cluster: String,
     pub histories: Vec<Summary>,
+}
+
+impl Forked {
+    /// `None`: the cluster has no forks.
+    pub fn of<'a>(cluster: &str, forks: impl Iterator<Item = &'a Summary>) -> Option<Forked> {
+        let histories: Vec<_> = forks.cloned().collect();
+        (!histories.is_empty()).then(|| Forked { cluster: cluster.to_owned(), histories })
+    }
 }
 
 /// The alarm of a leader. `rivals`: the histories that are not its own, if they can be listed yet.

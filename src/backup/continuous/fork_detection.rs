@@ -33,9 +33,9 @@ pub fn examine(
         let is_foreign = backups.tip().is_some_and(|tip| history::owns(node, tip) == Some(false));
         return Ok(is_foreign.then(|| DetectedFork { alarm: history::alarm([]), tips: Vec::new() }));
     }
-    let is_rival = |fork: &&Fork| history::owns(node, fork.tip.1) != Some(true);
+    let is_rival = |fork: &&Fork| history::owns(node, fork.last) != Some(true);
     let alarm = history::alarm(forks.iter().filter(is_rival).map(|fork| &fork.summary));
-    Ok(Some(DetectedFork { alarm, tips: forks.into_iter().map(|fork| fork.tip.0).collect() }))
+    Ok(Some(DetectedFork { alarm, tips: forks.into_iter().map(|fork| fork.tip).collect() }))
 }
 
 /// What one audit hands to the next.

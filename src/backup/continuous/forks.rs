@@ -17,16 +17,8 @@ use std::time::Duration;
 
 const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
 
-/// One of several histories of a cluster.
-pub struct Fork {
-    pub summary: Summary,
-    /// With those from before the histories parted.
-    pub backups: Backups,
-    /// The names of the bases and segments that no other history has.
-    pub own: BTreeSet<String>,
-    /// The name of its newest object, and the last entry in it.
-    pub tip: (String, Mark),
-}
+/// Its own objects are bases and segments, without the parts of the bases.
+pub type Fork = history::Fork<Backups>;
 
 #[derive(Clone, Copy)]
 enum Object<'a> {
@@ -167,14 +159,9 @@ pub fn find(
     let stored_us = listed.into_iter().map(stored).collect();
     let is_live = |it: &&Line<'_>| !lines.iter().any(|other| it.is_given_up_for(other, &stored_us));
     let live: Vec<_> = lines.iter().filter(is_live).collect();
-    if live.len() < 2 {
-        return Ok(Vec::new());
-    }
-    let mut holders = HashMap::<String, usize>::new();
-    for object in live.iter().flat_map(|line| &line.objects) {
-        *holders.entry(object.name()).or_default() += 1;
-    }
-    live.into_iter().map(|line| describe(destination, line, &holders)).collect()
+    let names = |line: &&Line<'_>| line.objects.iter().map(|it| it.name()).collect();
+    let forks = history::forks_among(live, names);
+    forks.into_iter().map(|(line, own)| describe(destination, line, own)).collect()
 }
 
 fn split<'a>(
@@ -200,11 +187,7 @@ fn split<'a>(
             }
         }
         let best = if fits.contains(&Fit::Yes) { Fit::Yes } else { Fit::Maybe };
-        if !fits.contains(&best) {
-            lines.push(Line::default());
-            fits.push(best);
-        }
-        for (line, _) in lines.iter_mut().zip(fits).filter(|(_, fit)| *fit == best) {
+        for line in history::joined_by(&mut lines, fits.iter().map(|it| *it == best).collect()) {
             line.add(object);
         }
     }
@@ -298,11 +281,10 @@ fn entries(destination: &Destination, name: &SegmentName) -> Result<Entries, Err
     Ok(Entries { marks, tags })
 }
 
-/// `holders`: how many histories have each object.
 fn describe(
     destination: &Destination,
     line: &Line<'_>,
-    holders: &HashMap<String, usize>,
+    own: BTreeSet<String>,
 ) -> Result<Fork, Error> {
     let mut backups = Backups::default();
     for object in &line.objects {
@@ -313,8 +295,6 @@ fn describe(
     }
     backups.sort();
     let bytes = backups.bytes();
-    let names = line.objects.iter().map(|it| it.name());
-    let own: Vec<_> = names.filter(|name| holders[name] == 1).collect();
     let tip = line.objects[0];
     let (mut last, time_us) = tip.end();
     let writer = match tip {
@@ -325,14 +305,10 @@ fn describe(
         Object::Segment(it) => segment(destination, &it.name)?.and_then(|it| it.writer()),
     };
     // A base may follow a segment with the same last entry, and the id must not change with it.
-    let first = line.objects.iter().filter(|it| holders[&it.name()] == 1);
+    let first = line.objects.iter().filter(|it| own.contains(&it.name()));
     let first = first.min_by_key(|it| (it.last(), matches!(it, Object::Base(_))));
     let id =
         history::id_of(&first.expect("a line begins with an object that fits no other").name());
-    Ok(Fork {
-        summary: Summary { id, index: last.id.index, time_us, bytes, writer },
-        backups,
-        own: own.into_iter().collect(),
-        tip: (tip.name(), last),
-    })
+    let summary = Summary { id, index: last.id.index, time_us, bytes, writer };
+    Ok(Fork { summary, backups, own, tip: tip.name(), last })
 }

@@ -11,7 +11,7 @@ use crate::backup::encryption::{Keys, marker};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
-use crate::backup::periodic::forks::Branch;
+use crate::backup::periodic;
 use crate::backup::periodic::survey::PeriodicBackup;
 use crate::backup::storage::{Error, Location};
 use crate::node::epoch;
@@ -47,7 +47,7 @@ pub enum Choice<'a> {
 /// The history that the operator names.
 pub enum Picked<'a> {
     Continuous(ClusterId, &'a Fork),
-    Periodic(&'a PeriodicBackups, &'a Branch),
+    Periodic(&'a PeriodicBackups, &'a periodic::forks::Fork),
 }
 
 pub struct Inventory {
@@ -121,8 +121,8 @@ impl Inventory {
             Some(Picked::Continuous(*cluster, forks.iter().find(|it| it.summary.id == id)?))
         });
         let periodic = self.periodic.as_ref().and_then(|periodic| {
-            let branch = periodic.survey.branches.iter().find(|it| it.summary.id == id)?;
-            Some(Picked::Periodic(periodic, branch))
+            let mut forks = periodic.survey.forks.values().flatten();
+            Some(Picked::Periodic(periodic, forks.find(|it| it.summary.id == id)?))
         });
         continuous.or(periodic).ok_or_else(|| {
             let known: String = self.fork_lists().map(|list| format!("\n{list}")).collect();
@@ -133,10 +133,9 @@ impl Inventory {
     /// The histories of a cluster, if it has several.
     fn fork_list(&self, cluster: &str) -> Option<Forked> {
         let forks = parse_cluster(cluster).and_then(|cluster| self.forks.get(&cluster));
-        let branches = self.periodic.iter().flat_map(|it| it.survey.branches_of(cluster));
-        let summaries = forks.into_iter().flatten().map(|it| it.summary.clone());
-        let histories: Vec<_> = summaries.chain(branches.map(|it| it.summary.clone())).collect();
-        (!histories.is_empty()).then(|| Forked { cluster: cluster.to_owned(), histories })
+        let continuous = forks.into_iter().flatten().map(|it| &it.summary);
+        let periodic = self.periodic.iter().flat_map(|it| it.survey.forks_of(cluster));
+        Forked::of(cluster, continuous.chain(periodic.map(|it| &it.summary)))
     }
 
     /// Where a restore of `choice` leaves the old history. `replayed`: the last entry that it has
@@ -183,10 +182,9 @@ impl Inventory {
             Picked::Continuous(cluster, fork) => {
                 Ok(Choice::Continuous(cluster, Some(&fork.backups)))
             }
-            Picked::Periodic(_, branch) => self.choose_cluster(&Wanted {
-                backup: Some(branch.tip().to_owned()),
-                ..wanted.clone()
-            }),
+            Picked::Periodic(_, fork) => {
+                self.choose_cluster(&Wanted { backup: Some(fork.tip.clone()), ..wanted.clone() })
+            }
         }
     }
 

@@ -9,7 +9,7 @@ use super::restore::{RestoreOptions, find};
 use super::timeline;
 use crate::backup::error::BackupError;
 use crate::backup::history::set_aside_prefix;
-use crate::backup::periodic::forks::Branch;
+use crate::backup::periodic;
 use crate::backup::periodic::objects::ASK_TIME_MAX;
 use crate::backup::storage::{Error, Metadata, Storage};
 use crate::config::command_line::say;
@@ -22,7 +22,7 @@ pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> 
             move_continuous(&*inventory.destination.storage, cluster, fork, &prefix)
                 .map(|()| format!("{}/{prefix}", inventory.location))
         }
-        Picked::Periodic(periodic, branch) => move_periodic(periodic, branch, &prefix)
+        Picked::Periodic(periodic, fork) => move_periodic(periodic, fork, &prefix)
             .and_then(|()| inventory.location.directory_and_name())
             .map(|(directory, name)| format!("{directory}/{prefix}{name}")),
     }?;
@@ -36,11 +36,16 @@ fn copy(storage: &dyn Storage, name: &str, prefix: &str, metadata: &Metadata) ->
     storage.put(&format!("{prefix}{name}"), &mut content, None, metadata, READ_TIME_MAX).map(drop)
 }
 
-fn move_periodic(periodic: &PeriodicBackups, branch: &Branch, prefix: &str) -> Result<(), Error> {
-    for backup in branch.own.iter().filter_map(|name| periodic.survey.named(name)) {
+fn move_periodic(
+    periodic: &PeriodicBackups,
+    fork: &periodic::forks::Fork,
+    prefix: &str,
+) -> Result<(), Error> {
+    let mut own = fork.backups.iter().filter(|name| fork.own.contains(*name));
+    for backup in own.clone().filter_map(|name| periodic.survey.named(name)) {
         copy(&*periodic.storage, &backup.entry.name, prefix, &backup.metadata)?;
     }
-    branch.own.iter().try_for_each(|name| periodic.storage.delete(name, ASK_TIME_MAX))
+    own.try_for_each(|name| periodic.storage.delete(name, ASK_TIME_MAX))
 }
 
 fn move_continuous(

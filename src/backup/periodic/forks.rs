@@ -7,7 +7,7 @@ use super::survey::PeriodicBackup;
 use crate::backup::history::{self, Mark, Summary, Trail};
 use crate::backup::storage::Metadata;
 use raft::{Index, LogId, Term};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// Names of metadata: the last entry, those of other histories, and the node.
 const ENTRY: &str = "ferrolite-entry";
@@ -15,22 +15,8 @@ pub const EXCLUDES: &str = "ferrolite-excludes";
 const WRITER: &str = "ferrolite-writer";
 const EXCLUDED_MAX: usize = 6;
 
-/// One of several histories of a cluster. Names go from the oldest backup to the newest.
-#[derive(Clone, Debug)]
-pub struct Branch {
-    pub cluster: String,
-    pub summary: Summary,
-    /// With those from before the histories parted.
-    pub names: Vec<String>,
-    /// Those that no other history has. Never empty.
-    pub own: Vec<String>,
-}
-
-impl Branch {
-    pub fn tip(&self) -> &str {
-        self.own.last().expect("a branch begins with a backup that fits no other")
-    }
-}
+/// Its backups are names, from the oldest to the newest.
+pub type Fork = history::Fork<Vec<String>>;
 
 pub fn metadata(entry: Option<Mark>, excluded: &[Mark], writer: String) -> Metadata {
     let excluded: Vec<_> = excluded.iter().take(EXCLUDED_MAX).map(Mark::to_string).collect();
@@ -72,14 +58,14 @@ impl PeriodicBackup {
 #[derive(Default)]
 struct Line<'a> {
     /// The newest first.
-    backups: Vec<&'a PeriodicBackup>,
+    backups: Vec<(&'a PeriodicBackup, Mark)>,
     trail: Trail,
     identities: HashSet<Mark>,
     excluded: HashSet<Mark>,
 }
 
 /// The histories among `all`, which are in their order. Empty: there is only one.
-pub fn find(all: &[PeriodicBackup], cluster: &str) -> Vec<Branch> {
+pub fn find(all: &[PeriodicBackup], cluster: &str) -> Vec<Fork> {
     let backups = all.iter().filter(|it| it.is_of(cluster));
     let backups: Vec<_> = backups.filter_map(|it| Some((it, it.identity()?))).collect();
     let first_of_term: BTreeMap<_, _> = backups.iter().rev().map(|it| (it.1.id.term, it)).collect();
@@ -101,37 +87,34 @@ pub fn find(all: &[PeriodicBackup], cluster: &str) -> Vec<Branch> {
                 && !line.excluded.iter().any(|it| it.hash.is_none() && is_named(it))
                 && !excluded.iter().any(|it| line.identities.contains(it))
         };
-        if !lines.iter().any(fits) {
-            lines.push(Line::default());
-        }
-        for line in lines.iter_mut().filter(|line| fits(line)) {
-            line.backups.push(backup);
+        let fits = lines.iter().map(fits).collect();
+        for line in history::joined_by(&mut lines, fits) {
+            line.backups.push((backup, identity));
             entry.into_iter().for_each(|entry| line.trail.add(entry));
             line.identities.insert(identity);
             line.excluded.extend(&excluded);
         }
     }
-    if lines.len() < 2 {
-        return Vec::new();
+    history::forks_among(lines, Line::names).into_iter().map(describe).collect()
+}
+
+impl Line<'_> {
+    fn names(&self) -> Vec<String> {
+        self.backups.iter().rev().map(|(backup, _)| backup.entry.name.clone()).collect()
     }
-    let mut holders = BTreeMap::<&str, usize>::new();
-    for backup in lines.iter().flat_map(|line| &line.backups) {
-        *holders.entry(&backup.entry.name).or_default() += 1;
-    }
-    let branch = |line: &Line<'_>| {
-        let names: Vec<_> = line.backups.iter().rev().map(|it| it.entry.name.clone()).collect();
-        let own: Vec<_> = names.iter().filter(|it| holders[it.as_str()] == 1).cloned().collect();
-        let tip = line.backups[0];
-        let summary = Summary {
-            id: history::id_of(&own[0]),
-            index: Index(tip.id.as_ref().map_or(0, |id| id.index)),
-            time_us: tip.made_us(),
-            bytes: tip.entry.bytes,
-            writer: tip.metadata.get(WRITER).cloned(),
-        };
-        Branch { cluster: cluster.to_owned(), summary, names, own }
+}
+
+fn describe((line, own): (Line<'_>, BTreeSet<String>)) -> Fork {
+    let (backups, (tip, last)) = (line.names(), line.backups[0]);
+    let first = backups.iter().find(|name| own.contains(*name));
+    let summary = Summary {
+        id: history::id_of(first.expect("a line begins with a backup that fits no other")),
+        index: Index(tip.id.as_ref().map_or(0, |id| id.index)),
+        time_us: tip.made_us(),
+        bytes: tip.entry.bytes,
+        writer: tip.metadata.get(WRITER).cloned(),
     };
-    lines.iter().map(branch).collect()
+    Fork { summary, backups, own, tip: tip.entry.name.clone(), last }
 }
 
 #[cfg(test)]
@@ -158,9 +141,9 @@ mod tests {
             survey.backups.push(PeriodicBackup::new(entry, all, "b"));
             survey.sort();
         }
-        assert_eq!(survey.newest().is_ok(), survey.branches.is_empty());
+        assert_eq!(survey.newest().is_ok(), survey.forks_of("a").is_empty());
         let position = |name: &String| names.iter().position(|it| it == name).expect("a name");
-        survey.branches.iter().map(|it| it.own.iter().map(position).collect()).collect()
+        survey.forks_of("a").iter().map(|it| it.own.iter().map(position).collect()).collect()
     }
 
     #[test]

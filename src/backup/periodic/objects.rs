@@ -97,7 +97,7 @@ pub(crate) fn delete_expired(
     now: SystemTime,
 ) -> Result<usize, Error> {
     // The backups of a clone have the same cluster.
-    if survey.branches_of(cluster).next().is_some() {
+    if !survey.forks_of(cluster).is_empty() {
         return Ok(0);
     }
     let mut stamped: Vec<_> = survey.backups.iter().filter(|it| it.stamp_us.is_some()).collect();

@@ -4,7 +4,7 @@
 //! times. Each upload notes the latest time that it has seen, so that it stays ahead of them
 //! whatever its own clock says.
 
-use super::forks::{self, Branch, EXCLUDES};
+use super::forks::{self, EXCLUDES, Fork};
 use super::objects::{ASK_TIME_MAX, Id, RECIPIENTS, split_stamp};
 use crate::backup::age::unix_us;
 use crate::backup::error::BackupError::{self, Failed};
@@ -104,8 +104,8 @@ pub struct Survey {
     /// From the oldest to the newest.
     pub backups: Vec<PeriodicBackup>,
     pub timelines: Vec<Timeline>,
-    /// Of the clusters that have several histories.
-    pub branches: Vec<Branch>,
+    /// Of each cluster. Empty: it has one history.
+    pub forks: BTreeMap<String, Vec<Fork>>,
     /// Why backups with a time in their names are not known.
     pub unlisted: Option<String>,
     /// See [`Storage::last_upload`].
@@ -178,8 +178,8 @@ impl Survey {
             |it: &PeriodicBackup| self.last_upload.as_ref() == Some(&it.entry.name);
         positioned.sort_by_key(|(position, it)| (*position, is_last_upload(it)));
         self.backups = positioned.into_iter().map(|(_, backup)| backup).collect();
-        let branches = self.timelines.iter().flat_map(|it| forks::find(&self.backups, &it.cluster));
-        self.branches = branches.collect();
+        let forks = |it: &Timeline| (it.cluster.clone(), forks::find(&self.backups, &it.cluster));
+        self.forks = self.timelines.iter().map(forks).collect();
         let Some(newest) = self.backups.last().filter(|it| it.id.is_some()) else { return };
         let seen_us = match newest.after_us() {
             None if is_last_upload(newest) => i64::MAX,
@@ -193,8 +193,8 @@ impl Survey {
         self.backups.iter().find(|it| it.entry.name == name)
     }
 
-    pub fn branches_of<'a>(&'a self, cluster: &str) -> impl Iterator<Item = &'a Branch> {
-        self.branches.iter().filter(move |it| it.cluster == cluster)
+    pub fn forks_of(&self, cluster: &str) -> &[Fork] {
+        self.forks.get(cluster).map_or(&[], Vec::as_slice)
     }
 
     pub fn newest_of(&self, cluster: &str) -> Option<&PeriodicBackup> {
@@ -208,11 +208,8 @@ impl Survey {
     pub fn newest(&self) -> Result<Option<&PeriodicBackup>, BackupError> {
         let heads = lineage::heads(&self.timelines);
         if let [Timeline { cluster, .. }] = heads[..] {
-            let histories: Vec<_> =
-                self.branches_of(cluster).map(|it| it.summary.clone()).collect();
-            if !histories.is_empty() {
-                return Err(Forked { cluster: cluster.clone(), histories }.into());
-            }
+            let forks = self.forks_of(cluster).iter().map(|it| &it.summary);
+            Forked::of(cluster, forks).map_or(Ok(()), Err)?;
         }
         let choices = match &self.backups[..] {
             _ if heads.len() > 1 => {

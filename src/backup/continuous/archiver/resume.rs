@@ -131,8 +131,7 @@ impl Archiver {
         let mut backups = report.watched(|| Backups::read(&*destination.storage, cluster))?;
         let forks = report.watched(|| forks::find(&destination, cluster, &backups))?;
         if !forks.is_empty() {
-            let own =
-                forks.into_iter().find(|it| history::owns(&self.node, it.tip.1) == Some(true));
+            let own = forks.into_iter().find(|it| history::owns(&self.node, it.last) == Some(true));
             let Some(own) = own else { return Ok((None, Vec::new())) };
             backups = own.backups;
             *bases = backups.bases.iter().map(|base| base.name.clone()).collect();

@@ -2,7 +2,7 @@
 
 use super::Uploader;
 use crate::backup::history::{self, Mark};
-use crate::backup::periodic::forks::Branch;
+use crate::backup::periodic::forks::Fork;
 use crate::backup::periodic::survey::PeriodicBackup;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -62,24 +62,24 @@ impl Uploader {
 
         let verdict = |backup: &PeriodicBackup| *detector.verdicts.get(&backup.identity()?)?;
         let of_name = |name: &str| verdict(survey.named(name)?);
-        let branches: Vec<_> = survey.branches_of(&cluster).collect();
-        let may_be_own = |it: &&&Branch| !it.own.iter().any(|name| of_name(name) == Some(false));
-        let own = branches.iter().filter(may_be_own);
-        let own = own.max_by_key(|it| (of_name(it.tip()), it.summary.index)).map(|it| it.tip());
-        let rivals: Vec<_> = branches.iter().filter(|it| Some(it.tip()) != own).collect();
+        let forks = survey.forks_of(&cluster);
+        let may_be_own = |it: &&Fork| !it.own.iter().any(|name| of_name(name) == Some(false));
+        let own = forks.iter().filter(may_be_own);
+        let own = own.max_by_key(|it| (of_name(&it.tip), it.summary.index)).map(|it| &it.tip);
+        let rivals: Vec<_> = forks.iter().filter(|it| Some(&it.tip) != own).collect();
         let is_foreign = |it: &&PeriodicBackup| it.is_of(&cluster) && verdict(it) == Some(false);
         let judged: Vec<_> = survey.backups.iter().filter(is_foreign).collect();
 
-        let tips = rivals.iter().filter_map(|it| survey.named(it.tip()));
-        let excluded = judged.last().copied().into_iter().chain(tips);
-        let mut excluded: Vec<_> = excluded.filter_map(PeriodicBackup::identity).collect();
+        let newest = judged.last().and_then(|it| it.identity());
+        let mut excluded: Vec<_> =
+            newest.into_iter().chain(rivals.iter().map(|it| it.last)).collect();
         excluded.dedup();
         let names = judged.iter().map(|it| &it.entry.name);
         let foreign: BTreeSet<_> =
             names.chain(rivals.iter().flat_map(|it| &it.own)).cloned().collect();
 
         // Until a backup excludes the other history, a restore takes that one.
-        let is_hidden = branches.is_empty() && excluded.first() != detector.answered.as_ref();
+        let is_hidden = forks.is_empty() && excluded.first() != detector.answered.as_ref();
         let is_over = foreign.is_empty() && detector.has_fork();
         let is_taken = known.current.as_ref().is_some_and(|it| foreign.contains(&it.name));
         if is_hidden || is_over || is_taken {

@@ -183,7 +183,8 @@ struct Known {
 impl Known {
     /// Whether the backup is from before two histories parted.
     fn is_shared(&self, name: &String) -> bool {
-        self.survey.branches.iter().any(|it| it.names.contains(name) && !it.own.contains(name))
+        let mut forks = self.survey.forks.values().flatten();
+        forks.any(|it| it.backups.contains(name) && !it.own.contains(name))
     }
 }
 
