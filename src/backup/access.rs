@@ -1,9 +1,10 @@
 //! Tests in the background whether this node can write to the destination. A node with data must
 //! serve whatever the destination says, and a follower must not find out only when it leads.
 
+use crate::backup::destination::Destination;
+use crate::backup::error::{BackupError, Context};
 use crate::backup::schedule::backoff;
-use crate::backup::storage::{self, Error, Storage};
-use crate::sys::cancel::Cancel;
+use crate::backup::storage::{self, Error};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -36,26 +37,31 @@ impl Access {
         self.problem.lock().clone().filter(|_| !self.is_proven())
     }
 
-    /// Probes the object `name` once, at a start. `Ok(Some(_))`: it may work later.
-    pub fn check(&self, storage: &Arc<dyn Storage>, name: &str) -> Result<Option<Error>, Error> {
-        match storage::probe_in_time(storage, name, PROBE_TIME_MAX) {
+    /// Probes the object `name` once, at a start. With `verify`, the keys must also decrypt.
+    /// `shown` names the destination in an error. `Ok(Some(_))`: it may work later.
+    pub fn check(
+        &self,
+        destination: &Destination,
+        name: &str,
+        verify: bool,
+        shown: &str,
+    ) -> Result<Option<Error>, BackupError> {
+        if verify {
+            destination.keys.check().context("restore tests cannot run")?;
+        }
+        match storage::probe_in_time(&destination.storage, name, PROBE_TIME_MAX) {
             Ok(()) => self.prove(),
             Err(error) if error.may_pass() => return Ok(Some(error)),
             // The probe in the background logs it, and raises the alarm.
             Err(error) if error.is_incomplete() => {}
-            Err(error) => return Err(error),
+            failed => failed.context(format_args!("failed to test writing to {shown}"))?,
         }
         Ok(None)
     }
 
     /// Probes the object `name` until access is proven.
-    pub fn watch(
-        self: &Arc<Self>,
-        storage: &Arc<dyn Storage>,
-        name: String,
-        cancel: &Cancel,
-    ) -> io::Result<()> {
-        let (access, storage, cancel) = (Arc::clone(self), Arc::clone(storage), cancel.clone());
+    pub fn watch(self: &Arc<Self>, destination: Destination, name: String) -> io::Result<()> {
+        let (access, Destination { storage, cancel, .. }) = (Arc::clone(self), destination);
         let watch = move || {
             let mut failures = 0;
             while !access.is_proven() {

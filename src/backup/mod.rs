@@ -5,6 +5,8 @@
 //! - `lineage`: the order of backups of both kinds, which chooses the backup that a restore takes
 //! - `history`: tells the backups of a clone from those of its original
 //! - `schedule`: which node makes the next backup of either kind, and when
+//! - `destination`: a storage with its keys
+//! - `report`: what `/status` and the alarms show of either kind
 //! - `age`, `access`: retention, and the check that a destination takes writes
 //! - `check`, `warnings`: find mistakes in the configuration before a start
 //! - `journals`, `wal_file`: read a SQLite file together with its `-wal` or `-journal` file
@@ -19,6 +21,7 @@ pub(crate) mod access;
 pub(crate) mod age;
 pub(crate) mod check;
 pub mod continuous;
+pub(crate) mod destination;
 pub(crate) mod empty_start;
 pub(crate) mod encryption;
 pub(crate) mod error;
@@ -26,6 +29,7 @@ pub(crate) mod history;
 pub(crate) mod journals;
 pub(crate) mod lineage;
 pub mod periodic;
+mod report;
 pub mod rqlite;
 pub(crate) mod schedule;
 pub mod storage;

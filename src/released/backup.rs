@@ -55,7 +55,7 @@ pub(crate) mod root {
 }
 
 pub(crate) mod continuous {
-    use crate::backup::continuous::destination::{Destination, RestoreError};
+    use crate::backup::destination::{Destination, RestoreError};
     use crate::backup::error::BackupError;
     use crate::backup::storage::Storage;
     use crate::sys::cancel::Cancel;

@@ -3,11 +3,11 @@
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
 use super::calls::Calls;
-use super::destination::{Destination, RestoreError};
 use super::fork_detection::ForkDetector;
 use super::name::{BaseName, SegmentName};
 use super::segment::{OBJECT_BYTES_MAX, Stored};
 use super::timeline;
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::lineage;
 use crate::backup::storage::{Entry, Error};
 use crate::node::NodeHandle;

@@ -1,11 +1,11 @@
 //! Lets `-auto-restore` choose among both kinds of backup, as `ferrolite restore` does.
 
 use super::catalog::{BadObjects, Moment};
-use super::destination::RestoreError;
 use super::inventory::{Choice, Inventory, Wanted};
 use super::periodic_backups::READ_TIME_MAX;
 use super::recovery::recover;
 use super::segment::Segment;
+use crate::backup::destination::RestoreError;
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;

@@ -9,9 +9,9 @@
 //!
 //! Everything is done in small steps, so that the log goes on in between.
 
-use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::name::{BaseName, EntryHash};
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::db::{LogicalHash, SnapshotHeader, hash};

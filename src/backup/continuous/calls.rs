@@ -24,7 +24,7 @@ pub struct Calls {
 impl Calls {
     /// Its calls are counted, but only those of log shipping are watched.
     pub fn for_another_thread(&self) -> Calls {
-        let report = Arc::new(Report::new(String::new()));
+        let report = Report::new(String::new());
         Calls { storage: Arc::clone(&self.storage), report, batch_size: self.batch_size }
     }
 

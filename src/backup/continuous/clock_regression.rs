@@ -4,9 +4,9 @@
 //! does not count. An entry that steps back has a segment to itself, so names show every step.
 
 use super::catalog::{Backups, Point};
-use super::destination::{Destination, RestoreError};
 use super::name::SegmentName;
 use super::segment::{Segment, time_after};
+use crate::backup::destination::{Destination, RestoreError};
 use raft::Index;
 
 /// The last state that is not later than the wanted time, and the time that follows it.

@@ -3,7 +3,7 @@
 //! Everything is put together in a directory inside. It stays until the files have been moved up.
 //! So after a crash it tells that they must not be used.
 
-use super::destination::fatal;
+use crate::backup::destination::fatal;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};

@@ -2,9 +2,9 @@
 
 use super::calls::Calls;
 use super::catalog::Backups;
-use super::destination::Destination;
 use super::forks::{self, Fork};
 use super::name::{BaseName, SegmentName};
+use crate::backup::destination::Destination;
 use crate::backup::history::{self, Mark};
 use crate::backup::storage::Error;
 use crate::node::NodeHandle;

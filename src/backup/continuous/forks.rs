@@ -5,10 +5,10 @@
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{self, Backups, Base};
-use super::destination::{Destination, RestoreError};
 use super::name::{BaseName, SegmentName, parse_rival};
 use super::segment::{OBJECT_BYTES_MAX, Stored, Tag, tag, time_after};
 use crate::backup::age::unix_us;
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::history::{self, Mark, Summary, Trail};
 use crate::backup::storage::{Entry, Error, ErrorKind};
 use raft::{ClusterId, Index, LogId};

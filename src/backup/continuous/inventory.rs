@@ -1,12 +1,12 @@
 //! All backups at a location, of both kinds, and which of them a restore takes.
 
 use super::catalog::{Backups, Catalog, Moment};
-use super::destination::Destination;
 use super::forks::{self, Fork};
 use super::name::{BASES, LOG, PAGES, parse_cluster};
 use super::periodic_backups::{self, PeriodicBackups};
 use super::table::{self, Part};
 use super::timeline;
+use crate::backup::destination::Destination;
 use crate::backup::encryption::{Keys, marker};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history::Forked;

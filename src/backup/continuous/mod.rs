@@ -23,7 +23,6 @@ pub mod catalog;
 mod checks;
 mod clock_regression;
 mod data_dir;
-pub(crate) mod destination;
 pub(crate) mod fingerprint;
 mod fork_detection;
 mod forks;

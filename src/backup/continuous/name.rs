@@ -21,6 +21,8 @@ use raft::{ClusterId, Index, LogId, Term};
 pub const BASES: &str = "bases/";
 pub const PAGES: &str = "pages/";
 pub const LOG: &str = "log/";
+/// Its upload tests the access to the destination, and is never completed.
+pub const PROBE: &str = "bases/probe";
 
 /// A base backup.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@
 use super::base::{self, Description};
 use super::catalog::{Moment, Plan};
 use super::checks::{Checks, foreign_engine};
-use super::destination::{Destination, RestoreError, fatal, on_disk};
 use super::name::EntryHash;
 use super::segment::{OBJECT_BYTES_MAX, Segment, Stored, time_after};
+use crate::backup::destination::{Destination, RestoreError, fatal, on_disk};
 use crate::command::{Action, Command, codec};
 use crate::db::applying::Applying;
 use crate::db::{Item, LogicalHash, SnapshotWriter, Supervised, Writer, WriterOptions};

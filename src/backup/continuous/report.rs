@@ -1,27 +1,18 @@
 //! What `/status` and the alarms tell of continuous backups.
 
-use crate::backup::access::Access;
+use crate::backup::age::unix_us;
+use crate::backup::report::{self, RestoreTest};
 use crate::coordinator::Service;
 use crate::text::time::utc_us;
-use parking_lot::Mutex;
 use raft::Index;
 use serde_json::{Value, json};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A call that takes longer is worth an alarm. Even a slow connection needs less time for what is
-/// sent at once. A file server that hangs can hold a call for ever.
+/// sent at once.
 const CALL_TIME_USUAL: Duration = Duration::from_secs(120);
 
-/// Shared by the thread that sends, and those that ask how it is.
-pub struct Report {
-    /// Without anything secret.
-    pub destination: String,
-    pub access: Arc<Access>,
-    pub state: Mutex<State>,
-    /// Since when the destination has not answered a call.
-    waiting: Mutex<Option<Instant>>,
-}
+pub type Report = report::Report<State>;
 
 #[derive(Default)]
 pub struct State {
@@ -36,54 +27,13 @@ pub struct State {
     pub restore_test: Option<RestoreTest>,
 }
 
-/// How the last restore test of a base backup has ended.
-#[derive(Clone, Debug)]
-pub struct RestoreTest {
-    pub time_us: i64,
-    pub index: Index,
-    pub problem: Option<String>,
-}
-
-impl Report {
-    pub fn new(destination: String) -> Report {
-        Report {
-            destination,
-            access: Arc::default(),
-            state: Mutex::default(),
-            waiting: Mutex::default(),
-        }
-    }
-
-    /// Calls the destination, and notes how long it takes.
-    pub fn watched<T>(&self, call: impl FnOnce() -> T) -> T {
-        *self.waiting.lock() = Some(Instant::now());
-        let result = call();
-        *self.waiting.lock() = None;
-        result
-    }
-
-    fn problems(&self) -> Vec<String> {
-        let mut problems = self.state.lock().failures.clone();
-        problems.extend(self.access.alarm());
-        let waiting = self.waiting.lock().map(|since| since.elapsed());
-        if let Some(time) = waiting.filter(|time| *time > CALL_TIME_USUAL) {
-            problems.push(format!(
-                "{} has not answered for {} s",
-                self.destination,
-                time.as_secs()
-            ));
-        }
-        problems
-    }
-}
-
 impl Service for Report {
     fn name(&self) -> &'static str {
         "continuous_backups"
     }
 
     fn status(&self) -> Value {
-        let problems = self.problems();
+        let problems = self.alarms();
         let state = self.state.lock();
         let mut document = json!({"active": state.is_active, "place": self.destination});
         if let Some((index, time_us)) = state.sent {
@@ -93,12 +43,8 @@ impl Service for Report {
         if let Some(base) = state.base {
             document["copy_index"] = json!(base.0);
         }
-        if let Some(restore_test) = &state.restore_test {
-            document["verified"] = json!({
-                "time": utc_us(restore_test.time_us),
-                "index": restore_test.index.0,
-                "ok": restore_test.problem.is_none(),
-            });
+        if let Some(test) = &state.restore_test {
+            document["verified"] = test.status(utc_us(unix_us(test.time)), test.index.0);
         }
         if !problems.is_empty() {
             document["error"] = json!(problems.join("; "));
@@ -107,13 +53,17 @@ impl Service for Report {
     }
 
     fn alarms(&self) -> Vec<String> {
-        self.problems()
+        let silence = self.silence_s(CALL_TIME_USUAL);
+        let silence = silence.map(|it| format!("{} has not answered for {it} s", self.destination));
+        let failures = self.state.lock().failures.clone();
+        failures.into_iter().chain(self.access.alarm()).chain(silence).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Instant;
 
     #[test]
     fn a_destination_that_hangs_raises_an_alarm() {

@@ -2,8 +2,8 @@
 //! the leader: only a restored backup is one.
 
 use super::base::{self, Description};
-use super::destination::{Destination, RestoreError, on_disk};
 use super::name::BaseName;
+use crate::backup::destination::{Destination, RestoreError, on_disk};
 use crate::backup::work_dir::WorkDir;
 use crate::db::{Fatal, HashSource, SnapshotWriter, check_integrity};
 use crate::sys::machine::disk;

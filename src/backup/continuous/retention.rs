@@ -112,7 +112,6 @@ mod tests {
     use crate::sys::cancel::Cancel;
     use raft::LogId;
     use std::fs::File;
-    use std::sync::Arc;
     use std::time::SystemTime;
 
     const CLUSTER: ClusterId = ClusterId(7);
@@ -133,7 +132,7 @@ mod tests {
     ) -> (Calls, Vec<BaseName>) {
         let location = Location::from_text(scratch.dir().to_str().expect("a text"));
         let storage = location.expect("a path").open_directory(&Cancel::default());
-        let report = Arc::new(Report::new(String::new()));
+        let report = Report::new(String::new());
         let storage = storage.expect("a directory");
         let mut calls = Calls { storage, report, batch_size: BatchSize::default() };
         let mut bases = Vec::new();

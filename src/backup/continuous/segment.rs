@@ -13,9 +13,9 @@
 //! it has a whole plain segment as an age stream, because result digests tell about the data.
 
 use super::base::{DAMAGED, NEWER_FORMAT, PART_BYTES};
-use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::name::{EntryHash, SegmentName, kind_byte};
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError;
 use crate::backup::schedule::CLOCK_SET_US;

@@ -8,7 +8,6 @@ mod script;
 
 use super::base::{BaseSnapshot, DESCRIPTION_BYTES_MAX, Description};
 use super::catalog::{BadObjects, Catalog, Moment, Point, Reason};
-use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::forks;
 use super::name::{EntryHash, SegmentName};
@@ -16,6 +15,7 @@ use super::replay::{self, Replay};
 use super::restore_test::{self, User};
 use super::segment::{Builder, Head, encrypted, time_after};
 use super::testing::{Scratch, command, entry, id};
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::encryption::tests::keys;
 use crate::backup::storage::{Location, Metadata, Storage};
 use crate::command::{Action, LoadChunk, LoadCommit};

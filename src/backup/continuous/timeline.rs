@@ -2,10 +2,10 @@
 //!
 //! `timelines/CLUSTER.json` is written with each base backup. Release 0.1 ignores it.
 
-use super::destination::Destination;
 use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
 use super::segment::Stored;
 use crate::backup::age::unix_us;
+use crate::backup::destination::Destination;
 use crate::backup::lineage::{self, Origin, Replaced, Timeline};
 use crate::backup::storage::{Error, Storage};
 use raft::{ClusterId, Index};

@@ -1,7 +1,6 @@
 //! Reads every object of the backups, for `ferrolite verify`.
 
 use super::catalog::{Backups, Catalog, Moment, Segment};
-use super::destination::{Destination, RestoreError};
 use super::inventory::{Inventory, Wanted};
 use super::name::SegmentName;
 use super::output::Output;
@@ -12,6 +11,7 @@ use super::restore::{RestoreOptions, find_with, load_extensions};
 use super::restore_test::{self, User};
 use super::segment;
 use super::table::Damage;
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::work_dir::{self, WorkDir};

@@ -6,14 +6,14 @@ use super::segments::Small;
 use super::{Archiver, Known, Position, RETRY_MIN};
 use crate::backup::age;
 use crate::backup::continuous::base::{BaseSnapshot, Sending};
-use crate::backup::continuous::destination::RestoreError;
 use crate::backup::continuous::name::{BaseName, SegmentName};
-use crate::backup::continuous::report::RestoreTest;
 use crate::backup::continuous::restore_test::{self, User};
 use crate::backup::continuous::timeline;
+use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use crate::backup::lineage::Origin;
+use crate::backup::report::RestoreTest;
 use crate::backup::schedule::{Wait, backoff};
 use crate::node::applier_thread::now_us;
 use crate::sys::machine::threads::work_in_background;
@@ -21,7 +21,7 @@ use crate::telemetry::vars::archive as counters;
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use std::sync::atomic::Ordering;
 use std::thread::Builder as ThreadBuilder;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// The first and the longest pause after a base backup could not be made or tested.
 const BASE_RETRY_MIN: Duration = Duration::from_secs(5);
@@ -208,7 +208,7 @@ impl Archiver {
     /// True: the record is pending, and must be sent again after the description.
     fn send_timeline(&mut self, base: &BaseName) -> Result<bool, BackupError> {
         let (destination, origin) =
-            (self.archive.destination(), Origin::read(&self.dir, base.cluster));
+            (self.archive.destination.clone(), Origin::read(&self.dir, base.cluster));
         let is_empty = self.node.shared().applier.changed_index.load(Ordering::Acquire) == 0;
         let empty_at = is_empty.then_some(base.applied.index);
         let since_us = now_us() - age::micros(self.started.elapsed());
@@ -231,7 +231,7 @@ impl Archiver {
         name: BaseName,
     ) -> Result<Receiver<Result<(), RestoreError>>, BackupError> {
         let (tested_tx, tested_rx) = bounded(1);
-        let (destination, dir) = (self.archive.destination(), self.dir.clone());
+        let (destination, dir) = (self.archive.destination.clone(), self.dir.clone());
         let test = move || {
             work_in_background();
             let tested = restore_test::run(&destination, &name, &dir, User::Node);
@@ -272,7 +272,7 @@ impl Archiver {
                 }
             }
         }
-        self.restore_test = Some(RestoreTest { time_us: now_us(), index, problem });
+        self.restore_test = Some(RestoreTest { time: SystemTime::now(), index, problem });
     }
 }
 

@@ -8,10 +8,10 @@ use super::source::Source;
 use super::{Archiver, Known, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
 use crate::backup::continuous::catalog::BadObjects;
-use crate::backup::continuous::destination::RestoreError;
 use crate::backup::continuous::fork_detection::{self, DetectedFork, ForkDetector};
 use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::Old;
+use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
 use crate::backup::history;
 use crate::backup::storage::Error;
@@ -185,7 +185,7 @@ impl Archiver {
             node: self.node.clone(),
             source: Source::new(&self.node, &self.coordinator),
             calls: self.calls.for_another_thread(),
-            destination: self.archive.destination(),
+            destination: self.archive.destination.clone(),
             history: self.history.clone(),
             writer: history::writer(&self.node, &self.dir),
             damaged: maintenance.damaged.clone(),
@@ -203,7 +203,7 @@ impl Archiver {
         }
         let (mut old, mut bases) = (std::mem::take(&mut known.old), known.bases.clone());
         let (calls, cluster) = (self.calls.for_another_thread(), self.node.shared().facts.cluster);
-        let (destination, node) = (self.archive.destination(), self.node.clone());
+        let (destination, node) = (self.archive.destination.clone(), self.node.clone());
         known.maintenance.deleting.start("archive-delete", move || {
             let mut work = || {
                 // Another history may need what this one does not, even a segment that was joined.
@@ -246,7 +246,8 @@ impl Archiver {
         let verify = self.archive.settings.verify;
         let expected =
             Expected { base: base.clone(), segments: maintenance.segments.clone(), verify };
-        let (calls, destination) = (self.calls.for_another_thread(), self.archive.destination());
+        let (calls, destination) =
+            (self.calls.for_another_thread(), self.archive.destination.clone());
         let (mut audit, node) = (std::mem::take(&mut maintenance.audit), self.node.clone());
         maintenance.auditing.start("archive-audit", move || {
             let result = audit.round(&calls, &destination, &node, &expected);

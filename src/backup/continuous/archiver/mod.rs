@@ -25,20 +25,19 @@ mod source;
 
 pub(crate) use source::{segment_after, serve_log};
 
-use crate::backup::age;
 use crate::backup::continuous::batch_size::BatchSize;
 use crate::backup::continuous::calls::Calls;
-use crate::backup::continuous::destination::Destination;
 use crate::backup::continuous::fingerprint::{Fingerprint, History};
-use crate::backup::continuous::name::{BASES, BaseName, EntryHash};
-use crate::backup::continuous::report::{Report, RestoreTest, State};
+use crate::backup::continuous::name::{BaseName, EntryHash, PROBE};
+use crate::backup::continuous::report::{Report, State};
 use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::settings::Settings;
+use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::history::Mark;
+use crate::backup::report::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
-use crate::backup::storage::{Deferred, Storage};
 use crate::backup::work_dir;
 use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
@@ -79,8 +78,7 @@ const FOLLOWER_NOTE_INTERVAL: Duration = Duration::from_secs(10);
 /// Continuous backups that are configured, but not begun.
 pub struct Archive {
     settings: Settings,
-    storage: Arc<dyn Storage>,
-    cancel: Cancel,
+    destination: Destination,
     report: Arc<Report>,
 }
 
@@ -101,15 +99,9 @@ impl Archive {
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<Option<Archive>, String> {
         let Some(settings) = Settings::read(path)? else { return Ok(None) };
-        let cancel = Cancel::default();
-        let storage = Arc::new(Deferred::new(settings.location.clone(), &cancel));
-        let report = Arc::new(Report::new(settings.location.to_string()));
-        Ok(Some(Archive { settings, storage, cancel, report }))
-    }
-
-    fn destination(&self) -> Destination {
-        let (storage, keys) = (Arc::clone(&self.storage), self.settings.keys.clone());
-        Destination { storage, cancel: self.cancel.clone(), keys }
+        let destination = Destination::deferred(settings.location.clone(), settings.keys.clone());
+        let report = Report::new(settings.location.to_string());
+        Ok(Some(Archive { settings, destination, report }))
     }
 
     /// Checks that the destination can be written to. A destination that cannot be reached now must
@@ -118,13 +110,10 @@ impl Archive {
     /// # Errors
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
-        if self.settings.verify {
-            self.settings.keys.check().context("restore tests cannot run")?;
-        }
-        let destination = &self.settings.location;
-        let checked = self.report.access.check(&self.storage, &format!("{BASES}probe"));
-        if let Some(error) = checked.context(format!("failed to test writing to {destination}"))? {
-            log::warn!(target: "archive", "{destination} cannot be reached now: {error}");
+        let Archive { settings, destination, report } = self;
+        let shown = &report.destination;
+        if let Some(error) = report.access.check(destination, PROBE, settings.verify, shown)? {
+            log::warn!(target: "archive", "{shown} cannot be reached now: {error}");
         }
         Ok(())
     }
@@ -146,16 +135,13 @@ impl Archive {
         let history = history.context(dir.display())?;
         let (send_tx, send_rx) = bounded(1);
         let (done_tx, done_rx) = bounded(1);
-        let cancel = self.cancel.clone();
-        let (destination, lag) = (self.settings.location.to_string(), self.settings.lag);
-        log::info!(target: "archive", "continuous backups go to {destination}, every {lag:?}");
-        age::watch_clock();
+        let Destination { storage, cancel, .. } = self.destination.clone();
+        let (report, lag) = (Arc::clone(&self.report), self.settings.lag);
+        log::info!(target: "archive", "continuous backups go to {}, every {lag:?}", report.destination);
         let no_thread = |error| format!("cannot start the thread for continuous backups: {error}");
-        let report = Arc::clone(&self.report);
-        report.access.watch(&self.storage, format!("{BASES}probe"), &cancel).map_err(no_thread)?;
-        coordinator.show(Arc::clone(&report) as _, Alarm::ContinuousBackups);
-        let calls =
-            Calls { storage: Arc::clone(&self.storage), report, batch_size: BatchSize::default() };
+        let started = report.start(&self.destination, PROBE, coordinator, Alarm::ContinuousBackups);
+        started.map_err(no_thread)?;
+        let calls = Calls { storage, report, batch_size: BatchSize::default() };
         let archiver = Archiver {
             archive: self,
             coordinator: coordinator.shared_self(),
@@ -300,7 +286,7 @@ impl Archiver {
             let why = match sent {
                 Ok(true) => return,
                 Ok(false) if Instant::now() < until => {
-                    if self.archive.cancel.sleep(BUSY_POLL_INTERVAL) {
+                    if self.archive.destination.cancel.sleep(BUSY_POLL_INTERVAL) {
                         return;
                     }
                     continue;
@@ -336,9 +322,9 @@ impl Archiver {
     fn admit(&mut self) -> Result<(), BackupError> {
         let term = Some(self.node.term());
         if self.admitted != term {
-            let Archive { storage, settings, report, .. } = &self.archive;
+            let Destination { storage, keys, .. } = &self.archive.destination;
             counters::NUM_REQUESTS.add(1);
-            report.watched(|| marker::admit(&**storage, marker::NAME, &settings.keys, false))?;
+            self.calls.report.watched(|| marker::admit(&**storage, marker::NAME, keys, false))?;
             self.admitted = term;
         }
         Ok(())
@@ -435,9 +421,7 @@ impl Archiver {
         // Without a base before it, nobody can restore what was sent.
         let whole = known.filter(|known| !known.is_broken);
         let position = whole.and_then(|known| known.position);
-        let problem = self.restore_test.as_ref().and_then(|test| test.problem.as_ref());
-        let restore_test =
-            problem.map(|why| format!("the last base backup did not pass its restore test: {why}"));
+        let restore_test = self.restore_test.as_ref().and_then(|test| test.alarm("base backup"));
         let ahead = position.map(|it| it.time_us).filter(|it| super::is_to_come(*it));
         let ahead = ahead.map(|time_us| {
             format!("a clock was ahead, and a write has the time {}: until then, restore with -to-index and not with -to-time", utc_us(time_us))

@@ -66,7 +66,7 @@ impl Archiver {
             let stored_us = stored.map_or(0, |it| unix_us(it.modified));
             let interval = self.archive.settings.base_interval;
             base_rest = self.base_rest(newest).min(rest_of(interval, stored_us, now_us()));
-            let description = || forks::description(&self.archive.destination(), newest);
+            let description = || forks::description(&self.archive.destination, newest);
             has_other_keys =
                 self.calls.report.watched(description)?.is_some_and(|it| {
                     it.recipients.as_deref() != self.archive.settings.keys.label()
@@ -109,7 +109,7 @@ impl Archiver {
         bases: &mut Vec<BaseName>,
     ) -> Result<(Option<Position>, Vec<Segment>), BackupError> {
         let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
-        let (cluster, destination) = (newest.cluster, self.archive.destination());
+        let (cluster, destination) = (newest.cluster, self.archive.destination.clone());
         // What follows a base is usually in its log chain and in the one before. All log chains can
         // have a million objects. If some are missed, their entries are only sent once more.
         let mut found = Vec::new();
@@ -182,7 +182,7 @@ impl Archiver {
     ) -> Result<Position, BackupError> {
         let mut position = Position::after(base, last);
         if last.is_none() {
-            let description = || forks::description(&self.archive.destination(), base);
+            let description = || forks::description(&self.archive.destination, base);
             position.hash = self.calls.report.watched(description)?.and_then(|it| it.entry);
         }
         Ok(position)

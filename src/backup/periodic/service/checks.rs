@@ -1,14 +1,16 @@
 //! Makes sure that a restore would give the newest backup. Only then are older ones deleted.
 
-use super::report::RestoreTest;
 use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
+use crate::backup::destination::Destination;
 use crate::backup::periodic::objects::{self, ASK_TIME_MAX};
 use crate::backup::periodic::restore_test::{self, Failure};
 use crate::backup::periodic::survey::PeriodicBackup;
+use crate::backup::report::RestoreTest;
 use crate::backup::storage::{Error, ErrorKind};
 use crate::backup::{empty_start, lineage};
 use crate::telemetry::vars;
+use raft::Index;
 use std::sync::Once;
 use std::time::SystemTime;
 
@@ -19,7 +21,7 @@ impl Uploader {
         self.known.is_surveyed = fork.is_ok();
         let doubt = match fork.and_then(|fork| self.detect_loss().map(|()| fork)) {
             Ok(fork) => fork.or_else(|| self.rivalry()).or_else(|| self.unrestored_alarm()),
-            Err(_) if self.plan.cancel.is_cancelled() => return,
+            Err(_) if self.plan.destination.cancel.is_cancelled() => return,
             Err(error) => self.unchecked(&error),
         };
         let mut state = self.report.state.lock();
@@ -30,14 +32,15 @@ impl Uploader {
     }
 
     fn renew_survey(&mut self) -> Result<(), Error> {
-        let survey = match self.known.survey.renewed(&*self.plan.storage, &self.plan.name) {
-            // Without the right to list, an object that could be read before has gone.
-            Err(error) if !error.may_pass() && self.known.survey.unlisted.is_some() => {
-                (self.known.survey, self.known.current) = Default::default();
-                return Err(error);
-            }
-            survey => survey?,
-        };
+        let survey =
+            match self.known.survey.renewed(&*self.plan.destination.storage, &self.plan.name) {
+                // Without the right to list, an object that could be read before has gone.
+                Err(error) if !error.may_pass() && self.known.survey.unlisted.is_some() => {
+                    (self.known.survey, self.known.current) = Default::default();
+                    return Err(error);
+                }
+                survey => survey?,
+            };
         if self.known.current.is_none() || self.known.replaced.is_none() {
             // A member may have heard of the restore only after its start.
             self.origin = lineage::Origin::read(&self.dir, self.node.shared().facts.cluster);
@@ -51,12 +54,12 @@ impl Uploader {
 
     fn unchecked(&self, error: &Error) -> Option<String> {
         vars::uploader::NUM_SUM_GET_FAIL.add(1);
-        let Plan { storage, name, settings, .. } = &self.plan;
-        let text = format!("failed to get current ID from {}: {error}", self.destination());
+        let Plan { destination, name, settings, .. } = &self.plan;
+        let text = format!("failed to get current ID from {}: {error}", self.report.destination);
         // Credentials that can only write are a choice of the operator.
         let may_be_meant =
             error.kind() == ErrorKind::Refused && !settings.verify && settings.keep.is_none();
-        if !may_be_meant || storage.probe(name, PROBE_TIME_MAX).is_err() {
+        if !may_be_meant || destination.storage.probe(name, PROBE_TIME_MAX).is_err() {
             return Some(text);
         }
         static WARNING: Once = Once::new();
@@ -68,9 +71,10 @@ impl Uploader {
     fn detect_loss(&mut self) -> Result<(), Error> {
         let cluster = self.cluster();
         let Known { current: Some(current), survey, .. } = &mut self.known else { return Ok(()) };
+        let storage = &self.plan.destination.storage;
         let what = match survey.named(&current.name) {
             // Some lists lag behind.
-            None if self.plan.storage.head(&current.name, ASK_TIME_MAX)?.is_some() => return Ok(()),
+            None if storage.head(&current.name, ASK_TIME_MAX)?.is_some() => return Ok(()),
             None => "is missing",
             // Two idle clusters would overwrite each other for ever. `rivalry` tells of it.
             Some(found) if found.id.is_some() && !found.is_of(&cluster) => return Ok(()),
@@ -160,8 +164,8 @@ impl Uploader {
     pub(super) fn test_restore(&mut self) {
         let Some(current) = &mut self.known.current else { return };
         let Some(hash) = current.untested else { return };
-        let (name, index) = (&current.name, current.index);
-        let Plan { storage, keys, .. } = &self.plan;
+        let (name, index) = (&current.name, Index(current.index));
+        let Destination { storage, keys, cancel } = &self.plan.destination;
         let fetched = restore_test::fetch(&**storage, keys, name, &self.dir, TRANSFER_TIME_MAX);
         let failed = |error: Error| match error.is_key() && keys.check().is_ok() {
             // It was made for the recipients of this node, so its header must have changed.
@@ -169,7 +173,7 @@ impl Uploader {
             false => Failure::of(&error),
         };
         let tested = fetched.map_err(failed).and_then(|it| restore_test::test(it, Some(&hash)));
-        if self.plan.cancel.is_cancelled() {
+        if cancel.is_cancelled() {
             return;
         }
         let problem = tested.as_ref().err().map(|failure| failure.text.clone());
@@ -207,7 +211,7 @@ impl Uploader {
             .as_mut()
             .filter(|it| it.has_older && it.untested.is_none() && it.stored.is_some());
         let Some((current, keep)) = good.zip(self.plan.settings.keep) else { return };
-        let (storage, now) = (&*self.plan.storage, SystemTime::now());
+        let (storage, now) = (&*self.plan.destination.storage, SystemTime::now());
         let deleted = objects::delete_expired(survey, storage, &current.name, &cluster, keep, now);
         match &deleted {
             Ok(0) => {}

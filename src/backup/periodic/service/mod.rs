@@ -17,13 +17,12 @@ mod upload;
 use super::objects;
 use super::settings::BackupSettings;
 use super::survey::{PeriodicBackup, Survey};
-use crate::backup::access::Access;
-use crate::backup::age::{self, unix_us};
-use crate::backup::encryption::Keys;
+use crate::backup::age::unix_us;
+use crate::backup::destination::Destination;
 use crate::backup::error::Context;
 use crate::backup::lineage::{Origin, Replaced};
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
-use crate::backup::storage::{Deferred, Kind, Storage};
+use crate::backup::storage::Kind;
 use crate::coordinator::Coordinator;
 use crate::db::LogicalHash;
 use crate::node::NodeHandle;
@@ -34,9 +33,8 @@ use crate::telemetry::vars;
 use crate::text::duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use fork_detection::ForkDetector;
-use parking_lot::Mutex;
 use raft::Term;
-use report::{Reporter, State};
+use report::{Report, State};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -59,11 +57,9 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 /// Backups that are configured, but not begun.
 pub struct Plan {
     settings: BackupSettings,
-    keys: Keys,
-    storage: Arc<dyn Storage>,
+    destination: Destination,
     name: String,
-    cancel: Cancel,
-    access: Arc<Access>,
+    report: Arc<Report>,
 }
 
 /// The running thread.
@@ -79,11 +75,11 @@ impl Plan {
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<Plan, String> {
         let (settings, keys) = BackupSettings::read_with_keys(path)?;
-        let cancel = Cancel::default();
         let (directory, name) =
             settings.location.directory_and_name().context("failed to create storage client")?;
-        let storage = Arc::new(Deferred::new(directory, &cancel));
-        Ok(Plan { settings, keys, storage, name, cancel, access: Arc::default() })
+        let report = Report::new(settings.location.destination());
+        report.state.lock().interval = settings.interval;
+        Ok(Plan { settings, destination: Destination::deferred(directory, keys), name, report })
     }
 
     /// Checks that the destination can be written to. A destination that cannot be reached now must
@@ -92,15 +88,11 @@ impl Plan {
     /// # Errors
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
-        if self.settings.verify {
-            self.keys.check().context("restore tests cannot run")?;
-        }
-        let destination = self.settings.location.destination();
-        let checked = self.access.check(&self.storage, &self.name);
-        let is_directory = self.settings.location.kind() == Kind::File;
-        let what = if is_directory { "directory" } else { &destination };
-        if let Some(error) = checked.context(format_args!("failed to test writing to {what}"))? {
-            log::warn!(target: "uploader", "{destination} cannot be reached now, backups begin when it can: {error}");
+        let Plan { settings, destination, name, report } = self;
+        let shown = &report.destination;
+        let what = if settings.location.kind() == Kind::File { "directory" } else { shown };
+        if let Some(error) = report.access.check(destination, name, settings.verify, what)? {
+            log::warn!(target: "uploader", "{shown} cannot be reached now, backups begin when it can: {error}");
         }
         Ok(())
     }
@@ -116,19 +108,12 @@ impl Plan {
         dir: PathBuf,
     ) -> io::Result<Backups> {
         let (ending, ended) = bounded(0);
-        let cancel = self.cancel.clone();
-        age::watch_clock();
+        let (cancel, report) = (self.destination.cancel.clone(), Arc::clone(&self.report));
         let origin = Origin::read(&dir, node.shared().facts.cluster);
         // Only a node without data has been through `check`.
-        let is_new = origin.is_none() && self.access.is_proven();
+        let is_new = origin.is_none() && report.access.is_proven();
         let first_wait = Wait::new(if is_new { self.settings.interval } else { Duration::ZERO });
-        self.access.watch(&self.storage, self.name.clone(), &cancel)?;
-        let report = Arc::new(Reporter {
-            access: Arc::clone(&self.access),
-            plan: self.settings.clone(),
-            state: Mutex::default(),
-        });
-        coordinator.show(Arc::clone(&report) as _, Alarm::PeriodicBackups);
+        report.start(&self.destination, &self.name, coordinator, Alarm::PeriodicBackups)?;
         let uploader = Uploader {
             plan: self,
             coordinator: Arc::clone(coordinator),
@@ -193,7 +178,7 @@ struct Uploader {
     coordinator: Arc<Coordinator>,
     node: NodeHandle,
     dir: PathBuf,
-    report: Arc<Reporter>,
+    report: Arc<Report>,
     origin: Option<Origin>,
     /// Until the first backup of a cluster is due.
     first_wait: Wait,
@@ -204,7 +189,7 @@ impl Uploader {
     /// `_ending` is dropped at the end.
     fn run(mut self, _ending: Sender<()>) {
         work_in_background();
-        let (destination, interval) = (self.destination(), self.plan.settings.interval);
+        let (destination, interval) = (&self.report.destination, self.plan.settings.interval);
         log::info!(
             target: "uploader", "starting upload to {destination} every {}", duration::format(interval)
         );
@@ -212,9 +197,9 @@ impl Uploader {
             if let Some(term) = leading_term(&self.node) {
                 self.lead(term);
                 self.known = Known::default();
-                *self.report.state.lock() = State::default();
+                *self.report.state.lock() = State { interval, ..State::default() };
             }
-            if self.plan.cancel.sleep(POLL_INTERVAL.min(interval)) {
+            if self.plan.destination.cancel.sleep(POLL_INTERVAL.min(interval)) {
                 break;
             }
         }
@@ -224,7 +209,11 @@ impl Uploader {
     fn lead(&mut self, term: Term) {
         let (interval, mut failures) = (self.plan.settings.interval, 0);
         let (mut backup, mut check) = (self.take_over(), Wait::new(Duration::ZERO));
-        while !self.plan.cancel.sleep(backup.left().min(check.left()).min(POLL_INTERVAL))
+        while !self
+            .plan
+            .destination
+            .cancel
+            .sleep(backup.left().min(check.left()).min(POLL_INTERVAL))
             && leading_term(&self.node) == Some(term)
         {
             let is_due = std::mem::take(&mut self.known.is_urgent) || backup.left().is_zero();
@@ -280,7 +269,7 @@ impl Uploader {
             // A recovery by hand has given up what it holds.
             return Wait::new(Duration::ZERO);
         }
-        if newest.recipients() != self.plan.keys.label() {
+        if newest.recipients() != self.plan.destination.keys.label() {
             // New keys apply at once, also to a database that nobody writes to.
             return Wait::new(Duration::ZERO);
         }
@@ -304,10 +293,6 @@ impl Uploader {
         Wait::new(rest_after(newest, settings.interval, unix_us(SystemTime::now())))
     }
 
-    fn destination(&self) -> String {
-        self.plan.settings.location.destination()
-    }
-
     fn cluster(&self) -> String {
         self.node.shared().facts.cluster.to_string()
     }
@@ -327,14 +312,17 @@ impl Uploader {
             self.report.state.lock().problem = None;
             return;
         }
-        let problem =
-            self.upload().err().map(String::from).filter(|_| !self.plan.cancel.is_cancelled());
+        let problem = self
+            .upload()
+            .err()
+            .map(String::from)
+            .filter(|_| !self.plan.destination.cancel.is_cancelled());
         self.report.state.lock().problem.clone_from(&problem);
         match problem {
             None => self.check_destination(),
             Some(problem) => {
                 vars::uploader::NUM_UPLOADS_FAIL.add(1);
-                log::error!(target: "uploader", "failed to upload to {}: {problem}", self.destination());
+                log::error!(target: "uploader", "failed to upload to {}: {problem}", self.report.destination);
             }
         }
     }

@@ -1,26 +1,20 @@
 //! What `/status` and the alarms show of periodic backups.
 
-use crate::backup::access::Access;
-use crate::backup::periodic::settings::BackupSettings;
+use crate::backup::report::{self, RestoreTest};
 use crate::coordinator::Service;
 use crate::text::duration;
 use crate::text::time::{Digits, ZERO, rfc3339_local};
-use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-/// After this long without taking any data, the storage hangs. A file server can do so for ever.
+/// After this long without taking any data, the storage hangs.
 const SILENCE_USUAL: Duration = Duration::from_secs(900);
 
-pub struct Reporter {
-    pub plan: BackupSettings,
-    pub access: Arc<Access>,
-    pub state: Mutex<State>,
-}
+pub type Report = report::Report<State>;
 
 #[derive(Default)]
 pub struct State {
+    pub interval: Duration,
     pub last: Option<Upload>,
     pub restore_test: Option<RestoreTest>,
     /// Why the last attempt has failed.
@@ -31,20 +25,12 @@ pub struct State {
     pub doubt: Option<String>,
     /// Why old backups stay.
     pub retention: Option<String>,
-    /// Since when the storage has not asked for more of the backup that it gets.
-    pub silent_since: Option<Instant>,
 }
 
 pub struct Upload {
     pub time: SystemTime,
     pub took: Duration,
     pub index: u64,
-}
-
-pub struct RestoreTest {
-    pub time: SystemTime,
-    pub index: u64,
-    pub problem: Option<String>,
 }
 
 impl State {
@@ -59,7 +45,7 @@ impl State {
     }
 }
 
-impl Service for Reporter {
+impl Service for Report {
     fn name(&self) -> &'static str {
         "auto_backups"
     }
@@ -68,8 +54,8 @@ impl Service for Reporter {
         let state = self.state.lock();
         let last = state.last.as_ref();
         let mut status = json!({
-            "upload_destination": self.plan.location.destination(),
-            "upload_interval": duration::format(self.plan.interval),
+            "upload_destination": self.destination,
+            "upload_interval": duration::format(state.interval),
             "last_upload_time":
                 last.map_or(ZERO.to_owned(), |last| rfc3339_local(last.time, Digits::None)),
             "last_upload_duration": duration::format(last.map_or(Duration::ZERO, |last| last.took)),
@@ -80,13 +66,10 @@ impl Service for Reporter {
         if let Some(problem) = problems.next() {
             status["error"] = json!(problem);
         }
-        if let Some(restore_test) = &state.restore_test {
-            status["verified"] = json!({
-                "time": rfc3339_local(restore_test.time, Digits::Nanos),
-                "index": restore_test.index.to_string(),
-                "ok": restore_test.problem.is_none(),
-            });
-            if let Some(problem) = &restore_test.problem {
+        if let Some(test) = &state.restore_test {
+            let time = rfc3339_local(test.time, Digits::Nanos);
+            status["verified"] = test.status(time, test.index.0.to_string());
+            if let Some(problem) = &test.problem {
                 status["verified"]["error"] = json!(problem);
             }
         }
@@ -95,14 +78,11 @@ impl Service for Reporter {
 
     fn alarms(&self) -> Vec<String> {
         let state = self.state.lock();
-        let problem = state.restore_test.as_ref().and_then(|test| test.problem.as_ref());
-        let test =
-            problem.map(|why| format!("the last backup did not pass its restore test: {why}"));
+        let test = state.restore_test.as_ref().and_then(|test| test.alarm("backup"));
         let upload = state.problem.as_ref().map(|why| format!("no backup: {why}"));
-        let silence = state.silent_since.map(|since| since.elapsed());
-        let silence = silence.filter(|silence| *silence > SILENCE_USUAL).map(|silence| {
-            format!("no backup: the storage has not accepted any data for {} s", silence.as_secs())
-        });
+        let silence = self.silence_s(SILENCE_USUAL);
+        let silence = silence
+            .map(|it| format!("no backup: the storage has not accepted any data for {it} s"));
         let problems = [upload, silence, test].into_iter().flatten();
         problems.chain(state.findings()).chain(self.access.alarm()).collect()
     }
@@ -111,23 +91,14 @@ impl Service for Reporter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::storage::Location;
+    use std::time::Instant;
 
     #[test]
     fn a_storage_that_takes_no_data_raises_an_alarm_until_it_does() {
-        let plan = BackupSettings {
-            location: Location::from_text("/nas/db").unwrap(),
-            interval: SILENCE_USUAL,
-            compress: true,
-            vacuum: false,
-            timestamp: false,
-            verify: false,
-            keep: None,
-        };
-        let report = Reporter { plan, access: Arc::default(), state: Mutex::default() };
-        report.state.lock().silent_since = Instant::now().checked_sub(2 * SILENCE_USUAL);
+        let report = Report::new("/nas/db".to_owned());
+        *report.waiting.lock() = Instant::now().checked_sub(2 * SILENCE_USUAL);
         assert!(report.alarms()[0].contains("has not accepted any data"));
-        report.state.lock().silent_since = Some(Instant::now());
+        *report.waiting.lock() = Some(Instant::now());
         assert_eq!(report.alarms(), [""; 0]);
     }
 }

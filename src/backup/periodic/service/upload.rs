@@ -1,7 +1,8 @@
 //! Makes one backup and stores it.
 
-use super::report::{Reporter, Upload};
+use super::report::{Report, Upload};
 use super::{Current, Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history;
@@ -31,10 +32,10 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
 
 impl Uploader {
     pub(super) fn upload(&mut self) -> Result<(), BackupError> {
-        let Plan { storage, keys, name, .. } = &self.plan;
+        let Destination { storage, keys, cancel } = self.plan.destination.clone();
         let was_encrypted =
             self.known.survey.backups.last().and_then(PeriodicBackup::recipients).is_some();
-        marker::admit(&**storage, &marker::beside(name), keys, was_encrypted)?;
+        marker::admit(&*storage, &marker::beside(&self.plan.name), &keys, was_encrypted)?;
         let (began, time) = (Instant::now(), SystemTime::now());
         if self.known.detector.has_fork() {
             history::distinguish(&self.node);
@@ -43,13 +44,13 @@ impl Uploader {
         // After the snapshot, so that it stands for all that is in there.
         let entry = history::own_mark(&self.node, self.node.applied());
         self.known.detector.note_upload(entry);
-        let (pins, cancel) = (Arc::clone(&self.node.shared().copy.pins), self.plan.cancel.clone());
+        let pins = Arc::clone(&self.node.shared().copy.pins);
         // The node must not wait for the storage when it stops or gets another database.
         let must_end = move || pins.cancelled().load(Ordering::Acquire) || cancel.is_cancelled();
         let (mut writer, reader) = pipe(must_end);
         let report = Arc::clone(&self.report);
         let mut reader = WhileLeading { content: reader, node: self.node.clone(), report };
-        let keys = self.plan.keys.clone();
+        let recipients = keys.label().map(|it| (RECIPIENTS.to_owned(), it.to_owned()));
         let make = move || {
             work_in_background();
             let made = keys.encrypt(&mut writer).and_then(|mut output| {
@@ -59,22 +60,21 @@ impl Uploader {
             writer.end(made);
         };
         Builder::new().name("backup-read".into()).spawn(make)?;
-        let (Plan { settings, storage, .. }, name) = (&self.plan, self.next_name(time));
-        let kind = settings.location.kind();
+        let (name, kind) = (self.next_name(time), self.plan.settings.location.kind());
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
         let replaced =
             self.known.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
         metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
         metadata.extend(forks::metadata(entry, &self.known.detector.excluded, writer));
-        metadata.extend(self.plan.keys.label().map(|it| (RECIPIENTS.to_owned(), it.to_owned())));
+        metadata.extend(recipients);
         if self.may_hold_unrestored() {
             metadata.insert(UNRESTORED.to_owned(), UNSTAMPED.to_owned());
         } else if let Some(unrestored) = self.stamped_unrestored() {
             metadata.insert(UNRESTORED.to_owned(), unrestored.label());
         }
         let bytes = storage.put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX);
-        self.report.state.lock().silent_since = None;
+        *self.report.waiting.lock() = None;
         let bytes = bytes?;
         if kind == Kind::File {
             self.describe(&name, bytes, &metadata, index, time)?;
@@ -92,9 +92,9 @@ impl Uploader {
         log::info!(
             target: "uploader",
             "completed auto upload of {} to {} in {}",
-            size::friendly(bytes), self.destination(), duration::format(took)
+            size::friendly(bytes), self.report.destination, duration::format(took)
         );
-        self.plan.access.prove();
+        self.report.access.prove();
         self.report.state.lock().last = Some(Upload { time, took, index });
         self.known.current =
             Some(Current { name, index, bytes, stored: None, untested: hash, has_older: true });
@@ -124,7 +124,7 @@ impl Uploader {
                 }
                 Err(_) => attempt += 1,
             }
-            if self.plan.cancel.sleep(SNAPSHOT_PAUSE) {
+            if self.plan.destination.cancel.sleep(SNAPSHOT_PAUSE) {
                 return Err(Failed("the node is stopping".into()));
             }
         }
@@ -147,7 +147,13 @@ impl Uploader {
             "bytes": bytes, "metadata": metadata, "earlier": self.earlier(name),
         });
         let (text, none) = (text.to_string(), Metadata::new());
-        self.plan.storage.put(DESCRIPTION, &mut text.as_bytes(), None, &none, ASK_TIME_MAX)?;
+        self.plan.destination.storage.put(
+            DESCRIPTION,
+            &mut text.as_bytes(),
+            None,
+            &none,
+            ASK_TIME_MAX,
+        )?;
         Ok(())
     }
 
@@ -203,13 +209,13 @@ impl Uploader {
 struct WhileLeading<R> {
     content: R,
     node: NodeHandle,
-    report: Arc<Reporter>,
+    report: Arc<Report>,
 }
 
 impl<R: Read> Read for WhileLeading<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.content.read(buffer)?;
-        self.report.state.lock().silent_since = Some(Instant::now());
+        *self.report.waiting.lock() = Some(Instant::now());
         match self.node.is_leader() {
             true => Ok(count),
             false => Err(io::Error::other("this node is no longer the leader")),

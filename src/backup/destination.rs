@@ -1,8 +1,9 @@
-//! Reads objects for a restore. A destination that does not answer is asked again for a while.
+//! The destination of either kind of backup. If it does not answer a read, it is asked again for a
+//! while.
 
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError;
-use crate::backup::storage::{Error, ErrorKind, Storage};
+use crate::backup::storage::{Deferred, Error, ErrorKind, Location, Storage};
 use crate::db::Fatal;
 use crate::sys::cancel::Cancel;
 use std::fmt;
@@ -66,7 +67,7 @@ pub(super) fn on_disk(error: io::Error) -> RestoreError {
     RestoreError::Failed(format!("disk error: {error}"))
 }
 
-/// A storage with continuous backups, the signal that cancels reads from it, and its keys.
+/// A storage with backups, the signal that cancels its calls, and its keys.
 #[derive(Clone)]
 pub struct Destination {
     pub storage: Arc<dyn Storage>,
@@ -75,6 +76,12 @@ pub struct Destination {
 }
 
 impl Destination {
+    /// For a node that makes backups. Nothing is opened before the first call.
+    pub fn deferred(directory: Location, keys: Keys) -> Destination {
+        let cancel = Cancel::default();
+        Destination { storage: Arc::new(Deferred::new(directory, &cancel)), cancel, keys }
+    }
+
     /// Reads an object without which backups can go on. `None`: it is missing, or the credentials
     /// cannot read.
     pub(super) fn read_if_permitted(

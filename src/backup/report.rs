@@ -1,0 +1,83 @@
+//! What the thread that sends backups shares with `/status` and the alarms.
+//!
+//! Each kind has its own state and its own keys in `/status`: those of periodic backups are
+//! rqlite's.
+
+use super::access::Access;
+use super::age;
+use super::destination::Destination;
+use crate::coordinator::{Coordinator, Service};
+use crate::telemetry::alarms::Alarm;
+use parking_lot::Mutex;
+use raft::Index;
+use serde_json::{Value, json};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+#[derive(Default)]
+pub struct Report<S> {
+    /// Without anything secret.
+    pub destination: String,
+    pub access: Arc<Access>,
+    pub state: Mutex<S>,
+    /// Since when the destination has not answered. A file server can hang for ever.
+    pub waiting: Mutex<Option<Instant>>,
+}
+
+impl<S: Default + 'static> Report<S> {
+    pub fn new(destination: String) -> Arc<Report<S>> {
+        Arc::new(Report { destination, ..Report::default() })
+    }
+
+    /// Begins to watch the clock and the access to the object `probed`, and to show the report.
+    pub fn start(
+        self: &Arc<Self>,
+        destination: &Destination,
+        probed: &str,
+        coordinator: &Coordinator,
+        alarm: Alarm,
+    ) -> io::Result<()>
+    where
+        Self: Service,
+    {
+        age::watch_clock();
+        self.access.watch(destination.clone(), probed.to_owned())?;
+        coordinator.show(Arc::clone(self) as _, alarm);
+        Ok(())
+    }
+
+    /// Calls the destination, and notes how long it takes.
+    pub fn watched<T>(&self, call: impl FnOnce() -> T) -> T {
+        *self.waiting.lock() = Some(Instant::now());
+        let result = call();
+        *self.waiting.lock() = None;
+        result
+    }
+
+    /// For how many seconds the destination has not answered, if that is longer than `usual`.
+    pub fn silence_s(&self, usual: Duration) -> Option<u64> {
+        let silence = self.waiting.lock().map(|since| since.elapsed())?;
+        (silence > usual).then_some(silence.as_secs())
+    }
+}
+
+/// How the last restore test has ended.
+#[derive(Clone)]
+pub struct RestoreTest {
+    pub time: SystemTime,
+    pub index: Index,
+    pub problem: Option<String>,
+}
+
+impl RestoreTest {
+    /// `tested`: the word for this kind of backup.
+    pub fn alarm(&self, tested: &str) -> Option<String> {
+        Some(format!("the last {tested} did not pass its restore test: {}", self.problem.as_ref()?))
+    }
+
+    /// The two kinds write times and indexes differently.
+    pub fn status(&self, time: String, index: impl Into<Value>) -> Value {
+        json!({"time": time, "index": index.into(), "ok": self.problem.is_none()})
+    }
+}
