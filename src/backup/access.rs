@@ -5,11 +5,11 @@ use crate::backup::destination::Destination;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::schedule::backoff;
 use crate::backup::storage::{self, Error};
+use crate::backup::task;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::Builder;
 use std::time::Duration;
 
 /// How long the destination may take to answer a probe.
@@ -80,6 +80,6 @@ impl Access {
                 }
             }
         };
-        Builder::new().name("probe".into()).spawn(watch).map(drop)
+        task::spawn("probe", watch).map(drop)
     }
 }

@@ -4,18 +4,16 @@ use super::access::PROBE_TIME_MAX;
 use super::continuous::{self, Settings};
 use super::periodic::settings::{self, BackupSettings, IfMissing, RestoreSettings};
 use super::storage::{Kind, Location};
-use super::warnings;
+use super::{task, warnings};
 use crate::backup::encryption::marker;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::config::Config;
 use crate::node::Node;
 use crate::sys::cancel::Cancel;
-use crossbeam_channel::bounded;
 use rustix::fs::{Access, access};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::thread::Builder;
 
 /// Each line begins with its flag.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -61,9 +59,7 @@ type Verdict = Result<Option<String>, BackupError>;
 impl Findings {
     /// On a thread of its own, because a file server may hang.
     fn add(&mut self, flag: &str, test: impl FnOnce() -> Verdict + Send + 'static) {
-        let (verdict_tx, verdict_rx) = bounded(1);
-        let thread = Builder::new().name("check".into()).spawn(move || verdict_tx.send(test()));
-        let verdict = thread.map_err(BackupError::Io).and_then(|_| {
+        let verdict = task::spawn("check", test).map_err(BackupError::Io).and_then(|verdict_rx| {
             let silence = |_| Err(Failed("the destination does not answer".into()));
             verdict_rx.recv_timeout(3 * PROBE_TIME_MAX).unwrap_or_else(silence)
         });

@@ -3,7 +3,8 @@
 
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError;
-use crate::backup::storage::{Deferred, Error, ErrorKind, Location, Storage};
+use crate::backup::schedule::retry;
+use crate::backup::storage::{Deferred, Error, ErrorKind, Location, Storage, TRANSFER_TIME_MAX};
 use crate::db::Fatal;
 use crate::sys::cancel::Cancel;
 use std::fmt;
@@ -11,8 +12,8 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit for one object. A silent connection ends much earlier.
-const READ_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+/// A list of many objects takes many requests.
+pub const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
 const ATTEMPTS_MAX: u32 = 5;
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 2 });
 
@@ -89,7 +90,7 @@ impl Destination {
         name: &str,
         bytes_max: u64,
     ) -> Result<Option<Vec<u8>>, Error> {
-        let input = match self.storage.get(name, READ_TIME_MAX) {
+        let input = match self.storage.get(name, TRANSFER_TIME_MAX) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Refused) => {
                 return Ok(None);
             }
@@ -105,21 +106,18 @@ impl Destination {
     /// # Errors
     /// It is missing or larger than `bytes_max`, or the destination does not answer.
     pub fn read(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RestoreError> {
-        let mut attempt = 1;
-        loop {
-            let mut content = Vec::new();
-            let read = self.storage.get(name, READ_TIME_MAX).map_err(io::Error::from);
-            let read = read.and_then(|input| input.take(bytes_max + 1).read_to_end(&mut content));
-            let bad = |text| RestoreError::bad(name, text);
-            match read {
-                Ok(_) if content.len() as u64 > bytes_max => return Err(bad("it is too large")),
-                Ok(_) => return Ok(content),
-                Err(error) if is_missing(&error) => return Err(bad("it is missing")),
-                Err(error) if attempt == ATTEMPTS_MAX || self.cancel.sleep(ATTEMPT_INTERVAL) => {
-                    return Err(RestoreError::Failed(format!("{name} cannot be read: {error}")));
-                }
-                Err(_) => attempt += 1,
-            }
+        let read = || -> io::Result<Vec<u8>> {
+            let (input, mut content) = (self.storage.get(name, TRANSFER_TIME_MAX)?, Vec::new());
+            input.take(bytes_max + 1).read_to_end(&mut content)?;
+            Ok(content)
+        };
+        let may_retry = |it: &io::Error| !is_missing(it) && !self.cancel.sleep(ATTEMPT_INTERVAL);
+        let bad = |text| RestoreError::bad(name, text);
+        match retry(ATTEMPTS_MAX, read, may_retry) {
+            Ok(content) if content.len() as u64 > bytes_max => Err(bad("it is too large")),
+            Ok(content) => Ok(content),
+            Err(error) if is_missing(&error) => Err(bad("it is missing")),
+            Err(error) => Err(RestoreError::Failed(format!("{name} cannot be read: {error}"))),
         }
     }
 }

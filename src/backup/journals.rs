@@ -6,7 +6,8 @@
 use super::encryption::Keys;
 use super::error::BackupError::{self, Failed};
 use super::error::Context;
-use super::storage::Storage;
+use super::files::if_found;
+use super::storage::{Storage, TRANSFER_TIME_MAX};
 use super::wal_file::{End, WalFile};
 use super::work_dir::WorkDir;
 use crate::db::load::unpacked_stream;
@@ -16,7 +17,6 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 const WAL: &str = "-wal";
 const JOURNAL: &str = "-journal";
@@ -27,7 +27,6 @@ const SUFFIXES: [&str; 4] = ["", WAL, JOURNAL, SHM];
 const JOURNAL_MAGIC: [u8; 8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7];
 /// A copy is repeated if the source has changed meanwhile.
 const ATTEMPTS_MAX: u32 = 3;
-const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// A database in one file, which is removed when this is dropped.
 pub(crate) struct Merged {
@@ -66,11 +65,8 @@ pub(crate) fn merge_file(
         if beside(&path).is_none() {
             return Ok(None);
         }
-        let copy =
-            Merged::copy(dir, keys, |suffix| match File::open(with_suffix(&path, suffix)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-                file => file.map(Some),
-            })?;
+        let open = |suffix: &str| if_found(File::open(with_suffix(&path, suffix)));
+        let copy = Merged::copy(dir, keys, open)?;
         if versions() == before {
             return copy.merge().map(Some);
         }

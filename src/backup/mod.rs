@@ -12,7 +12,7 @@
 //! - `journals`, `wal_file`: read a SQLite file together with its `-wal` or `-journal` file
 //! - `encryption`: encrypts and decrypts backups with age
 //! - `empty_start`: remembers that `-auto-restore` has restored nothing
-//! - `work_dir`: temporary directories
+//! - `work_dir`, `files`, `task`: temporary directories, small steps with files, and threads
 //! - `error`: why any of this has failed
 //! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
 //! - [`rqlite`]: takes over the data of a stopped rqlite node
@@ -25,6 +25,7 @@ pub(crate) mod destination;
 pub(crate) mod empty_start;
 pub(crate) mod encryption;
 pub(crate) mod error;
+mod files;
 pub(crate) mod history;
 pub(crate) mod journals;
 pub(crate) mod lineage;
@@ -33,6 +34,7 @@ mod report;
 pub mod rqlite;
 pub(crate) mod schedule;
 pub mod storage;
+mod task;
 mod wal_file;
 mod warnings;
 pub(crate) mod work_dir;

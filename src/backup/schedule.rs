@@ -47,6 +47,21 @@ pub fn backoff(failures: u32, min: Duration, max: Duration) -> Duration {
     min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(max)
 }
 
+/// Calls up to `attempts_max` times. After an error, `may_retry` decides, and may pause.
+pub fn retry<T, E>(
+    attempts_max: u32,
+    mut call: impl FnMut() -> Result<T, E>,
+    may_retry: impl Fn(&E) -> bool,
+) -> Result<T, E> {
+    for _ in 1..attempts_max {
+        match call() {
+            Err(error) if may_retry(&error) => {}
+            result => return result,
+        }
+    }
+    call()
+}
+
 /// The term in which this node leads, once it has applied the first entry of that term. Before
 /// that, a leader does not know all that is committed.
 pub fn leading_term(node: &NodeHandle) -> Option<Term> {

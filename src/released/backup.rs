@@ -158,9 +158,11 @@ pub(crate) mod periodic {
 pub(crate) mod periodic_objects {
     use super::{Keep, Survey};
     use crate::backup::periodic::objects::{Id, content, delete_expired};
-    use crate::backup::storage::{Entry, Error, ErrorKind, Storage};
+    use crate::backup::storage::{self, Entry, Error, ErrorKind, Storage};
     use crate::db::LogicalHash;
-    use std::time::SystemTime;
+    use std::time::{Duration, SystemTime};
+
+    pub const ASK_TIME_MAX: Duration = storage::ASK_TIME_MAX;
 
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Newest {

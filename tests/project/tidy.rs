@@ -151,7 +151,10 @@ const PARTS: &[(&str, &[&str])] = &[
     ),
     ("telemetry", &["vars", "metrics", "logging"]),
     ("coordinator", &["*", "queue"]),
-    ("backup", &["storage", "*", "periodic", "warnings", "continuous", "check", "rqlite"]),
+    (
+        "backup",
+        &["files", "task", "storage", "*", "periodic", "warnings", "continuous", "check", "rqlite"],
+    ),
     ("changes", &["*", "cdc"]),
     ("cluster", &["disco", "*"]),
     ("cli", &["command", "access", "shell", "bench", "*"]),

@@ -2,7 +2,6 @@
 
 use super::catalog::{BadObjects, Moment};
 use super::inventory::{Choice, Inventory, Wanted};
-use super::periodic_backups::READ_TIME_MAX;
 use super::recovery::recover;
 use super::segment::Segment;
 use crate::backup::destination::RestoreError;
@@ -12,7 +11,7 @@ use crate::backup::error::Context;
 use crate::backup::lineage::Origin;
 use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::{Restore, download};
-use crate::backup::storage::{Location, Storage};
+use crate::backup::storage::{Location, Storage, TRANSFER_TIME_MAX};
 use crate::backup::work_dir::{self, WorkDir};
 use crate::node::epoch::Forks;
 use crate::node::open::DATABASE_FILE;
@@ -67,7 +66,8 @@ pub(crate) fn restorable(
 
 /// Reads the beginning of an object. Other failures than that of the keys are for the restore.
 fn try_keys(storage: &dyn Storage, name: &str, keys: &Keys) -> Result<(), KeyError> {
-    let error = storage.get(name, READ_TIME_MAX).ok().and_then(|input| keys.decrypt(input).err());
+    let error =
+        storage.get(name, TRANSFER_TIME_MAX).ok().and_then(|input| keys.decrypt(input).err());
     error.as_ref().and_then(KeyError::of).map_or(Ok(()), |error| Err(error.within(name)))
 }
 

@@ -11,10 +11,11 @@
 
 use super::fingerprint::Fingerprint;
 use super::name::{BaseName, EntryHash};
-use crate::backup::destination::{Destination, RestoreError};
+use crate::backup::destination::{Destination, RestoreError, on_disk};
 use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError::{self, Failed};
-use crate::db::{LogicalHash, SnapshotHeader, hash};
+use crate::backup::files::read_chunks;
+use crate::db::{Incoming, LogicalHash, SnapshotHeader, SnapshotWriter, hash};
 use crate::node::local_snapshot::LocalSnapshot;
 use crate::sys::machine::threads::give_way;
 use crate::sys::machine::unnamed::UnnamedFile;
@@ -249,26 +250,42 @@ impl Sending {
     }
 }
 
-/// Reads the pages of a base, and gives them to `take` in pieces.
+/// Who restores a base backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// A node that serves. Its requests have priority.
+    Background,
+    /// A process that does nothing else.
+    Full,
+}
+
+/// Makes a database file of a base in `dir`. Each page must be the one that was copied. `progress`
+/// hears how many bytes the file has.
 ///
 /// # Errors
-/// A part is missing or damaged, or the error of `take`.
-pub fn read_pages(
+/// A part is missing or damaged, or the disk fails.
+pub fn restore(
     destination: &Destination,
     name: &BaseName,
     description: &Description,
-    mut take: impl FnMut(&[u8]) -> Result<(), RestoreError>,
-) -> Result<(), RestoreError> {
+    dir: &Path,
+    pace: Pace,
+    mut progress: impl FnMut(u64),
+) -> Result<Incoming, RestoreError> {
+    let mut target = SnapshotWriter::create(dir, &description.meta).map_err(on_disk)?;
+    if pace == Pace::Full {
+        target = target.without_pauses();
+    }
     let parts = Parts { destination, name, parts: &description.parts, number: 0, now: None };
     let failed = |error| RestoreError::unreadable(&name.text(), error);
-    let mut input = destination.keys.decrypt(parts).and_then(zstd::Decoder::new).map_err(failed)?;
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        match input.read(&mut chunk).map_err(failed)? {
-            0 => return Ok(()),
-            count => take(&chunk[..count])?,
-        }
-    }
+    let input = destination.keys.decrypt(parts).and_then(zstd::Decoder::new).map_err(failed)?;
+    read_chunks(input, CHUNK_BYTES, failed, |pages| {
+        target.write(pages).map_err(on_disk)?;
+        progress(target.received());
+        Ok(())
+    })?;
+    let restored = target.finish_with_cause(description.checksum);
+    restored.map_err(|error| RestoreError::of_file(&name.text(), error))
 }
 
 /// All parts as one stream. A part is checked as a whole before any of it is used.

@@ -3,16 +3,13 @@
 
 use super::batch_size::BatchSize;
 use super::report::Report;
-use crate::backup::storage::{Entry, Error, ErrorKind, Metadata, Storage};
+use crate::backup::destination::LIST_TIME_MAX;
+use crate::backup::storage::{
+    ASK_TIME_MAX, Entry, Error, ErrorKind, Metadata, Storage, TRANSFER_TIME_MAX,
+};
 use crate::telemetry::vars::archive as counters;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-/// Limits for one call. A list of many objects takes many requests, and an upload goes on as long
-/// as the link moves bytes.
-const PUT_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
-const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
-const ASK_TIME_MAX: Duration = Duration::from_secs(60);
+use std::time::Instant;
 
 /// The archiver's access to the destination, which records each call in the report.
 pub struct Calls {
@@ -43,7 +40,7 @@ impl Calls {
         counters::NUM_REQUESTS.add(1);
         let (bytes, began) = (content.len(), Instant::now());
         let (size, nothing) = (Some(bytes as u64), Metadata::default());
-        let put = || self.storage.put(name, &mut content, size, &nothing, PUT_TIME_MAX);
+        let put = || self.storage.put(name, &mut content, size, &nothing, TRANSFER_TIME_MAX);
         if let Err(error) = self.report.watched(put) {
             self.batch_size.failed(bytes);
             return Err(error);

@@ -6,6 +6,7 @@
 use crate::backup::destination::fatal;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use crate::backup::files::{holds_only, if_found};
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::command::Command;
 use crate::db::load::{LoadSource, Staging, Upload};
@@ -45,19 +46,13 @@ impl Target {
     pub fn create(dir: &Path) -> Result<Target, BackupError> {
         let failed = &format!("{} cannot be created", dir.display());
         let existed = dir.exists();
-        let is_ours = dir.join(WORK_DIR).exists();
-        if existed {
-            for file in std::fs::read_dir(dir).context(failed)? {
-                let name = file.context(failed)?.file_name();
-                // A restore that was killed leaves these.
-                let is_left = [WORK_DIR, DATABASE_FILE, WAL_DIR, ORIGIN_FILE]
-                    .iter()
-                    .any(|left| name == *left);
-                if !(is_ours && is_left) {
-                    let text = format!("{} is not empty: name a new directory", dir.display());
-                    return Err(Failed(text));
-                }
-            }
+        // A restore that was killed leaves these.
+        let left: &[&str] = match dir.join(WORK_DIR).exists() {
+            true => &[WORK_DIR, DATABASE_FILE, WAL_DIR, ORIGIN_FILE],
+            false => &[],
+        };
+        if existed && !holds_only(dir, left).context(failed)? {
+            return Err(Failed(format!("{} is not empty: name a new directory", dir.display())));
         }
         create_durably(dir).context(failed)?;
         let target = Target { dir: dir.to_owned(), existed };
@@ -76,14 +71,10 @@ impl Target {
         if !self.work_dir().exists() {
             return Ok(());
         }
-        let left = |result: io::Result<()>| match result {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        };
-        left(std::fs::remove_file(self.dir.join(ORIGIN_FILE)))?;
-        left(std::fs::remove_file(self.dir.join(DATABASE_FILE)))?;
-        left(std::fs::remove_dir_all(self.dir.join(WAL_DIR)))?;
-        left(std::fs::remove_dir_all(self.work_dir()))
+        if_found(std::fs::remove_file(self.dir.join(ORIGIN_FILE)))?;
+        if_found(std::fs::remove_file(self.dir.join(DATABASE_FILE)))?;
+        if_found(std::fs::remove_dir_all(self.dir.join(WAL_DIR)))?;
+        if_found(std::fs::remove_dir_all(self.work_dir())).map(drop)
     }
 
     /// Makes the database the beginning of a new cluster, whose only member is the node that is

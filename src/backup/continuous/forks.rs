@@ -8,14 +8,11 @@ use super::catalog::{self, Backups, Base};
 use super::name::{BaseName, SegmentName, parse_rival};
 use super::segment::{OBJECT_BYTES_MAX, Stored, Tag, tag, time_after};
 use crate::backup::age::unix_us;
-use crate::backup::destination::{Destination, RestoreError};
+use crate::backup::destination::{Destination, LIST_TIME_MAX, RestoreError};
 use crate::backup::history::{self, Mark, Summary, Trail};
 use crate::backup::storage::{Entry, Error, ErrorKind};
 use raft::{ClusterId, Index, LogId};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::time::Duration;
-
-const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// Its own objects are bases and segments, without the parts of the bases.
 pub type Fork = history::Fork<Backups>;

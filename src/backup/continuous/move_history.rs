@@ -4,14 +4,13 @@
 use super::forks::Fork;
 use super::inventory::Picked;
 use super::name::BaseName;
-use super::periodic_backups::{PeriodicBackups, READ_TIME_MAX};
+use super::periodic_backups::PeriodicBackups;
 use super::restore::{RestoreOptions, find};
 use super::timeline;
 use crate::backup::error::BackupError;
 use crate::backup::history::set_aside_prefix;
 use crate::backup::periodic;
-use crate::backup::periodic::objects::ASK_TIME_MAX;
-use crate::backup::storage::{Error, Metadata, Storage};
+use crate::backup::storage::{ASK_TIME_MAX, Error, Metadata, Storage, TRANSFER_TIME_MAX};
 use crate::config::command_line::say;
 use raft::ClusterId;
 
@@ -32,8 +31,10 @@ pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> 
 }
 
 fn copy(storage: &dyn Storage, name: &str, prefix: &str, metadata: &Metadata) -> Result<(), Error> {
-    let mut content = storage.get(name, READ_TIME_MAX)?;
-    storage.put(&format!("{prefix}{name}"), &mut content, None, metadata, READ_TIME_MAX).map(drop)
+    let mut content = storage.get(name, TRANSFER_TIME_MAX)?;
+    storage
+        .put(&format!("{prefix}{name}"), &mut content, None, metadata, TRANSFER_TIME_MAX)
+        .map(drop)
 }
 
 fn move_periodic(
@@ -54,7 +55,7 @@ fn move_continuous(
     fork: &Fork,
     prefix: &str,
 ) -> Result<(), Error> {
-    let list = |prefix: &str| storage.list(prefix, READ_TIME_MAX);
+    let list = |prefix: &str| storage.list(prefix, TRANSFER_TIME_MAX);
     let is_own = |base: &BaseName| fork.own.contains(&base.text());
     // Its first moments need the last base that the histories share, and the log after that.
     let shared = fork.backups.bases.iter().rfind(|base| !is_own(&base.name));

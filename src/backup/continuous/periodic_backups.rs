@@ -8,7 +8,7 @@ use crate::backup::lineage::Timeline;
 use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::survey::{PeriodicBackup, Survey};
 use crate::backup::periodic::{objects, restore_test};
-use crate::backup::storage::{Entry, Error, Kind, Location, Storage};
+use crate::backup::storage::{Entry, Error, Kind, Location, Storage, TRANSFER_TIME_MAX};
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::cancel::Cancel;
 use crate::text::size::friendly;
@@ -17,10 +17,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The limit for reading one.
-pub const READ_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// What is known of a backup that was restored.
 #[derive(Debug, PartialEq, Eq)]
@@ -137,7 +133,7 @@ impl PeriodicBackups {
     pub fn verify(&self) -> Vec<Verdict> {
         let verify = |backup @ PeriodicBackup { entry, metadata, .. }: &PeriodicBackup| {
             let content = objects::content(metadata);
-            let (dir, limit) = (std::env::temp_dir(), READ_TIME_MAX);
+            let (dir, limit) = (std::env::temp_dir(), TRANSFER_TIME_MAX);
             let fetch =
                 || restore_test::fetch(&*self.storage, &self.keys, &entry.name, &dir, limit);
             let tested = match self.merged(backup, &dir, &|_| {})? {

@@ -6,12 +6,13 @@ use super::clock_regression::{self, Found};
 use super::data_dir::of_file;
 use super::inventory::{Choice, Inventory};
 use super::name::{BaseName, PAGES};
-use super::periodic_backups::{PeriodicBackups, READ_TIME_MAX};
+use super::periodic_backups::PeriodicBackups;
 use super::progress::Meter;
 use super::replay::{self, Replay};
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use crate::backup::storage::TRANSFER_TIME_MAX;
 use crate::db::LogicalHash;
 use crate::db::load::unpacked_stream;
 use crate::node::database::Database;
@@ -67,10 +68,11 @@ pub fn of_choice(
     }
 }
 
-/// Writes the object to a file, decrypted and decompressed.
+/// Writes the object to a file, decrypted and decompressed. Unlike a download by a node, it may
+/// fill the disk.
 fn unpack(periodic: &PeriodicBackups, name: &str, dir: &Path) -> io::Result<File> {
     let mut file = disk::unnamed_file(dir)?;
-    let content = periodic.keys.decrypt(periodic.storage.get(name, READ_TIME_MAX)?)?;
+    let content = periodic.keys.decrypt(periodic.storage.get(name, TRANSFER_TIME_MAX)?)?;
     io::copy(&mut unpacked_stream(content)?, &mut file)?;
     Ok(file)
 }

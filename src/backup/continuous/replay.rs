@@ -4,7 +4,7 @@
 //! What is applied is checked twice: by the hashes of the objects, and by the position of each
 //! entry in the log (index, term, and the hash of the entry before it).
 
-use super::base::{self, Description};
+use super::base::{self, Description, Pace};
 use super::catalog::{Moment, Plan};
 use super::checks::{Checks, foreign_engine};
 use super::name::EntryHash;
@@ -12,7 +12,7 @@ use super::segment::{OBJECT_BYTES_MAX, Segment, Stored, time_after};
 use crate::backup::destination::{Destination, RestoreError, fatal, on_disk};
 use crate::command::{Action, Command, codec};
 use crate::db::applying::Applying;
-use crate::db::{Item, LogicalHash, SnapshotWriter, Supervised, Writer, WriterOptions};
+use crate::db::{Item, LogicalHash, Supervised, Writer, WriterOptions};
 use crate::node::database::Database;
 use crate::node::open::DATABASE_FILE;
 use raft::{Entry, EntryKind, LogId};
@@ -84,22 +84,15 @@ impl Replay {
     ) -> Result<Replay, RestoreError> {
         let name = &plan.base.name;
         let description = Description::fetch(destination, name)?;
-        let mut target =
-            SnapshotWriter::create(dir, &description.meta).map_err(on_disk)?.without_pauses();
         let compressed = description.bytes();
         let all = description.meta.bytes().max(1);
         let mut reported = 0;
-        base::read_pages(destination, name, &description, |pages| {
-            target.write(pages).map_err(on_disk)?;
-            let done = u128::from(compressed) * u128::from(target.received()) / u128::from(all);
+        let incoming = base::restore(destination, name, &description, dir, Pace::Full, |bytes| {
+            let done = u128::from(compressed) * u128::from(bytes) / u128::from(all);
             let done = u64::try_from(done).unwrap_or(compressed);
             progress(done - reported);
             reported = done;
-            Ok(())
         })?;
-        let incoming = target
-            .finish_with_cause(description.checksum)
-            .map_err(|error| RestoreError::of_file(&name.text(), error))?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;
         crate::db::checksums::follow_rename(&incoming.path, &path);

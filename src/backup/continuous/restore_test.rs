@@ -1,25 +1,16 @@
 //! Fetches a base backup again, makes a database of it, and compares that with the one of
 //! the leader: only a restored backup is one.
 
-use super::base::{self, Description};
+use super::base::{self, Description, Pace};
 use super::name::BaseName;
 use crate::backup::destination::{Destination, RestoreError, on_disk};
 use crate::backup::work_dir::WorkDir;
-use crate::db::{Fatal, HashSource, SnapshotWriter, check_integrity};
+use crate::db::{Fatal, HashSource, check_integrity};
 use crate::sys::machine::disk;
 use crate::sys::machine::unnamed::FREE_BYTES_MIN;
 use crate::text::size::friendly;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
-
-/// Who tests a base backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum User {
-    /// A node. Its requests have priority.
-    Node,
-    /// A command, which does nothing else.
-    Command,
-}
 
 /// Restores the base backup into a file in `dir`. Each page must be the one that was copied, SQLite
 /// must find no fault in the whole, and the content must be that of the leader at this entry. Needs
@@ -31,7 +22,7 @@ pub fn run(
     destination: &Destination,
     name: &BaseName,
     dir: &Path,
-    user: User,
+    pace: Pace,
 ) -> Result<u64, RestoreError> {
     let bad = |text: String| RestoreError::Bad { name: name.text(), text };
     let description = Description::fetch(destination, name)?;
@@ -43,18 +34,11 @@ pub fn run(
         return Err(RestoreError::Failed(text));
     }
     let work = WorkDir::create(dir).map_err(on_disk)?;
-    let mut target = SnapshotWriter::create(&work.path, &description.meta).map_err(on_disk)?;
-    if user == User::Command {
-        target = target.without_pauses();
-    }
-    base::read_pages(destination, name, &description, |pages| {
-        target.write(pages).map_err(on_disk)
-    })?;
+    let restored = base::restore(destination, name, &description, &work.path, pace, |_| {})?;
     let unsound = |fatal: Fatal| RestoreError::of_file(&name.text(), fatal);
-    let restored = target.finish_with_cause(description.checksum).map_err(unsound)?;
     check_integrity(&restored.path).map_err(unsound)?;
     let mut source = HashSource::pin(&restored.path).map_err(unsound)?;
-    if user == User::Command {
+    if pace == Pace::Full {
         source = source.without_pauses();
     }
     match source.hash(&AtomicBool::new(false)).map_err(unsound)? == Some(description.content) {

@@ -5,18 +5,16 @@
 use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
 use super::segment::Stored;
 use crate::backup::age::unix_us;
-use crate::backup::destination::Destination;
+use crate::backup::destination::{Destination, LIST_TIME_MAX};
 use crate::backup::lineage::{self, Origin, Replaced, Timeline};
 use crate::backup::storage::{Error, Storage};
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 const TIMELINES: &str = "timelines/";
 const FORMAT: u64 = 1;
 const RECORD_BYTES_MAX: u64 = 1024 * 1024;
-const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
 /// More log segments than these are taken to hold a write, unread.
 const SCANNED_MAX: usize = 200;
 

@@ -3,14 +3,12 @@
 
 use super::Keys;
 use crate::backup::error::BackupError::{self, Failed};
-use crate::backup::storage::{ErrorKind, Metadata, Storage};
+use crate::backup::storage::{ASK_TIME_MAX, ErrorKind, Metadata, Storage};
 use std::sync::Once;
-use std::time::Duration;
 
 /// Its name among continuous backups, and the end of its name beside periodic ones.
 pub const NAME: &str = "encryption-required";
 const TEXT: &str = "Ferrolite stores only encrypted backups here while this object exists.\n";
-const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Its name for the periodic backups that are called `backup`.
 pub fn beside(backup: &str) -> String {
@@ -42,7 +40,7 @@ pub fn admit(
         return Ok(());
     }
     let bytes = Some(TEXT.len() as u64);
-    match storage.put(name, &mut TEXT.as_bytes(), bytes, &Metadata::new(), TIME_MAX) {
+    match storage.put(name, &mut TEXT.as_bytes(), bytes, &Metadata::new(), ASK_TIME_MAX) {
         // The credentials may be valid for the backup alone.
         Err(error) if error.is_denial() => {
             static WARNING: Once = Once::new();
@@ -57,10 +55,10 @@ pub fn admit(
 
 /// `None`: the destination does not say.
 fn is_there(storage: &dyn Storage, name: &str) -> Result<Option<bool>, BackupError> {
-    match storage.head(name, TIME_MAX) {
+    match storage.head(name, ASK_TIME_MAX) {
         // Credentials may list without reading.
         Err(error) if error.kind() == ErrorKind::Refused => {
-            let listed = storage.list(name, TIME_MAX).ok();
+            let listed = storage.list(name, ASK_TIME_MAX).ok();
             Ok(listed.map(|entries| entries.iter().any(|entry| entry.name == name)))
         }
         head => Ok(Some(head?.is_some())),

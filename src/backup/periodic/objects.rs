@@ -6,16 +6,14 @@
 use super::settings::Keep;
 use super::survey::Survey;
 use crate::backup::age;
-use crate::backup::storage::{Entry, Error, Kind, Metadata, Storage};
+use crate::backup::storage::{self, Entry, Error, Kind, Metadata, Storage};
 use crate::db::{LogicalHash, hash};
 use crate::text::time::{compact_utc, parse_utc};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 #[doc(hidden)]
 pub use crate::released::backup::periodic_objects::*;
 
-/// For questions about objects, and for small ones.
-pub const ASK_TIME_MAX: Duration = Duration::from_secs(60);
 /// Digits of the time in a name.
 const STAMP_DIGITS: usize = 14;
 
@@ -107,10 +105,10 @@ pub(crate) fn delete_expired(
     let entries = stamped.into_iter().map(|it| it.entry.clone()).collect();
     let (mut deleted, mut foreign) = (0, 0);
     for old in too_old(entries, made, keep, now).into_iter().rev() {
-        let head = storage.head(&old, ASK_TIME_MAX)?;
+        let head = storage.head(&old, storage::ASK_TIME_MAX)?;
         let id = head.and_then(|head| Id::from_metadata(&head.metadata));
         if id.is_some_and(|id| id.cluster == cluster) {
-            storage.delete(&old, ASK_TIME_MAX)?;
+            storage.delete(&old, storage::ASK_TIME_MAX)?;
             deleted += 1;
             continue;
         }
@@ -153,6 +151,7 @@ mod tests {
     use std::fs::File;
     use std::path::PathBuf;
     use std::sync::Arc;
+    use std::time::Duration;
 
     #[test]
     fn the_time_stands_before_the_name() {

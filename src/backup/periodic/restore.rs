@@ -14,7 +14,9 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::history::apply_committed;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
+use crate::backup::schedule::retry;
 use crate::backup::storage::{Location, Storage};
+use crate::backup::task;
 use crate::coordinator::{
     Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic, is_dump,
 };
@@ -25,7 +27,6 @@ use crate::sys::durable;
 use crate::sys::oneshot;
 use crate::telemetry::vars;
 use crate::text::duration;
-use crossbeam_channel::{RecvTimeoutError, bounded};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -264,13 +265,8 @@ pub(crate) fn download(
     name: &str,
     dir: &Path,
 ) -> Result<Fetched, BackupError> {
-    let mut attempt = 1;
-    loop {
-        match restore_test::fetch(storage, keys, name, dir, DOWNLOAD_TIME_MAX) {
-            Err(error) if error.may_pass() && attempt < DOWNLOADS_MAX => attempt += 1,
-            fetched => return fetched.context(name),
-        }
-    }
+    let fetch = || restore_test::fetch(storage, keys, name, dir, DOWNLOAD_TIME_MAX);
+    retry(DOWNLOADS_MAX, fetch, |error| error.may_pass()).context(name)
 }
 
 fn note(origin: &Origin, forks: Forks, dir: &Path, node: &NodeHandle) -> Result<(), BackupError> {
@@ -291,13 +287,8 @@ fn load(coordinator: &Coordinator, fetched: Fetched, cancel: &Cancel) -> Result<
     let (done, rx) = oneshot::channel();
     coordinator.load_file(request, done);
     let start = rx.recv().map_err(BackupError::other)?.map_err(BackupError::other)?;
-    let (tx, rx) = bounded(1);
-    Builder::new().name("restore".into()).spawn(move || drop(tx.send(start())))?;
-    loop {
-        match rx.recv_timeout(POLL_INTERVAL) {
-            Ok(loaded) => return loaded.map(drop).map_err(BackupError::other),
-            Err(RecvTimeoutError::Timeout) if !cancel.is_cancelled() => {}
-            Err(_) => return Err(Failed("it was interrupted".into())),
-        }
+    match task::wait(&task::spawn("restore", start)?, cancel) {
+        Some(loaded) => loaded.map(drop).map_err(BackupError::other),
+        None => Err(Failed("it was interrupted".into())),
     }
 }

@@ -1,13 +1,14 @@
 //! Makes a database file of a backup, and tests it as if it were loaded.
 
 use crate::backup::encryption::{Damaged, KeyError, Keys};
+use crate::backup::files::read_chunks;
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::db::LogicalHash;
 use crate::db::load::{LoadSource, Upload, unpacked_stream};
 use crate::sys::machine::unnamed::UnnamedFile;
 use crate::sys::machine::writeback::free;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -41,18 +42,10 @@ pub(crate) fn fetch(
 ) -> Result<Fetched, Error> {
     let local = |error: io::Error| Error::new(ErrorKind::Temporary, error);
     let whole = keys.decrypt(storage.get(name, timeout)?).and_then(unpacked_stream);
-    let mut whole = whole.map_err(remote)?;
+    let whole = whole.map_err(remote)?;
     let mut output = UnnamedFile::new(dir).map_err(local)?;
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        let count = match whole.read(&mut chunk) {
-            Ok(0) => return Ok(Fetched { file: output.file, bytes: output.bytes }),
-            Ok(count) => count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(remote(error)),
-        };
-        output.write_all(&chunk[..count]).map_err(local)?;
-    }
+    read_chunks(whole, CHUNK_BYTES, remote, |chunk| output.write_all(chunk).map_err(local))?;
+    Ok(Fetched { file: output.file, bytes: output.bytes })
 }
 
 /// The stream has broken, or its content cannot be read.

@@ -5,12 +5,12 @@
 //! whatever its own clock says.
 
 use super::forks::{self, EXCLUDES, Fork};
-use super::objects::{ASK_TIME_MAX, Id, RECIPIENTS, split_stamp};
+use super::objects::{Id, RECIPIENTS, split_stamp};
 use crate::backup::age::unix_us;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Replaced, Timeline};
-use crate::backup::storage::{Entry, Error, Metadata, Storage};
+use crate::backup::storage::{ASK_TIME_MAX, Entry, Error, Metadata, Storage};
 use crate::text::time::utc_us;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};

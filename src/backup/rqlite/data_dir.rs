@@ -10,9 +10,11 @@
 
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use crate::backup::files::{if_found, read_chunks};
 use crate::backup::journals;
 use crate::backup::wal_file::{End, WalFile};
 use crate::db::sqlite::overlay::JOURNAL_BYTES;
+use crate::db::transfer::swap::with_suffix;
 use crate::text::time;
 use flate2::read::GzDecoder;
 use rustix::fs::FlockOperation;
@@ -285,32 +287,19 @@ impl Snapshot {
     }
 }
 
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 /// Gives the CRC-32C of what was copied.
 fn copy(from: File, into: &Path) -> io::Result<u32> {
     copy_to(from, &mut File::create(into)?)
 }
 
-fn copy_to(mut from: impl Read, into: &mut impl Write) -> io::Result<u32> {
-    let mut buffer = vec![0; COPY_BYTES];
+fn copy_to(from: impl Read, into: &mut impl Write) -> io::Result<u32> {
     let mut sum = 0;
-    loop {
-        match from.read(&mut buffer) {
-            Ok(0) => return Ok(sum),
-            Ok(length) => {
-                sum = crc32c::crc32c_append(sum, &buffer[..length]);
-                into.write_all(&buffer[..length])?;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
+    let take = |chunk: &[u8]| {
+        sum = crc32c::crc32c_append(sum, chunk);
+        into.write_all(chunk)
+    };
+    read_chunks(from, COPY_BYTES, |error| error, take)?;
+    Ok(sum)
 }
 
 /// A snapshot of version 7.
@@ -353,8 +342,6 @@ fn apply(wal: &Path, database: &Path) -> Result<End, BackupError> {
 
 /// SQLite undoes what a process had begun that was killed: on the copy.
 fn roll_back(journal: &Path, database: &Path) -> Result<(), BackupError> {
-    let mut beside = database.as_os_str().to_owned();
-    beside.push("-journal");
-    copy(File::open(journal)?, Path::new(&beside))?;
+    copy(File::open(journal)?, &with_suffix(database, "-journal"))?;
     journals::roll_back(database)
 }

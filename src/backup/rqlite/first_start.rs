@@ -7,18 +7,18 @@
 //! meanwhile.
 
 use crate::auth::Callers;
+use crate::backup::files::if_found;
+use crate::backup::task;
 use crate::config::Config;
 use crate::coordinator::{Coordinator, LoadSource, ServeLoads};
 use crate::node::NodeHandle;
 use crate::node::crash_note::blame_machine;
 use crate::sys::cancel::Cancel;
 use crate::sys::durable;
-use crossbeam_channel::{RecvTimeoutError, bounded};
 use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::thread::Builder;
 use std::time::Duration;
 
 /// The database that the first start loads.
@@ -63,10 +63,7 @@ pub fn load(
 ) -> Result<(), String> {
     let path = dir.join(DATABASE_FILE);
     let of_file = |error: io::Error| format!("{}: {error}", path.display());
-    let file = match File::open(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        file => file.map_err(of_file)?,
-    };
+    let Some(file) = if_found(File::open(&path)).map_err(of_file)? else { return Ok(()) };
     let bytes = file.metadata().map_err(of_file)?.len();
     log::info!(target: "store", "loading imported data ({bytes} bytes): this node serves when they are applied");
     let cancelled = || {
@@ -80,25 +77,14 @@ pub fn load(
         }
     }
     let boot = coordinator.boot(LoadSource::File { file, bytes }, Callers::default());
-    let (done_tx, done_rx) = bounded(1);
-    Builder::new()
-        .name("import".into())
-        .spawn(move || drop(done_tx.send(boot())))
-        .map_err(of_file)?;
-    let booted = loop {
-        match done_rx.recv_timeout(POLL_INTERVAL) {
-            Ok(booted) => break booted,
-            Err(RecvTimeoutError::Timeout) if cancel.is_cancelled() => return Err(cancelled()),
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Err("the import has failed".to_owned()),
-        }
+    let booted = match task::wait(&task::spawn("import", boot).map_err(of_file)?, cancel) {
+        Some(booted) => booted,
+        None if cancel.is_cancelled() => return Err(cancelled()),
+        None => return Err("the import has failed".to_owned()),
     };
     booted.map_err(|error| format!("the imported data cannot be loaded: {error}"))?;
     // An import that was killed at its very end has left this.
-    match std::fs::remove_dir_all(dir.join(WORK_DIR)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(of_file(error)),
-        _ => {}
-    }
+    if_found(std::fs::remove_dir_all(dir.join(WORK_DIR))).map_err(of_file)?;
     durable::remove(dir, DATABASE_FILE).map_err(of_file)?;
     log::info!(target: "store", "the imported data are loaded");
     Ok(())

@@ -5,6 +5,7 @@ use super::data_dir::{DataDir, Live, Snapshot, show};
 use super::first_start::{DATABASE_FILE, WORK_DIR};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use crate::backup::files::holds_only;
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::say;
 use crate::db::extensions;
@@ -181,13 +182,9 @@ impl Target {
     fn make(dir: &Path, source: &Path) -> Result<Target, BackupError> {
         let failed = &format!("{} cannot be made", dir.display());
         let existed = dir.exists();
-        if existed {
-            for file in std::fs::read_dir(dir).context(failed)? {
-                // An import that was killed leaves this.
-                if file.context(failed)?.file_name() != WORK_DIR {
-                    return Err(Failed(format!("{} is not empty.", dir.display())));
-                }
-            }
+        // An import that was killed leaves its work directory.
+        if existed && !holds_only(dir, &[WORK_DIR]).context(failed)? {
+            return Err(Failed(format!("{} is not empty.", dir.display())));
         }
         let source = source.canonicalize().context(failed)?;
         let outermost = dir.ancestors().find_map(|dir| match dir.as_os_str().is_empty() {

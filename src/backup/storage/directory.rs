@@ -8,6 +8,7 @@
 //! rqlite read.
 
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
+use crate::backup::files::{if_found, read_chunks};
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::threads::give_way;
 use crate::sys::machine::writeback::{PORTION_BYTES, Writeback, next_portion};
@@ -56,7 +57,7 @@ impl Directory {
         until: Option<Instant>,
     ) -> Result<u64, Error> {
         let failed = |error: io::Error| failure(path, &error);
-        let mut content = self.limited(content, until);
+        let content = self.limited(content, until);
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -64,17 +65,10 @@ impl Directory {
             .open(path)
             .map_err(failed)?;
         let mut writeback = Writeback::default();
-        let mut chunk = vec![0; PORTION_BYTES as usize];
         let (mut written, mut on_disk, mut portion) = (0, 0, u64::from(PORTION_BYTES));
-        loop {
-            let count = match content.read(&mut chunk) {
-                Ok(0) => break,
-                Ok(count) => count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => return Err(content_failure(error)),
-            };
-            file.write_all(&chunk[..count]).map_err(failed)?;
-            written += count as u64;
+        read_chunks(content, PORTION_BYTES as usize, content_failure, |chunk| {
+            file.write_all(chunk).map_err(failed)?;
+            written += chunk.len() as u64;
             // The database may lie on the same disk, and must not be starved.
             if written >= on_disk + portion {
                 let began = Instant::now();
@@ -82,7 +76,8 @@ impl Directory {
                 portion = next_portion(portion, began.elapsed());
                 on_disk = written;
             }
-        }
+            Ok(())
+        })?;
         if bytes.is_some_and(|bytes| bytes != written) {
             let text = format!("the content has {written} bytes, and not as many as announced");
             return Err(Error::new(ErrorKind::Content, text));
@@ -104,11 +99,7 @@ impl Storage for Directory {
         let path = self.path(name)?;
         let dir = parent(&path);
         let until = Instant::now().checked_add(timeout);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(dir)
-            .map_err(|error| failure(dir, &error))?;
+        create_directory(dir)?;
         let temporary = Temporary::new(dir)?;
         let written = self.write(&temporary.0, content, bytes, until)?;
         let (beside, next) = (metadata_path(&path, "meta"), metadata_path(&path, "next"));
@@ -141,11 +132,8 @@ impl Storage for Directory {
 
     fn head(&self, name: &str, _timeout: Duration) -> Result<Option<Head>, Error> {
         let path = self.path(name)?;
-        let bytes = match std::fs::metadata(&path) {
-            Ok(found) => found.len(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failure(&path, &error)),
-        };
+        let found = if_found(std::fs::metadata(&path)).map_err(|error| failure(&path, &error))?;
+        let Some(bytes) = found.map(|found| found.len()) else { return Ok(None) };
         Ok(Some(Head { bytes, metadata: read_metadata(&path, bytes).unwrap_or_default() }))
     }
 
@@ -161,11 +149,7 @@ impl Storage for Directory {
         while let Some(dir) = dirs.pop() {
             let path = self.root.join(&dir);
             let failed = |error: io::Error| failure(&path, &error);
-            let found = match std::fs::read_dir(&path) {
-                Ok(found) => found,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(failed(error)),
-            };
+            let Some(found) = if_found(std::fs::read_dir(&path)).map_err(failed)? else { continue };
             for found in found {
                 check_limits(&self.cancel, until)?;
                 let found = found.map_err(failed)?;
@@ -175,12 +159,9 @@ impl Storage for Directory {
                 if !is_wanted || check_name(&name).is_err() {
                     continue;
                 }
-                let meta = match std::fs::metadata(found.path()) {
-                    Ok(meta) => meta,
-                    // It was deleted meanwhile.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                    Err(error) => return Err(failed(error)),
-                };
+                // It may have been deleted meanwhile.
+                let meta = if_found(std::fs::metadata(found.path())).map_err(failed)?;
+                let Some(meta) = meta else { continue };
                 if meta.is_dir() {
                     dirs.push(name);
                 } else {
@@ -210,11 +191,7 @@ impl Storage for Directory {
             let text = format!("{}: there is a directory of this name", path.display());
             return Err(Error::refused(text));
         }
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(dir)
-            .map_err(|error| failure(dir, &error))?;
+        create_directory(dir)?;
         let temporary = Temporary::new(dir)?;
         let until = Instant::now().checked_add(timeout);
         self.write(&temporary.0, &mut &b"probe"[..], None, until).map(|_| ())
@@ -253,6 +230,10 @@ fn remove_abandoned(dir: &Path) {
             let _ = remove(&found.path());
         }
     }
+}
+
+fn create_directory(dir: &Path) -> Result<(), Error> {
+    DirBuilder::new().recursive(true).mode(0o755).create(dir).map_err(|error| failure(dir, &error))
 }
 
 fn parent(path: &Path) -> &Path {
@@ -296,10 +277,7 @@ fn read_json(path: &Path) -> Option<Value> {
 }
 
 fn remove(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    if_found(std::fs::remove_file(path)).map(drop)
 }
 
 /// Makes a rename durable. Some network file systems cannot sync a directory, and need not.

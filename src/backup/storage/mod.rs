@@ -39,13 +39,17 @@ pub(crate) use directory::metadata_path;
 pub use error::{Error, ErrorKind};
 pub use location::{Kind, Location};
 
-use crossbeam_channel::bounded;
+use crate::backup::task;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Read;
 use std::sync::Arc;
-use std::thread::Builder;
 use std::time::{Duration, SystemTime};
+
+/// The limit for a question about an object, and for a small object.
+pub(crate) const ASK_TIME_MAX: Duration = Duration::from_secs(60);
+/// The limit for one upload or download. A silent connection ends much earlier.
+pub(crate) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Short texts that are stored with an object. Names are lowercase letters, digits and `-`; values
 /// are printable ASCII. All together have less than 2000 bytes.
@@ -141,10 +145,8 @@ pub fn probe_in_time(
     timeout: Duration,
 ) -> Result<(), Error> {
     let (storage, name) = (Arc::clone(storage), name.to_owned());
-    let (done_tx, done_rx) = bounded(1);
-    let probe = move || drop(done_tx.send(storage.probe(&name, timeout)));
-    let started = Builder::new().name("probe".into()).spawn(probe);
-    started.map_err(|error| Error::new(ErrorKind::Temporary, error))?;
+    let started = task::spawn("probe", move || storage.probe(&name, timeout));
+    let done_rx = started.map_err(|error| Error::new(ErrorKind::Temporary, error))?;
     // A storage that keeps its limit says more than this function can.
     let silence = |_| Err(Error::new(ErrorKind::Timeout, "there is no answer"));
     done_rx.recv_timeout(timeout + timeout / 2).unwrap_or_else(silence)
@@ -164,7 +166,7 @@ fn check_name(name: &str) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crossbeam_channel::Receiver;
+    use crossbeam_channel::{Receiver, bounded};
 
     /// A directory on a file server that has gone away.
     #[derive(Debug)]

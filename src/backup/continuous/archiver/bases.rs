@@ -5,9 +5,9 @@
 use super::segments::Small;
 use super::{Archiver, Known, Position, RETRY_MIN};
 use crate::backup::age;
-use crate::backup::continuous::base::{BaseSnapshot, Sending};
+use crate::backup::continuous::base::{BaseSnapshot, Pace, Sending};
 use crate::backup::continuous::name::{BaseName, SegmentName};
-use crate::backup::continuous::restore_test::{self, User};
+use crate::backup::continuous::restore_test;
 use crate::backup::continuous::timeline;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
@@ -15,12 +15,11 @@ use crate::backup::history::{self, Mark};
 use crate::backup::lineage::Origin;
 use crate::backup::report::RestoreTest;
 use crate::backup::schedule::{Wait, backoff};
+use crate::backup::task;
 use crate::node::applier_thread::now_us;
-use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::vars::archive as counters;
-use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use crossbeam_channel::{Receiver, TryRecvError};
 use std::sync::atomic::Ordering;
-use std::thread::Builder as ThreadBuilder;
 use std::time::{Duration, Instant, SystemTime};
 
 /// The first and the longest pause after a base backup could not be made or tested.
@@ -113,7 +112,10 @@ impl Archiver {
             return self.begin_base(known);
         }
         if let Some(name) = restore_test {
-            known.work = BaseWork::Testing(self.begin_restore_test(name)?);
+            let (destination, dir) = (self.archive.destination.clone(), self.dir.clone());
+            let test =
+                move || restore_test::run(&destination, &name, &dir, Pace::Background).map(drop);
+            known.work = BaseWork::Testing(task::spawn_in_background("archive-test", test)?);
         }
         Ok(false)
     }
@@ -139,13 +141,9 @@ impl Archiver {
                 Some(Position { log_chain: applied.index, last: applied, hash, time_us });
             node.keep_log_after(Some(applied.index));
         }
-        let (compressed_tx, compressed_rx) = bounded(1);
         let (dir, keys) = (self.dir.clone(), self.archive.settings.keys.clone());
-        let compress = move || {
-            work_in_background();
-            let _ = compressed_tx.send(base.run(&dir, &keys));
-        };
-        ThreadBuilder::new().name("archive-base".into()).spawn(compress)?;
+        let compressed_rx =
+            task::spawn_in_background("archive-base", move || base.run(&dir, &keys))?;
         known.work = BaseWork::Compressing(compressed_rx);
         Ok(false)
     }
@@ -224,21 +222,6 @@ impl Archiver {
         // The clock may have been ahead when it was made.
         let age_us = u64::try_from(now_us().saturating_sub(base.time_us)).unwrap_or(0);
         self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))
-    }
-
-    fn begin_restore_test(
-        &self,
-        name: BaseName,
-    ) -> Result<Receiver<Result<(), RestoreError>>, BackupError> {
-        let (tested_tx, tested_rx) = bounded(1);
-        let (destination, dir) = (self.archive.destination.clone(), self.dir.clone());
-        let test = move || {
-            work_in_background();
-            let tested = restore_test::run(&destination, &name, &dir, User::Node);
-            let _ = tested_tx.send(tested.map(drop));
-        };
-        ThreadBuilder::new().name("archive-test".into()).spawn(test)?;
-        Ok(tested_rx)
     }
 
     fn end_restore_test(&mut self, known: &mut Known, tested: Result<(), RestoreError>) {

@@ -13,12 +13,11 @@ use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::Old;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
-use crate::backup::history;
 use crate::backup::storage::Error;
-use crate::sys::machine::threads::work_in_background;
+use crate::backup::{history, task};
 use crate::telemetry::vars::archive as counters;
+use crossbeam_channel::{Receiver, TryRecvError};
 use std::collections::BTreeMap;
-use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// Audits are so many times `lag` apart, within these limits.
@@ -34,7 +33,7 @@ const UNDELETED_MAX: usize = 100_000;
 
 /// The work of a thread that runs now and then.
 struct Chore<T> {
-    thread: Option<JoinHandle<T>>,
+    thread: Option<Receiver<T>>,
     /// When it is due; while it runs, when it began.
     next: Option<Instant>,
     problem: Option<String>,
@@ -56,16 +55,15 @@ impl<T: Send + 'static> Chore<T> {
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<(), BackupError> {
-        let thread = Builder::new().name(name.into()).spawn(|| {
-            work_in_background();
-            work()
-        });
-        (self.thread, self.next) = (Some(thread?), Some(Instant::now()));
+        let thread = task::spawn_in_background(name, work)?;
+        (self.thread, self.next) = (Some(thread), Some(Instant::now()));
         Ok(())
     }
 
     fn result(&mut self) -> Option<T> {
-        self.thread.take_if(|thread| thread.is_finished())?.join().ok()
+        let result = self.thread.as_ref()?.try_recv();
+        self.thread.take_if(|_| !matches!(result, Err(TryRecvError::Empty)));
+        result.ok()
     }
 }
 

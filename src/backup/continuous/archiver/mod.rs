@@ -38,11 +38,10 @@ use crate::backup::error::{BackupError, Context};
 use crate::backup::history::Mark;
 use crate::backup::report::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
-use crate::backup::work_dir;
+use crate::backup::{task, work_dir};
 use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
 use crate::sys::cancel::Cancel;
-use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars::archive as counters;
 use crate::text::time::utc_us;
@@ -55,7 +54,6 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::Builder as ThreadBuilder;
 use std::time::{Duration, Instant};
 
 /// The interval of the check whether this node leads.
@@ -134,7 +132,6 @@ impl Archive {
         let history = work_dir::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));
         let history = history.context(dir.display())?;
         let (send_tx, send_rx) = bounded(1);
-        let (done_tx, done_rx) = bounded(1);
         let Destination { storage, cancel, .. } = self.destination.clone();
         let (report, lag) = (Arc::clone(&self.report), self.settings.lag);
         log::info!(target: "archive", "continuous backups go to {}, every {lag:?}", report.destination);
@@ -159,14 +156,8 @@ impl Archive {
             // What an earlier process has not sent may still be in the log.
             applied: VecDeque::from([(Instant::now(), Index(0))]),
         };
-        ThreadBuilder::new()
-            .name("archive".into())
-            .spawn(move || {
-                archiver.run(&send_rx);
-                drop(done_tx);
-            })
-            .map_err(no_thread)?;
-        Ok(Archiving { send_tx, done_rx, cancel })
+        let done_rx = task::spawn_in_background("archive", move || archiver.run(&send_rx));
+        Ok(Archiving { send_tx, done_rx: done_rx.map_err(no_thread)?, cancel })
     }
 }
 
@@ -183,11 +174,10 @@ impl Archiving {
     /// Sends what has come after [`Archiving::send_last`], and ends. Call it before the node stops.
     pub fn stop(self) {
         drop(self.send_tx);
-        let is_done = |time| self.done_rx.recv_timeout(time) == Err(RecvTimeoutError::Disconnected);
-        is_done(STOP_TIME_MAX);
+        let _ = self.done_rx.recv_timeout(STOP_TIME_MAX);
         self.cancel.cancel();
         // A file system that does not answer can hold the thread for ever. It may be left.
-        is_done(POLL_INTERVAL);
+        let _ = self.done_rx.recv_timeout(POLL_INTERVAL);
     }
 }
 
@@ -263,7 +253,6 @@ struct Known {
 
 impl Archiver {
     fn run(mut self, send_rx: &Receiver<Sender<()>>) {
-        work_in_background();
         let (mut wait, mut until) = (Duration::ZERO, None);
         let mut send_last = |archiver: &mut Archiver| {
             archiver.send_last(*until.get_or_insert_with(|| Instant::now() + STOP_TIME_MAX));

@@ -1,13 +1,13 @@
 //! Makes sure that a restore would give the newest backup. Only then are older ones deleted.
 
-use super::{Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use super::{Known, Plan, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::destination::Destination;
-use crate::backup::periodic::objects::{self, ASK_TIME_MAX};
+use crate::backup::periodic::objects;
 use crate::backup::periodic::restore_test::{self, Failure};
 use crate::backup::periodic::survey::PeriodicBackup;
 use crate::backup::report::RestoreTest;
-use crate::backup::storage::{Error, ErrorKind};
+use crate::backup::storage::{ASK_TIME_MAX, Error, ErrorKind, TRANSFER_TIME_MAX};
 use crate::backup::{empty_start, lineage};
 use crate::telemetry::vars;
 use raft::Index;

@@ -23,15 +23,15 @@ use crate::backup::error::Context;
 use crate::backup::lineage::{Origin, Replaced};
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
 use crate::backup::storage::Kind;
+use crate::backup::task;
 use crate::coordinator::Coordinator;
 use crate::db::LogicalHash;
 use crate::node::NodeHandle;
 use crate::sys::cancel::Cancel;
-use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crate::text::duration;
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::Receiver;
 use fork_detection::ForkDetector;
 use raft::Term;
 use report::{Report, State};
@@ -39,15 +39,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::Builder;
 use std::time::{Duration, SystemTime};
 
 /// The interval of the check whether this node leads.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The destination is checked at least so often, however long the interval is.
 const CHECK_INTERVAL: Duration = Duration::from_secs(900);
-/// The limit for one upload or download. A silent connection ends much earlier.
-const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// After a failure, the next attempt does not wait for a long interval.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(30);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -107,7 +104,6 @@ impl Plan {
         node: NodeHandle,
         dir: PathBuf,
     ) -> io::Result<Backups> {
-        let (ending, ended) = bounded(0);
         let (cancel, report) = (self.destination.cancel.clone(), Arc::clone(&self.report));
         let origin = Origin::read(&dir, node.shared().facts.cluster);
         // Only a node without data has been through `check`.
@@ -124,7 +120,7 @@ impl Plan {
             first_wait,
             known: Known::default(),
         };
-        Builder::new().name("backup".into()).spawn(move || uploader.run(ending))?;
+        let ended = task::spawn_in_background("backup", move || uploader.run())?;
         Ok(Backups { cancel, ended })
     }
 }
@@ -186,9 +182,7 @@ struct Uploader {
 }
 
 impl Uploader {
-    /// `_ending` is dropped at the end.
-    fn run(mut self, _ending: Sender<()>) {
-        work_in_background();
+    fn run(mut self) {
         let (destination, interval) = (&self.report.destination, self.plan.settings.interval);
         log::info!(
             target: "uploader", "starting upload to {destination} every {}", duration::format(interval)

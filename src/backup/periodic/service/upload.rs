@@ -1,21 +1,23 @@
 //! Makes one backup and stores it.
 
 use super::report::{Report, Upload};
-use super::{Current, Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use super::{Current, Known, Plan, Uploader};
 use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
-use crate::backup::error::BackupError::{self, Failed};
-use crate::backup::history;
+use crate::backup::error::BackupError;
 use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::forks;
-use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id, RECIPIENTS};
+use crate::backup::periodic::objects::{self, Id, RECIPIENTS};
 use crate::backup::periodic::pipe::pipe;
 use crate::backup::periodic::survey::{PeriodicBackup, UNRESTORED, UNSTAMPED};
-use crate::backup::storage::{DESCRIPTION, Kind, Metadata, metadata_path};
+use crate::backup::schedule::retry;
+use crate::backup::storage::{
+    ASK_TIME_MAX, DESCRIPTION, Kind, Metadata, TRANSFER_TIME_MAX, metadata_path,
+};
+use crate::backup::{history, task};
 use crate::coordinator::LeaderBackup;
 use crate::db::backup::{BackupOptions, Format};
 use crate::node::NodeHandle;
-use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::{metrics, vars};
 use crate::text::{duration, size};
 use serde_json::{Value, json};
@@ -23,7 +25,6 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::Builder;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Attempts to take a snapshot, and the pause between them.
@@ -51,15 +52,13 @@ impl Uploader {
         let report = Arc::clone(&self.report);
         let mut reader = WhileLeading { content: reader, node: self.node.clone(), report };
         let recipients = keys.label().map(|it| (RECIPIENTS.to_owned(), it.to_owned()));
-        let make = move || {
-            work_in_background();
+        task::spawn_in_background("backup-read", move || {
             let made = keys.encrypt(&mut writer).and_then(|mut output| {
                 stream(&mut output)?;
                 output.finish().map(drop)
             });
             writer.end(made);
-        };
-        Builder::new().name("backup-read".into()).spawn(make)?;
+        })?;
         let (name, kind) = (self.next_name(time), self.plan.settings.location.kind());
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
         let replaced =
@@ -115,19 +114,10 @@ impl Uploader {
         let settings = &self.plan.settings;
         let format = if settings.vacuum { Format::Vacuumed } else { Format::Wal };
         let options = BackupOptions { format, compress: settings.compress };
-        let mut attempt = 1;
-        loop {
-            match self.coordinator.backup_as_leader(&options, settings.verify) {
-                Ok(made) => return Ok(made),
-                Err(error) if attempt == SNAPSHOT_ATTEMPTS => {
-                    return Err(BackupError::other(error));
-                }
-                Err(_) => attempt += 1,
-            }
-            if self.plan.destination.cancel.sleep(SNAPSHOT_PAUSE) {
-                return Err(Failed("the node is stopping".into()));
-            }
-        }
+        let snapshot = || self.coordinator.backup_as_leader(&options, settings.verify);
+        let cancel = &self.plan.destination.cancel;
+        let made = retry(SNAPSHOT_ATTEMPTS, snapshot, |_| !cancel.sleep(SNAPSHOT_PAUSE));
+        made.map_err(BackupError::other)
     }
 
     /// Writes the file beside the backups that names the newest one, as scripts for rqlite know it.

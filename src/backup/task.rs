@@ -1,0 +1,37 @@
+//! Work on a thread of its own, whose result arrives in a channel. The caller may stop waiting,
+//! which it must be able to, because a file server can hold a thread for ever.
+
+use crate::sys::cancel::Cancel;
+use crate::sys::machine::threads::work_in_background;
+use crossbeam_channel::{Receiver, bounded, select_biased};
+use std::io;
+use std::thread::Builder;
+
+/// If the work panics, the channel closes without a result.
+pub fn spawn<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<Receiver<T>> {
+    let (result_tx, result_rx) = bounded(1);
+    Builder::new().name(name.into()).spawn(move || drop(result_tx.send(work())))?;
+    Ok(result_rx)
+}
+
+/// The same with a low priority.
+pub fn spawn_in_background<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<Receiver<T>> {
+    spawn(name, || {
+        work_in_background();
+        work()
+    })
+}
+
+/// `None`: `cancel` came first, or the work has panicked.
+pub fn wait<T>(result_rx: &Receiver<T>, cancel: &Cancel) -> Option<T> {
+    select_biased! {
+        recv(result_rx) -> result => result.ok(),
+        recv(cancel.closed()) -> _ => None,
+    }
+}
