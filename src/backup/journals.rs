@@ -177,9 +177,7 @@ pub(super) fn roll_back(copy: &Path) -> Result<(), BackupError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::continuous::testing::Scratch;
-    use crate::backup::storage::Location;
-    use crate::sys::cancel::Cancel;
+    use crate::backup::continuous::testing::{Scratch, storage};
 
     /// The files of a process that has committed three rows, and was killed while it changed them.
     fn killed(mode: &str) -> (Scratch, PathBuf) {
@@ -211,8 +209,7 @@ mod tests {
             let files = || SUFFIXES.map(|suffix| std::fs::read(with_suffix(&path, suffix)).ok());
             let before = files();
             std::os::unix::fs::symlink(&path, &link).unwrap();
-            let location = Location::from_text(dir.to_str().unwrap()).unwrap();
-            let storage = location.open_directory(&Cancel::default()).unwrap();
+            let storage = storage(dir);
             for merged in [
                 merge_file(&link, dir, &Keys::default()),
                 merge_object(&*storage, "db", dir, &Keys::default()),

@@ -107,9 +107,7 @@ mod tests {
     use crate::backup::continuous::fingerprint::FingerprintDigest;
     use crate::backup::continuous::name::EntryHash;
     use crate::backup::continuous::report::Report;
-    use crate::backup::continuous::testing::{Scratch, id};
-    use crate::backup::storage::Location;
-    use crate::sys::cancel::Cancel;
+    use crate::backup::continuous::testing::{Scratch, id, storage};
     use raft::LogId;
     use std::fs::File;
     use std::time::SystemTime;
@@ -130,10 +128,7 @@ mod tests {
         wanted: &[(LogId, u32)],
         error: i64,
     ) -> (Calls, Vec<BaseName>) {
-        let location = Location::from_text(scratch.dir().to_str().expect("a text"));
-        let storage = location.expect("a path").open_directory(&Cancel::default());
-        let report = Report::new(String::new());
-        let storage = storage.expect("a directory");
+        let (storage, report) = (storage(scratch.dir()), Report::new(String::new()));
         let mut calls = Calls { storage, report, batch_size: BatchSize::default() };
         let mut bases = Vec::new();
         for (applied, days) in wanted {

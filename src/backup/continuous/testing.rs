@@ -1,29 +1,18 @@
 //! Helpers of the tests.
 
+use crate::backup::storage::{Location, Storage};
 use crate::command::{Action, Command, Request, Statement};
+use crate::sys::cancel::Cancel;
 use raft::{Entry, EntryKind, Index, LogId, Term};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
-/// A directory that is removed at the end.
-pub struct Scratch(PathBuf);
+pub use crate::db::tests::Scratch;
 
-impl Scratch {
-    pub fn new() -> Scratch {
-        let number = crate::sys::random::u64().expect("random numbers");
-        let path = std::env::temp_dir().join(format!("ferrolite-archive-{number:x}"));
-        std::fs::create_dir_all(&path).expect("a directory can be made");
-        Scratch(path)
-    }
-
-    pub fn dir(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
+/// The storage in a directory.
+pub fn storage(dir: &Path) -> Arc<dyn Storage> {
+    let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
+    location.open_directory(&Cancel::default()).expect("it opens")
 }
 
 pub fn id(index: u64, term: u64) -> LogId {

@@ -14,10 +14,10 @@ use super::name::{EntryHash, SegmentName};
 use super::replay::{self, Replay};
 use super::restore_test;
 use super::segment::{Builder, Head, encrypted, time_after};
-use super::testing::{Scratch, command, entry, id};
+use super::testing::{Scratch, command, entry, id, storage};
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::encryption::tests::keys;
-use crate::backup::storage::{Location, Metadata, Storage};
+use crate::backup::storage::{Metadata, Storage};
 use crate::command::{Action, LoadChunk, LoadCommit};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::{Item, Writer, WriterOptions, hash};
@@ -149,13 +149,7 @@ impl Replica {
 }
 
 fn destination(dir: &Path) -> Destination {
-    let cancel = Cancel::default();
-    let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
-    Destination {
-        storage: location.open_directory(&cancel).expect("a directory"),
-        cancel,
-        keys: Default::default(),
-    }
+    Destination { storage: storage(dir), cancel: Cancel::default(), keys: Default::default() }
 }
 
 fn put(storage: &Arc<dyn Storage>, name: &str, mut bytes: &[u8]) {

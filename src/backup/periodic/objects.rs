@@ -145,12 +145,8 @@ fn too_old(mut entries: Vec<Entry>, made: &str, keep: Keep, now: SystemTime) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::storage::Location;
-    use crate::sys::cancel::Cancel;
-    use crate::sys::random;
+    use crate::backup::continuous::testing::{self, Scratch};
     use std::fs::File;
-    use std::path::PathBuf;
-    use std::sync::Arc;
     use std::time::Duration;
 
     #[test]
@@ -202,13 +198,6 @@ mod tests {
         assert_eq!(old, ["20990101000000_b"], "its leader's clock was ahead");
     }
 
-    fn scratch() -> (PathBuf, Arc<dyn Storage>) {
-        let dir = std::env::temp_dir().join(format!("keep-{:x}", random::u64().expect("random")));
-        let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
-        let storage = location.open_directory(&Cancel::default()).expect("it opens");
-        (dir, storage)
-    }
-
     fn put(storage: &dyn Storage, name: &str, id: Option<Id>) {
         let metadata = id.map(|id| id.to_metadata(Kind::File, None)).unwrap_or_default();
         storage.put(name, &mut &b"x"[..], None, &metadata, ASK_TIME_MAX).expect("it is stored");
@@ -217,7 +206,8 @@ mod tests {
     /// Which of several backups is the newest, and which stay, whatever was wrong with the clocks.
     #[test]
     fn a_clock_that_was_wrong_does_not_cost_the_newest_backup() {
-        let (dir, storage) = scratch();
+        let scratch = Scratch::new();
+        let storage = testing::storage(scratch.dir());
         // Names, the days after which they were stored, and up to where they go. The newest one and
         // the one before it are expected to stay.
         let ahead = [("20990101000000_b", 0, 1), ("20990102000000_b", 1, 2)];
@@ -237,7 +227,7 @@ mod tests {
         ] {
             for (name, days, index) in &backups {
                 put(&*storage, name, Some(Id { index: *index, cluster: "a".to_owned() }));
-                let file = File::open(dir.join(name)).expect("it is there");
+                let file = File::open(scratch.dir().join(name)).expect("it is there");
                 let stored = started + Duration::from_secs(24 * 3600) * *days;
                 file.set_modified(stored).expect("a time");
             }
@@ -253,12 +243,12 @@ mod tests {
             }
             storage.delete(expected, ASK_TIME_MAX).expect("it can go");
         }
-        std::fs::remove_dir_all(&dir).expect("only the test uses it");
     }
 
     #[test]
     fn only_backups_of_the_same_cluster_are_deleted() {
-        let (dir, storage) = scratch();
+        let scratch = Scratch::new();
+        let storage = testing::storage(scratch.dir());
         for (day, cluster) in
             [(1, Some("a")), (2, Some("b")), (3, None), (4, Some("a")), (5, Some("a"))]
         {
@@ -272,7 +262,6 @@ mod tests {
         let left = storage.list("", ASK_TIME_MAX).expect("a list");
         let days: Vec<_> = left.iter().map(|entry| &entry.name[6..8]).collect();
         assert_eq!(days, ["02", "03", "05"]);
-        std::fs::remove_dir_all(&dir).expect("only the test uses it");
     }
 
     #[test]

@@ -100,11 +100,10 @@ pub(crate) fn test(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::storage::{Location, Metadata};
+    use crate::backup::continuous::testing::{Scratch, storage};
+    use crate::backup::storage::Metadata;
     use crate::db::sqlite::{Access, Connection};
     use crate::released::backup::periodic::trial::try_out as run;
-    use crate::sys::cancel::Cancel;
-    use crate::sys::random;
     use flate2::Compression;
     use flate2::write::GzEncoder;
 
@@ -128,13 +127,10 @@ mod tests {
 
     #[test]
     fn only_a_whole_backup_with_the_right_content_passes() {
-        let dir =
-            std::env::temp_dir().join(format!("restore-test-{:x}", random::u64().expect("random")));
-        std::fs::create_dir(&dir).expect("a directory");
-        let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
-        let storage = location.open_directory(&Cancel::default()).expect("it opens");
+        let scratch = Scratch::new();
+        let (dir, storage) = (scratch.dir(), storage(scratch.dir()));
         let sql = "CREATE TABLE t(x); INSERT INTO t VALUES('some text')";
-        let good = database(&dir, sql);
+        let good = database(dir, sql);
         let hash = |bytes: &[u8]| {
             let upload = Upload::check(LoadSource::Memory(bytes.to_vec())).expect("it is sound");
             upload.hash().expect("a hash")
@@ -143,11 +139,11 @@ mod tests {
         let test = |bytes: &[u8]| {
             let (mut content, none) = (bytes, Metadata::new());
             storage.put("b", &mut content, None, &none, LIMIT).expect("it is stored");
-            run(&*storage, "b", &dir, Some(&expected), LIMIT)
+            run(&*storage, "b", dir, Some(&expected), LIMIT)
         };
         assert_eq!(test(&good), Ok(()));
         assert_eq!(test(&compressed(&good)), Ok(()));
-        let other = database(&dir, &sql.replace("some", "same"));
+        let other = database(dir, &sql.replace("some", "same"));
         let packed = compressed(&good);
         let mut damaged = packed.clone();
         let middle = damaged.len() / 2;
@@ -164,8 +160,7 @@ mod tests {
             assert!(failure.is_final, "{what}: {failure:?}");
         }
         storage.delete("b", LIMIT).expect("it can go");
-        let missing = run(&*storage, "b", &dir, None, LIMIT);
+        let missing = run(&*storage, "b", dir, None, LIMIT);
         assert!(missing.expect_err("there is none").is_final);
-        std::fs::remove_dir_all(&dir).expect("only the test uses it");
     }
 }
