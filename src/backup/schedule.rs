@@ -82,4 +82,15 @@ mod tests {
         assert_eq!([-61, -20, 1, 3600].map(|it| rest(now_s + it, now_s)), [0, 40, 60, 0]);
         assert_eq!(rest(10, 11), 0, "every boot begins in 1970");
     }
+
+    #[test]
+    fn retries_end_with_a_success_a_final_error_or_the_last_attempt() {
+        let outcome = |results: [Result<u8, u8>; 4]| {
+            let mut results = results.into_iter();
+            retry(3, || results.next().unwrap(), |error| *error != 0)
+        };
+        assert_eq!(outcome([Err(1), Ok(2), Ok(3), Ok(4)]), Ok(2));
+        assert_eq!(outcome([Err(1), Err(0), Ok(3), Ok(4)]), Err(0));
+        assert_eq!(outcome([Err(1), Err(2), Err(3), Ok(4)]), Err(3));
+    }
 }

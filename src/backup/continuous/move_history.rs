@@ -9,7 +9,7 @@ use super::restore::{RestoreOptions, find};
 use super::timeline;
 use crate::backup::error::BackupError;
 use crate::backup::history::set_aside_prefix;
-use crate::backup::periodic;
+use crate::backup::periodic::forks::Fork as PeriodicFork;
 use crate::backup::storage::{ASK_TIME_MAX, Error, Metadata, Storage, TRANSFER_TIME_MAX};
 use crate::config::command_line::say;
 use raft::ClusterId;
@@ -31,15 +31,13 @@ pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> 
 }
 
 fn copy(storage: &dyn Storage, name: &str, prefix: &str, metadata: &Metadata) -> Result<(), Error> {
-    let mut content = storage.get(name, TRANSFER_TIME_MAX)?;
-    storage
-        .put(&format!("{prefix}{name}"), &mut content, None, metadata, TRANSFER_TIME_MAX)
-        .map(drop)
+    let (mut content, moved) = (storage.get(name, TRANSFER_TIME_MAX)?, format!("{prefix}{name}"));
+    storage.put(&moved, &mut content, None, metadata, TRANSFER_TIME_MAX).map(drop)
 }
 
 fn move_periodic(
     periodic: &PeriodicBackups,
-    fork: &periodic::forks::Fork,
+    fork: &PeriodicFork,
     prefix: &str,
 ) -> Result<(), Error> {
     let mut own = fork.backups.iter().filter(|name| fork.own.contains(*name));

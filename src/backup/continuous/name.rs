@@ -21,7 +21,7 @@ use raft::{ClusterId, Index, LogId, Term};
 pub const BASES: &str = "bases/";
 pub const PAGES: &str = "pages/";
 pub const LOG: &str = "log/";
-/// Its upload tests the access to the destination, and is never completed.
+/// The name with which the access to the destination is probed. It is never stored.
 pub const PROBE: &str = "bases/probe";
 
 /// A base backup.

@@ -52,8 +52,8 @@ pub(super) fn parts_as_json(parts: &[Part<'_>], damages: Option<&[Damage]>) -> V
     parts.iter().map(of_part).collect()
 }
 
-/// Periodic backups: each with its name, the time when it was stored, its size, and whether it could
-/// be restored.
+/// Periodic backups: each with its name, the time when it was stored, its size, and whether it
+/// could be restored.
 pub fn of_periodic(rows: &[[String; 4]]) -> String {
     indented(["backup", "stored at", "size", "verified"], rows).join("\n")
 }

@@ -1,4 +1,6 @@
 //! Makes a database file of a backup, and tests it as if it were loaded.
+//!
+//! That is how it is restored. A base backup is restored as a snapshot, and has its own test.
 
 use crate::backup::encryption::{Damaged, KeyError, Keys};
 use crate::backup::files::read_chunks;

@@ -19,7 +19,8 @@ use std::time::{Duration, UNIX_EPOCH};
 const TERM: &str = "ferrolite-term";
 const REPLACES: &str = "ferrolite-replaces";
 const AFTER: &str = "ferrolite-after";
-/// Its cluster has started empty, so it does not replace the backup with this [`PeriodicBackup::label`].
+/// Its cluster has started empty, so it does not replace the backup with this
+/// [`PeriodicBackup::label`].
 pub(super) const UNRESTORED: &str = "ferrolite-unrestored";
 pub(super) const UNSTAMPED: &str = "unstamped";
 

@@ -206,12 +206,12 @@ impl Archiver {
     /// True: the record is pending, and must be sent again after the description.
     fn send_timeline(&mut self, base: &BaseName) -> Result<bool, BackupError> {
         let (destination, origin) =
-            (self.archive.destination.clone(), Origin::read(&self.dir, base.cluster));
+            (&self.archive.destination, Origin::read(&self.dir, base.cluster));
         let is_empty = self.node.shared().applier.changed_index.load(Ordering::Acquire) == 0;
         let empty_at = is_empty.then_some(base.applied.index);
         let since_us = now_us() - age::micros(self.started.elapsed());
         let record =
-            || timeline::record(&destination, base.cluster, origin.as_ref(), since_us, empty_at);
+            || timeline::record(destination, base.cluster, origin.as_ref(), since_us, empty_at);
         let (record, is_pending) = self.calls.report.watched(record)?;
         self.calls.put(&timeline::name(base.cluster), record.as_bytes())?;
         Ok(is_pending)

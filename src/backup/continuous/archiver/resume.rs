@@ -109,7 +109,7 @@ impl Archiver {
         bases: &mut Vec<BaseName>,
     ) -> Result<(Option<Position>, Vec<Segment>), BackupError> {
         let Some(newest) = bases.last() else { return Ok((None, Vec::new())) };
-        let (cluster, destination) = (newest.cluster, self.archive.destination.clone());
+        let (cluster, destination) = (newest.cluster, &self.archive.destination);
         // What follows a base is usually in its log chain and in the one before. All log chains can
         // have a million objects. If some are missed, their entries are only sent once more.
         let mut found = Vec::new();
@@ -129,7 +129,7 @@ impl Archiver {
         // A base that was given up has a log chain too, and the newest may be that of a clone.
         let report = &self.calls.report;
         let mut backups = report.watched(|| Backups::read(&*destination.storage, cluster))?;
-        let forks = report.watched(|| forks::find(&destination, cluster, &backups))?;
+        let forks = report.watched(|| forks::find(destination, cluster, &backups))?;
         if !forks.is_empty() {
             let own = forks.into_iter().find(|it| history::owns(&self.node, it.last) == Some(true));
             let Some(own) = own else { return Ok((None, Vec::new())) };

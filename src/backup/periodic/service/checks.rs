@@ -1,4 +1,6 @@
 //! Makes sure that a restore would give the newest backup. Only then are older ones deleted.
+//!
+//! Unlike `continuous::audit`, it needs only the listing, because a backup is one object.
 
 use super::{Known, Plan, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
@@ -32,15 +34,15 @@ impl Uploader {
     }
 
     fn renew_survey(&mut self) -> Result<(), Error> {
-        let survey =
-            match self.known.survey.renewed(&*self.plan.destination.storage, &self.plan.name) {
-                // Without the right to list, an object that could be read before has gone.
-                Err(error) if !error.may_pass() && self.known.survey.unlisted.is_some() => {
-                    (self.known.survey, self.known.current) = Default::default();
-                    return Err(error);
-                }
-                survey => survey?,
-            };
+        let Plan { destination, name, .. } = &self.plan;
+        let survey = match self.known.survey.renewed(&*destination.storage, name) {
+            // Without the right to list, an object that could be read before has gone.
+            Err(error) if !error.may_pass() && self.known.survey.unlisted.is_some() => {
+                (self.known.survey, self.known.current) = Default::default();
+                return Err(error);
+            }
+            survey => survey?,
+        };
         if self.known.current.is_none() || self.known.replaced.is_none() {
             // A member may have heard of the restore only after its start.
             self.origin = lineage::Origin::read(&self.dir, self.node.shared().facts.cluster);

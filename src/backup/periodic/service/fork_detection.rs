@@ -1,4 +1,7 @@
 //! Finds the backups of this cluster id that are not of this node's history.
+//!
+//! Continuous backups judge only the newest object of each history. Here each backup is judged,
+//! because two backups rarely overlap, and one name may be overwritten.
 
 use super::Uploader;
 use crate::backup::history::{self, Mark};

@@ -203,11 +203,8 @@ impl Uploader {
     fn lead(&mut self, term: Term) {
         let (interval, mut failures) = (self.plan.settings.interval, 0);
         let (mut backup, mut check) = (self.take_over(), Wait::new(Duration::ZERO));
-        while !self
-            .plan
-            .destination
-            .cancel
-            .sleep(backup.left().min(check.left()).min(POLL_INTERVAL))
+        let cancel = self.plan.destination.cancel.clone();
+        while !cancel.sleep(backup.left().min(check.left()).min(POLL_INTERVAL))
             && leading_term(&self.node) == Some(term)
         {
             let is_due = std::mem::take(&mut self.known.is_urgent) || backup.left().is_zero();
@@ -306,11 +303,8 @@ impl Uploader {
             self.report.state.lock().problem = None;
             return;
         }
-        let problem = self
-            .upload()
-            .err()
-            .map(String::from)
-            .filter(|_| !self.plan.destination.cancel.is_cancelled());
+        let problem = self.upload().err().map(String::from);
+        let problem = problem.filter(|_| !self.plan.destination.cancel.is_cancelled());
         self.report.state.lock().problem.clone_from(&problem);
         match problem {
             None => self.check_destination(),

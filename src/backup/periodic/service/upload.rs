@@ -136,14 +136,8 @@ impl Uploader {
             "id": index.to_string(), "timestamp": unix_ms, "name": dir.join(name).to_string_lossy(),
             "bytes": bytes, "metadata": metadata, "earlier": self.earlier(name),
         });
-        let (text, none) = (text.to_string(), Metadata::new());
-        self.plan.destination.storage.put(
-            DESCRIPTION,
-            &mut text.as_bytes(),
-            None,
-            &none,
-            ASK_TIME_MAX,
-        )?;
+        let (text, storage) = (text.to_string(), &self.plan.destination.storage);
+        storage.put(DESCRIPTION, &mut text.as_bytes(), None, &Metadata::new(), ASK_TIME_MAX)?;
         Ok(())
     }
 
