@@ -47,6 +47,21 @@ pub fn backoff(failures: u32, min: Duration, max: Duration) -> Duration {
     min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(max)
 }
 
+/// Calls up to `attempts_max` times. After an error, `may_retry` decides, and may pause.
+pub fn retry<T, E>(
+    attempts_max: u32,
+    mut call: impl FnMut() -> Result<T, E>,
+    may_retry: impl Fn(&E) -> bool,
+) -> Result<T, E> {
+    for _ in 1..attempts_max {
+        match call() {
+            Err(error) if may_retry(&error) => {}
+            result => return result,
+        }
+    }
+    call()
+}
+
 /// The term in which this node leads, once it has applied the first entry of that term. Before
 /// that, a leader does not know all that is committed.
 pub fn leading_term(node: &NodeHandle) -> Option<Term> {
@@ -66,5 +81,16 @@ mod tests {
         let now_s = 1_800_000_000;
         assert_eq!([-61, -20, 1, 3600].map(|it| rest(now_s + it, now_s)), [0, 40, 60, 0]);
         assert_eq!(rest(10, 11), 0, "every boot begins in 1970");
+    }
+
+    #[test]
+    fn retries_end_with_a_success_a_final_error_or_the_last_attempt() {
+        let outcome = |results: [Result<u8, u8>; 4]| {
+            let mut results = results.into_iter();
+            retry(3, || results.next().unwrap(), |error| *error != 0)
+        };
+        assert_eq!(outcome([Err(1), Ok(2), Ok(3), Ok(4)]), Ok(2));
+        assert_eq!(outcome([Err(1), Err(0), Ok(3), Ok(4)]), Err(0));
+        assert_eq!(outcome([Err(1), Err(2), Err(3), Ok(4)]), Err(3));
     }
 }

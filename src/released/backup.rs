@@ -1,7 +1,7 @@
 //! Released names of `backup`, and released forms of its functions.
 
 use crate::backup::lineage::Origin;
-use crate::backup::periodic::{fetch_single, survey::Survey};
+use crate::backup::periodic::{download, survey::Survey};
 use std::path::Path;
 
 pub use crate::backup::periodic::{BackupSettings, Backups, Keep, Plan, Restore};
@@ -16,7 +16,7 @@ impl Restore {
             let survey = Survey::take(&*storage, &name)?;
             let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);
             Ok((
-                fetch_single(&*storage, keys, name, dir)?,
+                download(&*storage, keys, name, dir)?,
                 Origin::of(&survey.timelines),
                 Default::default(),
             ))
@@ -56,7 +56,7 @@ pub(crate) mod root {
 }
 
 pub(crate) mod continuous {
-    use crate::backup::continuous::destination::{Destination, RestoreError};
+    use crate::backup::destination::{Destination, RestoreError};
     use crate::backup::error::BackupError;
     use crate::backup::storage::Storage;
     use crate::sys::cancel::Cancel;
@@ -159,9 +159,11 @@ pub(crate) mod periodic {
 pub(crate) mod periodic_objects {
     use super::{Keep, Survey};
     use crate::backup::periodic::objects::{Id, content, delete_expired};
-    use crate::backup::storage::{Entry, Error, ErrorKind, Storage};
+    use crate::backup::storage::{self, Entry, Error, ErrorKind, Storage};
     use crate::db::LogicalHash;
-    use std::time::SystemTime;
+    use std::time::{Duration, SystemTime};
+
+    pub const ASK_TIME_MAX: Duration = storage::ASK_TIME_MAX;
 
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Newest {

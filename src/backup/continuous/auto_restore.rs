@@ -1,18 +1,17 @@
 //! Lets `-auto-restore` choose among both kinds of backup, as `ferrolite restore` does.
 
 use super::catalog::{BadObjects, Moment};
-use super::destination::RestoreError;
 use super::inventory::{Choice, Inventory, Wanted};
 use super::recovery::recover;
 use super::segment::Segment;
-use super::single::READ_TIME_MAX;
+use crate::backup::destination::RestoreError;
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::lineage::Origin;
 use crate::backup::periodic::restore_test::Fetched;
-use crate::backup::periodic::{Restore, fetch_single};
-use crate::backup::storage::{Location, Storage};
+use crate::backup::periodic::{Restore, download};
+use crate::backup::storage::{Location, Storage, TRANSFER_TIME_MAX};
 use crate::backup::work_dir::{self, WorkDir};
 use crate::node::epoch::Forks;
 use crate::node::open::DATABASE_FILE;
@@ -45,7 +44,9 @@ pub(crate) fn restorable(
 ) -> Result<Option<String>, BackupError> {
     let inventory = Inventory::find(location, keys, cancel)?;
     match inventory.choose(&Wanted::NEWEST)? {
-        Choice::Single(singles, single) => try_keys(&*singles.storage, &single.entry.name, keys)?,
+        Choice::Periodic(periodic, backup) => {
+            try_keys(&*periodic.storage, &backup.entry.name, keys)?
+        }
         Choice::Continuous(cluster, _) => {
             let (backups, destination) =
                 (&inventory.catalog.clusters[&cluster], &inventory.destination);
@@ -65,7 +66,8 @@ pub(crate) fn restorable(
 
 /// Reads the beginning of an object. Other failures than that of the keys are for the restore.
 fn try_keys(storage: &dyn Storage, name: &str, keys: &Keys) -> Result<(), KeyError> {
-    let error = storage.get(name, READ_TIME_MAX).ok().and_then(|input| keys.decrypt(input).err());
+    let error =
+        storage.get(name, TRANSFER_TIME_MAX).ok().and_then(|input| keys.decrypt(input).err());
     error.as_ref().and_then(KeyError::of).map_or(Ok(()), |error| Err(error.within(name)))
 }
 
@@ -86,12 +88,16 @@ fn fetch(
             end = index;
             fetched
         }
-        Choice::Single(singles, single) => {
-            log::info!(target: "downloader", "restoring the backup {}", single.entry.name);
+        Choice::Periodic(periodic, backup) => {
+            log::info!(target: "downloader", "restoring the backup {}", backup.entry.name);
             work_dir::clear(dir).context(dir.display())?;
-            match singles.merged(single, dir, &|line| log::warn!(target: "downloader", "{line}"))? {
+            match periodic.merged(
+                backup,
+                dir,
+                &|line| log::warn!(target: "downloader", "{line}"),
+            )? {
                 Some(merged) => merged,
-                None => fetch_single(&*singles.storage, keys, &single.entry.name, dir)?,
+                None => download(&*periodic.storage, keys, &backup.entry.name, dir)?,
             }
         }
     };

@@ -4,14 +4,13 @@
 use super::forks::Fork;
 use super::inventory::Picked;
 use super::name::BaseName;
+use super::periodic_backups::PeriodicBackups;
 use super::restore::{RestoreOptions, find};
-use super::single::{READ_TIME_MAX, Singles};
 use super::timeline;
 use crate::backup::error::BackupError;
 use crate::backup::history::set_aside_prefix;
-use crate::backup::periodic::forks::Branch;
-use crate::backup::periodic::objects::ASK_TIME_MAX;
-use crate::backup::storage::{Error, Metadata, Storage};
+use crate::backup::periodic::forks::Fork as PeriodicFork;
+use crate::backup::storage::{ASK_TIME_MAX, Error, Metadata, Storage, TRANSFER_TIME_MAX};
 use crate::config::command_line::say;
 use raft::ClusterId;
 
@@ -22,7 +21,7 @@ pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> 
             move_continuous(&*inventory.destination.storage, cluster, fork, &prefix)
                 .map(|()| format!("{}/{prefix}", inventory.location))
         }
-        Picked::Periodic(singles, branch) => move_periodic(singles, branch, &prefix)
+        Picked::Periodic(periodic, fork) => move_periodic(periodic, fork, &prefix)
             .and_then(|()| inventory.location.directory_and_name())
             .map(|(directory, name)| format!("{directory}/{prefix}{name}")),
     }?;
@@ -32,15 +31,20 @@ pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> 
 }
 
 fn copy(storage: &dyn Storage, name: &str, prefix: &str, metadata: &Metadata) -> Result<(), Error> {
-    let mut content = storage.get(name, READ_TIME_MAX)?;
-    storage.put(&format!("{prefix}{name}"), &mut content, None, metadata, READ_TIME_MAX).map(drop)
+    let (mut content, moved) = (storage.get(name, TRANSFER_TIME_MAX)?, format!("{prefix}{name}"));
+    storage.put(&moved, &mut content, None, metadata, TRANSFER_TIME_MAX).map(drop)
 }
 
-fn move_periodic(singles: &Singles, branch: &Branch, prefix: &str) -> Result<(), Error> {
-    for backup in branch.own.iter().filter_map(|name| singles.survey.named(name)) {
-        copy(&*singles.storage, &backup.entry.name, prefix, &backup.metadata)?;
+fn move_periodic(
+    periodic: &PeriodicBackups,
+    fork: &PeriodicFork,
+    prefix: &str,
+) -> Result<(), Error> {
+    let mut own = fork.backups.iter().filter(|name| fork.own.contains(*name));
+    for backup in own.clone().filter_map(|name| periodic.survey.named(name)) {
+        copy(&*periodic.storage, &backup.entry.name, prefix, &backup.metadata)?;
     }
-    branch.own.iter().try_for_each(|name| singles.storage.delete(name, ASK_TIME_MAX))
+    own.try_for_each(|name| periodic.storage.delete(name, ASK_TIME_MAX))
 }
 
 fn move_continuous(
@@ -49,7 +53,7 @@ fn move_continuous(
     fork: &Fork,
     prefix: &str,
 ) -> Result<(), Error> {
-    let list = |prefix: &str| storage.list(prefix, READ_TIME_MAX);
+    let list = |prefix: &str| storage.list(prefix, TRANSFER_TIME_MAX);
     let is_own = |base: &BaseName| fork.own.contains(&base.text());
     // Its first moments need the last base that the histories share, and the log after that.
     let shared = fork.backups.bases.iter().rfind(|base| !is_own(&base.name));

@@ -21,6 +21,8 @@ use raft::{ClusterId, Index, LogId, Term};
 pub const BASES: &str = "bases/";
 pub const PAGES: &str = "pages/";
 pub const LOG: &str = "log/";
+/// The name with which the access to the destination is probed. It is never stored.
+pub const PROBE: &str = "bases/probe";
 
 /// A base backup.
 #[derive(Clone, Debug, PartialEq, Eq)]

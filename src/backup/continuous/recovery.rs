@@ -4,14 +4,15 @@ use super::base::Description;
 use super::catalog::{Backups, BadObjects, Catalog, Moment, NoPlan, Plan, Point, Reason};
 use super::clock_regression::{self, Found};
 use super::data_dir::of_file;
-use super::destination::{Destination, RestoreError};
 use super::inventory::{Choice, Inventory};
 use super::name::{BaseName, PAGES};
+use super::periodic_backups::PeriodicBackups;
 use super::progress::Meter;
 use super::replay::{self, Replay};
-use super::single::{READ_TIME_MAX, Singles};
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
+use crate::backup::storage::TRANSFER_TIME_MAX;
 use crate::db::LogicalHash;
 use crate::db::load::unpacked_stream;
 use crate::node::database::Database;
@@ -44,12 +45,12 @@ pub fn of_choice(
     report: Reporter<'_>,
 ) -> Result<Recovered, BackupError> {
     match *choice {
-        Choice::Single(singles, single) => {
-            let name = &single.entry.name;
-            report(&format!("Restoring the backup {name} ({})", friendly(single.entry.bytes)));
-            let file = match singles.merged(single, dir, report)? {
+        Choice::Periodic(periodic, backup) => {
+            let name = &backup.entry.name;
+            report(&format!("Restoring the backup {name} ({})", friendly(backup.entry.bytes)));
+            let file = match periodic.merged(backup, dir, report)? {
                 Some(merged) => merged.file,
-                None => unpack(singles, name, dir).context(name)?,
+                None => unpack(periodic, name, dir).context(name)?,
             };
             let database = of_file(file, dir)?;
             Ok(Recovered { database, what: name.clone(), difference: None })
@@ -67,10 +68,11 @@ pub fn of_choice(
     }
 }
 
-/// Writes the object to a file, decrypted and decompressed.
-fn unpack(singles: &Singles, name: &str, dir: &Path) -> io::Result<File> {
+/// Writes the object to a file, decrypted and decompressed. Unlike a download by a node, it may
+/// fill the disk.
+fn unpack(periodic: &PeriodicBackups, name: &str, dir: &Path) -> io::Result<File> {
     let mut file = disk::unnamed_file(dir)?;
-    let content = singles.keys.decrypt(singles.storage.get(name, READ_TIME_MAX)?)?;
+    let content = periodic.keys.decrypt(periodic.storage.get(name, TRANSFER_TIME_MAX)?)?;
     io::copy(&mut unpacked_stream(content)?, &mut file)?;
     Ok(file)
 }

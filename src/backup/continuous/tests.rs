@@ -6,18 +6,18 @@ mod rng;
 #[path = "../../../tests/support/script.rs"]
 mod script;
 
-use super::base::{BaseSnapshot, DESCRIPTION_BYTES_MAX, Description};
+use super::base::{BaseSnapshot, DESCRIPTION_BYTES_MAX, Description, Pace};
 use super::catalog::{BadObjects, Catalog, Moment, Point, Reason};
-use super::destination::{Destination, RestoreError};
 use super::fingerprint::Fingerprint;
 use super::forks;
 use super::name::{EntryHash, SegmentName};
 use super::replay::{self, Replay};
-use super::restore_test::{self, User};
+use super::restore_test;
 use super::segment::{Builder, Head, encrypted, time_after};
-use super::testing::{Scratch, command, entry, id};
+use super::testing::{Scratch, command, entry, id, storage};
+use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::encryption::tests::keys;
-use crate::backup::storage::{Location, Metadata, Storage};
+use crate::backup::storage::{Metadata, Storage};
 use crate::command::{Action, LoadChunk, LoadCommit};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::{Item, Writer, WriterOptions, hash};
@@ -149,13 +149,7 @@ impl Replica {
 }
 
 fn destination(dir: &Path) -> Destination {
-    let cancel = Cancel::default();
-    let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
-    Destination {
-        storage: location.open_directory(&cancel).expect("a directory"),
-        cancel,
-        keys: Default::default(),
-    }
+    Destination { storage: storage(dir), cancel: Cancel::default(), keys: Default::default() }
 }
 
 fn put(storage: &Arc<dyn Storage>, name: &str, mut bytes: &[u8]) {
@@ -529,7 +523,7 @@ fn only_a_whole_base_passes_its_restore_test() {
     let (scratch, dir) = (Scratch::new(), Scratch::new());
     let destination = destination(scratch.dir());
     let base = send_base(&destination, &replica);
-    let test = || restore_test::run(&destination, &base, dir.dir(), User::Node).map(drop);
+    let test = || restore_test::run(&destination, &base, dir.dir(), Pace::Background).map(drop);
     assert_eq!(test(), Ok(()));
     for name in [base.page(1), base.text()] {
         let path = scratch.dir().join(&name);
@@ -559,7 +553,7 @@ fn a_failure_of_the_local_disk_is_no_verdict_on_a_base() {
     let (scratch, dir) = (Scratch::new(), Scratch::new());
     let destination = destination(scratch.dir());
     let base = send_base(&destination, &replica);
-    let test = || restore_test::run(&destination, &base, dir.dir(), User::Node).map(drop);
+    let test = || restore_test::run(&destination, &base, dir.dir(), Pace::Background).map(drop);
     let steps = crate::db::transfer::tests::left_at_steps(|| assert_eq!(test(), Ok(()))).len();
     assert!(steps >= 3, "{steps}");
     for failing in 0..steps {
@@ -591,7 +585,7 @@ fn a_base_that_was_changed_before_it_was_sent_is_found() {
         (name, description)
     };
     let ((_, right), (changed, description)) = (sent(1), sent(2));
-    let test = || restore_test::run(&destination, &changed, dir.dir(), User::Command);
+    let test = || restore_test::run(&destination, &changed, dir.dir(), Pace::Full);
     assert_eq!(test(), Ok(description.bytes()));
     let description = Description { content: right.content, ..description };
     put(&destination.storage, &changed.text(), &description.encode());

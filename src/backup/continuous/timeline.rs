@@ -2,21 +2,19 @@
 //!
 //! `timelines/CLUSTER.json` is written with each base backup. Release 0.1 ignores it.
 
-use super::destination::Destination;
 use super::name::{BASES, BaseName, PAGES, SegmentName, parse_cluster};
 use super::segment::Stored;
 use crate::backup::age::unix_us;
+use crate::backup::destination::{Destination, LIST_TIME_MAX};
 use crate::backup::lineage::{self, Origin, Replaced, Timeline};
 use crate::backup::storage::{Error, Storage};
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 const TIMELINES: &str = "timelines/";
 const FORMAT: u64 = 1;
 const RECORD_BYTES_MAX: u64 = 1024 * 1024;
-const LIST_TIME_MAX: Duration = Duration::from_secs(3600);
 /// More log segments than these are taken to hold a write, unread.
 const SCANNED_MAX: usize = 200;
 

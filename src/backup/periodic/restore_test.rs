@@ -1,13 +1,16 @@
 //! Makes a database file of a backup, and tests it as if it were loaded.
+//!
+//! That is how it is restored. A base backup is restored as a snapshot, and has its own test.
 
 use crate::backup::encryption::{Damaged, KeyError, Keys};
+use crate::backup::files::read_chunks;
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::db::LogicalHash;
 use crate::db::load::{LoadSource, Upload, unpacked_stream};
 use crate::sys::machine::unnamed::UnnamedFile;
 use crate::sys::machine::writeback::free;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -41,18 +44,10 @@ pub(crate) fn fetch(
 ) -> Result<Fetched, Error> {
     let local = |error: io::Error| Error::new(ErrorKind::Temporary, error);
     let whole = keys.decrypt(storage.get(name, timeout)?).and_then(unpacked_stream);
-    let mut whole = whole.map_err(remote)?;
+    let whole = whole.map_err(remote)?;
     let mut output = UnnamedFile::new(dir).map_err(local)?;
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        let count = match whole.read(&mut chunk) {
-            Ok(0) => return Ok(Fetched { file: output.file, bytes: output.bytes }),
-            Ok(count) => count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(remote(error)),
-        };
-        output.write_all(&chunk[..count]).map_err(local)?;
-    }
+    read_chunks(whole, CHUNK_BYTES, remote, |chunk| output.write_all(chunk).map_err(local))?;
+    Ok(Fetched { file: output.file, bytes: output.bytes })
 }
 
 /// The stream has broken, or its content cannot be read.
@@ -107,11 +102,10 @@ pub(crate) fn test(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::storage::{Location, Metadata};
+    use crate::backup::continuous::testing::{Scratch, storage};
+    use crate::backup::storage::Metadata;
     use crate::db::sqlite::{Access, Connection};
     use crate::released::backup::periodic::trial::try_out as run;
-    use crate::sys::cancel::Cancel;
-    use crate::sys::random;
     use flate2::Compression;
     use flate2::write::GzEncoder;
 
@@ -135,13 +129,10 @@ mod tests {
 
     #[test]
     fn only_a_whole_backup_with_the_right_content_passes() {
-        let dir =
-            std::env::temp_dir().join(format!("restore-test-{:x}", random::u64().expect("random")));
-        std::fs::create_dir(&dir).expect("a directory");
-        let location = Location::from_text(dir.to_str().expect("a text")).expect("a path");
-        let storage = location.open_directory(&Cancel::default()).expect("it opens");
+        let scratch = Scratch::new();
+        let (dir, storage) = (scratch.dir(), storage(scratch.dir()));
         let sql = "CREATE TABLE t(x); INSERT INTO t VALUES('some text')";
-        let good = database(&dir, sql);
+        let good = database(dir, sql);
         let hash = |bytes: &[u8]| {
             let upload = Upload::check(LoadSource::Memory(bytes.to_vec())).expect("it is sound");
             upload.hash().expect("a hash")
@@ -150,11 +141,11 @@ mod tests {
         let test = |bytes: &[u8]| {
             let (mut content, none) = (bytes, Metadata::new());
             storage.put("b", &mut content, None, &none, LIMIT).expect("it is stored");
-            run(&*storage, "b", &dir, Some(&expected), LIMIT)
+            run(&*storage, "b", dir, Some(&expected), LIMIT)
         };
         assert_eq!(test(&good), Ok(()));
         assert_eq!(test(&compressed(&good)), Ok(()));
-        let other = database(&dir, &sql.replace("some", "same"));
+        let other = database(dir, &sql.replace("some", "same"));
         let packed = compressed(&good);
         let mut damaged = packed.clone();
         let middle = damaged.len() / 2;
@@ -171,8 +162,7 @@ mod tests {
             assert!(failure.is_final, "{what}: {failure:?}");
         }
         storage.delete("b", LIMIT).expect("it can go");
-        let missing = run(&*storage, "b", &dir, None, LIMIT);
+        let missing = run(&*storage, "b", dir, None, LIMIT);
         assert!(missing.expect_err("there is none").is_final);
-        std::fs::remove_dir_all(&dir).expect("only the test uses it");
     }
 }

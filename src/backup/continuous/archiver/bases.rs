@@ -5,23 +5,22 @@
 use super::segments::Small;
 use super::{Archiver, Known, Position, RETRY_MIN};
 use crate::backup::age;
-use crate::backup::continuous::base::{BaseSnapshot, Sending};
-use crate::backup::continuous::destination::RestoreError;
+use crate::backup::continuous::base::{BaseSnapshot, Pace, Sending};
 use crate::backup::continuous::name::{BaseName, SegmentName};
-use crate::backup::continuous::report::RestoreTest;
-use crate::backup::continuous::restore_test::{self, User};
+use crate::backup::continuous::restore_test;
 use crate::backup::continuous::timeline;
+use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use crate::backup::lineage::Origin;
+use crate::backup::report::RestoreTest;
 use crate::backup::schedule::{Wait, backoff};
+use crate::backup::task;
 use crate::node::applier_thread::now_us;
-use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::vars::archive as counters;
-use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use crossbeam_channel::{Receiver, TryRecvError};
 use std::sync::atomic::Ordering;
-use std::thread::Builder as ThreadBuilder;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// The first and the longest pause after a base backup could not be made or tested.
 const BASE_RETRY_MIN: Duration = Duration::from_secs(5);
@@ -113,7 +112,10 @@ impl Archiver {
             return self.begin_base(known);
         }
         if let Some(name) = restore_test {
-            known.work = BaseWork::Testing(self.begin_restore_test(name)?);
+            let (destination, dir) = (self.archive.destination.clone(), self.dir.clone());
+            let test =
+                move || restore_test::run(&destination, &name, &dir, Pace::Background).map(drop);
+            known.work = BaseWork::Testing(task::spawn_in_background("archive-test", test)?);
         }
         Ok(false)
     }
@@ -139,13 +141,9 @@ impl Archiver {
                 Some(Position { log_chain: applied.index, last: applied, hash, time_us });
             node.keep_log_after(Some(applied.index));
         }
-        let (compressed_tx, compressed_rx) = bounded(1);
         let (dir, keys) = (self.dir.clone(), self.archive.settings.keys.clone());
-        let compress = move || {
-            work_in_background();
-            let _ = compressed_tx.send(base.run(&dir, &keys));
-        };
-        ThreadBuilder::new().name("archive-base".into()).spawn(compress)?;
+        let compressed_rx =
+            task::spawn_in_background("archive-base", move || base.run(&dir, &keys))?;
         known.work = BaseWork::Compressing(compressed_rx);
         Ok(false)
     }
@@ -208,12 +206,12 @@ impl Archiver {
     /// True: the record is pending, and must be sent again after the description.
     fn send_timeline(&mut self, base: &BaseName) -> Result<bool, BackupError> {
         let (destination, origin) =
-            (self.archive.destination(), Origin::read(&self.dir, base.cluster));
+            (&self.archive.destination, Origin::read(&self.dir, base.cluster));
         let is_empty = self.node.shared().applier.changed_index.load(Ordering::Acquire) == 0;
         let empty_at = is_empty.then_some(base.applied.index);
         let since_us = now_us() - age::micros(self.started.elapsed());
         let record =
-            || timeline::record(&destination, base.cluster, origin.as_ref(), since_us, empty_at);
+            || timeline::record(destination, base.cluster, origin.as_ref(), since_us, empty_at);
         let (record, is_pending) = self.calls.report.watched(record)?;
         self.calls.put(&timeline::name(base.cluster), record.as_bytes())?;
         Ok(is_pending)
@@ -224,21 +222,6 @@ impl Archiver {
         // The clock may have been ahead when it was made.
         let age_us = u64::try_from(now_us().saturating_sub(base.time_us)).unwrap_or(0);
         self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))
-    }
-
-    fn begin_restore_test(
-        &self,
-        name: BaseName,
-    ) -> Result<Receiver<Result<(), RestoreError>>, BackupError> {
-        let (tested_tx, tested_rx) = bounded(1);
-        let (destination, dir) = (self.archive.destination(), self.dir.clone());
-        let test = move || {
-            work_in_background();
-            let tested = restore_test::run(&destination, &name, &dir, User::Node);
-            let _ = tested_tx.send(tested.map(drop));
-        };
-        ThreadBuilder::new().name("archive-test".into()).spawn(test)?;
-        Ok(tested_rx)
     }
 
     fn end_restore_test(&mut self, known: &mut Known, tested: Result<(), RestoreError>) {
@@ -272,7 +255,7 @@ impl Archiver {
                 }
             }
         }
-        self.restore_test = Some(RestoreTest { time_us: now_us(), index, problem });
+        self.restore_test = Some(RestoreTest { time: SystemTime::now(), index, problem });
     }
 }
 

@@ -8,17 +8,16 @@ use super::source::Source;
 use super::{Archiver, Known, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
 use crate::backup::continuous::catalog::BadObjects;
-use crate::backup::continuous::destination::RestoreError;
-use crate::backup::continuous::fork_detection::{self, Dispute, Watch};
+use crate::backup::continuous::fork_detection::{self, DetectedFork, ForkDetector};
 use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::Old;
+use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
-use crate::backup::history;
 use crate::backup::storage::Error;
-use crate::sys::machine::threads::work_in_background;
+use crate::backup::{history, task};
 use crate::telemetry::vars::archive as counters;
+use crossbeam_channel::{Receiver, TryRecvError};
 use std::collections::BTreeMap;
-use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// Audits are so many times `lag` apart, within these limits.
@@ -34,7 +33,7 @@ const UNDELETED_MAX: usize = 100_000;
 
 /// The work of a thread that runs now and then.
 struct Chore<T> {
-    thread: Option<JoinHandle<T>>,
+    thread: Option<Receiver<T>>,
     /// When it is due; while it runs, when it began.
     next: Option<Instant>,
     problem: Option<String>,
@@ -56,16 +55,15 @@ impl<T: Send + 'static> Chore<T> {
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<(), BackupError> {
-        let thread = Builder::new().name(name.into()).spawn(|| {
-            work_in_background();
-            work()
-        });
-        (self.thread, self.next) = (Some(thread?), Some(Instant::now()));
+        let thread = task::spawn_in_background(name, work)?;
+        (self.thread, self.next) = (Some(thread), Some(Instant::now()));
         Ok(())
     }
 
     fn result(&mut self) -> Option<T> {
-        self.thread.take_if(|thread| thread.is_finished())?.join().ok()
+        let result = self.thread.as_ref()?.try_recv();
+        self.thread.take_if(|_| !matches!(result, Err(TryRecvError::Empty)));
+        result.ok()
     }
 }
 
@@ -185,7 +183,7 @@ impl Archiver {
             node: self.node.clone(),
             source: Source::new(&self.node, &self.coordinator),
             calls: self.calls.for_another_thread(),
-            destination: self.archive.destination(),
+            destination: self.archive.destination.clone(),
             history: self.history.clone(),
             writer: history::writer(&self.node, &self.dir),
             damaged: maintenance.damaged.clone(),
@@ -203,16 +201,16 @@ impl Archiver {
         }
         let (mut old, mut bases) = (std::mem::take(&mut known.old), known.bases.clone());
         let (calls, cluster) = (self.calls.for_another_thread(), self.node.shared().facts.cluster);
-        let (destination, node) = (self.archive.destination(), self.node.clone());
+        let (destination, node) = (self.archive.destination.clone(), self.node.clone());
         known.maintenance.deleting.start("archive-delete", move || {
             let mut work = || {
                 // Another history may need what this one does not, even a segment that was joined.
-                let mut watch = Watch::default();
+                let mut detector = ForkDetector::default();
                 match keep {
-                    Some(_) => watch.dispute = fork_detection::examine(&destination, &node)?,
-                    None => watch.round(&calls, &destination, &node, &log_chains(&old.names))?,
+                    Some(_) => detector.fork = fork_detection::examine(&destination, &node)?,
+                    None => detector.round(&calls, &destination, &node, &log_chains(&old.names))?,
                 }
-                if watch.dispute.is_some() {
+                if detector.fork.is_some() {
                     old = Old::default();
                     return Ok(());
                 }
@@ -233,9 +231,9 @@ impl Archiver {
             if let (None, Some(rivalry)) = (&known.maintenance.rivalry, &audit.rivalry) {
                 log::warn!(target: "archive", "{rivalry}");
             }
-            let dispute = audit.watch.dispute.clone();
+            let fork = audit.detector.fork.clone();
             (known.maintenance.rivalry, known.maintenance.audit) = (audit.rivalry.clone(), audit);
-            self.answer(known, dispute);
+            self.answer(known, fork);
             self.end_audit(known, &base, result);
         }
         let Known { maintenance, bases, is_broken, .. } = known;
@@ -246,7 +244,8 @@ impl Archiver {
         let verify = self.archive.settings.verify;
         let expected =
             Expected { base: base.clone(), segments: maintenance.segments.clone(), verify };
-        let (calls, destination) = (self.calls.for_another_thread(), self.archive.destination());
+        let (calls, destination) =
+            (self.calls.for_another_thread(), self.archive.destination.clone());
         let (mut audit, node) = (std::mem::take(&mut maintenance.audit), self.node.clone());
         maintenance.auditing.start("archive-audit", move || {
             let result = audit.round(&calls, &destination, &node, &expected);
@@ -255,9 +254,9 @@ impl Archiver {
     }
 
     /// Raises the alarm, and sees to it that a restore finds both histories.
-    fn answer(&self, known: &mut Known, dispute: Option<Dispute>) {
+    fn answer(&self, known: &mut Known, fork: Option<DetectedFork>) {
         let maintenance = &mut known.maintenance;
-        let Some(Dispute { alarm, tips }) = dispute else {
+        let Some(DetectedFork { alarm, tips }) = fork else {
             known.is_outdated |= maintenance.fork.take().is_some();
             maintenance.is_announced = false;
             return;

@@ -1,20 +1,23 @@
 //! Makes one backup and stores it.
 
-use super::report::{Reporter, Upload};
-use super::{Current, Known, Plan, TRANSFER_TIME_MAX, Uploader};
+use super::report::{Report, Upload};
+use super::{Current, Known, Plan, Uploader};
+use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
-use crate::backup::error::BackupError::{self, Failed};
-use crate::backup::history;
+use crate::backup::error::BackupError;
 use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::forks;
-use crate::backup::periodic::objects::{self, ASK_TIME_MAX, Id, RECIPIENTS};
+use crate::backup::periodic::objects::{self, Id, RECIPIENTS};
 use crate::backup::periodic::pipe::pipe;
-use crate::backup::periodic::survey::{Single, UNRESTORED, UNSTAMPED};
-use crate::backup::storage::{DESCRIPTION, Kind, Metadata, metadata_path};
+use crate::backup::periodic::survey::{PeriodicBackup, UNRESTORED, UNSTAMPED};
+use crate::backup::schedule::retry;
+use crate::backup::storage::{
+    ASK_TIME_MAX, DESCRIPTION, Kind, Metadata, TRANSFER_TIME_MAX, metadata_path,
+};
+use crate::backup::{history, task};
 use crate::coordinator::LeaderBackup;
 use crate::db::backup::{BackupOptions, Format};
 use crate::node::NodeHandle;
-use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::{metrics, vars};
 use crate::text::{duration, size};
 use serde_json::{Value, json};
@@ -22,7 +25,6 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::Builder;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Attempts to take a snapshot, and the pause between them.
@@ -31,49 +33,47 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
 
 impl Uploader {
     pub(super) fn upload(&mut self) -> Result<(), BackupError> {
-        let Plan { storage, keys, name, .. } = &self.plan;
-        let was_encrypted = self.known.survey.backups.last().and_then(Single::recipients).is_some();
-        marker::admit(&**storage, &marker::beside(name), keys, was_encrypted)?;
+        let Destination { storage, keys, cancel } = self.plan.destination.clone();
+        let was_encrypted =
+            self.known.survey.backups.last().and_then(PeriodicBackup::recipients).is_some();
+        marker::admit(&*storage, &marker::beside(&self.plan.name), &keys, was_encrypted)?;
         let (began, time) = (Instant::now(), SystemTime::now());
-        if self.known.dispute.is_open() {
+        if self.known.detector.has_fork() {
             history::distinguish(&self.node);
         }
         let LeaderBackup { index, hash, stream } = self.snapshot()?;
         // After the snapshot, so that it stands for all that is in there.
         let entry = history::own_mark(&self.node, self.node.applied());
-        self.known.dispute.note_upload(entry);
-        let (pins, cancel) = (Arc::clone(&self.node.shared().copy.pins), self.plan.cancel.clone());
+        self.known.detector.note_upload(entry);
+        let pins = Arc::clone(&self.node.shared().copy.pins);
         // The node must not wait for the storage when it stops or gets another database.
         let must_end = move || pins.cancelled().load(Ordering::Acquire) || cancel.is_cancelled();
         let (mut writer, reader) = pipe(must_end);
         let report = Arc::clone(&self.report);
         let mut reader = WhileLeading { content: reader, node: self.node.clone(), report };
-        let keys = self.plan.keys.clone();
-        let make = move || {
-            work_in_background();
+        let recipients = keys.label().map(|it| (RECIPIENTS.to_owned(), it.to_owned()));
+        task::spawn_in_background("backup-read", move || {
             let made = keys.encrypt(&mut writer).and_then(|mut output| {
                 stream(&mut output)?;
                 output.finish().map(drop)
             });
             writer.end(made);
-        };
-        Builder::new().name("backup-read".into()).spawn(make)?;
-        let (Plan { settings, storage, .. }, name) = (&self.plan, self.next_name(time));
-        let kind = settings.location.kind();
+        })?;
+        let (name, kind) = (self.next_name(time), self.plan.settings.location.kind());
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
         let replaced =
             self.known.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
         metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
-        metadata.extend(forks::metadata(entry, &self.known.dispute.excluded, writer));
-        metadata.extend(self.plan.keys.label().map(|it| (RECIPIENTS.to_owned(), it.to_owned())));
+        metadata.extend(forks::metadata(entry, &self.known.detector.excluded, writer));
+        metadata.extend(recipients);
         if self.may_hold_unrestored() {
             metadata.insert(UNRESTORED.to_owned(), UNSTAMPED.to_owned());
         } else if let Some(unrestored) = self.stamped_unrestored() {
             metadata.insert(UNRESTORED.to_owned(), unrestored.label());
         }
         let bytes = storage.put(&name, &mut reader, None, &metadata, TRANSFER_TIME_MAX);
-        self.report.state.lock().silent_since = None;
+        *self.report.waiting.lock() = None;
         let bytes = bytes?;
         if kind == Kind::File {
             self.describe(&name, bytes, &metadata, index, time)?;
@@ -91,9 +91,9 @@ impl Uploader {
         log::info!(
             target: "uploader",
             "completed auto upload of {} to {} in {}",
-            size::friendly(bytes), self.destination(), duration::format(took)
+            size::friendly(bytes), self.report.destination, duration::format(took)
         );
-        self.plan.access.prove();
+        self.report.access.prove();
         self.report.state.lock().last = Some(Upload { time, took, index });
         self.known.current =
             Some(Current { name, index, bytes, stored: None, untested: hash, has_older: true });
@@ -104,7 +104,8 @@ impl Uploader {
     /// Scripts for rqlite expect no such files. `None`: `keep`, `verify` or a fork needs it.
     pub(super) fn interim_metadata(&self, name: &str) -> Option<PathBuf> {
         let (settings, location) = (&self.plan.settings, &self.plan.settings.location);
-        let is_needed = settings.keep.is_some() || settings.verify || self.known.dispute.is_open();
+        let is_needed =
+            settings.keep.is_some() || settings.verify || self.known.detector.has_fork();
         (location.kind() == Kind::File && !is_needed)
             .then(|| metadata_path(&Path::new(&location.to_string()).with_file_name(name), "meta"))
     }
@@ -113,19 +114,10 @@ impl Uploader {
         let settings = &self.plan.settings;
         let format = if settings.vacuum { Format::Vacuumed } else { Format::Wal };
         let options = BackupOptions { format, compress: settings.compress };
-        let mut attempt = 1;
-        loop {
-            match self.coordinator.backup_as_leader(&options, settings.verify) {
-                Ok(made) => return Ok(made),
-                Err(error) if attempt == SNAPSHOT_ATTEMPTS => {
-                    return Err(BackupError::other(error));
-                }
-                Err(_) => attempt += 1,
-            }
-            if self.plan.cancel.sleep(SNAPSHOT_PAUSE) {
-                return Err(Failed("the node is stopping".into()));
-            }
-        }
+        let snapshot = || self.coordinator.backup_as_leader(&options, settings.verify);
+        let cancel = &self.plan.destination.cancel;
+        let made = retry(SNAPSHOT_ATTEMPTS, snapshot, |_| !cancel.sleep(SNAPSHOT_PAUSE));
+        made.map_err(BackupError::other)
     }
 
     /// Writes the file beside the backups that names the newest one, as scripts for rqlite know it.
@@ -144,8 +136,8 @@ impl Uploader {
             "id": index.to_string(), "timestamp": unix_ms, "name": dir.join(name).to_string_lossy(),
             "bytes": bytes, "metadata": metadata, "earlier": self.earlier(name),
         });
-        let (text, none) = (text.to_string(), Metadata::new());
-        self.plan.storage.put(DESCRIPTION, &mut text.as_bytes(), None, &none, ASK_TIME_MAX)?;
+        let (text, storage) = (text.to_string(), &self.plan.destination.storage);
+        storage.put(DESCRIPTION, &mut text.as_bytes(), None, &Metadata::new(), ASK_TIME_MAX)?;
         Ok(())
     }
 
@@ -155,8 +147,8 @@ impl Uploader {
         let (survey, cluster) = (&self.known.survey, self.cluster());
         let others = survey.timelines.iter().rev().filter(|it| it.cluster != cluster);
         let last = others.take(REPLACED_MAX).filter_map(|it| survey.newest_of(&it.cluster));
-        let is_rival = |it: &&Single| {
-            it.identity().is_some_and(|it| self.known.dispute.excluded.contains(&it))
+        let is_rival = |it: &&PeriodicBackup| {
+            it.identity().is_some_and(|it| self.known.detector.excluded.contains(&it))
         };
         last.chain(survey.backups.iter().filter(is_rival))
             .chain(survey.named(&self.plan.name))
@@ -171,7 +163,7 @@ impl Uploader {
         let (Plan { settings, name, .. }, known) = (&self.plan, &self.known);
         match &known.current {
             _ if settings.timestamp => self.free_name(time),
-            _ if !known.dispute.foreign.contains(name) && !self.may_hold_unrestored() => {
+            _ if !known.detector.foreign.contains(name) && !self.may_hold_unrestored() => {
                 name.clone()
             }
             Some(current) if current.name != *name && !known.is_shared(&current.name) => {
@@ -201,13 +193,13 @@ impl Uploader {
 struct WhileLeading<R> {
     content: R,
     node: NodeHandle,
-    report: Arc<Reporter>,
+    report: Arc<Report>,
 }
 
 impl<R: Read> Read for WhileLeading<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.content.read(buffer)?;
-        self.report.state.lock().silent_since = Some(Instant::now());
+        *self.report.waiting.lock() = Some(Instant::now());
         match self.node.is_leader() {
             true => Ok(count),
             false => Err(io::Error::other("this node is no longer the leader")),
