@@ -11,21 +11,20 @@ a write that should have begun while another one was under way counts from then 
 With --encryption, one idle node makes plain and encrypted backups of each kind in turns. The script prints the time and the peak
 memory (without code and other files) of each, and the ratios of their medians.
 """
-import argparse
 import json
 import os
 import shlex
 import shutil
 import statistics
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import Failed, Node  # noqa: E402
+import rig
+from pycluster import Cluster, joining, numbered
+from pynode import Node
+from pyscript import Failed, expect, wait
 
 CONNECTIONS = 8
 LAG_S = 10
@@ -42,22 +41,11 @@ KINDS = {
 }
 
 
-def until(what, is_done):
-    """Yields until `is_done()` is true. Raises Failed after WAIT_MAX_S."""
-    deadline = time.monotonic() + WAIT_MAX_S
-    while not is_done():
-        if time.monotonic() > deadline:
-            raise Failed("waited %d s for %s" % (WAIT_MAX_S, what))
-        yield
-
-
-class Cluster:
+class Archived(Cluster):
     def __init__(self, server, folder):
-        self.server, self.folder, self.place = server, folder, os.path.join(folder, "place")
-        first = Node(server, "serve", os.path.join(folder, "n1"))
-        join = ["-join", first.command[first.command.index("-raft-addr") + 1]]
-        self.nodes = [first] + [Node(server, "serve", os.path.join(folder, name), ["-node-id", name, *join]) for name in ("n2", "n3")]
-        self.plain = [list(node.command) for node in self.nodes]
+        super().__init__(joining(numbered(server, folder, 3)))
+        self.folder, self.place = folder, os.path.join(folder, "place")
+        self.plain = [node.flags for node in self.nodes]
 
     def start(self, interval):
         """`interval`: between two copies of the database. None: without backups."""
@@ -68,35 +56,29 @@ class Cluster:
                            "sub": {"dir": self.place}}, file)
             flags = ["-auto-backup", config]
         for node, plain in zip(self.nodes, self.plain):
-            node.command = plain[:-1] + flags + plain[-1:]
-        # The first node needs another one to be ready.
-        starts = [threading.Thread(target=node.start) for node in self.nodes]
-        for start in starts:
-            start.start()
-            time.sleep(0 if os.path.exists(os.path.join(self.folder, "n3", "db.sqlite")) else 2)
-        for start in starts:
-            start.join()
+            node.flags = plain + flags
+        super().start()
 
     def stop(self):
         # What a node has not applied yet would delay its next start.
-        goal = max(self.applied(node) for node in self.nodes)
-        for _ in until("the followers", lambda: min(map(self.applied, self.nodes)) >= goal):
-            time.sleep(0.2)
+        self.settle(WAIT_MAX_S)
         for node in self.nodes:
             node.terminate(60)
 
-    @staticmethod
-    def applied(node):
-        return int(node.client().call("GET", "/status?key=store.raft.applied_index")[1])
-
-    def leader(self):
-        nodes = json.loads(self.nodes[0].client().call("GET", "/nodes")[1])
-        name = next(node["id"] for node in nodes.values() if node.get("leader"))
-        return self.nodes[int(name[1:]) - 1]
-
     def counters(self):
-        read = json.loads(self.leader().client().call("GET", "/debug/vars?key=archive")[1])
-        return read["archive"]
+        return self.leader().ask("/debug/vars?key=archive")["archive"]
+
+
+def peak_until(what, is_done, measure, pause_s):
+    """Returns the seconds until `is_done()` is true, and the highest value of `measure()` meanwhile."""
+    began, values = time.monotonic(), [0]
+
+    def probe():
+        values.append(measure())
+        return is_done()
+
+    wait(what, probe, WAIT_MAX_S, pause_s)
+    return time.monotonic() - began, max(values)
 
 
 def write(node, rate, seconds):
@@ -129,12 +111,9 @@ def write(node, rate, seconds):
 
 def wait_for_copy(cluster):
     """Returns the seconds until the first copy of the database is at the place and verified, and the memory that the leader needs."""
-    leader, began, most = cluster.leader(), time.monotonic(), 0
+    leader = cluster.leader()
     before = leader.memory()[0]
-    for _ in until("a good copy", lambda: cluster.counters()["num_verifies_ok"] > 0):
-        most = max(most, leader.memory()[0])
-        time.sleep(0.2)
-    return time.monotonic() - began, most - before
+    return peak_until("a good copy", lambda: cluster.counters()["num_verifies_ok"] > 0, lambda: leader.memory()[0] - before, 0.2)
 
 
 def one_backup(server, folder, kind, encrypt):
@@ -143,17 +122,10 @@ def one_backup(server, folder, kind, encrypt):
     config, place = os.path.join(folder, "backup.json"), os.path.join(folder, "place")
     with open(config, "w") as file:
         json.dump({**settings, **encrypt, "type": "file", "sub": {"dir": place, "name": "db"}}, file)
-    node = Node(server, "serve", os.path.join(folder, "n1"), ["-auto-backup", config])
-    try:
-        node.start()
-        client, began, most = node.client(), time.monotonic(), 0
-        for _ in until("a backup", lambda: json.loads(client.call("GET", "/debug/vars?key=" + group)[1])[group][counter] > 0):
-            most = max(most, node.data_bytes())
-            time.sleep(0.02)
-        seconds = time.monotonic() - began
+    with Node(server, "serve", os.path.join(folder, "n1"), ["-auto-backup", config]) as node:
+        client = node.client()
+        seconds, most = peak_until("a backup", lambda: client.ask("/debug/vars?key=" + group)[group][counter] > 0, node.data_bytes, 0.02)
         node.terminate(60)
-    finally:
-        node.kill()
     shutil.rmtree(place)
     return seconds, most
 
@@ -162,16 +134,12 @@ def compare_encryption(server, folder, options):
     keys = subprocess.run(shlex.split(options.keygen), check=True, capture_output=True, text=True).stdout
     recipient = next(word for word in keys.split() if word.startswith("age1"))
     modes = {"plain": {}, "encrypted": {"encrypt": {"recipients": [recipient]}}}
-    node = Node(server, "serve", os.path.join(folder, "n1"))
-    try:
-        node.start()
+    with Node(server, "serve", os.path.join(folder, "n1")) as node:
         client = node.client()
         client.execute(["CREATE TABLE fill(x)"])
         for _ in range(options.size // 10):
             client.execute([FILL])
         node.terminate(60)
-    finally:
-        node.kill()
     for kind in KINDS:
         runs: dict[str, list[tuple[float, int]]] = {mode: [] for mode in modes}
         for number in range(options.rounds):
@@ -186,8 +154,7 @@ def compare_encryption(server, folder, options):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = rig.arguments(__doc__)
     parser.add_argument("--size", type=int, default=1000, help="of the database, in MB")
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--seconds", type=int, default=60)
@@ -196,12 +163,12 @@ def main():
     parser.add_argument("--encryption", action="store_true", help="compare encrypted backups with plain ones instead")
     parser.add_argument("--keygen", default="age-keygen", help="the command that makes the key for --encryption")
     options = parser.parse_args()
-    server = os.path.abspath(options.server)
+    server = options.server
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         if options.encryption:
             compare_encryption(server, folder, options)
             return
-        cluster = Cluster(server, folder)
+        cluster = Archived(server, folder)
         cluster.start(None)
         client = cluster.leader().client()
         client.execute(["CREATE TABLE fill(x)", "CREATE TABLE load(id INTEGER PRIMARY KEY, name, value)"])
@@ -221,7 +188,9 @@ def main():
                 before = cluster.counters()
                 times = write(cluster.leader(), options.rate, options.seconds)
                 # Each stage of a copy must be in the times, up to the end of its trial.
-                for _ in until("a good copy", lambda: mode != "copies" or cluster.counters()["num_verifies_ok"] > before["num_verifies_ok"]):
+                deadline = time.monotonic() + WAIT_MAX_S
+                while mode == "copies" and cluster.counters()["num_verifies_ok"] <= before["num_verifies_ok"]:
+                    expect(time.monotonic() < deadline, "there is no good copy")
                     times = sorted(times + write(cluster.leader(), options.rate, LAG_S))
                 used = {name: value - before[name] for name, value in cluster.counters().items()}
                 print("round %d %-8s p50 %6.2f ms  p99 %6.2f ms  copies %d" % (

@@ -7,18 +7,16 @@ The load comes from `ferrolite bench` of the first binary, on the same cores as 
 and two binaries take turns (A B A B), so that changes in the speed of the machine become visible as a spread. The same run measures
 the limits: fdatasync of a recycled block, inserts into plain SQLite, and a response without a database.
 """
-import argparse
 import os
 import re
 import shutil
 import sqlite3
-import sys
 import tempfile
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import Failed, Node, bench, disk_bytes  # noqa: E402
+import rig
+from pynode import Node, bench, disk_bytes
+from pyscript import Failed
 
 QUERY = "/db/query?q=SELECT+id,name,value+FROM+point+WHERE+id={n}"
 KINDS = {"write": ["-reads", "0"], "read": ["-reads", "100"], "read GET": ["-get", QUERY], "constant": ["-get", "/readyz?noleader"]}
@@ -53,9 +51,7 @@ class Subject:
         print("%s: RSS idle %.1f MB, loaded now %.1f MB, peak %.1f MB; binary %.1f MB; disk %.1f MB"
               % (self.name, self.idle / 1e6, rss / 1e6, peak / 1e6, os.path.getsize(shutil.which(self.server)) / 1e6,
                  disk_bytes(self.node.data) / 1e6))
-        status = self.node.terminate()
-        if status != 0:
-            raise Failed("%s: exit status %d on SIGTERM" % (self.name, status))
+        self.node.stop()
 
 
 def fdatasync_rate(folder, seconds):
@@ -114,8 +110,7 @@ def table(subjects, points):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = rig.arguments(__doc__)
     parser.add_argument("--serve-args", default="serve")
     parser.add_argument("--other", help="a second binary, measured in turn with the first")
     parser.add_argument("--other-args", default="serve")
@@ -150,7 +145,4 @@ def main():
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except Failed as failure:
-        sys.exit(str(failure))
+    rig.run(main)

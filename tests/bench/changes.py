@@ -6,19 +6,16 @@
 Writes per second come from `ferrolite bench`, with servers in turn. Then 1, 100 and 2000 clients follow the changes. They run on the
 same cores. The delay counts from the acknowledgement of a write to its event.
 """
-import argparse
 import os
 import selectors
 import socket
 import statistics
-import sys
 import tempfile
 import threading
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import Node, bench  # noqa: E402
+import rig
+from pynode import Node, bench
 
 LIST = ["-changes-size", "256MB"]
 
@@ -70,8 +67,7 @@ def delays(node, followers, count=200):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = rig.arguments(__doc__)
     parser.add_argument("--before", help="an older binary, to compare writes without the list")
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--rounds", type=int, default=3)

@@ -69,8 +69,8 @@ def start_ms(is_killed: bool, node: Node) -> float:
             for key in range(1, 1001):
                 client.execute([["UPDATE large SET n = n + 1 WHERE id = ?", key]])
         node.kill()
-    elif status := node.terminate():
-        raise Failed(f"the node stopped with status {status}\n{node.tail()}")
+    else:
+        node.stop()
     rig.evict(node.data)
     return float(node.start()) * 1e3
 
@@ -88,7 +88,7 @@ def speed(options: argparse.Namespace) -> list[list[str]]:
     }
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         builds = {"server": options.server, "baseline": options.baseline}
-        nodes = [stack.enter_context(rig.running(Node(build, "serve", os.path.join(folder, name)))) for name, build in builds.items()]
+        nodes = [stack.enter_context(Node(build, "serve", os.path.join(folder, name))) for name, build in builds.items()]
         for node in nodes:
             fill(node, rows)
         rig.output("sync", "--file-system", folder)
@@ -149,13 +149,7 @@ def repair(options: argparse.Namespace) -> None:
             before = lab.carried()
             lab.far.enter()
             replica.start()
-
-            def is_repaired() -> bool:
-                with contextlib.suppress(Failed), contextlib.closing(replica.client()) as client:
-                    return bool(client.query("SELECT body FROM large WHERE id = ?", rows // 2, level="none") == [[MARK]])
-                return False
-
-            rig.wait_until(is_repaired, "the replica is not repaired", 600)
+            lab.wait("the replica is repaired", lambda: replica.query("SELECT body FROM large WHERE id = ?", rows // 2, level="none") == [[MARK]], 600)
             carried = lab.carried() - before
             print(f"\nthe repair of one page in {os.path.getsize(database) / 1e6:,.0f} MB: {carried / 1e6:.2f} MB on the link")
         finally:

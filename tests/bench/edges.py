@@ -16,7 +16,6 @@ import multiprocessing
 import os
 import resource
 import statistics
-import subprocess
 import tempfile
 import threading
 import time
@@ -30,7 +29,7 @@ from rig import Failed, Node
 
 # isort: split
 import pysite
-from pynode import bench, certificate
+from pynode import bench, certificate, login, users
 
 BUDGET_MB = 256
 ROWS = 10_000
@@ -43,25 +42,16 @@ Row = list[str]
 
 
 def source_in(folder: str, server: str, flags: list[str], is_plain: bool) -> Node:
-    with open(os.open(users := os.path.join(folder, "users.json"), os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
-        json.dump(USERS, file)
     secure, tls = ([], None) if is_plain else certificate(folder, "EC")
-    return Node(server, "serve", os.path.join(folder, "source"), ["-auth", users, *secure, *flags], tls)
+    return Node(server, "serve", os.path.join(folder, "source"), [*users(os.path.join(folder, "users.json"), USERS), *secure, *flags], tls)
 
 
 def edge_of(source: Node, name: str, *flags: str) -> Node:
     folder = os.path.dirname(source.data)
-    node = Node(source.command[0], "serve", os.path.join(folder, name))
-    follow = ["-follow", f"{'https' if source.tls else 'http'}://localhost:{source.port}"]
     trust = ["-follow-ca-cert", os.path.join(folder, "EC.pem")] if source.tls else []
-    node.command = ["env", "FERROLITE_FOLLOW_CREDENTIALS=van:secret", source.command[0], "serve", "-node-id", name,
-                    "-http-addr", f"127.0.0.1:{node.port}", *follow, *trust, *flags, node.data]
+    node = Node(source.server, "serve", os.path.join(folder, name), [*trust, *flags], name=name)
+    node.source, node.variables = source.url, {"FERROLITE_FOLLOW_CREDENTIALS": "van:secret"}
     return node
-
-
-def ask(node: Node, path: str) -> Any:
-    with contextlib.closing(node.client()) as client:
-        return json.loads(client.call("GET", path)[1])
 
 
 def idle(server: str, seconds: int) -> Row:
@@ -73,17 +63,15 @@ def idle(server: str, seconds: int) -> Row:
         far, near = pysite.Site("10.0.0.2"), pysite.Site("10.0.0.1")
         near.connect(far, "wan")
         source = source_in(folder, server, [], True)
-        paths = [os.path.join(folder, name) for name in ("EC.pem", "EC.key")]
-        subprocess.run(["openssl", "req", "-x509", "-nodes", "-subj", "/CN=x", "-addext", f"subjectAltName=IP:{near.address}", "-out", paths[0],
-                        "-keyout", paths[1], "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"], check=True, capture_output=True)
-        source.command[-1:-1] = ["-http-addr", f"{near.address}:4001", "-http-cert", paths[0], "-http-key", paths[1]]
+        source.flags += certificate(folder, "EC", f"IP:{near.address}")[0]
+        source.host, source.port = near.address, 4001
         stack.callback(source.kill)
         source.launch()
-        edge = edge_of(source, "boat", "-metered-link", "-follow-ca-cert", paths[0])
-        edge.command[edge.command.index("-follow") + 1] = f"https://{near.address}:4001"
-        rig.wait_until(lambda: ":4001" in near.run("ss --listening --tcp --numeric"), "the source does not listen")
+        edge = edge_of(source, "boat", "-metered-link", "-follow-ca-cert", os.path.join(folder, "EC.pem"))
+        edge.source = f"https://{near.address}:4001"
+        rig.wait("the source listens", lambda: ":4001" in near.run("ss --listening --tcp --numeric"))
         far.enter()
-        stack.enter_context(rig.running(edge))
+        stack.enter_context(edge)
 
         def carried() -> int:
             counts = json.loads(far.run("ip -s -j link show dev wan"))[0]["stats64"]
@@ -93,7 +81,7 @@ def idle(server: str, seconds: int) -> Row:
         time.sleep(10)
         before = carried()
         time.sleep(seconds)
-        rate, status = (carried() - before) / seconds, ask(edge, "/status?key=edge")
+        rate, status = (carried() - before) / seconds, edge.ask("/status?key=edge")
         if status["state"] != "following" or status["age_seconds"] > 70:
             raise Failed(f"the idle replica does not follow: {status}")
         return [what, f"{rate:.1f} bytes/s, {rate * MONTH_S / 1e6:.1f} MB a month", "30 MB a month"]
@@ -117,11 +105,8 @@ class Steady:
         began = time.monotonic()
         with contextlib.closing(self.source.client()) as client:
             while not self.is_over.wait((due := began + len(self.writes) / WRITES_PER_S) - time.monotonic()):
-                body = json.dumps([WRITE.format(n=len(self.writes) % ROWS + 1)])
-                status, answer = client.call("POST", "/db/execute?raft_index", body)
-                if status != 200 or b'"error"' in answer:
-                    raise Failed(f"a write has failed: {status} {answer!r}")
-                self.writes.append((json.loads(answer)["raft_index"], time.monotonic()))
+                answer = client.run("/db/execute?raft_index", [WRITE.format(n=len(self.writes) % ROWS + 1)])
+                self.writes.append((answer["raft_index"], time.monotonic()))
                 self.latencies.append(time.monotonic() - due)
                 self.memory_max = max(self.memory_max, self.source.memory()[0])
 
@@ -130,7 +115,7 @@ class Steady:
         with ThreadPoolExecutor() as pool:
             writing = pool.submit(self.run)
             try:
-                rig.wait_until(lambda: bool(self.writes) or writing.done(), "the first write is not acknowledged")
+                rig.wait("the first write is acknowledged", lambda: bool(self.writes) or writing.done())
                 yield self
             finally:
                 self.is_over.set()
@@ -149,7 +134,7 @@ class Lab:
     def __init__(self, stack: contextlib.ExitStack, options: argparse.Namespace) -> None:
         self.options, self.light = options, options.edges - options.real
         folder = stack.enter_context(tempfile.TemporaryDirectory())
-        self.source = stack.enter_context(rig.running(source_in(folder, options.server, ["-memory-budget", f"{BUDGET_MB}MB"], options.plain)))
+        self.source = stack.enter_context(source_in(folder, options.server, ["-memory-budget", f"{BUDGET_MB}MB"], options.plain))
         numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {})"
         self.write("CREATE TABLE readings (id INTEGER PRIMARY KEY, value, note)",
                    f"{numbers.format(ROWS)} INSERT INTO readings SELECT i, random(), randomblob(80) FROM n")
@@ -157,7 +142,7 @@ class Lab:
         for node in self.real:
             stack.callback(node.kill)
         self.pipe, theirs = multiprocessing.Pipe()
-        settings = (self.source.port, None if options.plain else os.path.join(folder, "EC.pem"), "Basic " + base64.b64encode(b"van:secret").decode())
+        settings = (self.source.port, None if options.plain else os.path.join(folder, "EC.pem"), login("van")["Authorization"])
         process = multiprocessing.get_context("fork").Process(target=lambda: Crowd(*settings, self.light).serve(theirs))
         process.start()
         theirs.close()
@@ -171,9 +156,8 @@ class Lab:
         return answer
 
     def write(self, *statements: Any) -> int:
-        with contextlib.closing(self.source.client()) as client:
-            client.execute(statements)
-        return int(ask(self.source, "/status?key=store.raft.applied_index"))
+        self.source.execute(statements)
+        return self.source.applied()
 
     def size(self) -> tuple[int, int]:
         """The threads of the source, and its memory without the code."""
@@ -187,10 +171,10 @@ class Lab:
 
     def catch_up(self) -> None:
         index = self.write(WRITE.format(n=1))
-        rig.wait_until(lambda: not self.crowd("behind", index), "light clients are still behind", 600)
-        for node in (node for node in self.real if node.proc and node.proc.poll() is None):
+        rig.wait("the light clients catch up", lambda: not self.crowd("behind", index), 600)
+        for node in (node for node in self.real if node.is_running()):
             node.wait_until_ready()
-            rig.wait_until(lambda it=node: ask(it, "/status?key=edge.applied_index") >= index, "a real node is still behind", 120)
+            rig.wait("a real node catches up", lambda it=node: it.ask("/status?key=edge.applied_index") >= index, 120)
 
     def lag(self) -> Iterator[Row]:
         began, seconds = time.monotonic(), 4 * self.options.seconds
@@ -200,13 +184,13 @@ class Lab:
 
         def poll() -> int:
             for client, arrivals in zip(clients, polled, strict=True):
-                arrivals.append((json.loads(client.call("GET", "/status?key=edge.applied_index")[1]), time.monotonic()))
+                arrivals.append((client.ask("/status?key=edge.applied_index"), time.monotonic()))
             return min(arrivals[-1][0] for arrivals in polled)
 
         with Steady(self.source).running() as steady:
-            rig.wait_until(lambda: poll() and time.monotonic() > began + seconds, "the clock stands still", 2 * seconds + 60)
+            rig.wait("the measurement ends", lambda: poll() and time.monotonic() > began + seconds, 2 * seconds + 60)
         shares = (self.source.cpu_seconds() - cpu[0]) / seconds, (self.crowd("report")["cpu_s"] - cpu[1]) / seconds
-        rig.wait_until(lambda: poll() >= steady.writes[-1][0], "a real node is still behind")
+        rig.wait("a real node catches up", lambda: poll() >= steady.writes[-1][0])
         self.catch_up()
         for who, followers in (("light clients", self.crowd("arrivals", began)), ("real nodes, polled every 50 ms", polled)):
             lags = steady.lags(followers)
@@ -246,10 +230,7 @@ class Lab:
 
     def check_equal(self) -> None:
         self.catch_up()
-        contents = []
-        for node in (self.source, *self.real):
-            with contextlib.closing(node.client()) as client:
-                contents.append(client.query("SELECT * FROM readings", level="none"))
+        contents = [node.query("SELECT * FROM readings", level="none") for node in (self.source, *self.real)]
         if any(content != contents[0] for content in contents):
             raise Failed("a real node has other rows than the source")
 
@@ -257,7 +238,7 @@ class Lab:
         index = self.write(WRITE.format(n=1))
         self.crowd("forget")
         self.crowd("come", 1)
-        rig.wait_until(lambda: self.crowd("behind", index) < self.light, "the first light client does not follow")
+        rig.wait("the first light client follows", lambda: self.crowd("behind", index) < self.light)
         self.crowd("come")
         self.catch_up()
 
@@ -290,7 +271,7 @@ class Lab:
         self.rate()
         self.connect_real()
         yield from self.lag()
-        connected, (threads_now, memory_now) = sum(edge["connected"] for edge in ask(self.source, "/edges")["edges"]), self.size()
+        connected, (threads_now, memory_now) = sum(edge["connected"] for edge in self.source.ask("/edges")["edges"]), self.size()
         if connected != self.options.edges:
             raise Failed(f"the source lists {connected} connected edge replicas")
         yield [f"threads of the source with {connected} connected", f"{threads_now}, and {threads} without them", "none for each"]

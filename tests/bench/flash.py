@@ -55,8 +55,7 @@ class Subject:
         rig.check_rows(self.node, self.inserts)
         if self.inserts and not while_running:
             raise Failed("the device counted no writes")
-        if status := self.node.terminate():
-            raise Failed(f"the node stopped with status {status}\n{self.node.tail()}")
+        self.node.stop()
         return while_running, self.written() - self.before
 
     def insert(self, count: int, clients: int) -> None:
@@ -112,8 +111,7 @@ def subject(server: str) -> Iterator[Subject]:
         rig.make_ext4(image, 2 << 30)
         device = stack.enter_context(rig.mounted(image, mount))
         [node] = rig.cluster(stack, server, [os.path.join(mount, "data")])
-        with contextlib.closing(node.client()) as client:
-            client.execute([rig.TABLE])
+        node.execute([rig.TABLE])
         yield Subject(node, device)
 
 

@@ -6,7 +6,6 @@
 Needs `openssl` and `curl`. Memory is the resident set, with the code. Fails if the program or the single node needs more than its limit.
 The nodes start with the program not in the page cache, as after a reboot. The figure for the file as it lies there is printed too.
 """
-import argparse
 import os
 import shutil
 import subprocess
@@ -14,9 +13,10 @@ import sys
 import tempfile
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import READY_LIMIT_S, STEADY, Failed, Node, certificate, cluster_key  # noqa: E402
+import rig
+from pycluster import STEADY, Cluster, joining
+from pynode import Node, certificate, cluster_key
+from pyscript import expect, wait
 
 IDLE_MB_MAX = 30
 PROGRAM_MB_MAX = 35
@@ -30,9 +30,8 @@ def three_nodes(server, folder):
     certificates = {kind: certificate(folder, kind) for kind in ("EC", "RSA")}
     for name, kind in (("n1", "EC"), ("n2", "RSA"), ("n3", "EC")):
         flags, tls = certificates[kind]
-        join = ["-join", "127.0.0.1:%d" % nodes[0].raft_port] if nodes else []
-        nodes.append(Node(server, "serve", os.path.join(folder, name), ["-node-id", name, *key, *flags, *join, *STEADY], tls))
-    return nodes
+        nodes.append(Node(server, "serve", os.path.join(folder, name), [*key, *flags, *STEADY], tls, name))
+    return joining(nodes)
 
 
 def uncached_copy(server, folder):
@@ -47,11 +46,8 @@ def uncached_copy(server, folder):
 def start(node):
     """Starts a node and leaves it idle."""
     node.launch()
-    deadline = time.monotonic() + READY_LIMIT_S
-    while "HTTP API available" not in node.tail(100):
-        if time.monotonic() > deadline:
-            raise Failed("the node did not start\n" + node.tail())
-        time.sleep(0.05)
+    wait("the node starts", lambda: "HTTP API available" in node.tail(100) or not node.is_running())
+    expect(node.is_running(), "the node did not start\n" + node.tail())
     time.sleep(IDLE_S)
 
 
@@ -68,7 +64,7 @@ def use(nodes):
         for level in ("linearizable", "strong", "weak", "none"):
             client.query("SELECT * FROM person WHERE id > ? ORDER BY name LIMIT 10", 3, level=level)
         for path in ("/db/query?pretty&q=SELECT%20count(*)%20FROM%20person", "/readyz", "/status", "/nodes", "/metrics"):
-            subprocess.run(["curl", "-fsSk", "https://localhost:%d%s" % (node.port, path)], stdout=subprocess.DEVNULL, check=True)
+            subprocess.run(["curl", "-fsSk", node.url + path], stdout=subprocess.DEVNULL, check=True)
         client.close()
     time.sleep(IDLE_S)
 
@@ -79,8 +75,7 @@ def idle_mb(nodes):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = rig.arguments(__doc__)
     server = parser.parse_args().server
     print("program      %.2f MB" % (os.path.getsize(server) / 1e6))
     with tempfile.TemporaryDirectory() as folder:
@@ -97,8 +92,7 @@ def main():
         for node in nodes[1:]:
             start(node)
         print("three nodes  %.1f MB the leader, %.1f and %.1f MB the followers" % tuple(idle_mb(nodes)))
-        for node in nodes:
-            node.kill()
+        Cluster(nodes).kill()
     if alone >= IDLE_MB_MAX:
         sys.exit("The idle node needs too much memory.")
     if os.path.getsize(server) >= PROGRAM_MB_MAX * 1e6:

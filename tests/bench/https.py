@@ -7,17 +7,14 @@ Needs `openssl`. The load comes from `ferrolite bench`, which runs on the same c
 say little about the server. Its processor time for one request does, and that of the load generator is printed beside it.
 The speed of a shared machine changes within seconds. So rounds are short, and the share is the median of the shares of the rounds.
 """
-import argparse
 import os
 import socket
 import statistics
-import sys
 import tempfile
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "support"))
-from pynode import KEYS, Node, bench, certificate  # noqa: E402
+import rig
+from pynode import KEYS, Node, bench, certificate
 
 READ = "/db/query?q=SELECT%20name%20FROM%20point%20WHERE%20id%20=%207"
 LOADS = {"no database": ["-get", "/readyz?noleader"], "reads": ["-get", READ], "writes": ["-reads", "0"]}
@@ -49,8 +46,7 @@ def idle_bytes(node, count):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = rig.arguments(__doc__)
     parser.add_argument("--seconds", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--idle", type=int, default=1000)

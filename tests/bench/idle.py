@@ -54,7 +54,7 @@ def idle_memory(folder, options):
         # A new node, because an old one has free memory that new connections would use.
         node = Node(options.server, "serve", os.path.join(folder, name))
         node.start()
-        node.client().execute(["CREATE TABLE t (a)"])
+        node.execute(["CREATE TABLE t (a)"])
         connections = [connect(node) for _ in range(16)]
         before = node.data_bytes()
         connections += [connect(node) for _ in range(options.idle)]

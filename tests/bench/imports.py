@@ -20,9 +20,10 @@ from typing import NamedTuple
 
 sys.path[:0] = [str(Path(__file__).parent.parent / name) for name in ("support", "console")]
 from pynode import Node
-from run import install
+from pypackages import install
+from pyscript import ROOT
+from run import PACKAGES
 
-TESTS = Path(__file__).resolve().parent.parent
 BROWSER = shutil.which("chromium")
 ROWS = {".csv": 336_776, ".json": 500_000}
 LIMIT_MS = 300_000
@@ -102,7 +103,7 @@ def measure(server: str, way: str, file: Path) -> Run:
             return Run(seconds, cpu, 0.0, remark)
         node = Node(server, "serve", f"{folder}/data")
         node.start()
-        url = f"http://127.0.0.1:{node.port}"
+        url = node.url
         commands = {
             "shell": [server, "shell", url, f".import {file} t"],
             "endpoint": ["curl", "-f", "-XPOST", "-T", str(file), f"{url}/db/import?table=t"],
@@ -111,7 +112,7 @@ def measure(server: str, way: str, file: Path) -> Run:
             with_console(url, file) if way == "console" else with_command(commands[way])
         )
         run = Run(seconds, cpu + node.cpu_seconds(), peak_mb(node.proc.pid), remark)
-        stored = node.client().query("SELECT count(*) FROM t")
+        stored = node.query("SELECT count(*) FROM t")
         assert stored == [[ROWS[file.suffix]]], stored
         node.kill()
         return run
@@ -119,7 +120,7 @@ def measure(server: str, way: str, file: Path) -> Run:
 
 def main(server: str, rounds: str = "2") -> None:
     if BROWSER and not importlib.util.find_spec("playwright"):
-        python = install(str(TESTS.parent / "target" / "console"))
+        python = install(ROOT / "target/console", PACKAGES)
         os.execv(python, [python, *sys.argv])
     if not BROWSER:
         print("LEFT OUT: the console, which needs chromium")

@@ -11,7 +11,6 @@ The exit status is 1 if a count is more than 5 % above the recorded one. If that
 --record rewrites the counts of this architecture. --profiles keeps the dumps, for callgrind_annotate. With --auth the client logs in as a user
 without roles; those counts are recorded separately.
 """
-import base64
 import contextlib
 import json
 import os
@@ -21,22 +20,20 @@ import tempfile
 from collections.abc import Callable
 
 import rig
+from pynode import login, users
 from rig import Failed, Node
 
 RECORDED = os.path.join(os.path.dirname(os.path.abspath(__file__)), "instructions.json")
 TOLERANCE = 0.05
 WARM_UP, REQUESTS = 200, 3000
 USERS = [{"username": "app", "password": "secret", "perms": ["all"]}, {"username": "*", "perms": ["ready", "status"]}]
-LOGIN = {"Authorization": "Basic " + base64.b64encode(b"app:secret").decode()}
 
 
 def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> dict[str, int]:
     """Returns the instructions for one request of each kind."""
-    with open(os.open(users := os.path.join(folder, "users.json"), os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
-        json.dump(USERS, file)
-    flags = ["-busy-poll=0", *(["-auth", users] if has_auth else [])]
+    flags = ["-busy-poll=0", *(users(os.path.join(folder, "users.json"), USERS) if has_auth else [])]
     node, pipes, dumps = Node(server, "serve", os.path.join(folder, "data"), flags), f"--vgdb-prefix={folder}/vgdb", 0
-    node.command[:0] = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={folder}/dump", pipes]
+    node.wrapper = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={folder}/dump", pipes]
 
     def series(name: str, request: Callable[[int], None]) -> int:
         nonlocal dumps
@@ -55,7 +52,7 @@ def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> d
             raise Failed(f"callgrind counted nothing\n{node.tail()}")
         return int(total[1]) // REQUESTS
 
-    with rig.running(node), contextlib.closing(node.client(headers=LOGIN if has_auth else None)) as client:
+    with node, contextlib.closing(node.client(headers=login("app") if has_auth else None)) as client:
         def write(_: int) -> None:
             client.execute([rig.INSERT])
 
@@ -67,7 +64,7 @@ def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> d
             baton, row = None, f"WHERE id = {number % 10 + 1}"
             for sql in ("BEGIN IMMEDIATE", f"SELECT name FROM t {row}", f"UPDATE t SET name = name {row}", "COMMIT"):
                 request = {"baton": baton, "requests": [{"type": "execute", "stmt": {"sql": sql}}]}
-                answer = json.loads(client.call("POST", "/v2/pipeline", json.dumps(request))[1])
+                answer = client.ask("/v2/pipeline", request)
                 if answer["results"][0]["type"] != "ok":
                     raise Failed(f"{sql}: {answer}")
                 baton = answer["baton"]

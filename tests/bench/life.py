@@ -26,7 +26,9 @@ from functools import partial
 from typing import IO, Any
 
 import rig
-from rig import Failed, Node
+from pycluster import Cluster, joining, numbered
+from pynode import ERRORS
+from rig import Failed
 
 STEP_LIMIT_S = 4 * 3600
 FORMATS = {"binary": "fmt=binary", "vacuum": "vacuum", "delete": "fmt=delete", "SQL": "fmt=sql"}
@@ -48,32 +50,32 @@ def write_dump(path: str, rows: int) -> None:
         file.write("COMMIT;\n")
 
 
-class Life:
+class Life(Cluster):
     """A cluster, and what its first node is asked."""
 
     def __init__(self, stack: contextlib.ExitStack, server: str, memory: int) -> None:
         self.groups = [rig.MemoryGroup(stack, memory) for _ in range(3)]
         folder = stack.enter_context(tempfile.TemporaryDirectory())
         self.file = os.path.join(folder, "file")
-        self.nodes: list[Node] = []
-        for number, group in enumerate(self.groups, 1):
-            join = ["-join", f"127.0.0.1:{self.nodes[0].raft_port}"] if self.nodes else []
-            node = Node(server, "serve", os.path.join(folder, f"n{number}"), ["-node-id", f"n{number}", *join])
+        super().__init__(joining(numbered(server, folder, 3)))
+        stack.callback(self.kill)
+        for node, group in zip(self.nodes, self.groups):
             with group.entered():
-                self.nodes.append(stack.enter_context(rig.running(node)))
-        rig.wait_until(lambda: json.dumps(self.ask("GET", "/nodes")).count('"voter": true') == 3, "not all nodes are voters")
+                node.start()
+        # All run, so this only waits until they vote.
+        self.start()
 
     @contextlib.contextmanager
-    def response(self, method: str, path: str, body: str | IO[bytes] | None = None, at: int = 0) -> Iterator[http.client.HTTPResponse]:
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.nodes[at].port, STEP_LIMIT_S, blocksize=1 << 16)) as connection:
+    def response(self, method: str, path: str, body: str | IO[bytes] | None = None) -> Iterator[http.client.HTTPResponse]:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.nodes[0].port, STEP_LIMIT_S, blocksize=1 << 16)) as connection:
             connection.request(method, f"{path}{'&' if '?' in path else '?'}timeout={STEP_LIMIT_S}s", body)
             response = connection.getresponse()
             if response.status != 200:
                 raise Failed(f"{path}: status {response.status}: {response.read()!r}")
             yield response
 
-    def ask(self, method: str, path: str, body: str | IO[bytes] | None = None, at: int = 0) -> Any:
-        with self.response(method, path, body, at) as response:
+    def ask(self, method: str, path: str, body: str | IO[bytes] | None = None) -> Any:
+        with self.response(method, path, body) as response:
             text = response.read()
         if b'"error":' in text:
             raise Failed(f"{path}: {text!r}")
@@ -99,13 +101,6 @@ class Life:
         with open(self.file, "rb") as file:
             self.ask("POST", "/db/load", file)
 
-    def settle(self) -> None:
-        def applied(at: int) -> int:
-            return int(self.ask("GET", "/status?key=store.raft.applied_index", at=at))
-
-        goal = max(map(applied, range(3)))
-        rig.wait_until(lambda: min(map(applied, range(3))) >= goal, "a node is still behind", STEP_LIMIT_S)
-
     def measure(self, name: str, work: Callable[[], None]) -> tuple[float, int]:
         for node in self.nodes:
             # Resets the highest resident size.
@@ -114,11 +109,10 @@ class Life:
         began = time.monotonic()
         try:
             work()
-            self.settle()
-        except (Failed, OSError, http.client.HTTPException) as error:
+            self.settle(STEP_LIMIT_S)
+        except ERRORS as error:
             kills = sum(group.kills() for group in self.groups)
-            logs = "\n\n".join(node.tail(5) for node in self.nodes)
-            raise Failed(f"{name}: {error}\n{kills} nodes were killed for lack of memory\n{logs}") from None
+            raise Failed(f"{name}: {error}\n{kills} nodes were killed for lack of memory\n{self.tails(5)}") from None
         seconds, memory = time.monotonic() - began, max(node.memory()[1] for node in self.nodes)
         print(f"{name}: {seconds:.1f} s, {memory >> 20} MiB", file=sys.stderr, flush=True)
         return seconds, memory

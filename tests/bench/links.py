@@ -8,17 +8,16 @@ Bytes count both directions, with all headers. The parts are rows, random, calls
 """
 
 import argparse
-import contextlib
 import json
 import os
 import random
-import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "support"))
-from pynode import Failed, Node, bench, cluster_key
+import rig
+from pynode import Node, bench, cluster_key
+from pyscript import Failed, wait
 from pysite import Site, run
 
 RATES_KBIT = (2000, 256, 64)
@@ -45,14 +44,14 @@ class Lab:
     def start(self, program: str, site: Site, flags: list[str]) -> Node:
         site.enter()
         name = f"n{len(self.nodes)}"
-        own = ["-node-id", name, "-raft-addr", f"{site.address}:{7000 + len(self.nodes)}"]
-        node = Node(program, "serve", os.path.join(self.folder, name), own + self.flags + flags)
+        node = Node(program, "serve", os.path.join(self.folder, name), self.flags + flags, name=name)
+        node.raft = f"{site.address}:{7000 + len(self.nodes)}"
         self.nodes.append(node)
         node.start()
         return node
 
     def add_replica(self, site: Site, *flags: str) -> Node:
-        join = ["-raft-non-voter", "-join", f"{self.near.address}:7000"]
+        join = ["-raft-non-voter", "-join", self.leader.raft]
         node = self.start(self.options.replica or self.options.server, site, [*join, *flags])
         self.write_through(node, site)
         return node
@@ -77,12 +76,14 @@ class Lab:
         row = self.writer.execute([[INSERT, "last", 0]])[0]["last_insert_id"]
         site.enter()
         reader = replica.client()
-        while time.monotonic() < began + ARRIVAL_LIMIT_S:
-            with contextlib.suppress(Failed, OSError):
-                if reader.query("SELECT 1 FROM readings WHERE id = ?", row, level="none"):
-                    return time.monotonic() - began
-            time.sleep(0.02)
-        raise Failed(f"the row has not arrived after {ARRIVAL_LIMIT_S} s\n{self.leader.tail()}")
+        self.wait("the row arrives", lambda: reader.query("SELECT 1 FROM readings WHERE id = ?", row, level="none"), ARRIVAL_LIMIT_S)
+        return time.monotonic() - began
+
+    def wait(self, what: str, probe: Callable[[], object], limit_s: float) -> None:
+        try:
+            wait(what, probe, limit_s, pause_s=0.02, despite=(Failed, OSError))
+        except Failed as failure:
+            raise Failed(f"{failure}\n{self.leader.tail()}") from None
 
 
 def rows(lab: Lab) -> Iterator[str]:
@@ -166,11 +167,8 @@ def away(lab: Lab) -> Iterator[str]:
     replica.launch()
     lab.write_through(replica, lab.far)
     carried = lab.carried() - before
-    deadline = time.monotonic() + 30
-    while "installed a snapshot" not in replica.tail(50):  # logged after the data is visible
-        if time.monotonic() > deadline:
-            raise Failed("the replica needed no snapshot\n" + lab.leader.tail())
-        time.sleep(0.1)
+    # It is logged after the data is visible.
+    lab.wait("the replica installs a snapshot", lambda: "installed a snapshot" in replica.tail(50), 30)
     yield f"1 % of the pages of {size / 1e6:.0f} MB: {carried / 1e6:.1f} MB, {carried / size:.1%}"
 
 
@@ -204,8 +202,7 @@ def many(lab: Lab) -> Iterator[str]:
 
 def main() -> None:
     parts = {"rows": rows, "random": random_bytes, "calls": calls, "idle": idle, "metered": metered, "away": away, "many": many}
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = rig.arguments(__doc__)
     parser.add_argument("--replica", help="another build for the replicas")
     parser.add_argument("--leader-flag", action="append", default=[])
     parser.add_argument("--key", action="store_true", help="encrypt with a cluster key")
@@ -226,7 +223,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    rig.run(main)

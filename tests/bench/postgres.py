@@ -83,7 +83,7 @@ def settle(contenders: list[Contender]) -> None:
         time.sleep(0.1)
         return sum(contender.cpu_seconds() for contender in contenders) - before <= IDLE_CORES * 0.1
 
-    rig.wait_until(is_idle, "the servers are still busy without a load", 120)
+    rig.wait("the servers are idle without a load", is_idle, 120)
     rig.output("sync", "--file-system", tempfile.gettempdir())
 
 

@@ -1,40 +1,21 @@
-"""What the benchmarks share: arguments, and nodes, file systems and cgroups that are gone afterwards, also after a failure."""
+"""What the benchmarks share beyond the kit in tests/support: file systems and cgroups that are gone afterwards, also after a failure."""
 import argparse
 import contextlib
 import os
 import re
 import shutil
-import signal
-import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "support"))
-from pynode import Failed, Node, free_port
+from pycluster import Cluster, joining
+from pynode import Node, free_port
+from pyscript import Failed, arguments, output, program, run, wait
 
-__all__ = ["Failed", "Node", "free_port"]
+__all__ = ["Failed", "Node", "arguments", "free_port", "output", "program", "run", "wait"]
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)"
 INSERT = ["INSERT INTO t(name) VALUES(?)", "fiona"]
-
-
-def run(main: Callable[[], None]) -> None:
-    """Runs a script. Signals become exceptions, so that it cleans up."""
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda number, _: sys.exit(128 + number))
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
-
-
-def program(path: str) -> str:
-    """The type of an argument that names a program."""
-    if not os.path.isfile(path) or not os.access(path, os.X_OK):
-        raise argparse.ArgumentTypeError(f"{path} is not a program")
-    return os.path.abspath(path)
 
 
 def positive(text: str) -> int:
@@ -52,12 +33,6 @@ def some_of(names: list[str]) -> Callable[[str], list[str]]:
     return chosen
 
 
-def arguments(description: str | None) -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True, type=program, metavar="BIN")
-    return parser
-
-
 def need(name: str, package: str) -> None:
     if not shutil.which(name):
         raise Failed(f"{name} is needed: apt install {package}")
@@ -73,59 +48,25 @@ def need_root(why: str) -> None:
         raise Failed(f"root is needed {why}")
 
 
-def output(*command: str, **how: Any) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, check=False, **how)
-    if done.returncode != 0:
-        raise Failed(f"{' '.join(command)}:\n{done.stdout}{done.stderr}")
-    return done.stdout
-
-
 def table(head: list[str], rows: list[list[str]]) -> None:
     """Prints a Markdown table."""
     lines = ["| " + " | ".join(cells) + " |" for cells in (head, *rows)]
     print("", lines[0], "|---" * len(head) + "|", *lines[1:], sep="\n", flush=True)
 
 
-def wait_until(condition: Callable[[], bool], otherwise: str, limit_s: float = 60) -> None:
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        if time.monotonic() > deadline:
-            raise Failed(f"{otherwise} after {limit_s} s")
-        time.sleep(0.05)
-
-
-@contextlib.contextmanager
-def running(node: Node) -> Iterator[Node]:
-    try:
-        node.start()
-        yield node
-    finally:
-        node.kill()
-
-
-def cluster(stack: contextlib.ExitStack, server: str, folders: list[str], flags: Sequence[str] = ()) -> list[Node]:
+def cluster(stack: contextlib.ExitStack, server: str, folders: list[str]) -> list[Node]:
     """Starts a node in each data directory. The first one leads."""
-    nodes: list[Node] = []
-    for number, data in enumerate(folders, 1):
-        join = ["-join", f"127.0.0.1:{nodes[0].raft_port}"] if nodes else []
-        node = Node(server, "serve", data, ["-node-id", f"n{number}", *join, *flags])
+    nodes = [Node(server, "serve", data, name=f"n{number}") for number, data in enumerate(folders, 1)]
+    for node in nodes:
         # Messages go to a journal in real use, not to the device that is measured.
         node.log = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "log")
-        nodes.append(stack.enter_context(running(node)))
-
-    def all_vote() -> bool:
-        with contextlib.closing(nodes[0].client()) as client:
-            return client.call("GET", "/nodes")[1].count(b'"voter":true') == len(nodes)
-
-    if len(nodes) > 1:
-        wait_until(all_vote, "not all nodes are voters")
+    stack.enter_context(Cluster(joining(nodes)))
     return nodes
 
 
 def check_rows(node: Node, inserts: int) -> None:
     """Raises Failed unless TABLE has a row for each acknowledged insert."""
-    with contextlib.closing(node.client()) as client:
-        rows = client.query("SELECT count(*) FROM t")[0][0]
+    rows = node.query("SELECT count(*) FROM t")[0][0]
     if rows != inserts:
         raise Failed(f"{rows} rows after {inserts} acknowledged inserts")
 
@@ -212,5 +153,5 @@ class MemoryGroup:
         return int(re.search(r"^oom_kill (\d+)", self.read("memory.oom_control" if self.is_v1 else "memory.events"), re.MULTILINE)[1])
 
     def remove(self) -> None:
-        wait_until(lambda: not self.read("cgroup.procs"), f"{self.folder} still has processes")
+        wait(f"{self.folder} has no processes", lambda: not self.read("cgroup.procs"))
         os.rmdir(self.folder)

@@ -13,22 +13,20 @@ Times are only printed.
 import argparse
 import concurrent.futures
 import contextlib
-import http.client
 import itertools
 import os
 import random
-import re
 import statistics
 import threading
 import time
 
 import card
 import rig
+from pynode import ERRORS
 from rig import Failed, Node
 
 ROWS = 10_000
 READS_PER_S = 100
-ERRORS = (Failed, OSError, http.client.HTTPException)
 
 
 class Clients:
@@ -69,8 +67,7 @@ class Clients:
 
 def metric(node: Node, name: str) -> int:
     try:
-        with contextlib.closing(node.client()) as client:
-            return int(re.search(rf"^ferrolite_{name} (\d+)", client.call("GET", "/metrics")[1].decode(), re.MULTILINE)[1])
+        return int(node.metric("ferrolite_" + name))
     except ERRORS as error:
         raise Failed(f"a node does not answer: {error!r}\n{node.tail()}") from None
 
@@ -78,13 +75,12 @@ def metric(node: Node, name: str) -> int:
 def missing(node: Node, keys: set[int]) -> set[int]:
     """Returns the rows that a node still lacks after it had time to catch up."""
     def has_all() -> bool:
-        with contextlib.suppress(*ERRORS), contextlib.closing(node.client()) as client:
-            keys.difference_update(key for [key] in client.query("SELECT id FROM t WHERE name = 'name ' || id", level="none"))
+        keys.difference_update(key for [key] in node.query("SELECT id FROM t WHERE name = 'name ' || id", level="none"))
         return not keys
 
     keys = set(keys)
     with contextlib.suppress(Failed):
-        rig.wait_until(has_all, "rows are missing", 30)
+        rig.wait("the node has all rows", has_all, 30, despite=ERRORS)
     return keys
 
 
@@ -122,8 +118,7 @@ def measure(members: int, options: argparse.Namespace, failures: list[str]) -> d
         if (sync := min(sync_ms(this.folder) for this in cards)) < options.sync_ms:
             raise Failed(f"a sync took only {sync:.1f} ms: it does not reach the card")
         nodes = rig.cluster(stack, options.server, [os.path.join(this.folder, "data") for this in cards])
-        with contextlib.closing(nodes[0].client()) as client:
-            client.execute([rig.TABLE, f"WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {ROWS}) INSERT INTO t SELECT i, 'name ' || i FROM n"])
+        nodes[0].execute([rig.TABLE, f"WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {ROWS}) INSERT INTO t SELECT i, 'name ' || i FROM n"])
         if any(missing(node, {ROWS}) for node in nodes):
             raise Failed("a node did not get the table")
         changes = [metric(node, "raft_leader_changes_total") for node in nodes]

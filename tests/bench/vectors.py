@@ -48,7 +48,7 @@ def main() -> None:
     import sqlite_vec
 
     dice, dimensions = numpy.random.default_rng(1), arguments.dimensions
-    with tempfile.TemporaryDirectory() as folder, rig.running(rig.Node(arguments.server, "serve", f"{folder}/data")) as node:
+    with tempfile.TemporaryDirectory() as folder, rig.Node(arguments.server, "serve", f"{folder}/data") as node:
         client, local = node.client(), apsw.Connection(f"{folder}/vec.sqlite")
         local.enable_load_extension(True)
         local.load_extension(sqlite_vec.loadable_path())

@@ -10,12 +10,14 @@ It uses only the standard library of Python. README.md describes the format of t
 Exit status: 0 all steps passed, 1 at least one failed, 2 the server could not be started
 or the runner was called wrongly.
 """
-import argparse, base64, concurrent.futures, gzip, http.client, json, os, random, re, shlex
+import argparse, base64, concurrent.futures, contextlib, gzip, http.client, json, os, random, re, shlex
 import shutil, signal, sqlite3, subprocess, sys, tempfile, threading, time, urllib.parse
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "support"))
-from pynode import STEADY, Failed, free_port  # noqa: E402
+from pycluster import STEADY, joining  # noqa: E402
+from pynode import ERRORS, Node  # noqa: E402
+from pyscript import Failed, wait  # noqa: E402
 BINARY = os.path.join(os.path.dirname(os.path.dirname(HERE)), "target", "release", "ferrolite")
 # Short election timeouts make a start take ~0.2 s instead of ~2 s; nothing else depends on them.
 FAST_SINGLE = "-raft-heartbeat-timeout=150ms -raft-election-timeout=150ms -raft-leader-lease-timeout=150ms"
@@ -351,82 +353,23 @@ def http_request(port, method, path, headers=(), body=None, timeout=10.0, chunke
         conn.close()
 
 
-class Node:
-    live, lock = set(), threading.Lock()
+class Server(Node):
+    """It has its own process group, so that a wrapper script does not leave children behind."""
+    group = None
 
-    def __init__(self, opts, base, number, flags, auth):
-        self.opts, self.number, self.flags, self.auth = opts, number, flags, auth
-        self.id = "n%d" % number
-        self.data = os.path.join(base, "data%d" % number)
-        self.log = os.path.join(base, "log%d" % number)
-        self.http, self.raft = free_port(), free_port()
-        self.proc, self.running = None, False
-
-    def command(self, join):
-        cmd = [self.opts.server] + self.opts.serve_args + ["-node-id", self.id, "-http-addr", "127.0.0.1:%d" % self.http,
-                                                           "-raft-addr", "127.0.0.1:%d" % self.raft]
-        return cmd + self.flags + (["-join", join] if join else []) + [self.data]
-
-    def start(self, join=None, wait=True):
-        with open(self.log, "ab") as log:
-            try:
-                # its own process group, so that a wrapper script does not leave children behind
-                self.proc = subprocess.Popen(self.command(join), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
-            except OSError as e:
-                raise StartError("cannot run %s: %s" % (self.opts.server, e.strerror))
-        self.running = True
-        with Node.lock:
-            Node.live.add(self)
-        if wait:
-            self.wait_ready()
-
-    def wait_ready(self):
-        end = time.monotonic() + self.opts.start_timeout
-        headers = [("Authorization", basic(self.auth))] if self.auth else []
-        last = "no answer"
-        while time.monotonic() < end:
-            if self.proc.poll() is not None:
-                raise StartError("the server exited with status %d before it was ready\n%s" % (self.proc.returncode, self.tail()))
-            try:
-                r = http_request(self.http, "GET", "/readyz", headers, timeout=2)
-                if r.status == 200:
-                    return
-                last = "%d %r" % (r.status, r.body[:200])
-            except (OSError, http.client.HTTPException) as e:
-                last = str(e) or type(e).__name__
-            time.sleep(0.02)
-        raise StartError("/readyz was not 200 within %gs (last: %s)\n%s" % (self.opts.start_timeout, last, self.tail()))
-
-    def tail(self, lines=15):
-        with open(self.log, "rb") as f:
-            text = f.read().decode("utf-8", "replace").rstrip().splitlines()
-        cmd = " ".join(shlex.quote(c) for c in self.command(None))
-        return "\n".join(["  command: " + cmd] + ["  | " + l[:300] for l in text[-lines:]])
-
-    def stop(self, sig=signal.SIGKILL, grace=10):
-        """Ends the process group of this node, once; the exit status of the server."""
-        if not self.running:
-            return self.proc.returncode if self.proc else None
-        self.running = False
-        if sig != signal.SIGKILL and self.proc.poll() is None:
-            self.proc.send_signal(sig)
-            try:
-                self.proc.wait(grace)
-            except subprocess.TimeoutExpired:
-                pass
+    def launch(self):
         try:
-            os.killpg(self.proc.pid, signal.SIGKILL)
-        except ProcessLookupError:
-            pass
-        self.proc.wait()
-        with Node.lock:
-            Node.live.discard(self)
-        return self.proc.returncode
+            super().launch(start_new_session=True)
+        except OSError as e:
+            raise StartError("cannot run %s: %s" % (self.server, e.strerror))
+        self.group = self.proc.pid
 
-    @classmethod
-    def stop_all(cls):
-        for node in list(cls.live):
-            node.stop()
+    def kill(self):
+        if self.group:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.group, signal.SIGKILL)
+        self.group = None
+        super().kill()
 
 
 def basic(userpass):
@@ -452,13 +395,17 @@ class World:
             for i in range(1, count + 1):
                 flags = list(group.get("flags", [])) + list(group.get("node_flags", {}).get(str(i), []))
                 flags = [expand(f, self.vars) for f in flags]
-                node = Node(opts, self.dir, i, shlex.split(fast) + flags, group.get("harness_auth"))
+                node = Server(opts.server, opts.serve_args, os.path.join(self.dir, "data%d" % i), shlex.split(fast) + flags, name="n%d" % i)
+                if group.get("harness_auth"):
+                    node.headers = {"Authorization": basic(group["harness_auth"])}
                 self.nodes.append(node)
-                self.vars["node%d.http" % i] = "127.0.0.1:%d" % node.http
-                self.vars["node%d.raft" % i] = "127.0.0.1:%d" % node.raft
-                self.vars["node%d.id" % i] = node.id
-            for node in self.nodes:
-                node.start(None if node.number == 1 else self.vars["node1.raft"])
+                self.vars["node%d.http" % i] = "127.0.0.1:%d" % node.port
+                self.vars["node%d.raft" % i] = node.raft
+                self.vars["node%d.id" % i] = node.name
+            plain_flags = [list(node.flags) for node in self.nodes]
+            for node, flags in zip(joining(self.nodes), plain_flags):
+                node.start(opts.start_timeout)
+                node.flags = flags      # a restart needs no -join
             if count > 1:
                 self.wait_members(count)
         except BaseException:
@@ -466,26 +413,17 @@ class World:
             raise
 
     def wait_members(self, count):
-        end = time.monotonic() + self.opts.start_timeout
-        headers = [("Authorization", basic(self.nodes[0].auth))] if self.nodes[0].auth else []
-        last = b""
-        while time.monotonic() < end:
-            good = 0
-            for node in self.nodes:
-                try:
-                    r = http_request(node.http, "GET", "/nodes?nonvoters&ver=2", headers, timeout=5)
-                    last = r.body
-                    if r.status == 200 and sum(1 for n in json.loads(r.body)["nodes"] if n.get("reachable") and n.get("voter")) == count:
-                        good += 1
-                except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError):
-                    pass
-            if good == count:
-                return
-            time.sleep(0.05)
-        raise StartError("the %d nodes did not all see each other within %gs (last /nodes: %r)" % (count, self.opts.start_timeout, last[:300]))
+        def sees_all(node):
+            members = node.ask("/nodes?nonvoters&ver=2")["nodes"]
+            if sum(1 for n in members if n.get("reachable") and n.get("voter")) != count:
+                raise StartError("%s lists %.300r" % (node.name, members))
+            return True
+
+        wait("the %d nodes all see each other" % count, lambda: all(map(sees_all, self.nodes)), self.opts.start_timeout,
+             despite=(*ERRORS, ValueError, KeyError, TypeError))
 
     def addresses(self):
-        return [(self.vars[k], "${%s}" % k) for n in self.nodes for k in ("node%d.http" % n.number, "node%d.raft" % n.number)]
+        return [(self.vars[k], "${%s}" % k) for n in range(1, len(self.nodes) + 1) for k in ("node%d.http" % n, "node%d.raft" % n)]
 
     def hide(self, text):
         """Record pass: an address becomes the variable that names it."""
@@ -504,7 +442,7 @@ class World:
 
     def close(self):
         for node in self.nodes:
-            node.stop()
+            node.kill()
         if not self.opts.keep:
             shutil.rmtree(self.dir, ignore_errors=True)
 
@@ -750,15 +688,20 @@ class Runner:
         kind = step["action"]
         node = world.nodes[int(expand(str(step.get("node", 1)), world.vars)) - 1]
         if kind == "kill":
-            node.stop(signal.SIGKILL)
+            node.kill()
         elif kind == "stop":
-            code = node.stop(signal.SIGTERM)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                node.terminate(10)
+            node.kill()
+            code = node.proc.returncode
             want = plain(step["expect"]["exit"]) if "exit" in step.get("expect", {}) else None
             if want is not None and code != want:
                 return ["exit status after SIGTERM: want %s, got %s" % (want, code)]
         elif kind == "start":
             try:
-                node.start(wait=step.get("wait", True))
+                node.launch()
+                if step.get("wait", True):
+                    node.wait_until_ready(self.opts.start_timeout)
             except StartError as e:
                 return ["restart: " + " ".join(str(e).split())[:600]]
         elif kind == "sleep":
@@ -781,7 +724,7 @@ class Runner:
         body = body_bytes(world, cases, spec)
         started = time.monotonic()
         try:
-            resp = http_request(node.http, step["method"], path, headers, body, plain(step.get("timeout", 10)), bool(step.get("chunked")))
+            resp = http_request(node.port, step["method"], path, headers, body, plain(step.get("timeout", 10)), bool(step.get("chunked")))
         except (OSError, http.client.HTTPException, ValueError) as e:
             why = "%s: %s" % (type(e).__name__, e)
             if node.proc.poll() is not None:
@@ -930,7 +873,6 @@ def main():
     ap.add_argument("--keep", action="store_true", help="keep the temporary directories")
     ap.add_argument("-v", "--verbose", action="store_true", help="print every step, and the answer of a failing one")
     opts = ap.parse_args()
-    opts.serve_args = shlex.split(opts.serve_args)
     opts.server = os.path.abspath(opts.server)
     started = time.monotonic()
     runner = Runner(opts)
@@ -944,10 +886,7 @@ def main():
     except StartError as e:
         print("conformance: the server did not start: %s" % e, file=sys.stderr)
         return 2
-    try:
-        groups = runner.run(files)
-    finally:
-        Node.stop_all()
+    groups = runner.run(files)
     if opts.record:
         for topic, folder, doc in files:
             with open(os.path.join(folder, topic + ".json"), "w", encoding="utf-8") as f:
@@ -966,5 +905,4 @@ if __name__ == "__main__":
     try:
         sys.exit(main())
     except KeyboardInterrupt:
-        Node.stop_all()
         sys.exit(130)

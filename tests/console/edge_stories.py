@@ -12,19 +12,19 @@ def open_page(browser, node, address, problems):
     page = browser.new_page()
     page.on("pageerror", lambda error: problems.append(str(error)))
     page.on("console", lambda message: message.type in ("error", "warning") and problems.append(message.text))
-    page.goto(f"http://127.0.0.1:{node.port}/console/{address}")
+    page.goto(f"{node.url}/console/{address}")
     return page
 
 
 def an_edge_replica_is_listed_and_has_a_console(browser, server, folder):
     source, edge = (Node(server, "serve", os.path.join(folder, name)) for name in ("source", "edge"))
     source.start()
-    source.client().execute(["CREATE TABLE prices (item TEXT)", "INSERT INTO prices VALUES ('tea')"])
-    url, problems = f"http://127.0.0.1:{source.port}", []
+    source.execute(["CREATE TABLE prices (item TEXT)", "INSERT INTO prices VALUES ('tea')"])
+    url, problems = source.url, []
     page = open_page(browser, source, "#/cluster", problems)
     expect(page.locator(".node.leader")).to_be_visible()
     expect(page.locator(".fleet")).to_be_hidden()
-    edge.command = [server, "serve", "-node-id", NAME, "-http-addr", f"127.0.0.1:{edge.port}", "-follow", url, edge.data]
+    edge.name, edge.source = NAME, url
     edge.start()
     row = page.locator(".fleet tbody td")
     expect(row).to_contain_text([NAME, ".", "n1", "connected", "0 entries", "just now"])

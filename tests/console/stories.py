@@ -3,7 +3,6 @@
 Each story gets a new page of a browser. It fails if something is not there within some seconds, and also if the browser reports an
 error.
 """
-import base64
 import concurrent.futures
 import gzip
 import http.server
@@ -12,7 +11,6 @@ import json
 import math
 import os
 import re
-import signal
 import sys
 import tempfile
 import threading
@@ -26,7 +24,8 @@ from playwright.sync_api import Page, expect, sync_playwright
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "support"))
 import edge_stories  # noqa: E402
-from pynode import Node, free_port  # noqa: E402
+from pycluster import Cluster, electing  # noqa: E402
+from pynode import Node, free_port, login  # noqa: E402
 
 WAIT_MS = 20000
 # About half of it on a quiet machine. Other work on the same processor makes the same steps slower.
@@ -588,12 +587,9 @@ def a_node_that_hangs_is_seen(page, node):
     page.get_by_role("link", name="Cluster").click()
     expect(page.locator("#state")).to_have_text("n1 · leader")
     expect(page.locator(".node")).to_have_count(1)
-    os.kill(node.proc.pid, signal.SIGSTOP)
-    try:
+    with node.paused():
         expect(page.locator("#state")).to_have_text("no answer")
         expect(page.locator(".node")).to_have_count(0)
-    finally:
-        os.kill(node.proc.pid, signal.SIGCONT)
     expect(page.locator("#state")).to_have_text("n1 · leader")
 
 
@@ -775,7 +771,7 @@ def a_role_shows_only_its_tables(browser, server, folder):
                    {"username": "*", "perms": ["ui", "ready"], "roles": ["guest"]}], file)
     node = Node(server, "serve", os.path.join(folder, "roles"), ["-auth", users])
     node.start()
-    admin = node.client(headers={"Authorization": "Basic " + base64.b64encode(b"ada:a").decode()})
+    admin = node.client(headers=login("ada", "a"))
     admin.execute(["CREATE TABLE guestbook (text)", "CREATE TABLE borrower (id INTEGER PRIMARY KEY, name TEXT)",
                    "CREATE TABLE book (id INTEGER PRIMARY KEY, title TEXT, lent_to REFERENCES borrower (id))",
                    "CREATE TABLE fine (book REFERENCES book (id))", "CREATE VIRTUAL TABLE letters USING fts5(text)",
@@ -877,11 +873,8 @@ ORDER BY average DESC;"""), 1200, "light"),
 
 def take_pictures(browser, server, work, folder):
     """The pictures of docs/console.md: a cluster of three nodes with the readings of some weather stations."""
-    raft = ["127.0.0.1:%d" % free_port() for _ in range(3)]
-    nodes = [Node(server, "serve", os.path.join(work, name), ["-node-id", name, "-raft-addr", address, "-bootstrap-expect", "3",
-                                                              "-join", ",".join(raft)]) for name, address in zip(("attic", "cellar", "garden"), raft)]
-    with concurrent.futures.ThreadPoolExecutor(3) as pool:
-        list(pool.map(Node.start, nodes))
+    nodes = [Node(server, "serve", os.path.join(work, name), name=name) for name in ("attic", "cellar", "garden")]
+    Cluster(electing(nodes)).start()
     client = nodes[0].client()
     client.execute(["CREATE TABLE stations (id INTEGER PRIMARY KEY, name TEXT NOT NULL, height INTEGER)",
                     "INSERT INTO stations VALUES (1, 'Harbour', 3), (2, 'Old town', 41), (3, 'Hill', 212), (4, 'Summit', 890)",

@@ -9,12 +9,10 @@ refuse to start, and without a replica it may fail requests. It must still take 
 table, the schema or its own table as damaged. A node that exits is started again, as by a service manager.
 The seed fixes the choices of a case, but not the timing. The range excludes its end.
 """
-import argparse
 import collections
 import concurrent.futures
 import contextlib
 import hashlib
-import http.client
 import json
 import random
 import re
@@ -27,11 +25,12 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
-from pynode import Failed, Node
+from pycluster import Cluster
+from pynode import ERRORS, Node
+from pyscript import Failed, arguments
 
 ROWS, BLOCK, HEAL_LIMIT_S, RESTARTS = 300, 4096, 30, 3
 FLAGS = ["-busy-poll", "0"]
-ERRORS = (Failed, OSError, http.client.HTTPException)
 OTHERS = "all files that no other pattern names"
 RARE = "a file that only a rare event leaves, which the case creates"
 FILES = ["db.sqlite", OTHERS] * 4 + ["db.sqlite-wal"] * 3 + ["raft-wal/*"] * 2 + ["db.sqlite-sums", "db.sqlite-shm", RARE, None]
@@ -149,7 +148,7 @@ class Case:
     def probe(self):
         """Raises an error unless every node serves, and all replicas are equal."""
         for node in self.nodes:
-            if node.proc.poll() is not None and node is self.damaged and self.restarts < RESTARTS:
+            if not node.is_running() and node is self.damaged and self.restarts < RESTARTS:
                 self.restarts += 1
                 node.launch()
         for node in self.nodes:
@@ -157,9 +156,7 @@ class Case:
             self.read(node, "linearizable")
             self.read(node, "none")
             self.write(node)
-        answer = self.nodes[0].client(10).call("POST", "/verify", "")
-        if answer[0] != 200 or not json.loads(answer[1])["equal"] or json.loads(answer[1])["missing"]:
-            raise Failed(f"/verify: {answer}")
+        Cluster(self.nodes).verify(10)
         for node in self.nodes:
             alarms = node.client(5).call("GET", "/status?key=alarms")[1].decode()
             if node not in (self.damaged, self.distrusted) and re.search('"(damaged|quarantine|repaired)"', alarms):
@@ -170,7 +167,7 @@ class Case:
     def judge_refusal(self):
         """The only node has failed a request. Returns how far that goes."""
         node = self.nodes[0]
-        if node.proc.poll() is not None:
+        if not node.is_running():
             return "does not start"
         try:
             node.client(5).execute(["INSERT INTO other VALUES (1)"])
@@ -195,7 +192,7 @@ class Case:
             except ERRORS as error:
                 if "no such" in str(error):
                     self.failures.setdefault("lost schema", str(error))
-                gone = self.restarts == RESTARTS and self.damaged.proc.poll() is not None
+                gone = self.restarts == RESTARTS and not self.damaged.is_running()
                 if gone or time.monotonic() > deadline:
                     lines = str(error).splitlines() or [repr(error)]
                     if is_alone and (gone or len(self.nodes) == 1):
@@ -224,9 +221,9 @@ class Case:
             first.terminate()
             subprocess.run([server, "recover", first.data], check=True, capture_output=True)
             first.start()
-        flags += ["-join", f"127.0.0.1:{first.raft_port}"] + (["-raft-non-voter"] if "replica" in self.has else [])
+        flags += ["-join", first.raft] + (["-raft-non-voter"] if "replica" in self.has else [])
         for number in range(2, self.size + ("replica" in self.has) + 1):
-            self.nodes.append(Node(server, "serve", f"{folder}/n-{number}", ["-node-id", f"n{number}", *flags]))
+            self.nodes.append(Node(server, "serve", f"{folder}/n-{number}", flags, name=f"n{number}"))
             self.nodes[-1].start()
         first.client().execute([["INSERT INTO item VALUES (?, 0, ?)", key, body(key, 0, self.scale)] for key in range(ROWS)], "?transaction")
 
@@ -282,8 +279,7 @@ def run_case(options, seed):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = arguments(__doc__)
     parser.add_argument("--seeds", default="0..20", type=lambda text: range(*map(int, text.split(".."))))
     parser.add_argument("--jobs", type=int, default=3)
     parser.add_argument("--age", type=float, default=0, help="further seconds of traffic before the damage")

@@ -8,10 +8,8 @@ flush": synced data stay, all other data are lost, and later writes fail. The no
 script then unmounts and mounts the file system, which replays its journal as after a power failure, and restarts the node on
 the remaining data. Needs root and loop devices; only loopback is used.
 """
-import argparse
 import collections
 import fcntl
-import http.client
 import json
 import os
 import random
@@ -23,7 +21,8 @@ import threading
 import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "support"))
-from pynode import Failed, Node  # noqa: E402
+from pynode import NO_ANSWER, Node  # noqa: E402
+from pyscript import Failed, arguments  # noqa: E402
 
 EXT4_IOC_SHUTDOWN = 0x8004587D
 NO_LOG_FLUSH = 2
@@ -67,7 +66,7 @@ def write(node, round_, writer, attempts, seed):
         try:
             status, answer = client.call("POST", "/db/execute" + rng.choice(("", "?transaction")), body)
             acknowledged = status == 200 and b'"error"' not in answer
-        except (OSError, http.client.HTTPException):
+        except NO_ANSWER:
             pass
         attempts.append((seq, rows, acknowledged))
         if not acknowledged:
@@ -96,8 +95,7 @@ def verify(node, round_, attempts):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = arguments(__doc__)
     parser.add_argument("--serve-args", default="serve")
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10 ** 9))
@@ -122,9 +120,7 @@ def main():
                     if node.terminate() != 0:
                         wrong.append("SIGTERM does not give exit status 0")
                     break
-                client = node.client()
-                client.execute(["CREATE TABLE IF NOT EXISTS ledger (round INT, writer INT, seq INT, part INT, filler TEXT)"])
-                client.close()
+                node.execute(["CREATE TABLE IF NOT EXISTS ledger (round INT, writer INT, seq INT, part INT, filler TEXT)"])
                 last = {writer: [] for writer in range(WRITERS)}
                 threads = [threading.Thread(target=write, args=(node, round_, w, last[w], rng.random())) for w in last]
                 for t in threads:

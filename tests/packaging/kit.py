@@ -1,16 +1,16 @@
 """What the checks of the artefacts share. run.sh gives them a network namespace, so every port is free."""
 
-import base64
 import json
 import os
 import ssl
 import subprocess
 import tempfile
-import time
 import unittest
 import urllib.request
-from http.client import HTTPException
 from pathlib import Path
+
+from pynode import NO_ANSWER, login
+from pyscript import wait
 
 DIST = Path("target/dist").resolve()
 VERSION = os.environ["VERSION"]
@@ -26,15 +26,7 @@ def run(*words, status=0, **options):
 
 
 def until(what, probe, limit=180):
-    deadline = time.monotonic() + limit
-    while True:
-        try:
-            if last := probe():
-                return last
-        except (AssertionError, OSError, HTTPException) as error:
-            last = error
-        assert time.monotonic() < deadline, f"waited in vain for {what}: {last}"
-        time.sleep(0.3)
+    return wait(what, probe, limit, pause_s=0.3, despite=(AssertionError, *NO_ANSWER))
 
 
 class Api:
@@ -42,7 +34,7 @@ class Api:
         self.url = url
         self.headers = {"Content-Type": "application/json"}
         if user:
-            self.headers["Authorization"] = "Basic " + base64.b64encode(user.encode()).decode()
+            self.headers |= login(*user.split(":", 1))
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
         self.opener = urllib.request.build_opener(

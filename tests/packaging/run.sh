@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source packaging/common.sh
 [ "$(id -u)" -eq 0 ] || fail "needs root, for debootstrap and containers"
-export PATH="$work/conda/bin:$PATH" VERSION=$version GLIBC=$glibc PYTHONPATH=tests/packaging
+export PATH="$work/conda/bin:$PATH" VERSION=$version GLIBC=$glibc PYTHONPATH=tests/packaging:tests/support
 
 need_conda() {
     command -v helm >/dev/null && command -v docker-compose >/dev/null && return

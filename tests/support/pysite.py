@@ -5,7 +5,7 @@ import os
 import subprocess
 from collections.abc import Iterator
 
-from pynode import Failed
+from pyscript import Failed
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 CLONE_NEWNET = 0x40000000

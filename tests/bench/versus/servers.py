@@ -64,13 +64,8 @@ class Contender(abc.ABC):
     def wait_for(self, sql: str, expected: int, what: str) -> None:
         """Waits until each member has the result."""
         for member in range(len(self.parents())):
-            def has_it(member: int = member) -> bool:
-                # A new member may not even have the table yet.
-                with contextlib.suppress(Failed):
-                    return self.number(sql, member) == expected
-                return False
-
-            rig.wait_until(has_it, f"{self.name}: member {member + 1} lacks {what}", 300)
+            # A new member may not even have the table yet.
+            rig.wait(f"{self.name}: member {member + 1} has {what}", lambda at=member: self.number(sql, at) == expected, 300, despite=(Failed,))
 
     def processes(self) -> dict[int, list[str]]:
         """Returns the fields of /proc/PID/stat after the name, for the servers and their children."""
@@ -100,12 +95,12 @@ class Ferrolite(Contender):
     def launch(self, stack: contextlib.ExitStack, folders: list[str], route: Route | None = None) -> None:
         """Several nodes are clones, which a peers.json makes a cluster. That saves sending them the data."""
         self.budget = f"-memory-budget={self.cache_mib}MB"
-        self.nodes = [rig.Node(self.program, "serve", data, [f"-node-id=n{number}", self.budget, *self.flags]) for number, data in enumerate(folders, 1)]
+        self.nodes = [rig.Node(self.program, "serve", data, [self.budget, *self.flags], name=f"n{number}") for number, data in enumerate(folders, 1)]
         self.port = self.nodes[0].port
         peers = [{"id": f"n{number}", "address": f"127.0.0.1:{route(node.raft_port) if route else node.raft_port}"}
                  for number, node in enumerate(self.nodes, 1)]
         for node, peer in zip(self.nodes, peers):
-            node.command.insert(-1, f"-raft-adv-addr={peer['address']}")
+            node.flags.append(f"-raft-adv-addr={peer['address']}")
             if len(peers) > 1:
                 os.makedirs(os.path.join(node.data, "raft"), exist_ok=True)
                 with open(os.path.join(node.data, "raft", "peers.json"), "w") as file:
@@ -115,17 +110,13 @@ class Ferrolite(Contender):
         for node in self.nodes:
             node.wait_until_ready()
 
-    def stop(self, member: int) -> None:
-        if status := self.nodes[member].terminate(120):
-            raise Failed(f"a node stopped with status {status}\n{self.nodes[member].tail()}")
-
     def load(self, folder: str, statements: list[str]) -> None:
         with contextlib.ExitStack() as stack:
             self.launch(stack, [os.path.join(folder, "data")])
             with contextlib.closing(self.nodes[0].client()) as client:
                 for sql in (*statements, "ANALYZE"):
                     client.execute([sql], "?timeout=120s")
-            self.stop(0)
+            self.nodes[0].stop(120)
 
     def start(self, stack: contextlib.ExitStack, source: str, members: int, route: Route | None) -> None:
         folder = stack.enter_context(tempfile.TemporaryDirectory())
@@ -133,16 +124,15 @@ class Ferrolite(Contender):
 
     def restart(self, member: int, group: rig.MemoryGroup) -> None:
         node = self.nodes[member]
-        self.stop(member)
+        node.stop(120)
         rig.evict(node.data)
-        node.command.remove(self.budget)
+        node.flags.remove(self.budget)
         with group.entered():
             node.launch()
         node.wait_until_ready()
 
     def number(self, sql: str, member: int = 0) -> int:
-        with contextlib.closing(self.nodes[member].client()) as client:
-            return int(client.query(sql, level="none")[0][0])
+        return int(self.nodes[member].query(sql, level="none")[0][0])
 
     def parents(self) -> list[int]:
         return [node.proc.pid for node in self.nodes]
@@ -155,7 +145,7 @@ class Ferrolite(Contender):
                 client.call("POST", "/leader?wait", '{"id":"n1"}')
             return False
 
-        rig.wait_until(leads, f"{self.name}: the first node does not lead")
+        rig.wait(f"{self.name}: the first node leads", leads)
 
 
 class Postgres(Contender):
@@ -201,4 +191,4 @@ class Postgres(Contender):
 
     def lead(self) -> None:
         in_quorum = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND sync_state = 'quorum'"
-        rig.wait_until(lambda: self.number(in_quorum) == len(self.servers) - 1, "PostgreSQL's standbys are not synchronous")
+        rig.wait("PostgreSQL's standbys are synchronous", lambda: self.number(in_quorum) == len(self.servers) - 1)

@@ -10,8 +10,6 @@
 The packages come from PyPI and npm into --work (default target/clients) and are reused by the next run. Exit status 0 if all
 passed.
 """
-import argparse
-import concurrent.futures
 import glob
 import os
 import re
@@ -24,7 +22,9 @@ import tempfile
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(HERE)))
 sys.path.insert(0, os.path.join(ROOT, "tests", "support"))
-from pynode import STEADY, Node, free_port  # noqa: E402
+from pycluster import Cluster, electing, numbered  # noqa: E402
+from pypackages import install, pip  # noqa: E402
+from pyscript import arguments  # noqa: E402
 
 RQDB = "rqdb==1.6.5"
 PYTHON = [RQDB, "pyrqlite==2.2.3", "sqlalchemy==2.0.30", "sqlalchemy-rqlite==2.0", "pytest==8.3.4"]
@@ -33,44 +33,16 @@ JAVASCRIPT = ["rqlite-js@2.5.7", "@babel/runtime@7.26.0"]
 RUN_MAX_S = 300
 
 
-def install(work):
-    """Installs what is missing in the directory. Returns the path of its Python."""
-    python = os.path.join(work, "venv", "bin", "python")
-    wanted, marker = "\n".join(PYTHON + JAVASCRIPT), os.path.join(work, "installed")
-    if os.path.exists(marker) and open(marker).read() == wanted:
-        return python
-    shutil.rmtree(work, ignore_errors=True)
-    os.makedirs(work)
-    subprocess.run([sys.executable, "-m", "venv", os.path.join(work, "venv")], check=True)
-    pip = [python, "-m", "pip", "--quiet", "--disable-pip-version-check"]
-    subprocess.run(pip + ["install", *PYTHON], check=True)
-    subprocess.run(pip + ["download", "--no-deps", "--no-binary", ":all:", "--dest", work, RQDB], check=True)
-    with tarfile.open(glob.glob(os.path.join(work, "rqdb-*.tar.gz"))[0]) as package:
+def fetch_tests_of_rqdb(work):
+    shutil.rmtree(work / "rqdb", ignore_errors=True)
+    pip(work, "download", "--no-deps", "--no-binary", ":all:", "--dest", work, RQDB)
+    with tarfile.open(work / (RQDB.replace("==", "-") + ".tar.gz")) as package:
         members = [m for m in package.getmembers() if "/tests/" in m.name]
         for member in members:
             member.name = os.path.basename(member.name)
         package.extractall(os.path.join(work, "rqdb"), members)
     # Its tests import a file that the package does not contain. The file only sets a path.
     open(os.path.join(work, "rqdb", "helper.py"), "w").close()
-    if shutil.which("npm"):
-        subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", work, *JAVASCRIPT], check=True)
-    with open(marker, "w") as file:
-        file.write(wanted)
-    return python
-
-
-def start(server, serve_args, folder, count):
-    """Starts a cluster of `count` nodes and waits until all are ready."""
-    raft = ["127.0.0.1:%d" % free_port() for _ in range(count)]
-    nodes = []
-    for number, address in enumerate(raft, 1):
-        flags = ["-node-id", "n%d" % number, "-raft-addr", address]
-        if count > 1:
-            flags += ["-bootstrap-expect", str(count), "-join", ",".join(raft), *STEADY]
-        nodes.append(Node(server, serve_args, os.path.join(folder, "n%d" % number), flags))
-    with concurrent.futures.ThreadPoolExecutor(count) as pool:
-        list(pool.map(Node.start, nodes))
-    return nodes
 
 
 def run(name, command, hosts, **how):
@@ -96,18 +68,16 @@ def run_rqdb(python, work, folder, hosts):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = arguments(__doc__, work="clients")
     parser.add_argument("--serve-args", default="serve")
-    parser.add_argument("--work", default=os.path.join(ROOT, "target", "clients"))
     options = parser.parse_args()
-    work = os.path.abspath(options.work)
-    python = install(work)
+    work = options.work
+    python = install(work, PYTHON, JAVASCRIPT, then=fetch_tests_of_rqdb)
     is_fine = True
     for count in (1, 3):
-        with tempfile.TemporaryDirectory() as folder:
-            nodes = start(os.path.abspath(options.server), options.serve_args, folder, count)
-            hosts = ["127.0.0.1:%d" % node.port for node in nodes]
+        with (tempfile.TemporaryDirectory() as folder,
+              Cluster(electing(numbered(options.server, folder, count, serve_args=options.serve_args))) as cluster):
+            hosts = ["127.0.0.1:%d" % node.port for node in cluster.nodes]
             is_fine &= run_rqdb(python, work, folder, hosts)
             is_fine &= run("pyrqlite", [python, os.path.join(HERE, "python_clients.py")], hosts)
             if shutil.which("npm"):
@@ -116,8 +86,6 @@ def main():
                 is_fine &= run("rqlite-js", ["node", script], hosts, cwd=work)
             else:
                 print("rqlite-js: left out, npm is not installed")
-            for node in nodes:
-                node.kill()
     sys.exit(0 if is_fine else 1)
 
 

@@ -1,42 +1,15 @@
 """An application's directory: the installed packages, the examples of the documentation, and the checks beside this file."""
-import base64
-import concurrent.futures
 import os
-import re
 import shutil
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
-from pynode import Failed
+from pyexamples import examples_of
+from pyscript import Failed
 
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
-PINS = ["package.json", "package-lock.json", "requirements.txt"]
 RUN_MAX_S = 240
-# A code block whose first line is a comment with the name of a file.
-EXAMPLE = re.compile(r"^```(?:js|python)\n(?://|#) ([\w.-]+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-
-
-def install(work, pins=HERE):
-    """Installs the packages that the directory `pins` lists into `work`, unless they are there."""
-    wanted, marker = "".join((pins / name).read_text() for name in PINS), work / "installed"
-    if marker.exists() and marker.read_text() == wanted:
-        return
-    work.mkdir(parents=True, exist_ok=True)
-    for name in PINS:
-        shutil.copy(pins / name, work)
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        npm = pool.submit(subprocess.run, ["npm", "ci", "--silent", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=work, check=True)
-        subprocess.run([sys.executable, "-m", "venv", "--clear", work / "venv"], check=True)
-        subprocess.run([work / "venv/bin/pip", "--quiet", "--disable-pip-version-check", "install", "-r", work / "requirements.txt"], check=True)
-        npm.result()
-    marker.write_text(wanted)
-
-
-def token(user):
-    return base64.b64encode(f"{user}:secret".encode()).decode()
 
 
 class Project:
@@ -50,9 +23,8 @@ class Project:
             shutil.copy(script, self.path)
         scheme, address = url.split("://")
         alchemy = f"libsql://{address}" + ("?secure=true" if scheme == "https" else "")
-        for page in ("README.md", "docs/drivers.md"):
-            for name, code in EXAMPLE.findall((ROOT / page).read_text()):
-                self.write(name, code.replace("http://localhost:4001", url).replace("libsql://localhost:4001", alchemy))
+        for name, code in examples_of("README.md", "docs/drivers.md").items():
+            self.write(name, code.replace("http://localhost:4001", url).replace("libsql://localhost:4001", alchemy))
 
     def __enter__(self):
         return self

@@ -6,7 +6,6 @@
 Fails if a dump takes over a tenth more than the CSV file, which is beyond the variation between runs.
 """
 
-import argparse
 import os
 import subprocess
 import sys
@@ -16,6 +15,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
 from pynode import Node
+from pyscript import arguments
 
 TEXT = "lorem ipsum " * 15
 COLUMNS = "(id bigint, price numeric(9,2), body text)"
@@ -36,20 +36,17 @@ def peak(server: str, name: str, rows: int) -> int:
             file.writelines(separator + row.format(number, TEXT) for number in range(1, rows))
             file.write(end)
         # With a large budget, the cache of the database would hide what the import takes.
-        node = Node(server, "serve", os.path.join(folder, "node"), ["-memory-budget=192MiB"])
-        node.start()
-        began, url = time.monotonic(), f"http://127.0.0.1:{node.port}/db/import{query}"
-        subprocess.run(["curl", "-fsS", "-XPOST", "-T", path, url], stdout=subprocess.DEVNULL, check=True)
-        seconds, most = time.monotonic() - began, node.memory()[1]
-        assert node.client().query("SELECT max(rowid) FROM t") == [[rows]]
-        node.kill()
+        with Node(server, "serve", os.path.join(folder, "node"), ["-memory-budget=192MiB"]) as node:
+            began = time.monotonic()
+            subprocess.run(["curl", "-fsS", "-XPOST", "-T", path, f"{node.url}/db/import{query}"], stdout=subprocess.DEVNULL, check=True)
+            seconds, most = time.monotonic() - began, node.memory()[1]
+            assert node.query("SELECT max(rowid) FROM t") == [[rows]]
         print(f"{name}: {path.stat().st_size / 1e6:.0f} MB in {seconds:.1f} s, peak memory {most / 1e6:.1f} MB", flush=True)
         return most
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", required=True, type=os.path.abspath)
+    parser = arguments(__doc__)
     parser.add_argument("--megabytes", type=int, default=1000)
     options = parser.parse_args()
     peaks = {name: peak(options.server, name, options.megabytes * 1_000_000 // (len(TEXT) + 14)) for name in FORMATS}

@@ -6,7 +6,6 @@
 The servers run in a temporary directory and listen on loopback. Exit status 0 if all passed.
 """
 
-import argparse
 import contextlib
 import gzip
 import json
@@ -16,7 +15,6 @@ import sqlite3
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -24,6 +22,7 @@ sys.path[:0] = [str(Path(__file__).resolve().parents[2] / name) for name in ("su
 import cells
 import pgserver
 from pynode import Node, free_port
+from pyscript import arguments, wait
 
 ROWS = 400
 START_LIMIT_S = 300
@@ -94,7 +93,7 @@ class Judge:
                 assert is_migrated or all(any(it in note for note in notes) for it in ("view", "trigger", "CHECK")), notes
             else:
                 file.write_bytes(dump)
-                output(self.program, "shell", f"http://127.0.0.1:{self.node.port}", f".import {file}")
+                output(self.program, "shell", self.node.url, f".import {file}")
             file.write_bytes(client.call("GET", "/db/backup")[1])
             self.compare(f"{label}, {way}", file)
             if not is_migrated:
@@ -153,11 +152,13 @@ def running_mysql(programs: Path, folder: str) -> Iterator[list[str]]:
     address = ["--no-defaults", "-h127.0.0.1", f"-P{port}", "-uroot", "--default-character-set=utf8mb4"]
     with open(f"{data}.log", "wb") as log:
         server = subprocess.Popen([*command, "--bind-address=127.0.0.1", f"--port={port}", f"--socket={data}.sock"], stdout=log, stderr=log)
+
+    def answers() -> bool:
+        assert server.poll() is None, Path(f"{data}.log").read_text()
+        return subprocess.run([programs / "mysql", *address, "-e", "SELECT 1"], capture_output=True, check=False).returncode == 0
+
     try:
-        deadline = time.monotonic() + START_LIMIT_S
-        while subprocess.run([programs / "mysql", *address, "-e", "SELECT 1"], capture_output=True, check=False).returncode:
-            assert server.poll() is None and time.monotonic() < deadline, Path(f"{data}.log").read_text()
-            time.sleep(0.2)
+        wait("MySQL answers", answers, START_LIMIT_S, pause_s=0.2)
         yield address
     finally:
         server.kill()
@@ -179,22 +180,18 @@ def check_mysql(judge: Judge, programs: Path, folder: str) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", required=True, type=os.path.abspath)
+    parser = arguments(__doc__)
     parser.add_argument("--postgres", type=os.path.abspath, metavar="BIN_DIR")
     parser.add_argument("--mysql", type=os.path.abspath, metavar="BIN_DIR")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     if not (options.postgres or options.mysql):
         parser.error("name the programs of at least one server")
-    with tempfile.TemporaryDirectory() as folder:
-        node = Node(options.server, "serve", os.path.join(folder, "node"), ["-fk"])
-        node.start()
+    with tempfile.TemporaryDirectory() as folder, Node(options.server, "serve", os.path.join(folder, "node"), ["-fk"]) as node:
         if options.postgres:
             check_postgres(Judge(options.server, node, cells.POSTGRES, '"', options.seed), options.postgres, folder)
         if options.mysql:
             check_mysql(Judge(options.server, node, cells.MYSQL, "`", options.seed), Path(options.mysql), folder)
-        node.kill()
 
 
 if __name__ == "__main__":

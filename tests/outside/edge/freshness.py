@@ -1,17 +1,8 @@
 """Sources that answer, but lack what the leader has. They must make nothing fresh, and must not hold a device for good."""
 
 from link import Link
-from world import (
-    NO_ROOM,
-    TRANSFER,
-    Device,
-    Server,
-    World,
-    expect,
-    long_story,
-    story,
-    wait,
-)
+from pyscript import expect
+from world import NO_ROOM, TRANSFER, Device, Server, World, long_story, story, wait
 
 
 def read_replica(world: World, leader: Server) -> Server:

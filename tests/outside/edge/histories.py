@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from link import Link
-from world import TRANSFER, Device, Server, World, expect, long_story, need, story, wait
+from pyscript import expect
+from world import TRANSFER, Device, Server, World, long_story, need, story, wait
 
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) INSERT INTO ballast(data) SELECT i FROM n WHERE i < 3 OR i < 0"
 EXTENSION = """#include <sqlite3ext.h>

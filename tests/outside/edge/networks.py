@@ -6,14 +6,14 @@ import os
 import re
 import socket
 import ssl
-import subprocess
 from collections.abc import Sequence
 
 import pysite
-from pynode import KEYS, free_port
+from pynode import free_port, key_pair
+from pyscript import expect, serving
 from pysite import Site
-from setups import PAGE, nginx_with, serving
-from world import Device, LeftOut, Server, World, expect, long_story, need, story, wait
+from setups import PAGE, nginx_with
+from world import Device, LeftOut, Server, World, long_story, need, story, wait
 
 PUBLIC, ROUTER = "192.0.2.1", "192.0.2.2"
 
@@ -33,10 +33,7 @@ class Authority:
         self.identity = ["-follow-cert", self.client[0], "-follow-key", self.client[1]]
 
     def make(self, name: str, *more: str) -> tuple[str, str]:
-        certificate, key = (str(self.folder / (name + end)) for end in (".pem", ".key"))
-        subprocess.run(["openssl", "req", "-x509", "-nodes", "-days", "2", "-subj", f"/CN={self.folder.name} {name}", "-out", certificate,
-                        "-keyout", key, "-newkey", *KEYS["EC"].split(), *more], check=True, capture_output=True)
-        return certificate, key
+        return key_pair(self.folder / name, f"{self.folder.name} {name}", *more)
 
 
 def balancer(world: World, members: Sequence[Server], authority: Authority, host: str = "127.0.0.1") -> str:
@@ -96,7 +93,7 @@ def certificates_are_checked_at_both_ends(world: World) -> None:
     source.tls = ssl.create_default_context(cafile=authority.ca)
     source.tls.load_cert_chain(*authority.client)
     source.start()
-    url = f"https://localhost:{source.port}"
+    url = source.url
     world.all_equal(world.device("van", url, *authority.trust, *authority.identity))
     gets_nothing(world, "anonymous", url, *authority.trust)
     gets_nothing(world, "foreign", url, *authority.trust, *other.identity)

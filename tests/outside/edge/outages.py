@@ -8,13 +8,13 @@ from pathlib import Path
 
 from link import Link
 from power_loss import Volume
+from pyscript import expect
 from world import (
     TRANSFER,
     Device,
     LeftOut,
     Server,
     World,
-    expect,
     long_story,
     need,
     story,

@@ -7,7 +7,6 @@
 ip and tc: without them they are left out, or fail if the variable CI is set. Exit status 0 if all passed.
 """
 
-import argparse
 import contextlib
 import functools
 import importlib
@@ -15,7 +14,6 @@ import multiprocessing
 import os
 import signal
 import sys
-import tempfile
 import time
 import traceback
 from collections.abc import Callable
@@ -23,12 +21,11 @@ from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[2]
 sys.path += [str(TESTS / folder) for folder in ("support", "fault", "outside/grants", "outside/proxies")]
-from pynode import Failed
-from world import NO_ANSWER, STORIES, Device, LeftOut, World
+from pynode import ERRORS
+from pyscript import arguments, folder_in_memory
+from world import STORIES, Device, LeftOut, World
 
 CHAPTERS = ["networks", "outages", "histories", "serving", "freshness", "space"]
-# In memory, a sync costs nothing.
-MEMORY = Path("/dev/shm")
 
 
 def evidence(world: World) -> str:
@@ -36,7 +33,7 @@ def evidence(world: World) -> str:
     for server in (server for server in world.servers if server.proc):
         lines += [f"  {server.name}:", server.tail(8)]
         if isinstance(server, Device):
-            with contextlib.suppress(*NO_ANSWER, Failed):
+            with contextlib.suppress(*ERRORS):
                 lines.append(f"  {server.edge()}")
     return "\n".join(lines)
 
@@ -46,7 +43,7 @@ def passes(server: str, tell: Callable[[World], None]) -> bool:
     name, began = tell.__name__.replace("_", " "), time.monotonic()
     with contextlib.ExitStack() as stack:
         signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-        folder = stack.enter_context(tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None))
+        folder = stack.enter_context(folder_in_memory())
         world = World(server, Path(folder), stack)
         try:
             tell(world)
@@ -54,7 +51,7 @@ def passes(server: str, tell: Callable[[World], None]) -> bool:
         except LeftOut as reason:
             print(f"LEFT OUT: {name}: {reason}", flush=True)
             return "CI" not in os.environ
-        except (Failed, *NO_ANSWER) as error:
+        except ERRORS as error:
             line = next(frame for frame in traceback.extract_tb(error.__traceback__) if frame.name == tell.__name__)
             print(f"FAILED  {name} ({Path(line.filename).name}:{line.lineno}): {error}\n{evidence(world)}", flush=True)
             return False
@@ -63,8 +60,7 @@ def passes(server: str, tell: Callable[[World], None]) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True, type=Path)
+    parser = arguments(__doc__)
     parser.add_argument("--all", action="store_true")
     parser.add_argument("--only", action="append", default=[])
     parser.add_argument("--jobs", type=int, default=4)
@@ -78,7 +74,7 @@ def main() -> int:
     only = [text.replace(" ", "_") for text in options.only]
     chosen = [tell for tell, is_long in STORIES if (any(text in tell.__name__ for text in only) if only else options.all or not is_long)]
     with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=1) as pool:
-        passed = pool.map(functools.partial(passes, str(options.server.resolve())), chosen, chunksize=1)
+        passed = pool.map(functools.partial(passes, options.server), chosen, chunksize=1)
     print(f"{passed.count(False)} of {len(passed)} stories failed")
     return 0 if passed and all(passed) else 1
 

@@ -1,7 +1,6 @@
 """What an edge replica serves and refuses, and what the operator sees."""
 
 import contextlib
-import http.client
 import json
 import shutil
 import socket
@@ -12,18 +11,17 @@ from pathlib import Path
 from urllib.parse import quote
 
 from link import Link
+from pynode import login
+from pyscript import WAIT_S, expect
 from routes import ROUTES, Events, Socket, execute
 from world import (
     REFUSAL,
     STATE,
     TRANSFER,
     VAN,
-    WAIT_S,
     Device,
     Server,
     World,
-    expect,
-    login,
     need,
     story,
     wait,
@@ -66,7 +64,7 @@ def reads_are_local_on_all_routes(world: World) -> None:
             expect(REFUSAL + source.url in answer and "marigold" not in answer, f"{path} at level {level}: {answer}")
     expect("marigold" in world.command("shell", "-p", str(device.port), "-H", "127.0.0.1", "-u", "driver:secret", sql), "the shell has no rows")
     expect(device.call("GET", "/console/")[0] == 200, "there is no console")
-    statuses = [device.call("POST", path, [sql], user)[0] for user, path in (("driver", "/db/query"), ("van", "/db/query"), ("nobody", "/db/query"))]
+    statuses = [device.call("POST", path, [sql], login(user))[0] for user, path in (("driver", "/db/query"), ("van", "/db/query"), ("nobody", "/db/query"))]
     expect(statuses == [200, 401, 401], f"its own user, the user at its source and an unknown one get {statuses}")
 
 
@@ -92,7 +90,7 @@ def writes_are_refused_on_all_routes(world: World) -> None:
         if REFUSAL + source.url not in text.decode():
             wrong.append(f"{method} {path}: status {status}: {text[:200]!r}")
     for path in ("/db/execute?redirect", "/db/request?redirect", "/db/query?level=strong&redirect"):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", device.port, timeout=WAIT_S)) as connection:
+        with contextlib.closing(device.connect()) as connection:
             connection.request("POST", path, json.dumps(["SELECT 1" if "query" in path else WRITE]), login("admin"))
             response = connection.getresponse()
             if (response.status, response.getheader("Location")) != (301, source.url + path):
@@ -223,7 +221,7 @@ def the_fleet_is_seen_from_every_member(world: World) -> None:
         expect(edge["user"] == "van" and edge["version"] and edge["version"] in version and "127.0.0.1" in edge["address"], f"it lists {edge}")
         wait("the metric counts its follower", lambda it=member: it.metric('ferrolite_edge_replicas{state="connected"}') == 1)
     expect(len(members[0].ask("/nodes?nonvoters")) == 3, "an edge replica is a member")
-    expect(members[0].call("GET", "/edges", user="van")[0] in (401, 403), "a device may see the fleet")
+    expect(members[0].call("GET", "/edges", headers=login("van"))[0] in (401, 403), "a device may see the fleet")
     devices[1].kill()
     world.write(*TRANSFER)
     wait("the lost device is away and behind", lambda: not (edge := members[0].listed("van1"))["connected"] and edge["last_contact_seconds"] > 1)
@@ -263,7 +261,7 @@ def a_removed_user_is_cut_off(world: World) -> None:
     world.keep_writing()
     # The answer for a metered link would go on for ten minutes.
     device, metered = world.device("van", source.url), Device(world, "boat", source.url, ["-metered-link"])
-    metered.credentials, metered.variables = [], {"FERROLITE_FOLLOW_CREDENTIALS": "van:secret"}
+    metered.fixed, metered.variables = [], {"FERROLITE_FOLLOW_CREDENTIALS": "van:secret"}
     metered.start()
     for one in (device, metered):
         one.advances()
@@ -275,10 +273,10 @@ def a_removed_user_is_cut_off(world: World) -> None:
     wait("the device is stale", lambda: device.is_stale("2s"))
     expect(device.count() == count, "writes still reach a device whose user is removed")
     for path in ("/db/edge/snapshot", "/db/edge/snapshot?from=1", "/db/edge/log?cluster=1&after=1:1:&name=a&version=1"):
-        expect(source.call("GET", path, user="clerk")[0] in (401, 403), f"{path} needs no permission `replicate`")
+        expect(source.call("GET", path, headers=login("clerk"))[0] in (401, 403), f"{path} needs no permission `replicate`")
     for path in ("/db/query", "/db/execute", "/db/request", "/db/load"):
-        expect(source.call("POST", path, [WRITE], user="lorry")[0] in (401, 403), f"the permission `replicate` opens {path}")
-    Path(device.credentials[1]).write_text("lorry:secret\n")
+        expect(source.call("POST", path, [WRITE], headers=login("lorry"))[0] in (401, 403), f"the permission `replicate` opens {path}")
+    Path(device.fixed[1]).write_text("lorry:secret\n")
     world.all_equal(device)
 
 
@@ -288,7 +286,7 @@ def bad_and_stalled_clients_do_not_harm_the_source(world: World) -> None:
     device = world.device("van", source.url)
     for path, body in (("/db/edge/log", None), ("/db/edge/log?cluster=zz&after=1:1:", None), ("/db/edge/log?cluster=1&after=x", None),
                        ("/db/edge/snapshot?from=x", None), ("/db/edge/snapshot?key=zz&page_bytes=4096", bytes(8))):
-        status, text = source.call("GET" if body is None else "POST", path, body, "van")
+        status, text = source.call("GET" if body is None else "POST", path, body, login("van"))
         expect(status == 400 and text, f"{path}: status {status}: {text[:100]!r}")
     for _ in range(3):
         stalled = world.stack.enter_context(socket.socket())
@@ -308,7 +306,7 @@ def bad_and_stalled_clients_do_not_harm_the_source(world: World) -> None:
 @story
 def wrong_flags_and_directories_are_refused(world: World) -> None:
     def refusal(server: Server, *flags: str) -> str:
-        command = server.command_line()
+        command = server.command()
         try:
             done = subprocess.run([*command[:-1], *flags, command[-1]], capture_output=True, text=True, timeout=WAIT_S, check=False)
         except subprocess.TimeoutExpired:

@@ -3,7 +3,8 @@
 import shutil
 from pathlib import Path
 
-from world import NO_ROOM, Device, World, expect, story, wait
+from pyscript import expect
+from world import NO_ROOM, Device, World, story, wait
 
 
 @story

@@ -4,27 +4,22 @@ Transfer N of the bank depends only on N. So a reader knows from the counter wha
 never committed. Each edge replica has such a reader for as long as the story runs.
 """
 
-import base64
 import contextlib
-import http.client
 import json
 import os
 import shutil
 import signal
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-from pynode import STEADY, Failed, Node
-from pysite import Site
+import pyscript
+from pycluster import STEADY, Cluster, joining
+from pynode import ERRORS, Json, Node, login, users
+from pyscript import WAIT_S, Failed, expect, write_secret
 
-Json = Any
-WAIT_S = 90
-NO_ANSWER = (OSError, http.client.HTTPException)
 REFUSAL = "this node is an edge replica and only serves local reads: send this request to "
 ADMIN = {"username": "admin", "password": "secret", "perms": ["all"]}
 ANYONE = {"username": "*", "perms": ["ready"]}
@@ -41,6 +36,7 @@ TRANSFER = ["UPDATE counter SET n = n + 1",
             "INSERT INTO ledger SELECT n, random(), strftime('%s %f', 'now') FROM counter"]
 STATE = "SELECT n, (SELECT max(n) FROM ledger), (SELECT json_group_array(balance ORDER BY id) FROM accounts) FROM counter"
 STORIES: list[tuple[Callable[["World"], None], bool]] = []
+wait = partial(pyscript.wait, despite=ERRORS)
 
 
 class LeftOut(Exception):
@@ -63,89 +59,24 @@ def long_story(tell: Callable[["World"], None]) -> Callable[["World"], None]:
     return tell
 
 
-def expect(holds: object, otherwise: str) -> None:
-    if not holds:
-        raise Failed(otherwise)
-
-
-def wait(what: str, probe: Callable[[], Json], limit_s: float = WAIT_S) -> Json:
-    deadline, last = time.monotonic() + limit_s, ""
-    while True:
-        try:
-            if found := probe():
-                return found
-        except (*NO_ANSWER, Failed) as error:
-            last = f"; the last error: {error}"
-        expect(time.monotonic() < deadline, f"waited in vain until {what}{last}")
-        time.sleep(0.05)
-
-
-def login(user: str) -> dict[str, str]:
-    return {"Authorization": "Basic " + base64.b64encode(f"{user}:secret".encode()).decode()}
-
-
-def write_secret(path: Path, text: str) -> str:
-    draft = path.with_suffix(".draft")
-    draft.touch(0o600)
-    draft.write_text(text)
-    return str(draft.replace(path))
-
-
 class Server(Node):
-    """A member. Its flags and its directory may change between starts."""
+    """A member. `fixed` are the flags that stay when a story replaces `flags`."""
 
     def __init__(self, world: "World", name: str, flags: Sequence[str]) -> None:
-        super().__init__(world.server, "serve", str(world.folder / name))
-        self.world, self.name, self.flags = world, name, list(flags)
-        self.url, self.raft = f"http://127.0.0.1:{self.port}", f"127.0.0.1:{self.raft_port}"
-        self.users = world.folder / f"{name}.json"
-        self.site: Site | None = None
-        self.variables: dict[str, str] = {}
-        self.set_users(VAN)
+        super().__init__(world.server, "serve", str(world.folder / name), flags, name=name)
+        self.world, self.fixed, self.headers = world, STEADY, login("admin")
+        self.auth = self.set_users(VAN)
         world.servers.append(self)
 
-    def arguments(self) -> list[str]:
-        return ["-raft-addr", self.raft, *STEADY]
+    def command(self) -> list[str]:
+        program, serve, *rest = super().command()
+        return [program, serve, *self.auth, *self.fixed, *rest]
 
-    def command_line(self) -> list[str]:
-        own = ["-node-id", self.name, "-http-addr", f"127.0.0.1:{self.port}", "-auth", str(self.users)]
-        variables = [f"{name}={value}" for name, value in self.variables.items()]
-        return ["env", *variables, self.world.server, "serve", *own, *self.arguments(), *self.flags, self.data]
-
-    def at_home(self) -> contextlib.AbstractContextManager[None]:
-        return self.site.entered() if self.site else contextlib.nullcontext()
-
-    def launch(self) -> None:
-        self.command = self.command_line()
-        with self.at_home():
-            super().launch()
-
-    def wait_until_ready(self, limit_s: float = WAIT_S) -> None:
-        with self.at_home():
-            super().wait_until_ready(max(limit_s, WAIT_S))
-
-    def is_running(self) -> bool:
-        return self.proc is not None and self.proc.poll() is None
-
-    def set_users(self, *users: Json) -> None:
-        write_secret(self.users, json.dumps([ADMIN, ANYONE, *users]))
+    def set_users(self, *others: Json) -> list[str]:
+        flags = users(self.world.folder / f"{self.name}.json", [ADMIN, ANYONE, *others])
         if self.is_running():
-            self.proc.send_signal(signal.SIGHUP)
-
-    def call(self, method: str, path: str, body: Json = None, user: str = "admin") -> tuple[int, bytes]:
-        with self.at_home(), contextlib.closing(self.client(WAIT_S, login(user))) as client:
-            return client.call(method, path, body if body is None or isinstance(body, bytes) else json.dumps(body))
-
-    def ask(self, path: str, body: Json = None) -> Json:
-        status, answer = self.call("GET" if body is None else "POST", path, body)
-        expect(status == 200, f"{self.name}: {path}: status {status}: {answer[:300]!r}")
-        return json.loads(answer)
-
-    def run(self, path: str, *statements: Json) -> Json:
-        answer = self.ask(path, statements)
-        errors = [part["error"] for part in (answer, *answer.get("results", [])) if "error" in part]
-        expect(not errors, f"{self.name}: {statements!s:.100}: {errors}")
-        return answer
+            self.process.send_signal(signal.SIGHUP)
+        return flags
 
     def write(self, *statements: Json) -> int:
         return int(self.run("/db/execute?transaction&raft_index", *statements)["raft_index"])
@@ -175,11 +106,6 @@ class Server(Node):
     def alarms(self) -> dict[str, str]:
         return {alarm["name"]: alarm["detail"] for alarm in self.ask("/status?key=alarms")}
 
-    def metric(self, name: str) -> float:
-        lines = [line for line in self.call("GET", "/metrics")[1].decode().splitlines() if line.startswith(name + " ")]
-        expect(lines, f"{self.name} has no metric {name}")
-        return float(lines[0].split()[-1])
-
     def fleet(self) -> dict[str, Json]:
         edges = self.ask("/edges")["edges"]
         named = {edge["name"]: edge for edge in edges}
@@ -197,15 +123,12 @@ class Device(Server):
     def __init__(self, world: "World", name: str, source: str, flags: Sequence[str]) -> None:
         super().__init__(world, name, flags)
         self.source = source
-        self.credentials = ["-follow-credentials", write_secret(world.folder / f"{name}.login", "van:secret\n")]
+        self.fixed = ["-follow-credentials", write_secret(world.folder / f"{name}.login", "van:secret\n")]
         # It is a new object for each span of time in which the device must answer.
         self.duty: object | None = None
         self.seen, self.reads, self.setbacks_allowed = 0, 0, 0
         self.balances = [[100] * ACCOUNTS]
         world.repeat(self.read, 0.02)
-
-    def arguments(self) -> list[str]:
-        return ["-follow", self.source, *self.credentials]
 
     def wait_until_ready(self, limit_s: float = WAIT_S) -> None:
         super().wait_until_ready(limit_s)
@@ -228,7 +151,7 @@ class Device(Server):
         duty = self.duty
         try:
             [state] = self.rows(STATE)
-        except (*NO_ANSWER, Failed) as error:
+        except ERRORS as error:
             expect(duty is None or duty is not self.duty, f"{self.name} has failed a read: {error!r}")
             return
         count = state[0]
@@ -291,12 +214,7 @@ class World:
     def cluster(self, count: int = 1, *flags: str, name: str = "n", ballast_kb: int = 0) -> list[Server]:
         """Starts a cluster with the bank. The transfers go to the first cluster of the story."""
         members = [Server(self, f"{name}{number}", flags) for number in range(count)]
-        members[0].start()
-        for member in members[1:]:
-            member.flags += ["-join", members[0].raft, "-join-as", "admin"]
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(Server.start, members[1:]))
-        wait("all members vote", lambda: sum(node["voter"] for node in members[0].ask("/nodes").values()) == count)
+        Cluster(joining(members, "-join-as", "admin")).start()
         index = members[0].write(*SCHEMA, *TRANSFER)
         for first in range(0, ballast_kb, 1000):
             members[0].write(f"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {min(1000, ballast_kb - first)}) "
@@ -315,7 +233,7 @@ class World:
     def keep_writing(self, pause_s: float = 0.05) -> None:
         def transfer() -> None:
             if self.writing.acquire(blocking=False):
-                with contextlib.suppress(*NO_ANSWER, Failed, StopIteration):
+                with contextlib.suppress(*ERRORS, StopIteration):
                     next(filter(Server.is_running, self.members)).write(*TRANSFER)
                 self.writing.release()
 

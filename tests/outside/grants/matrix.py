@@ -8,9 +8,10 @@ from dataclasses import dataclass, replace
 
 import content
 from model import RIGHTS, Statement, User, grants, names_a_missing_right
+from pynode import Json
 from routes import ROUTES, Answer, Route
 
-from cluster import ADMIN, Cluster, Json, entries
+from cluster import ADMIN, Realm, entries
 
 NODES = ("leader", "follower", "non-voter")
 CONSTRAINT = "constraint failed"
@@ -53,7 +54,7 @@ class Outcome:
 
 
 class Matrix:
-    def __init__(self, cluster: Cluster, statements: list[Statement], seed: int, report: Callable[[str, str], None]) -> None:
+    def __init__(self, cluster: Realm, statements: list[Statement], seed: int, report: Callable[[str, str], None]) -> None:
         self.cluster, self.statements, self.seed, self.report = cluster, statements, seed, report
         users = dict.fromkeys(user for statement in statements for user in users_for(statement))
         self.names = {user: f"user{number}" for number, user in enumerate(users)}

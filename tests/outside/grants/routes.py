@@ -1,6 +1,5 @@
 """Each way to send one statement. All return an `Answer`, and leave no transaction open."""
 
-import http.client
 import itertools
 import json
 import re
@@ -10,9 +9,10 @@ from contextlib import closing
 from dataclasses import dataclass
 from urllib.parse import quote
 
-from pynode import Failed
+from pynode import Json, token
+from pyscript import WAIT_S, Failed
 
-from cluster import ADMIN, WAIT_S, Caller, Json
+from cluster import ADMIN, Caller
 
 # Times, rowids and the names of streams differ from run to run.
 VARYING = {"query_duration_ms", "last_insert_id", "last_insert_rowid", "baton", "transaction", "sequence_number"}
@@ -65,7 +65,7 @@ class Socket:
                             b"Sec-WebSocket-Protocol: hrana3\r\n\r\n")
         while self.input.readline().strip():
             pass
-        if (hello := self.exchange({"type": "hello", "jwt": caller.token}))["type"] != "hello_ok":
+        if (hello := self.exchange({"type": "hello", "jwt": token(caller.name)}))["type"] != "hello_ok":
             raise Failed(f"WebSocket: {hello}")
         self.request({"type": "open_stream"})
 
@@ -92,7 +92,7 @@ class Events:
     """A response of /db/changes."""
 
     def __init__(self, caller: Caller, parameters: str) -> None:
-        self.connection = http.client.HTTPConnection("127.0.0.1", caller.node.port, timeout=WAIT_S)
+        self.connection = caller.node.connect()
         self.connection.request("GET", "/db/changes?" + parameters, headers=caller.headers)
         self.response = self.connection.getresponse()
 

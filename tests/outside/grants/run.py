@@ -7,29 +7,23 @@ Each statement takes at least --routes of the routes, and --seed chooses which. 
 name. Exit status 0 if all passed.
 """
 
-import argparse
 import sys
-import tempfile
 import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
 import content
 from matrix import Matrix
-from pynode import Failed
+from pyscript import Failed, arguments, folder_in_memory
 from routes import ROUTES
 from scenarios import SCENARIOS
 from statements import STATEMENTS
 
-from cluster import Cluster
-
-# In memory, a sync costs nothing.
-MEMORY = Path("/dev/shm")
+from cluster import Realm
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True)
+    parser = arguments(__doc__)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--routes", type=int, default=4, help=f"there are {len(ROUTES)}")
     parser.add_argument("--only", default="")
@@ -41,8 +35,8 @@ def main() -> int:
             print(f"FAILED  {fault}\n        {detail}", flush=True)
         faults[fault] = faults.get(fault, 0) + 1
 
-    with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as folder:
-        cluster = Cluster(str(Path(options.server).resolve()), Path(folder))
+    with folder_in_memory() as folder:
+        cluster = Realm(options.server, Path(folder))
         try:
             began = time.monotonic()
             matrix = Matrix(cluster, [one for one in STATEMENTS if options.only in one.sql], options.seed, report)

@@ -12,16 +12,17 @@ from urllib.parse import quote
 
 import content
 from model import User, grants, names_a_missing_right
-from pynode import Failed
+from pynode import Json
+from pyscript import Failed, wait, write_secret
 from routes import ROUTES, Answer, Events, Socket, answer_of, execute, pipeline, send
 
-from cluster import ADMIN, BASE, Caller, Cluster, Json, entries, wait_until
+from cluster import ADMIN, BASE, Caller, Realm, entries
 
-SCENARIOS: list[Callable[[Cluster], None]] = []
+SCENARIOS: list[Callable[[Realm], None]] = []
 NODES = range(3)
 
 
-def scenario(act: Callable[[Cluster], None]) -> Callable[[Cluster], None]:
+def scenario(act: Callable[[Realm], None]) -> Callable[[Realm], None]:
     SCENARIOS.append(act)
     return act
 
@@ -44,12 +45,12 @@ def request(caller: Caller, *statements: str, key: str = "") -> Answer:
     return send(caller, "/db/request", list(statements), key)
 
 
-def new_rows(cluster: Cluster, table: str) -> list[str]:
+def new_rows(cluster: Realm, table: str) -> list[str]:
     return [row["v"] for row in cluster.rows(f"SELECT v FROM {table} WHERE v NOT LIKE 'zz%' ORDER BY v")]
 
 
 @scenario
-def a_refusal_fails_only_its_statement_or_its_transaction(cluster: Cluster) -> None:
+def a_refusal_fails_only_its_statement_or_its_transaction(cluster: Realm) -> None:
     cluster.set_users(user("ann", "twin:insert"))
     for node in NODES:
         ann = cluster.caller("ann", node)
@@ -62,7 +63,7 @@ def a_refusal_fails_only_its_statement_or_its_transaction(cluster: Cluster) -> N
 
 
 @scenario
-def plain_permissions_do_not_spread_to_other_statements(cluster: Cluster) -> None:
+def plain_permissions_do_not_spread_to_other_statements(cluster: Realm) -> None:
     cluster.set_users(user("reader", "twin:insert", "query") + user("writer", "open:read", "execute"))
     for node in NODES:
         for path in ("/db/request", "/db/request?level=strong"):
@@ -74,7 +75,7 @@ def plain_permissions_do_not_spread_to_other_statements(cluster: Cluster) -> Non
 
 
 @scenario
-def a_user_who_only_reads_never_holds_the_write_lock(cluster: Cluster) -> None:
+def a_user_who_only_reads_never_holds_the_write_lock(cluster: Realm) -> None:
     cluster.set_users(user("ann", "open:read"))
 
     def lists_one_item(what: str) -> bool:
@@ -88,12 +89,12 @@ def a_user_who_only_reads_never_holds_the_write_lock(cluster: Cluster) -> None:
         ann = cluster.caller("ann", node)
         begun = ann.post(f"/db/transactions?mode={mode}", [sql])["transaction"]
         what = f"{sql} in a {mode} transaction"
-        wait_until(lambda what=what: lists_one_item(what), f"{what} is listed once")
+        wait(f"{what} is listed once", lambda what=what: lists_one_item(what))
         ann.call("POST", f"/db/transactions/{begun}/rollback")
 
 
 @scenario
-def a_queued_batch_mixes_users(cluster: Cluster) -> None:
+def a_queued_batch_mixes_users(cluster: Realm) -> None:
     cluster.set_users(user("ann", "twin:insert") + user("bob", "target:insert"))
 
     def enqueue(name: str, node: int) -> None:
@@ -112,7 +113,7 @@ def a_queued_batch_mixes_users(cluster: Cluster) -> None:
 
 
 @scenario
-def pragmas_do_not_switch_the_rules_off(cluster: Cluster) -> None:
+def pragmas_do_not_switch_the_rules_off(cluster: Realm) -> None:
     cluster.set_users(user("ann", "open:read parent:delete pet:insert"))
     start = cluster.dump()
     for pragma in ("foreign_keys = OFF", "ignore_check_constraints = ON", "recursive_triggers = ON", "defer_foreign_keys = ON"):
@@ -133,7 +134,7 @@ def pragmas_do_not_switch_the_rules_off(cluster: Cluster) -> None:
 
 
 @scenario
-def a_cached_statement_follows_the_schema(cluster: Cluster) -> None:
+def a_cached_statement_follows_the_schema(cluster: Realm) -> None:
     cluster.set_users(user("ann", "open:read twin:insert"))
     read, write = "SELECT v FROM moving", "INSERT INTO twin (v) VALUES ('a')"
     for table in ("open", "secret", "open"):
@@ -154,7 +155,7 @@ def a_cached_statement_follows_the_schema(cluster: Cluster) -> None:
 
 
 @scenario
-def descriptions_and_plans_show_no_rows(cluster: Cluster) -> None:
+def descriptions_and_plans_show_no_rows(cluster: Realm) -> None:
     cluster.set_users(user("ann", "open:read"))
     ann = cluster.caller("ann", 1)
     for path in ("/db/sql", "/db/sql?split"):
@@ -168,7 +169,7 @@ def descriptions_and_plans_show_no_rows(cluster: Cluster) -> None:
 
 
 @scenario
-def counters_of_a_connection_show_no_other_writes(cluster: Cluster) -> None:
+def counters_of_a_connection_show_no_other_writes(cluster: Realm) -> None:
     cluster.set_users(user("ann", "twin:insert,read"))
     for route in ROUTES:
         for sql in ("SELECT changes(), total_changes()", "INSERT INTO twin (v) VALUES (changes() || ' ' || total_changes()) RETURNING 1"):
@@ -180,7 +181,7 @@ def counters_of_a_connection_show_no_other_writes(cluster: Cluster) -> None:
 
 
 @scenario
-def the_change_stream_shows_only_readable_tables(cluster: Cluster) -> None:
+def the_change_stream_shows_only_readable_tables(cluster: Realm) -> None:
     plain = [{"username": "plain", "password": "secret", "perms": ["changes"]}, *user("query", "open:read", "query")]
     cluster.set_users(user("ann", "OPEN:read secret:insert,update,delete") + user("all", "*:read") + plain)
     cluster.write(["UPDATE clock SET ticks = 0"])
@@ -213,7 +214,7 @@ def the_change_stream_shows_only_readable_tables(cluster: Cluster) -> None:
 
 
 @scenario
-def a_schema_event_shows_no_rows(cluster: Cluster) -> None:
+def a_schema_event_shows_no_rows(cluster: Realm) -> None:
     cluster.set_users(user("ann", "open:read"))
     since = cluster.index
     cluster.write(["CREATE TABLE made AS SELECT 'zzsecretzz' AS v", "DROP TABLE made", "INSERT INTO open VALUES (9, 'last')"])
@@ -223,7 +224,7 @@ def a_schema_event_shows_no_rows(cluster: Cluster) -> None:
 
 
 @scenario
-def open_streams_lose_a_revoked_table(cluster: Cluster) -> None:
+def open_streams_lose_a_revoked_table(cluster: Realm) -> None:
     cluster.set_users(user("ann", "open:read secret:read"))
     since = cluster.index
     with ExitStack() as stack:
@@ -245,7 +246,7 @@ def open_streams_lose_a_revoked_table(cluster: Cluster) -> None:
 
 
 @scenario
-def an_import_needs_the_rights_of_its_statements(cluster: Cluster) -> None:
+def an_import_needs_the_rights_of_its_statements(cluster: Realm) -> None:
     cluster.set_users(user("ann", "twin:insert"))
     start = cluster.dump()
     dump = b"-- PostgreSQL database dump\nCREATE TABLE public.made (v text);\nCOPY public.made (v) FROM stdin;\nnew\n\\.\n"
@@ -262,7 +263,7 @@ def an_import_needs_the_rights_of_its_statements(cluster: Cluster) -> None:
 
 
 @scenario
-def grants_open_no_other_route(cluster: Cluster) -> None:
+def grants_open_no_other_route(cluster: Realm) -> None:
     role = [{"role": "operator", "perms": ["ui", "backup"]}, {"username": "bob", "password": "secret", "roles": ["operator"]}]
     cluster.set_users(user("ann", "*:read,insert,update,delete", perms=[]) + role)
     closed = ["GET /db/backup", "GET /db/backup?fmt=sql&tables=open", "POST /db/load", "POST /boot", "GET /db/activity",
@@ -279,7 +280,7 @@ def grants_open_no_other_route(cluster: Cluster) -> None:
 
 
 @scenario
-def nobody_uses_the_key_or_transaction_of_another_user(cluster: Cluster) -> None:
+def nobody_uses_the_key_or_transaction_of_another_user(cluster: Realm) -> None:
     cluster.set_users(user("ann", "twin:insert,read secret:read") + user("bob", "twin:insert"))
     sql = "INSERT INTO twin (v) VALUES ('once') RETURNING (SELECT max(v) FROM secret)"
     begun = cluster.caller("ann").post("/db/transactions?mode=deferred", ["SELECT 1"])["transaction"]
@@ -298,7 +299,7 @@ def nobody_uses_the_key_or_transaction_of_another_user(cluster: Cluster) -> None
 
 
 @scenario
-def a_reload_applies_at_the_next_statement(cluster: Cluster) -> None:
+def a_reload_applies_at_the_next_statement(cluster: Realm) -> None:
     before, after = user("ann", "secret:read target:insert"), user("ann", "open:read twin:insert")
     cluster.set_users(before)
     with ExitStack() as stack:
@@ -343,7 +344,7 @@ def a_reload_applies_at_the_next_statement(cluster: Cluster) -> None:
 
 
 @scenario
-def a_commit_fails_if_a_right_that_it_used_is_gone(cluster: Cluster) -> None:
+def a_commit_fails_if_a_right_that_it_used_is_gone(cluster: Realm) -> None:
     for node, mode in enumerate(("immediate", "concurrent", "deferred")):
         cluster.write(content.fill(["twin", "target"]))
         cluster.set_users(user("ann", "twin:insert"))
@@ -358,7 +359,7 @@ def a_commit_fails_if_a_right_that_it_used_is_gone(cluster: Cluster) -> None:
 
 
 @scenario
-def the_leader_judges_a_write_by_its_own_file(cluster: Cluster) -> None:
+def the_leader_judges_a_write_by_its_own_file(cluster: Realm) -> None:
     cluster.set_users(user("ann", "twin:insert"), (0,))
     cluster.set_users(user("ann", "twin:insert secret:delete"), (1,))
     cluster.set_users(user("ann", "", "query", "execute"), (2,))
@@ -370,7 +371,7 @@ def the_leader_judges_a_write_by_its_own_file(cluster: Cluster) -> None:
 
 
 @scenario
-def everybody_can_have_a_role(cluster: Cluster) -> None:
+def everybody_can_have_a_role(cluster: Realm) -> None:
     public = [{"role": "public", "tables": {"open": ["read"], "twin": ["insert"]}}, {"username": "*", "roles": ["public"]}]
     cluster.set_users(public + user("ann", "secret:read"))
     for node in NODES:
@@ -388,7 +389,7 @@ def everybody_can_have_a_role(cluster: Cluster) -> None:
 
 
 @scenario
-def a_user_who_may_only_read_writes_no_log_entry(cluster: Cluster) -> None:
+def a_user_who_may_only_read_writes_no_log_entry(cluster: Realm) -> None:
     cluster.set_users(user("ann", "open:read"))
 
     def index() -> int:
@@ -404,7 +405,7 @@ def a_user_who_may_only_read_writes_no_log_entry(cluster: Cluster) -> None:
 
 
 @scenario
-def a_user_expires(cluster: Cluster) -> None:
+def a_user_expires(cluster: Realm) -> None:
     now = datetime.now(UTC)
     # The day may end during the test.
     soon = now + timedelta(minutes=10)
@@ -426,7 +427,7 @@ def a_user_expires(cluster: Cluster) -> None:
         except (Failed, ConnectionError):
             continue
         with closing(stream):
-            wait_until(lambda ann=ann: ann.call("GET", "/db/query?q=SELECT+1")[0] == 401, "the user has expired")
+            wait("the user has expired", lambda ann=ann: ann.call("GET", "/db/query?q=SELECT+1")[0] == 401)
             try:
                 expect("zzopen" in json.dumps(stream.request(execute("SELECT * FROM open"))), False, "rows over an open WebSocket")
             except ConnectionError:
@@ -436,32 +437,30 @@ def a_user_expires(cluster: Cluster) -> None:
 
 
 @scenario
-def a_wrong_file_is_refused(cluster: Cluster) -> None:
+def a_wrong_file_is_refused(cluster: Realm) -> None:
     good = user("ann", "open:read")
     wrong = {"nobody": [{"username": "ann", "password": "secret", "roles": ["nobody"]}],
              "select": [{"role": "reader", "tables": {"open": ["select"]}}],
              "tomorrow": user("ann", "open:read", expires="tomorrow")}
     for word, users in (wrong | {"": good}).items():
-        path = cluster.folder / "checked.json"
-        path.touch(0o600)
-        path.write_text(json.dumps(users))
-        command = [cluster.server, "check", "-auth", str(path), str(cluster.folder / "unused")]
+        path = write_secret(cluster.folder / "checked.json", json.dumps(users))
+        command = [cluster.server, "check", "-auth", path, str(cluster.folder / "unused")]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         expect((done.returncode != 0, word in done.stdout + done.stderr), (bool(word), True), f"check says {done.stdout + done.stderr}")
     cluster.set_users(good)
     cluster.write_file(0, BASE + wrong["nobody"])
     cluster.nodes[0].proc.send_signal(signal.SIGHUP)
-    wait_until(lambda: "nobody" in cluster.caller(ADMIN).call("GET", "/status?key=reload")[1], "the reload has failed")
+    wait("the reload has failed", lambda: "nobody" in cluster.caller(ADMIN).call("GET", "/status?key=reload")[1])
     expect(request(cluster.caller("ann"), "SELECT * FROM open").error, "", "the old file")
 
 
 @scenario
-def a_read_that_the_leader_runs_for_a_replica_is_judged(cluster: Cluster) -> None:
+def a_read_that_the_leader_runs_for_a_replica_is_judged(cluster: Realm) -> None:
     """The replica begins a long write when the leader has finished it, and meanwhile hands its reads to the leader."""
     cluster.set_users(user("ann", "clock:read"))
     ann = cluster.caller("ann", 2)
     for steps in (100_000 * 3**power for power in range(7)):
-        with cluster.paused(2):
+        with cluster.nodes[2].paused():
             cluster.write([f"""UPDATE clock SET ticks = (WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {steps})
                 SELECT max(i) FROM n)"""])
         answer = ann.post("/db/query", ["SELECT ticks FROM clock", "SELECT * FROM secret"])
@@ -476,9 +475,9 @@ def a_read_that_the_leader_runs_for_a_replica_is_judged(cluster: Cluster) -> Non
 
 
 @scenario
-def a_cluster_whose_log_has_no_grants_yet_fails_closed(cluster: Cluster) -> None:
+def a_cluster_whose_log_has_no_grants_yet_fails_closed(cluster: Realm) -> None:
     (folder := cluster.folder / "old").mkdir()
-    old = Cluster(cluster.server, folder, level=4)
+    old = Realm(cluster.server, folder, level=4)
     try:
         old.set_users(user("ann", "open:read twin:insert") + user("writer", "open:read", "execute") + user("reader", "twin:insert", "query"))
         start = old.dump()
@@ -496,7 +495,7 @@ def a_cluster_whose_log_has_no_grants_yet_fails_closed(cluster: Cluster) -> None
 
 
 @scenario
-def replicas_are_equal_also_after_a_replay_without_the_roles(cluster: Cluster) -> None:
+def replicas_are_equal_also_after_a_replay_without_the_roles(cluster: Realm) -> None:
     """It comes last, because the leader may change."""
     def verify(what: str) -> None:
         verdict = cluster.caller(ADMIN).post("/verify?timeout=60s")
@@ -515,7 +514,7 @@ def replicas_are_equal_also_after_a_replay_without_the_roles(cluster: Cluster) -
     cluster.kill()
     for node in NODES:
         cluster.write_file(node, BASE + [{"username": "ann", "password": "secret", "perms": ["all"]}] * (node == 1))
-    cluster.start(cluster.nodes)
+    cluster.start()
     for node in NODES:
         expect(cluster.dump(node), before, f"the tables of node {node}")
     verify("after the restart")

@@ -5,10 +5,10 @@ import subprocess
 import urllib.request
 from pathlib import Path
 
-from pynode import Failed
-from setups import WAIT_MAX_S, Cluster, Entrance, nginx_with
+from pyscript import WAIT_S, Failed
+from setups import Backend, Entrance, nginx_with
 
-CURL = ["curl", "--fail", "--silent", "--noproxy", "*", "--max-time", str(WAIT_MAX_S)]
+CURL = ["curl", "--fail", "--silent", "--noproxy", "*", "--max-time", str(WAIT_S)]
 # curl's exit statuses for a body that ends too early, and for a reset.
 CUT_OFF = (18, 56)
 # Larger than the buffers of all sockets on the way.
@@ -16,18 +16,18 @@ MEGABYTES = 48
 STREAMS = ["/db/backup", "/db/backup?fmt=sql", "/db/query?exact&q=SELECT+*+FROM+large"]
 
 
-def plain(cluster: Cluster, settings: str = "", path: str = "/") -> contextlib.AbstractContextManager[Entrance]:
+def plain(cluster: Backend, settings: str = "", path: str = "/") -> contextlib.AbstractContextManager[Entrance]:
     return nginx_with(cluster.folder, f"server {{ listen 8080; location {path} {{ proxy_pass http://127.0.0.1:{cluster.port}/; {settings} }} }}")
 
 
-def page(cluster: Cluster, path: str = "/") -> contextlib.AbstractContextManager[Entrance]:
+def page(cluster: Backend, path: str = "/") -> contextlib.AbstractContextManager[Entrance]:
     config = cluster.block("nginx").replace("location /", f"location {path}")
     return nginx_with(cluster.folder, "".join(line for line in config.splitlines(True) if "127.0.0.2" not in line and "127.0.0.3" not in line))
 
 
-def cut_streams(_: Path, cluster: Cluster) -> None:
-    cluster.run("CREATE TABLE large (x)", *["INSERT INTO large VALUES(zeroblob(1 << 20))"] * MEGABYTES)
+def cut_streams(_: Path, cluster: Backend) -> None:
     node = cluster.nodes[0]
+    node.execute(["CREATE TABLE large (x)", *["INSERT INTO large VALUES(zeroblob(1 << 20))"] * MEGABYTES])
     # Without a temporary file, nginx reads no faster than its client.
     for settings in ("proxy_max_temp_file_size 0;", "proxy_buffering off; proxy_max_temp_file_size 0;",
                      "proxy_buffering off; proxy_ignore_headers X-Accel-Buffering;", "proxy_http_version 1.1; proxy_buffering off;"):
@@ -41,26 +41,26 @@ def cut_streams(_: Path, cluster: Cluster) -> None:
                     curl.stdout.read(1)
                     cut()
                     size = len(curl.stdout.read())
-                cluster.start(0)
+                node.start()
                 if curl.returncode not in CUT_OFF:
                     raise Failed(f"{settings} {path} is cut off after {size} bytes, and curl ends with status {curl.returncode}")
 
 
-def changes(_: Path, cluster: Cluster) -> None:
-    cluster.run("CREATE TABLE followed (x)")
+def changes(_: Path, cluster: Backend) -> None:
+    cluster.nodes[0].execute(["CREATE TABLE followed (x)"])
     for proxy in (plain(cluster), page(cluster)):
         with proxy as entrance, subprocess.Popen([*CURL, "--no-buffer", entrance.url + "/db/changes"], stdout=subprocess.PIPE) as curl:
             assert curl.stdout
             has_position = any(line.startswith(b"id: ") for line in curl.stdout)
-            cluster.run("INSERT INTO followed VALUES('news')")
+            cluster.nodes[0].execute(["INSERT INTO followed VALUES('news')"])
             has_change = any(b"news" in line for line in curl.stdout)
             curl.kill()
         if not (has_position and has_change):
             raise Failed("the change has not arrived")
 
 
-def console(_: Path, cluster: Cluster) -> None:
-    cluster.run("CREATE TABLE seen_in_the_console (x)")
+def console(_: Path, cluster: Backend) -> None:
+    cluster.nodes[0].execute(["CREATE TABLE seen_in_the_console (x)"])
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     browser = ["chromium", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--no-proxy-server",
                "--disable-component-update", "--disable-sync", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
@@ -68,9 +68,9 @@ def console(_: Path, cluster: Cluster) -> None:
     for proxy in (plain(cluster, path="/ferrolite/"), page(cluster, "/ferrolite/")):
         with proxy as entrance:
             for path in ("/ferrolite", "/ferrolite/", "/ferrolite/console"):
-                with direct.open(entrance.url + path, timeout=WAIT_MAX_S) as response:
+                with direct.open(entrance.url + path, timeout=WAIT_S) as response:
                     if response.url != entrance.url + "/ferrolite/console/":
                         raise Failed(f"{path} leads to {response.url}")
-            shown = subprocess.run([*browser, entrance.url + "/ferrolite/"], capture_output=True, text=True, timeout=WAIT_MAX_S, check=True).stdout
+            shown = subprocess.run([*browser, entrance.url + "/ferrolite/"], capture_output=True, text=True, timeout=WAIT_S, check=True).stdout
             if "seen_in_the_console" not in shown:
                 raise Failed(f"the console does not list the table:\n{shown}")

@@ -6,10 +6,7 @@
 The tools connect as docs/drivers.md says. Their packages come from npm and PyPI, and Node.js 22 from conda-forge, into --work (default
 target/rebuilds). --only selects the checks whose printed name contains the text. Exit status 0 if all passed.
 """
-import argparse
-import os
 import shutil
-import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
@@ -17,21 +14,22 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE.parent / "drivers"), str(HERE.parents[1] / "support")]
-from project import ROOT, Project, expect, install
-from pynode import Failed
-from run import Cluster
+from project import Project, expect
+from pypackages import install_pinned, use_newer_node_js
+from pyscript import arguments, conclude
+from run import Setup
 
 FAMILY = ["INSERT INTO parents(id, name) VALUES(1, 'ann')", "INSERT INTO children(parent_id) VALUES(1)"]
 
 
-def expect_rebuilt(cluster: Cluster) -> None:
+def expect_rebuilt(cluster: Setup) -> None:
     expect(cluster.query("""SELECT "notnull" FROM pragma_table_info('parents') WHERE name = 'name'"""), [[1]])
     expect(cluster.query("SELECT name FROM parents JOIN children ON parent_id = parents.id"), [["ann"]])
     expect(cluster.query("""SELECT "table" FROM pragma_foreign_key_list('children')"""), [["parents"]])
 
 
-def rebuilding(script: str, step: str, *, then_drops: bool = False) -> Callable[[Project, Cluster], None]:
-    def check(project: Project, cluster: Cluster) -> None:
+def rebuilding(script: str, step: str, *, then_drops: bool = False) -> Callable[[Project, Setup], None]:
+    def check(project: Project, cluster: Setup) -> None:
         shutil.copy(HERE / script, project.path)
         project.run(script, "create")
         cluster.execute(FAMILY)
@@ -54,39 +52,17 @@ CHECKS = {
 }
 
 
-def install_node(prefix: Path) -> None:
-    """MikroORM needs a newer Node.js than Debian has."""
-    if not (prefix / "bin/node").exists():
-        subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", prefix, "--channel", "conda-forge", "nodejs=22"], check=True)
-
-
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True, type=Path)
-    parser.add_argument("--work", default=ROOT / "target/rebuilds", type=Path)
+    parser = arguments(__doc__, work="rebuilds")
     parser.add_argument("--only", default="")
     options = parser.parse_args()
-    work = options.work.resolve()
-    install(work, HERE)
-    install_node(work / "node")
-    checks = {name: check for name, check in CHECKS.items() if options.only in name}
-    passed = 0
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = Cluster(str(options.server.resolve()), Path(folder), count=3, users=True)
-        environment = {**cluster.environment, "PATH": f"{work}/node/bin:{os.environ['PATH']}", "DO_NOT_TRACK": "1"}
-        for name, (transport, check) in checks.items():
-            try:
-                cluster.clear()
-                with Project(work, cluster.url(transport), environment) as project:
-                    check(project, cluster)
-                print(f"{name}: passed", flush=True)
-                passed += 1
-            except Failed as failure:
-                print(f"{name}: FAILED\n{failure}", flush=True)
-        for node in cluster.nodes:
-            node.kill()
-    print(f"{passed} of {len(checks)} checks passed")
-    sys.exit(0 if 0 < passed == len(checks) else 1)
+    install_pinned(options.work, HERE)
+    # MikroORM needs it.
+    use_newer_node_js(options.work)
+    with tempfile.TemporaryDirectory() as folder, Setup(options.server, folder, count=3, has_users=True) as cluster:
+        cluster.environment["DO_NOT_TRACK"] = "1"
+        conclude([cluster.passes(name, cluster.check, options.work, check, transport)
+                  for name, (transport, check) in CHECKS.items() if options.only in name])
 
 
 if __name__ == "__main__":

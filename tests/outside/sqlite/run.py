@@ -18,7 +18,8 @@ import time
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(HERE)))
 sys.path.insert(0, os.path.join(ROOT, "tests", "support"))
-from pynode import Failed, Node  # noqa: E402
+from pynode import Node  # noqa: E402
+from pyscript import Failed  # noqa: E402
 import sqlite  # noqa: E402
 
 ROWS_MAX = 200000

@@ -6,7 +6,6 @@ of SQLAlchemy's compliance suite.
 
 The packages come from npm and PyPI into --work (default target/vectors) and are reused by the next run. No model is used.
 """
-import argparse
 import os
 import shutil
 import subprocess
@@ -16,56 +15,31 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
 from pynode import Node
+from pypackages import install_pinned, use_newer_node_js
+from pyscript import arguments
 
 HERE = Path(__file__).resolve().parent
-PINS = ["package.json", "package-lock.json", "requirements.txt"]
-# Mastra needs a newer Node.js than Debian has.
-NODE_JS = "nodejs=22"
 NO_TELEMETRY = {"MASTRA_TELEMETRY_DISABLED": "1", "LANGSMITH_TRACING": "false", "LANGCHAIN_TRACING_V2": "false", "DO_NOT_TRACK": "1"}
 RUN_MAX_S = 600
 
 
-def install(work: Path) -> None:
-    """Installs the pinned packages into `work`, unless they are there."""
-    wanted, marker = NODE_JS + "".join((HERE / name).read_text() for name in PINS), work / "installed"
-    if marker.exists() and marker.read_text() == wanted:
-        return
-    work.mkdir(parents=True, exist_ok=True)
-    for name in PINS:
-        shutil.copy(HERE / name, work)
-    for command in (
-        ["micromamba", "create", "--yes", "--quiet", "--prefix", str(work / "conda"), "--channel", "conda-forge", NODE_JS],
-        # LangChain names hundreds of integrations as its peers.
-        ["npm", "ci", "--silent", "--no-audit", "--no-fund", "--ignore-scripts", "--legacy-peer-deps"],
-        [sys.executable, "-m", "venv", "--clear", "venv"],
-        ["venv/bin/pip", "--quiet", "--disable-pip-version-check", "install", "-r", "requirements.txt"],
-    ):
-        subprocess.run(command, cwd=work, check=True)
-    marker.write_text(wanted)
-
-
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", required=True, type=Path)
-    parser.add_argument("--work", type=Path, default=HERE.parents[2] / "target/vectors")
-    arguments = parser.parse_args()
-    work = arguments.work.resolve()
-    os.environ.update(NO_TELEMETRY, PATH=f"{work / 'conda/bin'}{os.pathsep}{os.environ['PATH']}")
-    install(work)
+    options = arguments(__doc__, work="vectors").parse_args()
+    work = options.work
+    os.environ.update(NO_TELEMETRY)
+    # Mastra needs it.
+    use_newer_node_js(work)
+    # LangChain names hundreds of integrations as its peers.
+    python = install_pinned(work, HERE, "--legacy-peer-deps")
     failed = []
     for script in ("stores.mjs", "libsql.mjs", "sqlalchemy_regexp.py"):
         # Into `work`, where Node.js finds the packages.
         shutil.copy(HERE / script, work)
-        command = ["node", "--test-reporter=spec", script] if script.endswith(".mjs") else ["venv/bin/python", script]
-        with tempfile.TemporaryDirectory() as folder:
-            node = Node(str(arguments.server.resolve()), "serve", f"{folder}/data")
-            try:
-                node.start()
-                environment = {**os.environ, "FERROLITE_URL": f"http://127.0.0.1:{node.port}"}
-                if subprocess.run(command, cwd=work, env=environment, timeout=RUN_MAX_S, check=False).returncode != 0:
-                    failed.append(script)
-            finally:
-                node.kill()
+        command = ["node", "--test-reporter=spec", script] if script.endswith(".mjs") else [python, script]
+        with tempfile.TemporaryDirectory() as folder, Node(options.server, "serve", f"{folder}/data") as node:
+            environment = {**os.environ, "FERROLITE_URL": node.url}
+            if subprocess.run(command, cwd=work, env=environment, timeout=RUN_MAX_S, check=False).returncode != 0:
+                failed.append(script)
     print(f"failed: {', '.join(failed)}" if failed else "all passed")
     return len(failed)
 
