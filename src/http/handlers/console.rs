@@ -24,12 +24,9 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
 
-/// Path below `/console/`, content type, and content.
-const PAGES: &[(&str, &str, &str)] = &[
-    ("", HTML, include_str!("../console/index.html")),
-    ("static/css/style.css", CSS, include_str!("../console/style.css")),
-    ("static/favicon.svg", SVG, include_str!("../console/favicon.svg")),
-];
+const PAGE: &str = include_str!("../console/index.html");
+/// The line of the page in whose place the scripts are named.
+const SCRIPTS_MARK: &str = "    <!-- scripts -->\n";
 
 /// Names and contents of files in `src/http/console/js`.
 macro_rules! modules {
@@ -38,107 +35,113 @@ macro_rules! modules {
     };
 }
 
-/// The modules of the script. Each is behind those that it imports.
 const MODULES: &[(&str, &str)] = modules![
+    "activity",
     "address",
-    "dom",
-    "json",
-    "sql",
-    "unpack",
+    "alarms",
     "api",
-    "values",
-    "watch",
+    "app",
+    "backups",
+    "builds",
+    "chart",
+    "cluster",
+    "dom",
+    "dump",
+    "edges",
+    "editor",
+    "export",
+    "grid",
+    "history",
+    "import",
+    "json",
+    "pages",
+    "plan",
+    "preview",
+    "profile",
+    "query",
+    "row",
+    "rows",
     "schema",
     "signin",
-    "row",
-    "plan",
-    "history",
-    "grid",
-    "export",
-    "chart",
-    "upload",
-    "preview",
-    "dump",
-    "profile",
-    "builds",
-    "activity",
-    "alarms",
-    "edges",
-    "cluster",
+    "sql",
     "structure",
-    "editor",
-    "pages",
     "summary",
-    "import",
-    "query",
-    "rows",
-    "tables",
-    "backups",
     "table",
-    "app",
+    "tables",
+    "unpack",
+    "upload",
+    "values",
+    "watch",
 ];
-
-/// What can stand before the name of something that a module exports.
-const DECLARING: &[&str] = &["async", "function", "function*", "const", "class"];
 
 /// The page may run only its own scripts and connect only to the node that served it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
+/// Keep it, but ask before each use. So an upgrade is seen at once.
+const REVALIDATE: &str = "no-cache";
+/// For a path whose content never changes. Each question would cost a browser a millisecond.
+const IMMUTABLE: &str = "private, max-age=31536000, immutable";
+
 /// A file as it is sent.
 struct File {
-    path: &'static str,
+    /// Below `/console/`.
+    path: String,
     content_type: &'static str,
     plain: String,
     compressed: Vec<u8>,
     /// Browsers ask with it whether their cached file is current.
     tag: String,
+    caching: &'static str,
 }
 
 /// Made at the first request, in some milliseconds.
 static FILES: LazyLock<Vec<File>> = LazyLock::new(|| {
-    let pages = PAGES.iter().map(|&(path, kind, text)| File::new(path, kind, text.to_owned()));
-    pages.chain([File::new("static/js/app.js", SCRIPT, script())]).collect()
+    // Modules import each other by relative paths. So in a directory that is named after their
+    // content, those of two builds cannot meet, even if a node is upgraded while a page loads.
+    let version = fingerprint(MODULES.iter().map(|(_, text)| *text));
+    let directory = format!("static/js/{version}");
+    let mut files = vec![
+        File::new("", HTML, &page(&directory)),
+        File::new("static/css/style.css", CSS, include_str!("../console/style.css")),
+        File::new("static/favicon.svg", SVG, include_str!("../console/favicon.svg")),
+        // The pages of releases up to 0.3.0 ask for this.
+        File::new("static/js/app.js", SCRIPT, &format!("import \"./{version}/app.js\";\n")),
+    ];
+    for (name, text) in MODULES {
+        let module = File::new(&format!("{directory}/{name}.js"), SCRIPT, text);
+        files.push(File { caching: IMMUTABLE, ..module });
+    }
+    files
 });
 
-/// All modules as one script, because a browser needs a millisecond or two for each file. A module
-/// becomes a function that returns what it exports.
-fn script() -> String {
-    let mut script = String::new();
-    for (name, module) in MODULES {
-        let (mut exports, mut is_import) = (Vec::new(), false);
-        script.push_str(&format!("const ${name} = (() => {{\n"));
-        for line in module.lines() {
-            is_import |= line.starts_with("import ");
-            if is_import {
-                // `import { a, b as c } from "./x.js";` becomes `const { a, b: c } = $x;`.
-                let line = line.replace("import ", "const ").replace(" as ", ": ");
-                script.push_str(&line.replace("from \"./", "= $").replace(".js\";", ";"));
-                is_import = !line.ends_with(';');
-            } else if let Some(declaration) = line.strip_prefix("export ") {
-                let mut words = declaration.split([' ', '(']);
-                let is_name = |word: &&str| !DECLARING.contains(word);
-                exports.extend(words.find(is_name));
-                script.push_str(declaration);
-            } else {
-                script.push_str(line);
-            }
-            script.push('\n');
-        }
-        script.push_str(&format!("return {{ {} }};\n}})();\n", exports.join(", ")));
+/// The page names all modules, so that a browser need not read one to learn of the next.
+fn page(directory: &str) -> String {
+    let (before, after) = PAGE.split_once(SCRIPTS_MARK).expect("the page has the mark");
+    let mut scripts = format!("    <script type=\"module\" src=\"{directory}/app.js\"></script>\n");
+    for (name, _) in MODULES {
+        scripts += &format!("    <link rel=\"modulepreload\" href=\"{directory}/{name}.js\" />\n");
     }
-    script
+    [before, &scripts, after].concat()
+}
+
+/// The checksum and the length of the texts.
+fn fingerprint<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+    let mut crc = Crc::new();
+    for text in texts {
+        crc.update(text.as_bytes());
+    }
+    format!("{:08x}-{:x}", crc.sum(), crc.amount())
 }
 
 impl File {
-    fn new(path: &'static str, content_type: &'static str, plain: String) -> File {
+    fn new(path: &str, content_type: &'static str, plain: &str) -> File {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::best());
         let written = gzip.write_all(plain.as_bytes()).and_then(|()| gzip.finish());
         let compressed = written.expect("writing to memory does not fail");
-        let mut crc = Crc::new();
-        crc.update(plain.as_bytes());
-        let tag = format!("\"{:08x}-{:x}\"", crc.sum(), plain.len());
-        File { path, content_type, plain, compressed, tag }
+        let tag = format!("\"{}\"", fingerprint([plain]));
+        let (path, plain) = (path.to_owned(), plain.to_owned());
+        File { path, content_type, plain, compressed, tag, caching: REVALIDATE }
     }
 
     fn answer(&self, asked: &Headers) -> Response {
@@ -154,10 +157,9 @@ impl File {
             ),
             (false, false) => reply::body(200, self.content_type, self.plain.clone()),
         };
-        // `no-cache` means: keep it, but ask before each use. So an upgrade is seen at once.
         [
             ("ETag", self.tag.as_str()),
-            ("Cache-Control", "no-cache"),
+            ("Cache-Control", self.caching),
             ("Vary", "Accept-Encoding"),
             ("Content-Security-Policy", POLICY),
             ("Referrer-Policy", "no-referrer"),
@@ -205,22 +207,4 @@ fn redirect(call: &ApiCall, reply: ApiReply, status: u16, phrase: &str) {
         _ => reply::empty(status),
     };
     reply.send(reply::with(answer, headers::LOCATION, target));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_module_of_the_script_comes_behind_those_that_it_imports() {
-        let script = script();
-        for (name, _) in MODULES {
-            let made = script.find(&format!("const ${name} = ")).expect("it is there");
-            let used = script.find(&format!(" = ${name};")).unwrap_or(script.len());
-            assert!(made < used, "{name}.js must stand earlier in MODULES");
-        }
-        let left =
-            script.lines().find(|line| line.starts_with("import") || line.starts_with("export"));
-        assert_eq!(left, None, "write it like the other modules do");
-    }
 }
