@@ -203,6 +203,33 @@ fn send(client: &mut Client, path: &str, body: &str, key: Option<&str>) -> io::R
     client.call("POST", path, &headers, body.as_bytes())
 }
 
+/// Sends statements once. Returns the answer if they were carried out.
+pub(crate) fn ask(
+    client: &mut Client,
+    path: &str,
+    statements: &Value,
+    key: Option<&str>,
+) -> Result<Value, Outcome> {
+    match classify(send(client, path, &statements.to_string(), key)) {
+        (Outcome::Ok, answer) => Ok(answer),
+        (outcome, _) => Err(outcome),
+    }
+}
+
+/// The reply if its status means success, and otherwise what went wrong.
+pub(crate) fn succeeded(reply: io::Result<Reply>) -> Result<Reply, String> {
+    match reply.map_err(|e| e.to_string())? {
+        reply if matches!(reply.status, 200 | 204) => Ok(reply),
+        reply => Err(format!("{} {}", reply.status, reply.text())),
+    }
+}
+
+/// The same for statements, none of which may fail.
+pub(crate) fn executed(reply: io::Result<Reply>) -> Result<(), String> {
+    let text = succeeded(reply)?.text();
+    if text.contains("\"error\"") { Err(text) } else { Ok(()) }
+}
+
 /// Interprets a response. The server must mark every outcome that it does not know. An error
 /// without such a mark means that nothing was done.
 pub fn classify(reply: io::Result<Reply>) -> (Outcome, Value) {

@@ -1,10 +1,12 @@
 //! Consumers of the change stream, written as `docs/changes.md` advises: a webhook receiver, which
 //! has threads of its own, and a follower of `/db/changes`. Each replays one table.
 
+use crate::operator::file_flag;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -90,9 +92,11 @@ impl Webhook {
         Webhook { address, received }
     }
 
-    /// The content of a file for `-cdc-config`.
-    pub(crate) fn configuration(&self) -> Value {
-        serde_json::json!({"endpoint": format!("http://{}/", self.address), "max_batch_delay": "20ms", "max_batch_size": 100})
+    /// Writes a configuration file into `dir`, and returns the flag that names it.
+    pub(crate) fn flag(&self, dir: &Path) -> String {
+        let keys = serde_json::json!({"endpoint": format!("http://{}/", self.address),
+            "max_batch_delay": "20ms", "max_batch_size": 100});
+        file_flag("-cdc-config", &dir.join("cdc.json"), keys.to_string())
     }
 
     pub(crate) fn received(&self) -> MutexGuard<'_, Received> {

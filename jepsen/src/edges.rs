@@ -6,7 +6,7 @@ use crate::ports::free_port;
 
 impl Cluster {
     pub(crate) fn edges(&self) -> Vec<usize> {
-        (0..self.members.len()).filter(|at| self.members[*at].follows.is_some()).collect()
+        (0..self.members.len()).filter(|at| self.roles[*at].follows.is_some()).collect()
     }
 
     /// Each follows all members, beginning with another one. The last of several follows the first.
@@ -19,7 +19,7 @@ impl Cluster {
                 false => (0..nodes).map(|step| (at + step) % nodes).collect(),
             };
             let urls: Vec<String> = sources.into_iter().map(|to| self.proxied_url(to)).collect();
-            self.members[at].follows = Some(urls.join(","));
+            self.roles[at].follows = Some(urls.join(","));
             self.start(at, &Vec::new());
         }
         self.wait_edges()
@@ -36,8 +36,7 @@ impl Cluster {
         if self.edges().is_empty() {
             return Ok(());
         }
-        let newest = self.awake().into_iter().filter_map(|at| self.applied(at)).max();
-        let index = newest.ok_or("no member reports its applied index")?;
+        let index = self.newest_applied().ok_or("no member reports its applied index")?;
         self.edges().into_iter().try_for_each(|at| {
             retry(HEALTHY_LIMIT, || match self.status(at, "edge").unwrap_or_default() {
                 edge if edge["applied_index"].as_u64() >= Some(index) => Ok(()),
@@ -45,7 +44,7 @@ impl Cluster {
                     "edge replica n{} is not at index {index} after {HEALTHY_LIMIT:?}: {edge}; \
                      its log ends with {:?}",
                     at + 1,
-                    self.last_words(at)
+                    self.members[at].last_words()
                 )),
             })
         })

@@ -1,11 +1,13 @@
 //! Causes faults on a cluster of real `ferrolite` processes under load, and checks what the clients
 //! have seen.
 //!
-//! Reading order: [`cluster`] (the processes) and [`proxy`] (the links between them), [`client`]
-//! and [`workload`] (the requests and their history), [`nemesis`] (the faults), [`check`] (finds
-//! violations in histories), [`modes`] (complete runs). [`operate`], `life` and `histories` are
-//! separate: they test steps of operators instead of faults. Nothing here may repair, repeat or
-//! excuse what the product does.
+//! Reading order: [`machine`] and [`cluster`] (the processes), [`proxy`] (the links between them),
+//! [`client`] and [`workload`] (the requests and their history), [`nemesis`] (the faults),
+//! [`check`] (finds violations in histories), [`modes`] (complete runs). `operate` is separate: it
+//! tests steps of operators instead of faults. Nothing here may repair, repeat or excuse what the
+//! product does.
+//!
+//! The crate is not published. Its interface is the command line, and its Rust items may change.
 
 pub mod args;
 mod bottleneck;
@@ -15,11 +17,11 @@ pub mod cluster;
 mod consumer;
 pub mod context;
 mod edges;
-mod histories;
-mod life;
+pub mod machine;
 pub mod modes;
+mod names;
 pub mod nemesis;
-pub mod operate;
+mod operate;
 mod operator;
 pub mod ports;
 pub mod procnet;

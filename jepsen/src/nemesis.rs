@@ -4,7 +4,8 @@
 use crate::bottleneck::Shape;
 use crate::cluster::{Cluster, HEALTHY_LIMIT};
 use crate::context::Context;
-use crate::http::Client;
+use crate::machine::Machine;
+use crate::names::named;
 use crate::rng::Rng;
 use crate::shim::Shims;
 use crate::workload::probe::bulk_write;
@@ -14,65 +15,37 @@ use std::time::Duration;
 pub const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
 const ADMIN_LIMIT: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    None,
-    KillLeader,
-    KillFollower,
-    KillRandom,
-    KillAll,
-    PauseLeader,
-    PauseFollower,
-    IsolateLeader,
-    IsolateFollower,
-    /// One direction of one link is cut.
-    OneWay,
-    /// The leader cannot receive, or cannot send.
-    LeaderDeaf,
-    LeaderMute,
-    /// The leader and one follower cannot reach each other. Both can reach the other nodes.
-    Partial,
-    Flap,
-    Slow,
-    Clock,
-    Disk,
-    Wipe,
-    Remove,
-    Add,
-    Transfer,
-    Rolling,
-    /// The links of some nodes have a low rate and a long delay, and a large write crosses them.
-    Narrow,
+named! {
+    pub enum Fault {
+        None = "none",
+        KillLeader = "kill-leader",
+        KillFollower = "kill-follower",
+        KillRandom = "kill",
+        KillAll = "kill-all",
+        PauseLeader = "pause-leader",
+        PauseFollower = "pause-follower",
+        IsolateLeader = "isolate-leader",
+        IsolateFollower = "isolate-follower",
+        /// One direction of one link is cut.
+        OneWay = "one-way",
+        /// The leader cannot receive, or cannot send.
+        LeaderDeaf = "leader-deaf",
+        LeaderMute = "leader-mute",
+        /// The leader and one follower cannot reach each other. Both can reach the other nodes.
+        Partial = "partial",
+        Flap = "flap",
+        Slow = "slow",
+        Clock = "clock",
+        Disk = "disk",
+        Wipe = "wipe",
+        Remove = "remove",
+        Add = "add",
+        Transfer = "transfer",
+        Rolling = "rolling",
+        /// Some links have a low rate and a long delay, and a large write crosses them.
+        Narrow = "narrow",
+    }
 }
-
-/// The names on the command line; some stand for groups.
-pub const FAULTS: [(&str, Fault); 22] = [
-    ("none", Fault::None),
-    ("kill-leader", Fault::KillLeader),
-    ("kill-follower", Fault::KillFollower),
-    ("kill", Fault::KillRandom),
-    ("kill-all", Fault::KillAll),
-    ("pause-leader", Fault::PauseLeader),
-    ("pause-follower", Fault::PauseFollower),
-    ("isolate-leader", Fault::IsolateLeader),
-    ("isolate-follower", Fault::IsolateFollower),
-    ("one-way", Fault::OneWay),
-    ("leader-deaf", Fault::LeaderDeaf),
-    ("leader-mute", Fault::LeaderMute),
-    ("partial", Fault::Partial),
-    ("flap", Fault::Flap),
-    ("slow", Fault::Slow),
-    ("clock", Fault::Clock),
-    ("disk", Fault::Disk),
-    ("wipe", Fault::Wipe),
-    ("remove", Fault::Remove),
-    ("add", Fault::Add),
-    ("transfer", Fault::Transfer),
-    ("rolling", Fault::Rolling),
-];
-
-/// Faults that `mix` leaves out: under its load, a narrow link only builds a backlog.
-const FOR_LIGHT_LOAD: [(&str, Fault); 1] = [("narrow", Fault::Narrow)];
 
 const GROUPS: [(&str, &str); 4] = [
     (
@@ -87,27 +60,21 @@ const GROUPS: [(&str, &str); 4] = [
     ("smoke", "kill-leader,pause-leader,isolate-leader,rolling"),
 ];
 
-/// Parses a list of names and groups. `mix` means all of [`FAULTS`].
+/// Parses a list of names and groups. `mix` means all faults but `narrow`: under its load, a narrow
+/// link only builds a backlog.
 pub fn parse(text: &str) -> Result<Vec<Fault>, String> {
     if text == "mix" {
-        return Ok(FAULTS[1..].iter().map(|(_, fault)| *fault).collect());
+        let is_in_mix = |fault: &Fault| !matches!(fault, Fault::None | Fault::Narrow);
+        return Ok(Fault::ALL.iter().copied().filter(is_in_mix).collect());
     }
     let mut faults = Vec::new();
     for name in text.split(',') {
-        match (
-            GROUPS.iter().find(|(group, _)| *group == name),
-            FAULTS.iter().chain(&FOR_LIGHT_LOAD).find(|(n, _)| *n == name),
-        ) {
-            (Some((_, members)), _) => faults.extend(parse(members)?),
-            (_, Some((_, fault))) => faults.push(*fault),
-            _ => return Err(format!("nemesis {name:?}: not known")),
+        match GROUPS.iter().find(|(group, _)| *group == name) {
+            Some((_, members)) => faults.extend(parse(members)?),
+            None => faults.push(name.parse().map_err(|_| format!("nemesis {name:?}: not known"))?),
         }
     }
     Ok(faults)
-}
-
-pub fn name(fault: Fault) -> &'static str {
-    FAULTS.iter().chain(&FOR_LIGHT_LOAD).find(|(_, f)| *f == fault).map_or("?", |(name, _)| name)
 }
 
 /// Causes and repairs faults; see the module.
@@ -194,7 +161,7 @@ impl<'a> Nemesis<'a> {
             Fault::Disk => self.failing_disk(&members)?,
             Fault::Wipe => {
                 for at in &followers {
-                    self.cluster.kill9(*at);
+                    self.cluster.members[*at].kill();
                     self.forget(*at);
                 }
                 format!("wiped {}", names(&followers))
@@ -222,7 +189,7 @@ impl<'a> Nemesis<'a> {
                     format!("shut down n{}", at + 1)
                 }
                 5 => {
-                    self.cluster.kill9(at);
+                    self.cluster.members[at].kill();
                     self.forget(at);
                     format!("wiped n{}", at + 1)
                 }
@@ -250,20 +217,16 @@ impl<'a> Nemesis<'a> {
     pub fn heal(&mut self) {
         let reset = self.rng.between(0, 1) == 0;
         self.cluster.network.heal(reset);
-        for at in 0..self.cluster.members.len() {
-            if self.cluster.members[at].paused {
-                self.cluster.resume(at);
-            }
-        }
+        self.cluster.members.iter_mut().filter(|it| it.paused).for_each(Machine::resume);
         for at in std::mem::take(&mut self.shimmed) {
-            self.cluster.kill9(at);
+            self.cluster.members[at].kill();
         }
         self.cluster.record_dead_nodes("found while healing");
         if let Some(added_spare) = self.added_spare.take() {
             self.part_with(added_spare);
         }
         for at in [self.context.active_nodes(), self.cluster.edges()].concat() {
-            if !self.cluster.runs(at) {
+            if !self.cluster.members[at].runs() {
                 self.cluster.start(at, &Vec::new());
             }
         }
@@ -291,14 +254,14 @@ impl<'a> Nemesis<'a> {
     fn kill(&mut self, victims: &[usize]) -> String {
         for at in victims {
             // Kill all at the same time, so that none of them notices that another one is gone.
-            self.cluster.signal(*at, libc::SIGKILL);
+            self.cluster.members[*at].signal(libc::SIGKILL);
         }
-        victims.iter().for_each(|at| self.cluster.kill9(*at));
+        victims.iter().for_each(|at| self.cluster.members[*at].kill());
         format!("killed {}", names(victims))
     }
 
     fn pause(&mut self, victims: &[usize]) -> String {
-        victims.iter().for_each(|at| self.cluster.pause(*at));
+        victims.iter().for_each(|at| self.cluster.members[*at].pause());
         format!("stopped {}", names(victims))
     }
 
@@ -391,7 +354,7 @@ impl<'a> Nemesis<'a> {
 
     fn forget(&mut self, at: usize) {
         self.context.new_life(at);
-        self.cluster.wipe(at);
+        self.cluster.members[at].wipe();
     }
 
     /// Removes members from the cluster, one after the other, and wipes them. `heal` starts them
@@ -475,7 +438,7 @@ impl<'a> Nemesis<'a> {
     }
 
     fn admin(&self, at: usize, method: &str, path: &str, body: &str) -> String {
-        let mut client = Client::new(self.cluster.members[at].http_port).with_timeout(ADMIN_LIMIT);
+        let mut client = self.cluster.members[at].client(ADMIN_LIMIT);
         match client.call(method, path, &[("Content-Type", "application/json")], body.as_bytes()) {
             Ok(reply) => format!("{} {}", reply.status, reply.text().trim()),
             Err(e) => e.to_string(),
@@ -501,9 +464,9 @@ mod tests {
     fn names_and_groups() {
         assert_eq!(parse("kill,wipe"), Ok(vec![Fault::KillRandom, Fault::Wipe]));
         assert_eq!(parse("smoke").map(|faults| faults.len()), Ok(4));
-        assert_eq!(parse("mix").map(|faults| faults.len()), Ok(FAULTS.len() - 1));
+        assert_eq!(parse("mix").map(|faults| faults.len()), Ok(21));
         assert!(parse("kil").is_err());
-        assert_eq!(name(Fault::LeaderDeaf), "leader-deaf");
+        assert_eq!(Fault::LeaderDeaf.to_string(), "leader-deaf");
     }
 
     #[test]

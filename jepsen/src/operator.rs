@@ -1,12 +1,13 @@
 //! What several modes do as an operator would: run a command or a statement, ask what is backed
 //! up, and rehearse a restore.
 
-use crate::client::{Outcome, classify, rows};
+use crate::client::{ask, rows};
 use crate::cluster::{Cluster, HEALTHY_LIMIT, Plan, retry};
 use crate::consumer::Table;
 use crate::http::Client;
+use crate::machine::remove;
 use serde_json::{Value, json};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Runs a command to its end, and returns its output.
@@ -25,6 +26,18 @@ pub(crate) fn file_flag(flag: &str, path: &Path, content: impl AsRef<[u8]>) -> S
     format!("{flag}={}", path.display())
 }
 
+/// Writes the configuration file for backups to the directory `bucket` beside it, and returns it.
+pub(crate) fn configure_backups(file: PathBuf, mut keys: Value) -> PathBuf {
+    (keys["version"], keys["type"]) = (json!(1), json!("file"));
+    keys["sub"]["dir"] = json!(file.with_file_name("bucket"));
+    // A node that starts may be reading it, and must not find it half written.
+    let next = file.with_extension("next");
+    std::fs::write(&next, keys.to_string())
+        .and_then(|()| std::fs::rename(next, &file))
+        .expect("the directory of the run is writable");
+    file
+}
+
 /// Repeats a request until it succeeds. A write needs a key, or it may be applied twice.
 pub(crate) fn request(
     port: u16,
@@ -32,14 +45,8 @@ pub(crate) fn request(
     key: Option<&str>,
     statements: &Value,
 ) -> Result<Value, String> {
-    let headers = Vec::from_iter(key.map(|key| ("Idempotency-Key", key)));
-    let body = statements.to_string();
-    retry(HEALTHY_LIMIT, || {
-        match classify(Client::new(port).call("POST", path, &headers, body.as_bytes())) {
-            (Outcome::Ok, answer) => Ok(answer),
-            (outcome, _) => Err(format!("{body:.200}: {outcome:?}")),
-        }
-    })
+    retry(HEALTHY_LIMIT, || ask(&mut Client::new(port), path, statements, key))
+        .map_err(|outcome| format!("{:.200}: {outcome:?}", statements.to_string()))
 }
 
 pub(crate) fn table(port: u16) -> Result<Table, String> {
@@ -66,13 +73,7 @@ pub(crate) fn alarms(cluster: &Cluster) -> String {
 
 /// The highest log index that a node reports as backed up.
 pub(crate) fn backed_up(cluster: &Cluster, continuous: bool) -> u64 {
-    let reported = |at| match continuous {
-        true => {
-            let status = cluster.status(at, "continuous_backups")?;
-            status["copy_index"].as_u64().and(status["sent_index"].as_u64())
-        }
-        false => cluster.status(at, "auto_backups.last_index")?.as_str()?.parse().ok(),
-    };
+    let reported = |at: usize| cluster.members[at].backed_up(continuous);
     cluster.awake().into_iter().filter_map(reported).max().unwrap_or(0)
 }
 
@@ -83,15 +84,7 @@ pub(crate) fn rehearse(
     flags: &[String],
 ) -> Result<Cluster, String> {
     let dir = configuration.with_file_name("rehearsal");
-    // It is there only after an earlier rehearsal.
-    let _ = std::fs::remove_dir_all(&dir);
+    remove(&dir);
     run(Command::new(server).arg("restore").args(flags).arg(configuration).arg(dir.join("n1")))?;
-    Cluster::form(Plan {
-        server: server.into(),
-        dir,
-        nodes: 1,
-        spares: 0,
-        proxied: false,
-        flags: flags.into(),
-    })
+    Cluster::form(Plan::new(server, &dir, 1, flags.into()), &Vec::new())
 }

@@ -44,6 +44,7 @@ pub struct Network {
     pids: Vec<AtomicU32>,
     owners: Owners,
     open: Mutex<Vec<Connection>>,
+    listen_ports: Mutex<Vec<u16>>,
     stopped: AtomicBool,
     /// Connections whose node was not found any more.
     pub strangers: AtomicU64,
@@ -67,6 +68,7 @@ impl Network {
             pids: (0..nodes).map(|_| AtomicU32::new(0)).collect(),
             owners: Owners::default(),
             open: Mutex::new(Vec::new()),
+            listen_ports: Mutex::default(),
             stopped: AtomicBool::new(false),
             strangers: AtomicU64::new(0),
             slowest_lookup_us: AtomicU64::new(0),
@@ -77,6 +79,7 @@ impl Network {
     pub fn stand_for(self: &Arc<Self>, to: usize, listen_port: u16, node_port: u16) {
         let listener =
             TcpListener::bind(("127.0.0.1", listen_port)).expect("a free port was chosen");
+        self.listen_ports.lock().expect("nobody panics with the lock").push(listen_port);
         let network = Arc::clone(self);
         let run = move || {
             for stream in listener.incoming() {
@@ -152,6 +155,10 @@ impl Network {
     pub fn stop(&self) {
         self.stopped.store(true, SeqCst);
         self.heal(false);
+        for port in self.listen_ports.lock().expect("nobody panics with the lock").drain(..) {
+            // A connection ends the thread that listens.
+            drop(TcpStream::connect(("127.0.0.1", port)));
+        }
         for connection in self.open.lock().expect("nobody panics with the lock").iter() {
             close(&connection.streams);
         }

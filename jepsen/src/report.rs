@@ -130,10 +130,17 @@ impl Report {
         Ok(())
     }
 
-    /// Prints the text and writes both forms to the directory of the run.
-    pub fn publish(&self, dir: &Path) {
+    /// Prints the text. If the run has failed, or with `keep`, writes both forms to its directory.
+    /// Otherwise removes that.
+    pub fn publish(&self, dir: &Path, keep: bool) {
         let (text, json) = (self.text(), format!("{:#}", self.to_json()));
         println!("{text}");
+        if self.passed() && !keep {
+            // If it cannot be removed, it is only left behind.
+            let _ = std::fs::remove_dir_all(dir);
+            return;
+        }
+        println!("logs, data and reports: {}", dir.display());
         for (name, content) in [("report.txt", text), ("report.json", json)] {
             if let Err(e) = std::fs::write(dir.join(name), content) {
                 eprintln!("{name}: {e}");

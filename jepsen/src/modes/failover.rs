@@ -10,47 +10,30 @@ use super::setup::{Load, Setup, Stage};
 use crate::args::Args;
 use crate::cluster::{Cluster, HEALTHY_LIMIT};
 use crate::http::Client;
+use crate::names::named;
 use crate::nemesis::TERMINATE_LIMIT;
 use crate::report::{Report, spread_ms};
 use crate::rng::Rng;
 use crate::workload::Clients;
 use serde_json::json;
-use std::str::FromStr;
 use std::time::Duration;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Loss {
-    /// SIGKILL: the kernel closes its connections.
-    Kill,
-    /// SIGSTOP: its connections stay open but are silent.
-    Stop,
-    /// No data passes in either direction, and no connection is closed.
-    Cut,
-    /// It can send but not receive.
-    Deaf,
-    /// It can receive but not send.
-    Mute,
-    /// SIGTERM.
-    Term,
-    /// It is asked to transfer the leadership.
-    Transfer,
-}
-
-const LOSSES: [(&str, Loss); 7] = [
-    ("kill", Loss::Kill),
-    ("stop", Loss::Stop),
-    ("cut", Loss::Cut),
-    ("deaf", Loss::Deaf),
-    ("mute", Loss::Mute),
-    ("term", Loss::Term),
-    ("transfer", Loss::Transfer),
-];
-
-impl FromStr for Loss {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Loss, ()> {
-        LOSSES.iter().find(|(name, _)| *name == text).map(|(_, loss)| *loss).ok_or(())
+named! {
+    enum Loss {
+        /// SIGKILL: the kernel closes its connections.
+        Kill = "kill",
+        /// SIGSTOP: its connections stay open but are silent.
+        Stop = "stop",
+        /// No data passes in either direction, and no connection is closed.
+        Cut = "cut",
+        /// It can send but not receive.
+        Deaf = "deaf",
+        /// It can receive but not send.
+        Mute = "mute",
+        /// SIGTERM.
+        Term = "term",
+        /// It is asked to transfer the leadership.
+        Transfer = "transfer",
     }
 }
 
@@ -62,15 +45,15 @@ impl Loss {
     fn strike(self, cluster: &mut Cluster, leader: usize, others: &[usize]) {
         match self {
             // Only send the signal: waiting for the end of the process is not a part of the fault.
-            Loss::Kill => cluster.signal(leader, libc::SIGKILL),
-            Loss::Stop => cluster.pause(leader),
+            Loss::Kill => cluster.members[leader].signal(libc::SIGKILL),
+            Loss::Stop => cluster.members[leader].pause(),
             Loss::Cut => cluster.network.split(&[leader], others),
             Loss::Deaf => others.iter().for_each(|at| cluster.network.cut(*at, leader)),
             Loss::Mute => others.iter().for_each(|at| cluster.network.cut(leader, *at)),
-            Loss::Term => cluster.signal(leader, libc::SIGTERM),
+            Loss::Term => cluster.members[leader].signal(libc::SIGTERM),
             Loss::Transfer => {
                 let (port, target) =
-                    (cluster.members[leader].http_port, cluster.members[others[0]].id.clone());
+                    (cluster.members[leader].http_port, cluster.members[others[0]].name.clone());
                 // If this fails, the try has no new leader.
                 std::thread::spawn(move || {
                     Client::new(port).post("/leader", &format!(r#"{{"id":"{target}"}}"#))
@@ -81,13 +64,13 @@ impl Loss {
 
     fn heal(self, cluster: &mut Cluster, leader: usize, rng: &mut Rng) -> Result<(), String> {
         match self {
-            Loss::Kill => cluster.kill9(leader),
-            Loss::Stop => cluster.resume(leader),
+            Loss::Kill => cluster.members[leader].kill(),
+            Loss::Stop => cluster.members[leader].resume(),
             Loss::Cut | Loss::Deaf | Loss::Mute => cluster.network.heal(rng.between(0, 1) == 0),
             Loss::Term => cluster.terminate(leader, TERMINATE_LIMIT).map(|_| ())?,
             Loss::Transfer => {}
         }
-        if !cluster.runs(leader) {
+        if !cluster.members[leader].runs() {
             cluster.start(leader, &Vec::new());
         }
         Ok(())
@@ -98,9 +81,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let mut setup = Setup::take("failover", args)?;
     let tries = setup.option(args, "tries", 50u64)?;
     let how = setup.option(args, "how", "kill".to_owned())?;
-    let loss: Loss = how
-        .parse()
-        .map_err(|()| format!("--how {how:?}: one of {:?}", LOSSES.map(|(name, _)| name)))?;
+    let loss: Loss = how.parse().map_err(|text| format!("--how {text}"))?;
     let bound_ms = setup.option(args, "bound-ms", 2000u64)?;
     let load = setup.load(args, Load { clients: 0, think_ms: 100, seed: 1 })?;
     setup.plan.proxied = loss.needs_proxy();

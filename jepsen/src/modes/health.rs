@@ -4,9 +4,8 @@
 use crate::check::Verdict;
 use crate::cluster::{Cluster, wait};
 use crate::http::{Client, Reply};
+use crate::machine::Machine;
 use serde_json::Value;
-use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 /// The time for hashing the largest database of a run.
@@ -24,23 +23,20 @@ const PASSING: [&str; 5] = [
 const ELECTION_LIMIT: Duration = Duration::from_secs(20);
 /// Log texts that no fault of a run may cause: a database that differs, two leaders, a log that was
 /// rolled back.
-const ALARMS: [&str; 3] = [DIFFERS, "claims to lead term", "had acknowledged the log up to"];
+pub(crate) const ALARMS: [&str; 3] =
+    [DIFFERS, "claims to lead term", "had acknowledged the log up to"];
 const DIFFERS: &str = "differs from the majority";
 /// An edge replica repairs itself, which would hide that it had diverged or was damaged.
 const EDGE_REPAIRS: [&str; 3] =
     ["had other results here", "is repaired from the source", "its intact pages are reused"];
 
-pub fn check(cluster: &Cluster) -> Verdict {
-    check_allowing(cluster, false)
-}
-
 /// With `repairs`, a replica may have differed earlier in the run.
-pub(super) fn check_allowing(cluster: &Cluster, repairs: bool) -> Verdict {
+pub fn check(cluster: &Cluster, repairs: bool) -> Verdict {
     let mut verdict =
         Verdict::new("the nodes' own view: copies equal, nobody in quarantine, no alarm");
     for at in cluster.awake() {
-        let id = &cluster.members[at].id;
-        match ask(([127, 0, 0, 1], cluster.members[at].http_port).into(), VERIFY_LIMIT) {
+        let id = &cluster.members[at].name;
+        match ask(&cluster.members[at], VERIFY_LIMIT) {
             Ok(report) => {
                 verdict.checked += 1;
                 judge(id, &report, cluster.awake().len(), &mut verdict);
@@ -70,19 +66,20 @@ pub(super) fn check_allowing(cluster: &Cluster, repairs: bool) -> Verdict {
         if !alarms.as_array().is_some_and(Vec::is_empty) {
             verdict.violation(format!("the alarms of edge replica n{}: {alarms}", at + 1));
         }
-        for line in lines_with(&cluster.log_path(at), &EDGE_REPAIRS) {
+        for line in cluster.members[at].logged(&EDGE_REPAIRS) {
             verdict.violation(format!("n{}: {line}", at + 1));
         }
     }
-    for (at, member) in cluster.members.iter().enumerate() {
+    for member in &cluster.members {
         if member.dir.join("quarantine").exists() {
-            verdict.violation(format!("{} is in quarantine", member.id));
+            verdict.violation(format!("{} is in quarantine", member.name));
         }
         // Also check nodes that have recovered or no longer run.
-        alarms(&cluster.log_path(at))
+        member
+            .logged(&ALARMS)
             .into_iter()
             .filter(|line| !(repairs && line.contains(DIFFERS)))
-            .for_each(|line| verdict.violation(format!("{}: {line}", member.id)));
+            .for_each(|line| verdict.violation(format!("{}: {line}", member.name)));
     }
     verdict
 }
@@ -92,8 +89,8 @@ pub(super) fn check_allowing(cluster: &Cluster, repairs: bool) -> Verdict {
 ///
 /// # Errors
 /// There is no report.
-pub fn ask(node: SocketAddr, limit: Duration) -> Result<Value, String> {
-    let mut client = Client::of(node).with_timeout(limit);
+pub fn ask(machine: &Machine, limit: Duration) -> Result<Value, String> {
+    let mut client = machine.client(limit);
     let mut last = String::new();
     let path = format!("/verify?timeout={}s", limit.as_secs());
     let report = wait(limit, || match client.post(&path, "") {
@@ -113,29 +110,18 @@ pub fn ask(node: SocketAddr, limit: Duration) -> Result<Value, String> {
 /// Every node must have reported its hash, and all must be equal. A single node has no majority to
 /// compare with.
 fn judge(id: &str, report: &Value, nodes: usize, verdict: &mut Verdict) {
-    let none = serde_json::Map::new();
-    let hashes = report["nodes"].as_object().unwrap_or(&none);
-    let told: Vec<&Value> = hashes.values().filter(|hash| hash.is_string()).collect();
-    let equal = told.windows(2).all(|pair| pair[0] == pair[1]);
     let says_so = report["equal"] == true || nodes == 1;
     let nobody_differs = report["diverged"].as_array().is_some_and(Vec::is_empty);
-    if !(equal && says_so && nobody_differs && told.len() == nodes && hashes.len() == nodes) {
+    if !(says_so && nobody_differs && equal_hashes(report) == Some((nodes, nodes))) {
         verdict.violation(format!("POST /verify through {id}: {report}"));
     }
 }
 
-/// The lines of a log that no fault of a run may cause.
-pub fn alarms(log: &Path) -> Vec<String> {
-    lines_with(log, &ALARMS)
-}
-
-fn lines_with(log: &Path, parts: &[&str]) -> Vec<String> {
-    let text = std::fs::read(log).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    text.lines()
-        .filter(|line| parts.iter().any(|part| line.contains(part)))
-        .map(str::to_owned)
-        .collect()
+/// How many nodes have told their hash, and how many were asked; `None` if two hashes differ.
+pub(crate) fn equal_hashes(report: &Value) -> Option<(usize, usize)> {
+    let hashes = report["nodes"].as_object()?;
+    let told: Vec<&Value> = hashes.values().filter(|hash| hash.is_string()).collect();
+    told.windows(2).all(|pair| pair[0] == pair[1]).then_some((told.len(), hashes.len()))
 }
 
 #[cfg(test)]

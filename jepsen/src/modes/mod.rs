@@ -12,34 +12,21 @@ pub mod rolling;
 pub mod run;
 mod services;
 pub mod setup;
-mod subject;
 pub mod unvalidated;
 pub mod upgrade;
 pub mod verify;
 
-use crate::cluster::Cluster;
+use crate::client::executed;
+use crate::cluster::{Cluster, HEALTHY_LIMIT, poll};
 use crate::http::Client;
 use crate::workload::{SCHEMA, bank, lists, tickets};
-use std::time::Duration;
 
 /// Sends statements to a node until they are acknowledged. They may be executed twice.
 pub fn execute(port: u16, statements: &[String]) -> Result<(), String> {
     let body = serde_json::json!(statements).to_string();
-    let mut client = Client::new(port).with_timeout(Duration::from_secs(60));
-    let mut last = String::new();
-    let done =
-        crate::cluster::wait(Duration::from_secs(60), || match client.post("/db/execute", &body) {
-            Ok(reply) if reply.status == 200 && !reply.text().contains("\"error\"") => Some(()),
-            Ok(reply) => {
-                last = reply.text();
-                None
-            }
-            Err(e) => {
-                last = e.to_string();
-                None
-            }
-        });
-    done.ok_or_else(|| format!("statements do not get through: {last}"))
+    let mut client = Client::new(port).with_timeout(HEALTHY_LIMIT);
+    poll(HEALTHY_LIMIT, || executed(client.post("/db/execute", &body)))
+        .map_err(|last| format!("statements do not get through: {last}"))
 }
 
 /// The tables of the workloads.
@@ -59,7 +46,7 @@ pub fn create_tables(cluster: &Cluster) -> Result<(), String> {
             bank::START_BALANCE
         ));
     }
-    let leader = cluster.leader(crate::cluster::HEALTHY_LIMIT)?;
+    let leader = cluster.leader(HEALTHY_LIMIT)?;
     // Otherwise a follower that lags could show the bank without its accounts.
     statements.insert(0, "BEGIN".to_owned());
     statements.push("COMMIT".to_owned());

@@ -83,9 +83,9 @@ fn write(
         if copy.get("probe").map_or(0, |rows| rows.iter().filter(|row| row[1].is_string()).count())
             != 1
         {
-            report.fail(format!("{} does not hold the write exactly once", member.id));
+            report.fail(format!("{} does not hold the write exactly once", member.name));
         }
-        all.push((member.id.clone(), copy));
+        all.push((member.name.clone(), copy));
     }
     report.verdicts.push(copies::check(&all));
     Ok(())

@@ -60,16 +60,16 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
         }
     }
     let victim = (leader + 1) % cluster.plan.nodes;
-    cluster.kill9(victim);
+    cluster.members[victim].kill();
     let wiped_us = load.now_us();
-    cluster.wipe(victim);
+    cluster.members[victim].wipe();
     std::thread::sleep(WIPE_TIME);
     let began_us = load.now_us();
     let began = Instant::now();
     cluster.start(victim, &Vec::new());
     let rebuilt = wait_rebuilt(&cluster, leader, victim);
     let ended_us = load.now_us();
-    let copies = cluster.counter(victim, "store", "num_restores");
+    let copies = cluster.members[victim].counter("store", "num_restores");
     if copies.is_none_or(|copies| (by == "copy") != (copies > 0)) {
         report.fail(format!("rebuilt by {copies:?} copies, which is not what was asked for"));
     }
@@ -122,8 +122,7 @@ fn bytes_of(cluster: &Cluster, at: usize) -> u64 {
 /// The node is rebuilt when it is ready and has applied the index that the leader had at the start
 /// of the check.
 fn wait_rebuilt(cluster: &Cluster, leader: usize, victim: usize) -> Option<()> {
-    let applied =
-        |at| cluster.status(at, "store.raft.applied_index").and_then(|index| index.as_u64());
+    let applied = |at: usize| cluster.members[at].applied();
     let goal = applied(leader)?;
     wait(REBUILD_LIMIT, || (applied(victim)? >= goal).then_some(()))
 }
@@ -161,8 +160,7 @@ fn check_counts(cluster: &Cluster, report: &mut Report) {
     let sql = r#"["SELECT (SELECT count(*) FROM big), (SELECT count(*) FROM live), (SELECT sum(id * length(data)) FROM big)"]"#;
     let mut answers = Vec::new();
     for at in cluster.awake() {
-        let mut client =
-            Client::new(cluster.members[at].http_port).with_timeout(Duration::from_secs(120));
+        let mut client = cluster.members[at].client(Duration::from_secs(120));
         answers.push(
             client
                 .post("/db/query?level=none", sql)

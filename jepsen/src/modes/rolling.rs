@@ -30,7 +30,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let (mut restarts, mut stops_us, mut starts_us) = (0, Vec::new(), Vec::new());
     while Instant::now() < end || restarts < nodes {
         let batch: Vec<usize> = (restarts..restarts + down).map(|count| count % nodes).collect();
-        batch.iter().for_each(|at| cluster.signal(*at, libc::SIGTERM));
+        batch.iter().for_each(|at| cluster.members[*at].signal(libc::SIGTERM));
         for at in &batch {
             match cluster.terminate(*at, TERMINATE_LIMIT) {
                 Ok(took) => stops_us.push(took.as_micros() as u64),

@@ -79,11 +79,11 @@ fn torment(
             Ok(what) if fault == Fault::None => what,
             Ok(what) => what + &nemesis.strike_edges(),
             Err(text) => {
-                report.fail(format!("{}: {text}", nemesis::name(fault)));
+                report.fail(format!("{fault}: {text}"));
                 "not done".into()
             }
         };
-        println!("{:>8.3} s  {}: {what}", struck_us as f64 / 1e6, nemesis::name(fault));
+        println!("{:>8.3} s  {fault}: {what}", struck_us as f64 / 1e6);
         std::thread::sleep(hold);
         nemesis.heal();
         let healed_us = nemesis.context.now_us();
@@ -121,7 +121,7 @@ fn report_events(events: &[Event], history: &History, seconds: u64, report: &mut
         if event.fault != Fault::KillAll {
             longest = longest.max(pause_ms);
         }
-        report.events.push(json!({"at_s": event.struck_us as f64 / 1e6, "fault": nemesis::name(event.fault),
+        report.events.push(json!({"at_s": event.struck_us as f64 / 1e6, "fault": event.fault.to_string(),
             "what": event.what, "held_ms": (event.healed_us - event.struck_us) / 1000, "writes_paused_ms": pause_ms,
             "first_write_after_healing_ms": after_heal_us / 1000}));
     }

@@ -55,27 +55,17 @@ impl Services {
                     flags.extend(services.extension.clone());
                 }
                 "cdc" => {
-                    let settings = services.webhook.insert(Webhook::start()).configuration();
-                    flags.push(file_flag(
-                        "-cdc-config",
-                        &dir.join("cdc.json"),
-                        settings.to_string(),
-                    ));
+                    flags.push(services.webhook.insert(Webhook::start()).flag(dir));
                     flags.push("-changes-size=1GB".into());
                 }
                 "continuous" | "periodic" => {
-                    let (file, bucket) = (dir.join("backup.json"), dir.join("bucket"));
-                    let settings = match name {
-                        "continuous" => {
-                            json!({"version": 1, "type": "file", "continuous": true, "lag": "500ms",
-                            "sub": {"dir": bucket}})
-                        }
-                        _ => {
-                            json!({"version": 1, "type": "file", "interval": "2s", "timestamp": true,
-                            "verify": true, "keep": 5, "sub": {"dir": bucket, "name": "db.gz"}})
-                        }
+                    let keys = match name {
+                        "continuous" => json!({"continuous": true, "lag": "500ms"}),
+                        _ => json!({"interval": "2s", "timestamp": true, "verify": true, "keep": 5,
+                            "sub": {"name": "db.gz"}}),
                     };
-                    flags.push(file_flag("-auto-backup", &file, settings.to_string()));
+                    let file = operator::configure_backups(dir.join("backup.json"), keys);
+                    flags.push(format!("-auto-backup={}", file.display()));
                     services.backups = Some((file, name == "continuous"));
                 }
                 _ => {
@@ -91,7 +81,7 @@ impl Services {
     /// Call it before the first row is written.
     pub(super) fn begin(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         for at in cluster.plan.nodes..cluster.members.len() {
-            cluster.members[at].is_replica = true;
+            cluster.roles[at].is_replica = true;
             cluster.start(at, &Vec::new());
         }
         cluster.wait_ready(HEALTHY_LIMIT)?;

@@ -7,6 +7,7 @@ use crate::cluster::{Cluster, Plan};
 use crate::context::Context;
 use crate::report::Report;
 use crate::rng::Rng;
+use crate::shim::Env;
 use crate::workload::History;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,6 +21,8 @@ pub struct Setup {
     keep: bool,
     /// Whether the run makes replicas differ on purpose.
     pub(super) repairs_expected: bool,
+    /// The environment in which the nodes are first started.
+    pub(super) env: Env,
     /// How many of the plan's spare nodes become edge replicas.
     pub(super) edges: usize,
 }
@@ -45,12 +48,12 @@ impl Setup {
         let default = std::env::temp_dir().join(format!("ferrolite-jepsen-{}", std::process::id()));
         let dir: PathBuf = args.take("dir", default)?;
         let (nodes, flags) = (args.take("nodes", 3)?, args.flags()?);
-        let plan = Plan { server: args.server()?, dir, nodes, spares: 0, proxied: false, flags };
+        let plan = Plan::new(&args.server()?, &dir, nodes, flags);
         let mut report = Report::new(mode);
         report.set("nodes", plan.nodes as u64);
         report.set("flags", plan.flags.clone());
         let keep = args.take("keep", false)?;
-        Ok(Setup { plan, report, keep, repairs_expected: false, edges: 0 })
+        Ok(Setup { plan, report, keep, repairs_expected: false, env: Env::new(), edges: 0 })
     }
 
     /// Reads an option of one mode and adds it to the report.
@@ -76,7 +79,7 @@ impl Setup {
     pub fn form(&mut self, args: &Args) -> Result<Cluster, String> {
         args.finish()?;
         self.report.figure("load average at the start", load_average());
-        Cluster::form(self.plan.clone())
+        Cluster::form(self.plan.clone(), &self.env)
     }
 
     pub fn stage(&mut self, args: &Args, load: Load) -> Result<Stage, String> {
@@ -96,7 +99,7 @@ impl Setup {
 
     /// Runs the nodes' own divergence check, prints the report and cleans up.
     pub fn close_without_history(mut self, cluster: Cluster) -> Report {
-        self.report.verdicts.push(health::check_allowing(&cluster, self.repairs_expected));
+        self.report.verdicts.push(health::check(&cluster, self.repairs_expected));
         self.report.figure("load average at the end", load_average());
         if self.plan.proxied {
             let (strangers, slowest) =
@@ -108,14 +111,7 @@ impl Setup {
             );
         }
         drop(cluster);
-        let dir = &self.plan.dir;
-        self.report.publish(dir);
-        if self.report.passed() && !self.keep {
-            // If it cannot be removed, it is only left behind.
-            let _ = std::fs::remove_dir_all(dir);
-        } else {
-            println!("logs, data and reports: {}", dir.display());
-        }
+        self.report.publish(&self.plan.dir, self.keep);
         self.report
     }
 }

@@ -1,16 +1,13 @@
 //! The self-test of `run --transactions`: the same clients against nodes that commit without
 //! validation. It passes only if the checks find what goes wrong then.
 
-use super::setup::{Load, Setup};
-use super::{create_tables, verify};
+use super::setup::{Load, Setup, Stage};
+use super::verify;
 use crate::args::Args;
 use crate::check::serializable;
-use crate::cluster::{Cluster, HEALTHY_LIMIT};
-use crate::context::Context;
+use crate::cluster::HEALTHY_LIMIT;
 use crate::report::Report;
-use crate::rng::Rng;
 use crate::workload::Clients;
-use std::sync::Arc;
 use std::time::Duration;
 
 const SWITCH: (&str, &str) = ("FERROLITE_UNSAFE_NO_VALIDATION", "corrupt-my-data");
@@ -19,15 +16,8 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let mut setup = Setup::take("unvalidated", args)?;
     let seconds = setup.option(args, "seconds", 5)?;
     let load = setup.load(args, Load { clients: 16, think_ms: 5, seed: 1 })?;
-    args.finish()?;
-    let mut cluster = Cluster::new(setup.plan.clone());
-    for at in 0..setup.plan.nodes {
-        cluster.start(at, &vec![(SWITCH.0.into(), SWITCH.1.into())]);
-    }
-    cluster.wait_ready(HEALTHY_LIMIT)?;
-    create_tables(&cluster)?;
-    let context = Context::new(cluster.ports(), setup.plan.nodes, load.think_ms, load.seed);
-    let (context, mut rng) = (Arc::new(context), Rng::new(load.seed));
+    setup.env.push((SWITCH.0.into(), SWITCH.1.into()));
+    let Stage { mut cluster, context, mut rng } = setup.stage(args, load)?;
     let crowd = Clients::start_transactions(&context, load.clients, &mut rng);
     std::thread::sleep(Duration::from_secs(seconds));
     let mut found = Report::new("unvalidated");

@@ -165,7 +165,7 @@ impl Upgrade<'_> {
         }
         self.report.figure("feature level before and after", json!([self.level, level]));
         if level > Some(self.level) {
-            self.nemesis.cluster.kill9(last);
+            self.nemesis.cluster.members[last].kill();
             self.check_refusal(last)?;
             self.nemesis.cluster.terminate(last, TERMINATE_LIMIT)?;
             self.check_refusal(last)?;
@@ -195,9 +195,9 @@ impl Upgrade<'_> {
         let read = || files(&dir).map_err(|e| format!("{}: {e}", dir.display()));
         let before = read()?;
         cluster.start(at, &Vec::new());
-        let status = cluster.wait_exit(at, TERMINATE_LIMIT);
-        cluster.kill9(at);
-        self.report.figure("the old program's refusal", cluster.last_words(at));
+        let status = cluster.members[at].wait_exit(TERMINATE_LIMIT);
+        cluster.members[at].kill();
+        self.report.figure("the old program's refusal", cluster.members[at].last_words());
         if status.and_then(|status| status.code()) != Some(1) {
             self.report.fail(format!("the old program did not refuse a higher level: {status:?}"));
         }
@@ -291,7 +291,7 @@ impl Upgrade<'_> {
         println!("{event}");
         self.report.events.push(event);
         if kills {
-            cluster.kill9(at);
+            cluster.members[at].kill();
         } else {
             cluster.terminate(at, STOP_LIMIT)?;
         }
@@ -311,9 +311,9 @@ impl Upgrade<'_> {
     }
 
     fn install(&mut self, at: usize, build: Build) {
-        let member = &mut self.nemesis.cluster.members[at];
-        member.server = Some(if build == Build::Old { &self.old } else { &self.new }.clone());
-        member.level_max = (build == Build::Held).then_some(self.level);
+        let role = &mut self.nemesis.cluster.roles[at];
+        role.server = Some(if build == Build::Old { &self.old } else { &self.new }.clone());
+        role.level_max = (build == Build::Held).then_some(self.level);
         self.builds[at] = build;
     }
 

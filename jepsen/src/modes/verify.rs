@@ -47,7 +47,7 @@ fn settled_copies(cluster: &mut Cluster) -> Result<Vec<(String, copies::Copy)>, 
     let running = [cluster.awake(), cluster.edges()].concat();
     running
         .into_iter()
-        .map(|at| Ok((members[at].id.clone(), copies::read(members[at].http_port)?)))
+        .map(|at| Ok((members[at].name.clone(), copies::read(members[at].http_port)?)))
         .collect()
 }
 

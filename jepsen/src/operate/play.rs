@@ -1,79 +1,100 @@
-//! Runs one sequence and returns the result.
+//! Runs one sequence in a directory of its own, and records it as a script.
 
-use super::load::Load;
-use super::model::Model;
-use super::step::{Habit, Step};
-use super::world::{Failure, Ports, Setting, World};
-use super::{judge, step};
-use crate::rng::Rng;
-use std::path::Path;
-use std::time::Duration;
+use super::{Failure, Step, World};
+use crate::machine::{Machine, remove};
+use crate::operator;
+use serde_json::Value;
+use std::cell::RefCell;
+use std::fmt::Display;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
-/// Longer than the interval of the reaper.
-const REAPER_LOOKS: Duration = Duration::from_millis(1200);
+/// The settings for all sequences of a run.
+#[derive(Clone)]
+pub(crate) struct Setting {
+    pub(crate) server: PathBuf,
+    pub(crate) flags: Vec<String>,
+}
 
 /// The result of a sequence.
-pub struct Played {
-    pub failure: Option<Failure>,
+#[derive(Default)]
+pub(crate) struct Played {
+    pub(crate) failure: Option<Failure>,
     /// How many steps were done, including the one that failed.
-    pub done: usize,
+    pub(crate) done: usize,
     /// The command lines of these steps.
-    pub script: String,
-    /// How many rows were acknowledged.
-    pub rows: usize,
-    /// The longest time from a step until the cluster was complete again.
-    pub slowest: Duration,
+    pub(crate) script: String,
+    /// How many writes were acknowledged.
+    pub(crate) writes: usize,
+    /// The longest time from the start of a step until the cluster was complete again.
+    pub(crate) slowest: Duration,
 }
 
-/// Runs the steps in their own directory, which is removed if nothing failed.
-///
-/// # Panics
-/// A step is not allowed.
-pub fn play(steps: &[Step], setting: &Setting, dir: &Path, ports: &mut Ports) -> Played {
+/// Runs the steps in `dir`, which is removed if nothing failed.
+pub(crate) fn play<S: Step>(steps: &[S], setting: &Setting, dir: &Path) -> Played {
     // Files of another run with the same name would be taken for data.
-    let _ = std::fs::remove_dir_all(dir);
-    let mut world = World::new(setting, dir.to_owned(), ports);
-    let mut played =
-        Played { failure: None, done: 0, script: String::new(), rows: 0, slowest: Duration::ZERO };
-    played.failure = run(steps, &mut world, &mut played).err();
-    played.rows = world.book.acknowledged().len();
-    played.script = std::mem::take(&mut world.script);
-    drop(world);
-    if played.failure.is_none() {
-        // If it cannot be removed, it is only left behind.
-        let _ = std::fs::remove_dir_all(dir);
+    remove(dir);
+    fs::create_dir_all(dir).expect("the directory of the run can be made");
+    let site =
+        Rc::new(Site { setting: setting.clone(), dir: dir.into(), script: RefCell::default() });
+    let mut played = Played::default();
+    let result = S::World::new(Rc::clone(&site), steps).and_then(|mut world| {
+        for (at, step) in steps.iter().enumerate() {
+            site.note(format!("# {step}"));
+            let began = Instant::now();
+            let result = world.take(step, steps.get(at + 1));
+            site.note(format!("#   after {:.1?}: {}", began.elapsed(), world.state()));
+            played.slowest = played.slowest.max(began.elapsed());
+            (played.done, played.writes) = (at + 1, world.writes());
+            result?;
+        }
+        world.finish()
+    });
+    if result.is_ok() {
+        remove(dir);
     }
-    played
+    Played { failure: result.err(), script: site.script.take(), ..played }
 }
 
-fn run(steps: &[Step], world: &mut World, played: &mut Played) -> Result<(), Failure> {
-    let mut model = Model::default();
-    let mut load = None;
-    let mut rng = Rng::new(steps.len() as u64);
-    for (at, step) in steps.iter().enumerate() {
-        let before = model.clone();
-        if let Err(why) = model.apply(step) {
-            assert!(model.differs, "{step}: {why} in {}", step::line(steps));
-            continue;
-        }
-        played.done += 1;
-        world.take(step, &before, &model)?;
-        if !model.has_quorum() || step.is_followed_at_once_by(steps.get(at + 1)) {
-            continue;
-        }
-        let took = judge::look(world, &mut model)?;
-        played.slowest = played.slowest.max(took);
-        if load.is_none() {
-            world.create_table(&model)?;
-            load = Some(Load::start(&world.book, &mut rng));
-        }
-        judge::rows(world, &model)?;
+/// Where a sequence is played. What an operator does to files there goes into the script.
+pub(crate) struct Site {
+    pub(super) setting: Setting,
+    pub(super) dir: PathBuf,
+    script: RefCell<String>,
+}
+
+impl Site {
+    pub(super) fn note(&self, line: impl Display) {
+        *self.script.borrow_mut() += &format!("{line}\n");
     }
-    if model.has(Habit::Reap) && model.has_quorum() {
-        // The cluster must stay complete.
-        std::thread::sleep(REAPER_LOOKS);
-        judge::look(world, &mut model)?;
+
+    pub(super) fn program(&self) -> Command {
+        Command::new(&self.setting.server)
     }
-    drop(load);
-    if model.has_quorum() { judge::copies(world, &model) } else { Ok(()) }
+
+    /// Takes the directory of a stopped node away.
+    pub(super) fn empty(&self, machine: &Machine) {
+        self.note(format!("rm -r {}", machine.name));
+        machine.wipe();
+    }
+
+    /// Replaces `target` with a copy of the directory `source`.
+    pub(super) fn copy(&self, source: &Path, target: &Path) {
+        self.note(format!("rm -rf {1}; cp -a {0} {1}", source.display(), target.display()));
+        remove(target);
+        operator::run(Command::new("cp").args(["-a", "--sparse=always"]).args([source, target]))
+            .expect("the directory of the run is writable");
+    }
+
+    /// Prepares a stopped node for a recovery to these members.
+    pub(super) fn write_peers(&self, machine: &Machine, peers: &Value) {
+        self.note(format!("echo '{peers}' >{}/raft/peers.json", machine.name));
+        let dir = machine.dir.join("raft");
+        fs::create_dir_all(&dir)
+            .and_then(|()| fs::write(dir.join("peers.json"), peers.to_string()))
+            .expect("the directory of the run is writable");
+    }
 }

@@ -1,31 +1,25 @@
 //! Finds the fewest steps that still fail in the same way, and recognises known failures.
 
-use super::model::Model;
-use super::step::{Host, Join, Place, Step};
+use super::{Outline, Step};
 use std::collections::HashSet;
 
 /// Leaves out one part after the other, from halves to single steps, as long as `fails` returns
 /// true for the rest. Steps that are not allowed without the part are left out too.
-pub fn shrink(steps: Vec<Step>, mut fails: impl FnMut(&[Step]) -> bool) -> Vec<Step> {
-    let mut best = steps;
+pub(crate) fn shrink<S: Step>(mut best: Vec<S>, mut fails: impl FnMut(&[S]) -> bool) -> Vec<S> {
     let mut tried = HashSet::new();
+    let mut fails =
+        |steps: &[S]| S::must_pass(steps) && tried.insert(steps.to_vec()) && fails(steps);
     loop {
         let before = best.clone();
-        best = leave_out(best, &mut tried, &mut fails);
-        best = simplify(best, &mut tried, &mut fails);
+        leave_out(&mut best, &mut fails);
+        simplify(&mut best, &mut fails);
         if best == before {
             return best;
         }
     }
 }
 
-type Tried = HashSet<Vec<Step>>;
-
-fn leave_out(
-    mut best: Vec<Step>,
-    tried: &mut Tried,
-    fails: &mut impl FnMut(&[Step]) -> bool,
-) -> Vec<Step> {
+fn leave_out<S: Step>(best: &mut Vec<S>, fails: &mut impl FnMut(&[S]) -> bool) {
     let mut size = best.len().div_ceil(2).max(1);
     loop {
         let mut smaller = false;
@@ -33,20 +27,16 @@ fn leave_out(
         while from < best.len() {
             let mut rest = best[..from].to_vec();
             rest.extend_from_slice(&best[(from + size).min(best.len())..]);
-            let rest = Model::legal_part(&rest);
-            if is_playable(&rest)
-                && rest.len() < best.len()
-                && tried.insert(rest.clone())
-                && fails(&rest)
-            {
-                (best, smaller) = (rest, true);
+            let rest = S::legal_part(&rest);
+            if fails(&rest) {
+                (*best, smaller) = (rest, true);
             } else {
                 from += size;
             }
         }
         match (smaller, size) {
             (true, _) => {}
-            (false, 1) => return best,
+            (false, 1) => return,
             (false, _) => size /= 2,
         }
         size = size.min(best.len()).max(1);
@@ -54,105 +44,25 @@ fn leave_out(
 }
 
 /// Replaces each step by a simpler form if that fails too.
-fn simplify(
-    mut best: Vec<Step>,
-    tried: &mut Tried,
-    fails: &mut impl FnMut(&[Step]) -> bool,
-) -> Vec<Step> {
+fn simplify<S: Step>(best: &mut Vec<S>, fails: &mut impl FnMut(&[S]) -> bool) {
     for at in 0..best.len() {
-        for plainer in plainer(&best[at]) {
+        for simpler in best[at].simpler() {
             let mut steps = best.clone();
-            steps[at] = plainer;
-            if Model::legal_part(&steps) == steps
-                && is_playable(&steps)
-                && tried.insert(steps.clone())
-                && fails(&steps)
-            {
-                best = steps;
+            steps[at] = simpler;
+            if S::legal_part(&steps) == steps && fails(&steps) {
+                *best = steps;
             }
         }
     }
-    best
 }
 
-fn plainer(step: &Step) -> Vec<Step> {
-    let (node, join, replica, to) = match step {
-        Step::Start { node, join, replica, to } => (node, join, replica, to),
-        Step::Lead { node, via } if node != via => {
-            return vec![Step::Lead { node: *node, via: *node }];
-        }
-        Step::Remove { node, via } if node != via => {
-            return vec![Step::Remove { node: *node, via: *node }];
-        }
-        Step::Stop(node) => return vec![Step::Kill(*node)],
-        _ => return Vec::new(),
-    };
-    let start =
-        |join: &Join, replica, to| Step::Start { node: *node, join: join.clone(), replica, to };
-    let mut forms = Vec::new();
-    if to.is_some() {
-        forms.push(start(join, *replica, None));
-        forms.push(start(join, *replica, Some(Place { host: Host::Name, ports: false })));
-    }
-    if *replica {
-        forms.push(start(join, false, *to));
-    }
-    if let Join::Through(others) = join {
-        forms.push(start(&Join::Same, *replica, *to));
-        if others.len() > 1 {
-            forms.extend(
-                others.iter().map(|other| start(&Join::Through(vec![*other]), *replica, *to)),
-            );
-        }
-    }
-    forms
+/// Whether `steps` contain the steps of `known` in the same order, but for details.
+pub(crate) fn contains<S: Step>(steps: &[S], known: &[S]) -> bool {
+    let outlines = |steps: &[S]| Vec::from_iter(steps.iter().map(S::outline));
+    embeds(&outlines(known), &outlines(steps), &mut Vec::new())
 }
 
-/// No node may wait for a cluster that will never exist. That would not be a bug.
-fn is_playable(steps: &[Step]) -> bool {
-    let mut model = Model::default();
-    steps.iter().all(|step| model.apply(step).is_ok()) && model.is_settled()
-}
-
-/// Whether `steps` contain the steps of `known` in the same order. The nodes may have other
-/// numbers.
-pub fn contains(steps: &[Step], known: &[Step]) -> bool {
-    let steps: Vec<Words> = steps.iter().map(words).collect();
-    let known: Vec<Words> = known.iter().map(words).collect();
-    embeds(&known, &steps, &mut Vec::new())
-}
-
-/// The kind of a step and its nodes. Two failures are the same if they differ only in details, such
-/// as the node that was asked or the signal.
-type Words = (String, Vec<usize>);
-
-fn words(step: &Step) -> Words {
-    let (what, nodes) = match step {
-        Step::Start { node, join, replica, to } => {
-            let how = match join {
-                Join::Same => "same",
-                Join::Nobody => "alone",
-                Join::Expect => "expect",
-                Join::Through(_) => "join",
-            };
-            return (format!("start {how} {replica} {}", to.is_some()), vec![*node]);
-        }
-        Step::Stop(node) | Step::Kill(node) => ("end", vec![*node]),
-        Step::Remove { node, .. } => ("remove", vec![*node]),
-        Step::Lead { node, .. } => ("lead", vec![*node]),
-        Step::Empty(node) => ("empty", vec![*node]),
-        Step::Damage(node, _) => ("damage", vec![*node]),
-        Step::Reaped(node) => ("reaped", vec![*node]),
-        Step::Recover(nodes) => ("recover", nodes.clone()),
-        Step::Wait(_) => ("wait", Vec::new()),
-        Step::Flag(_) | Step::Snapshot(_) | Step::Fill | Step::Restore(_) => {
-            return (step.to_string(), Vec::new());
-        }
-    };
-    (what.to_owned(), nodes)
-}
-
-fn embeds(known: &[Words], steps: &[Words], names: &mut Vec<(usize, usize)>) -> bool {
+fn embeds(known: &[Outline], steps: &[Outline], names: &mut Vec<(usize, usize)>) -> bool {
     let Some(((form, nodes), rest)) = known.split_first() else { return true };
     (0..steps.len()).any(|at| {
         let (other_form, other_nodes) = &steps[at];
@@ -179,10 +89,11 @@ fn same_name(node: usize, other: usize, names: &mut Vec<(usize, usize)>) -> bool
 
 #[cfg(test)]
 mod tests {
-    use super::super::step::{line, parse};
+    use super::super::text::{line, parse};
+    use super::super::{life, members};
     use super::*;
 
-    fn steps(text: &str) -> Vec<Step> {
+    fn steps(text: &str) -> Vec<members::Step> {
         parse(text).expect("well formed")
     }
 
@@ -194,17 +105,21 @@ mod tests {
         );
         // Simulates this bug: no node can join while the leader is not the founder.
         let short = shrink(long, |steps| {
-            let led = steps.iter().position(|step| matches!(step, Step::Lead { .. }));
-            led.is_some_and(|led| {
-                steps[led..]
-                    .iter()
-                    .any(|step| matches!(step, Step::Start { join: Join::Through(_), .. }))
-            })
+            let led = steps.iter().position(|step| matches!(step, members::Step::Lead { .. }));
+            led.is_some_and(|led| line(&steps[led..]).contains("join="))
         });
         assert_eq!(
             line(&short),
             "start n1 alone; start n2 join=n1; lead n2 via=n2; start n5 join=n2"
         );
+    }
+
+    #[test]
+    fn shrinking_keeps_only_the_cause() {
+        let steps = |text| parse::<life::Step>(text).expect("well formed");
+        let cause = steps("clock 10; write; clock 0");
+        let long = steps("write; clock 10; kill; write; write; clock 0; follow");
+        assert_eq!(shrink(long, |steps| contains(steps, &cause)), cause);
     }
 
     #[test]

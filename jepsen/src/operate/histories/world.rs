@@ -1,58 +1,29 @@
-//! Carries out one sequence on real processes, as an operator would, and records it as a script.
-//! This file has the everyday steps. There is one client, so every acknowledged row is known.
+//! Carries out each step as an operator would. This file has the everyday steps. There is one
+//! client, so every acknowledged row is known.
 
 use super::forks::Copied;
 use super::judge::Views;
-use super::machine::{Machine, remove};
 use super::mistakes::Trial;
 use super::model::{CLONE, Model, Rows};
-use super::step::{NODES, Step, Verb, Word, name};
+use super::step::{NODES, Step, Verb, Word};
 use super::view;
 use crate::cluster::retry;
-use crate::operate::play::Played;
-use crate::operate::world::{Failure, Setting, failure};
+use crate::machine::{Machine, join_flags};
+use crate::names::name;
+use crate::operate::play::Site;
+use crate::operate::{self, Failure, failure};
 use crate::proxy::Network;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The longest wait for anything.
 pub(super) const LIMIT: Duration = Duration::from_secs(45);
 
-/// Runs the steps in their own directory, which is removed if nothing failed.
-pub(crate) fn play(steps: &[Step], setting: &Setting, dir: &Path) -> Played {
-    // Files of another run with the same name would be taken for data.
-    remove(dir);
-    std::fs::create_dir_all(dir).expect("the directory of the run can be made");
-    let mut world = World::new(setting, dir);
-    // A proxy costs processor time, so only partitions get one.
-    if steps.iter().any(|step| step.verb == Verb::Cut) {
-        (0..=CLONE).for_each(|at| world.machines[at].put_behind(&world.network, at));
-    }
-    let (mut done, mut slowest) = (0, Duration::ZERO);
-    let result = steps.iter().try_for_each(|step| {
-        let began = Instant::now();
-        done += 1;
-        let result = world.take(step);
-        slowest = slowest.max(began.elapsed());
-        result
-    });
-    let (script, rows) = (std::mem::take(&mut world.script), world.model.ledger.len());
-    world.network.stop();
-    // A connection ends the thread that listens.
-    world.machines.iter().for_each(|machine| drop(TcpStream::connect(&machine.raft_address)));
-    drop(world);
-    if result.is_ok() {
-        remove(dir);
-    }
-    Played { failure: result.err(), done, script, rows, slowest }
-}
-
-pub(super) struct World<'a> {
-    pub(super) setting: &'a Setting,
-    pub(super) dir: PathBuf,
+pub(crate) struct World {
+    pub(super) site: Rc<Site>,
     pub(super) machines: Vec<Machine>,
     pub(super) model: Model,
     pub(super) views: Views,
@@ -71,15 +42,25 @@ pub(super) struct World<'a> {
     network: Arc<Network>,
     /// The key of the last write.
     pub(super) key: u64,
-    script: String,
 }
 
-impl<'a> World<'a> {
-    fn new(setting: &'a Setting, dir: &Path) -> World<'a> {
-        World {
-            setting,
-            dir: dir.to_owned(),
-            machines: (0..=CLONE).map(|at| Machine::new(dir, at)).collect(),
+impl Drop for World {
+    fn drop(&mut self) {
+        self.network.stop();
+    }
+}
+
+impl operate::World<Step> for World {
+    fn new(site: Rc<Site>, steps: &[Step]) -> Result<World, Failure> {
+        let network = Network::new(CLONE + 1);
+        let mut machines = Vec::from_iter((0..=CLONE).map(|at| Machine::new(&site.dir, at)));
+        // A proxy costs processor time, so only partitions get one.
+        if steps.iter().any(|step| step.verb == Verb::Cut) {
+            (0..=CLONE).for_each(|at| machines[at].put_behind(&network, at));
+        }
+        Ok(World {
+            site,
+            machines,
             model: Model::default(),
             views: Views::new(),
             copies: BTreeMap::new(),
@@ -89,19 +70,16 @@ impl<'a> World<'a> {
             trial: None,
             untouched: BTreeMap::new(),
             foreign_rows: Rows::new(),
-            network: Network::new(CLONE + 1),
+            network,
             key: 0,
-            script: String::new(),
-        }
+        })
     }
 
-    fn take(&mut self, step: &Step) -> Result<(), Failure> {
-        let began = Instant::now();
+    fn take(&mut self, step: &Step, _: Option<&Step>) -> Result<(), Failure> {
         let forms = matches!(step.verb, Verb::Form | Verb::Image | Verb::Apart);
         if forms != self.model.histories.is_empty() {
             return Ok(());
         }
-        self.note(format!("# {step}"));
         if forms {
             self.has_backups = step.has(Word::Continuous);
             for at in (0..NODES).filter(|_| !step.has(Word::DefaultIds)) {
@@ -142,16 +120,24 @@ impl<'a> World<'a> {
         self.settle_rollback()?;
         self.await_removals()?;
         self.protect_production();
+        Ok(())
+    }
+
+    fn writes(&self) -> usize {
+        self.model.ledger.len()
+    }
+
+    fn state(&self) -> String {
         let state = |(at, view): (&usize, &view::View)| {
             let serves = if view.serves { "serves" } else { "refuses" };
             let alarm = if view.alarms.is_empty() { "" } else { " with an alarm" };
             format!("{} {serves} {:?}{alarm}", name(*at), self.model.nodes[*at].rows)
         };
-        let states = self.views.iter().map(state).collect::<Vec<_>>().join("; ");
-        self.note(format!("#   after {:.1?}: {states}", began.elapsed()));
-        Ok(())
+        self.views.iter().map(state).collect::<Vec<_>>().join("; ")
     }
+}
 
+impl World {
     /// Whether the outcome of a step is defined during a partition. All others end it first.
     fn keeps_partition(&self, step: &Step) -> bool {
         match step.verb {
@@ -175,33 +161,19 @@ impl<'a> World<'a> {
         self.await_removals()
     }
 
-    pub(super) fn common_flags(&self) -> Vec<String> {
-        // Small files are copied quickly.
-        [&["-raft-wal-segment-size=65536".to_owned()], &self.setting.flags[..]].concat()
-    }
-
-    pub(super) fn note(&mut self, line: String) {
-        self.script += &(line + "\n");
-    }
-
     /// Starts a node that has a history and is down. `once` are flags for this start only.
     pub(super) fn start(&mut self, at: usize, once: &[String]) {
         let node = &self.model.nodes[at];
         let Some(history) = node.history.filter(|_| !node.is_up) else { return };
         let is_trial = self.model.histories[history].is_trial;
         let mut flags = Vec::from_iter(node.id_flag.iter().map(|id| format!("-node-id={id}")));
-        let join: Vec<&str> =
-            node.join.iter().map(|at| self.machines[*at].raft_address.as_str()).collect();
-        flags.extend((!join.is_empty()).then(|| format!("-join={}", join.join(","))));
-        flags.extend(node.expects.then(|| format!("-bootstrap-expect={}", join.len())));
+        flags.extend(join_flags(&self.machines, &node.join, node.expects));
         flags.extend(node.is_replica.then(|| "-raft-non-voter".to_owned()));
         if self.has_backups && !is_trial {
             flags.push(format!("-auto-backup={}", self.backup_configuration().display()));
         }
-        flags.extend(self.common_flags());
         flags.extend_from_slice(once);
-        let line = self.machines[at].start(&self.setting.server, &flags);
-        self.note(line);
+        launch(&self.site, &mut self.machines[at], flags);
         self.model.nodes[at].is_up = true;
         self.model.note_meetings();
         let model = &self.model;
@@ -210,7 +182,7 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn stop(&mut self, at: usize) -> Result<(), Failure> {
-        if !self.machines[at].terminate(LIMIT) {
+        if self.machines[at].runs() && self.machines[at].terminate(LIMIT).is_none() {
             return failure("a node does not stop", name(at));
         }
         self.kill(at);
@@ -224,7 +196,7 @@ impl<'a> World<'a> {
 
     /// The operator cannot reach the nodes behind a partition, and takes them for lost.
     pub(super) fn kill_all(&mut self) {
-        self.note("# all nodes within reach are killed".to_owned());
+        self.site.note("# all nodes within reach are killed");
         for at in 0..NODES {
             match self.model.nodes[at].is_cut {
                 true => self.is_disputed = true,
@@ -235,8 +207,7 @@ impl<'a> World<'a> {
 
     /// The operator takes the directory of a stopped node away.
     pub(super) fn empty(&mut self, at: usize) {
-        self.note(format!("rm -r {}", name(at)));
-        remove(&self.machines[at].dir);
+        self.site.empty(&self.machines[at]);
         self.untouched.remove(&at);
         let node = &mut self.model.nodes[at];
         (node.rows, node.ever, node.owes_alarm) = (Rows::new(), Rows::new(), false);
@@ -293,9 +264,7 @@ impl<'a> World<'a> {
         let history = self.model.nodes[at].history.expect("a running node has a history");
         let must = self.model.must_serve(history);
         let limit = if must { LIMIT } else { Duration::ZERO };
-        let (rows, index) = match retry(limit, || {
-            view::insert(self.machines[at].http_port, self.key)
-        }) {
+        let (rows, index) = match retry(limit, || view::insert(&self.machines[at], self.key)) {
             Ok(written) => written,
             Err(text) if must => return failure("a write fails", format!("{}: {text}", name(at))),
             Err(_) => return Ok(None),
@@ -348,4 +317,12 @@ impl<'a> World<'a> {
         }
         self.check_united()
     }
+}
+
+/// Starts a process with its own flags and those of the run.
+pub(super) fn launch(site: &Site, machine: &mut Machine, mut flags: Vec<String>) {
+    // Small files are copied quickly.
+    flags.push("-raft-wal-segment-size=65536".to_owned());
+    flags.extend_from_slice(&site.setting.flags);
+    site.note(machine.start(&mut site.program(), &flags));
 }

@@ -1,13 +1,14 @@
 //! The steps after which production must still be what it was: operators' mistakes, procedures that
 //! are called off, and strangers and clones beside it.
 
-use super::machine::{Machine, copy, remove};
 use super::model::{CLONE, Node};
-use super::step::{Step, Word, name};
+use super::step::{Step, Word};
 use super::view::{self, View};
-use super::world::{LIMIT, World};
+use super::world::{LIMIT, World, launch};
 use crate::cluster::retry;
-use crate::operate::world::{Failure, failure};
+use crate::machine::{Machine, join_flags};
+use crate::names::name;
+use crate::operate::{Failure, because, failure};
 use std::fs;
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,7 @@ pub(super) struct Trial {
     pub(super) has_original: bool,
 }
 
-impl World<'_> {
+impl World {
     /// Whether all members run and are protected, and there is no rival.
     fn is_calm(&self) -> bool {
         let is_sound = |at: &usize| self.model.nodes[*at].is_up && self.untouched.contains_key(at);
@@ -82,8 +83,7 @@ impl World<'_> {
                 continue;
             }
             self.settle_until(|world| {
-                let address = &world.machines[at].raft_address;
-                let lists = |it: &usize| world.views[it].members.contains_key(address);
+                let lists = |it: &usize| world.views[it].member_at(&world.machines[at]).is_some();
                 match world.model.running(production).iter().any(lists) && Instant::now() < end {
                     true => failure("a promoted node is still a member", name(at)),
                     false => Ok(()),
@@ -98,7 +98,7 @@ impl World<'_> {
 
     fn delete(&mut self, at: usize, file: &str) {
         if fs::remove_file(self.machines[at].dir.join(file)).is_ok() {
-            self.note(format!("rm {}/{file}", name(at)));
+            self.site.note(format!("rm {}/{file}", name(at)));
         }
     }
 
@@ -123,8 +123,7 @@ impl World<'_> {
         self.stop(at)?;
         left.iter().try_for_each(|it| self.stop(*it))?;
         if has_original {
-            self.note(format!("rm -r {0}; cp -a original {0}", name(at)));
-            copy(&self.dir.join("original"), &self.machines[at].dir);
+            self.site.copy(&self.site.dir.join("original"), &self.machines[at].dir);
             self.model.nodes[at] = Node { is_up: false, ..node };
         }
         self.model.production = old;
@@ -165,13 +164,6 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Starts a process that the model does not know.
-    fn start_outsider(&mut self, machine: &mut Machine, mut flags: Vec<String>) {
-        flags.extend(self.common_flags());
-        let line = machine.start(&self.setting.server, &flags);
-        self.note(line);
-    }
-
     /// The key for a row that production must never hold.
     fn foreign_key(&mut self) -> u64 {
         self.key += 1;
@@ -184,19 +176,18 @@ impl World<'_> {
         if !self.is_calm() || !self.model.is_in_production(at) {
             return Ok(());
         }
-        let mut source = Machine::new(&self.dir, CLONE + 1);
-        remove(&source.dir);
-        self.start_outsider(&mut source, Vec::new());
+        let mut source = Machine::new(&self.site.dir, CLONE + 1);
+        source.wipe();
+        launch(&self.site, &mut source, Vec::new());
         let key = self.foreign_key();
-        retry(LIMIT, || view::insert(source.http_port, key))
-            .or_else(|text| failure("a write fails", text))?;
-        let file = self.save_backup(source.http_port, "stranger.sqlite")?;
+        retry(LIMIT, || view::insert(&source, key)).map_err(because("a write fails"))?;
+        let file = self.save_backup(&source, "stranger.sqlite")?;
         drop(source);
-        self.run_restore(&file, &[]).or_else(|text| failure("a restore fails", text))?;
+        self.run_restore(&file, &[]).map_err(because("a restore fails"))?;
         self.stop(at)?;
         let mut stranger = self.machines[at].with_dir(self.restored());
         let id = self.model.nodes[at].id_flag.as_ref().map(|_| "-node-id=stranger".to_owned());
-        self.start_outsider(&mut stranger, Vec::from_iter(id));
+        launch(&self.site, &mut stranger, Vec::from_iter(id));
         await_answer(&mut stranger)?;
         self.expose(EXPOSURE)?;
         drop(stranger);
@@ -210,25 +201,23 @@ impl World<'_> {
         if !self.is_calm() || members.len() == 1 {
             return Ok(());
         }
-        let dir = self.dir.join("staging");
+        let dir = self.site.dir.join("staging");
         fs::create_dir_all(&dir).expect("the directory of the run is writable");
         let mut clones = Vec::from_iter(members.iter().map(|at| Machine::new(&dir, *at)));
         for (at, clone) in members.iter().zip(&clones) {
-            self.note(format!("cp -a {} staging/", name(*at)));
-            self.machines[*at].copy_to(&clone.dir);
+            self.machines[*at].while_frozen(|dir| self.site.copy(dir, &clone.dir));
         }
         self.settle()?;
         if step.has(Word::Written) {
             self.write()?;
         }
-        let addresses = Vec::from_iter(clones.iter().map(|it| it.raft_address.clone()));
-        for (at, clone) in members.iter().zip(&mut clones).rev() {
-            let (node, mut join) = (&self.model.nodes[*at], addresses.clone());
-            join.retain(|address| *address != clone.raft_address);
-            let mut flags =
-                vec![format!("-node-id={}", node.id), format!("-join={}", join.join(","))];
+        for (n, at) in members.iter().enumerate().rev() {
+            let others = Vec::from_iter((0..clones.len()).filter(|other| *other != n));
+            let mut flags = join_flags(&clones, &others, false);
+            let (node, clone) = (&self.model.nodes[*at], &mut clones[n]);
+            flags.push(format!("-node-id={}", node.id));
             flags.extend(node.is_replica.then(|| "-raft-non-voter".to_owned()));
-            self.start_outsider(clone, flags);
+            launch(&self.site, clone, flags);
             if !step.has(Word::Together) {
                 // A clone that finds no other clone turns to the members of its original.
                 await_answer(clone)?;
@@ -239,9 +228,9 @@ impl World<'_> {
         self.expose(EXPOSURE / 2)?;
         std::thread::scope(|scope| {
             for clone in &clones {
-                let (port, key) = (clone.http_port, self.foreign_key());
+                let key = self.foreign_key();
                 // The clones may refuse it.
-                scope.spawn(move || view::insert(port, key));
+                scope.spawn(move || view::insert(clone, key));
             }
         });
         self.write()?;
@@ -251,7 +240,7 @@ impl World<'_> {
 
 /// Waits until a process answers, or has ended.
 fn await_answer(machine: &mut Machine) -> Result<(), Failure> {
-    retry(LIMIT, || match machine.ended().is_some() || View::of(machine.http_port).is_some() {
+    retry(LIMIT, || match machine.ended().is_some() || View::of(machine).is_some() {
         true => Ok(()),
         false => failure("no answer", machine.last_words()),
     })

@@ -7,52 +7,21 @@ use super::step::{Backup, Cdc, Step};
 use crate::client::rows;
 use crate::cluster::{Cluster, Plan, retry};
 use crate::consumer::{Follower, Mirror, Table, Webhook, difference};
-use crate::operate::play::Played;
-use crate::operate::world::{Failure, Setting, failure};
-use crate::operator::{self, file_flag};
+use crate::machine::{Machine, entries};
+use crate::operate::play::Site;
+use crate::operate::{self, Failure, because, failure};
+use crate::operator;
 use crate::shim::Clock;
 use serde_json::json;
-use std::fmt::Display;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::{Duration, UNIX_EPOCH};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const YEAR_S: i64 = 365 * 24 * 3600;
 const SCHEMA: &str =
     "CREATE TABLE rows (id INTEGER PRIMARY KEY, seq INT, at DEFAULT (unixepoch()))";
-
-/// Runs the steps in their own directory, which is removed if nothing failed.
-pub(crate) fn play(steps: &[Step], setting: &Setting, dir: &Path) -> Played {
-    // Files of another run with the same name would be taken for data.
-    let _ = fs::remove_dir_all(dir);
-    let mut played =
-        Played { failure: None, done: 0, script: String::new(), rows: 0, slowest: Duration::ZERO };
-    let nodes = if steps.contains(&Step::ThreeNodes) { 3 } else { 1 };
-    let result = World::new(setting, dir, nodes).and_then(|mut world| {
-        steps.iter().try_for_each(|step| {
-            let began = Instant::now();
-            let result = world.take(*step);
-            played.done += 1;
-            played.rows = world.writes as usize;
-            played.slowest = played.slowest.max(began.elapsed());
-            played.script +=
-                &format!("# {step}: {} rows at index {}\n", world.table.len(), world.index);
-            result
-        })
-    });
-    played.failure = result.err();
-    if played.failure.is_none() {
-        // If it cannot be removed, it is only left behind.
-        let _ = fs::remove_dir_all(dir);
-    }
-    played
-}
-
-fn because<E: Display>(kind: &'static str) -> impl Fn(E) -> Failure {
-    move |error| Failure { kind, text: error.to_string() }
-}
 
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Settings {
@@ -61,8 +30,8 @@ struct Settings {
     changes: Option<bool>,
 }
 
-struct World<'a> {
-    setting: &'a Setting,
+pub(crate) struct World {
+    site: Rc<Site>,
     cluster: Cluster,
     clock: Clock,
     is_clock_right: bool,
@@ -86,17 +55,14 @@ struct World<'a> {
     follower_may_miss: bool,
 }
 
-impl<'a> World<'a> {
-    fn new(setting: &'a Setting, dir: &Path, nodes: usize) -> Result<World<'a>, Failure> {
-        let server = setting.server.clone();
-        let plan =
-            Plan { server, dir: dir.into(), nodes, spares: 0, proxied: false, flags: Vec::new() };
+impl operate::World<Step> for World {
+    fn new(site: Rc<Site>, steps: &[Step]) -> Result<World, Failure> {
+        let nodes = if steps.contains(&Step::ThreeNodes) { 3 } else { 1 };
+        let clock = Clock::new(&site.dir).ok_or("cc cannot compile it");
         Ok(World {
-            setting,
-            cluster: Cluster::new(plan),
-            clock: Clock::new(dir)
-                .ok_or("cc cannot compile it")
-                .map_err(because("no shim for the clock"))?,
+            cluster: Cluster::new(Plan::new(&site.setting.server, &site.dir, nodes, Vec::new())),
+            site,
+            clock: clock.map_err(because("no shim for the clock"))?,
             is_clock_right: true,
             wanted: Settings::default(),
             running: Settings::default(),
@@ -114,7 +80,7 @@ impl<'a> World<'a> {
         })
     }
 
-    fn take(&mut self, step: Step) -> Result<(), Failure> {
+    fn take(&mut self, &step: &Step, _: Option<&Step>) -> Result<(), Failure> {
         match step {
             Step::ThreeNodes => {}
             Step::Backup(backup) => self.wanted.backup = backup,
@@ -140,8 +106,18 @@ impl<'a> World<'a> {
         self.cluster.deaths.pop().map_or(Ok(()), |death| failure("a node ended", death))
     }
 
+    fn writes(&self) -> usize {
+        self.writes as usize
+    }
+
+    fn state(&self) -> String {
+        format!("{} rows at index {}", self.table.len(), self.index)
+    }
+}
+
+impl World {
     fn path(&self, name: &str) -> PathBuf {
-        self.cluster.plan.dir.join(name)
+        self.site.dir.join(name)
     }
 
     /// The client asks the nodes in turn.
@@ -161,16 +137,12 @@ impl<'a> World<'a> {
                 json!({"continuous": true, "base_interval": "1s", "keep": "1h"})
             }
         };
-        (keys["version"], keys["type"]) = (json!(1), json!("file"));
-        keys["sub"]["dir"] = json!(self.path("bucket"));
         if backup.is_continuous() {
             keys["lag"] = json!("100ms");
         } else {
             (keys["interval"], keys["sub"]["name"]) = (json!("200ms"), json!("db.gz"));
         }
-        let path = self.path(&format!("{backup:?}.json"));
-        fs::write(&path, keys.to_string()).expect("the directory of the run is writable");
-        path
+        operator::configure_backups(self.path(&format!("{backup:?}.json")), keys)
     }
 
     /// Makes the wanted settings those of every later start.
@@ -180,7 +152,7 @@ impl<'a> World<'a> {
         self.has_switched |= backup
             .zip(self.saved)
             .is_some_and(|(now, saved)| now.is_continuous() != saved.is_continuous());
-        let mut flags = self.setting.flags.clone();
+        let mut flags = self.site.setting.flags.clone();
         flags.extend(
             backup.map(|backup| format!("-auto-backup={}", self.configuration(backup).display())),
         );
@@ -188,11 +160,7 @@ impl<'a> World<'a> {
         self.follower_may_miss |= changes == Some(false);
         match cdc {
             Some(Cdc::On) => {
-                flags.push(file_flag(
-                    "-cdc-config",
-                    &self.path("cdc.json"),
-                    self.webhook.configuration().to_string(),
-                ));
+                flags.push(self.webhook.flag(&self.site.dir));
                 if !std::mem::replace(&mut self.is_subscribed, true) {
                     self.webhook.received().mirror = Mirror::of(&self.table);
                 }
@@ -223,7 +191,7 @@ impl<'a> World<'a> {
 
     fn start(&mut self) -> Result<(), Failure> {
         for at in 0..self.cluster.members.len() {
-            if !self.cluster.runs(at) {
+            if !self.cluster.members[at].runs() {
                 self.cluster.start(at, &self.clock.env());
             }
         }
@@ -233,7 +201,7 @@ impl<'a> World<'a> {
 
     fn kill(&mut self) {
         self.note_report();
-        self.cluster.awake().into_iter().for_each(|at| self.cluster.kill9(at));
+        self.cluster.members.iter_mut().for_each(Machine::kill);
     }
 
     /// Brings the cluster up with the wanted settings.
@@ -322,7 +290,7 @@ impl<'a> World<'a> {
 
     fn rehearse(&self) -> Result<(), Failure> {
         let Some(backup) = self.saved else { return Ok(()) };
-        let table = operator::rehearse(&self.setting.server, &self.configuration(backup), &[])
+        let table = operator::rehearse(&self.site.setting.server, &self.configuration(backup), &[])
             .and_then(|restored| operator::table(restored.members[0].http_port))
             .map_err(because("a restore fails"))?;
         self.ledger.check(&table).map_err(because("a restore lacks reported writes"))
@@ -361,12 +329,8 @@ impl<'a> World<'a> {
     /// Replaces the cluster with one that begins with a backup, and reads its table.
     fn rebuild(&mut self, at_start: bool, index: Option<u64>) -> Result<(), Failure> {
         self.kill();
-        // An index means something only within one cluster.
-        let identity = fs::read_to_string(self.path("n1/node-identity")).unwrap_or_default();
-        let id =
-            identity.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap_or_default();
-        let moment = index.map(|index| [format!("-cluster={id}"), format!("-to-index={index}")]);
-        (0..self.cluster.members.len()).for_each(|at| self.cluster.wipe(at));
+        let moment = index.map(|index| self.cluster.members[0].moment_flags(index));
+        self.cluster.members.iter().for_each(Machine::wipe);
         let saved = self.saved.expect("a backup was reported");
         if std::mem::take(&mut self.has_switched) {
             self.clear_other_destination(saved);
@@ -377,7 +341,7 @@ impl<'a> World<'a> {
         if at_start {
             self.cluster.plan.flags.push(format!("-auto-restore={}", source.display()));
         } else {
-            let mut command = Command::new(&self.setting.server);
+            let mut command = self.site.program();
             command.arg("restore").args(moment.iter().flatten());
             command.arg(source).arg(&self.cluster.members[0].dir).envs(self.clock.env());
             operator::run(&mut command).map_err(because("a restore fails"))?;
@@ -386,13 +350,7 @@ impl<'a> World<'a> {
         }
         self.start()?;
         self.table = operator::table(self.port()).map_err(because("a restore fails"))?;
-        self.index = self
-            .cluster
-            .awake()
-            .into_iter()
-            .filter_map(|at| self.cluster.applied(at))
-            .max()
-            .unwrap_or(u64::MAX);
+        self.index = self.cluster.newest_applied().unwrap_or(u64::MAX);
         (self.webhook_may_miss, self.follower_may_miss) = (true, true);
         // A new cluster without the flag cannot know of the receiver.
         self.is_subscribed &= self.running.cdc == Some(Cdc::On);
@@ -402,10 +360,10 @@ impl<'a> World<'a> {
     /// It may hold a backup that no node lived to report. A cluster that is restored without
     /// knowing it would rightly be asked later which of the two is wanted.
     fn clear_other_destination(&self, saved: Backup) {
-        for entry in fs::read_dir(self.path("bucket")).into_iter().flatten().flatten() {
-            let removed = match (entry.path().is_dir(), saved.is_continuous()) {
-                (true, false) => fs::remove_dir_all(entry.path()),
-                (false, true) => fs::remove_file(entry.path()),
+        for path in entries(&self.path("bucket")) {
+            let removed = match (path.is_dir(), saved.is_continuous()) {
+                (true, false) => fs::remove_dir_all(path),
+                (false, true) => fs::remove_file(path),
                 _ => Ok(()),
             };
             removed.expect("the directory of the run is writable");

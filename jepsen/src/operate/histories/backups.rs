@@ -1,30 +1,26 @@
 //! The steps with backups: restores beside old members, and what a restore gives after another
 //! history has used the destination.
 
-use super::machine::{Machine, copy, remove};
 use super::mistakes::Trial;
 use super::model::{CLONE, Rows};
-use super::step::{Step, Word, name};
-use super::view::{View, status};
+use super::step::{Step, Word};
+use super::view::View;
 use super::world::{LIMIT, World};
+use crate::client::succeeded;
 use crate::cluster::retry;
 use crate::http::Client;
-use crate::operate::world::{Failure, failure};
+use crate::machine::{Machine, remove};
+use crate::names::name;
+use crate::operate::{Failure, because, failure};
 use crate::operator;
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-impl World<'_> {
+impl World {
     pub(super) fn backup_configuration(&self) -> PathBuf {
-        let path = self.dir.join("backup.json");
-        if !path.exists() {
-            let keys = json!({"version": 1, "type": "file", "continuous": true, "lag": "100ms",
-                "sub": {"dir": self.dir.join("bucket")}});
-            fs::write(&path, keys.to_string()).expect("the directory of the run is writable");
-        }
-        path
+        let keys = json!({"continuous": true, "lag": "100ms"});
+        operator::configure_backups(self.site.dir.join("backup.json"), keys)
     }
 
     /// A voter of production, if that has a quorum.
@@ -40,17 +36,15 @@ impl World<'_> {
 
     pub(super) fn download(&mut self) -> Result<(), Failure> {
         let Some(at) = self.voter() else { return Ok(()) };
-        self.save_backup(self.machines[at].http_port, "backup.sqlite")?;
+        self.save_backup(&self.machines[at], "backup.sqlite")?;
         self.download = Some((self.model.production, self.model.nodes[at].rows.clone()));
         Ok(())
     }
 
-    pub(super) fn save_backup(&self, port: u16, name: &str) -> Result<PathBuf, Failure> {
-        let bytes = retry(LIMIT, || match Client::new(port).get("/db/backup") {
-            Ok(reply) if reply.status == 200 => Ok(reply.body),
-            other => failure("no backup is made", format!("{:?}", other.map(|reply| reply.text()))),
-        })?;
-        let path = self.dir.join(name);
+    pub(super) fn save_backup(&self, machine: &Machine, name: &str) -> Result<PathBuf, Failure> {
+        let download = || succeeded(Client::new(machine.http_port).get("/db/backup"));
+        let bytes = retry(LIMIT, download).map_err(because("no backup is made"))?.body;
+        let path = self.site.dir.join(name);
         fs::write(&path, bytes).expect("the directory is writable");
         Ok(path)
     }
@@ -58,20 +52,16 @@ impl World<'_> {
     /// Waits until one of the nodes reports an index as backed up. Returns false if they have an
     /// alarm about a disputed destination instead.
     pub(super) fn wait_stored(&self, nodes: &[usize], index: u64) -> Result<bool, Failure> {
-        let ports: Vec<u16> = nodes.iter().map(|at| self.machines[*at].http_port).collect();
-        let is_stored = |port: &u16| {
-            let status = status(*port, "continuous_backups");
-            status["copy_index"].is_u64() && status["sent_index"].as_u64() >= Some(index)
-        };
+        let machines = || nodes.iter().map(|at| &self.machines[*at]);
+        let is_stored = || machines().any(|machine| machine.backed_up(true) >= Some(index));
         retry(LIMIT, || {
-            if ports.iter().any(is_stored) {
+            if is_stored() {
                 return Ok(true);
             }
-            let alarms: String =
-                ports.iter().filter_map(|port| View::of(*port)).map(|view| view.alarms).collect();
+            let alarms: String = machines().filter_map(View::of).map(|view| view.alarms).collect();
             let has_stopped = nodes == [CLONE] && !alarms.is_empty();
             match has_stopped || self.is_disputed && alarms.contains("backup") {
-                true => Ok(ports.iter().any(is_stored)),
+                true => Ok(is_stored()),
                 false => failure("no backup is made", format!("index {index}; {alarms}")),
             }
         })
@@ -86,24 +76,24 @@ impl World<'_> {
     }
 
     pub(super) fn restored(&self) -> PathBuf {
-        self.dir.join("restored")
+        self.site.dir.join("restored")
     }
 
-    pub(super) fn run_restore(&mut self, source: &Path, flags: &[String]) -> Result<(), String> {
+    pub(super) fn run_restore(&self, source: &Path, flags: &[String]) -> Result<(), String> {
         let target = self.restored();
         remove(&target);
         let shown: String = flags.iter().flat_map(|flag| [flag, " "]).collect();
-        self.note(format!("ferrolite restore {shown}{} restored", source.display()));
-        let mut command = Command::new(&self.setting.server);
-        operator::run(command.arg("restore").args(flags).args([source, &target])).map(drop)
+        self.site.note(format!("ferrolite restore {shown}{} restored", source.display()));
+        operator::run(self.site.program().arg("restore").args(flags).args([source, &target]))
+            .map(drop)
     }
 
     /// The rows in the restored directory. A copy of it is served, so that it stays unused.
     fn restored_rows(&self) -> Result<Rows, Failure> {
-        let mut machine = Machine::new(&self.dir, CLONE + 1);
-        copy(&self.restored(), &machine.dir);
-        machine.start(&self.setting.server, &self.setting.flags);
-        retry(LIMIT, || match View::of(machine.http_port) {
+        let mut machine = Machine::new(&self.site.dir, CLONE + 1);
+        self.site.copy(&self.restored(), &machine.dir);
+        machine.start(&mut self.site.program(), &self.site.setting.flags);
+        retry(LIMIT, || match View::of(&machine) {
             Some(View { serves: true, rows: Some(rows), .. }) => Ok(rows),
             _ => failure("a restored node does not serve", machine.last_words()),
         })
@@ -138,7 +128,7 @@ impl World<'_> {
             }
         })??;
         if restored.is_none() {
-            self.note("# it lists the choices".to_owned());
+            self.site.note("# it lists the choices");
             self.settle_until(World::check_backup_alarm)?;
         }
         self.settle().map(|()| restored)
@@ -155,14 +145,9 @@ impl World<'_> {
         write(self)?;
         let (index, rows) = (write(self)?, self.model.current().rows.clone());
         write(self)?;
-        // An index means something only within one cluster.
-        let identity =
-            fs::read_to_string(self.machines[at].dir.join("node-identity")).unwrap_or_default();
-        let id =
-            identity.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap_or_default();
-        let moment = [format!("-cluster={id}"), format!("-to-index={index}")];
+        let moment = self.machines[at].moment_flags(index);
         self.run_restore(&self.backup_configuration(), &moment)
-            .or_else(|text| failure("a restore fails", text))?;
+            .map_err(because("a restore fails"))?;
         self.settle().map(|()| rows)
     }
 
@@ -183,8 +168,8 @@ impl World<'_> {
             let Some((_, rows)) = self.download.clone().filter(|(of, _)| *of == old) else {
                 return Ok(());
             };
-            let file = self.dir.join("backup.sqlite");
-            self.run_restore(&file, &[]).or_else(|text| failure("a restore fails", text))?;
+            let file = self.site.dir.join("backup.sqlite");
+            self.run_restore(&file, &[]).map_err(because("a restore fails"))?;
             // A plain SQLite file need not say where it comes from.
             self.is_disputed = true;
             (rows, self.replaced_by_id(at))
@@ -203,11 +188,10 @@ impl World<'_> {
         let node = self.model.nodes[at].clone();
         let is_trial = step.has(Word::Trial) && self.model.current().voters.iter().eq([&at]);
         if is_trial {
-            self.note(format!("cp -a {} original", name(at)));
-            copy(&self.machines[at].dir, &self.dir.join("original"));
+            self.site.copy(&self.machines[at].dir, &self.site.dir.join("original"));
         }
         self.empty(at);
-        self.note(format!("mv restored {}", name(at)));
+        self.site.note(format!("mv restored {}", name(at)));
         fs::rename(self.restored(), &self.machines[at].dir).expect("the directory is writable");
         self.model.nodes[at].is_replica = false;
         if step.has(Word::Bare) {

@@ -93,12 +93,6 @@ impl Default for Model {
 }
 
 impl Model {
-    /// The allowed steps of a list. Steps that are not allowed are left out.
-    pub fn legal_part(steps: &[Step]) -> Vec<Step> {
-        let mut model = Model::default();
-        steps.iter().filter(|step| model.apply(step).is_ok()).cloned().collect()
-    }
-
     pub fn has(&self, habit: Habit) -> bool {
         self.habits.contains(&habit)
     }
@@ -413,12 +407,12 @@ impl Model {
 
 #[cfg(test)]
 mod tests {
-    use super::super::step::parse;
     use super::*;
+    use crate::operate::text::parse;
 
     fn after(text: &str) -> Result<Model, String> {
         let mut model = Model::default();
-        for step in parse(text).expect("well formed") {
+        for step in parse::<Step>(text).expect("well formed") {
             model.apply(&step).map_err(|why| format!("{step}: {why}"))?;
         }
         Ok(model)

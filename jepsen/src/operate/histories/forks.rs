@@ -1,17 +1,15 @@
 //! The steps that can give a database a second history without a backup: images, nodes that were
 //! started apart, recoveries, and copies of directories.
 
-use super::machine::copy;
 use super::mistakes::Trial;
 use super::model::{CLONE, History, Node, Rows};
-use super::step::{Step, Verb, Word, name};
+use super::step::{Step, Verb, Word};
 use super::world::World;
-use crate::operate::world::{Failure, failure};
+use crate::names::name;
+use crate::operate::{Failure, because, failure};
 use crate::operator;
 use serde_json::json;
-use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 /// A node and its history at the time when its directory was copied.
 #[derive(Clone)]
@@ -20,7 +18,7 @@ pub(super) struct Copied {
     history: History,
 }
 
-impl World<'_> {
+impl World {
     /// Starts a node once without cluster flags, and stops it.
     fn first_boot(&mut self, at: usize, writes: bool) -> Result<usize, Failure> {
         let history = self.model.begin(&[at], Rows::new(), Vec::new());
@@ -39,13 +37,12 @@ impl World<'_> {
     pub(super) fn image(&mut self, step: &Step) -> Result<(), Failure> {
         let (first, written) = (step.nodes[0], step.has(Word::Written));
         self.first_boot(first, written)?;
-        let image = self.dir.join("image");
-        self.machines[first].copy_to(&image);
+        let image = self.site.dir.join("image");
+        self.site.copy(&self.machines[first].dir, &image);
         self.start(first, &[]);
         for at in step.nodes[1..].iter().copied() {
             self.settle()?;
-            self.note(format!("cp -a image {}", name(at)));
-            copy(&image, &self.machines[at].dir);
+            self.site.copy(&image, &self.machines[at].dir);
             let shares_id = step.has(Word::SameId) && !step.has(Word::DefaultIds);
             if shares_id {
                 self.model.nodes[at].id_flag = Some(name(first));
@@ -93,32 +90,24 @@ impl World<'_> {
 
     /// Prepares stopped nodes for a recovery to the members `listed`.
     pub(super) fn prepare(
-        &mut self,
+        &self,
         nodes: &[usize],
         listed: &[usize],
         command: bool,
     ) -> Result<(), Failure> {
-        let server = &self.setting.server;
-        let help = || operator::run(Command::new(server).arg("help")).unwrap_or_default();
+        let help = || operator::run(self.site.program().arg("help")).unwrap_or_default();
         if command && listed.len() == 1 && String::from_utf8_lossy(&help()).contains("  recover ") {
-            self.note(format!("ferrolite recover {}", name(nodes[0])));
-            let done = operator::run(
-                Command::new(server).arg("recover").arg(&self.machines[nodes[0]].dir),
-            );
-            return done.map(drop).or_else(|text| failure("a recovery fails", text));
+            let machine = &self.machines[nodes[0]];
+            self.site.note(format!("ferrolite recover {}", machine.name));
+            let done = operator::run(self.site.program().arg("recover").arg(&machine.dir));
+            return done.map(drop).map_err(because("a recovery fails"));
         }
         let peer = |at: &usize| {
-            let (node, address) = (&self.model.nodes[*at], &self.machines[*at].raft_address);
+            let (node, address) = (&self.model.nodes[*at], self.machines[*at].raft_address());
             json!({"id": node.id, "address": address, "non_voter": node.is_replica})
         };
-        let peers = json!(listed.iter().map(peer).collect::<Vec<_>>()).to_string();
-        for at in nodes {
-            self.note(format!("echo '{peers}' >{}/raft/peers.json", name(*at)));
-            let dir = self.machines[*at].dir.join("raft");
-            fs::create_dir_all(&dir)
-                .and_then(|()| fs::write(dir.join("peers.json"), &peers))
-                .expect("the directory of the run is writable");
-        }
+        let peers = listed.iter().map(peer).collect();
+        nodes.iter().for_each(|at| self.site.write_peers(&self.machines[*at], &peers));
         Ok(())
     }
 
@@ -186,13 +175,13 @@ impl World<'_> {
     }
 
     fn copy_dir(&self, at: usize) -> PathBuf {
-        self.dir.join(format!("{}-copy", name(at)))
+        self.site.dir.join(format!("{}-copy", name(at)))
     }
 
     pub(super) fn copy(&mut self, at: usize) {
         if self.model.is_in_production(at) && !self.model.current().is_rolled_back {
             let target = self.copy_dir(at);
-            self.machines[at].copy_to(&target);
+            self.machines[at].while_frozen(|dir| self.site.copy(dir, &target));
             let (node, history) = (self.model.nodes[at].clone(), self.model.current().clone());
             self.copies.insert(at, Copied { node, history });
         }
@@ -219,8 +208,7 @@ impl World<'_> {
         };
         self.kill(at);
         self.untouched.remove(&at);
-        self.note(format!("rm -r {0}; cp -a {0}-copy {0}", name(at)));
-        copy(&self.copy_dir(at), &self.machines[at].dir);
+        self.site.copy(&self.copy_dir(at), &self.machines[at].dir);
         let Node { history, rows, ever, .. } = copied.node;
         let node = &mut self.model.nodes[at];
         (node.history, node.rows, node.ever) = (history, rows.clone(), ever);
@@ -254,7 +242,7 @@ impl World<'_> {
         if !self.is_stopped_by_rollback() {
             return Ok(());
         }
-        self.note("# the only voter has stopped as an old copy".to_owned());
+        self.site.note("# the only voter has stopped as an old copy");
         // The operator may choose the voter or a read replica.
         let nodes = self.model.running(self.model.production);
         let nodes = vec![nodes[self.model.ledger.len() % nodes.len()]];
@@ -273,8 +261,7 @@ impl World<'_> {
             // It does not start without `-join`, and with it asks for the place of its original.
             return Ok(());
         }
-        self.note(format!("cp -a {}-copy {}", name(at), name(CLONE)));
-        copy(&self.copy_dir(at), &self.machines[CLONE].dir);
+        self.site.copy(&self.copy_dir(at), &self.machines[CLONE].dir);
         self.model.histories.push(History { has_met: true, ..History::default() });
         let history = Some(self.model.histories.len() - 1);
         self.model.nodes[CLONE] = Node { history, id_flag: copied.node.id_flag, ..Node::default() };

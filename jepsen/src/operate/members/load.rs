@@ -1,10 +1,10 @@
 //! A light load during the steps: writes with an `Idempotency-Key`, repeated until they are
 //! acknowledged, and reads that must see them. Its threads know only the addresses of the nodes.
 
-use crate::client::{Outcome, classify, rows};
+use crate::client::{self, rows};
 use crate::http::Client;
 use crate::rng::Rng;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, RwLock, RwLockWriteGuard};
@@ -14,7 +14,8 @@ use std::time::Duration;
 pub const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS done (k INTEGER, filler TEXT)";
 const WRITERS: u64 = 2;
 /// The longest wait for a response before another node is tried.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+pub const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const LINEARIZABLE: &str = "/db/query?level=linearizable&linearizable_timeout=2s&timeout=2s";
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// What the writers and `judge` share.
@@ -101,18 +102,13 @@ impl Writer {
     }
 
     fn write(&mut self, key: u64) -> bool {
-        let body = format!(
-            r#"[["INSERT INTO done(k, filler) VALUES(?, 'some text that fills the row')", {key}]]"#
-        );
+        let insert =
+            json!([["INSERT INTO done(k, filler) VALUES(?, 'some text that fills the row')", key]]);
         let name = format!("row-{key}");
         while !self.book.is_over() {
             if let Some(node) = self.node() {
-                let headers =
-                    [("Content-Type", "application/json"), ("Idempotency-Key", name.as_str())];
-                let mut client = Client::of(node).with_timeout(ANSWER_LIMIT);
-                let reply =
-                    client.call("POST", "/db/execute?timeout=2s", &headers, body.as_bytes());
-                if classify(reply).0 == Outcome::Ok {
+                let client = &mut Client::of(node).with_timeout(ANSWER_LIMIT);
+                if client::ask(client, "/db/execute?timeout=2s", &insert, Some(&name)).is_ok() {
                     return true;
                 }
             }
@@ -123,8 +119,7 @@ impl Writer {
 
     fn read_back(&mut self, key: u64) {
         let Some(node) = self.node() else { return };
-        let path = "/db/query?level=linearizable&linearizable_timeout=2s&timeout=2s";
-        if let Some(count) = ask(node, path, &format!("SELECT count(*) FROM done WHERE k = {key}"))
+        if let Some(count) = read(node, &format!("SELECT count(*) FROM done WHERE k = {key}"))
             && count[0] != 1
         {
             let text = format!(
@@ -136,9 +131,8 @@ impl Writer {
     }
 }
 
-/// The first row of a response; `None` if the node returns none.
-pub fn ask(node: SocketAddr, path: &str, sql: &str) -> Option<Vec<Value>> {
-    let body = serde_json::json!([sql]).to_string();
-    let (outcome, json) = classify(Client::of(node).with_timeout(ANSWER_LIMIT).post(path, &body));
-    (outcome == Outcome::Ok).then(|| rows(&json).into_iter().next()).flatten()
+/// The first row of a linearizable read; `None` if the node returns none.
+pub fn read(node: SocketAddr, sql: &str) -> Option<Vec<Value>> {
+    let client = &mut Client::of(node).with_timeout(ANSWER_LIMIT);
+    rows(&client::ask(client, LINEARIZABLE, &json!([sql]), None).ok()?).into_iter().next()
 }

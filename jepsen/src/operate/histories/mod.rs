@@ -1,18 +1,19 @@
 //! Sequences for `operate --about histories`: what gives a database two histories, such as a
 //! recovery whose lost nodes return, a restore beside old members, a clone, or an old copy of a
 //! directory. [`step`] has the steps and [`plan`] makes sequences of them. [`world`] carries them
-//! out on [`machine`]s, with [`forks`], [`backups`] and [`mistakes`]. [`model`] knows which node
-//! holds which history, and [`judge`] compares that with each node's [`view`]. [`untouched`] checks
-//! that the remedies harm no healthy node.
+//! out, with [`forks`], [`backups`] and [`mistakes`]. [`model`] knows which node holds which
+//! history, and [`judge`] compares that with each node's [`view`]. [`untouched`] checks that the
+//! remedies harm no healthy node.
 
 mod backups;
 mod forks;
 mod judge;
-mod machine;
 mod mistakes;
 mod model;
-pub(crate) mod plan;
-pub(crate) mod step;
+mod plan;
+mod step;
 mod untouched;
 mod view;
-pub(crate) mod world;
+mod world;
+
+pub(crate) use step::Step;

@@ -3,10 +3,10 @@
 //! follows the advice of the nodes.
 
 use super::step::{NODES, Step, Verb, Word};
-use crate::rng::Rng;
+use crate::operate::dice::Dice;
 
 struct Plan {
-    rng: Rng,
+    dice: Dice,
     steps: Vec<Step>,
     /// The roles that the nodes have once the advice is followed.
     voters: Vec<usize>,
@@ -15,17 +15,17 @@ struct Plan {
 }
 
 pub(crate) fn sequence(seed: u64) -> Vec<Step> {
-    let mut rng = Rng::new(seed);
-    let continuous = rng.below(5) < 2;
+    let mut dice = Dice::new(seed);
+    let continuous = dice.below(5) < 2;
     let mut plan =
-        Plan { rng, steps: Vec::new(), voters: Vec::new(), replicas: Vec::new(), continuous };
+        Plan { dice, steps: Vec::new(), voters: Vec::new(), replicas: Vec::new(), continuous };
     let is_plain = plan.form();
     let is_alone = plan.voters.len() + plan.replicas.len() == 1;
-    let is_cut = is_plain && !is_alone && plan.one_in(7);
-    let rounds = if is_cut { 1 } else { plan.rng.between(1, 2) - u64::from(!is_plain) };
+    let is_cut = is_plain && !is_alone && plan.dice.one_in(7);
+    let rounds = if is_cut { 1 } else { plan.dice.between(1, 2) - u64::from(!is_plain) };
     for _ in 0..rounds {
         plan.noise();
-        match plan.rng.below(5) {
+        match plan.dice.below(5) {
             _ if is_cut => plan.partition(),
             0 | 1 if !is_alone => plan.mistake(),
             _ => plan.accident(),
@@ -40,34 +40,26 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
 }
 
 impl Plan {
-    fn one_in(&mut self, n: u64) -> bool {
-        self.rng.below(n) == 0
-    }
-
-    fn pick<T: Copy>(&mut self, among: &[T]) -> T {
-        among[self.rng.below(among.len() as u64) as usize]
-    }
-
     fn add(&mut self, verb: Verb, nodes: &[usize]) {
         self.steps.push(Step { verb, nodes: nodes.to_vec(), words: Vec::new() });
     }
 
     /// Gives the last step a word, in one of `n` cases.
     fn word(&mut self, word: Word, n: u64) {
-        if self.one_in(n) {
+        if self.dice.one_in(n) {
             self.steps.last_mut().expect("a word follows its step").words.push(word);
         }
     }
 
     fn maybe_write(&mut self) {
-        if !self.one_in(3) {
+        if !self.dice.one_in(3) {
             self.add(Verb::Write, &[]);
         }
     }
 
     /// Stops or kills.
     fn end(&mut self, nodes: &[usize]) {
-        let verb = self.pick(&[Verb::Stop, Verb::Kill]);
+        let verb = self.dice.pick(&[Verb::Stop, Verb::Kill]);
         if !nodes.is_empty() {
             self.add(verb, nodes);
         }
@@ -75,7 +67,7 @@ impl Plan {
 
     /// Starts nodes together, or in turn.
     fn start(&mut self, nodes: &[usize]) {
-        let size = if self.one_in(2) { 1 } else { NODES };
+        let size = if self.dice.one_in(2) { 1 } else { NODES };
         nodes.chunks(size).for_each(|some| self.add(Verb::Start, some));
     }
 
@@ -83,7 +75,7 @@ impl Plan {
     fn others(&mut self, but: &[usize]) -> Vec<usize> {
         let mut nodes = [&self.voters[..], &self.replicas].concat();
         nodes.retain(|at| !but.contains(at));
-        nodes.sort_by_cached_key(|_| self.rng.next_u64());
+        nodes.sort_by_cached_key(|_| self.dice.0.next_u64());
         nodes
     }
 
@@ -93,19 +85,20 @@ impl Plan {
 
     /// Returns whether the cluster was formed without an accident.
     fn form(&mut self) -> bool {
-        let verb = self.pick(&[[Verb::Form; 7].as_slice(), &[Verb::Image, Verb::Apart]].concat());
+        let verb =
+            self.dice.pick(&[[Verb::Form; 7].as_slice(), &[Verb::Image, Verb::Apart]].concat());
         let is_plain = verb == Verb::Form;
-        let count = self.pick(if is_plain { &[1, 1, 1, 2, 3, 3, 3] } else { &[2, 3] });
+        let count = self.dice.pick(if is_plain { &[1, 1, 1, 2, 3, 3, 3] } else { &[2, 3] });
         self.voters = (0..count).collect();
         self.add(verb, &self.voters.clone());
-        match (verb, self.rng.below(4)) {
+        match (verb, self.dice.below(4)) {
             (Verb::Form, 0 | 1) if count > 1 => self.word(Word::Expect, 1),
             (Verb::Image | Verb::Apart, 0) => self.word(Word::Written, 1),
             (Verb::Image, 1) => self.word(Word::SameId, 1),
             (Verb::Apart, 1) => self.word(Word::FirstWritten, 1),
             _ => {}
         }
-        if self.one_in(if is_plain { 5 } else { 2 }) && !self.steps[0].has(Word::SameId) {
+        if self.dice.one_in(if is_plain { 5 } else { 2 }) && !self.steps[0].has(Word::SameId) {
             self.steps[0].words.push(Word::DefaultIds);
         }
         if self.continuous {
@@ -115,7 +108,7 @@ impl Plan {
             self.noise();
             self.add(Verb::Advice, &[]);
         }
-        let replicas = self.pick(if count == 1 { &[0, 1, 1, 1, 2] } else { &[0, 0, 1] });
+        let replicas = self.dice.pick(if count == 1 { &[0, 1, 1, 1, 2] } else { &[0, 0, 1] });
         for at in count..count + replicas {
             self.replicas.push(at);
             self.add(Verb::Replica, &[at]);
@@ -127,8 +120,8 @@ impl Plan {
     /// What happens to any cluster.
     fn noise(&mut self) {
         self.maybe_write();
-        if self.one_in(3) {
-            let nodes = if self.one_in(3) { self.others(&[]) } else { vec![self.any()] };
+        if self.dice.one_in(3) {
+            let nodes = if self.dice.one_in(3) { self.others(&[]) } else { vec![self.any()] };
             self.end(&nodes);
             self.maybe_write();
             self.start(&nodes);
@@ -137,8 +130,10 @@ impl Plan {
 
     fn accident(&mut self) {
         let is_alone = self.voters.len() + self.replicas.len() == 1;
-        match self.rng.below(14) {
-            _ if self.continuous && self.voters.len() == 1 && self.one_in(3) => self.run_clone(),
+        match self.dice.below(14) {
+            _ if self.continuous && self.voters.len() == 1 && self.dice.one_in(3) => {
+                self.run_clone()
+            }
             0..=4 if !is_alone => self.recover(),
             5..=7 => self.restore(),
             8..=9 if self.continuous && self.voters.len() != 2 => self.auto_restore(),
@@ -162,7 +157,7 @@ impl Plan {
     }
 
     fn mistake(&mut self) {
-        match (self.rng.below(12), self.dispensable()) {
+        match (self.dice.below(12), self.dispensable()) {
             (0 | 1, Some(at)) => self.promote(at),
             (2..=4, Some(at)) => {
                 self.add(Verb::Recover, &[at]);
@@ -181,8 +176,8 @@ impl Plan {
             }
             (8 | 9, _) => self.add(Verb::Stranger, &[self.voters[0]]),
             _ => {
-                let nodes = if self.one_in(2) { self.others(&[]) } else { vec![self.any()] };
-                if self.one_in(2) {
+                let nodes = if self.dice.one_in(2) { self.others(&[]) } else { vec![self.any()] };
+                if self.dice.one_in(2) {
                     self.add(Verb::Promote, &nodes[..1]);
                     self.word(Word::Cancelled, 1);
                 }
@@ -210,7 +205,7 @@ impl Plan {
     fn call_off(&mut self, at: usize) {
         self.word(Word::Trial, 1);
         let mut others = self.others(&[at]);
-        others.truncate(self.pick(&[NODES, NODES, NODES, 1, 0]));
+        others.truncate(self.dice.pick(&[NODES, NODES, NODES, 1, 0]));
         self.start(&others);
         self.maybe_write();
         self.add(Verb::CallOff, &[]);
@@ -218,7 +213,7 @@ impl Plan {
     }
 
     fn partition(&mut self) {
-        if let Some(at) = self.dispensable().filter(|_| self.one_in(2)) {
+        if let Some(at) = self.dispensable().filter(|_| self.dice.one_in(2)) {
             self.add(Verb::Cut, &[at]);
             self.maybe_write();
             return self.promote(at);
@@ -226,7 +221,7 @@ impl Plan {
         // A failover, while the nodes that seem lost go on.
         let at = self.any();
         let mut lost = self.others(&[at]);
-        let near = lost.split_off(self.rng.between(1, lost.len() as u64) as usize);
+        let near = lost.split_off(self.dice.between(1, lost.len() as u64) as usize);
         self.add(Verb::Cut, &lost);
         self.add(Verb::Recover, &[at]);
         self.word(Word::Command, 2);
@@ -240,16 +235,16 @@ impl Plan {
     fn recover(&mut self) {
         let mut nodes = vec![self.any()];
         let copied = self.others(&nodes)[0];
-        let is_copied = self.one_in(6);
+        let is_copied = self.dice.one_in(6);
         if is_copied {
             self.add(Verb::Copy, &[copied]);
         }
-        if self.one_in(3) {
+        if self.dice.one_in(3) {
             // The survivor misses the last writes.
             self.end(&nodes);
             self.add(Verb::Write, &[]);
         }
-        let more = self.pick(&[0, 0, 0, 0, 1, 2]);
+        let more = self.dice.pick(&[0, 0, 0, 0, 1, 2]);
         nodes.extend(self.others(&nodes.clone()).into_iter().take(more));
         self.add(Verb::Recover, &nodes);
         self.word(Word::Bare, 2);
@@ -260,7 +255,7 @@ impl Plan {
         }
         self.maybe_write();
         let lost = self.others(&nodes);
-        match self.rng.below(6) {
+        match self.dice.below(6) {
             0 => {
                 // The lost nodes are two epochs behind.
                 nodes.truncate(1);
@@ -278,14 +273,14 @@ impl Plan {
     }
 
     fn restore(&mut self) {
-        let at = if self.one_in(4) { self.any() } else { self.voters[0] };
+        let at = if self.dice.one_in(4) { self.any() } else { self.voters[0] };
         self.restore_on(at);
         self.maybe_write();
         self.meet(&[at]);
     }
 
     fn restore_on(&mut self, at: usize) {
-        let from_file = !self.continuous || self.one_in(4);
+        let from_file = !self.continuous || self.dice.one_in(4);
         if from_file {
             self.add(Verb::Download, &[]);
             self.maybe_write();
@@ -299,7 +294,7 @@ impl Plan {
     }
 
     fn auto_restore(&mut self) {
-        let at = self.pick(&self.voters.clone());
+        let at = self.dice.pick(&self.voters);
         self.add(Verb::AutoRestore, &[at]);
         self.word(Word::Unseen, 2);
         self.maybe_write();
@@ -312,7 +307,7 @@ impl Plan {
     fn meet(&mut self, new: &[usize]) {
         self.make_voter(new[0]);
         let lost = self.others(new);
-        let is_unseen = !lost.is_empty() && self.one_in(3);
+        let is_unseen = !lost.is_empty() && self.dice.one_in(3);
         if is_unseen {
             self.end(new);
         }
@@ -325,8 +320,8 @@ impl Plan {
     }
 
     fn copy(&mut self) -> usize {
-        let at = if self.one_in(4) { self.any() } else { self.voters[0] };
-        let is_stopped = self.one_in(3);
+        let at = if self.dice.one_in(4) { self.any() } else { self.voters[0] };
+        let is_stopped = self.dice.one_in(3);
         if is_stopped {
             self.end(&[at]);
         }
@@ -342,12 +337,12 @@ impl Plan {
     fn put_back(&mut self) {
         let at = self.copy();
         let mut away = self.replicas.clone();
-        if self.one_in(2) || away.contains(&at) {
+        if self.dice.one_in(2) || away.contains(&at) {
             away.clear();
         }
         self.end(&away);
         self.add(Verb::PutBack, &[at]);
-        for _ in 0..self.rng.below(4) {
+        for _ in 0..self.dice.below(4) {
             self.add(Verb::Write, &[]);
         }
         self.start(&away);
@@ -367,23 +362,6 @@ impl Plan {
             self.word(Word::Expect, 2);
             self.voters.push(at);
             self.noise();
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::step::parse;
-    use super::*;
-
-    #[test]
-    fn printed_sequences_can_be_repeated() {
-        for steps in (0..1000).map(sequence) {
-            let text: Vec<String> = steps.iter().map(Step::to_string).collect();
-            assert_eq!(parse(&text.join("; ")), Ok(steps));
-        }
-        for wrong in ["recover", "recover n9", "recover n1,n1", "write n1", "form n1 soon"] {
-            assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -2,7 +2,9 @@
 //! restores, a lost bucket, clock jumps, and consumers of changes. [`step`] has the steps, [`plan`]
 //! makes sequences of them, [`world`] carries them out, and [`ledger`] knows what a restore may give.
 
-pub(crate) mod ledger;
-pub(crate) mod plan;
-pub(crate) mod step;
-pub(crate) mod world;
+mod ledger;
+mod plan;
+mod step;
+mod world;
+
+pub(crate) use step::Step;

@@ -2,14 +2,15 @@
 //! their addresses, and serve while they have a quorum. A stop, a power cut, a partition or a wrong
 //! flag does not count as touching a node. A recovery, a restore or a change of its files does.
 
-use super::step::name;
+use super::view::set_aside;
 use super::world::World;
-use crate::operate::world::{Failure, failure};
+use crate::names::name;
+use crate::operate::{Failure, failure};
 
-impl World<'_> {
+impl World {
     /// From now on the node may set nothing more aside.
     pub(super) fn protect(&mut self, at: usize) {
-        self.untouched.entry(at).or_insert_with(|| self.machines[at].set_aside());
+        self.untouched.entry(at).or_insert_with(|| set_aside(&self.machines[at]));
     }
 
     /// Protects the nodes that serve production's rows. To be called when all have settled.
@@ -25,15 +26,14 @@ impl World<'_> {
     /// What may not happen even for a moment.
     pub(super) fn check_untouched(&self) -> Result<(), Failure> {
         for (at, before) in &self.untouched {
-            if let Some(dir) = self.machines[*at].set_aside().difference(before).next() {
+            if let Some(dir) = set_aside(&self.machines[*at]).difference(before).next() {
                 return failure("an untouched node gives up its files", dir.display().to_string());
             }
             let Some(view) = self.views.get(at) else { continue };
             for other in self.untouched.keys() {
-                let (id, home) =
-                    (&self.model.nodes[*other].id, &self.machines[*other].raft_address);
-                let mut members = view.members.iter();
-                if let Some((address, _)) = members.find(|it| it.1.0 == *id && it.0 != home) {
+                if let Some((address, _)) = view.members.get(&self.model.nodes[*other].id)
+                    && *address != self.machines[*other].raft_address()
+                {
                     let text = format!("{} lists {} at {address}", name(*at), name(*other));
                     return failure("an untouched member is moved", text);
                 }

@@ -1,14 +1,15 @@
 //! The checks after each step. Two histories in one table fail at once. All else must come true
 //! within [`LIMIT`], at one moment for all nodes.
 
-use super::machine::DIVERGED;
 use super::model::{CLONE, Model};
-use super::step::{NODES, name};
-use super::view::{View, mark};
+use super::step::NODES;
+use super::view::{View, holds, is_diverged, set_aside};
 use super::world::{LIMIT, World};
 use crate::cluster::retry;
+use crate::machine::{entries, remove};
 use crate::modes::health;
-use crate::operate::world::{Failure, failure};
+use crate::names::name;
+use crate::operate::{Failure, failure};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ const FALSE_READINESS: (u32, Duration) = (8, Duration::from_secs(5));
 /// What each running node shows.
 pub(super) type Views = BTreeMap<usize, View>;
 
-impl World<'_> {
+impl World {
     /// Waits until all nodes are as they must be, and `also` holds.
     pub(super) fn settle_until(
         &mut self,
@@ -56,8 +57,8 @@ impl World<'_> {
         self.views.clear();
         for at in 0..=CLONE {
             self.note_end(at)?;
-            let port = self.machines[at].http_port;
-            let Some(view) = self.model.nodes[at].is_up.then(|| View::of(port)).flatten() else {
+            let machine = &self.machines[at];
+            let Some(view) = self.model.nodes[at].is_up.then(|| View::of(machine)).flatten() else {
                 continue;
             };
             if let Some(rows) = &view.rows {
@@ -69,7 +70,7 @@ impl World<'_> {
                 self.model.nodes[at].ever.extend(rows);
                 self.model.nodes[at].rows = rows.clone();
             }
-            if let Some((id, _)) = view.members.get(&self.machines[at].raft_address) {
+            if let Some((id, _)) = view.member_at(machine) {
                 self.model.nodes[at].id = id.clone();
             }
             if view.is_ready && !view.serves {
@@ -101,7 +102,7 @@ impl World<'_> {
         if status.code() != Some(1) || !may_end {
             return failure("a node ended", format!("{} with {status}: {words}", name(at)));
         }
-        self.note(format!("# {} has ended: {words}", name(at)));
+        self.site.note(format!("# {} has ended: {words}", name(at)));
         self.kill(at);
         Ok(())
     }
@@ -109,14 +110,15 @@ impl World<'_> {
     fn follows_production(&self, at: usize) -> bool {
         let voters = self.model.running_voters(self.model.production);
         let views = self.views.get(&at).zip(voters.first().and_then(|at| self.views.get(at)));
+        let leader = |at: usize| self.machines[at].status("store.leader.addr").unwrap_or_default();
         views.is_some_and(|(view, voter)| {
             let rows = &self.model.current().rows;
             view.serves
-                && view.members.contains_key(&self.machines[at].raft_address)
+                && view.member_at(&self.machines[at]).is_some()
                 && (&view.members, &view.rows) == (&voter.members, &voter.rows)
                 && view.rows.as_ref().is_some_and(|held| held.is_superset(rows))
                 // The address may be listed for the node that was there before.
-                && cluster_leader(self, at) == cluster_leader(self, voters[0])
+                && leader(at) == leader(voters[0])
         })
     }
 
@@ -174,8 +176,8 @@ impl World<'_> {
                 return failure("acknowledged rows are not served", text);
             }
             let is_listed = |other: &usize| {
-                let member = view.members.get(&self.machines[*other].raft_address);
-                member.is_some_and(|(_, votes)| *votes == wanted.voters.contains(other))
+                let member = view.member_at(&self.machines[*other]);
+                member.is_some_and(|(_, votes)| votes == wanted.voters.contains(other))
             };
             if !nodes.iter().all(is_listed) {
                 let text = format!("{who} has the members {:?}; {}", view.members, view.alarms);
@@ -205,23 +207,21 @@ impl World<'_> {
     /// After the advice: nothing was deleted, the alarm can be ended, and all replicas are equal.
     pub(super) fn check_united(&mut self) -> Result<(), Failure> {
         for at in 0..NODES {
-            let node = &self.model.nodes[at];
+            let (node, machine) = (&mut self.model.nodes[at], &self.machines[at]);
+            let dirs = set_aside(machine);
             for key in node.ever.difference(&node.rows) {
-                let is_kept = |prefix| self.machines[at].has_set_aside(prefix, &mark(*key));
-                if !is_kept(DIVERGED) {
-                    let kind = if is_kept("") {
-                        "lost rows pass for dispensable"
-                    } else {
-                        "rows were deleted"
+                if !dirs.iter().any(|dir| is_diverged(dir) && holds(dir, *key)) {
+                    let kind = match dirs.iter().any(|dir| holds(dir, *key)) {
+                        true => "lost rows pass for dispensable",
+                        false => "rows were deleted",
                     };
-                    return failure(
-                        kind,
-                        format!("{} held row {key}, and no {DIVERGED}* has it", name(at)),
-                    );
+                    let text = format!("{} held row {key}, and no diverged-* has it", name(at));
+                    return failure(kind, text);
                 }
             }
-            self.model.nodes[at].ever = self.model.nodes[at].rows.clone();
-            self.machines[at].remove_diverged();
+            node.ever = node.rows.clone();
+            // This ends the alarm about them.
+            entries(&machine.dir).filter(|dir| is_diverged(dir)).for_each(|dir| remove(&dir));
         }
         self.settle_until(|world| {
             // Only the operator can end a dispute about the backups.
@@ -233,22 +233,16 @@ impl World<'_> {
             }
         })?;
         let first = self.model.running_voters(self.model.production)[0];
-        let node = ([127, 0, 0, 1], self.machines[first].http_port).into();
-        let verify = || match health::ask(node, LIMIT) {
+        let verify = || match health::ask(&self.machines[first], LIMIT) {
             Ok(report) if report["equal"] == true => Ok(Ok(())),
             // A node that was slow to answer is no difference.
             Ok(report) if report["diverged"] == serde_json::json!([]) => Err(report.to_string()),
             other => Ok(Err(format!("{other:?}"))),
         };
-        if let Err(text) = retry(LIMIT, verify).flatten() {
-            return failure("replicas differ", format!("POST /verify: {text}"));
-        }
-        Ok(())
+        retry(LIMIT, verify)
+            .flatten()
+            .or_else(|text| failure("replicas differ", format!("POST /verify: {text}")))
     }
-}
-
-fn cluster_leader(world: &World, at: usize) -> serde_json::Value {
-    super::view::status(world.machines[at].http_port, "store.leader.addr")
 }
 
 fn false_readiness(at: usize, view: &View) -> Result<(), Failure> {
@@ -273,7 +267,7 @@ fn check_rival(model: &Model, views: &Views, at: usize) -> Result<(), Failure> {
     let side_serves = side.iter().any(|at| !model.nodes[*at].is_replica && views[at].serves);
     let is_listed = model.current().members.contains(&at);
     // A cluster that has removed the recovered nodes has outlived the recovery, and never gives way.
-    let lists = |at: &usize| view.members.values().any(|(id, _)| *id == model.nodes[*at].id);
+    let lists = |at: &usize| view.members.contains_key(&model.nodes[*at].id);
     let has_outlived = !view.members.is_empty() && !model.current().voters.iter().any(lists);
     let gives_way = model.is_replaced(at) && !has_outlived;
     if gives_way && (is_listed || node.is_replica && !side_serves) {

@@ -1,9 +1,11 @@
 //! The steps and their names. They are allowed in any order: one that has nothing to work on, such
 //! as a restore without a backup, does nothing.
 
+use crate::operate;
 use std::fmt;
+use std::str::FromStr;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Backup {
     /// Each backup replaces the last one.
     Single,
@@ -21,7 +23,7 @@ impl Backup {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Cdc {
     On,
     /// Without the flag, so changes wait.
@@ -29,7 +31,7 @@ pub(crate) enum Cdc {
     Off,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
     /// The whole sequence runs on three nodes instead of one.
     ThreeNodes,
@@ -86,11 +88,20 @@ impl fmt::Display for Step {
     }
 }
 
-pub(crate) fn parse(text: &str) -> Result<Vec<Step>, String> {
-    let one = |text: &str| {
+impl FromStr for Step {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Step, String> {
         let named = NAMES.iter().find(|(name, _)| *name == text).map(|(_, step)| *step);
         let clock = || text.strip_prefix("clock ")?.parse().ok().map(Step::Clock);
-        named.or_else(clock).ok_or_else(|| format!("step {text:?}: not known"))
-    };
-    text.split(';').map(str::trim).filter(|text| !text.is_empty()).map(one).collect()
+        named.or_else(clock).ok_or_else(|| "not known".into())
+    }
+}
+
+impl operate::Step for Step {
+    type World = super::world::World;
+
+    fn sequence(seed: u64) -> Vec<Step> {
+        super::plan::sequence(seed)
+    }
 }

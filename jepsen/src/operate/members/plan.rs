@@ -4,7 +4,7 @@
 
 use super::model::{Data, FOUNDERS, Model, NODES, Role};
 use super::step::{Habit, Host, Join, Part, Place, Step};
-use crate::rng::Rng;
+use crate::operate::dice::Dice;
 
 /// The most actions between the forming and the end.
 const ACTIONS_MAX: u64 = 6;
@@ -36,17 +36,17 @@ const ACTIONS: [(u64, ActionFn); 18] = [
 ];
 
 struct Planner {
-    rng: Rng,
+    dice: Dice,
     model: Model,
     steps: Vec<Step>,
 }
 
 /// The steps for a seed.
 pub fn sequence(seed: u64) -> Vec<Step> {
-    let mut planner = Planner { rng: Rng::new(seed), model: Model::default(), steps: Vec::new() };
+    let mut planner = Planner { dice: Dice::new(seed), model: Model::default(), steps: Vec::new() };
     planner.choose_habits();
     planner.form();
-    for _ in 0..planner.rng.between(0, ACTIONS_MAX) {
+    for _ in 0..planner.dice.between(0, ACTIONS_MAX) {
         planner.do_something();
     }
     planner.end();
@@ -58,17 +58,9 @@ fn start(node: usize, join: Join) -> Step {
 }
 
 impl Planner {
-    fn chance(&mut self, percent: u64) -> bool {
-        self.rng.below(100) < percent
-    }
-
-    fn pick<T: Copy>(&mut self, among: &[T]) -> Option<T> {
-        (!among.is_empty()).then(|| among[self.rng.below(among.len() as u64) as usize])
-    }
-
     fn shuffled(&mut self, mut nodes: Vec<usize>) -> Vec<usize> {
         for at in (1..nodes.len()).rev() {
-            nodes.swap(at, self.rng.below(at as u64 + 1) as usize);
+            nodes.swap(at, self.dice.below(at as u64 + 1) as usize);
         }
         nodes
     }
@@ -87,7 +79,7 @@ impl Planner {
     fn do_something(&mut self) {
         let total = ACTIONS.iter().map(|(weight, _)| weight).sum();
         for _ in 0..TRIES_MAX {
-            let mut at = self.rng.below(total);
+            let mut at = self.dice.below(total);
             let found = ACTIONS.iter().find(|(weight, _)| {
                 let here = at < *weight;
                 at = at.saturating_sub(*weight);
@@ -101,7 +93,7 @@ impl Planner {
     }
 
     fn choose_habits(&mut self) {
-        if self.chance(50) {
+        if self.dice.chance(50) {
             return;
         }
         for (percent, habit) in [
@@ -111,27 +103,27 @@ impl Planner {
             (25, Habit::Retire),
             (15, Habit::Leave),
         ] {
-            if self.chance(percent) {
+            if self.dice.chance(percent) {
                 self.add(vec![Step::Flag(habit)]);
             }
         }
     }
 
     fn form(&mut self) {
-        let count = self.rng.between(1, 4) as usize;
-        let first = match self.chance(25) {
+        let count = self.dice.between(1, 4) as usize;
+        let first = match self.dice.chance(25) {
             true => {
                 let to = self.place().filter(|place| *place != Place::default());
                 Step::Start { node: 0, join: Join::Nobody, replica: false, to }
             }
             false => start(0, Join::Nobody),
         };
-        match self.rng.below(10) {
+        match self.dice.below(10) {
             0..=2 => {
                 let order = self.shuffled((0..FOUNDERS).collect());
                 let mut steps: Vec<Step> =
                     order.iter().map(|at| start(*at, Join::Expect)).collect();
-                if self.chance(30) {
+                if self.dice.chance(30) {
                     steps.extend(self.cut_short(order[0]));
                 }
                 self.add(steps);
@@ -140,14 +132,17 @@ impl Planner {
             3 if count > 1 => {
                 let mut steps: Vec<Step> =
                     (1..count).map(|at| start(at, Join::Through(vec![0]))).collect();
-                steps.insert(self.rng.below(count as u64) as usize, start(0, Join::Nobody));
+                steps.insert(self.dice.below(count as u64) as usize, start(0, Join::Nobody));
                 self.add(steps);
             }
             _ => {
                 self.add(vec![first]);
                 for at in 1..count {
-                    let through =
-                        if self.chance(50) { Join::Through(vec![0]) } else { self.through(at) };
+                    let through = if self.dice.chance(50) {
+                        Join::Through(vec![0])
+                    } else {
+                        self.through(at)
+                    };
                     self.add(vec![start(at, through)]);
                 }
             }
@@ -172,23 +167,22 @@ impl Planner {
     fn through(&mut self, but: usize) -> Join {
         let mut others =
             self.shuffled(self.model.present().into_iter().filter(|at| *at != but).collect());
-        let count = if self.chance(70) { 1 } else { 2 };
+        let count = if self.dice.chance(70) { 1 } else { 2 };
         others.truncate(count);
         if others.is_empty() { Join::Same } else { Join::Through(others) }
     }
 
     fn place(&mut self) -> Option<Place> {
-        let host = self.pick(&[Host::Loopback, Host::Name, Host::Own])?;
-        Some(Place { host, ports: self.chance(30) })
+        let host = self.dice.try_pick(&[Host::Loopback, Host::Name, Host::Own])?;
+        Some(Place { host, ports: self.dice.chance(30) })
     }
 
     fn down(&mut self, at: usize) -> Step {
-        if self.chance(50) { Step::Kill(at) } else { Step::Stop(at) }
+        if self.dice.chance(50) { Step::Kill(at) } else { Step::Stop(at) }
     }
 
     fn member(&mut self) -> Option<usize> {
-        let members = self.model.present();
-        self.pick(&members)
+        self.dice.try_pick(&self.model.present())
     }
 
     fn lead(&mut self) -> Option<Vec<Step>> {
@@ -197,7 +191,7 @@ impl Planner {
 
     fn bounce(&mut self) -> Option<Vec<Step>> {
         let at = self.member()?;
-        let join = match self.rng.below(4) {
+        let join = match self.dice.below(4) {
             0 => Join::Nobody,
             1 => self.through(at),
             _ => Join::Same,
@@ -212,7 +206,7 @@ impl Planner {
 
     fn raise_one(&mut self) -> Option<Vec<Step>> {
         let down: Vec<usize> = (0..NODES).filter(|at| !self.model.nodes[*at].up).collect();
-        let at = self.pick(&down)?;
+        let at = self.dice.try_pick(&down)?;
         self.raise(at)
     }
 
@@ -241,14 +235,14 @@ impl Planner {
             self.model.nodes[*at].data == Data::Nothing && self.model.nodes[*at].role.is_none()
         };
         let node = (0..NODES).find(is_new)?;
-        let replica = self.chance(20);
-        let to = if self.chance(15) { self.place() } else { None };
+        let replica = self.dice.chance(20);
+        let to = if self.dice.chance(15) { self.place() } else { None };
         Some(vec![Step::Start { node, join: self.through(node), replica, to }])
     }
 
     /// Kills the node while it is working, and starts it again.
     fn cut_short(&mut self, at: usize) -> [Step; 3] {
-        [Step::Wait(self.rng.below(400)), Step::Kill(at), start(at, Join::Same)]
+        [Step::Wait(self.dice.below(400)), Step::Kill(at), start(at, Join::Same)]
     }
 
     fn grow_in_two_tries(&mut self) -> Option<Vec<Step>> {
@@ -271,7 +265,7 @@ impl Planner {
     fn replace(&mut self) -> Option<Vec<Step>> {
         let at = self.member()?;
         let mut steps = vec![self.down(at)];
-        if self.chance(30) {
+        if self.dice.chance(30) {
             steps.push(Step::Remove { node: at, via: self.member().filter(|via| *via != at)? });
         }
         steps.extend([Step::Empty(at), start(at, self.through(at))]);
@@ -282,7 +276,7 @@ impl Planner {
         let node = self.member()?;
         let via = self.member()?;
         let remove = Step::Remove { node, via };
-        Some(match self.rng.below(3) {
+        Some(match self.dice.below(3) {
             0 => vec![remove],
             1 => vec![remove, self.down(node)],
             _ => vec![self.down(node), remove],
@@ -293,9 +287,9 @@ impl Planner {
     fn readmit(&mut self) -> Option<Vec<Step>> {
         let is_former = |at: &usize| self.model.nodes[*at].data == Data::Former;
         let former: Vec<usize> = (0..NODES).filter(is_former).collect();
-        let at = self.pick(&former)?;
+        let at = self.dice.try_pick(&former)?;
         let mut steps = if self.model.nodes[at].up { vec![self.down(at)] } else { Vec::new() };
-        if self.chance(30) {
+        if self.dice.chance(30) {
             steps.push(Step::Empty(at));
         }
         steps.push(start(at, self.through(at)));
@@ -330,7 +324,7 @@ impl Planner {
 
     fn cut_logs(&mut self) -> Option<Vec<Step>> {
         let mut steps = vec![Step::Fill];
-        match self.rng.below(3) {
+        match self.dice.below(3) {
             0 => steps.extend(self.model.present().into_iter().map(Step::Snapshot)),
             1 => steps.push(Step::Snapshot(self.member()?)),
             _ => {}
@@ -343,19 +337,19 @@ impl Planner {
         let sound =
             self.model.members().filter(|at| self.model.nodes[*at].data == Data::Sound).collect();
         let mut survivors = self.shuffled(sound);
-        survivors.truncate(self.rng.between(1, 3) as usize);
+        survivors.truncate(self.dice.between(1, 3) as usize);
         Some(vec![Step::Recover(survivors)])
     }
 
     fn damage(&mut self) -> Option<Vec<Step>> {
         let at = self.member()?;
-        let part = self.pick(&[Part::Log, Part::Database])?;
+        let part = self.dice.try_pick(&[Part::Log, Part::Database])?;
         Some(vec![self.down(at), Step::Damage(at, part), start(at, self.through(at))])
     }
 
     fn rarely(&mut self) -> Option<Vec<Step>> {
         let at = self.member()?;
-        Some(match self.rng.below(2) {
+        Some(match self.dice.below(2) {
             0 => vec![Step::Restore(at)],
             // The operator starts it as if there were no cluster.
             _ => vec![self.down(at), Step::Empty(at), start(at, Join::Nobody)],
@@ -365,10 +359,10 @@ impl Planner {
     /// The node returns shortly before or after it is removed by the reaper.
     fn return_late(&mut self) -> Option<Vec<Step>> {
         let at = self.member().filter(|_| self.model.has(Habit::Reap))?;
-        let late = if self.chance(50) {
+        let late = if self.dice.chance(50) {
             Step::Reaped(at)
         } else {
-            Step::Wait(self.rng.between(2800, 4200))
+            Step::Wait(self.dice.between(2800, 4200))
         };
         Some(vec![self.down(at), late, start(at, self.through(at))])
     }
@@ -376,21 +370,19 @@ impl Planner {
 
 #[cfg(test)]
 mod tests {
-    use super::super::step::{line, parse};
     use super::*;
+    use crate::operate::text::line;
 
     #[test]
     fn every_sequence_is_allowed_and_ends_with_a_complete_cluster() {
         let mut longest = 0;
         for seed in 0..3000 {
             let steps = sequence(seed);
-            assert_eq!(Model::legal_part(&steps), steps, "seed {seed}");
             let mut model = Model::default();
             steps.iter().for_each(|step| model.apply(step).expect("it is legitimate"));
             assert!(model.is_settled() && model.has_quorum(), "seed {seed}: {}", line(&steps));
             let down = model.members().filter(|at| !model.nodes[*at].up).count();
             assert_eq!(down, 0, "seed {seed}: {}", line(&steps));
-            assert_eq!(parse(&line(&steps)).expect("well formed"), steps);
             longest = longest.max(steps.len());
         }
         assert!(longest > 12, "{longest}");
