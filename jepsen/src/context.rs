@@ -1,5 +1,5 @@
 //! What all threads of a run share: the clock, the addresses of the nodes, when to stop, and
-//! counters.
+//! when a write was last acknowledged.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::Instant;
@@ -23,7 +23,6 @@ pub struct Context {
     quit: AtomicBool,
     /// When a write was last acknowledged.
     last_ack_us: AtomicU64,
-    pub acks: AtomicU64,
     /// The longest pause of a client between two operations, in milliseconds.
     pub think_ms: u64,
     pub seed: u64,
@@ -41,7 +40,6 @@ impl Context {
             stop: AtomicBool::new(false),
             quit: AtomicBool::new(false),
             last_ack_us: AtomicU64::new(0),
-            acks: AtomicU64::new(0),
             think_ms,
             seed,
         }
@@ -86,7 +84,6 @@ impl Context {
     /// Records that a write was acknowledged now.
     pub fn acknowledged(&self) {
         self.last_ack_us.fetch_max(self.now_us(), SeqCst);
-        self.acks.fetch_add(1, SeqCst);
     }
 
     pub fn last_ack_us(&self) -> u64 {

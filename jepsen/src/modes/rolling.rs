@@ -24,7 +24,7 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
         return Err(format!("--down {down}: of {nodes} nodes a majority must stay up"));
     }
     let Stage { mut cluster, context, mut rng } = setup.stage(args, load)?;
-    let crowd = Clients::start_all(&context, load.clients, &mut rng, rows::keyed);
+    let crowd = Clients::start_only(&context, load.clients, &mut rng, &[rows::keyed]);
     let report = &mut setup.report;
     let end = Instant::now() + Duration::from_secs(seconds);
     let (mut restarts, mut stops_us, mut starts_us) = (0, Vec::new(), Vec::new());

@@ -2,25 +2,21 @@
 //! completely, at every level and through any node.
 
 use super::{AppendOp, ListRead, WRITE, Worker};
-use crate::client::{Outcome, rows};
+use crate::client::rows;
 
 /// How many operations one client does on one list.
 const OPS_PER_KEY: u64 = 40;
 const LEVELS: [&str; 4] = ["linearizable", "strong", "weak", "none"];
 
 pub fn run(worker: &mut Worker) {
-    for count in 0.. {
-        if !worker.running() {
-            return;
-        }
+    worker.repeat(|worker, count| {
         let key = count / OPS_PER_KEY;
         if worker.session.chance(50) {
             append(worker, key, count);
         } else {
             read(worker, key);
         }
-        worker.session.think();
-    }
+    });
 }
 
 fn append(worker: &mut Worker, key: u64, seq: u64) {
@@ -30,7 +26,7 @@ fn append(worker: &mut Worker, key: u64, seq: u64) {
         value.0, value.1
     );
     let keyed = worker.session.chance(50);
-    let once = worker.write_once("append", seq, &format!("/db/execute?{WRITE}"), &body, keyed);
+    let once = worker.write_once("append", seq, WRITE, &body, keyed);
     let (began_us, ended_us) = (once.began_us, once.ended_us);
     worker.history.appends.push(AppendOp { key, value, verdict: once.verdict, began_us, ended_us });
 }
@@ -41,10 +37,7 @@ fn read(worker: &mut Worker, key: u64) {
     let wipes = worker.session.context.wipes(node);
     let path = format!("/db/query?level={level}&timeout=5s&linearizable_timeout=5s");
     let body = format!(r#"[["SELECT client, seq FROM appends WHERE k = ? ORDER BY rowid",{key}]]"#);
-    let answer = worker.session.post("list read", node, &path, &body, None);
-    if answer.outcome != Outcome::Ok {
-        return;
-    }
+    let Some(answer) = worker.read("list read", node, &path, &body) else { return };
     let number = |value: &serde_json::Value| value.as_u64().unwrap_or(u64::MAX);
     let list = rows(&answer.json).iter().map(|row| (number(&row[0]), number(&row[1]))).collect();
     let (reader, began_us, ended_us) = (worker.number, answer.began_us, answer.ended_us);

@@ -2,7 +2,6 @@
 //! so their checks apply to what it sees.
 
 use super::{BankRead, ListRead, Worker};
-use crate::client::Outcome;
 use serde_json::{Value, json};
 
 /// Tables from which no row is ever deleted.
@@ -25,19 +24,15 @@ pub(crate) struct EdgeRead {
 pub(crate) fn run(worker: &mut Worker) {
     let counts = GROWING.map(|table| format!("(SELECT count(*) FROM {table})")).join(", ");
     let body = json!([format!("SELECT {counts}"), BANK, NEWEST_LIST]).to_string();
-    while worker.running() {
-        read(worker, &body);
-        worker.session.think();
-    }
+    worker.repeat(|worker, _| read(worker, &body));
 }
 
 fn read(worker: &mut Worker, body: &str) {
     let node = worker.number as usize;
     let wipes = worker.session.context.wipes(node);
-    let answer = worker.session.post("edge read", node, "/db/query?transaction", body, None);
-    if answer.outcome != Outcome::Ok {
+    let Some(answer) = worker.read("edge read", node, "/db/query?transaction", body) else {
         return;
-    }
+    };
     let [counts, bank, list] = [0, 1, 2].map(|at| &answer.json["results"][at]["values"]);
     let number = |value: &Value| value.as_u64().unwrap_or(u64::MAX);
     let (began_us, ended_us, level) = (answer.began_us, answer.ended_us, "none");

@@ -65,7 +65,7 @@ pub(crate) fn parse(text: &str) -> Vec<u64> {
 
 pub(super) fn run(worker: &mut Worker) {
     let mut elements = worker.number * ELEMENTS_PER_CLIENT..;
-    while worker.running() {
+    worker.repeat(|worker, _| {
         let began_us = worker.session.context.now_us();
         let is_batch = worker.session.chance(15);
         let rng = &mut worker.session.rng;
@@ -92,8 +92,7 @@ pub(super) fn run(worker: &mut Worker) {
             worker.history.acks_us.push(ended_us);
         }
         worker.history.transactions.push(transaction);
-        worker.session.think();
-    }
+    });
 }
 
 fn statement(step: &Step) -> (&'static str, Vec<i64>) {
@@ -116,8 +115,7 @@ fn recorded(step: Step, result: Option<&Value>) -> Option<Step> {
 /// One append outside any transaction.
 fn plainly(worker: &mut Worker, key: u64, element: u64) -> (Outcome, Vec<Step>) {
     let (node, body) = (worker.session.any_node(), json!([[APPEND, key, element]]).to_string());
-    let path = format!("/db/execute?{WRITE}");
-    let answer = worker.session.post("plain append", node, &path, &body, None);
+    let answer = worker.session.post("plain append", node, WRITE, &body, None);
     (answer.outcome, vec![Step::Append(key, element)])
 }
 

@@ -16,6 +16,7 @@ mod teller;
 pub(crate) mod tickets;
 
 use crate::client::{Answer, Outcome, Session, Tally};
+use crate::cluster::wait;
 use crate::context::Context;
 use crate::rng::Rng;
 use std::collections::BTreeMap;
@@ -23,8 +24,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// The parameters of every write.
-pub const WRITE: &str = "raft_index&timeout=5s";
+/// The path and the parameters of every write.
+pub const WRITE: &str = "/db/execute?raft_index&timeout=5s";
 
 /// The tables of all workloads. There are no unique keys on what clients insert, so that a row that
 /// is applied twice is visible.
@@ -180,6 +181,31 @@ impl Worker {
         !self.session.context.stopping()
     }
 
+    /// Calls `operation` with a counter until the run is over, and thinks after each call.
+    fn repeat(&mut self, mut operation: impl FnMut(&mut Worker, u64)) {
+        let mut count = 0;
+        while self.running() {
+            operation(self, count);
+            self.session.think();
+            count += 1;
+        }
+    }
+
+    /// Sends a read. One that fails is not a part of the history.
+    fn read(&mut self, kind: &'static str, node: usize, path: &str, body: &str) -> Option<Answer> {
+        Some(self.session.post(kind, node, path, body, None)).filter(|it| it.outcome == Outcome::Ok)
+    }
+
+    /// Sends a write without a key through any node.
+    fn write(&mut self, kind: &'static str, body: &str) -> Answer {
+        let node = self.session.any_node();
+        let answer = self.session.post(kind, node, WRITE, body, None);
+        if answer.outcome == Outcome::Ok {
+            self.acked(&answer);
+        }
+        answer
+    }
+
     pub fn acked(&mut self, answer: &Answer) {
         self.session.context.acknowledged();
         self.history.acks_us.push(answer.ended_us);
@@ -289,9 +315,7 @@ impl Clients {
     }
 
     fn start_kinds(context: &Arc<Context>, clients: u64, rng: &mut Rng, kinds: &[Work]) -> Clients {
-        let mut crowd = Clients { context: Arc::clone(context), threads: Vec::new() };
-        (0..clients)
-            .for_each(|number| crowd.add(number, rng, kinds[number as usize % kinds.len()]));
+        let mut crowd = Clients::start_only(context, clients, rng, kinds);
         (0..context.ports.len()).for_each(|node| crowd.add(node as u64, rng, probe::run));
         context.edges.iter().for_each(|node| crowd.add(*node as u64, rng, edge::run));
         if !context.edges.is_empty() {
@@ -302,10 +326,15 @@ impl Clients {
         crowd
     }
 
-    /// Starts clients of one workload.
-    pub fn start_all(context: &Arc<Context>, clients: u64, rng: &mut Rng, work: Work) -> Clients {
+    /// Starts clients of these workloads in turn, and no others.
+    pub fn start_only(
+        context: &Arc<Context>,
+        clients: u64,
+        rng: &mut Rng,
+        kinds: &[Work],
+    ) -> Clients {
         let mut crowd = Clients { context: Arc::clone(context), threads: Vec::new() };
-        (0..clients).for_each(|number| crowd.add(number, rng, work));
+        (0..clients).zip(kinds.iter().cycle()).for_each(|(at, work)| crowd.add(at, rng, *work));
         crowd
     }
 
@@ -327,12 +356,7 @@ impl Clients {
     /// limit is reached.
     pub fn finish(self, limit: Duration) -> History {
         self.context.stop();
-        let end = std::time::Instant::now() + limit;
-        while std::time::Instant::now() < end
-            && self.threads.iter().any(|thread| !thread.is_finished())
-        {
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        wait(limit, || self.threads.iter().all(JoinHandle::is_finished).then_some(()));
         self.context.quit();
         let mut all = History::default();
         for thread in self.threads {

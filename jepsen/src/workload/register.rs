@@ -2,7 +2,7 @@
 //! linearizable and strong reads through any node. After some operations the clients use a new
 //! register, so that the history of the old one can be checked completely.
 
-use super::{RegisterCall, RegisterOp, WRITE, Worker};
+use super::{RegisterCall, RegisterOp, Worker};
 use crate::client::{Outcome, rows};
 
 /// How many operations one client does on one register.
@@ -15,10 +15,7 @@ const STRIDE: u64 = 8;
 pub fn run(worker: &mut Worker) {
     let group = worker.number / STRIDE / GROUP;
     let mut last_seen = 0;
-    for count in 0.. {
-        if !worker.running() {
-            return;
-        }
+    worker.repeat(|worker, count| {
         let key = group * 1_000_000 + count / OPS_PER_KEY;
         if count % OPS_PER_KEY == 0 {
             last_seen = 0;
@@ -29,8 +26,7 @@ pub fn run(worker: &mut Worker) {
             40..75 => write(worker, key, value),
             _ => swap(worker, key, last_seen, value),
         }
-        worker.session.think();
-    }
+    });
 }
 
 fn read(worker: &mut Worker, key: u64) -> Option<i64> {
@@ -40,16 +36,8 @@ fn read(worker: &mut Worker, key: u64) -> Option<i64> {
         false => ("strong", "strong read"),
     };
     let path = format!("/db/query?level={level}&timeout=5s&linearizable_timeout=5s");
-    let answer = worker.session.post(
-        kind,
-        node,
-        &path,
-        &format!(r#"[["SELECT v FROM register WHERE id = ?",{key}]]"#),
-        None,
-    );
-    if answer.outcome != Outcome::Ok {
-        return None;
-    }
+    let body = format!(r#"[["SELECT v FROM register WHERE id = ?",{key}]]"#);
+    let answer = worker.read(kind, node, &path, &body)?;
     let value = rows(&answer.json).first().and_then(|row| row[0].as_i64());
     let call = RegisterCall::Read(value);
     let (began_us, ended_us) = (answer.began_us, answer.ended_us);
@@ -71,13 +59,8 @@ fn swap(worker: &mut Worker, key: u64, from: i64, to: i64) {
 }
 
 fn change(worker: &mut Worker, key: u64, body: &str, call: impl Fn(Option<bool>) -> RegisterCall) {
-    let node = worker.session.any_node();
-    let answer =
-        worker.session.post("register write", node, &format!("/db/execute?{WRITE}"), body, None);
-    let known = answer.outcome == Outcome::Ok;
-    if known {
-        worker.acked(&answer);
-    }
+    let answer = worker.write("register write", body);
+    let (node, known) = (answer.node, answer.outcome == Outcome::Ok);
     if matches!(answer.outcome, Outcome::Fail(_)) {
         // The write is not in the history. So if its value is ever read, the checker reports that.
         return;

@@ -6,33 +6,26 @@ use crate::client::Outcome;
 
 /// Writes are repeated with the same key until they are acknowledged.
 pub fn keyed(worker: &mut Worker) {
-    run(worker, "keyed insert", &format!("/db/execute?{WRITE}"), true);
+    run(worker, "keyed insert", true);
 }
 
 /// Writes are sent once.
 pub fn plain(worker: &mut Worker) {
-    run(worker, "plain insert", &format!("/db/execute?{WRITE}"), false);
+    run(worker, "plain insert", false);
 }
 
-fn run(worker: &mut Worker, kind: &'static str, path: &str, keyed: bool) {
+fn run(worker: &mut Worker, kind: &'static str, keyed: bool) {
     let how = if keyed { "keyed" } else { "plain" };
-    for seq in 0.. {
-        if !worker.running() {
-            return;
-        }
+    worker.repeat(|worker, seq| {
         let body = statement(worker.number, seq, how);
-        let row = worker.write_once(kind, seq, path, &body, keyed);
+        let row = worker.write_once(kind, seq, WRITE, &body, keyed);
         worker.history.rows.push(row);
-        worker.session.think();
-    }
+    });
 }
 
 /// Two of three writes wait for their batch. The third does not, so its response promises nothing.
 pub fn queued(worker: &mut Worker) {
-    for seq in 0.. {
-        if !worker.running() {
-            return;
-        }
+    worker.repeat(|worker, seq| {
         let wait = worker.session.chance(66);
         let (kind, path) = match wait {
             true => ("queued insert, wait", "/db/execute?queue&wait&timeout=5s"),
@@ -45,8 +38,7 @@ pub fn queued(worker: &mut Worker) {
             row.verdict = Outcome::Unknown("only queued".into());
         }
         worker.history.rows.push(row);
-        worker.session.think();
-    }
+    });
 }
 
 fn statement(client: u64, seq: u64, how: &str) -> String {

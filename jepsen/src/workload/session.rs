@@ -1,25 +1,20 @@
 //! Clients read their own writes: a client writes through one node and reads its row through
 //! another one with `min_index`. Reads of level `none` on one node may be old but never go back.
 
-use super::{OwnRead, WRITE, Worker};
+use super::{OwnRead, Worker};
 use crate::client::{Outcome, rows};
 
 pub fn run(worker: &mut Worker) {
     let (mut floor, mut index) = (0i64, None);
-    for seq in 1.. {
-        if !worker.running() {
-            return;
-        }
-        let node = worker.session.any_node();
+    worker.repeat(|worker, count| {
+let seq = count as i64 + 1;
         // A write of unknown outcome may take effect late. It must not restore an old value.
         let body = format!(
             r#"[["INSERT INTO mine(client, v) VALUES(?,?) ON CONFLICT(client) DO UPDATE SET v = max(v, excluded.v)",{},{seq}]]"#,
             worker.number
         );
-        let answer =
-            worker.session.post("own write", node, &format!("/db/execute?{WRITE}"), &body, None);
-        if answer.outcome == Outcome::Ok {
-            worker.acked(&answer);
+let answer = worker.write("own write", &body);
+if answer.outcome == Outcome::Ok {
             floor = seq;
             index = answer.json["raft_index"].as_u64().or(index);
         }
@@ -27,8 +22,7 @@ pub fn run(worker: &mut Worker) {
             read(worker, Some(index), floor, seq);
         }
         read(worker, None, floor, seq);
-        worker.session.think();
-    }
+    });
 }
 
 fn read(worker: &mut Worker, min_index: Option<u64>, floor: i64, ceiling: i64) {
@@ -41,10 +35,7 @@ fn read(worker: &mut Worker, min_index: Option<u64>, floor: i64, ceiling: i64) {
         None => ("own read, none", "/db/query?level=none".to_owned()),
     };
     let body = format!(r#"[["SELECT v FROM mine WHERE client = ?",{}]]"#, worker.number);
-    let answer = worker.session.post(kind, node, &path, &body, None);
-    if answer.outcome != Outcome::Ok {
-        return;
-    }
+    let Some(answer) = worker.read(kind, node, &path, &body) else { return };
     let value = rows(&answer.json).first().and_then(|row| row[0].as_i64()).unwrap_or(0);
     let (client, began_us) = (worker.number, answer.began_us);
     worker.history.own_reads.push(OwnRead {

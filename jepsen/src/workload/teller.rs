@@ -1,7 +1,7 @@
 //! The bank, with interactive transactions. The client computes the new balances, so a lost update
 //! changes the sum. It reads the accounts one by one, so read skew does too.
 
-use super::bank::ACCOUNTS;
+use super::bank::{ACCOUNTS, Line, run_with};
 use super::stream::{Stream, first_value};
 use super::{BankRead, Once, Worker};
 use crate::client::{Outcome, Session};
@@ -12,20 +12,8 @@ const READ: &str = "SELECT balance FROM bank WHERE id = ?";
 const WRITE: &str = "UPDATE bank SET balance = ? WHERE id = ?";
 const RECORD: &str = "INSERT INTO transfers(client, seq, source, target, amount) VALUES(?,?,?,?,?)";
 
-/// The parameters of `RECORD`.
-type Line = [i64; 5];
-
 pub(super) fn run(worker: &mut Worker) {
-    let mut seq = 0;
-    while worker.running() {
-        if worker.session.chance(30) {
-            audit(worker);
-        } else {
-            transfer(worker, seq);
-            seq += 1;
-        }
-        worker.session.think();
-    }
+    run_with(worker, 30, audit, transfer);
 }
 
 fn balance(stream: &mut Stream, account: i64) -> Result<i64, String> {
@@ -34,12 +22,8 @@ fn balance(stream: &mut Stream, account: i64) -> Result<i64, String> {
     Ok(first_value(&result).and_then(|text| text.parse().ok()).unwrap_or(0))
 }
 
-fn transfer(worker: &mut Worker, seq: u64) {
-    let (client, began_us) = (worker.number, worker.session.context.now_us());
-    let rng = &mut worker.session.rng;
-    let (source, amount) = (rng.between(1, ACCOUNTS), rng.between(1, 5));
-    let target = (source + rng.between(1, ACCOUNTS - 1) - 1) % ACCOUNTS + 1;
-    let line = [client, seq, source, target, amount].map(|number| number as i64);
+fn transfer(worker: &mut Worker, line: Line) {
+    let (client, seq, began_us) = (worker.number, line[1] as u64, worker.session.context.now_us());
     let verdict = Outcome::Fail("no commit was sent".into());
     let mut once =
         Once { client, seq, verdict, keyed: false, rowid: None, tries: 1, began_us, ended_us: 0 };

@@ -22,7 +22,7 @@ pub(crate) struct Ticket {
 
 pub(super) fn run(worker: &mut Worker) {
     let mut last_ids = [0; TABLES.len()];
-    while worker.running() {
+    worker.repeat(|worker, _| {
         let at = worker.session.rng.below(TABLES.len() as u64) as usize;
         let table = TABLES[at].0;
         match worker.session.rng.below(10) {
@@ -36,8 +36,7 @@ pub(super) fn run(worker: &mut Worker) {
         }
         let last = worker.history.tickets.last().and_then(|ticket| ticket.row.rowid);
         last_ids[at] = last.unwrap_or(last_ids[at]);
-        worker.session.think();
-    }
+    });
 }
 
 fn plain(worker: &mut Worker, table: &'static str, id: Option<i64>) {
@@ -45,8 +44,7 @@ fn plain(worker: &mut Worker, table: &'static str, id: Option<i64>) {
     let body = json!([[format!("INSERT INTO {table} VALUES(?, ?, ?)"), worker.number, seq, id]]);
     // A write with a key is repeated until it succeeds, which one with a taken id never does.
     let keyed = id.is_none() && worker.session.chance(50);
-    let path = format!("/db/execute?{WRITE}");
-    let row = worker.write_once("ticket", seq, &path, &body.to_string(), keyed);
+    let row = worker.write_once("ticket", seq, WRITE, &body.to_string(), keyed);
     worker.history.tickets.push(Ticket { table, is_explicit: id.is_some(), row });
 }
 
