@@ -197,7 +197,8 @@ impl Upgrade<'_> {
         cluster.start(at, &Vec::new());
         let status = cluster.members[at].wait_exit(TERMINATE_LIMIT);
         cluster.members[at].kill();
-        self.report.figure("the old program's refusal", cluster.members[at].last_words());
+        let log = cluster.members[at].log();
+        self.report.figure("the old program's refusal", log.lines().last().unwrap_or_default());
         if status.and_then(|status| status.code()) != Some(1) {
             self.report.fail(format!("the old program did not refuse a higher level: {status:?}"));
         }
