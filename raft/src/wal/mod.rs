@@ -353,17 +353,13 @@ impl Wal {
     }
 
     /// The id of the entry at `index`, or `None` outside of the log. Also knows the entry before
-    /// the oldest one.
+    /// the oldest one. Reads no file.
     ///
     /// # Errors
-    /// All errors are fatal.
+    /// The log has failed before.
     pub fn id_at(&mut self, index: Index) -> Result<Option<LogId>, WalError> {
         self.check_failed()?;
-        if index < self.state.first.index || index > self.state.last.index {
-            return Ok(None);
-        }
-        let result = self.find_id(index);
-        self.latch(result).map(Some)
+        Ok(self.state.id_at(index))
     }
 
     /// Removes the segments whose entries all have an index of at most `index`. The state machine

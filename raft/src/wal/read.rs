@@ -132,6 +132,7 @@ impl Wal {
         Ok(full)
     }
 
+    /// Reads the id from the file, so that a truncation stops at a damaged record.
     pub(super) fn find_id(&mut self, index: Index) -> Result<LogId, WalError> {
         if index == self.state.first.index {
             return Ok(self.state.first);

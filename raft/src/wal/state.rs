@@ -1,5 +1,5 @@
-//! The state of the log in memory: its first and last entry, the hard state, and where to start
-//! reading for an index. It holds no entries.
+//! The state of the log in memory: its first and last entry, the hard state, and for each
+//! index its term and where to start reading. It holds no entries.
 //!
 //! Recovery and appends both use `apply`, so they agree on what a record does.
 
@@ -12,11 +12,12 @@ use crate::{HardState, Index, LogId, Term};
 const POINT_BYTES: u64 = 64 * 1024;
 
 /// A position where reading can start. It serves the entries from its own first one up to the next
-/// point. They are all in its segment, and none of them was truncated.
+/// point. They are all in its segment and of its term, and none of them was truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Point {
     /// The entry before the first one that the point serves.
     pub prev: LogId,
+    pub term: Term,
     pub segment: u64,
     /// The offset of the first entry's record.
     pub offset: u64,
@@ -109,13 +110,16 @@ impl LogState {
         } else if prev != self.last {
             return Err("an entry that does not follow the one before it");
         }
-        let far = self.points.back().is_none_or(|point| {
-            point.segment != location.segment || location.offset - point.offset >= POINT_BYTES
+        let is_served = self.points.back().is_some_and(|point| {
+            point.term == id.term
+                && point.segment == location.segment
+                && location.offset - point.offset < POINT_BYTES
         });
-        if self.cut || far {
+        if self.cut || !is_served {
             self.cut = false;
             self.points.push_back(Point {
                 prev,
+                term: id.term,
                 segment: location.segment,
                 offset: location.offset,
                 chain: location.chain_before,
@@ -150,6 +154,15 @@ impl LogState {
         let end =
             self.points.get(next).map_or(self.last.index.next(), |point| point.prev.index.next());
         (self.points[next.checked_sub(1).expect("a point precedes every entry")], end)
+    }
+
+    /// The id of the entry at `index`, or `None` outside of `first..=last`.
+    pub fn id_at(&self, index: Index) -> Option<LogId> {
+        if index == self.first.index {
+            return Some(self.first);
+        }
+        let is_held = self.first.index < index && index <= self.last.index;
+        is_held.then(|| LogId { term: self.seek(index).0.term, index })
     }
 
     /// The last entry in this segment or in the ones before it.

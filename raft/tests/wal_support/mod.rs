@@ -267,6 +267,11 @@ impl Driver {
             first >= state.base.index.0 && first <= self.history.purged_to.max(state.base.index.0)
         );
         assert_eq!(self.wal.first(), state.id_at(first));
+        let held = first..=state.last().index.0;
+        for index in first.saturating_sub(1)..=held.end() + 1 {
+            let expected = held.contains(&index).then(|| state.id_at(index));
+            assert_eq!(self.wal.id_at(Index(index))?, expected);
+        }
         assert_eq!(
             read_all(&mut self.wal, 3000)?,
             state.entries[(first - state.base.index.0) as usize..]
