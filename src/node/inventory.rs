@@ -1,10 +1,9 @@
 //! What the files of a node hold, found without applying anything.
 
-use super::consensus::Skips;
 use super::epoch::{Descent, Epoch};
 use super::open::{DATABASE_FILE, Lock};
-use super::recover::{OpenError, each_entry, recovered};
-use crate::db::{Item, Writer, WriterOptions};
+use super::recover::{OpenError, Unapplied};
+use crate::db::{Writer, WriterOptions};
 use crate::sys::random;
 use raft::wal::{RecoveredLog, Wal, WalOptions};
 use raft::{ClusterId, Index, LogId, Member};
@@ -45,25 +44,17 @@ pub(super) fn of(
     wal: &mut Wal,
     found: &RecoveredLog,
     writer: &Writer,
+    unapplied: &Unapplied,
 ) -> Result<Inventory, OpenError> {
     let applied = writer.applied();
-    let (mut last_write, mut last_time_us) = (applied.changed, applied.time_us);
-    each_entry(wal, applied.id.index.next()..=found.last.index, |entry| {
-        let item = Item::decode(entry);
-        if !item.as_ref().is_ok_and(|item| !item.has_sql() && !item.may_exchange()) {
-            last_write = entry.id.index;
-        }
-        if let Ok(Item::Command(command)) = item {
-            last_time_us = command.unix_time_us;
-        }
-        Ok(())
-    })?;
+    let last_write = unapplied.last_write.unwrap_or(applied.changed);
+    let last_time_us = unapplied.last_time_us.unwrap_or(applied.time_us);
     let id = wal.id_at(last_write.max(found.first.index))?.unwrap_or(applied.id);
     let last_write = match last_write {
         Index(0) => LogId::default(),
         index => LogId { term: id.term, index },
     };
-    let newest = recovered(wal, found, writer, &mut Skips::default())?.memberships.pop();
+    let newest = unapplied.memberships(writer)?.pop();
     let (since, members) = newest.map(|(at, it)| (at, it.members().to_vec())).unwrap_or_default();
     // A founder that skips indexes writes its membership into a snapshot.
     let is_first =
@@ -94,5 +85,7 @@ pub(crate) fn inspect(dir: &Path, lock: &Lock) -> Result<Inventory, OpenError> {
     let (mut wal, found) = Wal::open(lock.disk.clone(), &WalOptions::new(None, random::u64()?))?;
     let options = WriterOptions { foreign_keys: false, cluster: found.cluster_id };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options)?;
-    of(dir, &mut wal, &found, &writer)
+    let mut unapplied = Unapplied::default();
+    unapplied.update(&mut wal, &writer)?;
+    of(dir, &mut wal, &found, &writer, &unapplied)
 }

@@ -223,7 +223,7 @@ pub(crate) fn assemble(
     incarnation: Incarnation,
     peers: impl FnOnce(&NodeHandle) -> Box<dyn PeerNetwork>,
 ) -> Result<Parts, OpenError> {
-    let Store { wal, found, mut writer, options, origin, skip, mut skips } = store;
+    let Store { wal, found, mut writer, options, origin, skip, mut skips, .. } = store;
     let replica = replica(&options, incarnation, recovered, &origin)?;
     let members = replica.membership().map_or_else(Vec::new, |(_, m)| m.members().to_vec());
     let voters = members.iter().filter(|member| member.suffrage == Suffrage::Voter);

@@ -43,6 +43,72 @@ pub struct Store {
     pub(super) skip: Option<LogId>,
     /// Entries that must fail, as the log says.
     pub(super) skips: Skips,
+    unapplied: Unapplied,
+}
+
+/// What a start must know of the entries that are not applied. Several of its steps ask, and the
+/// entries are read once.
+#[derive(Default)]
+pub(super) struct Unapplied {
+    /// The applied index and the end of the log when they were read.
+    between: (Index, LogId),
+    memberships: Vec<Entry>,
+    skips: Skips,
+    /// The last write of a client.
+    pub last_write: Option<Index>,
+    /// The time of the last entry that has one.
+    pub last_time_us: Option<i64>,
+}
+
+impl Unapplied {
+    /// Reads the entries, unless the log and the database have stayed where they were.
+    pub(super) fn update(&mut self, wal: &mut Wal, writer: &Writer) -> Result<&Self, OpenError> {
+        let (applied, last) = (writer.applied().id.index, wal.last());
+        if self.between != (applied, last) {
+            let mut read = Unapplied { between: (applied, last), ..Unapplied::default() };
+            each_entry(wal, applied.next()..=last.index, |entry| {
+                read.scan(entry);
+                Ok(())
+            })?;
+            *self = read;
+        }
+        Ok(self)
+    }
+
+    fn scan(&mut self, entry: &Entry) {
+        if entry.kind == EntryKind::Membership {
+            self.memberships.push(entry.clone());
+        }
+        self.skips.scan(entry);
+        let item = Item::decode(entry);
+        if !item.as_ref().is_ok_and(|item| !item.has_sql() && !item.may_exchange()) {
+            self.last_write = Some(entry.id.index);
+        }
+        if let Ok(Item::Command(command)) = item {
+            self.last_time_us = Some(command.unix_time_us);
+        }
+    }
+
+    /// The membership of the database and all later ones, each with its index.
+    pub(super) fn memberships(
+        &self,
+        writer: &Writer,
+    ) -> Result<Vec<(Index, Membership)>, OpenError> {
+        let mut memberships = Vec::new();
+        let in_force = writer.membership()?;
+        if !in_force.is_empty() {
+            // It stands for everything applied, and what is applied is never taken back.
+            let index = match writer.membership_index()? {
+                Index(0) => writer.applied().id.index,
+                index => index,
+            };
+            memberships.push((index, decode_membership(&in_force)?));
+        }
+        for entry in &self.memberships {
+            memberships.push((entry.id.index, decode_membership(&entry.payload)?));
+        }
+        Ok(memberships)
+    }
 }
 
 /// Why a node does not start. The text says what to do.
@@ -146,8 +212,8 @@ impl Store {
         }
         let disk = Disk::new(&options.data_dir, options.disk_free_min);
         let writer = Database::new(writer, writer_options).on_disk(disk);
-        let mut store =
-            Store { wal, found, writer, options, origin, skip, skips: Skips::default() };
+        let (skips, unapplied) = (Skips::default(), Unapplied::default());
+        let mut store = Store { wal, found, writer, options, origin, skip, skips, unapplied };
         pending.map(|epoch| store.begin_epoch(epoch)).transpose()?;
         store.undo_set_back()?;
         Ok(store)
@@ -218,15 +284,26 @@ impl Store {
     }
 
     pub(crate) fn inventory(&mut self) -> Result<Inventory, OpenError> {
-        inventory::of(&self.options.data_dir, &mut self.wal, &self.found, &self.writer)
+        let unapplied = self.unapplied.update(&mut self.wal, &self.writer)?;
+        inventory::of(&self.options.data_dir, &mut self.wal, &self.found, &self.writer, unapplied)
     }
 
     /// What the replica must know: both ends and the terms of the log, what is applied, and every
-    /// later change of the members. Reads all entries that are not applied, so call it once per
-    /// start.
+    /// later change of the members.
     pub fn recovered(&mut self) -> Result<RecoveredState, OpenError> {
-        self.skips = Skips::default();
-        recovered(&mut self.wal, &self.found, &self.writer, &mut self.skips)
+        let Store { wal, found, writer, unapplied, .. } = self;
+        let (applied, unapplied) = (writer.applied().id, unapplied.update(wal, writer)?);
+        self.skips = unapplied.skips.clone();
+        Ok(RecoveredState {
+            hard_state: found.hard_state.clone(),
+            purged_to: found.first,
+            last: found.last,
+            memberships: unapplied.memberships(writer)?,
+            terms: term_starts(wal, found)?,
+            applied,
+            applied_is_snapshot: writer.installed_snapshot()? == Some(applied),
+            ..RecoveredState::default()
+        })
     }
 
     /// Whether a new cluster begins with this store: it holds data and has no members yet.
@@ -278,14 +355,10 @@ impl Store {
 
     /// Treats the log up to `commit` as committed.
     fn apply_up_to(&mut self, commit: Index) -> Result<(), OpenError> {
-        let Store { wal, found, writer, .. } = self;
+        let Store { wal, found, writer, unapplied, .. } = self;
         let applied = writer.applied().id.index;
         // A later entry may say that an earlier one must fail.
-        let mut skips = Skips::default();
-        each_entry(wal, applied.next()..=found.last.index, |entry| {
-            skips.scan(entry);
-            Ok(())
-        })?;
+        let mut skips = unapplied.update(wal, writer)?.skips.clone();
         let mut skipped = skips.decided(commit, applied);
         skipped.extend(self.skip);
         // A long statement without a decision is done: no leader is left that could cancel it.
@@ -419,7 +492,7 @@ pub fn known_incarnation(recovered: &RecoveredState, id: &NodeId) -> Option<Inca
 }
 
 /// Reads a part of the log, a few entries at a time.
-pub(super) fn each_entry(
+fn each_entry(
     wal: &mut Wal,
     indexes: RangeInclusive<Index>,
     mut take: impl FnMut(&Entry) -> Result<(), OpenError>,
@@ -432,42 +505,6 @@ pub(super) fn each_entry(
             entries.last().expect("the log answers for every index that it holds").id.index.next();
     }
     Ok(())
-}
-
-pub(super) fn recovered(
-    wal: &mut Wal,
-    found: &raft::wal::RecoveredLog,
-    writer: &Writer,
-    skips: &mut Skips,
-) -> Result<RecoveredState, OpenError> {
-    let applied = writer.applied().id;
-    let mut memberships = Vec::new();
-    let in_force = writer.membership()?;
-    if !in_force.is_empty() {
-        // It stands for everything applied, and what is applied is never taken back.
-        let index = match writer.membership_index()? {
-            Index(0) => applied.index,
-            index => index,
-        };
-        memberships.push((index, decode_membership(&in_force)?));
-    }
-    each_entry(wal, applied.index.next()..=found.last.index, |entry| {
-        if entry.kind == EntryKind::Membership {
-            memberships.push((entry.id.index, decode_membership(&entry.payload)?));
-        }
-        skips.scan(entry);
-        Ok(())
-    })?;
-    Ok(RecoveredState {
-        hard_state: found.hard_state.clone(),
-        purged_to: found.first,
-        last: found.last,
-        terms: term_starts(wal, found)?,
-        applied,
-        applied_is_snapshot: writer.installed_snapshot()? == Some(applied),
-        memberships,
-        ..RecoveredState::default()
-    })
 }
 
 /// The first entry of each term in the log, by bisection: terms never fall along the log.

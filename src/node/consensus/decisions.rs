@@ -20,7 +20,7 @@ struct Logged {
 }
 
 /// The decisions in the log that are not final yet.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Decisions {
     in_log: Vec<Logged>,
     /// When the open case times out.

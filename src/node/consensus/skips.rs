@@ -17,7 +17,7 @@ struct Skip {
     entry: LogId,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Skips {
     /// In log order.
     in_log: Vec<Skip>,
