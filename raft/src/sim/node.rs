@@ -410,6 +410,7 @@ impl World {
         let outcome = self.replica_mut(at).read_index(ReadToken(token));
         let process = self.nodes[at].process.as_mut().expect("it was asked just now");
         if outcome.is_ok() {
+            self.checks.reads.began(ReadToken(token), self.checks.history.last());
             process.readers.insert(token, reader);
             return;
         }
@@ -494,6 +495,7 @@ impl World {
             self.checks.membership.in_force(roster.index, &roster.membership);
         }
         if let Some(range) = effects.committed_in_log {
+            self.nodes[at].shadow.check_readable(&self.nodes[at].id, range);
             self.apply_job(at, ApplyJob::InLog(range.first));
             self.log_job(at, super::log::Job::ReadForApplier(range));
         }
@@ -501,9 +503,11 @@ impl World {
             self.apply_job(at, ApplyJob::Entry(entry));
         }
         for (token, index) in effects.readable {
+            self.checks.reads.answered(token, Some(index));
             self.index_known(at, token.0, Some(index));
         }
         for token in effects.failed_reads {
+            self.checks.reads.answered(token, None);
             self.index_known(at, token.0, None);
         }
         for alarm in effects.alarms {
@@ -589,7 +593,7 @@ impl World {
         let node = &mut self.nodes[at];
         let Some(process) = &mut node.process else { return };
         let replica = &process.replica;
-        self.checks.monotonic.after_iteration(at, node.run, replica);
+        self.checks.monotonic.after_iteration(at, node.run, replica, node.shadow.durable.hard.term);
         memory::check(replica);
         promises::check_disk(replica, process.log.waiting_us(node.clock.local_us(self.now_us)));
         if replica.role() == RoleKind::Leader && process.led_term != Some(replica.term()) {

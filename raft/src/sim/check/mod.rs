@@ -11,6 +11,7 @@ pub(super) mod membership;
 pub(super) mod memory;
 pub(super) mod monotonic;
 pub(super) mod promises;
+pub(super) mod reads;
 pub(super) mod shadow;
 
 use std::fmt;
@@ -44,4 +45,5 @@ pub(super) struct Checks {
     pub(super) log_matching: log_matching::LogMatching,
     pub(super) membership: membership::Memberships,
     pub(super) monotonic: monotonic::Monotonic,
+    pub(super) reads: reads::Reads,
 }

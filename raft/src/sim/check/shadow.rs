@@ -3,7 +3,7 @@
 
 use super::history::{Fingerprint, History};
 use super::violated;
-use crate::{Append, HardState, Index, LogId, NodeId};
+use crate::{Append, HardState, Index, LogId, LogRange, NodeId};
 
 const CHECKER: &str = "durability";
 
@@ -100,13 +100,26 @@ pub(in crate::sim) struct Shadow {
 impl Shadow {
     /// The replica has issued an append.
     pub(in crate::sim) fn issued(&mut self, node: &NodeId, append: &Append, history: &History) {
+        let base = append.reset_to.unwrap_or(self.issued.base);
         let cut = self.issued.apply(append);
+        if let Some(after) = append.truncate_after
+            && (cut.is_empty() || after < base.index)
+        {
+            violated("log matching", format!("{node} cuts after {after}, which is no true suffix"));
+        }
         history.check_cut(node, &cut);
         if self.issued.last() != append.last {
             violated(
                 "log matching",
                 format!("{node} says its log ends at {}, not {}", append.last, self.issued.last()),
             );
+        }
+    }
+
+    /// The replica says that these committed entries can be read from the disk.
+    pub(in crate::sim) fn check_readable(&self, node: &NodeId, range: LogRange) {
+        if range.first <= self.durable.base.index || range.last > self.durable.last().index {
+            violated(CHECKER, format!("{node} is to apply {range:?}, which is not on its disk"));
         }
     }
 
