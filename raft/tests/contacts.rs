@@ -1,9 +1,7 @@
 //! Tests of `src/contacts.rs`: which nodes a replica keeps connections to, and at which addresses.
 
-mod cluster;
 mod solo;
 
-use cluster::{member, node_id};
 use raft::*;
 use solo::*;
 

@@ -1,14 +1,16 @@
 //! Sends messages that no correct peer sends. Whatever arrives in whatever order, the replica must
 //! not panic.
 
-mod cluster;
+mod rng;
+mod solo;
 
-use cluster::{Random, member, node_id, test_config};
 use raft::*;
+use rng::Rng;
+use solo::{member, node_id, payload, test_config};
 
 struct Victim {
     replica: Replica,
-    random: Random,
+    random: Rng,
 }
 
 impl Victim {
@@ -17,12 +19,12 @@ impl Victim {
         let members = (0..3).map(|at| member(at, 100 + at as u64, Suffrage::Voter)).collect();
         replica.bootstrap(Membership::new(members).unwrap()).unwrap();
         replica.tick(1000);
-        Victim { replica, random: Random(seed) }
+        Victim { replica, random: Rng::new(seed) }
     }
 
     fn number(&mut self) -> u64 {
         match self.random.below(20) {
-            0 => self.random.next(),
+            0 => self.random.next_u64(),
             1 => u64::MAX / 4,
             2 => self.replica.last().index.0,
             _ => self.random.below(8),
@@ -150,7 +152,7 @@ fn no_message_makes_a_replica_panic() {
             match v.random.below(12) {
                 0 => v.replica.campaign(),
                 1 => {
-                    let _ = v.replica.propose(cluster::payload("x"));
+                    let _ = v.replica.propose(payload("x"));
                 }
                 2 => v.replica.tick(1000 + step * 7),
                 3 => {

@@ -1,12 +1,10 @@
 //! Tests of incarnations. After a recovery by hand, the membership does not know those of its
 //! members. The leader fills them in when it has heard from a member.
 
-mod cluster;
 mod solo;
 
-use cluster::{member, node_id, payload, test_config};
 use raft::*;
-use solo::{Solo, append, envelope, id, vote};
+use solo::{Solo, append, envelope, id, member, node_id, payload, test_config, vote};
 
 /// n0 after a recovery by hand. Its membership knows no incarnations.
 fn recovered() -> Solo {

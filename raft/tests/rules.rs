@@ -2,12 +2,12 @@
 //! membership, transfer and reads. Each test has one replica. It sends the messages itself and
 //! decides when the disk finishes.
 
-mod cluster;
 mod solo;
 
-use cluster::{member, node_id, payload};
 use raft::*;
-use solo::{Solo, append, config, entry, envelope, id, names, only, vote};
+use solo::{
+    Solo, append, config, entry, envelope, id, member, names, node_id, only, payload, vote,
+};
 
 // AppendEntries, figure 2.
 

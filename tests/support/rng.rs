@@ -1,7 +1,10 @@
 //! A small random generator with a seed, so that random tests can be repeated.
 //!
 //! SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014). Not for
-//! secrets.
+//! secrets. The tests of all crates share this file, and recorded seeds depend on its sequences.
+
+// Each crate that includes this file uses only a part of it.
+#![allow(dead_code)]
 
 /// One stream of pseudo-random numbers.
 #[derive(Clone)]
@@ -29,5 +32,10 @@ impl Rng {
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         assert!(low <= high);
         low + self.next_u64() % (high - low + 1)
+    }
+
+    /// True in `chance` of 100 cases.
+    pub(crate) fn percent(&mut self, chance: u64) -> bool {
+        self.below(100) < chance
     }
 }

@@ -53,7 +53,8 @@ impl World {
         if !applier.busy {
             applier.busy = true;
             let after_us = self.chance.between(after_us.0, after_us.1);
-            self.push(after_us, Event::Apply { at, run });
+            let slow_us = self.nodes[at].slow_apply.delay_us(self.now_us, &mut self.chance);
+            self.push(after_us + slow_us, Event::Apply { at, run });
         }
     }
 
@@ -136,6 +137,19 @@ impl World {
         }
         let purge_to = Index(node.machine.state.applied.index.0.saturating_sub(TRAILING_ENTRIES));
         self.log_job(at, super::log::Job::Purge(purge_to));
+    }
+
+    /// Makes a checkpoint at once, and keeps no applied entry in the log.
+    pub(super) fn purge(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        // The log may not be reset to a snapshot yet.
+        if node.process.is_none() || node.machine.state.is_snapshot {
+            return;
+        }
+        node.machine.checkpoint();
+        let applied = node.machine.state.applied.index;
+        self.log_job(at, super::log::Job::Roll);
+        self.log_job(at, super::log::Job::Purge(applied));
     }
 
     fn install(&mut self, at: usize, from: usize, image: &State) {

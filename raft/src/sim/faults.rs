@@ -1,6 +1,6 @@
 //! Carries out the faults of a plan, and repairs them.
 
-use super::node::{Condition, Input};
+use super::node::{Condition, Input, Slow};
 use super::plan::{Action, Target};
 use super::power::ANNOUNCEMENTS;
 use super::random::Chance;
@@ -28,7 +28,7 @@ impl World {
         self.carry_out_fault(action);
     }
 
-    fn carry_out_fault(&mut self, action: Action) {
+    pub(super) fn carry_out_fault(&mut self, action: Action) {
         self.trace.note(self.now_us, || format!("{action:?}"));
         match action {
             Action::Power { .. }
@@ -150,7 +150,7 @@ impl World {
             Action::DiskSlow { who, sync_ms, for_ms } => {
                 if let Some(at) = self.find(who) {
                     let until_us = self.now_us + for_ms * 1000;
-                    self.nodes[at].slow = super::node::Slow { sync_us: sync_ms * 1000, until_us };
+                    self.nodes[at].slow_sync = Slow { by_us: sync_ms * 1000, until_us };
                 }
             }
             _ => unreachable!("sorted by the caller"),
@@ -229,6 +229,17 @@ impl World {
                     self.nodes[at].clock.change(self.now_us, permille, ms * 1000);
                 }
             }
+            Action::ApplySlow { who, apply_ms, for_ms } => {
+                if let Some(at) = self.find(who) {
+                    let until_us = self.now_us + for_ms * 1000;
+                    self.nodes[at].slow_apply = Slow { by_us: apply_ms * 1000, until_us };
+                }
+            }
+            Action::Purge { who } => {
+                if let Some(at) = self.find(who) {
+                    self.purge(at);
+                }
+            }
             Action::Burst { writes } => self.burst(writes),
             _ => self.operator_action(action),
         }
@@ -293,7 +304,8 @@ impl World {
             let node = &mut self.nodes[at];
             node.disk.clear_faults();
             node.disk.set_free_bytes(None);
-            node.slow.until_us = 0;
+            node.slow_sync.until_us = 0;
+            node.slow_apply.until_us = 0;
             node.hangs_until_us = node.hangs_until_us.min(self.now_us);
             node.paused_until_us = node.paused_until_us.min(self.now_us);
             node.cut_at_start = None;

@@ -86,23 +86,10 @@ fn run_graph(links: u8) -> Verdict {
     };
     for seed in 0..SEEDS {
         let plan = Plan {
-            seed: seed * 64 + u64::from(links),
-            voters: NODES as u8,
-            strangers: 0,
             // An idle cluster behaves differently from a busy one: without writes, a node that
             // receives nothing also misses nothing.
             clients: if seed % 2 == 0 { 3 } else { 0 },
-            think_ms: 100,
-            duration_ms: 0,
-            loss_percent: 0,
-            lease_ms: 500,
-            by_hand: 0,
-            whole_logs: 0,
-            batch_bytes: 900,
-            ordered: 1,
-            pause_ms: 0,
-            bytes_per_s: 0,
-            events: Vec::new(),
+            ..Plan::calm(seed * 64 + u64::from(links), NODES as u8, 0)
         };
         let mut world = World::new(&plan, Trace::new(false));
         let mut seen = (false, 0);

@@ -17,6 +17,8 @@ pub(super) enum Job {
     ReadForApplier(LogRange),
     ReadForPeer(LogRead),
     Purge(Index),
+    /// Starts a new segment, so that all earlier ones can be purged.
+    Roll,
 }
 
 pub(super) struct LogThread {
@@ -129,6 +131,10 @@ impl World {
                     };
                     self.log_reports(at, Input::LogRead { peer: read.peer, entries });
                 }
+                Job::Roll => {
+                    let Some(process) = &mut self.nodes[at].process else { return Ok(()) };
+                    process.log.wal.set_cluster(super::power::CLUSTER)?;
+                }
                 Job::Purge(index) => {
                     self.nodes[at].shadow.purgeable = index;
                     let Some(process) = &mut self.nodes[at].process else { return Ok(()) };
@@ -140,10 +146,7 @@ impl World {
             }
         }
         if let Some((seq, last)) = unsynced {
-            let slow_us = match self.nodes[at].slow {
-                slow if slow.until_us > self.now_us => self.chance.below(slow.sync_us + 1),
-                _ => 0,
-            };
+            let slow_us = self.nodes[at].slow_sync.delay_us(self.now_us, &mut self.chance);
             let after_us = self.chance.between(100, 1500) + slow_us;
             let run = self.nodes[at].run;
             let Some(process) = &mut self.nodes[at].process else { return Ok(()) };

@@ -11,6 +11,8 @@
 
 mod apply;
 pub mod campaign;
+#[cfg(test)]
+mod chaos_tests;
 mod check;
 mod client;
 mod faults;
@@ -28,6 +30,8 @@ mod plan;
 mod power;
 mod random;
 mod recovery;
+#[cfg(test)]
+mod script_tests;
 pub mod shrink;
 #[cfg(test)]
 mod tests;

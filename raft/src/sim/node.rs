@@ -109,7 +109,8 @@ pub(super) struct Node {
     pub(super) clock: NodeClock,
     pub(super) paused_until_us: u64,
     pub(super) hangs_until_us: u64,
-    pub(super) slow: Slow,
+    pub(super) slow_sync: Slow,
+    pub(super) slow_apply: Slow,
     pub(super) process: Option<Process>,
     pub(super) run: u64,
     pub(super) condition: Condition,
@@ -125,11 +126,17 @@ pub(super) struct Node {
     pub(super) lost_logs: Vec<(Incarnation, Log)>,
 }
 
-/// Until when the syncs of a disk are slow, and by how much at most.
+/// Until when the steps of a thread are slow, and by how much at most.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Slow {
-    pub(super) sync_us: u64,
+    pub(super) by_us: u64,
     pub(super) until_us: u64,
+}
+
+impl Slow {
+    pub(super) fn delay_us(self, now_us: u64, chance: &mut Chance) -> u64 {
+        if self.until_us > now_us { chance.below(self.by_us + 1) } else { 0 }
+    }
 }
 
 /// What is lost when the process ends.
@@ -224,7 +231,8 @@ impl Node {
             },
             paused_until_us: 0,
             hangs_until_us: 0,
-            slow: Slow::default(),
+            slow_sync: Slow::default(),
+            slow_apply: Slow::default(),
             process: None,
             run: 0,
             condition: Condition::Sound,
@@ -261,7 +269,7 @@ impl World {
         self.iterate_by(at, self.now_us + delay_us);
     }
 
-    fn iterate_by(&mut self, at: usize, at_us: u64) {
+    pub(super) fn iterate_by(&mut self, at: usize, at_us: u64) {
         let run = self.nodes[at].run;
         let Some(process) = &mut self.nodes[at].process else { return };
         if process.iteration_us.is_none_or(|due_us| due_us > at_us) {

@@ -74,6 +74,16 @@ pub(super) enum Action {
         sync_ms: u64,
         for_ms: u64,
     },
+    /// Every step of the applier takes up to `apply_ms` longer.
+    ApplySlow {
+        who: Target,
+        apply_ms: u64,
+        for_ms: u64,
+    },
+    /// The log drops all entries that are applied, as far as its segments allow.
+    Purge {
+        who: Target,
+    },
     /// Cuts the power, and damages a part of the log.
     Rot {
         who: Target,
@@ -188,6 +198,8 @@ impl Action {
             | Action::DiskFull { who, .. }
             | Action::DiskHang { who, .. }
             | Action::DiskSlow { who, .. }
+            | Action::ApplySlow { who, .. }
+            | Action::Purge { who }
             | Action::Rot { who, .. }
             | Action::Wipe { who }
             | Action::CutOut { who, .. }
@@ -293,6 +305,27 @@ impl Plan {
                 if chance.percent(40) { chance.between(1, 400) } else { chance.between(500, 5000) };
         }
         plan
+    }
+
+    /// A plan without clients and faults, on good links.
+    pub(super) fn calm(seed: u64, voters: u8, strangers: u8) -> Plan {
+        Plan {
+            seed,
+            voters,
+            strangers,
+            clients: 0,
+            think_ms: 100,
+            duration_ms: 0,
+            loss_percent: 0,
+            lease_ms: 500,
+            by_hand: 0,
+            whole_logs: 0,
+            batch_bytes: 900,
+            ordered: 1,
+            pause_ms: 0,
+            bytes_per_s: 0,
+            events: Vec::new(),
+        }
     }
 
     /// The number of nodes.

@@ -4,20 +4,30 @@
 use crate::clock::Random;
 
 /// A generator; the same as in the replica.
-pub(super) struct Chance(Random);
+pub(super) struct Chance {
+    random: Random,
+    is_steady: bool,
+}
 
 impl Chance {
     pub(super) fn new(seed: u64) -> Chance {
-        Chance(Random::new(seed))
+        Chance { random: Random::new(seed), is_steady: false }
+    }
+
+    /// Always chooses the middle: every delay is the average one, and nothing unlikely happens.
+    /// Only `next` stays random.
+    #[cfg(test)]
+    pub(super) fn steady(seed: u64) -> Chance {
+        Chance { is_steady: true, ..Chance::new(seed) }
     }
 
     pub(super) fn next(&mut self) -> u64 {
-        self.0.next_u64()
+        self.random.next_u64()
     }
 
     /// A number from 0 to `bound - 1`. `bound` must not be 0.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+        if self.is_steady { bound / 2 } else { self.next() % bound }
     }
 
     /// A number from `low` to `high`, both included.

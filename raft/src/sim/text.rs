@@ -95,6 +95,8 @@ actions! {
     "disk_full" DiskFull { who, for_ms }
     "disk_hang" DiskHang { who, for_ms }
     "disk_slow" DiskSlow { who, sync_ms, for_ms }
+    "apply_slow" ApplySlow { who, apply_ms, for_ms }
+    "purge" Purge { who }
     "rot" Rot { who, seed }
     "wipe" Wipe { who }
     "partition" Partition { side, for_ms }

@@ -9,11 +9,13 @@ use std::io::Write;
 pub(super) struct Trace {
     hash: u64,
     print: bool,
+    /// The delivered messages as text, each with its time, if a script wants them.
+    pub(super) messages: Option<Vec<(u64, String)>>,
 }
 
 impl Trace {
     pub(super) fn new(print: bool) -> Trace {
-        Trace { hash: 0, print }
+        Trace { hash: 0, print, messages: None }
     }
 
     pub(super) fn hash(&self) -> u64 {
@@ -22,9 +24,15 @@ impl Trace {
 
     pub(super) fn packet(&mut self, now_us: u64, from: usize, to: usize, bytes: &[u8]) {
         self.hash = mix_bytes(mix(self.hash, now_us), bytes);
-        if self.print {
+        let text = || {
             let text = crate::wire::decode(bytes).map_or_else(|e| e.to_string(), |e| describe(&e));
-            say(&format!("{now_us:>10} n{from} > n{to}  {text}"));
+            format!("n{from} > n{to}  {text}")
+        };
+        if self.print {
+            say(&format!("{now_us:>10} {}", text()));
+        }
+        if let Some(messages) = &mut self.messages {
+            messages.push((now_us, text()));
         }
     }
 
@@ -52,8 +60,8 @@ fn describe(envelope: &Envelope) -> String {
             format!("last {last}{}", if *transfer { " transfer" } else { "" })
         }
         Message::Append { prev, entries, commit, .. } => {
-            let last = entries.last().map_or(*prev, |e| e.id);
-            format!("after {prev} to {last} commit {commit}")
+            let ids: Vec<String> = entries.iter().map(|e| e.id.to_string()).collect();
+            format!("after {prev} [{}] commit {commit}", ids.join(" "))
         }
         Message::AppendReply { matched, .. } => format!("matched {matched}"),
         Message::AppendReject { prev, hint, .. } => format!("no {prev}, hint {hint}"),

@@ -156,7 +156,10 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(plan: &Plan, trace: Trace) -> World {
-        let mut chance = Chance::new(plan.seed);
+        World::with(plan, trace, Chance::new(plan.seed))
+    }
+
+    pub(super) fn with(plan: &Plan, trace: Trace, mut chance: Chance) -> World {
         let nodes = (0..plan.nodes())
             .map(|at| Node::new(at, usize::from(plan.voters), &mut chance))
             .collect();
@@ -206,6 +209,12 @@ impl World {
     pub(super) fn run(&mut self) {
         let start_us = self.now_us;
         self.run_until(start_us + self.plan.duration_ms * 1000);
+        self.settle();
+        self.stats.simulated_ms = (self.now_us - start_us) / 1000;
+    }
+
+    /// Repairs everything and waits until all nodes agree.
+    pub(super) fn settle(&mut self) {
         self.heal();
         let limit_us = self.now_us + liveness::LIMIT_MS * 1000;
         let mut probe = None;
@@ -227,7 +236,6 @@ impl World {
             self.run_until(self.now_us + 50_000);
         }
         liveness::check_end(self);
-        self.stats.simulated_ms = (self.now_us - start_us) / 1000;
         self.stats.leaders = self.checks.election.count();
         self.stats.commits = self.checks.history.last().0;
     }

@@ -1,8 +1,8 @@
 //! One replica for tests that send the messages themselves and decide when the disk finishes.
 #![allow(dead_code)]
 
-use crate::cluster::{member, node_id, payload, test_config};
 use raft::*;
+use std::sync::Arc;
 
 /// Replica n0 of the voters n0, n1 and n2, with what it has returned.
 pub struct Solo {
@@ -19,6 +19,45 @@ pub struct Solo {
     pub transfer_failed: Option<NodeId>,
     pub waiting: Vec<(u64, LogId)>,
     pub disk_works: bool,
+}
+
+pub fn node_id(at: usize) -> NodeId {
+    NodeId(format!("n{at}").into())
+}
+
+pub fn member(at: usize, incarnation: u64, suffrage: Suffrage) -> Member {
+    let address = format!("n{at}:4002").into();
+    Member { id: node_id(at), incarnation: Incarnation(incarnation), suffrage, address }
+}
+
+fn incarnation(at: usize) -> u64 {
+    100 + at as u64
+}
+
+/// Short times and small limits, so that the tests reach every limit.
+pub fn test_config(at: usize, seed: u64) -> Config {
+    let mut config = Config::new(
+        node_id(at),
+        Incarnation(incarnation(at)),
+        seed.wrapping_mul(31).wrapping_add(at as u64),
+    );
+    config.timing = Timing {
+        heartbeat_interval_ms: 20,
+        election_timeout_ms: 100,
+        leader_lease_ms: 80,
+        disk_stall_ms: 150,
+        commit_notify_ms: 5,
+    };
+    config.limits.batch_bytes_max = 600;
+    config.limits.in_flight_bytes_max = 1800;
+    config.limits.uncommitted_bytes_max = 6000;
+    config.limits.unapplied_bytes_max = 1500;
+    config.limits.tail_bytes_max = 4000;
+    config
+}
+
+pub fn payload(text: &str) -> Arc<[u8]> {
+    text.as_bytes().into()
 }
 
 pub fn id(term: u64, index: u64) -> LogId {
