@@ -73,6 +73,9 @@ pub mod net;
 pub mod node;
 pub mod otlp;
 mod released;
+#[cfg(test)]
+#[path = "../tests/support/rng.rs"]
+mod rng;
 pub mod server;
 #[cfg(test)]
 mod sim;

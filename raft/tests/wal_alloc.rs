@@ -120,11 +120,12 @@ fn corrupt_lengths() {
     wal.close().expect("closes");
     let name = "0000000000000001.wal";
     let whole = disk.contents(name).expect("there");
-    let mut rng = Rng(3);
+    let mut rng = Rng::new(3);
     let file = disk.open(name).expect("opens");
     for offset in (4096..4900).step_by(4) {
         for _ in 0..4 {
-            file.pwrite(&(rng.next() as u32 | 0x4000_0000).to_le_bytes(), offset).expect("writes");
+            file.pwrite(&(rng.next_u64() as u32 | 0x4000_0000).to_le_bytes(), offset)
+                .expect("writes");
             let (result, peak) =
                 peak_bytes(|| Wal::open(Arc::new(disk.clone()), &options(2)).map(|_| ()));
             assert!(peak < 300_000, "a corrupt word at {offset} made the log hold {peak} bytes");

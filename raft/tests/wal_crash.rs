@@ -59,7 +59,7 @@ fn choices(disk: &SimDisk, exhaustive_max: usize, samples: u64, rng: &mut Rng) -
         // The share ranges from few lost sectors to few kept ones.
         let one_in = 2 + rng.below(8);
         let common = position % 2 == 0;
-        choices.push((0..count).map(|_| common != rng.chance(one_in)).collect());
+        choices.push((0..count).map(|_| common != rng.one_in(one_in)).collect());
     }
     choices
 }
@@ -114,7 +114,7 @@ fn enumerate_from(
     depth: Depth,
     seed: u64,
 ) -> u64 {
-    let mut rng = Rng(seed);
+    let mut rng = Rng::new(seed);
     let mut recoveries = 0;
     let first_op = start.op_count();
     for cut in 0.. {
@@ -133,7 +133,7 @@ fn enumerate_from(
             let after = disk.fork();
             crash(&after, &keep);
             recoveries += 1;
-            if depth.recovery && (position < CHOICES_WITH_RECOVERY || rng.chance(16)) {
+            if depth.recovery && (position < CHOICES_WITH_RECOVERY || rng.one_in(16)) {
                 recoveries += enumerate_recovery(&after, &history, &mut rng);
             }
             must_go_on(&after, &history, 1000);
@@ -346,7 +346,7 @@ fn a_mark_or_a_clean_end_changes_nothing() {
 #[test]
 fn many_crashes_in_a_row_lose_nothing_acknowledged() {
     for seed in 0..250 {
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         // Also with writes that are torn within a sector.
         let disk = SimDisk::with_sector_bytes(if seed % 3 == 0 { 24 } else { SECTOR_BYTES });
         let mut history = History::new();
@@ -360,7 +360,7 @@ fn many_crashes_in_a_row_lose_nothing_acknowledged() {
                 }
             };
             let one_in = 1 + rng.below(6);
-            disk.crash(&mut |_| !rng.chance(one_in));
+            disk.crash(&mut |_| !rng.one_in(one_in));
         }
         must_go_on(&disk, &history, 1 << 40);
     }

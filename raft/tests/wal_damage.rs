@@ -100,7 +100,7 @@ fn without_a_mark_only_damage_in_the_last_batch_is_taken_for_an_unfinished_write
 fn lost_stale_and_misdirected_sectors_are_detected() {
     let disk = SimDisk::new();
     let entries = filled(&disk, true);
-    let mut rng = Rng(7);
+    let mut rng = Rng::new(7);
     for name in segments(&disk) {
         let before = disk.contents(&name).expect("there");
         for sector in 0..before.len() / 512 {
@@ -227,21 +227,21 @@ fn arbitrary_bytes_neither_panic_nor_allocate() {
     let disk = SimDisk::new();
     filled(&disk, true);
     let names = segments(&disk);
-    let mut rng = Rng(99);
+    let mut rng = Rng::new(99);
     for _ in 0..3000 {
         let damaged = disk.fork();
         let name = &names[rng.below(names.len() as u64) as usize];
         damaged.rot(name, |bytes| {
             match rng.below(5) {
                 // Whole garbage.
-                0 => bytes.iter_mut().for_each(|byte| *byte = rng.next() as u8),
+                0 => bytes.iter_mut().for_each(|byte| *byte = rng.next_u64() as u8),
                 // Any length.
                 1 => bytes.resize(rng.below(20_000) as usize, 0xf7),
                 // Many small errors.
                 2 => {
                     for _ in 0..1 + rng.below(40) {
                         let position = rng.below(bytes.len() as u64) as usize;
-                        bytes[position] = rng.next() as u8;
+                        bytes[position] = rng.next_u64() as u8;
                     }
                 }
                 // A valid header page, and garbage that begins like records.
@@ -254,7 +254,7 @@ fn arbitrary_bytes_neither_panic_nor_allocate() {
                 _ => {
                     let start = rng.below(bytes.len() as u64) as usize;
                     let end = (start + rng.below(3000) as usize).min(bytes.len());
-                    bytes[start..end].fill(rng.next() as u8);
+                    bytes[start..end].fill(rng.next_u64() as u8);
                 }
             }
         });

@@ -124,7 +124,7 @@ fn a_full_disk_stops_the_log_and_it_starts_again_with_free_space() {
 #[test]
 fn random_operations_with_random_faults_lose_nothing_acknowledged() {
     for seed in 0..400 {
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         let disk = SimDisk::new();
         let mut history = History::new();
         for boot in 0..6 {
@@ -138,8 +138,8 @@ fn random_operations_with_random_faults_lose_nothing_acknowledged() {
                     driver.history
                 }
             };
-            if fault == Fault::PowerCut || rng.chance(2) {
-                disk.crash(&mut |_| rng.chance(2));
+            if fault == Fault::PowerCut || rng.one_in(2) {
+                disk.crash(&mut |_| rng.one_in(2));
             } else {
                 disk.kill_process();
             }

@@ -16,7 +16,7 @@ fn the_log_can_live_on_a_thread_of_its_own() {
 fn a_log_opens_with_another_segment_size_and_without_spares() {
     for seed in 0..30 {
         let disk = SimDisk::new();
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         let mut history = History::new();
         for boot in 0..8 {
             let segment_bytes = 4096 * (2 + rng.below(4));
@@ -30,7 +30,7 @@ fn a_log_opens_with_another_segment_size_and_without_spares() {
             driver.check_now().expect("a healthy disk never fails");
             driver.sync().expect("a healthy disk never fails");
             history = driver.history;
-            disk.crash(&mut |_| rng.chance(2));
+            disk.crash(&mut |_| rng.one_in(2));
         }
     }
 }
@@ -39,7 +39,7 @@ fn a_log_opens_with_another_segment_size_and_without_spares() {
 fn a_log_without_crashes_equals_the_model() {
     for seed in 0..60 {
         let disk = SimDisk::new();
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         let mut driver =
             Driver::open(&disk, History::new(), 1).map_err(|(error, _)| error).expect("opens");
         for boot in 2..8 {
@@ -63,7 +63,7 @@ fn a_log_without_crashes_equals_the_model() {
 fn a_killed_process_loses_nothing_that_was_synced_even_to_a_later_power_cut() {
     for seed in 100..160 {
         let disk = SimDisk::new();
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         let mut history = History::new();
         for boot in 1..12 {
             let mut driver =

@@ -4,23 +4,11 @@
 
 use super::*;
 use crate::net::call::{CallFailure, FailureKind};
+use crate::rng::Rng;
 use parking_lot::Mutex;
 use raft::Incarnation;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self, below: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % below
-    }
-}
 
 #[derive(Clone, Debug)]
 enum Question {
@@ -87,7 +75,7 @@ struct Node {
 }
 
 struct World {
-    random: Random,
+    random: Rng,
     expect: usize,
     now_ms: u64,
     number: u64,
@@ -121,13 +109,13 @@ fn candidate(node: usize) -> Candidate {
 
 impl World {
     fn new(seed: u64) -> World {
-        let mut random = Random(seed);
-        let expect = 1 + random.next(5) as usize;
-        let count = expect + random.next(expect as u64) as usize;
-        let (loss_percent, slow_percent) = (random.next(60), random.next(60));
-        let patience_ms_max = [300, 2000, 10_000][random.next(3) as usize];
+        let mut random = Rng::new(seed);
+        let expect = 1 + random.below(5) as usize;
+        let count = expect + random.below(expect as u64) as usize;
+        let (loss_percent, slow_percent) = (random.below(60), random.below(60));
+        let patience_ms_max = [300, 2000, 10_000][random.below(3) as usize];
         // Sometimes so short that founders are given up although they are only slow.
-        let founder_patience_ms = [0, 1500, 8000][random.next(3) as usize];
+        let founder_patience_ms = [0, 1500, 8000][random.below(3) as usize];
         let nodes = (0..count)
             .map(|_| Node {
                 bootstrap_state: None,
@@ -158,26 +146,26 @@ impl World {
             log: Vec::new(),
         };
         for node in 0..count {
-            let at_ms = world.random.next(3000);
+            let at_ms = world.random.below(3000);
             world.at(at_ms, Event::Start { node });
         }
-        let cut_percent = world.random.next(50);
+        let cut_percent = world.random.below(50);
         for way in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
-            if world.random.next(100) < cut_percent {
+            if world.random.below(100) < cut_percent {
                 world.cut.insert(way);
             }
         }
-        for _ in 0..world.random.next(8) {
+        for _ in 0..world.random.below(8) {
             let (at_ms, node) =
-                (world.random.next(20_000), world.random.next(count as u64) as usize);
+                (world.random.below(20_000), world.random.below(count as u64) as usize);
             world.at(at_ms, Event::Crash { node });
         }
         // Only so many nodes are lost for ever that the others can still form a cluster.
         let mut spare = (count - expect).min(1);
-        for _ in 0..world.random.next(3) {
+        for _ in 0..world.random.below(3) {
             let (at_ms, node) =
-                (world.random.next(15_000), world.random.next(count as u64) as usize);
-            let comes_back = spare == 0 || world.random.next(2) == 0;
+                (world.random.below(15_000), world.random.below(count as u64) as usize);
+            let comes_back = spare == 0 || world.random.below(2) == 0;
             spare -= usize::from(!comes_back);
             world.at(at_ms, Event::Die { node, comes_back });
         }
@@ -195,12 +183,12 @@ impl World {
             Event::Ask { to, .. } | Event::Answer { to, .. } => *to,
             other => panic!("no message: {other:?}"),
         };
-        let lost = self.random.next(100) < self.loss_percent || self.cut.contains(&(from, to));
+        let lost = self.random.below(100) < self.loss_percent || self.cut.contains(&(from, to));
         if !self.calm && lost {
             return;
         }
-        let slow = !self.calm && self.random.next(100) < self.slow_percent;
-        let delay_ms = if slow { self.random.next(8000) } else { 1 + self.random.next(50) };
+        let slow = !self.calm && self.random.below(100) < self.slow_percent;
+        let delay_ms = if slow { self.random.below(8000) } else { 1 + self.random.below(50) };
         self.at(delay_ms, event);
     }
 
@@ -217,7 +205,7 @@ impl World {
             let before = forming.lock().clone();
             if let Some(plan) = before.founding {
                 // It continues with its decision.
-                let (life, after_ms) = (state.life, self.random.next(3000));
+                let (life, after_ms) = (state.life, self.random.below(3000));
                 state.bootstrap_state = None;
                 return self.at(after_ms, Event::LogMade { node, life, plan });
             }
@@ -238,7 +226,7 @@ impl World {
     fn crash(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         (state.up, state.bootstrap_state, state.attempt) = (false, None, None);
-        let after_ms = self.random.next(5000);
+        let after_ms = self.random.below(5000);
         self.at(after_ms, Event::Start { node });
     }
 
@@ -297,12 +285,12 @@ impl World {
                     },
                 );
             }
-            let patience_ms = self.random.next(self.patience_ms_max);
+            let patience_ms = self.random.below(self.patience_ms_max);
             self.at(patience_ms, Event::GiveUp { node, life, cluster: attempt.cluster });
             self.nodes[node].attempt = Some((attempt, BTreeSet::new()));
             self.decide_if_all(node);
         }
-        let next_ms = 500 + self.random.next(1500);
+        let next_ms = 500 + self.random.below(1500);
         self.at(next_ms, Event::Pass { node, life });
     }
 
@@ -321,7 +309,7 @@ impl World {
             .as_mut()
             .is_some_and(|bootstrap_state| bootstrap_state.decide(&attempt))
         {
-            let after_ms = self.random.next(3000);
+            let after_ms = self.random.below(3000);
             self.at(after_ms, Event::LogMade { node, life, plan: attempt.plan().expect("valid") });
         }
     }

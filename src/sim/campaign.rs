@@ -5,13 +5,13 @@ use super::client::{integers, options};
 use super::faults::Fault;
 use super::history::{self, Outcome};
 use super::joining::PEERS_FILE;
-use super::rng::Rng;
 use super::workload::{ALL_IDS, ALL_ITEMS, LONG_WRITES, PROBE, SCHEMA, Workload};
 use super::world::{Setup, World};
 use super::{ms, secs};
 use crate::command;
 use crate::config::SnapshotConfig;
 use crate::coordinator::Level;
+use crate::rng::Rng;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::LazyLock;
@@ -61,7 +61,7 @@ struct Plan {
 
 impl Plan {
     fn of(seed: u64) -> Plan {
-        let (kind, mut rng) = (Kind::of(seed), Rng(!seed));
+        let (kind, mut rng) = (Kind::of(seed), Rng::new(!seed));
         let (voters, replicas) = match kind {
             Kind::Calm => (3, 1),
             Kind::Growing => (2, 0),

@@ -17,7 +17,6 @@ mod joining;
 mod mutants;
 mod network;
 mod process;
-mod rng;
 mod scripts;
 mod snapshot;
 mod workload;

@@ -3,13 +3,13 @@
 use super::files::Root;
 use super::host::Host;
 use super::network::Network;
-use super::rng::Rng;
 use super::{ms, secs, us};
 use crate::command::{Action, Level, Settings, StepResult};
 use crate::config::{RaftTiming, SnapshotConfig, WriteLockTimes};
 use crate::db::HashSource;
 use crate::node::NodeHandle;
 use crate::node::open::DATABASE_FILE;
+use crate::rng::Rng;
 use crate::sys::{clock, random};
 use raft::{Index, Suffrage};
 use std::collections::BTreeMap;
@@ -94,7 +94,7 @@ impl World {
         let count = setup.voters + setup.replicas;
         let mut world = World {
             setup,
-            rng: Rng(seed),
+            rng: Rng::new(seed),
             now: Duration::ZERO,
             hosts: (0..count).map(Host::new).collect(),
             network: Network::default(),

@@ -6,6 +6,8 @@
 // Each crate that includes this file uses only a part of it.
 #![allow(dead_code)]
 
+use std::time::Duration;
+
 /// One stream of pseudo-random numbers.
 #[derive(Clone)]
 pub struct Rng(u64);
@@ -37,5 +39,23 @@ impl Rng {
     /// True in `chance` of 100 cases.
     pub(crate) fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
+    }
+
+    pub(crate) fn one_in(&mut self, times: u64) -> bool {
+        self.below(times) == 0
+    }
+
+    /// A number in `0..len`.
+    pub(crate) fn index(&mut self, len: usize) -> usize {
+        self.below(len as u64) as usize
+    }
+
+    pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.index(choices.len())]
+    }
+
+    /// A time in `least..=most`, in whole microseconds from `least`.
+    pub(crate) fn time(&mut self, least: Duration, most: Duration) -> Duration {
+        least + Duration::from_micros(self.below((most - least).as_micros() as u64 + 1))
     }
 }

@@ -2,34 +2,18 @@
 //! driver that uses both together. It shares no code with the log.
 #![allow(dead_code)]
 
+#[path = "../rng/mod.rs"]
+mod rng;
+
 use std::sync::Arc;
 
 use raft::disk::SimDisk;
 use raft::wal::{Batch, RecoveredLog, Wal, WalError, WalOptions};
 use raft::{ClusterId, Entry, EntryKind, HardState, Index, LogId, NodeId, Term};
 
+pub use rng::Rng;
+
 pub const CLUSTER: ClusterId = ClusterId(0x1234_5678_9abc_def0);
-
-/// SplitMix64.
-pub struct Rng(pub u64);
-
-impl Rng {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut x = self.0;
-        x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        x ^ (x >> 31)
-    }
-
-    pub fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
-    }
-
-    pub fn chance(&mut self, one_in: u64) -> bool {
-        self.below(one_in) == 0
-    }
-}
 
 pub fn options(boot_salt: u64) -> WalOptions {
     let mut options = WalOptions::new(Some(CLUSTER), boot_salt);
@@ -47,8 +31,8 @@ pub fn hard_state(term: u64, vote: Option<&str>) -> HardState {
 
 /// An entry whose payload depends only on its id.
 pub fn entry(term: u64, index: u64, payload_bytes: usize) -> Entry {
-    let mut rng = Rng(term << 32 | index);
-    let payload: Vec<u8> = (0..payload_bytes).map(|_| rng.next() as u8).collect();
+    let mut rng = Rng::new(term << 32 | index);
+    let payload: Vec<u8> = (0..payload_bytes).map(|_| rng.next_u64() as u8).collect();
     let kind = match index % 5 {
         0 => EntryKind::Noop,
         1 => EntryKind::Membership,
@@ -287,12 +271,12 @@ pub fn random_op(driver: &mut Driver, rng: &mut Rng) -> Result<(), WalError> {
     let last = state.last();
     match rng.below(20) {
         0..=9 => {
-            let new_term = if rng.chance(4) { term + 1 } else { term.max(1) };
+            let new_term = if rng.one_in(4) { term + 1 } else { term.max(1) };
             let hard_state = (new_term != term).then(|| {
                 hard_state(new_term, [None, Some("a"), Some("node-b")][rng.below(3) as usize])
             });
             let floor = driver.wal.first().index.0;
-            let cut = (rng.chance(3) && last.index.0 > floor)
+            let cut = (rng.one_in(3) && last.index.0 > floor)
                 .then(|| floor + rng.below(last.index.0 - floor + 1));
             let mut index = cut.unwrap_or(last.index.0);
             let count = rng.below(5);
@@ -319,7 +303,7 @@ pub fn random_op(driver: &mut Driver, rng: &mut Rng) -> Result<(), WalError> {
         }
         16 => driver.wal.prepare_spare().map(|_| ()),
         17 => driver.wal.mark_durable(),
-        18 if rng.chance(4) => {
+        18 if rng.one_in(4) => {
             driver.reset_to(id(last.term.0.max(1), last.index.0 + rng.below(20)))
         }
         _ => driver.check_now(),

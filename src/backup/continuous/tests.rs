@@ -1,8 +1,6 @@
 //! Random logs are sent in random pieces, by two leaders, and random moments are restored. The
 //! result must be the database that a replica held then.
 
-#[path = "../../../tests/support/rng.rs"]
-mod rng;
 #[path = "../../../tests/support/script.rs"]
 mod script;
 
@@ -23,9 +21,9 @@ use crate::db::sqlite::{Access, Connection};
 use crate::db::{Item, Writer, WriterOptions, hash};
 use crate::node::database::Database;
 use crate::node::local_snapshot::LocalSnapshot;
+use crate::rng::{self, Rng};
 use crate::sys::cancel::Cancel;
 use raft::{ClusterId, Entry, EntryKind, Index, LogId};
-use rng::Rng;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

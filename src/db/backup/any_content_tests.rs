@@ -9,32 +9,12 @@ use crate::db::load::tests::{Node, entries_if_fit};
 use crate::db::policy::shadow;
 use crate::db::sqlite::{Access, Connection, Step};
 use crate::db::tests::{execute, show};
+use crate::rng::Rng;
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
 
 const SAMPLES: u64 = 30;
-
-/// A generator of pseudo-random numbers (SplitMix64).
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ mixed >> 31) % sides as u64) as usize
-    }
-
-    fn pick<'a>(&mut self, of: &[&'a str]) -> &'a str {
-        of[self.below(of.len())]
-    }
-
-    fn chance(&mut self, percent: usize) -> bool {
-        self.below(100) < percent
-    }
-}
 
 /// Names of tables. A number is added to make them unique.
 const NAMES: [&str; 12] = [
@@ -124,54 +104,54 @@ fn identifier(name: &str) -> String {
 }
 
 /// Statements that create a database. Some of them may be refused, which does not matter.
-fn sample(dice: &mut Dice) -> Vec<String> {
+fn sample(dice: &mut Rng) -> Vec<String> {
     let mut sql = Vec::new();
     let mut tables: Vec<(String, usize)> = Vec::new();
-    for number in 0..1 + dice.below(4) {
+    for number in 0..1 + dice.index(4) {
         let name = identifier(&format!("{}{number}", dice.pick(&NAMES)));
-        let columns = 1 + dice.below(4);
+        let columns = 1 + dice.index(4);
         sql.push(table(dice, &name, columns));
-        for _ in 0..dice.below(5) {
+        for _ in 0..dice.index(5) {
             let values: Vec<&str> = (0..columns).map(|_| dice.pick(&VALUES)).collect();
             let values = values.join(", ");
             let rowid = dice.pick(&["5", "9", "-3", "100", "9223372036854775807"]);
-            let into = if dice.chance(30) { format!("{name}(rowid, c0)") } else { name.clone() };
+            let into = if dice.percent(30) { format!("{name}(rowid, c0)") } else { name.clone() };
             let values =
                 if into == name { values } else { format!("{rowid}, {}", dice.pick(&VALUES)) };
             sql.push(format!("INSERT OR IGNORE INTO {into} VALUES({values})"));
         }
-        if dice.chance(30) {
+        if dice.percent(30) {
             sql.push(format!("DELETE FROM {name} WHERE rowid = 1"));
         }
         tables.push((name, columns));
     }
-    for number in 0..dice.below(8) {
-        let (name, _) = tables[dice.below(tables.len())].clone();
+    for number in 0..dice.index(8) {
+        let (name, _) = tables[dice.index(tables.len())].clone();
         sql.push(other(dice, number, &name));
     }
-    for number in 0..dice.below(3) {
-        let (content, _) = tables[dice.below(tables.len())].clone();
+    for number in 0..dice.index(3) {
+        let (content, _) = tables[dice.index(tables.len())].clone();
         virtual_table(dice, number, &content, &mut sql);
     }
-    if dice.chance(30) {
+    if dice.percent(30) {
         sql.push("ANALYZE".to_owned());
     }
-    if dice.chance(30) {
+    if dice.percent(30) {
         sql.push(format!("PRAGMA user_version = {}", dice.pick(&["7", "-1", "2147483647"])));
         sql.push("PRAGMA application_id = -5".to_owned());
     }
     sql
 }
 
-fn table(dice: &mut Dice, name: &str, columns: usize) -> String {
-    let is_strict = dice.chance(20);
+fn table(dice: &mut Rng, name: &str, columns: usize) -> String {
+    let is_strict = dice.percent(20);
     let mut has_key = false;
     let mut parts = Vec::new();
     for column in 0..columns {
         let kind = if is_strict { dice.pick(&STRICT_TYPES) } else { dice.pick(&TYPES) };
-        let constraint = if dice.chance(60) { dice.pick(&CONSTRAINTS) } else { "" };
+        let constraint = if dice.percent(60) { dice.pick(&CONSTRAINTS) } else { "" };
         let mut part = format!("c{column} {kind}{constraint}");
-        if !has_key && dice.chance(30) {
+        if !has_key && dice.percent(30) {
             has_key = true;
             let key = dice.pick(&[
                 "INTEGER PRIMARY KEY",
@@ -184,22 +164,22 @@ fn table(dice: &mut Dice, name: &str, columns: usize) -> String {
         }
         parts.push(part);
     }
-    if dice.chance(25) {
+    if dice.percent(25) {
         parts.push(format!(
             "{} AS (c0 || \"text\") STORED",
             identifier(&format!("{}s", dice.pick(&COLUMNS)))
         ));
     }
-    if dice.chance(25) {
+    if dice.percent(25) {
         parts.push(format!("{} TEXT AS (abs(c0)) VIRTUAL", identifier(dice.pick(&COLUMNS))));
     }
-    if dice.chance(15) {
+    if dice.percent(15) {
         parts.extend(["rowid".to_owned(), "oid TEXT DEFAULT 3".to_owned()]);
     }
-    if dice.chance(20) {
+    if dice.percent(20) {
         parts.push("UNIQUE (c0 COLLATE NOCASE DESC)".to_owned());
     }
-    if !has_key && dice.chance(30) {
+    if !has_key && dice.percent(30) {
         has_key = true;
         parts.push("PRIMARY KEY (c0 DESC)".to_owned());
     }
@@ -207,7 +187,7 @@ fn table(dice: &mut Dice, name: &str, columns: usize) -> String {
     if is_strict {
         options.push("STRICT");
     }
-    if has_key && dice.chance(40) {
+    if has_key && dice.percent(40) {
         options.push("WITHOUT ROWID");
     }
     format!(
@@ -219,8 +199,8 @@ fn table(dice: &mut Dice, name: &str, columns: usize) -> String {
 }
 
 /// A statement that creates an index, a view or a trigger, or changes the table.
-fn other(dice: &mut Dice, number: usize, table: &str) -> String {
-    match dice.below(16) {
+fn other(dice: &mut Rng, number: usize, table: &str) -> String {
+    match dice.index(16) {
         0 => format!(
             "CREATE INDEX \"i {number}\" ON {table}(c0 DESC, c0 COLLATE NOCASE) WHERE c0 > 'a' -- part"
         ),
@@ -251,10 +231,10 @@ fn other(dice: &mut Dice, number: usize, table: &str) -> String {
     }
 }
 
-fn virtual_table(dice: &mut Dice, number: usize, content: &str, sql: &mut Vec<String>) {
+fn virtual_table(dice: &mut Rng, number: usize, content: &str, sql: &mut Vec<String>) {
     let name = identifier(&format!("{} v{number}", dice.pick(&["ft", "f't", "using", "f\"t"])));
     let literal = crate::db::quote::literal(content.trim_matches('"'));
-    match dice.below(8) {
+    match dice.index(8) {
         0..=2 => {
             let options = dice.pick(&[
                 "",
@@ -272,7 +252,7 @@ fn virtual_table(dice: &mut Dice, number: usize, content: &str, sql: &mut Vec<St
                 "CREATE VIRTUAL TABLE {name} USING fts5(c0, \"b c\" UNINDEXED{options})"
             ));
             texts(dice, &name, "c0, \"b c\"", sql);
-            match dice.below(4) {
+            match dice.index(4) {
                 0 => sql.push(format!("INSERT INTO {name}({name}) VALUES('optimize')")),
                 1 => sql.push(format!("INSERT INTO {name}({name}, rank) VALUES('pgsz', 64)")),
                 2 => sql.push(format!(
@@ -302,7 +282,7 @@ fn virtual_table(dice: &mut Dice, number: usize, content: &str, sql: &mut Vec<St
             sql.push(format!(
                 "CREATE VIRTUAL TABLE {name} USING {module}(id, x0, x1, y0, y1, +more TEXT)"
             ));
-            for row in 0..dice.below(60) {
+            for row in 0..dice.index(60) {
                 sql.push(format!(
                     "INSERT INTO {name} VALUES({row}, {row}, {}, 1.5, 2.5, 'é')",
                     row + 3
@@ -318,15 +298,15 @@ fn virtual_table(dice: &mut Dice, number: usize, content: &str, sql: &mut Vec<St
     }
 }
 
-fn texts(dice: &mut Dice, name: &str, columns: &str, sql: &mut Vec<String>) {
-    for row in 0..dice.below(6) {
+fn texts(dice: &mut Rng, name: &str, columns: &str, sql: &mut Vec<String>) {
+    for row in 0..dice.index(6) {
         let (first, second) = (dice.pick(&TEXTS), dice.pick(&TEXTS));
         sql.push(format!(
             "INSERT INTO {name}(rowid, {columns}) VALUES({}, {first}, {second})",
             row * 3 + 1
         ));
     }
-    if dice.chance(40) {
+    if dice.percent(40) {
         sql.push(format!("DELETE FROM {name} WHERE rowid = 4"));
     }
 }
@@ -454,7 +434,7 @@ fn check(sql: &[String]) -> Result<(), String> {
 fn every_format_restores_any_database() {
     let first = std::env::var("FERROLITE_SAMPLE").ok().map(|seed| seed.parse::<u64>().unwrap());
     for seed in first.map_or(0..SAMPLES, |seed| seed..seed + 1) {
-        let mut sql = sample(&mut Dice(seed));
+        let mut sql = sample(&mut Rng::new(seed));
         let Err(mut found) = check(&sql) else { continue };
         let mut at = sql.len();
         while at > 0 {
