@@ -9,6 +9,7 @@ use super::super::{Ask, Asked, NodeControl};
 use super::*;
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, NodeInfo};
+use crate::rng::Rng;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -47,7 +48,7 @@ struct World {
     wire: Arc<Wire>,
     nodes: BTreeMap<usize, Node>,
     loss_percent: u64,
-    random: u64,
+    random: Rng,
     joins: u64,
 }
 
@@ -62,12 +63,15 @@ fn join_flag(count: usize) -> String {
 impl World {
     fn new(name: &str) -> World {
         let (dir, clock, wire) = (TempDir::new(name), Clock::default(), Arc::default());
-        World { dir, clock, wire, nodes: BTreeMap::new(), loss_percent: 0, random: 0, joins: 0 }
-    }
-
-    fn draw(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        (self.random ^ (self.random >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 33
+        World {
+            dir,
+            clock,
+            wire,
+            nodes: BTreeMap::new(),
+            loss_percent: 0,
+            random: Rng::new(0),
+            joins: 0,
+        }
     }
 
     fn dir(&self, n: usize) -> PathBuf {
@@ -83,8 +87,12 @@ impl World {
         let own = address(n);
         let flags: Vec<&str> = ["-raft-addr", own.as_str()].iter().chain(flags).copied().collect();
         let settings = settings(&format!("n{n}"), &self.dir(n), &flags);
-        let tasks =
-            Tasks::new(settings, Arc::clone(&self.wire) as _, self.draw(), self.clock.now());
+        let tasks = Tasks::new(
+            settings,
+            Arc::clone(&self.wire) as _,
+            self.random.next_u64(),
+            self.clock.now(),
+        );
         let node = Node { tasks, cluster: None, forming: Slot::default(), is_founder: false };
         self.nodes.insert(n, node);
     }
@@ -128,10 +136,10 @@ impl World {
     }
 
     fn deliver(&mut self, to: &str, call: Call, mut done: Asked) {
-        if self.draw() % 100 < self.loss_percent {
+        if self.random.percent(self.loss_percent) {
             return done(Err(CallError::NotSent("lost".to_owned())));
         }
-        if self.draw() % 100 < self.loss_percent && !matches!(call, Call::Meta) {
+        if self.random.percent(self.loss_percent) && !matches!(call, Call::Meta) {
             done = Box::new(|_| done(Err(CallError::Unknown("lost".to_owned()))));
         }
         let Some((n, node)) = self.nodes.iter_mut().find(|(n, _)| address(**n) == to) else {
@@ -164,7 +172,7 @@ impl World {
             assert!(now < limit, "no progress");
             let count = self.wire.0.lock().len();
             if count > 0 {
-                let index = self.draw() as usize % count;
+                let index = self.random.index(count);
                 let (to, call, done) = self.wire.0.lock().remove(index);
                 self.deliver(&to, call, done);
             } else if was_idle {
@@ -207,7 +215,7 @@ fn nodes_form_one_cluster_over_a_bad_network_and_later_nodes_join_it() {
     let cases = [(3, 3, 0), (5, 5, 20), (5, 3, 30), (4, 3, 50), (1, 1, 0)];
     for (seed, (count, expect, loss_percent)) in (0..25).zip(cases.into_iter().cycle()) {
         println!("seed {seed}");
-        let mut world = World { loss_percent, random: seed, ..World::new("form-lossy") };
+        let mut world = World { loss_percent, random: Rng::new(seed), ..World::new("form-lossy") };
         let expect = format!("-bootstrap-expect={expect}");
         for n in 1..=count {
             world.live(n, &[&join_flag(count), &expect, "-bootstrap-expect-timeout=1h"]);

@@ -307,6 +307,7 @@ fn read_uint(text: &str) -> Result<u64, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rng::Rng;
 
     fn words(line: &str) -> Vec<String> {
         line.split_whitespace().map(str::to_string).collect()
@@ -473,16 +474,10 @@ mod tests {
             "é",
             ",",
         ];
-        let mut state: u64 = 7;
-        let mut next = |below: usize| {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
-            (state >> 33) as usize % below
-        };
+        let mut rng = Rng::new(7);
         for _ in 0..20_000 {
-            let words: Vec<String> = (0..next(5))
-                .map(|_| (0..next(6)).map(|_| pieces[next(pieces.len())]).collect())
+            let words: Vec<String> = (0..rng.below(5))
+                .map(|_| (0..rng.below(6)).map(|_| rng.pick(&pieces)).collect())
                 .collect();
             match parse(&words) {
                 Ok(raw) => assert!(raw.positionals.len() <= words.len()),

@@ -4,6 +4,7 @@ use super::tests::{Node, execute, request_of, transaction};
 use super::{ReaderOptions, Readers};
 use crate::command::{Action, Level, Settings, StatementResult};
 use crate::db::tables::TableSet;
+use crate::rng::Rng;
 use std::sync::Arc;
 
 struct Watched {
@@ -145,13 +146,8 @@ fn no_change_of_an_answer_is_missed() {
     let readers = Arc::new(Readers::open(&node.scratch.file(), ReaderOptions::default()));
     node.writer.attach_readers(Arc::clone(&readers));
     assert!(node.execute(SCHEMA).iter().all(|result| !result.contains("error")));
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut random = |below: u64| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state % below
-    };
+    let mut rng = Rng::new(1);
+    let mut random = |bound: u64| rng.below(bound);
     let mut watched: Vec<Watched> = WATCHED.iter().map(|sql| watch(&readers, sql)).collect();
     let (mut changed, mut answered, mut asked) = (0, 0, 0);
     for _ in 0..600 {

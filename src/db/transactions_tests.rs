@@ -6,6 +6,7 @@ use crate::db::apply::request::transactions::{
     TEXT_AFTER_REFUSAL, TEXT_SKIPPED, TEXT_UNDONE, TEXT_UNFINISHED,
 };
 use crate::db::apply::statement::TEXT_FOREIGN_KEY;
+use crate::rng::Rng;
 
 fn node_with_rows(rows: i64) -> Node {
     let mut node = Node::new();
@@ -490,15 +491,9 @@ fn any_sequence_has_the_same_results_as_in_stock_sqlite() {
     stock.run(&schema);
     let mut node = Node::with_foreign_keys(true);
     node.execute(&schema);
-    let (mut state, mut committed) = (2024u64, 0);
+    let (mut rng, mut committed) = (Rng::new(2024), 0);
     for round in 0..1500 {
-        let mut sql = Vec::new();
-        for _ in 0..2 + round % 9 {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
-            sql.push(words[(state >> 33) as usize % words.len()]);
-        }
+        let sql: Vec<&str> = (0..2 + round % 9).map(|_| rng.pick(&words)).collect();
         let (shown, expected) = (node.execute(&sql), stock.run(&sql));
         for (at, (ours, theirs)) in errors(&shown).iter().zip(&expected).enumerate() {
             assert!(

@@ -3,6 +3,7 @@
 use super::sqlite::wal::Wal;
 use super::sqlite::{Access, Connection};
 use super::tests::{Node, Scratch};
+use crate::rng::Rng;
 use std::path::PathBuf;
 
 const TABLE: &str = "CREATE TABLE t (id INTEGER PRIMARY KEY, v)";
@@ -53,11 +54,6 @@ fn reader(node: &Node) -> Connection {
     Connection::open(&node.scratch.file(), Access::ReadOnly, None).unwrap()
 }
 
-fn below(seed: &mut u64, limit: u64) -> u64 {
-    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-    (*seed >> 33) % limit
-}
-
 #[test]
 fn small_commits_leave_a_small_wal() {
     let mut node = started();
@@ -71,17 +67,17 @@ fn small_commits_leave_a_small_wal() {
 
 #[test]
 fn the_content_is_that_of_a_database_that_is_never_squashed() {
-    let (mut node, mut twin, mut seed) = (started(), started(), 1);
+    let (mut node, mut twin, mut rng) = (started(), started(), Rng::new(1));
     let reader = reader(&node);
     let sum = "SELECT CAST(count(*) + total(length(v)) AS INTEGER) FROM t";
     let mut squashed = 0;
     for step in 0..6000 {
-        let sql = match below(&mut seed, 2000) {
+        let sql = match rng.below(2000) {
             0 => "VACUUM".to_owned(),
             1..10 => "DELETE FROM t WHERE id % 3 > 0".to_owned(),
-            10..400 => format!("INSERT INTO t (v) VALUES (zeroblob({}))", below(&mut seed, 20_000)),
+            10..400 => format!("INSERT INTO t (v) VALUES (zeroblob({}))", rng.below(20_000)),
             400..800 => {
-                format!("UPDATE t SET v = {step} WHERE id = {}", below(&mut seed, step + 1))
+                format!("UPDATE t SET v = {step} WHERE id = {}", rng.below(step + 1))
             }
             _ => INSERT.to_owned(),
         };
@@ -130,17 +126,17 @@ fn a_crash_in_the_middle_leaves_a_commit_from_after_the_last_durable_one() {
     let before = wal_bytes(&node);
     assert!(squash(&mut node));
     insert(&mut node, 10);
-    let (after, mut seed) = (wal_bytes(&node), 2);
+    let (after, mut rng) = (wal_bytes(&node), Rng::new(2));
     let sectors = || before.chunks(512).zip(after.chunks(512));
     let changed: Vec<_> = (0..).zip(sectors()).filter(|(_, (old, new))| old != new).collect();
     let mut counts = std::collections::BTreeSet::new();
     for round in 0..60 {
         // A process that ends has written in order. After a power cut, any sector may be old.
-        let cut = changed[below(&mut seed, changed.len() as u64) as usize].0;
+        let cut = changed[rng.index(changed.len())].0;
         let mixed = (0..).zip(sectors()).flat_map(|(sector, (old, new))| match round % 3 {
             0 if sector < cut => new,
             1 if sector >= cut => new,
-            2 if below(&mut seed, 50) > 0 => new,
+            2 if rng.below(50) > 0 => new,
             _ => old,
         });
         let found = after_crash(&node, &mixed.copied().collect::<Vec<u8>>());

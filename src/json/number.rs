@@ -127,6 +127,7 @@ fn parse_exponent(text: &[u8]) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rng::Rng;
 
     fn float(value: f64) -> String {
         let mut out = Vec::new();
@@ -179,14 +180,14 @@ mod tests {
 
     #[test]
     fn random_floats_are_written_like_by_the_standard_library_and_read_back_unchanged() {
-        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+        let mut rng = Rng::new(1);
         let mut values: Vec<f64> =
             (-330..310).flat_map(|e| [10f64.powi(e), 1.7 * 10f64.powi(e)]).collect();
         for _ in 0..200_000 {
-            state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-            values.push(f64::from_bits(state));
-            values.push((state >> 20) as f64 / 1000.0);
-            values.push((state >> 44) as f64 * 1e-12);
+            let bits = rng.next_u64();
+            values.push(f64::from_bits(bits));
+            values.push((bits >> 20) as f64 / 1000.0);
+            values.push((bits >> 44) as f64 * 1e-12);
         }
         for value in values.into_iter().filter(|v| v.is_finite()) {
             let text = float(value);

@@ -3,6 +3,7 @@
 
 use super::fuzz_file;
 use super::tests::import;
+use crate::rng::Rng;
 use flate2::{Compression, write::GzEncoder};
 use std::io::Write;
 
@@ -22,20 +23,6 @@ const TEXTS: [&str; 12] = [
     "x'00ff'",
 ];
 
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % bound
-    }
-
-    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
-        items[self.below(items.len())]
-    }
-}
-
 struct Locale {
     decimal: &'static str,
     thousands: &'static str,
@@ -44,9 +31,9 @@ struct Locale {
 
 impl Locale {
     /// A value as it is written, and as it must be stored.
-    fn value(&self, kind: usize, dice: &mut Dice) -> (String, String) {
+    fn value(&self, kind: usize, dice: &mut Rng) -> (String, String) {
         let (sign, bound) = (dice.pick(&["", "", "-"]), dice.pick(&[100, 9000, 9_000_000]));
-        let whole = (1 + dice.below(bound)).to_string();
+        let whole = (1 + dice.index(bound)).to_string();
         let groups = whole.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
         let grouped = groups.collect::<Vec<_>>().join(self.thousands);
         let text = |text: &str| (text.to_owned(), format!("'{text}'"));
@@ -58,7 +45,7 @@ impl Locale {
                 (format!("{sign}{grouped}{}{fraction}", self.decimal), stored)
             }
             2 => {
-                let (month, day) = (1 + dice.below(12), 1 + dice.below(28));
+                let (month, day) = (1 + dice.index(12), 1 + dice.index(28));
                 let (month, day) = (format!("{month:02}"), format!("{day:02}"));
                 (self.date.replace('M', &month).replace('D', &day), format!("'2024-{month}-{day}'"))
             }
@@ -69,7 +56,7 @@ impl Locale {
 }
 
 /// A file, its table, and the options that leave no doubt.
-fn random_file(dice: &mut Dice) -> (String, String, String) {
+fn random_file(dice: &mut Rng) -> (String, String, String) {
     let (decimal, thousands) =
         dice.pick(&[(".", ""), (".", ","), (".", "'"), (",", ""), (",", "."), (",", "\u{a0}")]);
     let date = dice.pick(&["2024-M-D", "D.M.2024", "D/M/2024", "M/D/2024", "2024/M/D"]);
@@ -77,7 +64,7 @@ fn random_file(dice: &mut Dice) -> (String, String, String) {
     // Between commas, 1.234 is the clean form of a fraction.
     let separator = if thousands == "." { ";" } else { dice.pick(&[",", ";", "\t", "|"]) };
     let between = format!("{separator}{}", dice.pick(&["", "", " "]));
-    let (end, quotes_all) = (dice.pick(&["\n", "\r\n", "\r"]), dice.below(4) == 0);
+    let (end, quotes_all) = (dice.pick(&["\n", "\r\n", "\r"]), dice.index(4) == 0);
     let line = |fields: &[String]| {
         let fields = fields.iter().map(|text| {
             let is_special = text.contains(separator)
@@ -90,7 +77,7 @@ fn random_file(dice: &mut Dice) -> (String, String, String) {
         });
         fields.collect::<Vec<_>>().join(&between) + end
     };
-    let kinds: Vec<usize> = (0..2 + dice.below(4)).map(|_| dice.below(6)).collect();
+    let kinds: Vec<usize> = (0..2 + dice.index(4)).map(|_| dice.index(6)).collect();
     let names = ["item", "price, EUR", "Größe", "unit price", "e"].map(String::from);
     let (names, padding) = (&names[..kinds.len()], separator.repeat(kinds.len() - 1));
     let expand = |text: &str| text.replace('~', &padding).replace('\n', end);
@@ -98,9 +85,9 @@ fn random_file(dice: &mut Dice) -> (String, String, String) {
         expand(dice.pick(&["", "", "\n", "Sales 2024\n", "Sales~\n~\n", "# by: x\n# on: y\n"]))
             + &line(names);
     let mut table = names.join(",");
-    for _ in 0..=dice.below(8) {
+    for _ in 0..=dice.index(8) {
         let values =
-            kinds.iter().enumerate().map(|(at, kind)| match at > 0 && dice.below(8) == 0 {
+            kinds.iter().enumerate().map(|(at, kind)| match at > 0 && dice.index(8) == 0 {
                 true => (String::new(), "NULL".to_owned()),
                 false => locale.value(*kind, dice),
             });
@@ -112,9 +99,9 @@ fn random_file(dice: &mut Dice) -> (String, String, String) {
     (file, table, format!("decimal={decimal}&dates={order}"))
 }
 
-fn encode(text: &str, dice: &mut Dice) -> Vec<u8> {
+fn encode(text: &str, dice: &mut Rng) -> Vec<u8> {
     let marked = format!("\u{feff}{text}");
-    match dice.below(6) {
+    match dice.index(6) {
         0 => marked.into_bytes(),
         1 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         2 => encoding_rs::WINDOWS_1252.encode(text).0.into_owned(),
@@ -130,7 +117,7 @@ fn encode(text: &str, dice: &mut Dice) -> Vec<u8> {
 fn a_random_table_comes_back_equal_or_with_a_message() {
     let (mut asked, mut wrong) = (0, String::new());
     for seed in 0..SEEDS {
-        let mut dice = Dice(seed);
+        let mut dice = Rng::new(seed);
         let (text, expected, options) = random_file(&mut dice);
         let bytes = encode(&text, &mut dice);
         let (table, reported) = import(&bytes, "");
@@ -150,11 +137,11 @@ fn a_random_table_comes_back_equal_or_with_a_message() {
 fn both_passes_agree_on_a_damaged_file() {
     let json = r#"{"n":1,"data":[{"a":"é\n","b":[1,{"c":null}]}, /* c */ {"a":-1.5e3,"d":true}]}"#;
     for seed in 0..SEEDS {
-        let mut dice = Dice(seed);
+        let mut dice = Rng::new(seed);
         let text = if seed % 2 == 0 { json.to_owned() } else { random_file(&mut dice).0 };
         let mut bytes = encode(&text, &mut dice);
-        for _ in 0..=dice.below(3) {
-            let at = dice.below(bytes.len());
+        for _ in 0..=dice.index(3) {
+            let at = dice.index(bytes.len());
             bytes[at] = dice.pick(b"\"\\,;\t\r\n {}[]:-.0e(\xc3\0");
         }
         fuzz_file(&bytes);

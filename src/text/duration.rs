@@ -158,6 +158,7 @@ fn decimal(value: u64, unit: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rng::Rng;
 
     #[test]
     fn formatted_durations_are_parsed_back_to_the_same_number() {
@@ -256,20 +257,12 @@ mod tests {
         }
     }
 
-    /// The generator xorshift64*. It gives the same numbers on every run.
-    fn next(state: &mut u64) -> u64 {
-        *state ^= *state >> 12;
-        *state ^= *state << 25;
-        *state ^= *state >> 27;
-        state.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
     #[test]
     fn random_durations_of_every_size_are_parsed_back_to_the_same_number() {
-        let mut state = 0x9e37_79b9_7f4a_7c15;
+        let mut rng = Rng::new(1);
         for _ in 0..50_000 {
-            let shift = next(&mut state) % 64;
-            let ns = (next(&mut state) as i64) >> shift;
+            let shift = rng.below(64);
+            let ns = (rng.next_u64() as i64) >> shift;
             assert_eq!(parse_ns(&format_ns(ns)), Ok(ns), "{ns}");
         }
     }
@@ -277,12 +270,10 @@ mod tests {
     #[test]
     fn random_text_never_makes_the_parser_panic() {
         let alphabet: Vec<char> = "0159.+-nuµμmsh x\u{10ffff}".chars().collect();
-        let mut state = 1;
+        let mut rng = Rng::new(1);
         for _ in 0..50_000 {
-            let len = next(&mut state) % 24;
-            let text: String = (0..len)
-                .map(|_| alphabet[(next(&mut state) % alphabet.len() as u64) as usize])
-                .collect();
+            let len = rng.below(24);
+            let text: String = (0..len).map(|_| rng.pick(&alphabet)).collect();
             if let Ok(ns) = parse_ns(&text) {
                 assert_eq!(parse_ns(&format_ns(ns)), Ok(ns), "{text}");
             }

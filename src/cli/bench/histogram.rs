@@ -58,6 +58,7 @@ impl Histogram {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rng::Rng;
 
     #[test]
     fn every_time_lies_in_its_class_and_classes_are_narrow() {
@@ -75,12 +76,9 @@ mod tests {
     #[test]
     fn percentiles_are_those_of_the_sorted_times() {
         // Times from microseconds to minutes, without a pattern.
-        let mut state = 1_u64;
+        let mut rng = Rng::new(1);
         let mut times: Vec<u64> = (0..100_000)
-            .map(|_| {
-                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                (state >> 20) >> (state % 33)
-            })
+            .map(|_| (rng.next_u64() >> 20) >> rng.below(33))
             .map(|time_ns| time_ns.min(TIME_NS_MAX))
             .collect();
         let mut histogram = Histogram::default();

@@ -141,6 +141,7 @@ impl<W> LockTable<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rng::Rng;
 
     /// A transaction is its own waiter.
     type Table = LockTable<u64>;
@@ -216,10 +217,9 @@ mod tests {
     #[test]
     fn in_any_order_somebody_can_go_on_and_every_request_is_answered_once() {
         let (mut table, now) = (Table::default(), Instant::now());
-        let (mut random, mut is_waiting) = (1_u64, [false; 8]);
+        let (mut rng, mut is_waiting) = (Rng::new(1), [false; 8]);
         for _ in 0..20_000 {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let (id, key) = (random >> 61, random >> 40 & 7);
+            let (id, key) = (rng.below(8), rng.below(8));
             if key > 5 {
                 table.release(id, Index(1));
             } else if !std::mem::replace(&mut is_waiting[id as usize], true) {

@@ -4,6 +4,7 @@
 use super::config::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::fuzz::{Decoded, decode_pieces, fuzz_head, fuzz_stream};
 use super::head::{self, Framing, Head, HeadScan};
+use crate::rng::Rng;
 
 /// Most bytes of a body in these tests.
 const BODY_MAX: u64 = 1 << 20;
@@ -363,27 +364,23 @@ fn the_parser_agrees_with_a_slow_and_simple_one() {
         "Connection: close",
         "\u{7f}",
     ];
-    let mut seed: u64 = 0x9e37_79b9_7f4a_7c15;
-    let mut random = |below: usize| {
-        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (seed >> 33) as usize % below
-    };
+    let mut rng = Rng::new(1);
     let mut accepted = 0;
     for round in 0..40_000 {
         let mut bytes = Vec::new();
         if round % 2 == 0 {
-            for _ in 0..random(12) {
-                bytes.extend_from_slice(PARTS[random(PARTS.len())].as_bytes());
+            for _ in 0..rng.index(12) {
+                bytes.extend_from_slice(rng.pick(&PARTS).as_bytes());
             }
         } else {
             // A valid request in which a few random bytes are changed, removed or added.
             bytes.extend_from_slice(b"POST /a?b HTTP/1.1\r\nHost: x\r\nA: b\r\n\r\n");
-            for _ in 0..random(3) {
-                let at = random(bytes.len());
-                match random(3) {
-                    0 => bytes[at] = random(256) as u8,
+            for _ in 0..rng.index(3) {
+                let at = rng.index(bytes.len());
+                match rng.index(3) {
+                    0 => bytes[at] = rng.index(256) as u8,
                     1 => drop(bytes.remove(at)),
-                    _ => drop(bytes.splice(at..at, PARTS[random(PARTS.len())].bytes())),
+                    _ => drop(bytes.splice(at..at, rng.pick(&PARTS).bytes())),
                 }
             }
         }

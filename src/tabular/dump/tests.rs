@@ -3,6 +3,7 @@
 use super::engine::{Engine, Recognised, recognise};
 use super::first_pass::survey;
 use super::reader::Reader;
+use crate::rng::Rng;
 use crate::tabular::fuzz_file;
 use std::io::{self, Read};
 
@@ -111,18 +112,13 @@ fn a_value_or_a_row_past_the_limits_is_refused() {
 
 #[test]
 fn both_passes_agree_on_damaged_dumps() {
-    let mut state = 1u64;
-    let mut below = |limit: usize| {
-        state =
-            state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as usize % limit
-    };
+    let mut rng = Rng::new(1);
     for round in 0..2000 {
         let mut dump = SAMPLES[round % SAMPLES.len()].to_vec();
-        for _ in 0..=below(3) {
+        for _ in 0..=rng.index(3) {
             let (from, to, count) =
-                (below(dump.len() - 20), 40 + below(dump.len() - 60), below(20));
-            let piece = dump[from..from + below(20)].to_vec();
+                (rng.index(dump.len() - 20), 40 + rng.index(dump.len() - 60), rng.index(20));
+            let piece = dump[from..from + rng.index(20)].to_vec();
             dump.splice(to..to + count, piece);
         }
         fuzz_file(&dump);

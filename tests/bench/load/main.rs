@@ -15,11 +15,14 @@ mod ferrolite;
 mod postgres;
 mod relay;
 mod requests;
+#[path = "../../support/rng.rs"]
+mod rng;
 mod tpcc;
 mod transactions;
 
 use client::Client;
 use requests::Request;
+use rng::Rng;
 use std::collections::HashMap;
 use std::ffi::{c_int, c_short, c_ulong};
 use std::hash::{BuildHasher, RandomState};
@@ -53,13 +56,17 @@ macro_rules! put {
     };
 }
 
-#[derive(Default)]
-struct Random(RandomState, u64);
+/// Draws the signed numbers of SQL.
+struct Random(Rng);
 
 impl Random {
+    /// With a new seed, so that no client and no run repeats the keys of another.
+    fn new() -> Random {
+        Random(Rng::new(RandomState::new().hash_one(0)))
+    }
+
     fn between(&mut self, low: i64, high: i64) -> i64 {
-        self.1 += 1;
-        low + (self.0.hash_one(self.1) % (high - low + 1) as u64) as i64
+        low + self.0.below((high - low + 1) as u64) as i64
     }
 }
 
@@ -135,8 +142,7 @@ impl Plan {
 
     /// Keeps one request under way on each connection. With an `interval`, it sends no more often.
     fn requests(&self, name: &str, clients: &mut [Client], interval: Duration) -> Fallible<Tally> {
-        let (mut tally, mut random, mut due) =
-            (Tally::default(), Random::default(), Instant::now());
+        let (mut tally, mut random, mut due) = (Tally::default(), Random::new(), Instant::now());
         let (mut sent, mut polled) = (Vec::new(), Vec::new());
         for client in clients.iter_mut() {
             sent.push(self.send(name, client, &mut random)?);
@@ -172,7 +178,7 @@ impl Plan {
         number: i64,
         client: &mut Client,
     ) -> Fallible<Tally> {
-        let (mut tally, mut random) = (Tally::default(), Random::default());
+        let (mut tally, mut random) = (Tally::default(), Random::new());
         // Clients that begin together would stay in step.
         thread::sleep(client.pause * random.between(0, 500) as u32 / 100);
         while let Some(transaction) = transactions::next(name, number, &mut random) {

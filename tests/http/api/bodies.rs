@@ -1,6 +1,7 @@
 //! The parser for statement lists, compared with serde_json, which parses the same texts
 //! independently, and with the table of the API.
 
+use crate::support::Rng;
 use ferrolite::command::{Parameter, Statement, Value};
 use ferrolite::http::statements::{BodyError, parse_statements};
 use serde_json::Value as Json;
@@ -254,21 +255,6 @@ fn oracle_value(json: &Json) -> Result<Value, String> {
     }
 }
 
-/// A deterministic random generator, so that a failure can be repeated.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        // Constants of Knuth's MMIX generator.
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (self.0 >> 33) as usize % limit
-    }
-
-    fn one_of<'a>(&mut self, choices: &[&'a str]) -> &'a str {
-        choices[self.below(choices.len())]
-    }
-}
-
 const STRINGS: &[&str] = &[
     r#""SELECT ?""#,
     r#""""#,
@@ -293,37 +279,37 @@ const NUMBERS: &[&str] = &[
     "123456789012",
 ];
 
-fn generate(random: &mut Random, depth: usize, out: &mut String) {
+fn generate(random: &mut Rng, depth: usize, out: &mut String) {
     let kinds = if depth == 0 { 4 } else { 8 };
-    match random.below(kinds) {
-        0 | 1 => out.push_str(random.one_of(STRINGS)),
-        2 => out.push_str(random.one_of(NUMBERS)),
-        3 => out.push_str(random.one_of(&["true", "false", "null"])),
+    match random.index(kinds) {
+        0 | 1 => out.push_str(random.pick(STRINGS)),
+        2 => out.push_str(random.pick(NUMBERS)),
+        3 => out.push_str(random.pick(&["true", "false", "null"])),
         4 | 5 => {
             // Generate a statement in most cases.
             let lead =
-                if random.below(4) > 0 { random.one_of(STRINGS) } else { random.one_of(NUMBERS) };
+                if random.index(4) > 0 { random.pick(STRINGS) } else { random.pick(NUMBERS) };
             out.push('[');
             out.push_str(lead);
             generate_rest(random, depth, out, ']');
         }
         6 => {
             out.push('[');
-            out.push_str(random.one_of(NUMBERS));
+            out.push_str(random.pick(NUMBERS));
             generate_rest(random, depth, out, ']');
         }
         _ => {
             // Use only one member, because the map of the reference parser does not keep the order.
-            out.push_str(random.one_of(&["{\"a\":", "{ \"\" : ", "{\"\\u0062\":"]));
+            out.push_str(random.pick(&["{\"a\":", "{ \"\" : ", "{\"\\u0062\":"]));
             generate(random, depth - 1, out);
             out.push('}');
         }
     }
 }
 
-fn generate_rest(random: &mut Random, depth: usize, out: &mut String, close: char) {
-    for _ in 0..random.below(4) {
-        out.push_str(random.one_of(&[",", " ,\n", ", "]));
+fn generate_rest(random: &mut Rng, depth: usize, out: &mut String, close: char) {
+    for _ in 0..random.index(4) {
+        out.push_str(random.pick(&[",", " ,\n", ", "]));
         generate(random, depth - 1, out);
     }
     out.push(close);
@@ -331,12 +317,12 @@ fn generate_rest(random: &mut Random, depth: usize, out: &mut String, close: cha
 
 #[test]
 fn the_json_parser_agrees_with_serde_json() {
-    let mut random = Random(1);
+    let mut random = Rng::new(1);
     let (mut good, mut bad) = (0, 0);
     for round in 0..60_000 {
         let mut body = String::from("[");
-        let lead = if random.below(8) > 0 { "[\"SELECT 1\"" } else { "[" };
-        body.push_str(if random.below(2) == 0 { lead } else { "[\"q\"" });
+        let lead = if random.index(8) > 0 { "[\"SELECT 1\"" } else { "[" };
+        body.push_str(if random.index(2) == 0 { lead } else { "[\"q\"" });
         if lead.len() > 1 || body.ends_with('"') {
             generate_rest(&mut random, 3, &mut body, ']');
         } else {
@@ -354,17 +340,17 @@ fn the_json_parser_agrees_with_serde_json() {
 
 #[test]
 fn a_changed_byte_never_causes_a_panic_or_accepts_invalid_json() {
-    let mut random = Random(2);
+    let mut random = Rng::new(2);
     let body = r#"[["INSERT INTO t VALUES(?,?)",1.5e3,{"a":[1,2],"b":"x'ab'"},null,true,"caf\u00e9"],"SELECT 1"]"#;
     for _ in 0..60_000 {
         let mut bytes = body.as_bytes().to_vec();
-        for _ in 0..=random.below(3) {
-            let at = random.below(bytes.len().max(1));
+        for _ in 0..=random.index(3) {
+            let at = random.index(bytes.len().max(1));
             if bytes.is_empty() {
                 break;
             }
-            match random.below(3) {
-                0 => bytes[at] = b"[]{},:\"\\0x-.e \x00\xc3"[random.below(16)],
+            match random.index(3) {
+                0 => bytes[at] = b"[]{},:\"\\0x-.e \x00\xc3"[random.index(16)],
                 1 => drop(bytes.remove(at)),
                 _ => bytes.truncate(at.max(1)),
             }

@@ -3,6 +3,7 @@
 
 mod strangers;
 
+use crate::support::Rng;
 use crate::support::net_kit::*;
 use ferrolite::auth::{Callers, Credentials};
 use ferrolite::net::call::{FailureKind, JoinRequest};
@@ -642,12 +643,9 @@ fn snapshots_are_compressed_and_failures_are_reported() {
     a.handle.identify(NetIdentity { cluster: CLUSTER, incarnation: Incarnation(1) });
     let b = TestNode::start("b");
     // Some parts can be compressed and some cannot.
-    let mut state = 1u64;
+    let mut rng = Rng::new(1);
     let mut bytes = vec![0u8; 5 << 20];
-    for byte in bytes[2 << 20..4 << 20].iter_mut() {
-        state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        *byte = (state >> 56) as u8;
-    }
+    bytes[2 << 20..4 << 20].fill_with(|| rng.next_u64() as u8);
     let mut sender = a.handle.open_snapshot(&b.id, &b.address, b"").expect("it is accepted");
     bytes.chunks(77_777).for_each(|chunk| sender.send(chunk).expect("it is accepted"));
     sender.send(&[]).expect("an empty write sends no chunk");

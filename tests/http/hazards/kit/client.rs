@@ -1,7 +1,7 @@
 //! Test clients. One sends exactly the given bytes and parses answers strictly. The other sends
 //! normal requests while other clients misbehave.
 
-use crate::support::poll;
+use crate::support::{Rng, poll};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -234,11 +234,6 @@ impl Honest {
 
 /// Bytes without a repeating pattern, so that a wrong offset is noticed.
 pub fn random_bytes(count: usize) -> Vec<u8> {
-    let mut seed: u32 = 1;
-    (0..count)
-        .map(|_| {
-            seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            (seed >> 24) as u8
-        })
-        .collect()
+    let mut rng = Rng::new(1);
+    (0..count).map(|_| rng.next_u64() as u8).collect()
 }
