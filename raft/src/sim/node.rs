@@ -109,7 +109,8 @@ pub(super) struct Node {
     pub(super) clock: NodeClock,
     pub(super) paused_until_us: u64,
     pub(super) hangs_until_us: u64,
-    pub(super) slow: Slow,
+    pub(super) slow_sync: Slow,
+    pub(super) slow_apply: Slow,
     pub(super) process: Option<Process>,
     pub(super) run: u64,
     pub(super) condition: Condition,
@@ -125,11 +126,17 @@ pub(super) struct Node {
     pub(super) lost_logs: Vec<(Incarnation, Log)>,
 }
 
-/// Until when the syncs of a disk are slow, and by how much at most.
+/// Until when the steps of a thread are slow, and by how much at most.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Slow {
-    pub(super) sync_us: u64,
+    pub(super) by_us: u64,
     pub(super) until_us: u64,
+}
+
+impl Slow {
+    pub(super) fn delay_us(self, now_us: u64, chance: &mut Chance) -> u64 {
+        if self.until_us > now_us { chance.below(self.by_us + 1) } else { 0 }
+    }
 }
 
 /// What is lost when the process ends.
@@ -224,7 +231,8 @@ impl Node {
             },
             paused_until_us: 0,
             hangs_until_us: 0,
-            slow: Slow::default(),
+            slow_sync: Slow::default(),
+            slow_apply: Slow::default(),
             process: None,
             run: 0,
             condition: Condition::Sound,
@@ -261,7 +269,7 @@ impl World {
         self.iterate_by(at, self.now_us + delay_us);
     }
 
-    fn iterate_by(&mut self, at: usize, at_us: u64) {
+    pub(super) fn iterate_by(&mut self, at: usize, at_us: u64) {
         let run = self.nodes[at].run;
         let Some(process) = &mut self.nodes[at].process else { return };
         if process.iteration_us.is_none_or(|due_us| due_us > at_us) {
@@ -410,6 +418,7 @@ impl World {
         let outcome = self.replica_mut(at).read_index(ReadToken(token));
         let process = self.nodes[at].process.as_mut().expect("it was asked just now");
         if outcome.is_ok() {
+            self.checks.reads.began(ReadToken(token), self.checks.history.last());
             process.readers.insert(token, reader);
             return;
         }
@@ -494,6 +503,7 @@ impl World {
             self.checks.membership.in_force(roster.index, &roster.membership);
         }
         if let Some(range) = effects.committed_in_log {
+            self.nodes[at].shadow.check_readable(&self.nodes[at].id, range);
             self.apply_job(at, ApplyJob::InLog(range.first));
             self.log_job(at, super::log::Job::ReadForApplier(range));
         }
@@ -501,9 +511,11 @@ impl World {
             self.apply_job(at, ApplyJob::Entry(entry));
         }
         for (token, index) in effects.readable {
+            self.checks.reads.answered(token, Some(index));
             self.index_known(at, token.0, Some(index));
         }
         for token in effects.failed_reads {
+            self.checks.reads.answered(token, None);
             self.index_known(at, token.0, None);
         }
         for alarm in effects.alarms {
@@ -589,7 +601,7 @@ impl World {
         let node = &mut self.nodes[at];
         let Some(process) = &mut node.process else { return };
         let replica = &process.replica;
-        self.checks.monotonic.after_iteration(at, node.run, replica);
+        self.checks.monotonic.after_iteration(at, node.run, replica, node.shadow.durable.hard.term);
         memory::check(replica);
         promises::check_disk(replica, process.log.waiting_us(node.clock.local_us(self.now_us)));
         if replica.role() == RoleKind::Leader && process.led_term != Some(replica.term()) {
