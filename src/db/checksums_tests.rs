@@ -166,6 +166,20 @@ fn a_database_without_sums_gets_them_from_a_scrub() {
     assert_eq!(found(Node::in_scratch(scratch).writer.path()), [page]);
 }
 
+#[test]
+fn a_snapshot_reads_a_page_without_a_sum_that_another_program_has_written_again() {
+    let [database, ..] = image(&stopped(filled()).file());
+    let mut node = Node::in_scratch(directory(&[database, Vec::new(), Vec::new()]));
+    node.execute(&["CREATE TABLE other(x)"]);
+    let path = node.scratch.file();
+    let (held, right) = (pages::open_cached(&path).unwrap(), rows(&outside(&path)).unwrap());
+    held.execute("BEGIN; SELECT 1 FROM other").unwrap();
+    for first in ['x', '0'] {
+        outside(&path).execute(&format!("UPDATE t SET v = '{first}' || substr(v, 2)")).unwrap();
+    }
+    assert_eq!(rows(&held).unwrap(), right);
+}
+
 /// A flipped bit; a zeroed, stale or misplaced block; or a truncation.
 fn damage(bytes: &mut Vec<u8>, earlier: &[u8], kind: u64, seed: &mut u64) {
     let size = [512, 4096][below(seed, 2)].min(bytes.len() / 2);

@@ -162,7 +162,11 @@ impl Read {
         let (sum, end) = (self.sum(page), state.end_of(&self.place.snapshot));
         let version = state.frames.version(page, end);
         let expected = version.map_or_else(|| state.table.get(page), |(_, frame)| frame.sum);
-        let is_later = |(number, frame): (u32, &frames::Frame)| number > end && frame.sum == sum;
+        let is_later = |(number, frame): (u32, &frames::Frame)| {
+            // A page without a sum may simply have been written again with the same content.
+            let is_proof = expected != UNKNOWN || frame.is_copied || number <= state.checkpointed;
+            number > end && frame.sum == sum && is_proof
+        };
         match version {
             _ if expected == sum => Finding::Accepted,
             // It should have come from the WAL, or a checkpoint has overtaken the snapshot.
