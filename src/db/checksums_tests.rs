@@ -6,6 +6,7 @@ use super::tests::{Node, Scratch};
 use super::transfer::swap::with_suffix;
 use super::transfer::tests::copied;
 use super::{SnapshotReader, Writer, WriterOptions, check_pages};
+use crate::rng::Rng;
 use raft::ClusterId;
 use std::fs;
 use std::path::Path;
@@ -29,11 +30,6 @@ fn directory(image: &Image) -> Scratch {
     scratch
 }
 
-pub(super) fn below(seed: &mut u64, limit: usize) -> usize {
-    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    (*seed >> 33) as usize % limit
-}
-
 pub(super) fn seeds(usually: u64) -> std::ops::Range<u64> {
     0..std::env::var("FERROLITE_CASES").map_or(usually, |count| count.parse().unwrap())
 }
@@ -55,8 +51,8 @@ fn stopped(node: Node) -> Scratch {
     node.scratch
 }
 
-pub(super) fn change(node: &mut Node, seed: &mut u64) {
-    let (first, value) = (below(seed, 300) + 1, below(seed, 1 << 30));
+pub(super) fn change(node: &mut Node, rng: &mut Rng) {
+    let (first, value) = (rng.index(300) + 1, rng.index(1 << 30));
     let rows = format!("id BETWEEN {first} AND {first} + 30");
     node.execute(&[&format!("UPDATE t SET v = printf('%0200d', {value}) WHERE {rows}")]);
 }
@@ -181,11 +177,11 @@ fn a_snapshot_reads_a_page_without_a_sum_that_another_program_has_written_again(
 }
 
 /// A flipped bit; a zeroed, stale or misplaced block; or a truncation.
-fn damage(bytes: &mut Vec<u8>, earlier: &[u8], kind: u64, seed: &mut u64) {
-    let size = [512, 4096][below(seed, 2)].min(bytes.len() / 2);
-    let [at, other] = [(); 2].map(|()| below(seed, bytes.len() / size) * size);
+fn damage(bytes: &mut Vec<u8>, earlier: &[u8], kind: u64, rng: &mut Rng) {
+    let size = [512, 4096][rng.index(2)].min(bytes.len() / 2);
+    let [at, other] = [(); 2].map(|()| rng.index(bytes.len() / size) * size);
     match kind {
-        0 => bytes[at + below(seed, size)] ^= 1 << below(seed, 8),
+        0 => bytes[at + rng.index(size)] ^= 1 << rng.index(8),
         1 => bytes[at..at + size].fill(0),
         2 => (at..at + size).for_each(|at| bytes[at] = earlier.get(at).copied().unwrap_or(0)),
         3 => bytes.copy_within(other..other + size, at),
@@ -198,14 +194,14 @@ fn seeded_damage_never_gives_a_wrong_value() {
     let (start, mut refused) = (image(&stopped(filled()).file()), [0; 3]);
     for case in seeds(90) {
         let (file, kind, moment) = (case as usize % 3, case / 3 % 5, case / 15 % 3);
-        let (mut node, seed) = (Node::in_scratch(directory(&start)), &mut (case + 1));
+        let (mut node, rng) = (Node::in_scratch(directory(&start)), &mut Rng::new(case));
         let (path, mut states) = (node.scratch.file(), Vec::new());
-        (0..8).for_each(|_| change(&mut node, seed));
+        (0..8).for_each(|_| change(&mut node, rng));
         let earlier = image(&path);
         node.writer.checkpoint().unwrap();
         for _ in 0..4 {
             states.push((node.writer.applied().id, content(&path)));
-            change(&mut node, seed);
+            change(&mut node, rng);
         }
         states.push((node.writer.applied().id, content(&path)));
         let (running, scratch) = match moment {
@@ -215,7 +211,7 @@ fn seeded_damage_never_gives_a_wrong_value() {
         };
         let path = scratch.file();
         let mut bytes = image(&path)[file].clone();
-        damage(&mut bytes, &earlier[file], kind, seed);
+        damage(&mut bytes, &earlier[file], kind, rng);
         fs::write(with_suffix(&path, FILES[file]), bytes).unwrap();
         let writer = running.map_or_else(|| Writer::open(&path, &OPTIONS), Ok);
         let (Ok(writer), read @ Ok(_)) = (&writer, content(&path)) else {
@@ -232,16 +228,16 @@ fn seeded_damage_never_gives_a_wrong_value() {
 
 #[test]
 fn a_power_cut_in_a_checkpoint_or_a_restart_of_the_wal_keeps_all_sums() {
-    let (mut node, seed) = (filled(), &mut 1);
+    let (mut node, rng) = (filled(), &mut Rng::new(1));
     let path = node.scratch.file();
     for _ in 0..5 {
-        (0..4).for_each(|_| change(&mut node, seed));
+        (0..4).for_each(|_| change(&mut node, rng));
         let ([mut torn, wal, sums], right) = (image(&path), content(&path));
         node.writer.checkpoint().unwrap();
-        change(&mut node, seed);
+        change(&mut node, rng);
         let [database, next_wal, next_sums] = image(&path);
         for (old, new) in torn.chunks_mut(512).zip(database.chunks(512)) {
-            if below(seed, 2) == 0 {
+            if rng.index(2) == 0 {
                 old.copy_from_slice(new);
             }
         }
@@ -274,11 +270,11 @@ pub(super) const OUTSIDE: [&str; 8] = [
 fn other_programs_stops_and_kills_never_look_like_damage() {
     let start = image(&stopped(filled()).file());
     for case in seeds(12) {
-        let (mut node, seed) = (Node::in_scratch(directory(&start)), &mut (case + 1));
+        let (mut node, rng) = (Node::in_scratch(directory(&start)), &mut Rng::new(case));
         let mut held = None;
         for step in 0..40 {
-            let (path, sql) = (node.scratch.file(), OUTSIDE[below(seed, OUTSIDE.len())]);
-            match below(seed, 12) {
+            let (path, sql) = (node.scratch.file(), rng.pick(&OUTSIDE));
+            match rng.index(12) {
                 0..=2 => outside(&path).execute(sql).unwrap(),
                 3 => node.writer.checkpoint().unwrap(),
                 4 => {
@@ -290,15 +286,15 @@ fn other_programs_stops_and_kills_never_look_like_damage() {
                     let scratch = if end == 6 { directory(&image(&path)) } else { stopped(node) };
                     let other = outside(&scratch.file());
                     // Without it, this is like an earlier release that is killed.
-                    other.set_checkpoint_on_close(below(seed, 3) == 0).unwrap();
+                    other.set_checkpoint_on_close(rng.index(3) == 0).unwrap();
                     other.execute(sql).unwrap();
-                    let _open = (below(seed, 2) == 0).then_some(other);
+                    let _open = (rng.index(2) == 0).then_some(other);
                     assert!(scan_closed(&scratch.file()).unwrap().is_empty(), "{case}, {step}");
                     node = Node::in_scratch(scratch);
                 }
-                _ => change(&mut node, seed),
+                _ => change(&mut node, rng),
             }
-            if below(seed, 2) == 0 {
+            if rng.index(2) == 0 {
                 assert!(found(node.writer.path()).is_empty(), "case {case}, step {step}");
             }
         }
@@ -307,7 +303,7 @@ fn other_programs_stops_and_kills_never_look_like_damage() {
 
 #[test]
 fn readers_beside_writes_squashes_and_checkpoints_find_nothing() {
-    let (mut node, seed, is_done) = (filled(), &mut 1, AtomicBool::new(false));
+    let (mut node, rng, is_done) = (filled(), &mut Rng::new(1), AtomicBool::new(false));
     let path = node.scratch.file();
     let repeat = |work: &dyn Fn(usize)| {
         for round in (0..100_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
@@ -319,7 +315,7 @@ fn readers_beside_writes_squashes_and_checkpoints_find_nothing() {
         scope.spawn(|| repeat(&|_| assert_eq!(content(&path).unwrap().len(), 301)));
         scope.spawn(|| repeat(&|round| drop(outside(&path).execute(OUTSIDE[round / 10 % 4]))));
         for _ in seeds(1500) {
-            change(&mut node, seed);
+            change(&mut node, rng);
             node.writer.squash_wal(|| true).unwrap();
         }
         is_done.store(true, Ordering::Relaxed);
@@ -345,9 +341,9 @@ fn index_bytes(path: &Path) -> Vec<u8> {
 fn a_stale_index_is_rebuilt_before_anybody_uses_it() {
     for restart in ["SELECT 1", "PRAGMA wal_checkpoint", "PRAGMA wal_checkpoint(TRUNCATE)"] {
         for (is_read_first, earlier_changes) in [(true, 0), (true, 3), (false, 3)] {
-            let (mut node, seed) = (filled(), &mut 1);
+            let (mut node, rng) = (filled(), &mut Rng::new(1));
             let path = node.scratch.file();
-            (0..earlier_changes).for_each(|_| change(&mut node, seed));
+            (0..earlier_changes).for_each(|_| change(&mut node, rng));
             // It still has the pages of that moment in its cache.
             let reader = Connection::open(&path, Access::ReadOnly, Some(checking_vfs())).unwrap();
             let read = || reader.query_texts("SELECT v FROM t WHERE id = 0").unwrap();
@@ -372,14 +368,14 @@ fn a_stale_index_is_rebuilt_before_anybody_uses_it() {
 fn seeded_damage_to_the_index_never_gives_a_wrong_value() {
     let (start, mut failures) = (image(&stopped(filled()).file()), 0);
     for case in seeds(100) {
-        let (mut node, seed) = (Node::in_scratch(directory(&start)), &mut (case + 1));
+        let (mut node, rng) = (Node::in_scratch(directory(&start)), &mut Rng::new(case));
         let path = node.scratch.file();
-        (0..4).for_each(|_| change(&mut node, seed));
+        (0..4).for_each(|_| change(&mut node, rng));
         let earlier = index_bytes(&path);
-        if below(seed, 2) == 0 {
+        if rng.index(2) == 0 {
             node.writer.checkpoint().unwrap();
         }
-        (0..4).for_each(|_| change(&mut node, seed));
+        (0..4).for_each(|_| change(&mut node, rng));
         // In every second case the shared cache has all pages, so that no file is read.
         let content = if case % 2 == 0 { content } else { cached_content };
         let (right, mut bytes) = (content(&path), index_bytes(&path));
@@ -387,11 +383,11 @@ fn seeded_damage_to_the_index_never_gives_a_wrong_value() {
         match case % 5 {
             // The count of checkpointed frames, and the page of a frame.
             0 => bytes[96..100].copy_from_slice(&frames),
-            1 => bytes[136 + 4 * below(seed, frames[0].max(frames[3]).into())] ^= 1,
+            1 => bytes[136 + 4 * rng.index(frames[0].max(frames[3]).into())] ^= 1,
             // The hash table, and any block.
             2 => bytes[16_384..].copy_from_slice(&earlier[16_384..]),
-            3 => bytes[16_384 + 4096 * below(seed, 4)..][..4096].fill(0),
-            _ => damage(&mut bytes, &earlier, below(seed, 4) as u64, seed),
+            3 => bytes[16_384 + 4096 * rng.index(4)..][..4096].fill(0),
+            _ => damage(&mut bytes, &earlier, rng.index(4) as u64, rng),
         }
         overwrite_index(&path, &bytes);
         let failure = match case / 5 % 4 {
@@ -428,17 +424,17 @@ fn seeded_damage_to_the_index_never_gives_a_wrong_value() {
 fn a_start_does_not_use_the_index_that_it_finds() {
     let start = image(&stopped(filled()).file());
     for case in seeds(20) {
-        let (mut node, seed) = (Node::in_scratch(directory(&start)), &mut (case + 1));
+        let (mut node, rng) = (Node::in_scratch(directory(&start)), &mut Rng::new(case));
         let (path, kind) = (node.scratch.file(), case % 5);
-        change(&mut node, seed);
+        change(&mut node, rng);
         let earlier = index_bytes(&path);
-        (0..4).for_each(|_| change(&mut node, seed));
+        (0..4).for_each(|_| change(&mut node, rng));
         let (right, mut bytes) = (content(&path), index_bytes(&path));
         let killed = directory(&image(&path));
         let path = killed.file();
         match kind {
             2 => bytes[..4096].copy_from_slice(&earlier[..4096]),
-            _ => damage(&mut bytes, &earlier, kind, seed),
+            _ => damage(&mut bytes, &earlier, kind, rng),
         }
         let other = (case / 5 % 2 == 1).then(|| outside(&path));
         other.iter().for_each(|other| other.execute(OUTSIDE[0]).unwrap());
@@ -473,12 +469,12 @@ fn frames_that_were_rolled_back_do_not_count() {
 
 #[test]
 fn the_side_file_is_compacted() {
-    let (mut node, seed) = (filled(), &mut 1);
+    let (mut node, rng) = (filled(), &mut Rng::new(1));
     let (side, mut before) = (with_suffix(node.writer.path(), "-sums"), 0);
     while let Some(bytes) = Some(side.metadata().unwrap().len()).filter(|bytes| *bytes > before) {
         assert!(bytes < 70_000);
         before = bytes;
-        node.execute(&[&format!("UPDATE t SET v = printf('%0200d', {})", below(seed, 1 << 30))]);
+        node.execute(&[&format!("UPDATE t SET v = printf('%0200d', {})", rng.index(1 << 30))]);
         node.writer.checkpoint().unwrap();
     }
     let node = node.restart();

@@ -1,13 +1,14 @@
 //! A read through the shared page cache gives what a read of the files gives.
 
 use super::checksums::damaged_pages;
-use super::checksums_tests::{OUTSIDE, below, change, filled, found, outside, rows, seeds};
+use super::checksums_tests::{OUTSIDE, change, filled, found, outside, rows, seeds};
 use super::read::pool::{ReaderOptions, Readers};
 use super::session::layers::{OpenLayer, Start};
 use super::sqlite::pages::open_cached;
 use super::sqlite::{Connection, code, sums};
 use super::tests::Node;
 use crate::command::Statement;
+use crate::rng::Rng;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -61,12 +62,12 @@ fn a_damaged_page_is_never_cached() {
 #[test]
 fn old_and_new_snapshots_are_right_across_squashes_checkpoints_and_other_programs() {
     for case in seeds(10) {
-        let (mut node, seed) = (filled(), &mut (case + 1));
+        let (mut node, rng) = (filled(), &mut Rng::new(case));
         let path = node.scratch.file();
         let (reader, mut held) = (cached(&path), Vec::new());
         for step in 0..150 {
-            match below(seed, 16) {
-                0..=1 => outside(&path).execute(OUTSIDE[below(seed, OUTSIDE.len())]).unwrap(),
+            match rng.index(16) {
+                0..=1 => outside(&path).execute(rng.pick(&OUTSIDE)).unwrap(),
                 2..=3 if held.is_empty() => node.writer.checkpoint().unwrap(),
                 4 => {
                     let old = cached(&path);
@@ -76,13 +77,13 @@ fn old_and_new_snapshots_are_right_across_squashes_checkpoints_and_other_program
                 5..=6 => held.clear(),
                 7 => {
                     for _ in 0..40 {
-                        change(&mut node, seed);
+                        change(&mut node, rng);
                         node.writer.squash_wal(|| true).unwrap();
                     }
                 }
-                _ => change(&mut node, seed),
+                _ => change(&mut node, rng),
             }
-            if below(seed, 3) > 0 {
+            if rng.index(3) > 0 {
                 assert!(rows(&reader) == rows(&outside(&path)), "case {case}, step {step}");
                 assert!(held.iter().all(|(old, right)| rows(old) == *right), "{case}, {step}");
             }
