@@ -1,7 +1,7 @@
 //! Causes faults on a cluster of real `ferrolite` processes under load, and checks what the clients
 //! have seen.
 //!
-//! Reading order: [`machine`] and [`cluster`] (the processes), [`proxy`] (the links between them),
+//! Reading order: `machine` and [`cluster`] (the processes), [`proxy`] (the links between them),
 //! [`client`] and [`workload`] (the requests and their history), [`nemesis`] (the faults),
 //! [`check`] (finds violations in histories), [`modes`] (complete runs). `operate` is separate: it
 //! tests steps of operators instead of faults. Nothing here may repair, repeat or excuse what the
@@ -17,7 +17,7 @@ pub mod cluster;
 mod consumer;
 pub mod context;
 mod edges;
-pub mod machine;
+mod machine;
 pub mod modes;
 mod names;
 pub mod nemesis;
