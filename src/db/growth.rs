@@ -5,10 +5,10 @@
 //! agree.
 
 use super::split;
-use super::tokens::{Token, Tokens};
+use super::tokens::verb;
 use crate::command::{Action, Statement};
 
-/// The first words of statements that need space.
+/// The verbs of statements that need space.
 const GROWING: [&str; 8] =
     ["insert", "replace", "update", "create", "alter", "vacuum", "reindex", "analyze"];
 
@@ -47,29 +47,10 @@ fn any_grows(string: &Statement) -> bool {
     split::each(&string.sql).any(grows)
 }
 
-/// Checks the word that says what a single statement does. It is the first one, or behind WITH
-/// the first outside of parentheses. What triggers do does not count: a full-text index is changed
-/// by triggers that insert, and its rows must be deletable.
+/// Checks the verb of a single statement. What triggers do does not count: a full-text index is
+/// changed by triggers that insert, and its rows must be deletable.
 fn grows(statement: &str) -> bool {
-    let (mut depth, mut has_with) = (0_u32, false);
-    for token in Tokens::new(statement) {
-        match token {
-            Token::Symbol('(') => depth += 1,
-            Token::Symbol(')') => depth = depth.saturating_sub(1),
-            Token::Word(word) if depth == 0 => {
-                let is = |keyword: &&str| word.eq_ignore_ascii_case(keyword);
-                if GROWING.iter().any(is) {
-                    return true;
-                }
-                if !has_with && !is(&"with") || ["delete", "select", "values"].iter().any(is) {
-                    return false;
-                }
-                has_with = true;
-            }
-            _ => {}
-        }
-    }
-    false
+    verb(statement).is_some_and(|verb| GROWING.iter().any(|keyword| verb.is(keyword)))
 }
 
 #[cfg(test)]

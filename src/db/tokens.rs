@@ -145,21 +145,35 @@ pub enum Leading {
     Other,
 }
 
-const KEYWORD_CHARS_MAX: usize = 16;
+/// The tokens of a text from its first statement on, which may follow semicolons.
+pub(crate) fn statement_tokens(sql: &str) -> impl Iterator<Item = Token<'_>> {
+    Tokens::new(sql).skip_while(|token| *token == Token::Symbol(';'))
+}
+
+/// The word that says what the first statement does: its first, or the one behind WITH and its
+/// tables. The applier uses it, so what it says is part of feature level 3.
+pub(crate) fn verb(sql: &str) -> Option<Token<'_>> {
+    let mut tokens = statement_tokens(sql);
+    let first = tokens.next()?;
+    if !first.is("with") {
+        return Some(first);
+    }
+    let (mut depth, mut follows_table) = (0_usize, false);
+    tokens.find(|token| {
+        let is_verb = follows_table && matches!(token, Token::Word(_)) && !token.is("as");
+        match token {
+            Token::Symbol('(') => depth += 1,
+            Token::Symbol(')') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        follows_table = depth == 0 && *token == Token::Symbol(')');
+        is_verb
+    })
+}
 
 /// Classifies the first word of the first statement, after any blanks, comments and semicolons.
 pub fn leading(sql: &str) -> Leading {
-    let mut tokens = Tokens::new(sql);
-    tokens.skip_blanks();
-    while let Some(rest) = tokens.rest.strip_prefix(';') {
-        tokens = Tokens::new(rest);
-        tokens.skip_blanks();
-    }
-    // No keyword is as long as this, and a hostile word may have megabytes.
-    let end = tokens.rest.char_indices().nth(KEYWORD_CHARS_MAX).map_or(tokens.rest.len(), |c| c.0);
-    let Some(Token::Word(word)) = Tokens::new(&tokens.rest[..end]).next() else {
-        return Leading::Other;
-    };
+    let Some(Token::Word(word)) = statement_tokens(sql).next() else { return Leading::Other };
     let is = |keyword: &str| word.eq_ignore_ascii_case(keyword);
     match word.as_bytes()[0].to_ascii_lowercase() {
         b'i' if is("insert") => Leading::Dml,
@@ -181,7 +195,7 @@ pub fn leading(sql: &str) -> Leading {
 
 /// Whether the text has more than blanks, comments and semicolons.
 pub(crate) fn has_statement(sql: &str) -> bool {
-    Tokens::new(sql).any(|token| token != Token::Symbol(';'))
+    statement_tokens(sql).next().is_some()
 }
 
 /// Whether the text contains a statement that has an effect of its own. PRAGMA and BEGIN only
@@ -252,6 +266,21 @@ mod tests {
         assert_eq!(leading("/* open"), Leading::Other);
         assert_eq!(leading("\u{feff}PRAGMA x"), Leading::Pragma);
         assert_eq!(leading(" \x0bBEGIN"), Leading::Protecting);
+    }
+
+    #[test]
+    fn the_verb_stands_behind_the_tables_of_with() {
+        for (sql, expected) in [
+            ("; /* DELETE */ Insert INTO t SELECT 1", Some("Insert")),
+            (
+                "WITH replace(a) AS MATERIALIZED (SELECT (1)), b AS (VALUES(1)) DELETE",
+                Some("DELETE"),
+            ),
+            ("WITH a AS (SELECT 1", None),
+            (";", None),
+        ] {
+            assert_eq!(verb(sql), expected.map(Token::Word), "{sql}");
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use crate::command::{SessionState, Step};
 use crate::db::policy::pragma::{self, Rule};
 use crate::db::policy::settings::{FLAGS, PragmaSetting, PragmaSettings};
-use crate::db::tokens::{self, Token, Tokens};
+use crate::db::tokens::{self, Token, Tokens, statement_tokens, verb};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -42,10 +42,6 @@ pub enum Mode {
 
 fn is(token: Option<&Token<'_>>, keywords: &[&str]) -> bool {
     token.is_some_and(|token| keywords.iter().any(|keyword| token.is(keyword)))
-}
-
-fn tokens_of(sql: &str) -> impl Iterator<Item = Token<'_>> {
-    Tokens::new(sql).skip_while(|token| *token == Token::Symbol(';'))
 }
 
 impl Kind {
@@ -133,26 +129,6 @@ pub(crate) fn leaves_transaction_open<'a>(statements: impl Iterator<Item = &'a s
     !savepoints.is_empty()
 }
 
-/// The word that says what the statement does: the first, or the one behind WITH and its tables.
-fn verb(sql: &str) -> Option<Token<'_>> {
-    let mut tokens = tokens_of(sql);
-    let first = tokens.next();
-    if !is(first.as_ref(), &["with"]) {
-        return first;
-    }
-    let (mut depth, mut follows_table) = (0_usize, false);
-    tokens.find(|token| {
-        let is_verb = follows_table && matches!(token, Token::Word(_)) && !is(Some(token), &["as"]);
-        match token {
-            Token::Symbol('(') => depth += 1,
-            Token::Symbol(')') => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        follows_table = depth == 0 && *token == Token::Symbol(')');
-        is_verb
-    })
-}
-
 pub fn inserts(sql: &str) -> bool {
     is(verb(sql).as_ref(), &["insert", "replace"])
 }
@@ -164,7 +140,7 @@ pub(crate) fn optimizes_full_text(sql: &str) -> bool {
 
 /// Whether it is `PRAGMA integrity_check` or `quick_check`.
 pub(crate) fn checks_integrity(sql: &str) -> bool {
-    is(tokens_of(sql).next().as_ref(), &["pragma"])
+    is(statement_tokens(sql).next().as_ref(), &["pragma"])
         && ["integrity_check", "quick_check"].contains(&pragma_name(sql).0.as_str())
 }
 
@@ -175,7 +151,7 @@ fn calls(sql: &str, function: &str) -> bool {
 
 /// SQLite's grammar, and `BEGIN CONCURRENT` and libSQL's `BEGIN READONLY`.
 fn control(sql: &str) -> Option<Control> {
-    let mut tokens = tokens_of(sql).peekable();
+    let mut tokens = statement_tokens(sql).peekable();
     let first = tokens.next();
     let mut take = |keywords: &[&str]| tokens.next_if(|next| is(Some(next), keywords)).is_some();
     let begins = is(first.as_ref(), &["begin"]);
@@ -210,7 +186,7 @@ fn control(sql: &str) -> Option<Control> {
 
 /// The name of a PRAGMA in small letters, and whether a value follows.
 fn pragma_name(sql: &str) -> (String, bool) {
-    let mut tokens = tokens_of(sql).skip(1);
+    let mut tokens = statement_tokens(sql).skip(1);
     let (mut name, mut next) = (tokens.next(), tokens.next());
     if next == Some(Token::Symbol('.')) {
         (name, next) = (tokens.next(), tokens.next());
@@ -242,7 +218,7 @@ pub enum Agreed {
 }
 
 pub fn agreed(sql: &str) -> Agreed {
-    let first = tokens_of(sql).next();
+    let first = statement_tokens(sql).next();
     if is(first.as_ref(), &["explain"]) {
         return Agreed::Nothing;
     }
