@@ -2,10 +2,11 @@
 //! other modules share. These functions read the time zone of the machine, but never the clock.
 
 use jiff::SignedDuration;
-use jiff::civil::DateTime;
+use jiff::civil::{DateTime, Time};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const DAY_S: i64 = 86_400;
+const DATE_BYTES: usize = "2026-07-24".len();
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// What Go prints for a time that was never set.
@@ -42,32 +43,18 @@ pub fn utc_us(unix_us: i64) -> String {
 /// stand for the `T`. Seconds may be missing, and a time without a zone is that of the machine.
 /// `None`: it is no time.
 pub fn parse_us(text: &str) -> Option<i64> {
-    let number = |text: &str, digits: usize, max: i64| -> Option<i64> {
-        let is_number = text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit());
-        is_number.then(|| text.parse().ok())?.filter(|number| *number <= max)
+    let zone_at = text.get(DATE_BYTES..)?.find(['Z', 'z', '+', '-']);
+    let (local, zone) = text.split_at(zone_at.map_or(text.len(), |at| DATE_BYTES + at));
+    let (whole, fraction) = local.split_once('.').unwrap_or((local, "0"));
+    // The library also reads shorter forms and leap seconds, and ignores a zone in brackets.
+    let seconds = match whole.get(DATE_BYTES..)?.len() {
+        _ if whole.ends_with(":60") || local.contains('[') => return None,
+        6 => ":00",
+        9 => "",
+        _ => return None,
     };
-    let (date, rest) = (text.get(..10)?, text.get(10..)?);
-    let rest = rest.strip_prefix(['T', 't', ' '])?;
-    let (year, month, day) = (number(date.get(..4)?, 4, 9999)?, date.get(5..7)?, date.get(8..)?);
-    let (month, day) = (number(month, 2, 12)?, number(day, 2, 31)?);
-    if date.as_bytes()[4] != b'-' || date.as_bytes()[7] != b'-' {
-        return None;
-    }
-    let midnight = DateTime::new(year as i16, month as i8, day as i8, 0, 0, 0, 0).ok()?;
-    let zone_at = rest.find(['Z', 'z', '+', '-']).unwrap_or(rest.len());
-    let (clock, zone) = rest.split_at(zone_at);
-    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    let mut parts = clock.split(':');
-    let hour = number(parts.next()?, 2, 23)?;
-    let minute = number(parts.next()?, 2, 59)?;
-    let second = parts.next().map_or(Some(0), |second| number(second, 2, 59))?;
-    let is_fraction =
-        (1..=9).contains(&fraction.len()) && fraction.bytes().all(|b| b.is_ascii_digit());
-    if parts.next().is_some() || !is_fraction {
-        return None;
-    }
-    let micros = number(&format!("{fraction:0<6}")[..6], 6, 999_999)?;
-    let local_s = seconds_of(midnight) + hour * 3600 + minute * 60 + second;
+    let local: DateTime = format!("{whole}{seconds}.{fraction}").parse().ok()?;
+    let local_s = seconds_of(local.with().subsec_nanosecond(0).build().ok()?);
     let offset_s = match zone.as_bytes() {
         [] => {
             // The offset belongs to the real time, which is not known before it. Around a change of
@@ -76,13 +63,14 @@ pub fn parse_us(text: &str) -> Option<i64> {
             zone::offset_s(local_s - guess)
         }
         [b'Z' | b'z'] => 0,
-        [sign, ..] => {
-            let (hours, minutes) = zone[1..].split_once(':')?;
-            let offset_s = number(hours, 2, 23)? * 3600 + number(minutes, 2, 59)? * 60;
+        [sign @ (b'+' | b'-'), _, _, b':', _, _] => {
+            let offset: Time = zone[1..].parse().ok()?;
+            let offset_s = offset.duration_since(Time::midnight()).as_secs();
             if *sign == b'-' { -offset_s } else { offset_s }
         }
+        _ => return None,
     };
-    Some((local_s - offset_s) * 1_000_000 + micros)
+    Some((local_s - offset_s) * 1_000_000 + i64::from(local.subsec_nanosecond() / 1000))
 }
 
 fn rfc3339((time, offset_s): (DateTime, i64), digits: Digits) -> String {
@@ -224,6 +212,15 @@ mod tests {
             assert_eq!(parse_us(text), Some(day_us), "{text}");
         }
         assert!(parse_us("2026-07-24 00:00").is_some());
+        for (text, unix_us) in [
+            ("1970-01-01T00:00.5z", 500_000),
+            ("1969-12-31T23:59:59.999999999Z", -1),
+            ("1970-01-01T00:00:00-23:59", 86_340_000_000),
+            ("9999-12-31T23:59:59-01:00", 253_402_304_399_000_000),
+            ("0000-01-01T00:00Z", -62_167_219_200_000_000),
+        ] {
+            assert_eq!(parse_us(text), Some(unix_us), "{text}");
+        }
         for text in [
             "",
             "2026-07-24",
@@ -235,6 +232,12 @@ mod tests {
             "2026/07/24 00:00:00Z",
             "2026-07-24T0:00:00Z",
             "2026-07-24T00Z",
+            "20260724T000000Z",
+            "2026-07-24T23:59:60Z",
+            "2026-07-24T00:00:00.0123456789Z",
+            "2026-07-24T00:00:00.5[CET]",
+            "2026-07-24T00:00:00+24:00",
+            "2026-07-24T00:00:00Z02:00",
             "ü026-07-24T00:00:00Z",
         ] {
             assert_eq!(parse_us(text), None, "{text}");
