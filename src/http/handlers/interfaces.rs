@@ -1,95 +1,58 @@
 //! The network interfaces of the machine, for `/status`.
 
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::net::if_::InterfaceFlags;
 use serde_json::{Map, Value, json};
-use std::ffi::CStr;
-use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// The flags in the order in which they are shown.
-const FLAGS: [(libc::c_int, &str); 6] = [
-    (libc::IFF_UP, "up"),
-    (libc::IFF_BROADCAST, "broadcast"),
-    (libc::IFF_LOOPBACK, "loopback"),
-    (libc::IFF_POINTOPOINT, "pointtopoint"),
-    (libc::IFF_MULTICAST, "multicast"),
-    (libc::IFF_RUNNING, "running"),
+const FLAGS: [(InterfaceFlags, &str); 6] = [
+    (InterfaceFlags::IFF_UP, "up"),
+    (InterfaceFlags::IFF_BROADCAST, "broadcast"),
+    (InterfaceFlags::IFF_LOOPBACK, "loopback"),
+    (InterfaceFlags::IFF_POINTOPOINT, "pointtopoint"),
+    (InterfaceFlags::IFF_MULTICAST, "multicast"),
+    (InterfaceFlags::IFF_RUNNING, "running"),
 ];
 
 /// An object with the flags, the hardware address and the addresses of each interface.
 pub fn interfaces() -> Value {
     let mut found = Map::new();
-    let mut list: *mut libc::ifaddrs = std::ptr::null_mut();
-    // SAFETY: getifaddrs writes one pointer, to a list that is valid until freeifaddrs.
-    if unsafe { libc::getifaddrs(&mut list) } != 0 {
-        return Value::Object(found);
+    for entry in getifaddrs().into_iter().flatten() {
+        let interface = found.entry(&entry.interface_name).or_insert_with(|| describe(&entry));
+        let Some(address) = address(&entry) else { continue };
+        match &mut interface["addresses"] {
+            Value::Array(addresses) => addresses.push(json!({"address": address})),
+            none => *none = json!([{"address": address}]),
+        }
     }
-    let mut at = list;
-    // SAFETY: every item of the list is valid until the list is freed below, and the last one has a
-    // null pointer to the next.
-    while let Some(entry) = unsafe { at.as_ref() } {
-        add(&mut found, entry);
-        at = entry.ifa_next;
-    }
-    // SAFETY: the list is from getifaddrs, and nothing refers to it any more.
-    unsafe { libc::freeifaddrs(list) };
     Value::Object(found)
 }
 
-fn add(found: &mut Map<String, Value>, entry: &libc::ifaddrs) {
-    // SAFETY: the name is a C string.
-    let name = unsafe { CStr::from_ptr(entry.ifa_name) }.to_string_lossy().into_owned();
-    let interface = found.entry(name.clone()).or_insert_with(|| {
-        let hardware =
-            std::fs::read_to_string(format!("/sys/class/net/{name}/address")).unwrap_or_default();
-        let hardware = hardware.trim_end();
-        let is_zero = hardware.chars().all(|c| matches!(c, '0' | ':'));
-        json!({
-            "addresses": null,
-            "flags": flags(entry.ifa_flags),
-            "hardware_address": if is_zero { "" } else { hardware },
-        })
-    });
-    let Some(address) = address(entry) else { return };
-    match &mut interface["addresses"] {
-        Value::Array(addresses) => addresses.push(json!({"address": address})),
-        none => *none = json!([{"address": address}]),
-    }
-}
-
-fn flags(bits: libc::c_uint) -> String {
-    let set: Vec<&str> = FLAGS
-        .iter()
-        .filter(|(bit, _)| bits & (*bit as libc::c_uint) != 0)
-        .map(|(_, name)| *name)
-        .collect();
-    set.join("|")
+/// The interface of an entry, without its addresses.
+fn describe(entry: &InterfaceAddress) -> Value {
+    let path = format!("/sys/class/net/{}/address", entry.interface_name);
+    let hardware = std::fs::read_to_string(path).unwrap_or_default();
+    let hardware = hardware.trim_end();
+    let is_zero = hardware.chars().all(|c| matches!(c, '0' | ':'));
+    let flags = FLAGS.iter().filter(|(flag, _)| entry.flags.contains(*flag));
+    json!({
+        "addresses": null,
+        "flags": flags.map(|(_, name)| *name).collect::<Vec<_>>().join("|"),
+        "hardware_address": if is_zero { "" } else { hardware },
+    })
 }
 
 /// An address with the length of its network prefix, such as `127.0.0.1/8`.
-fn address(entry: &libc::ifaddrs) -> Option<String> {
-    // SAFETY: the address is null or valid, and every address has a family.
-    let family = unsafe { entry.ifa_addr.as_ref() }?.sa_family;
-    match libc::c_int::from(family) {
-        libc::AF_INET => {
-            let octets = |socket: *const libc::sockaddr| {
-                // SAFETY: the family says that this is an IPv4 address, and the mask has the same
-                // type.
-                let socket = unsafe { socket.cast::<libc::sockaddr_in>().as_ref() }?;
-                Some(u32::from_be(socket.sin_addr.s_addr))
-            };
-            let prefix = octets(entry.ifa_netmask).map_or(32, u32::count_ones);
-            Some(format!("{}/{prefix}", Ipv4Addr::from(octets(entry.ifa_addr)?)))
-        }
-        libc::AF_INET6 => {
-            let octets = |socket: *const libc::sockaddr| {
-                // SAFETY: as above, for IPv6.
-                let socket = unsafe { socket.cast::<libc::sockaddr_in6>().as_ref() }?;
-                Some(u128::from_be_bytes(socket.sin6_addr.s6_addr))
-            };
-            let prefix = octets(entry.ifa_netmask).map_or(128, u128::count_ones);
-            Some(format!("{}/{prefix}", Ipv6Addr::from(octets(entry.ifa_addr)?)))
-        }
-        _ => None,
+fn address(entry: &InterfaceAddress) -> Option<String> {
+    let (address, mask) = (entry.address.as_ref()?, entry.netmask.as_ref());
+    if let Some(address) = address.as_sockaddr_in() {
+        let mask = mask.and_then(|mask| mask.as_sockaddr_in());
+        let prefix = mask.map_or(32, |mask| mask.ip().to_bits().count_ones());
+        return Some(format!("{}/{prefix}", address.ip()));
     }
+    let mask = mask.and_then(|mask| mask.as_sockaddr_in6());
+    let prefix = mask.map_or(128, |mask| mask.ip().to_bits().count_ones());
+    Some(format!("{}/{prefix}", address.as_sockaddr_in6()?.ip()))
 }
 
 #[cfg(test)]
