@@ -8,7 +8,7 @@ use super::machine::{Destination, ElectionWait};
 use super::timer::TimerKey;
 use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::call::{Call, CallAnswer, CallWithCredentials};
-use crate::net::{CallError, NetHandle};
+use crate::net::{CallError, Calls, Continuation};
 use crate::node::NodeHandle;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -17,21 +17,6 @@ use std::time::Duration;
 /// While an answer is awaited, this node checks so often whether the leader still leads. The time
 /// is a small part of an election, because it is added to every request that waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Called exactly once with the answer of another node, or with the reason why there is none.
-pub(crate) type Answered = Box<dyn FnOnce(Result<CallAnswer, CallError>) + Send>;
-
-/// Calls to other nodes: the transport, or the simulator's network.
-pub(crate) trait Calls: Send + Sync {
-    /// See [`NetHandle::call`].
-    fn call(&self, address: &str, call: CallWithCredentials, timeout: Duration, done: Answered);
-}
-
-impl Calls for NetHandle {
-    fn call(&self, address: &str, call: CallWithCredentials, timeout: Duration, done: Answered) {
-        NetHandle::call(self, address, call, timeout, done);
-    }
-}
 
 /// Who serves a request that needs the leader.
 pub(super) enum Route<'a> {
@@ -106,7 +91,7 @@ impl Leader<'_> {
         &self,
         call: impl Into<CallWithCredentials>,
         timeout: Duration,
-        answered: Answered,
+        answered: Continuation,
     ) {
         self.calls.call(&self.address, call.into(), timeout, answered);
     }
@@ -118,7 +103,7 @@ impl Leader<'_> {
         self,
         call: CallWithCredentials,
         timeout: Duration,
-        answered: Answered,
+        answered: Continuation,
     ) {
         let waiting = Arc::new(Mutex::new(Waiting { answered: Some(answered), poll: None }));
         let (at_answer, timer) = (Arc::clone(&waiting), self.coordinator.timer().clone());
@@ -158,7 +143,7 @@ impl Leader<'_> {
 
 /// A call to the leader that is not answered yet.
 struct Waiting {
-    answered: Option<Answered>,
+    answered: Option<Continuation>,
     poll: Option<TimerKey>,
 }
 

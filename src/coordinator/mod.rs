@@ -64,7 +64,6 @@ pub use backup::{
 };
 pub(crate) use edge::EdgeView;
 pub use error::Error;
-pub(crate) use leader::Calls;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
 pub use options::{Level, ReadOptions, ReadPurpose};
 pub use peers::ReportNodes;
@@ -78,7 +77,7 @@ use crate::auth::AccessControl;
 use crate::command::Statement;
 use crate::db;
 use crate::net::call::{Call, CallAnswer};
-use crate::net::{Claimant, NetHandle};
+use crate::net::{Calls, Claimant, NetHandle};
 use crate::node::NodeHandle;
 use crate::node::verify::VerifierHandle;
 use crate::telemetry::alarms::{Alarm, Board};

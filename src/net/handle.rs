@@ -284,3 +284,21 @@ impl NetHandle {
         self.shared.streams.count()
     }
 }
+
+/// Calls to other nodes: the transport, or the simulator's network.
+pub(crate) trait Calls: Send + Sync {
+    /// See [`NetHandle::call`].
+    fn call(&self, address: &str, call: CallWithCredentials, timeout: Duration, done: Continuation);
+}
+
+impl Calls for NetHandle {
+    fn call(
+        &self,
+        address: &str,
+        call: CallWithCredentials,
+        timeout: Duration,
+        done: Continuation,
+    ) {
+        NetHandle::call(self, address, call, timeout, done);
+    }
+}

@@ -80,6 +80,7 @@ mod window;
 pub(crate) use builds::Profile;
 pub use call::{Call, CallAnswer, CallWithCredentials};
 pub use fetch_out::Fetched;
+pub(crate) use handle::Calls;
 pub use handle::{Net, NetHandle};
 pub use hosts::Hosts;
 pub(crate) use incoming::calling_address;

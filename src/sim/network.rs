@@ -4,9 +4,8 @@
 use super::process::Post;
 use super::world::World;
 use super::{secs, us};
-use crate::coordinator::Calls;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials};
-use crate::net::{AnswerSender, CallError, Continuation, Service};
+use crate::net::{AnswerSender, CallError, Calls, Continuation, Service};
 use crate::node::NodeHandle;
 use crate::node::raft_peers::PeerNetwork;
 use crate::node::upgrade::Roster;
@@ -112,10 +111,6 @@ impl Calls for Transport {
 }
 
 impl Peers for Transport {
-    fn call(&self, address: &str, call: Call, timeout: Duration, done: Continuation) {
-        Calls::call(self, address, call.into(), timeout, done);
-    }
-
     /// All nodes have the same build.
     fn roster(&self, node: &NodeHandle, _: &str) -> Roster {
         Roster { seats: Vec::new(), in_force: node.settings() }

@@ -38,7 +38,7 @@ use super::upgrade::Roster;
 use super::{NodeError, NodeHandle};
 use crate::command::Action;
 use crate::net::call::{Call, CallAnswer, refused};
-use crate::net::{CallError, Continuation, NetHandle};
+use crate::net::{CallError, Calls, NetHandle};
 use crate::sys::{clock, oneshot};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use raft::LogId;
@@ -53,17 +53,11 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const NO_VOTE: &str = "the replica is damaged or in quarantine";
 
 /// The other members, as the checks reach them.
-pub(crate) trait Peers: Send {
-    fn call(&self, address: &str, call: Call, timeout: Duration, done: Continuation);
-
+pub(crate) trait Peers: Calls {
     fn roster(&self, node: &NodeHandle, own_id: &str) -> Roster;
 }
 
 impl Peers for NetHandle {
-    fn call(&self, address: &str, call: Call, timeout: Duration, done: Continuation) {
-        NetHandle::call(self, address, call, timeout, done);
-    }
-
     fn roster(&self, node: &NodeHandle, own_id: &str) -> Roster {
         Roster::read(node, self, own_id)
     }
@@ -80,7 +74,7 @@ impl Question {
 
     fn ask_within(peers: &dyn Peers, address: &str, call: Call, timeout: Duration) -> Question {
         let (done, answer) = oneshot::channel();
-        peers.call(address, call, timeout, done);
+        peers.call(address, call.into(), timeout, done);
         Question(Some(answer))
     }
 
