@@ -5,12 +5,11 @@
 //! Answers of other nodes arrive on the network's threads.
 
 use super::machine::{Destination, ElectionWait};
-use super::timer::TimerKey;
+use super::pending::Pending;
 use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::call::{Call, CallAnswer, CallWithCredentials};
 use crate::net::{CallError, Calls, Continuation};
 use crate::node::NodeHandle;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,26 +104,10 @@ impl Leader<'_> {
         timeout: Duration,
         answered: Continuation,
     ) {
-        let waiting = Arc::new(Mutex::new(Waiting { answered: Some(answered), poll: None }));
-        let (at_answer, timer) = (Arc::clone(&waiting), self.coordinator.timer().clone());
-        self.call(
-            call,
-            timeout,
-            Box::new(move |answer| {
-                let (answered, poll) = {
-                    let mut waiting = at_answer.lock();
-                    (waiting.answered.take(), waiting.poll.take())
-                };
-                if let Some(poll) = poll {
-                    timer.cancel(poll);
-                }
-                // `None`: this node did not wait for the answer any more.
-                if let Some(answered) = answered {
-                    answered(answer);
-                }
-            }),
-        );
-        poll_later(self.coordinator.shared_self(), waiting, self.address);
+        let pending = Pending::new(self.coordinator.timer(), answered);
+        let at_answer = Arc::clone(&pending);
+        self.call(call, timeout, Box::new(move |answer| at_answer.finish(answer)));
+        poll_later(self.coordinator.shared_self(), &pending, self.address);
     }
 
     /// Asks the leader for the URL of its API, and sends the client there.
@@ -141,34 +124,17 @@ impl Leader<'_> {
     }
 }
 
-/// A call to the leader that is not answered yet.
-struct Waiting {
-    answered: Option<Continuation>,
-    poll: Option<TimerKey>,
-}
-
-fn poll_later(coordinator: Arc<Coordinator>, waiting: Arc<Mutex<Waiting>>, address: String) {
-    if waiting.lock().answered.is_none() {
-        return;
-    }
-    let timer = coordinator.timer().clone();
-    let later = Arc::clone(&waiting);
-    let key = timer.after(POLL_INTERVAL, move || {
+/// Ends a call that is not answered yet when another node than the one at `address` leads.
+fn poll_later(
+    coordinator: Arc<Coordinator>,
+    pending: &Arc<Pending<Result<CallAnswer, CallError>>>,
+    address: String,
+) {
+    pending.after(POLL_INTERVAL, move |pending| {
         let other_leads = coordinator.leader().is_some_and(|(_, leader)| leader != address);
         if !other_leads {
-            return poll_later(coordinator, later, address);
+            return poll_later(coordinator, &pending, address);
         }
-        let answered = later.lock().answered.take();
-        if let Some(answered) = answered {
-            answered(Err(CallError::Unknown(format!("{address} is no longer the leader"))));
-        }
+        pending.finish(Err(CallError::Unknown(format!("{address} is no longer the leader"))));
     });
-    let mut state = waiting.lock();
-    match state.answered.is_some() {
-        true => state.poll = Some(key),
-        false => {
-            drop(state);
-            timer.cancel(key);
-        }
-    }
 }

@@ -34,6 +34,7 @@ mod machine;
 pub mod options;
 mod peer_users;
 pub mod peers;
+mod pending;
 pub mod queue;
 pub mod read;
 pub(crate) mod readiness;

@@ -5,7 +5,7 @@
 
 use super::leader::{Leader, Route};
 use super::machine::read::{Read, Step, check_fresh, leader_level};
-use super::timer::TimerKey;
+use super::pending::Pending;
 use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose, Written};
 use crate::activity::Kind;
 use crate::auth::Callers;
@@ -15,11 +15,9 @@ use crate::command::{
 use crate::db::ReadError;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
-use crate::node::applied::WaitKey;
 use crate::node::shared::SharedState;
 use crate::sys::{clock, oneshot};
 use crate::telemetry::alarms::Alarm;
-use parking_lot::Mutex;
 use raft::Index;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -260,48 +258,17 @@ impl Coordinator {
         if node.applied() >= index {
             return done(Ok(()));
         }
-        let wait = Arc::new(Mutex::new(Wait { done: Some(done), timer: None, key: None }));
-        // The one that comes first cancels the other, so that nothing is left behind.
-        let (reached, late) = (Arc::clone(&wait), Arc::clone(&wait));
-        let (timer, waiting_node) = (self.timer().clone(), node.clone());
-        let key = node.shared().applier.applied.when(
-            index,
-            Box::new(move || {
-                let (done, timer_key) = {
-                    let mut wait = reached.lock();
-                    (wait.done.take(), wait.timer.take())
-                };
-                if let Some(timer_key) = timer_key {
-                    timer.cancel(timer_key);
-                }
-                if let Some(done) = done {
-                    done(Ok(()));
-                }
-            }),
-        );
+        let pending = Pending::new(&self.timer, done);
+        let reached = Arc::clone(&pending);
+        let key =
+            node.shared().applier.applied.when(index, Box::new(move || reached.finish(Ok(()))));
         // `None`: `done` has run already.
         let Some(key) = key else { return };
-        wait.lock().key = Some(key);
-        let timer_key = self.timer().after(timeout, move || {
-            let (done, key) = {
-                let mut wait = late.lock();
-                (wait.done.take(), wait.key.take())
-            };
-            if let Some(key) = key {
-                waiting_node.shared().applier.applied.forget(key);
-            }
-            if let Some(done) = done {
-                done(Err(Error::FsmTimeout { index: index.0 }));
-            }
+        let node = node.clone();
+        pending.after(timeout, move |pending| {
+            node.shared().applier.applied.forget(key);
+            pending.finish(Err(Error::FsmTimeout { index: index.0 }));
         });
-        let mut wait = wait.lock();
-        match wait.done.is_some() {
-            true => wait.timer = Some(timer_key),
-            false => {
-                drop(wait);
-                self.timer().cancel(timer_key);
-            }
-        }
     }
 
     /// The next step of a read that must know who leads, and the leader if that is another node.
@@ -320,13 +287,6 @@ impl Coordinator {
     pub(super) fn reading_node(&self) -> &NodeHandle {
         self.node.get().expect("a read begins only when the store is open")
     }
-}
-
-/// Somebody waits for an index. The keys are needed to cancel what is left.
-struct Wait {
-    done: Option<Done<()>>,
-    timer: Option<TimerKey>,
-    key: Option<WaitKey>,
 }
 
 /// Drives a [`Read`] that has to wait.

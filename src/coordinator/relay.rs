@@ -2,25 +2,15 @@
 //! request to any node. What the bytes mean is known only to the front that made them.
 
 use super::Coordinator;
-use super::timer::TimerKey;
+use super::pending::Pending;
 use crate::auth::Credentials;
 use crate::net::call::{Call, CallAnswer, FailureKind, not_ready};
 use crate::net::limits::CALL_TIMEOUT_MAX;
-use crate::net::{AnswerSender, CallError};
-use parking_lot::Mutex;
+use crate::net::{AnswerSender, CallError, NetHandle};
 use std::sync::Arc;
 use std::time::Duration;
 
 const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(1);
-
-/// A request that is not answered yet.
-struct Pending {
-    done: Box<dyn FnOnce(Result<Vec<u8>, CallError>) + Send>,
-    probe: Option<TimerKey>,
-}
-
-/// `None` once the request has its result.
-type Shared = Arc<Mutex<Option<Pending>>>;
 
 /// Answers with [`CallAnswer::Stream`]. It runs on a thread of the network and must not block.
 pub(crate) type RelayReceiver = Box<dyn Fn(Credentials, Vec<u8>, AnswerSender) + Send + Sync>;
@@ -59,10 +49,9 @@ impl Coordinator {
         let Some((member, net)) = member.zip(self.net()) else {
             return done(Err(CallError::NotSent("it is not a member of the cluster".to_owned())));
         };
-        let pending = Arc::new(Mutex::new(Some(Pending { done: Box::new(done), probe: None })));
+        let pending = Pending::new(self.timer(), Box::new(done));
         let interval = (timeout / 2).clamp(PROBE_INTERVAL_MIN, CALL_TIMEOUT_MAX);
-        self.probe_later(member.address.to_string(), interval, Arc::clone(&pending));
-        let coordinator = self.shared_self();
+        Probe { net: net.clone(), address: Arc::clone(&member.address), interval }.later(&pending);
         let answered = Box::new(move |answer| {
             let result = match answer {
                 Ok(CallAnswer::Stream(answer)) => Ok(answer),
@@ -73,36 +62,10 @@ impl Coordinator {
                 Ok(_) => Err(CallError::Unknown("unexpected answer".to_owned())),
                 Err(error) => Err(error),
             };
-            coordinator.finish_relay(&pending, result);
+            pending.finish(result);
         });
         let call = Call::Stream(request).in_name_of(caller);
         net.call(&member.address, call, CALL_TIMEOUT_MAX, answered);
-    }
-
-    fn probe_later(&self, address: String, interval: Duration, shared: Shared) {
-        let (coordinator, later) = (self.shared_self(), Arc::clone(&shared));
-        if let Some(pending) = &mut *shared.lock() {
-            let probe = move || coordinator.probe_holder(address, interval, later);
-            pending.probe = Some(self.timer().after(interval, probe));
-        }
-    }
-
-    fn probe_holder(&self, address: String, interval: Duration, shared: Shared) {
-        let (Some(net), coordinator) = (self.net(), self.shared_self()) else { return };
-        let holder = address.clone();
-        let answered = Box::new(move |answer: Result<_, CallError>| match answer {
-            Ok(_) => coordinator.probe_later(holder, interval, shared),
-            Err(error) => {
-                coordinator.finish_relay(&shared, Err(CallError::Unknown(error.into_text())));
-            }
-        });
-        net.call(&address, Call::Meta, interval, answered);
-    }
-
-    fn finish_relay(&self, shared: &Shared, result: Result<Vec<u8>, CallError>) {
-        let Some(Pending { done, probe }) = shared.lock().take() else { return };
-        probe.inspect(|probe| self.timer().cancel(*probe));
-        done(result);
     }
 
     pub(super) fn stream_for_peer(
@@ -115,5 +78,26 @@ impl Coordinator {
             Some(receiver) => receiver(callers.first().cloned().unwrap_or_default(), call, reply),
             None => reply.send(not_ready("store not open")),
         }
+    }
+}
+
+/// Asks the holder of a request again and again whether it is alive.
+struct Probe {
+    net: NetHandle,
+    address: Arc<str>,
+    interval: Duration,
+}
+
+impl Probe {
+    fn later(self, request: &Arc<Pending<Result<Vec<u8>, CallError>>>) {
+        request.after(self.interval, move |request| {
+            let (net, address, timeout) =
+                (self.net.clone(), Arc::clone(&self.address), self.interval);
+            let answered = Box::new(move |answer: Result<_, CallError>| match answer {
+                Ok(_) => self.later(&request),
+                Err(error) => request.finish(Err(CallError::Unknown(error.into_text()))),
+            });
+            net.call(&address, Call::Meta, timeout, answered);
+        });
     }
 }

@@ -2,14 +2,13 @@
 
 use super::access::error_of;
 use super::leader::Route;
+use super::pending::Pending;
 use super::{Coordinator, Done, Error};
 use crate::auth::{Credentials, Operation};
 use crate::net::call::{Call, CallAnswer};
 use crate::node::verify::{BUSY, Report};
-use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A leader may use the whole time for its check. So much longer this node waits: for the verdict,
@@ -51,23 +50,14 @@ impl Coordinator {
     pub(super) fn verify_here(&self, timeout: Duration, done: VerifyDone) {
         let Some(verifier) = self.verifier.get() else { return done(Err(Error::StoreNotOpen)) };
         // An automatic check may be under way. It has more time than this one.
-        let waiting = Arc::new(Mutex::new(Some(done)));
-        let late = Arc::clone(&waiting);
-        let key = self.timer().after(timeout + ANSWER_TIME_MAX / 2, move || {
-            let done = late.lock().take();
-            if let Some(done) = done {
-                done(Err(Error::Request(BUSY.to_owned())));
-            }
+        let pending = Pending::new(self.timer(), done);
+        pending.after(timeout + ANSWER_TIME_MAX / 2, |pending| {
+            pending.finish(Err(Error::Request(BUSY.to_owned())));
         });
-        let timer = self.timer().clone();
         verifier.check(
             timeout,
             Box::new(move |report| {
-                let done = waiting.lock().take();
-                timer.cancel(key);
-                if let Some(done) = done {
-                    done(report.map(|report| to_json(&report)).map_err(Error::Request));
-                }
+                pending.finish(report.map(|report| to_json(&report)).map_err(Error::Request));
             }),
         );
     }
