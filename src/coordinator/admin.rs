@@ -6,9 +6,11 @@ use super::{Coordinator, Done, Error};
 use crate::auth::{Credentials, Operation};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
+use crate::node::NodeHandle;
 use crate::sys::oneshot;
 use crate::telemetry::vars;
 use crossbeam_channel::RecvTimeoutError;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long a snapshot may take. It waits until everything before it is applied.
@@ -50,7 +52,7 @@ pub trait ServeAdmin {
 
 impl ServeAdmin for Coordinator {
     fn snapshot(&self, trailing_logs: u64) -> Result<bool, Error> {
-        let outcome = self.make_snapshot(trailing_logs);
+        let outcome = self.replica.node().and_then(|node| make_snapshot(node, trailing_logs));
         match &outcome {
             Ok(_) => vars::store::NUM_USER_SNAPSHOTS.add(1),
             Err(_) => vars::store::NUM_USER_SNAPSHOTS_FAILED.add(1),
@@ -60,56 +62,55 @@ impl ServeAdmin for Coordinator {
 
     fn step_down(&self, target: Option<&str>, wait: bool, options: &AdminOptions, done: AdminDone) {
         let call = Call::StepDown { target: target.map(str::to_owned), wait };
-        self.ask_membership(call, Operation::StepDown, options, done);
+        MembershipChange::new(self, call, Operation::StepDown, options).attempt(done);
     }
 
     fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone) {
         let call = Call::Remove { id: id.to_owned() };
-        self.ask_membership(call, Operation::RemoveNode, options, done);
+        MembershipChange::new(self, call, Operation::RemoveNode, options).attempt(done);
     }
 }
 
-impl Coordinator {
-    fn make_snapshot(&self, trailing_logs: u64) -> Result<bool, Error> {
-        let (done, done_rx) = oneshot::channel();
-        self.node()?.snapshot((trailing_logs > 0).then_some(trailing_logs), done);
-        match done_rx.recv_timeout(SNAPSHOT_TIME_MAX) {
-            Ok(result) => result.map_err(Error::from),
-            Err(RecvTimeoutError::Timeout) => {
-                let text = format!(
-                    "the snapshot has not finished after {SNAPSHOT_TIME_MAX:?}; it continues in the background"
-                );
-                Err(Error::Request(text))
-            }
-            Err(RecvTimeoutError::Disconnected) => {
-                Err(Error::Request("the node is stopping".into()))
-            }
+fn make_snapshot(node: &NodeHandle, trailing_logs: u64) -> Result<bool, Error> {
+    let (done, done_rx) = oneshot::channel();
+    node.snapshot((trailing_logs > 0).then_some(trailing_logs), done);
+    match done_rx.recv_timeout(SNAPSHOT_TIME_MAX) {
+        Ok(result) => result.map_err(Error::from),
+        Err(RecvTimeoutError::Timeout) => {
+            let text = format!(
+                "the snapshot has not finished after {SNAPSHOT_TIME_MAX:?}; it continues in the background"
+            );
+            Err(Error::Request(text))
         }
+        Err(RecvTimeoutError::Disconnected) => Err(Error::Request("the node is stopping".into())),
     }
+}
 
-    /// Has the leader change something about the members. If none leads at the moment, because the
-    /// last one has just stopped, the change waits for the next one.
-    fn ask_membership(
-        &self,
+/// Has the leader change something about the members. If none leads at the moment, because the
+/// last one has just stopped, the change waits for the next one.
+#[derive(Clone)]
+struct MembershipChange {
+    coordinator: Arc<Coordinator>,
+    call: Call,
+    operation: Operation,
+    options: AdminOptions,
+    deadline: Instant,
+}
+
+impl MembershipChange {
+    fn new(
+        coordinator: &Coordinator,
         call: Call,
         operation: Operation,
         options: &AdminOptions,
-        done: AdminDone,
-    ) {
+    ) -> Self {
         let deadline = Instant::now() + options.timeout.min(LEADER_WAIT_MAX);
-        self.ask_until(deadline, call, operation, options, done);
+        let (coordinator, options) = (coordinator.shared_self(), options.clone());
+        MembershipChange { coordinator, call, operation, options, deadline }
     }
 
-    fn ask_until(
-        &self,
-        deadline: Instant,
-        call: Call,
-        operation: Operation,
-        options: &AdminOptions,
-        done: AdminDone,
-    ) {
-        let (coordinator, same_call, same_options) =
-            (self.shared_self(), call.clone(), options.clone());
+    fn attempt(self, done: AdminDone) {
+        let MembershipChange { coordinator, call, operation, options, deadline } = self.clone();
         // A leader that has just died may take a call and not answer it. To remove a node twice
         // does no harm.
         let is_repeatable = matches!(call, Call::Remove { .. });
@@ -121,10 +122,8 @@ impl Coordinator {
                 _ => false,
             };
             if is_temporary && Instant::now() + RETRY_INTERVAL < deadline {
-                let timer = coordinator.timer().clone();
-                timer.after(RETRY_INTERVAL, move || {
-                    coordinator.ask_until(deadline, same_call, operation, &same_options, done);
-                });
+                let timer = self.coordinator.timer().clone();
+                timer.after(RETRY_INTERVAL, move || self.attempt(done));
                 return;
             }
             done(outcome.and_then(|(leader, failure)| match failure {
@@ -133,12 +132,12 @@ impl Coordinator {
             }));
         });
         let redirect = options.redirect.then_some(options.timeout);
-        let Some((route, done)) = self.route_for_client(redirect, done) else { return };
+        let Some((route, done)) = coordinator.route_for_client(redirect, done) else { return };
         let leader = match route {
             Route::Leader(leader) => leader,
             Route::Here(_) => {
                 // The store opens a moment before the service is attached.
-                let Some(membership) = self.membership.get() else {
+                let Some(membership) = coordinator.parts.membership.get() else {
                     return done(Err(Error::StoreNotReady));
                 };
                 let answered = Box::new(move |answer| {
@@ -162,6 +161,6 @@ impl Coordinator {
                 answer => Err(error_of(answer, operation)),
             });
         });
-        leader.call(call.in_name_of(options.caller.clone()), options.timeout, answered);
+        leader.call(call.in_name_of(options.caller), options.timeout, answered);
     }
 }

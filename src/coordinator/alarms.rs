@@ -23,26 +23,21 @@ impl Coordinator {
     /// The alarms that are on, in the order of their table.
     pub(crate) fn raised(&self) -> Vec<Raised> {
         let mut all = self.board.raised();
-        all.extend(self.member().into_iter().flat_map(of_store));
-        all.extend(self.net().into_iter().flat_map(|net| net.alarms().raised()));
+        all.extend(self.replica.member().into_iter().flat_map(of_store));
+        all.extend(self.parts.net.get().into_iter().flat_map(|net| net.alarms().raised()));
         let mut repairs = diverged_database::alarms(&self.settings.data_dir);
         repairs.extend(crate::sys::durable::damage_alarms(&self.settings.data_dir));
         all.extend(repairs.into_iter().map(|detail| Alarm::Repaired.with(detail)));
-        for (service, alarm) in self.services.lock().iter() {
-            let part = if *alarm == Alarm::Embedded { service.name() } else { alarm.row().part };
-            let raised = |detail| Raised { alarm: *alarm, part, detail };
-            all.extend(service.alarms().into_iter().map(raised));
-        }
+        all.extend(self.services.raised());
         all.sort_by_key(|raised| raised.alarm);
         all
     }
+}
 
-    /// The part `alarms` of `/status`.
-    pub(super) fn alarms_status(&self) -> Value {
-        let show =
-            |Raised { alarm, detail, .. }| json!({"name": alarm.row().name, "detail": detail});
-        self.raised().into_iter().map(show).collect()
-    }
+/// The part `alarms` of `/status`.
+pub(super) fn status(raised: Vec<Raised>) -> Value {
+    let show = |Raised { alarm, detail, .. }| json!({"name": alarm.row().name, "detail": detail});
+    raised.into_iter().map(show).collect()
 }
 
 fn of_store(node: &NodeHandle) -> Vec<Raised> {

@@ -6,6 +6,7 @@
 
 use super::leader::Route;
 use super::machine::read::check_ready;
+use super::replica::LocalReplica;
 use super::{Coordinator, Done, Error, Level, ReadOptions, ReadPurpose, ServeReads};
 use crate::auth::{Credentials, Operation};
 use crate::db::LogicalHash;
@@ -72,14 +73,14 @@ impl ServeBackups for Coordinator {
     fn backup(&self, request: BackupRequest, done: BackupDone) {
         let BackupRequest { wish: options, no_leader, redirect, timeout, caller } = request;
         let coordinator = self.shared_self();
-        if no_leader || self.is_edge() {
-            let here: BackupStart = Box::new(move || coordinator.backup_here(&options));
-            return done(self.node().map(|_| here));
+        if no_leader || self.replica.is_edge() {
+            let here: BackupStart = Box::new(move || backup_here(&coordinator.replica, &options));
+            return done(self.replica.node().map(|_| here));
         }
         let Some((route, done)) = self.route_for_client(redirect.then_some(timeout), done) else {
             return;
         };
-        if let (Route::Leader(leader), Some(net)) = (route, self.net()) {
+        if let (Route::Leader(leader), Some(net)) = (route, self.parts.net.get()) {
             let (net, address) = (net.clone(), leader.address);
             return done(Ok(Box::new(move || fetch(&net, &address, &options, caller, timeout))));
         }
@@ -93,7 +94,7 @@ impl ServeBackups for Coordinator {
             purpose: ReadPurpose::Backup,
             ..ReadOptions::default()
         };
-        let here: BackupStart = Box::new(move || coordinator.backup_here(&options));
+        let here: BackupStart = Box::new(move || backup_here(&coordinator.replica, &options));
         self.permit_read(&read, Box::new(move |permit| done(permit.map(|_| here))));
     }
 
@@ -107,72 +108,79 @@ impl ServeBackups for Coordinator {
 }
 
 impl Coordinator {
-    /// Makes a backup for a client of another node. Blocks until everything is sent.
-    pub(super) fn backup_for_peer(&self, wanted: &[u8], feed: &mut dyn Feed) -> Result<(), Error> {
-        // This thread ends with the connection.
-        work_in_background();
-        vars::cluster::NUM_BACKUP_REQ.add(1);
-        let options = BackupOptions::decode(wanted)
-            .ok_or(Error::Request("unsupported type of backup".into()))?;
-        self.confirm_leader()?;
-        let stream = self.backup_here(&options)?;
-        let sent = feed.begin().and_then(|()| stream(feed));
-        if sent.is_err() {
-            // The client gets what there is: it may have no other copy.
-            let _ = feed.flush();
-        }
-        sent.map_err(|error| Error::Request(error.to_string()))
-    }
-
     /// Makes a backup for this node's own service. Blocks.
     pub fn backup_as_leader(
         &self,
         options: &BackupOptions,
         with_hash: bool,
     ) -> Result<LeaderBackup, Error> {
-        let node = self.confirm_leader()?;
+        let node = confirm_leader(&self.replica)?;
         let index = node.shared().applier.changed_index.load(Ordering::Relaxed);
-        let (permit, backup) = self.snapshot_here(options)?;
+        let (permit, backup) = snapshot_here(&self.replica, options)?;
         let hash = with_hash.then(|| backup.hash()).transpose().map_err(Error::Request)?;
         Ok(LeaderBackup { index, hash, stream: stream(permit, backup) })
     }
+}
 
-    /// A majority must confirm that this node leads, and it must have applied everything that was
-    /// acknowledged before.
-    fn confirm_leader(&self) -> Result<&NodeHandle, Error> {
-        let node = self.node()?;
-        if !node.is_leader() {
-            return Err(Error::NotLeader);
-        }
-        check_ready(node.shared())?;
-        let (done, confirmed_rx) = oneshot::channel();
-        node.apply_committed(done);
-        match confirmed_rx.recv_timeout(APPLY_TIME_MAX) {
-            Ok(Ok(_)) => Ok(node),
-            Ok(Err(error)) => Err(Error::Request(error.to_string())),
-            Err(_) => Err(Error::NotLeader),
-        }
+/// Makes a backup for a client of another node. Blocks until everything is sent.
+pub(super) fn serve(
+    coordinator: &Coordinator,
+    wanted: &[u8],
+    feed: &mut dyn Feed,
+) -> Result<(), Error> {
+    // This thread ends with the connection.
+    work_in_background();
+    vars::cluster::NUM_BACKUP_REQ.add(1);
+    let options =
+        BackupOptions::decode(wanted).ok_or(Error::Request("unsupported type of backup".into()))?;
+    confirm_leader(&coordinator.replica)?;
+    let stream = backup_here(&coordinator.replica, &options)?;
+    let sent = feed.begin().and_then(|()| stream(feed));
+    if sent.is_err() {
+        // The client gets what there is: it may have no other copy.
+        let _ = feed.flush();
     }
+    sent.map_err(|error| Error::Request(error.to_string()))
+}
 
-    /// Takes a snapshot of this node's replica. Blocks until this backup has a permit.
-    fn backup_here(&self, options: &BackupOptions) -> Result<BackupStream, Error> {
-        self.snapshot_here(options).map(|(permit, backup)| stream(permit, backup))
+/// A majority must confirm that this node leads, and it must have applied everything that was
+/// acknowledged before.
+fn confirm_leader(replica: &LocalReplica) -> Result<&NodeHandle, Error> {
+    let node = replica.node()?;
+    if !node.is_leader() {
+        return Err(Error::NotLeader);
     }
+    check_ready(node.shared())?;
+    let (done, confirmed_rx) = oneshot::channel();
+    node.apply_committed(done);
+    match confirmed_rx.recv_timeout(APPLY_TIME_MAX) {
+        Ok(Ok(_)) => Ok(node),
+        Ok(Err(error)) => Err(Error::Request(error.to_string())),
+        Err(_) => Err(Error::NotLeader),
+    }
+}
 
-    fn snapshot_here(&self, options: &BackupOptions) -> Result<(Permit, OwnBackup), Error> {
-        let permit = permit()?;
-        let node = self.readable_node()?;
-        let state = node.shared();
-        // Its data may be set aside, and the new data still to come.
-        if state.is_set_back.load(Ordering::Relaxed)
-            && state.applier.changed_index.load(Ordering::Relaxed) == 0
-        {
-            check_ready(state)?;
-        }
-        let backup = node.backup(options).map_err(Error::Request)?;
-        vars::store::NUM_BACKUPS.add(1);
-        Ok((permit, backup))
+/// Takes a snapshot of this node's replica. Blocks until this backup has a permit.
+fn backup_here(replica: &LocalReplica, options: &BackupOptions) -> Result<BackupStream, Error> {
+    snapshot_here(replica, options).map(|(permit, backup)| stream(permit, backup))
+}
+
+fn snapshot_here(
+    replica: &LocalReplica,
+    options: &BackupOptions,
+) -> Result<(Permit, OwnBackup), Error> {
+    let permit = permit()?;
+    let node = replica.readable_node()?;
+    let state = node.shared();
+    // Its data may be set aside, and the new data still to come.
+    if state.is_set_back.load(Ordering::Relaxed)
+        && state.applier.changed_index.load(Ordering::Relaxed) == 0
+    {
+        check_ready(state)?;
     }
+    let backup = node.backup(options).map_err(Error::Request)?;
+    vars::store::NUM_BACKUPS.add(1);
+    Ok((permit, backup))
 }
 
 fn stream(permit: Permit, backup: OwnBackup) -> BackupStream {

@@ -61,36 +61,32 @@ struct Watch {
     asked: HashMap<NodeId, (Instant, bool)>,
 }
 
-impl Coordinator {
-    /// Starts the thread, which ends with the node. Call it before the node writes anything.
-    /// `last_write_us` is from before the node started: by now it may have entries of other clocks.
-    pub(crate) fn watch_clock(
-        &self,
-        node: NodeHandle,
-        net: NetHandle,
-        last_write_us: i64,
-    ) -> io::Result<()> {
-        let (own_id, asked) = (self.settings.node_id.clone(), HashMap::new());
-        let mut watch = Watch { node, net, own_id, booted_us: booted_us(), jump: None, asked };
-        if let Some(idle_us) =
-            since_us(last_write_us).filter(|us| !(-SMOOTHED_US..365 * DAY_US).contains(us))
-        {
-            watch.note_jump(format!(
-                "at the start, the clock was {} the last write",
-                relation(idle_us)
-            ));
-        }
-        let alarms = Arc::new(Alarms::default());
-        self.show(Arc::clone(&alarms) as _, Alarm::Clock);
-        let work = move || {
-            while !watch.node.shared().is_stopping() {
-                let found = [watch.check_own(), watch.check_peers()].concat();
-                *alarms.0.lock() = found;
-                thread::sleep(POLL_INTERVAL);
-            }
-        };
-        Builder::new().name("clock".into()).stack_size(256 * 1024).spawn(work).map(drop)
+/// Starts the thread, which ends with the node. Call it before the node writes anything.
+/// `last_write_us` is from before the node started: by now it may have entries of other clocks.
+pub(crate) fn watch(
+    coordinator: &Coordinator,
+    node: NodeHandle,
+    net: NetHandle,
+    last_write_us: i64,
+) -> io::Result<()> {
+    let (own_id, asked) = (coordinator.settings.node_id.clone(), HashMap::new());
+    let mut watch = Watch { node, net, own_id, booted_us: booted_us(), jump: None, asked };
+    if let Some(idle_us) =
+        since_us(last_write_us).filter(|us| !(-SMOOTHED_US..365 * DAY_US).contains(us))
+    {
+        watch
+            .note_jump(format!("at the start, the clock was {} the last write", relation(idle_us)));
     }
+    let alarms = Arc::new(Alarms::default());
+    coordinator.services.show(Arc::clone(&alarms) as _, Alarm::Clock);
+    let work = move || {
+        while !watch.node.shared().is_stopping() {
+            let found = [watch.check_own(), watch.check_peers()].concat();
+            *alarms.0.lock() = found;
+            thread::sleep(POLL_INTERVAL);
+        }
+    };
+    Builder::new().name("clock".into()).stack_size(256 * 1024).spawn(work).map(drop)
 }
 
 /// `None`: nothing was written yet.

@@ -7,27 +7,23 @@ use crate::command::Level;
 use crate::net::call::Call;
 use crate::node::NodeHandle;
 use raft::Index;
-use std::sync::Arc;
 use std::time::Duration;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Coordinator {
-    pub(super) fn send_reminders_of(&self, node: &NodeHandle) {
-        let coordinator = Arc::downgrade(&self.shared_self());
-        let _ = node.shared().applying.remind_leader.set(Box::new(move |entry| {
-            let Some(coordinator) = coordinator.upgrade() else { return };
-            if let Ok(Route::Leader(leader)) = coordinator.route() {
-                leader.call(Call::Remind { entry }, CALL_TIMEOUT, Box::new(drop));
-            }
-        }));
-    }
-
-    /// An entry that is not applied here gets its decision in the usual way.
-    pub(super) fn hear_reminder(&self, entry: Index) {
-        let Some(node) = self.member() else { return };
-        if entry <= node.applied() && node.level() >= Level::FOURTH {
-            node.shared().applying.remind(entry);
+pub(super) fn send_reminders(coordinator: &Coordinator, node: &NodeHandle) {
+    let coordinator = coordinator.me.clone();
+    let _ = node.shared().applying.remind_leader.set(Box::new(move |entry| {
+        let Some(coordinator) = coordinator.upgrade() else { return };
+        if let Ok(Route::Leader(leader)) = coordinator.route() {
+            leader.call(Call::Remind { entry }, CALL_TIMEOUT, Box::new(drop));
         }
+    }));
+}
+
+/// An entry that is not applied here gets its decision in the usual way.
+pub(super) fn hear_reminder(node: &NodeHandle, entry: Index) {
+    if entry <= node.applied() && node.level() >= Level::FOURTH {
+        node.shared().applying.remind(entry);
     }
 }

@@ -7,7 +7,7 @@
 
 use super::activity::Wanted;
 use super::leader::Route;
-use super::{Coordinator, Error, ReadOptions, ReadPermit};
+use super::{Coordinator, Error, ReadOptions};
 use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
@@ -17,7 +17,6 @@ use crate::command::{
 use crate::db::TEXT_READ_CANCELLED;
 use crate::net::AnswerSender;
 use crate::net::call::{Call, CallAnswer, ReadCall, not_ready};
-use crate::node::NodeHandle;
 use crate::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Permit};
 use crate::sys::{cancel, clock, oneshot, random};
 use crossbeam_channel::RecvTimeoutError;
@@ -34,39 +33,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) type Workers = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 impl Coordinator {
-    /// From now on this node runs reads for others, and has the leader run its own.
-    pub(crate) fn attach_workers(&self, workers: Workers) {
-        assert!(self.workers.set(workers).is_ok(), "workers are attached once");
-    }
-
     pub(super) fn may_delegate(&self) -> bool {
-        let has_level = |node: &NodeHandle| node.level() >= Level::FOURTH;
-        self.workers.get().is_some() && self.node.get().is_some_and(has_level)
+        self.parts.workers.get().is_some() && self.replica.has_level(Level::FOURTH)
     }
+}
 
-    /// The index that a read with this permit must see, if this node has not applied it.
-    pub(super) fn lacks(&self, permit: &ReadPermit) -> Option<Index> {
-        permit.raft_index.filter(|index| self.applied_index() < *index)
-    }
+/// A read of this node's client that the leader is to run.
+pub(super) struct Delegation<'a> {
+    pub coordinator: &'a Coordinator,
+    /// What the read must see.
+    pub index: Index,
+    pub options: &'a ReadOptions,
+}
 
-    /// The same, or whatever this node has applied while it is being repaired.
-    pub(super) fn leaves_to_leader(&self, permit: &ReadPermit) -> Option<Index> {
-        self.lacks(permit).or_else(|| permit.raft_index.filter(|_| self.is_under_repair()))
-    }
-
-    pub(super) fn is_under_repair(&self) -> bool {
-        self.node.get().is_some_and(|node| node.shared().copy.quarantine.is_held())
-    }
-
+impl Delegation<'_> {
     /// Has the leader run a request. `None`: it has not. Blocks.
-    pub(super) fn delegate_read(
-        &self,
-        index: Index,
-        request: &Request,
-        options: &ReadOptions,
-        sink: &mut dyn ResultSink,
-    ) -> Option<Result<(), Error>> {
-        let outcome = self.delegate(index, request.clone(), false, options)?;
+    pub fn read(&self, request: &Request, sink: &mut dyn ResultSink) -> Option<Result<(), Error>> {
+        let outcome = self.call(request.clone(), false)?;
         for result in &outcome.results {
             if result.emit(sink).is_err() {
                 sink.error("result too large", true);
@@ -76,36 +59,31 @@ impl Coordinator {
     }
 
     /// The same for a step of a session.
-    pub(super) fn delegate_step(
-        &self,
-        index: Index,
-        statement: &Statement,
-        options: &ReadOptions,
-    ) -> Option<StepResult> {
+    pub fn step(&self, statement: &Statement) -> Option<StepResult> {
         let request = Request { statements: vec![statement.clone()], ..Request::default() };
         // The limit of this node may be higher than that of a result that travels.
         let fits = |step: &StepResult| !step.as_ref().is_err_and(|it| it.code == Code::TOO_LARGE);
-        match self.delegate(index, request, true, options)?.results.pop()? {
+        match self.call(request, true)?.results.pop()? {
             StatementResult::Batch(mut result) => result.steps.pop()?.filter(fits),
             _ => None,
         }
     }
 
-    fn delegate(
-        &self,
-        index: Index,
-        request: Request,
-        is_step: bool,
-        options: &ReadOptions,
-    ) -> Option<Outcome> {
-        let Ok(Route::Leader(leader)) = self.route() else { return None };
+    fn call(&self, request: Request, is_step: bool) -> Option<Outcome> {
+        let Delegation { coordinator, index, options } = *self;
+        let Ok(Route::Leader(leader)) = coordinator.route() else { return None };
         // The leader gets another key than the client's, which a retry may be using by the time
         // that this read is cancelled there.
         let key: Box<[u8]> = hex::encode(random::bytes::<16>().ok()?).into_bytes().into();
         let sql = request.statements.iter().map(|statement| &*statement.sql);
-        let activity = self.node().ok()?.shared().activity.begin(Kind::Read, options.client(), sql);
+        let activity = coordinator.replica.node().ok()?.shared().activity.begin(
+            Kind::Read,
+            options.client(),
+            sql,
+        );
         let _watching = activity.watch();
-        let timeout = self.read_deadline(options).saturating_duration_since(clock::now());
+        let timeout =
+            coordinator.settings.read_deadline(options).saturating_duration_since(clock::now());
         let request = Command::encode_unstamped(&Action::Request(request), None);
         let call = Call::Read(ReadCall { index, is_step, timeout, key: key.to_vec(), request });
         let call = call.in_name_of(options.callers.clone());
@@ -115,7 +93,7 @@ impl Coordinator {
             match rx.recv_timeout(POLL_INTERVAL) {
                 Ok(Ok(CallAnswer::Stream(outcome))) => return Outcome::decode(&outcome).ok(),
                 Err(RecvTimeoutError::Timeout) if cancel::is_work_unwanted() => {
-                    self.cancel_activity(Wanted::OwnKey(key), options.callers.clone(), drop);
+                    coordinator.cancel_activity(Wanted::OwnKey(key), options.callers.clone(), drop);
                     return Some(Outcome::error(TEXT_READ_CANCELLED, Repeat::First));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -123,45 +101,54 @@ impl Coordinator {
             }
         }
     }
+}
 
-    pub(super) fn read_for_peer(&self, call: ReadCall, callers: Callers, reply: AnswerSender) {
-        let declined = || not_ready("this node does not serve the read");
-        let Some(workers) = self.workers.get() else { return reply.send(declined()) };
-        let me = self.shared_self();
-        workers(Box::new(move || {
-            let mut collected = Collected::default();
-            let outcome = me.serve_delegated(call, callers, &mut collected);
-            reply.send(outcome.map_or_else(declined, |it| CallAnswer::Stream(it.encode())));
-        }));
-    }
+/// Runs a read for another node.
+pub(super) fn serve(
+    coordinator: &Coordinator,
+    call: ReadCall,
+    callers: Callers,
+    reply: AnswerSender,
+) {
+    let declined = || not_ready("this node does not serve the read");
+    let Some(workers) = coordinator.parts.workers.get() else { return reply.send(declined()) };
+    let coordinator = coordinator.shared_self();
+    workers(Box::new(move || {
+        let mut collected = Collected::default();
+        let outcome = run(&coordinator, call, callers, &mut collected);
+        reply.send(outcome.map_or_else(declined, |it| CallAnswer::Stream(it.encode())));
+    }));
+}
 
-    fn serve_delegated(
-        &self,
-        call: ReadCall,
-        callers: Callers,
-        collected: &mut Collected,
-    ) -> Option<Outcome> {
-        // The index of a linearizable read is committed, but may not be applied yet.
-        let (done, applied) = oneshot::channel();
-        self.when_applied(call.index, APPLY_WAIT_MAX, done);
-        applied.recv().ok()?.and(self.readable_node()).ok()?;
-        let Action::Request(request) = Command::decode(&call.request).ok()?.action else {
-            return None;
-        };
-        let (db_timeout, idempotency_key) = (call.timeout, Some(call.key.into()));
-        let options = ReadOptions { db_timeout, callers, idempotency_key, ..Default::default() };
-        if call.is_step {
-            let result =
-                self.read_step_here(request.statements.first()?, Some(RESULT_BYTES_MAX), &options);
-            collected.count(result.as_ref().map_or(0, |rows| rows.bytes())).ok()?;
-            let result = BatchResult { steps: vec![Some(result)], state: SessionState::default() };
-            collected.results.push(StatementResult::Batch(Box::new(result)));
-        } else if let Err(error) = self.read_here(&request, &options, collected) {
-            return Some(Outcome::error(error.to_string(), Repeat::First));
-        }
-        let results = std::mem::take(&mut collected.results);
-        (!collected.is_full).then(|| Outcome { results, ..Outcome::default() })
+fn run(
+    coordinator: &Coordinator,
+    call: ReadCall,
+    callers: Callers,
+    collected: &mut Collected,
+) -> Option<Outcome> {
+    // The index of a linearizable read is committed, but may not be applied yet.
+    let (done, applied) = oneshot::channel();
+    coordinator.replica.when_applied(call.index, APPLY_WAIT_MAX, done);
+    applied.recv().ok()?.and(coordinator.replica.readable_node()).ok()?;
+    let Action::Request(request) = Command::decode(&call.request).ok()?.action else {
+        return None;
+    };
+    let (db_timeout, idempotency_key) = (call.timeout, Some(call.key.into()));
+    let options = ReadOptions { db_timeout, callers, idempotency_key, ..Default::default() };
+    if call.is_step {
+        let result = coordinator.read_step_here(
+            request.statements.first()?,
+            Some(RESULT_BYTES_MAX),
+            &options,
+        );
+        collected.count(result.as_ref().map_or(0, |rows| rows.bytes())).ok()?;
+        let result = BatchResult { steps: vec![Some(result)], state: SessionState::default() };
+        collected.results.push(StatementResult::Batch(Box::new(result)));
+    } else if let Err(error) = coordinator.read_here(&request, &options, collected) {
+        return Some(Outcome::error(error.to_string(), Repeat::First));
     }
+    let results = std::mem::take(&mut collected.results);
+    (!collected.is_full).then(|| Outcome { results, ..Outcome::default() })
 }
 
 /// Results in memory, within the limits for large ones.

@@ -4,19 +4,39 @@
 //! A read is judged by the credentials file of the node that runs it. A write is judged by what
 //! both the node that has received it and the leader grant. Replicas need only the entry.
 
-use super::{Coordinator, Error, access};
+use super::replica::LocalReplica;
+use super::{Error, access};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Command, Grants, Level, Sender, codec};
 use crate::db::Restriction;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-impl Coordinator {
-    pub(crate) fn enforce_grants(&self, access: &Arc<AccessControl>) {
+pub(crate) struct Permissions {
+    replica: Arc<LocalReplica>,
+    /// Until it is set, everything is permitted.
+    access: OnceLock<Arc<AccessControl>>,
+}
+
+impl Permissions {
+    pub(super) fn new(replica: Arc<LocalReplica>) -> Permissions {
+        Permissions { replica, access: OnceLock::new() }
+    }
+
+    pub(crate) fn enforce(&self, access: &Arc<AccessControl>) {
         self.access.get_or_init(|| Arc::clone(access));
     }
 
+    /// Whether callers who were let in for `operation` have lost it. May block for a slow hash.
+    pub(super) fn has_revoked(&self, callers: &Callers, operation: Operation) -> bool {
+        self.access.get().is_some_and(|it| it.version() > 0 && !it.permits_all(callers, operation))
+    }
+
+    pub(super) fn may_have_grants(&self, callers: &Callers) -> bool {
+        self.access.get().is_some_and(|access| access.may_have_grants(callers))
+    }
+
     /// `None`: the permissions of the callers allow every statement.
-    pub(super) fn grants(
+    fn grants(
         &self,
         callers: &Callers,
         operation: Operation,
@@ -42,7 +62,7 @@ impl Coordinator {
         if !grants.allow_writes() {
             return Err(Error::Unauthorized(operation));
         }
-        match self.node()?.level() {
+        match self.replica.node()?.level() {
             level if level >= Level::FIFTH => Ok(Some(grants)),
             level => Err(Error::Request(format!(
                 "a user with grants on tables can write from feature level {} on, and this node \
@@ -68,7 +88,7 @@ impl Coordinator {
             }
             _ => None,
         };
-        let knows_owners = has_key && self.node()?.level() >= Level::FIFTH;
+        let knows_owners = has_key && self.replica.node()?.level() >= Level::FIFTH;
         Ok(Sender { grants, owner: knows_owners.then(|| access.key_owner(callers)).flatten() })
     }
 

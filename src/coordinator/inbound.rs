@@ -7,7 +7,8 @@
 
 use super::machine::lock_table::Pass;
 use super::machine::read::check_ready;
-use super::{Coordinator, Error, ReportStatus, access, log_fetch, peer_users, readiness};
+use super::{Coordinator, Error, ReportStatus, access, activity, backup, decision_requests};
+use super::{delegated_read, fleet, log_fetch, peer_users, readiness};
 use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{Action, Level, codec};
@@ -43,13 +44,13 @@ pub struct Inbound {
 impl Inbound {
     /// From now on the coordinator also enforces the grants in `access`.
     pub fn new(coordinator: Arc<Coordinator>, access: Arc<AccessControl>) -> Arc<Inbound> {
-        coordinator.enforce_grants(&access);
+        coordinator.permissions.enforce(&access);
         Arc::new(Inbound { coordinator, access })
     }
 
     /// The answer to a call that is not permitted; `None`: it is permitted.
     fn refusal(&self, call: &CallWithCredentials) -> Option<CallAnswer> {
-        match access::operation(&call.call, |id| self.coordinator.is_voter(id)) {
+        match access::operation(&call.call, |id| self.is_voter(id)) {
             Ok(Some(operation)) if !peer_users::permits(&self.access, &call.callers, operation) => {
                 Some(CallAnswer::Failed(CallFailure::unauthorized()))
             }
@@ -72,25 +73,25 @@ impl Inbound {
 
 impl Service for Inbound {
     fn message(&self, envelope: Envelope, address: &Arc<str>) {
-        if let Some(node) = self.coordinator.member() {
+        if let Some(node) = self.coordinator.replica.member() {
             node.message(envelope, Arc::clone(address));
         }
     }
 
     fn heard_of(&self, id: NodeId, incarnation: Incarnation, address: &Arc<str>) {
-        if let Some(node) = self.coordinator.member() {
+        if let Some(node) = self.coordinator.replica.member() {
             node.heard_of(id, incarnation, Arc::clone(address));
         }
     }
 
     fn disconnected(&self, from: NodeId) {
-        if let Some(node) = self.coordinator.member() {
+        if let Some(node) = self.coordinator.replica.member() {
             node.lost_contact(from);
         }
     }
 
     fn claimed(&self, claim: Claimant) {
-        if let Some(membership) = self.coordinator.membership.get() {
+        if let Some(membership) = self.coordinator.parts.membership.get() {
             membership.claimed(claim);
         }
     }
@@ -105,43 +106,47 @@ impl Service for Inbound {
             Call::Extensions => {
                 reply.send(CallAnswer::Extensions((*extensions::offered()).clone()))
             }
-            Call::Write(write) => self.coordinator.write_for_peer(write, &call.callers, reply),
-            Call::Read(read) => self.coordinator.read_for_peer(read, call.callers, reply),
-            Call::Activity(question) if question == super::edge::FLEET_QUESTION => {
-                let fleet = serde_json::Value::from(self.coordinator.own_fleet());
+            Call::Write(write) => self.write(write, &call.callers, reply),
+            Call::Read(read) => delegated_read::serve(&self.coordinator, read, call.callers, reply),
+            Call::Activity(question) if question == fleet::FLEET_QUESTION => {
+                let fleet = serde_json::Value::from(fleet::own(&self.coordinator));
                 reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
             }
             Call::Activity(question) => {
-                self.coordinator.activity_for_peer(&self.access, &call.callers, &question, reply)
+                activity::serve(&self.coordinator, &self.access, &call.callers, &question, reply)
             }
-            Call::ReadIndex { level, purpose: _ } => {
-                self.coordinator.read_index_for_peer(level, reply)
-            }
-            Call::Turn { id, step } => self.coordinator.write_lock_for_peer(id, step, reply),
+            Call::ReadIndex { level, purpose: _ } => self.read_index(level, reply),
+            Call::Turn { id, step } => self.write_lock(id, step, reply),
             Call::HoldWriteLock { id } => {
-                let Some((node, reply)) = self.coordinator.leading(reply) else { return };
+                let Some((node, reply)) = self.leading(reply) else { return };
                 node.hold_write_lock(id);
                 reply.send(CallAnswer::Done);
             }
             Call::StatementLock { id, step } => {
-                let Some((node, reply)) = self.coordinator.leading(reply) else { return };
+                let Some((node, reply)) = self.leading(reply) else { return };
                 let node = node.clone();
                 let passed = Box::new(move |Pass { index, was_contended }| {
                     let term = node.term();
                     reply.send(CallAnswer::StatementLock { term, index, was_contended });
                 });
-                self.coordinator.lock_statement_here(id, step, passed);
+                self.coordinator.contention.statement_locks.step(id, step, passed);
             }
-            Call::Stream(request) => {
-                self.coordinator.stream_for_peer(call.callers.as_slice(), request, reply)
-            }
-            Call::Verify { timeout } => self.coordinator.verify_for_peer(timeout, reply),
+            Call::Stream(request) => match self.coordinator.parts.relay.get() {
+                Some(receiver) => receiver(
+                    call.callers.as_slice().first().cloned().unwrap_or_default(),
+                    request,
+                    reply,
+                ),
+                None => reply.send(not_ready("store not open")),
+            },
+            Call::Verify { timeout } => self.verify(timeout, reply),
             Call::SendCopy { id } => {
-                let sender = match self.coordinator.member().filter(|it| it.serves_repair_of(&id)) {
-                    Some(replica) if replica.is_idle() => Some((replica, reply)),
-                    Some(_) => return reply.send(not_ready("the replica is behind")),
-                    None => self.coordinator.leading(reply),
-                };
+                let sender =
+                    match self.coordinator.replica.member().filter(|it| it.serves_repair_of(&id)) {
+                        Some(replica) if replica.is_idle() => Some((replica, reply)),
+                        Some(_) => return reply.send(not_ready("the replica is behind")),
+                        None => self.leading(reply),
+                    };
                 let Some((node, reply)) = sender else { return };
                 if let Some(finding) = node.shared().damage.finding() {
                     return reply.send(not_ready(&finding));
@@ -150,32 +155,36 @@ impl Service for Inbound {
                 reply.send(CallAnswer::Done);
             }
             Call::Remind { entry } => {
-                self.coordinator.hear_reminder(entry);
+                if let Some(node) = self.coordinator.replica.member() {
+                    decision_requests::hear_reminder(node, entry);
+                }
                 reply.send(CallAnswer::Done);
             }
             Call::ShortOfSpace => {
-                if let (Some(node), Some(from)) = (self.coordinator.member(), from) {
+                if let (Some(node), Some(from)) = (self.coordinator.replica.member(), from) {
                     node.shared().space.hear_short(from);
                 }
                 reply.send(CallAnswer::Done);
             }
             Call::Hash { .. } | Call::Digests { .. } | Call::Outvoted { .. } => {
-                reply.send(match self.coordinator.node.get() {
+                reply.send(match self.coordinator.replica.opened() {
                     Some(node) => verify::answer(node, &call.call),
                     None => not_ready("store not open"),
                 });
             }
-            Call::Join(_) if self.coordinator.member().is_some_and(has_unlogged_failures) => {
+            Call::Join(_)
+                if self.coordinator.replica.member().is_some_and(has_unlogged_failures) =>
+            {
                 reply.send(refused(TEXT_UNLOGGED_FAILURES));
             }
             probe @ Call::Fate { .. } if probe == readiness::PROBE => {
-                self.coordinator.read_index_for_peer(ReadLevel::Weak, reply)
+                self.read_index(ReadLevel::Weak, reply)
             }
-            Call::Fate { entry } => reply.send(match self.coordinator.member() {
+            Call::Fate { entry } => reply.send(match self.coordinator.replica.member() {
                 Some(node) => CallAnswer::Fate(suspect::fate(node, entry)),
                 None => not_ready("store not open"),
             }),
-            other => match self.coordinator.membership.get() {
+            other => match self.coordinator.parts.membership.get() {
                 Some(membership) => membership.answer(other, Box::new(|answer| reply.send(answer))),
                 None => reply.send(not_ready("store not open")),
             },
@@ -188,7 +197,8 @@ impl Service for Inbound {
         header: Vec<u8>,
         source: &mut dyn SnapshotSource,
     ) -> Result<Vec<u8>, String> {
-        let node = self.coordinator.member().ok_or_else(|| Error::StoreNotOpen.to_string())?;
+        let node =
+            self.coordinator.replica.member().ok_or_else(|| Error::StoreNotOpen.to_string())?;
         snapshot_in::receive(node, &self.coordinator.settings.data_dir, &from, &header, source)
     }
 
@@ -200,41 +210,20 @@ impl Service for Inbound {
         feed: &mut dyn Feed,
     ) -> Result<(), String> {
         if let Some(request) = wanted.strip_prefix(log_fetch::PREFIX) {
-            return self.coordinator.log_for_peer(&from, request, feed);
+            return log_fetch::serve(&self.coordinator, &from, request, feed);
         }
         if !peer_users::permits(&self.access, callers, Operation::Backup) {
             return Err(UNAUTHORIZED.to_owned());
         }
-        self.coordinator.backup_for_peer(wanted, feed).map_err(|error| error.to_string())
+        backup::serve(&self.coordinator, wanted, feed).map_err(|error| error.to_string())
     }
 }
 
-impl Coordinator {
-    /// What this node says about itself.
-    pub fn meta(&self) -> NodeInfo {
-        let node = self.node.get();
-        let recovering = self.recovering.lock().filter(|_| node.is_none());
-        let raft = node.map(|node| node.shared().raft_status()).unwrap_or_default();
-        NodeInfo {
-            id: self.settings.node_id.clone(),
-            api_url: self.settings.api_url.clone(),
-            version: self.settings.version.clone(),
-            commit_index: Index(raft.commit_index),
-            is_leader: node.is_some_and(NodeHandle::is_leader),
-            cluster: self.member().map(|node| node.shared().facts.cluster),
-            recovering: recovering.map(|(cluster, _)| cluster),
-            term: Term(raft.term),
-            log_end: match recovering {
-                Some((_, log_end)) => log_end,
-                None => LogId { term: Term(raft.last_log_term), index: Index(raft.last_log_index) },
-            },
-        }
-    }
-
+impl Inbound {
     /// This node, if it leads and can serve. `None`: the call is answered with the reason why not.
     fn leading(&self, reply: AnswerSender) -> Option<(&NodeHandle, AnswerSender)> {
-        let refusal = match self.node() {
-            Ok(node) if !node.is_leader() => self.not_leader(),
+        let refusal = match self.coordinator.replica.node() {
+            Ok(node) if !node.is_leader() => not_leader(&self.coordinator),
             Ok(node) if node.is_quarantined() => not_ready(&Error::Quarantined.to_string()),
             Ok(node) => return Some((node, reply)),
             Err(error) => not_ready(&error.to_string()),
@@ -245,19 +234,14 @@ impl Coordinator {
 
     /// Whether a member of this name votes, or will vote.
     fn is_voter(&self, id: &str) -> bool {
-        let Some(node) = self.member() else { return false };
+        let Some(node) = self.coordinator.replica.member() else { return false };
         let members = node.shared().raft.members.lock();
         members.iter().any(|member| *member.id.0 == *id && member.suffrage != Suffrage::NonVoter)
     }
 
-    fn not_leader(&self) -> CallAnswer {
-        let leader = self.leader().map(|(id, address)| LeaderHint { id, address });
-        CallAnswer::NotLeader { leader }
-    }
-
-    fn write_for_peer(&self, mut write: WriteCall, callers: &Callers, reply: AnswerSender) {
+    fn write(&self, mut write: WriteCall, callers: &Callers, reply: AnswerSender) {
         let Some((node, reply)) = self.leading(reply) else { return };
-        match self.amend(&mut write.payload, callers) {
+        match self.coordinator.permissions.amend(&mut write.payload, callers) {
             Ok(()) => {}
             Err(Error::Unauthorized(_)) => {
                 return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
@@ -271,7 +255,7 @@ impl Coordinator {
         let client = Client { callers, key: None };
         let activity = node.shared().activity.begin(Kind::Forwarded, client, []);
         codec::set_label(&mut write.payload, activity.label());
-        let coordinator = self.shared_self();
+        let coordinator = self.coordinator.shared_self();
         // It must not wait for capacity here: other calls of the same node wait behind this one.
         // The node asks again.
         node.without_waiting().propose_encoded(
@@ -282,18 +266,18 @@ impl Coordinator {
                     Ok(applied) => {
                         CallAnswer::Written { id: applied.id, outcome: applied.outcome.encode() }
                     }
-                    Err(error) => coordinator.failure(&error),
+                    Err(error) => failure(&coordinator, &error),
                 });
             }),
         );
     }
 
-    fn read_index_for_peer(&self, level: ReadLevel, reply: AnswerSender) {
+    fn read_index(&self, level: ReadLevel, reply: AnswerSender) {
         let Some((node, reply)) = self.leading(reply) else { return };
         if let Err(error) = check_ready(node.shared()) {
             return reply.send(not_ready(&error.to_string()));
         }
-        let coordinator = self.shared_self();
+        let coordinator = self.coordinator.shared_self();
         let node = &node.without_waiting();
         // Read the term after the index: it must not be older than the term in which the index
         // was committed.
@@ -309,7 +293,7 @@ impl Coordinator {
             ReadLevel::Linearizable => node.read_index(Box::new(move |index| {
                 reply.send(match index {
                     Ok(index) => readable(index, None),
-                    Err(error) => coordinator.failure(&error),
+                    Err(error) => failure(&coordinator, &error),
                 });
             })),
             ReadLevel::Strong => node.propose(
@@ -317,14 +301,14 @@ impl Coordinator {
                 Box::new(move |applied| {
                     reply.send(match applied {
                         Ok(applied) => readable(applied.id.index, Some(applied.id.index)),
-                        Err(error) => coordinator.failure(&error),
+                        Err(error) => failure(&coordinator, &error),
                     });
                 }),
             ),
         }
     }
 
-    fn write_lock_for_peer(&self, id: u64, step: WriteLockStep, reply: AnswerSender) {
+    fn write_lock(&self, id: u64, step: WriteLockStep, reply: AnswerSender) {
         let Some((node, reply)) = self.leading(reply) else { return };
         if step != WriteLockStep::Take {
             node.keep_write_lock(id, step == WriteLockStep::Renew);
@@ -332,19 +316,20 @@ impl Coordinator {
             return reply
                 .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));
         }
-        let (coordinator, of_term) = (self.shared_self(), node.clone());
+        let (coordinator, of_term) = (self.coordinator.shared_self(), node.clone());
         let taken = Box::new(move |index| {
             reply.send(match index {
                 Ok(index) => CallAnswer::Readable { term: of_term.term(), index, logged: None },
-                Err(error) => coordinator.failure(&error),
+                Err(error) => failure(&coordinator, &error),
             });
         });
         node.acquire_write_lock(id, taken);
     }
 
-    fn verify_for_peer(&self, timeout: Duration, reply: AnswerSender) {
+    fn verify(&self, timeout: Duration, reply: AnswerSender) {
         let Some((_, reply)) = self.leading(reply) else { return };
-        self.verify_here(
+        super::verify::check_here(
+            &self.coordinator,
             timeout,
             Box::new(move |report| {
                 reply.send(match report {
@@ -354,15 +339,43 @@ impl Coordinator {
             }),
         );
     }
+}
 
-    fn failure(&self, error: &NodeError) -> CallAnswer {
-        let kind = match error {
-            NodeError::NotLeader | NodeError::Overwritten => return self.not_leader(),
-            NodeError::LeadershipLost | NodeError::Stopped => FailureKind::Unknown,
-            NodeError::EnqueueTimeout => FailureKind::NotReady,
-            NodeError::TooLarge { .. } => FailureKind::Refused,
-            NodeError::NoSpace(_) => FailureKind::NoSpace,
-        };
-        CallAnswer::Failed(CallFailure { kind, text: error.to_string() })
+fn not_leader(coordinator: &Coordinator) -> CallAnswer {
+    let leader = coordinator.leader().map(|(id, address)| LeaderHint { id, address });
+    CallAnswer::NotLeader { leader }
+}
+
+fn failure(coordinator: &Coordinator, error: &NodeError) -> CallAnswer {
+    let kind = match error {
+        NodeError::NotLeader | NodeError::Overwritten => return not_leader(coordinator),
+        NodeError::LeadershipLost | NodeError::Stopped => FailureKind::Unknown,
+        NodeError::EnqueueTimeout => FailureKind::NotReady,
+        NodeError::TooLarge { .. } => FailureKind::Refused,
+        NodeError::NoSpace(_) => FailureKind::NoSpace,
+    };
+    CallAnswer::Failed(CallFailure { kind, text: error.to_string() })
+}
+
+impl Coordinator {
+    /// What this node says about itself.
+    pub fn meta(&self) -> NodeInfo {
+        let node = self.replica.opened();
+        let recovering = self.replica.recovering().filter(|_| node.is_none());
+        let raft = node.map(|node| node.shared().raft_status()).unwrap_or_default();
+        NodeInfo {
+            id: self.settings.node_id.clone(),
+            api_url: self.settings.api_url.clone(),
+            version: self.settings.version.clone(),
+            commit_index: Index(raft.commit_index),
+            is_leader: node.is_some_and(NodeHandle::is_leader),
+            cluster: self.replica.member().map(|node| node.shared().facts.cluster),
+            recovering: recovering.map(|(cluster, _)| cluster),
+            term: Term(raft.term),
+            log_end: match recovering {
+                Some((_, log_end)) => log_end,
+                None => LogId { term: Term(raft.last_log_term), index: Index(raft.last_log_index) },
+            },
+        }
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! Answers of other nodes arrive on the network's threads.
 
-use super::machine::{Destination, ElectionWait};
+use super::machine::Destination;
 use super::pending::Pending;
 use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::call::{Call, CallAnswer, CallWithCredentials};
@@ -44,25 +44,19 @@ pub(super) struct Leader<'a> {
 impl Coordinator {
     /// Finds out who serves a request that needs the leader.
     pub(super) fn route(&self) -> Result<Route<'_>, Error> {
-        let node = self.node()?;
-        if self.term.get().is_some_and(|term| !node.is_leader() || node.term() != *term) {
+        let node = self.replica.node()?;
+        if self.replica.is_fenced_off(node) {
             return Err(Error::NotLeader);
         }
         if node.is_leader() {
             return Ok(Route::Here(node));
         }
-        match (self.leader(), self.calls.get()) {
+        match (self.leader(), self.parts.calls.get()) {
             (Some((_, address)), Some(calls)) => {
                 Ok(Route::Leader(Leader { address, calls: &**calls, coordinator: self }))
             }
-            _ => Err(self.edge_refusal(false).unwrap_or(Error::LeaderNotFound)),
+            _ => Err(self.replica.edge_refusal(false).unwrap_or(Error::LeaderNotFound)),
         }
-    }
-
-    pub(super) fn election_wait(&self) -> ElectionWait {
-        let mut wait = ElectionWait::new(self.settings.election_wait);
-        wait.is_patient = self.expects_leader();
-        wait
     }
 
     /// As [`Coordinator::route`], for a client. `redirect` is set when the client wants to go to
@@ -78,7 +72,9 @@ impl Coordinator {
             (Ok(Route::Leader(leader)), Some(timeout)) => leader.redirect(timeout, done),
             (Ok(route), _) => return Some((route, done)),
             (Err(Error::LeaderNotFound), Some(_)) => done(Err(Error::RedirectUnknown)),
-            (Err(error), _) => done(Err(self.edge_refusal(redirect.is_some()).unwrap_or(error))),
+            (Err(error), _) => {
+                done(Err(self.replica.edge_refusal(redirect.is_some()).unwrap_or(error)))
+            }
         }
         None
     }

@@ -18,41 +18,38 @@ const POLLS_ALARM: u32 = 15;
 
 /// What earlier polls have found.
 #[derive(Default)]
-struct Watch {
+pub(super) struct Watch {
     polls: u32,
     reported: String,
 }
 
-impl Coordinator {
-    /// Starts the polls, unless they have begun.
-    pub(super) fn watch_leader(&self) {
-        self.watches_leader.call_once(|| self.poll_for_leader(Watch::default()));
+impl Watch {
+    /// Polls until the coordinator is gone.
+    pub fn poll_later(mut self, coordinator: &Coordinator) {
+        let weak = coordinator.me.clone();
+        coordinator.timer().after(POLL_INTERVAL, move || {
+            let Some(coordinator) = weak.upgrade() else { return };
+            self.poll(&coordinator);
+            self.poll_later(&coordinator);
+        });
     }
 
-    fn poll_for_leader(&self, mut watch: Watch) {
-        let me = self.me.clone();
-        self.timer().after(POLL_INTERVAL, move || {
-            let Some(me) = me.upgrade() else { return };
-            match me.why_no_leader() {
-                None => {
-                    me.board().clear(Alarm::NoLeader, "");
-                    watch = Watch::default();
-                }
-                Some(why) => {
-                    watch.polls += 1;
-                    if watch.polls >= POLLS_ALARM {
-                        me.board().raise(Alarm::NoLeader, "", format!("no leader: {why}"));
-                    }
-                    // A node that seeks its cluster logs the reasons itself.
-                    if watch.polls >= POLLS_MIN && me.node.get().is_some() && why != watch.reported
-                    {
-                        log::warn!(target: "store", "no leader: {why}");
-                        watch.reported = why;
-                    }
-                }
-            }
-            me.poll_for_leader(watch);
-        });
+    fn poll(&mut self, coordinator: &Coordinator) {
+        let Some(why) = coordinator.why_no_leader() else {
+            coordinator.board().clear(Alarm::NoLeader, "");
+            *self = Watch::default();
+            return;
+        };
+        self.polls += 1;
+        if self.polls >= POLLS_ALARM {
+            coordinator.board().raise(Alarm::NoLeader, "", format!("no leader: {why}"));
+        }
+        // A node that seeks its cluster logs the reasons itself.
+        if self.polls >= POLLS_MIN && coordinator.replica.opened().is_some() && why != self.reported
+        {
+            log::warn!(target: "store", "no leader: {why}");
+            self.reported = why;
+        }
     }
 }
 

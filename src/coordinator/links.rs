@@ -1,24 +1,13 @@
 //! The links to the other members, for `/status`, `/metrics` and the alarms.
 
-use super::Coordinator;
 use super::status::Service;
 use crate::net::NetHandle;
 use crate::node::NodeHandle;
-use crate::telemetry::alarms::Alarm;
 use serde_json::{Map, Value, json};
-use std::sync::Arc;
 
-struct Links {
-    node: NodeHandle,
-    net: NetHandle,
-}
-
-impl Coordinator {
-    pub(super) fn show_links(&self) {
-        if let (Some(node), Some(net)) = (self.node.get(), self.net()) {
-            self.show(Arc::new(Links { node: node.clone(), net: net.clone() }), Alarm::PeerStalled);
-        }
-    }
+pub(super) struct Links {
+    pub node: NodeHandle,
+    pub net: NetHandle,
 }
 
 impl Service for Links {

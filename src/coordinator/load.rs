@@ -68,17 +68,18 @@ impl ServeLoads for Coordinator {
             let LoadRequest { source, callers, timeout, idempotency_key, is_first, .. } = request;
             let extensions = match is_first {
                 true => extensions::offered(),
-                false => coordinator.extensions()?,
+                false => agreed_extensions(&coordinator)?,
             };
             let key = idempotency_key.as_deref();
-            coordinator.load(source, extensions, &callers, timeout, key)
+            Load { coordinator: &coordinator, callers: &callers, timeout, key }
+                .file(source, extensions)
         })));
     }
 
     fn boot(&self, source: LoadSource, callers: Callers) -> BootStart {
         let coordinator = self.shared_self();
         Box::new(move || {
-            let node = coordinator.node()?;
+            let node = coordinator.replica.node()?;
             if !node.is_leader() {
                 return Err(Error::NotLeader);
             }
@@ -87,8 +88,10 @@ impl ServeLoads for Coordinator {
             }
             may_lead_a_load(node)?;
             let bytes = source.bytes();
-            let extensions = coordinator.extensions()?;
-            coordinator.load(source, extensions, &callers, BOOT_STEP_TIME_MAX, None)?;
+            let extensions = agreed_extensions(&coordinator)?;
+            let (callers, timeout) = (&callers, BOOT_STEP_TIME_MAX);
+            Load { coordinator: &coordinator, callers, timeout, key: None }
+                .file(source, extensions)?;
             log::info!(target: "store", "boot process installed {bytes} bytes");
             vars::store::NUM_BOOTS.add(1);
             Ok(())
@@ -99,7 +102,7 @@ impl ServeLoads for Coordinator {
 impl Coordinator {
     /// Whether [`Self::load_script`] works. Otherwise SQL must fit into one log entry.
     pub(crate) fn stages_scripts(&self) -> bool {
-        self.node().is_ok_and(|node| node.level() >= Level::FOURTH)
+        self.replica.has_level(Level::FOURTH)
     }
 
     /// `/db/load` with SQL of any size, which is not compressed.
@@ -107,7 +110,11 @@ impl Coordinator {
         let redirect = options.redirect.then_some(options.timeout);
         let Some(done) = self.admit_load(redirect, done) else { return };
         let coordinator = self.shared_self();
-        done(Ok(Box::new(move || coordinator.stage_script(&source, &options))));
+        done(Ok(Box::new(move || {
+            let (callers, key) = (&options.callers, options.idempotency_key.as_deref());
+            let load = Load { coordinator: &coordinator, callers, timeout: options.timeout, key };
+            load.script(&source, coordinator.settings.vm_steps_max(&options))
+        })));
     }
 
     /// `None`: the load does not begin here, and `done` has got the reason.
@@ -121,49 +128,50 @@ impl Coordinator {
         }
         Some(done)
     }
+}
 
-    fn stage_script(&self, source: &LoadSource, options: &ReadOptions) -> Result<Written, Error> {
+/// A load under way. It blocks its thread.
+struct Load<'a> {
+    coordinator: &'a Coordinator,
+    callers: &'a Callers,
+    /// For each part.
+    timeout: Duration,
+    /// The client's idempotency key, for the last entry.
+    key: Option<&'a [u8]>,
+}
+
+impl Load<'_> {
+    fn script(&self, source: &LoadSource, vm_steps_max: u64) -> Result<Written, Error> {
         check_script(source)?;
-        let ReadOptions { callers, timeout, idempotency_key, .. } = options;
-        let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX.max(*timeout))?;
+        let Load { coordinator, timeout, key, .. } = *self;
+        let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX.max(timeout))?;
         source
-            .check_space_for_sql(&self.settings.data_dir)
+            .check_space_for_sql(&coordinator.settings.data_dir)
             .map_err(|error| Error::NoSpace(error.to_string()))?;
         let mut sections = Sections::new(source);
         while let Some(section) = sections.next_section().map_err(no_sql)? {
             for part in section.parts() {
-                self.submit_and_wait(staging.chunk(part), callers, None, *timeout)?;
+                self.submit_and_wait(staging.chunk(part), None, timeout)?;
             }
         }
-        let script = staging.script(self.vm_steps_max(options));
-        let timeout = *timeout + Duration::from_secs(source.bytes() / SQL_BYTES_PER_S_MIN);
-        self.submit_and_wait(script, callers, idempotency_key.as_deref(), timeout)
+        let script = staging.script(vm_steps_max);
+        let timeout = timeout + Duration::from_secs(source.bytes() / SQL_BYTES_PER_S_MIN);
+        self.submit_and_wait(script, key, timeout)
     }
 
-    /// What a database may need so that all nodes can use it. This node may have more.
-    fn extensions(&self) -> Result<Arc<Extensions>, Error> {
-        Ok(Arc::new(self.node()?.shared().applier.extensions.lock().extensions.clone()))
-    }
-
-    fn load(
-        &self,
-        source: LoadSource,
-        extensions: Arc<Extensions>,
-        callers: &Callers,
-        timeout: Duration,
-        key: Option<&[u8]>,
-    ) -> Result<Written, Error> {
-        let is_remote = !self.node()?.is_leader();
+    fn file(&self, source: LoadSource, extensions: Arc<Extensions>) -> Result<Written, Error> {
+        let Load { coordinator, timeout, key, .. } = *self;
+        let is_remote = !coordinator.replica.node()?.is_leader();
         let (_permit, mut staging) = begin_load(PERMIT_WAIT_MAX)?;
         let unfit = |text: String| Error::UnfitDatabase(text);
-        let source = source.unpacked(&self.settings.data_dir).map_err(unfit)?;
+        let source = source.unpacked(&coordinator.settings.data_dir).map_err(unfit)?;
         let source = source
-            .into_database(&self.settings.data_dir, &extensions)
+            .into_database(&coordinator.settings.data_dir, &extensions)
             .map_err(|error| unfit(error.to_string()))?;
         let mut upload = Upload::check_with(source, extensions).map_err(unfit)?;
-        let keys_bytes = self.node()?.shared().key_retention.lock().bytes;
+        let keys_bytes = coordinator.replica.node()?.shared().key_retention.lock().bytes;
         upload
-            .check_free_space(&self.settings.data_dir, keys_bytes)
+            .check_free_space(&coordinator.settings.data_dir, keys_bytes)
             .map_err(|error| unfit(error.to_string()))?;
         let with_permit = |error| match error {
             Error::Request(text) if is_remote => {
@@ -172,12 +180,10 @@ impl Coordinator {
             error => error,
         };
         while let Some(bytes) = upload.next_chunk().map_err(unfit)? {
-            self.submit_and_wait(staging.chunk(bytes), callers, None, timeout)
-                .map_err(with_permit)?;
+            self.submit_and_wait(staging.chunk(bytes), None, timeout).map_err(with_permit)?;
         }
         let timeout = timeout + Duration::from_secs(upload.bytes() / FILE_BYTES_PER_S_MIN);
-        let written =
-            self.submit_and_wait(staging.file(), callers, key, timeout).map_err(with_permit)?;
+        let written = self.submit_and_wait(staging.file(), key, timeout).map_err(with_permit)?;
         if written.served_by.is_some() {
             vars::proxy::REMOTE_LOADS.add(1);
         }
@@ -189,18 +195,25 @@ impl Coordinator {
     fn submit_and_wait(
         &self,
         action: Action,
-        callers: &Callers,
         key: Option<&[u8]>,
         timeout: Duration,
     ) -> Result<Written, Error> {
+        let Load { coordinator, callers, .. } = *self;
         // Without callers it may be the node's own restore.
-        if !callers.as_slice().is_empty() && self.has_revoked(callers, Operation::Load) {
+        if !callers.as_slice().is_empty()
+            && coordinator.permissions.has_revoked(callers, Operation::Load)
+        {
             return Err(Error::Unauthorized(Operation::Load));
         }
         let (done, done_rx) = oneshot::channel();
-        self.submit(action, callers.clone(), key, timeout, done);
+        coordinator.submit(action, callers.clone(), key, timeout, done);
         done_rx.recv().unwrap_or_else(|_| Err(Error::Request("the node is stopping".to_owned())))
     }
+}
+
+/// What a database may need so that all nodes can use it. This node may have more.
+fn agreed_extensions(coordinator: &Coordinator) -> Result<Arc<Extensions>, Error> {
+    Ok(Arc::new(coordinator.replica.node()?.shared().applier.extensions.lock().extensions.clone()))
 }
 
 /// Waits until no other load runs on this node.

@@ -1,9 +1,8 @@
 //! Notices that this node's transactions keep queueing for the write lock, and names the flag that
 //! would let them overlap. Any thread.
 
-use super::Coordinator;
 use crate::sys::clock;
-use crate::telemetry::alarms::Alarm;
+use crate::telemetry::alarms::{Alarm, Board};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -43,14 +42,14 @@ impl State {
     }
 }
 
-impl Coordinator {
+impl LockQueue {
     /// A transaction in the default mode has waited so long for the write lock.
-    pub(super) fn note_lock_wait(&self, wait: Duration) {
-        let (mut state, now) = (self.lock_queue.0.lock(), clock::now());
+    pub(super) fn note_wait(&self, wait: Duration, board: &Board) {
+        let (mut state, now) = (self.0.lock(), clock::now());
         if !state.note(wait, now) {
             return;
         }
-        self.board.raise(Alarm::WriteLockQueue, "", TEXT);
+        board.raise(Alarm::WriteLockQueue, "", TEXT);
         if state.logged_at.is_none_or(|at| now - at >= LOG_INTERVAL) {
             state.logged_at = Some(now);
             log::warn!(target: "store", "{TEXT}");

@@ -5,6 +5,9 @@
 //! and reads), their drivers `write`, `submit` and `read`, then one file for each other kind of
 //! request. `inbound` answers other nodes.
 //!
+//! Each job keeps its state in a type of its own, which is a field of [`Coordinator`]: `replica`,
+//! `restart`, `parts`, `grants` and `services` are those that other modules use too.
+//!
 //! A call that waits for the log or for another node takes a continuation and returns at once. The
 //! continuation runs on the thread that has the answer. It must not block and must not do real
 //! work: the HTTP front passes it on to a worker.
@@ -14,13 +17,12 @@ pub(crate) mod activity;
 pub mod admin;
 mod alarms;
 pub mod backup;
-mod clock_skew;
+pub(crate) mod clock_skew;
 mod conflicts;
 mod decision_requests;
 mod delegated_read;
-mod edge;
 pub mod error;
-mod external_service;
+mod fleet;
 mod grants;
 pub(crate) mod idempotency;
 pub mod inbound;
@@ -32,6 +34,7 @@ mod lock_queue;
 mod log_fetch;
 mod machine;
 pub mod options;
+mod parts;
 mod peer_users;
 pub mod peers;
 mod pending;
@@ -39,7 +42,9 @@ pub mod queue;
 pub mod read;
 pub(crate) mod readiness;
 pub(crate) mod relay;
+mod replica;
 mod restart;
+mod services;
 mod session;
 pub mod space;
 mod statement_locks;
@@ -63,30 +68,30 @@ pub use admin::{AdminDone, AdminOptions, ServeAdmin};
 pub use backup::{
     BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
 };
-pub(crate) use edge::EdgeView;
 pub use error::Error;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
 pub use options::{Level, ReadOptions, ReadPurpose};
 pub use peers::ReportNodes;
 pub use read::{PermitDone, ReadPermit, ServeReads};
+pub(crate) use replica::EdgeView;
 pub use session::{Answer, Progress, Ready, Session, Waiting, script_steps};
 pub use status::{ReportStatus, Service, StoreStatus};
 pub use verify::{ServeChecks, VerifyDone};
 pub use write::{ServeWrites, WriteDone, Written};
 
-use crate::auth::AccessControl;
 use crate::command::Statement;
 use crate::db;
 use crate::net::call::{Call, CallAnswer};
-use crate::net::{Calls, Claimant, NetHandle};
+use crate::net::{Claimant, NetHandle};
 use crate::node::NodeHandle;
 use crate::node::verify::VerifierHandle;
 use crate::telemetry::alarms::{Alarm, Board};
 use parking_lot::Mutex;
 use raft::{ClusterId, LogId, Term};
+use replica::LocalReplica;
+use statement_locks::StatementLocks;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Once, OnceLock, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::{Duration, SystemTime};
 use timer::TimerHandle;
 
@@ -158,106 +163,70 @@ pub struct CoordinatorSettings {
 pub struct Coordinator {
     settings: CoordinatorSettings,
     timer: TimerHandle,
-    node: OnceLock<NodeHandle>,
-    /// The node has no data and searches for its cluster.
-    seeking: AtomicBool,
-    restart: restart::Restart,
-    /// Why the store stays closed.
-    barred: Mutex<Option<String>>,
-    /// The log from which an operator recovers this node, for other nodes that are recovered too.
-    recovering: Mutex<Option<(ClusterId, LogId)>>,
-    /// If it is set, this coordinator asks nobody for anything in another term.
-    term: OnceLock<Term>,
-    /// The node while it gets the data with which its cluster begins. It serves nobody yet.
-    preparing: OnceLock<NodeHandle>,
-    access: OnceLock<Arc<AccessControl>>,
-    /// Set on an edge replica.
-    edge: OnceLock<Arc<dyn EdgeView>>,
-    fleet: OnceLock<edge::ListFleet>,
-    net: OnceLock<NetHandle>,
-    calls: OnceLock<Box<dyn Calls>>,
-    verifier: OnceLock<VerifierHandle>,
-    membership: OnceLock<Arc<dyn Membership>>,
-    log_server: OnceLock<log_fetch::LogServer>,
-    relay: OnceLock<relay::RelayReceiver>,
-    workers: OnceLock<delegated_read::Workers>,
-    /// The number of threads that cancel an activity.
-    cancellations: AtomicUsize,
-    /// What else this node does, for `/status`, and the alarm that each raises.
-    services: Mutex<Vec<(Arc<dyn Service>, Alarm)>>,
+    pub(crate) replica: Arc<LocalReplica>,
+    pub(crate) restart: restart::Restart,
+    pub(crate) parts: parts::Parts,
+    pub(crate) permissions: grants::Permissions,
+    pub(crate) services: services::Services,
     board: Board,
     watches_leader: Once,
     lag: readiness::Lag,
-    conflicts: conflicts::Conflicts,
-    lock_queue: lock_queue::LockQueue,
-    single_inserts: session::SingleInserts,
-    statement_locks: statement_locks::StatementLocks,
+    cancellers: activity::Cancellers,
+    contention: Contention,
     /// When a client of this node last received a whole backup.
     last_backup: Mutex<Option<SystemTime>>,
     /// For continuations, which outlive the call that made them.
     me: Weak<Coordinator>,
 }
 
+/// What this node's transactions have in common, so that they get in each other's way less.
+struct Contention {
+    conflicts: conflicts::Conflicts,
+    lock_queue: lock_queue::LockQueue,
+    single_inserts: session::SingleInserts,
+    statement_locks: Arc<StatementLocks>,
+}
+
 impl Coordinator {
     pub fn new(settings: CoordinatorSettings, timer: TimerHandle) -> Arc<Self> {
+        let replica = Arc::new(LocalReplica::new(timer.clone()));
         Arc::new_cyclic(|me| Coordinator {
-            settings,
-            timer,
-            node: OnceLock::new(),
-            seeking: AtomicBool::new(false),
-            restart: Default::default(),
-            barred: Mutex::new(None),
-            recovering: Mutex::default(),
-            term: OnceLock::new(),
-            preparing: OnceLock::new(),
-            access: OnceLock::new(),
-            edge: OnceLock::new(),
-            fleet: OnceLock::new(),
-            net: OnceLock::new(),
-            calls: OnceLock::new(),
-            verifier: OnceLock::new(),
-            membership: OnceLock::new(),
-            log_server: OnceLock::new(),
-            relay: OnceLock::new(),
-            workers: OnceLock::new(),
-            cancellations: AtomicUsize::new(0),
-            services: Mutex::default(),
+            restart: restart::Restart::new(Arc::clone(&replica), settings.election_wait),
+            parts: Default::default(),
+            permissions: grants::Permissions::new(Arc::clone(&replica)),
+            services: Default::default(),
             board: Board::default(),
             watches_leader: Once::new(),
             lag: readiness::Lag::default(),
-            conflicts: Default::default(),
-            lock_queue: Default::default(),
-            single_inserts: Default::default(),
-            statement_locks: Default::default(),
+            cancellers: activity::Cancellers::new(Arc::clone(&replica)),
+            contention: Contention {
+                conflicts: Default::default(),
+                lock_queue: Default::default(),
+                single_inserts: Default::default(),
+                statement_locks: StatementLocks::new(Arc::clone(&replica), timer.clone()),
+            },
             last_backup: Mutex::default(),
+            settings,
+            timer,
+            replica,
             me: me.clone(),
         })
     }
 
     /// From now on other nodes can be asked.
     pub fn attach_net(&self, net: NetHandle) {
-        let _ = self.net.set(net.clone());
-        self.attach_calls(Box::new(net));
-    }
-
-    /// The part of the network that writes and reads need.
-    pub(crate) fn attach_calls(&self, calls: Box<dyn Calls>) {
-        assert!(self.calls.set(calls).is_ok(), "a network is attached once");
+        self.parts.net.attach(net.clone());
+        self.parts.calls.attach(Box::new(net));
     }
 
     /// From now on the divergence check can be made.
     pub fn attach_verifier(&self, verifier: VerifierHandle) {
-        assert!(self.verifier.set(verifier).is_ok(), "a verifier is attached once");
+        self.parts.verifier.attach(verifier);
     }
 
     /// From now on questions about the members are answered.
     pub fn attach_membership(&self, membership: Arc<dyn Membership>) {
-        assert!(self.membership.set(membership).is_ok(), "a membership service is attached once");
-    }
-
-    /// From now on `/status` shows the service, and its problems raise `alarm`.
-    pub(crate) fn show(&self, service: Arc<dyn Service>, alarm: Alarm) {
-        self.services.lock().push((service, alarm));
+        self.parts.membership.attach(membership);
     }
 
     /// Where any part of this node raises alarms, also before the store is open.
@@ -267,16 +236,22 @@ impl Coordinator {
 
     /// The store is open: from now on requests are served.
     pub fn attach_node(&self, node: NodeHandle) {
-        self.send_reminders_of(&node);
-        assert!(self.node.set(node).is_ok(), "a node is attached once");
+        decision_requests::send_reminders(self, &node);
+        self.replica.attach(node.clone());
         self.watch_leader();
-        self.show_links();
+        if let Some(net) = self.parts.net.get().cloned() {
+            self.services.show(Arc::new(links::Links { node, net }), Alarm::PeerStalled);
+        }
+    }
+
+    fn watch_leader(&self) {
+        self.watches_leader.call_once(|| leaderless::Watch::default().poll_later(self));
     }
 
     /// Until a node is attached, this one is without a leader. Clients wait for one, and give up
     /// on a store that is not open.
     pub fn seeks_cluster(&self) {
-        self.seeking.store(true, Ordering::Release);
+        self.replica.seek();
         self.watch_leader();
     }
 
@@ -284,32 +259,23 @@ impl Coordinator {
     /// with `why`, which is also an alarm.
     pub fn bar(&self, why: String) {
         self.board.raise(Alarm::Barred, "", why.clone());
-        *self.barred.lock() = Some(why);
+        self.replica.set_barred(Some(why));
     }
 
     /// Ends what [`Coordinator::bar`] has begun.
     pub(crate) fn unbar(&self) {
-        *self.barred.lock() = None;
+        self.replica.set_barred(None);
         self.board.clear(Alarm::Barred, "");
     }
 
     /// Until the store is open, other nodes can ask from which log it is recovered by hand.
     pub fn recovers(&self, cluster: ClusterId, log_end: LogId) {
-        *self.recovering.lock() = Some((cluster, log_end));
+        self.replica.recover(cluster, log_end);
     }
 
     /// The node takes part in its cluster, but serves nobody until it is attached.
     pub fn prepares(&self, node: NodeHandle) {
-        let _ = self.preparing.set(node);
-    }
-
-    /// The node as a member of its cluster, also while it serves nobody.
-    fn member(&self) -> Option<&NodeHandle> {
-        self.node.get().or(self.preparing.get())
-    }
-
-    fn net(&self) -> Option<&NetHandle> {
-        self.net.get()
+        self.replica.prepare(node);
     }
 
     pub(crate) fn timer(&self) -> &TimerHandle {
@@ -329,16 +295,7 @@ impl Coordinator {
 
     /// From now on, whatever needs the leader fails unless this node leads in `term`.
     pub fn only_in(&self, term: Term) {
-        let _ = self.term.set(term);
-    }
-
-    fn node(&self) -> Result<&NodeHandle, Error> {
-        self.node.get().ok_or_else(|| match &*self.barred.lock() {
-            Some(why) => Error::Barred(why.clone()),
-            None if let Some(edge) = self.edge.get() => Error::Barred(edge.first_snapshot()),
-            None if self.seeking.load(Ordering::Acquire) => Error::LeaderNotFound,
-            None => Error::StoreNotOpen,
-        })
+        self.replica.fence(term);
     }
 
     /// Refuses statements that are never allowed. Call it before the leader is searched
@@ -356,11 +313,11 @@ impl Coordinator {
     /// # Errors
     /// The store stays closed, a statement is never allowed, or the disk is nearly full.
     pub fn check_queued(&self, statements: &[Statement]) -> Result<(), Error> {
-        if let Err(barred @ Error::Barred(_)) = self.node() {
+        if let Err(barred @ Error::Barred(_)) = self.replica.node() {
             return Err(barred);
         }
         Self::check_statements(statements)?;
-        let refusal = self.node.get().and_then(|node| node.shared().space.refusal());
+        let refusal = self.replica.opened().and_then(|node| node.shared().space.refusal());
         match refusal.filter(|_| db::statements_may_grow(statements)) {
             Some(why) => Err(Error::NoSpace(why)),
             None => Ok(()),

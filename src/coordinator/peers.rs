@@ -4,10 +4,10 @@
 //! network's threads.
 
 use super::leader::Route;
+use super::readiness::{LeaderProbe, probe_applied};
 use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer, NodeInfo};
-use crate::node::NodeHandle;
 use crate::sys::oneshot;
 use crate::telemetry::vars;
 use parking_lot::Mutex;
@@ -68,7 +68,7 @@ struct Gathering {
 
 impl ReportNodes for Coordinator {
     fn nodes(&self, nonvoters: bool, timeout: Duration, done: NodesDone) {
-        let node = match self.node() {
+        let node = match self.replica.node() {
             Ok(node) => node,
             // It has no cluster yet.
             Err(Error::LeaderNotFound) => return done(Ok(Vec::new())),
@@ -85,7 +85,8 @@ impl ReportNodes for Coordinator {
         }));
         for (position, member) in members.into_iter().enumerate() {
             let gathering = Arc::clone(&gathering);
-            self.report(
+            ask_member(
+                self,
                 member,
                 timeout,
                 Box::new(move |report| Gathering::take(&gathering, position, report)),
@@ -94,10 +95,11 @@ impl ReportNodes for Coordinator {
     }
 
     fn leader_report(&self, timeout: Duration, done: NodeDone) {
-        let (node, id, addr) = match self.known_leader() {
-            Ok(known) => known,
-            Err(error) => return done(Err(error)),
+        let node = match self.replica.node() {
+            Ok(node) => node,
+            Err(error) => return done(Err(without_leader(error))),
         };
+        let Some((id, addr)) = self.leader() else { return done(Err(Error::LeaderNotFound)) };
         let known = node.members().into_iter().find(|member| *member.id.0 == *id);
         let member = known.unwrap_or_else(|| Member {
             id: NodeId(id.into()),
@@ -105,19 +107,19 @@ impl ReportNodes for Coordinator {
             suffrage: Suffrage::Voter,
             address: addr.into(),
         });
-        self.report(member, timeout, Box::new(move |report| done(Ok(report))));
+        ask_member(self, member, timeout, Box::new(move |report| done(Ok(report))));
     }
 
     fn leader_commit(&self, timeout: Duration, done: LeaderDone) {
-        match self.node() {
-            Ok(node) if self.is_edge() => done(Ok(node.applied())),
-            Ok(_) => self.probe_leader(timeout, done),
+        match self.replica.node() {
+            Ok(node) if self.replica.is_edge() => done(Ok(node.applied())),
+            Ok(_) => LeaderProbe::new(self.shared_self(), timeout).ask(done),
             Err(error) => done(Err(without_leader(error))),
         }
     }
 
     fn wait_synced(&self, index: Index, timeout: Duration, done: Done<()>) {
-        self.probe_applied(index.max(Index(1)), timeout, done);
+        probe_applied(self, index.max(Index(1)), timeout, done);
     }
 }
 
@@ -145,55 +147,52 @@ impl Coordinator {
 
     /// Makes a new connection to the leader, for what its handshake tells. Blocks.
     pub(crate) fn greet_leader(&self, timeout: Duration) {
-        if let (Some(net), Some((id, address))) = (self.net(), self.leader())
+        if let (Some(net), Some((id, address))) = (self.parts.net.get(), self.leader())
             && id != self.settings.node_id
         {
             net.ask_profile(&raft::NodeId(id.as_str().into()), &address, timeout);
         }
     }
+}
 
-    /// The open store, and the id and Raft address of the leader.
-    fn known_leader(&self) -> Result<(&NodeHandle, String, String), Error> {
-        let node = self.node().map_err(without_leader)?;
-        let (id, address) = self.leader().ok_or(Error::LeaderNotFound)?;
-        Ok((node, id, address))
+fn ask_member(
+    coordinator: &Coordinator,
+    member: Member,
+    timeout: Duration,
+    done: Box<dyn FnOnce(NodeReport) + Send>,
+) {
+    let leads = coordinator.leader().is_some_and(|(id, _)| *id == *member.id.0);
+    let started = Instant::now();
+    if *member.id.0 == *coordinator.settings.node_id {
+        vars::cluster::NUM_GET_NODE_API_REQ_LOCAL.add(1);
+        return done(answered(&member, leads, coordinator.meta(), started.elapsed()));
     }
-
-    fn report(&self, member: Member, timeout: Duration, done: Box<dyn FnOnce(NodeReport) + Send>) {
-        let leads = self.leader().is_some_and(|(id, _)| *id == *member.id.0);
-        let started = Instant::now();
-        if *member.id.0 == *self.settings.node_id {
-            vars::cluster::NUM_GET_NODE_API_REQ_LOCAL.add(1);
-            return done(answered(&member, leads, self.meta(), started.elapsed()));
-        }
-        let Some(calls) = self.calls.get() else {
-            return done(unanswered(&member, "the network is not open yet".to_owned()));
-        };
-        let Ok(own_cluster) = self.node().map(|node| node.shared().facts.cluster) else {
-            return done(unanswered(&member, "the store is not open yet".to_owned()));
-        };
-        let address = Arc::clone(&member.address);
-        let on_answer = Box::new(move |answer| {
-            done(match answer {
-                Ok(CallAnswer::Meta(meta)) if *meta.id != *member.id.0 => unanswered(
-                    &member,
-                    format!("another node answers at this address: {}", meta.id),
-                ),
-                Ok(CallAnswer::Meta(meta)) => match meta.cluster {
-                    Some(cluster) if cluster == own_cluster => {
-                        answered(&member, leads, meta, started.elapsed())
-                    }
-                    Some(cluster) => {
-                        unanswered(&member, format!("it belongs to another cluster: {cluster}"))
-                    }
-                    None => unanswered(&member, "its store is not open".to_owned()),
-                },
-                Ok(_) => unanswered(&member, "unexpected answer".to_owned()),
-                Err(error) => unanswered(&member, CallError::into_text(error)),
-            });
+    let Some(calls) = coordinator.parts.calls.get() else {
+        return done(unanswered(&member, "the network is not open yet".to_owned()));
+    };
+    let Ok(own_cluster) = coordinator.replica.node().map(|node| node.shared().facts.cluster) else {
+        return done(unanswered(&member, "the store is not open yet".to_owned()));
+    };
+    let address = Arc::clone(&member.address);
+    let on_answer = Box::new(move |answer| {
+        done(match answer {
+            Ok(CallAnswer::Meta(meta)) if *meta.id != *member.id.0 => {
+                unanswered(&member, format!("another node answers at this address: {}", meta.id))
+            }
+            Ok(CallAnswer::Meta(meta)) => match meta.cluster {
+                Some(cluster) if cluster == own_cluster => {
+                    answered(&member, leads, meta, started.elapsed())
+                }
+                Some(cluster) => {
+                    unanswered(&member, format!("it belongs to another cluster: {cluster}"))
+                }
+                None => unanswered(&member, "its store is not open".to_owned()),
+            },
+            Ok(_) => unanswered(&member, "unexpected answer".to_owned()),
+            Err(error) => unanswered(&member, CallError::into_text(error)),
         });
-        calls.call(&address, Call::Meta.into(), timeout, on_answer);
-    }
+    });
+    calls.call(&address, Call::Meta.into(), timeout, on_answer);
 }
 
 impl Gathering {

@@ -3,10 +3,10 @@
 //!
 //! `machine::read` decides what a read waits for.
 
+use super::delegated_read::Delegation;
 use super::leader::{Leader, Route};
 use super::machine::read::{Read, Step, check_fresh, leader_level};
-use super::pending::Pending;
-use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose, Written};
+use super::{Coordinator, CoordinatorSettings, Done, Error, ReadOptions, ReadPurpose, Written};
 use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
@@ -70,13 +70,15 @@ pub trait ServeReads {
 impl ServeReads for Coordinator {
     fn only_reads(&self, request: &Request) -> Result<bool, Error> {
         Self::check_statements(&request.statements)?;
-        self.node()?.readers().only_reads(request, None).map_err(Error::from)
+        self.replica.node()?.readers().only_reads(request, None).map_err(Error::from)
     }
 
     fn permit_read(&self, options: &ReadOptions, done: PermitDone) {
         let done = self.behind_min_index(options, done);
-        let node = match self.readable_node() {
-            Err(_) if self.is_under_repair() && self.may_delegate() => self.reading_node(),
+        let node = match self.replica.readable_node() {
+            Err(_) if self.replica.is_under_repair() && self.may_delegate() => {
+                self.replica.reading_node()
+            }
             Ok(node) => node,
             Err(error) => return done(Err(error)),
         };
@@ -85,15 +87,15 @@ impl ServeReads for Coordinator {
             if node.is_quarantined() {
                 return done(Err(Error::Quarantined));
             }
-            if let Some(net) = self.net() {
+            if let Some(net) = self.parts.net.get() {
                 net.note_freshness(options.freshness);
             }
             return done(check_fresh(now, node.shared(), options).map(|()| ReadPermit::default()));
         };
-        if let Some(refusal) = self.edge_refusal(options.redirect) {
+        if let Some(refusal) = self.replica.edge_refusal(options.redirect) {
             return done(Err(refusal));
         }
-        let mut read = Read::new(now, level, options, self.election_wait());
+        let mut read = Read::new(now, level, options, self.restart.election_wait());
         // Most reads end here, and need no memory of their own.
         match self.route_read(&mut read, now) {
             (Step::Finish(permit), _) => done(permit),
@@ -116,14 +118,15 @@ impl ServeReads for Coordinator {
         options: &ReadOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
-        if let Some(index) = self.leaves_to_leader(permit) {
-            if let Some(result) = self.delegate_read(index, request, options, sink) {
+        if let Some(index) = self.replica.leaves_to_leader(permit) {
+            let delegation = Delegation { coordinator: self, index, options };
+            if let Some(result) = delegation.read(request, sink) {
                 return result;
             }
             let (done, applied) = oneshot::channel();
-            self.when_applied(index, options.linearizable_timeout, done);
+            self.replica.when_applied(index, options.linearizable_timeout, done);
             applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
-            self.readable_node()?;
+            self.replica.readable_node()?;
         }
         self.read_here(request, options, sink)
     }
@@ -136,9 +139,9 @@ impl Coordinator {
         options: &ReadOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
-        let deadline = self.read_deadline(options);
-        let node = self.node()?;
-        let _restriction = self.restrict_reads(&options.callers);
+        let deadline = self.settings.read_deadline(options);
+        let node = self.replica.node()?;
+        let _restriction = self.permissions.restrict_reads(&options.callers);
         let sql = request.statements.iter().map(|statement| statement.sql.as_str());
         let activity = node.shared().activity.begin(Kind::Read, options.client(), sql);
         let _watching = activity.watch();
@@ -164,11 +167,12 @@ impl Coordinator {
         response_bytes_max: Option<usize>,
         options: &ReadOptions,
     ) -> StepResult {
-        let node = self.readable_node()?;
-        let _restriction = self.restrict_reads(&options.callers);
+        let node = self.replica.readable_node()?;
+        let _restriction = self.permissions.restrict_reads(&options.callers);
         let activity = node.shared().activity.begin(Kind::Read, options.client(), [&*step.sql]);
         let _watching = activity.watch();
-        let read = node.readers().step(step, response_bytes_max, self.read_deadline(options));
+        let read =
+            node.readers().step(step, response_bytes_max, self.settings.read_deadline(options));
         if let Err(ReadError::Broken(_)) = read {
             match damage_report(node) {
                 Some(report) => return Err(SqlError::new(Code::UNAVAILABLE, report)),
@@ -186,7 +190,7 @@ impl Coordinator {
             Ok(Written { raft_index, .. }) => {
                 let permitted =
                     |applied: Result<_, _>| done(applied.map(|()| ReadPermit::default()));
-                me.when_applied(raft_index, timeout, Box::new(permitted));
+                me.replica.when_applied(raft_index, timeout, Box::new(permitted));
             }
             // Whatever has become of it, it changes nothing.
             Err(Error::OutcomeUnknown { .. } | Error::LeadershipLost) => {
@@ -196,15 +200,6 @@ impl Coordinator {
         });
         let options = ReadOptions { idempotency_key: None, ..options.clone() };
         self.write_action(Action::Reserve(Reservation::default()), &options, false, reserved);
-    }
-
-    /// The end of a read that begins now.
-    pub(super) fn read_deadline(&self, options: &ReadOptions) -> Instant {
-        let limit = match options.db_timeout.is_zero() {
-            true => self.settings.read_timeout,
-            false => options.db_timeout.min(self.settings.read_timeout),
-        };
-        clock::now() + limit
     }
 
     /// With `min_index`, a read of any level also waits until this node has applied so much. The
@@ -222,7 +217,7 @@ impl Coordinator {
             Ok(permit) if permit.raft_index >= Some(min_index) => done(Ok(permit)),
             Ok(permit) => {
                 coordinator.ask_commit_index(min_index, timeout, question);
-                coordinator.when_applied(
+                coordinator.replica.when_applied(
                     min_index,
                     timeout,
                     Box::new(move |applied| done(applied.map(|()| permit))),
@@ -235,7 +230,9 @@ impl Coordinator {
     /// A follower that has not applied `wanted` asks the leader how much is committed. Nobody waits
     /// for the answer.
     fn ask_commit_index(&self, wanted: Index, timeout: Duration, question: CallWithCredentials) {
-        let (Ok(node), Ok(Route::Leader(leader))) = (self.node(), self.route()) else { return };
+        let (Ok(node), Ok(Route::Leader(leader))) = (self.replica.node(), self.route()) else {
+            return;
+        };
         if node.applied() >= wanted {
             return;
         }
@@ -248,44 +245,23 @@ impl Coordinator {
         leader.call(question, timeout, answered);
     }
 
-    /// Runs `done` when this node has applied `index`, or with `Error::FsmTimeout` when `timeout`
-    /// is over. On any thread.
-    pub(super) fn when_applied(&self, index: Index, timeout: Duration, done: Done<()>) {
-        let node = match self.node() {
-            Ok(node) => node,
-            Err(error) => return done(Err(error)),
-        };
-        if node.applied() >= index {
-            return done(Ok(()));
-        }
-        let pending = Pending::new(&self.timer, done);
-        let reached = Arc::clone(&pending);
-        let key =
-            node.shared().applier.applied.when(index, Box::new(move || reached.finish(Ok(()))));
-        // `None`: `done` has run already.
-        let Some(key) = key else { return };
-        let node = node.clone();
-        pending.after(timeout, move |pending| {
-            node.shared().applier.applied.forget(key);
-            pending.finish(Err(Error::FsmTimeout { index: index.0 }));
-        });
-    }
-
     /// The next step of a read that must know who leads, and the leader if that is another node.
     fn route_read(&self, read: &mut Read, now: Instant) -> (Step, Option<Leader<'_>>) {
         let route = self.route();
         let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
-        let step = read.routed(now, destination, self.reading_node().shared());
+        let step = read.routed(now, destination, self.replica.reading_node().shared());
         (step, if let Ok(Route::Leader(leader)) = route { Some(leader) } else { None })
     }
+}
 
-    pub(super) fn readable_node(&self) -> Result<&NodeHandle, Error> {
-        let node = self.node()?;
-        if node.is_quarantined() { Err(Error::Quarantined) } else { Ok(node) }
-    }
-
-    pub(super) fn reading_node(&self) -> &NodeHandle {
-        self.node.get().expect("a read begins only when the store is open")
+impl CoordinatorSettings {
+    /// The end of a read that begins now.
+    pub(super) fn read_deadline(&self, options: &ReadOptions) -> Instant {
+        let limit = match options.db_timeout.is_zero() {
+            true => self.read_timeout,
+            false => options.db_timeout.min(self.read_timeout),
+        };
+        clock::now() + limit
     }
 }
 
@@ -307,13 +283,13 @@ impl Reading {
 
     /// Gives the read an event.
     fn take(mut self: Box<Self>, event: impl FnOnce(&mut Read, &SharedState) -> Step) {
-        let step = event(&mut self.read, self.coordinator.reading_node().shared());
+        let step = event(&mut self.read, self.coordinator.replica.reading_node().shared());
         self.carry_out(step, None);
     }
 
     fn carry_out(self: Box<Self>, step: Step, leader: Option<Leader<'_>>) {
         let coordinator = Arc::clone(&self.coordinator);
-        let node = coordinator.reading_node();
+        let node = coordinator.replica.reading_node();
         let leader = || leader.expect("only a read that was routed to the leader goes there");
         match step {
             Step::Route => self.route(),
@@ -348,7 +324,7 @@ impl Reading {
                 let applied = Box::new(|applied| {
                     self.take(|read, node| read.applied(clock::now(), applied, node))
                 });
-                coordinator.when_applied(index, timeout, applied);
+                coordinator.replica.when_applied(index, timeout, applied);
             }
             Step::Finish(permit) => (self.done)(permit),
         }

@@ -13,6 +13,7 @@ use crate::node::NodeHandle;
 use crate::sys::clock;
 use parking_lot::Mutex;
 use raft::Index;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -51,8 +52,8 @@ impl Lag {
 impl Coordinator {
     /// What this node knows without asking the leader.
     pub(super) fn can_serve(&self) -> bool {
-        let Some(node) = self.node.get() else { return false };
-        (self.leader().is_some() || self.is_edge())
+        let Some(node) = self.replica.opened() else { return false };
+        (self.leader().is_some() || self.replica.is_edge())
             && !node.is_quarantined()
             && check_ready(node.shared()).is_ok()
             && !self.is_too_far_behind(node)
@@ -66,27 +67,40 @@ impl Coordinator {
         self.lag.is_too_long(node)
             && !(self.may_delegate() && node.shared().applying.current().is_some())
     }
+}
 
-    /// Finds the index that a default read must wait for.
-    pub(super) fn probe_leader(&self, timeout: Duration, done: Done<Index>) {
-        self.ask_leader(clock::now(), timeout, RETRIES, done);
+/// Finds the index that a default read must wait for.
+pub(super) struct LeaderProbe {
+    coordinator: Arc<Coordinator>,
+    began: Instant,
+    timeout: Duration,
+    retries: u32,
+}
+
+impl LeaderProbe {
+    pub fn new(coordinator: Arc<Coordinator>, timeout: Duration) -> LeaderProbe {
+        LeaderProbe { coordinator, began: clock::now(), timeout, retries: RETRIES }
     }
 
-    fn ask_leader(&self, began: Instant, timeout: Duration, retries: u32, done: Done<Index>) {
-        let (node, leader) = match self.route() {
+    pub fn ask(self, done: Done<Index>) {
+        let (coordinator, began, timeout) =
+            (Arc::clone(&self.coordinator), self.began, self.timeout);
+        let (node, leader) = match coordinator.route() {
             Ok(Route::Here(node)) => return done(Ok(node.applied().max(node.leads_from()))),
-            Ok(Route::Leader(leader)) => (self.reading_node().clone(), leader),
+            Ok(Route::Leader(leader)) => (coordinator.replica.reading_node().clone(), leader),
             Err(error) => return done(Err(error)),
         };
-        let (me, time_left) = (self.shared_self(), timeout.saturating_sub(clock::since(began)));
+        let time_left = timeout.saturating_sub(clock::since(began));
         let answered = Box::new(move |answer| {
             let error = match answer {
                 Ok(CallAnswer::Readable { term, index, .. }) => {
                     node.hear_commit(term, index);
-                    me.lag.note(&node, index);
+                    self.coordinator.lag.note(&node, index);
                     return done(Ok(index));
                 }
-                Ok(CallAnswer::Fate(_)) => return me.ask_earlier_release(time_left, done),
+                Ok(CallAnswer::Fate(_)) => {
+                    return ask_earlier_release(&self.coordinator, time_left, done);
+                }
                 Ok(CallAnswer::NotLeader { .. }) => Error::NotLeader,
                 Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::NotReady => {
                     Error::Request(failure.text)
@@ -95,48 +109,55 @@ impl Coordinator {
                 Err(CallError::Unknown(text)) => Error::Request(text),
                 Err(CallError::NotSent(text)) => return done(Err(Error::Request(text))),
             };
-            if retries == 0 || clock::since(began) + RETRY_INTERVAL >= timeout {
+            if self.retries == 0 || clock::since(began) + RETRY_INTERVAL >= timeout {
                 return done(Err(error));
             }
-            let timer = me.timer().clone();
-            timer.after(RETRY_INTERVAL, move || me.ask_leader(began, timeout, retries - 1, done));
+            let timer = self.coordinator.timer().clone();
+            timer.after(RETRY_INTERVAL, move || {
+                LeaderProbe { retries: self.retries - 1, ..self }.ask(done)
+            });
         });
         leader.call_while_it_leads(PROBE.into(), time_left, answered);
     }
+}
 
-    /// Such a leader names only its commit index, which it may not have applied yet.
-    fn ask_earlier_release(&self, timeout: Duration, done: Done<Index>) {
-        let Ok(Route::Leader(leader)) = self.route() else { return done(Err(Error::NotLeader)) };
-        let answered = Box::new(move |answer| {
-            done(match answer {
-                Ok(CallAnswer::Meta(meta)) => Ok(meta.commit_index),
-                Ok(_) => Err(Error::Request("unexpected answer".into())),
-                Err(error) => Err(Error::Request(CallError::into_text(error))),
-            });
+/// Such a leader names only its commit index, which it may not have applied yet.
+fn ask_earlier_release(coordinator: &Coordinator, timeout: Duration, done: Done<Index>) {
+    let Ok(Route::Leader(leader)) = coordinator.route() else { return done(Err(Error::NotLeader)) };
+    let answered = Box::new(move |answer| {
+        done(match answer {
+            Ok(CallAnswer::Meta(meta)) => Ok(meta.commit_index),
+            Ok(_) => Err(Error::Request("unexpected answer".into())),
+            Err(error) => Err(Error::Request(CallError::into_text(error))),
         });
-        leader.call(Call::Meta, timeout, answered);
-    }
+    });
+    leader.call(Call::Meta, timeout, answered);
+}
 
-    /// Waits until this node has applied `index`. When `timeout` is over, a follower passes too if
-    /// it has spent all that time on one write, and a read would still be waiting for it.
-    pub(super) fn probe_applied(&self, index: Index, timeout: Duration, done: Done<()>) {
-        let node = match self.node() {
-            Ok(node) => node.clone(),
-            Err(error) => return done(Err(error)),
-        };
-        let (me, before) = (self.shared_self(), node.applied());
-        let is_only_busy = move || {
-            !node.is_leader()
-                && node.applied() == before
-                && node.shared().is_applying.load(Ordering::Relaxed)
-                && node.shared().raft_status().last_log_index >= index.0
-                && timeout < READ_PATIENCE
-                && !me.is_too_far_behind(&node)
-        };
-        let waited = Box::new(move |applied| match applied {
-            Err(Error::FsmTimeout { .. }) if is_only_busy() => done(Ok(())),
-            applied => done(applied),
-        });
-        self.when_applied(index, timeout, waited);
-    }
+/// Waits until this node has applied `index`. When `timeout` is over, a follower passes too if
+/// it has spent all that time on one write, and a read would still be waiting for it.
+pub(super) fn probe_applied(
+    coordinator: &Coordinator,
+    index: Index,
+    timeout: Duration,
+    done: Done<()>,
+) {
+    let node = match coordinator.replica.node() {
+        Ok(node) => node.clone(),
+        Err(error) => return done(Err(error)),
+    };
+    let (me, before) = (coordinator.shared_self(), node.applied());
+    let is_only_busy = move || {
+        !node.is_leader()
+            && node.applied() == before
+            && node.shared().is_applying.load(Ordering::Relaxed)
+            && node.shared().raft_status().last_log_index >= index.0
+            && timeout < READ_PATIENCE
+            && !me.is_too_far_behind(&node)
+    };
+    let waited = Box::new(move |applied| match applied {
+        Err(Error::FsmTimeout { .. }) if is_only_busy() => done(Ok(())),
+        applied => done(applied),
+    });
+    coordinator.replica.when_applied(index, timeout, waited);
 }

@@ -4,7 +4,7 @@
 use super::Coordinator;
 use super::pending::Pending;
 use crate::auth::Credentials;
-use crate::net::call::{Call, CallAnswer, FailureKind, not_ready};
+use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::net::limits::CALL_TIMEOUT_MAX;
 use crate::net::{AnswerSender, CallError, NetHandle};
 use std::sync::Arc;
@@ -23,17 +23,6 @@ pub(crate) fn node_tag(id: &str) -> NodeTag {
 }
 
 impl Coordinator {
-    /// From now on, requests that other nodes have forwarded are answered.
-    pub(crate) fn attach_relay(&self, receiver: RelayReceiver) {
-        assert!(self.relay.set(receiver).is_ok(), "a receiver is attached once");
-    }
-
-    /// Whether a client's password goes to no node but the leader. Release 0.3.0 demands it, and
-    /// feature level 5 proves that no member runs that.
-    pub(crate) fn withholds_passwords(&self) -> bool {
-        self.node.get().is_none_or(|node| node.level() >= crate::command::Level::FIFTH)
-    }
-
     /// Sends `request` to the member `holder`. `done` runs on a thread of the network. A statement
     /// may run for long, so it gives up only if the holder has answered no probe for `timeout`.
     pub(crate) fn relay(
@@ -44,9 +33,9 @@ impl Coordinator {
         timeout: Duration,
         done: impl FnOnce(Result<Vec<u8>, CallError>) + Send + 'static,
     ) {
-        let members = self.member().map(|node| node.members()).unwrap_or_default();
+        let members = self.replica.member().map(|node| node.members()).unwrap_or_default();
         let member = members.iter().find(|member| node_tag(&member.id.0) == holder);
-        let Some((member, net)) = member.zip(self.net()) else {
+        let Some((member, net)) = member.zip(self.parts.net.get()) else {
             return done(Err(CallError::NotSent("it is not a member of the cluster".to_owned())));
         };
         let pending = Pending::new(self.timer(), Box::new(done));
@@ -66,18 +55,6 @@ impl Coordinator {
         });
         let call = Call::Stream(request).in_name_of(caller);
         net.call(&member.address, call, CALL_TIMEOUT_MAX, answered);
-    }
-
-    pub(super) fn stream_for_peer(
-        &self,
-        callers: &[Credentials],
-        call: Vec<u8>,
-        reply: AnswerSender,
-    ) {
-        match self.relay.get() {
-            Some(receiver) => receiver(callers.first().cloned().unwrap_or_default(), call, reply),
-            None => reply.send(not_ready("store not open")),
-        }
     }
 }
 

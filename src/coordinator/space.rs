@@ -48,7 +48,7 @@ impl SpaceWatch {
         node: NodeHandle,
         net: NetHandle,
     ) -> io::Result<SpaceWatch> {
-        coordinator.show(Arc::new(DiskService(node.clone())), Alarm::DiskSpace);
+        coordinator.services.show(Arc::new(DiskService(node.clone())), Alarm::DiskSpace);
         let (stop_tx, stop_rx) = bounded(1);
         let own_id = NodeId(coordinator.settings.node_id.as_str().into());
         let watcher =

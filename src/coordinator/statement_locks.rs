@@ -1,18 +1,17 @@
-//! Keeps the locks of hot statements (`machine::lock_table`), and finds the node that keeps them.
-//! Any thread.
+//! Keeps the locks of hot statements (`machine::lock_table`). Any thread.
 //!
-//! That is the leader. Below feature level 5 it may not know them, so each node keeps those of its
-//! own transactions. Nothing is stored or replicated, and a new term begins without locks.
+//! The leader keeps those of all nodes. Below feature level 5 it may not know them, so each node
+//! keeps those of its own transactions. Nothing is stored or replicated, and a new term begins
+//! without locks.
 
-use super::Coordinator;
-use super::leader::{Leader, Route};
 use super::machine::lock_table::{LockTable, Pass};
-use crate::auth::Callers;
-use crate::command::Level;
-use crate::net::call::{Call, CallAnswer, StatementLockStep};
+use super::replica::LocalReplica;
+use super::timer::TimerHandle;
+use crate::net::call::StatementLockStep;
 use crate::sys::clock;
 use parking_lot::Mutex;
 use raft::{Index, Term};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// While there are locks, their leases and the term are checked so often.
@@ -21,8 +20,11 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// Called exactly once, on any thread.
 pub(super) type Passed = Box<dyn FnOnce(Pass) + Send>;
 
-#[derive(Default)]
-pub(super) struct StatementLocks(Mutex<State>);
+pub(super) struct StatementLocks {
+    replica: Arc<LocalReplica>,
+    timer: TimerHandle,
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
 struct State {
@@ -31,39 +33,13 @@ struct State {
     is_watched: bool,
 }
 
-impl Coordinator {
-    /// The node that keeps the locks, unless that is this one.
-    fn lock_keeper(&self) -> Option<Leader<'_>> {
-        match self.route() {
-            Ok(Route::Leader(leader)) if self.node().ok()?.level() >= Level::FIFTH => Some(leader),
-            _ => None,
-        }
+impl StatementLocks {
+    pub fn new(replica: Arc<LocalReplica>, timer: TimerHandle) -> Arc<StatementLocks> {
+        Arc::new(StatementLocks { replica, timer, state: Mutex::default() })
     }
 
-    /// Takes a step for the transaction `id`. If the leader does not answer within `timeout`, or
-    /// is replaced, the transaction gets a pass without the lock.
-    pub(super) fn lock_statement(
-        &self,
-        (id, step): (u64, StatementLockStep),
-        callers: &Callers,
-        timeout: Duration,
-        passed: Passed,
-    ) {
-        let (Some(leader), Ok(node)) = (self.lock_keeper(), self.node().cloned()) else {
-            return self.lock_statement_here(id, step, passed);
-        };
-        let answered = Box::new(move |answer| match answer {
-            Ok(CallAnswer::StatementLock { term, index, was_contended }) => {
-                node.hear_commit(term, index);
-                passed(Pass { index, was_contended });
-            }
-            _ => passed(Pass::default()),
-        });
-        let call = Call::StatementLock { id, step }.in_name_of(callers.clone());
-        leader.call_while_it_leads(call, timeout, answered);
-    }
-
-    pub(super) fn lock_statement_here(&self, id: u64, step: StatementLockStep, passed: Passed) {
+    /// Takes a step for the transaction `id`.
+    pub fn step(self: &Arc<Self>, id: u64, step: StatementLockStep, passed: Passed) {
         match step {
             StatementLockStep::Take { key } => {
                 return self.with_locks(|state| state.table.take(id, key, passed, clock::now()));
@@ -74,9 +50,9 @@ impl Coordinator {
         passed(Pass { index: Index(0), was_contended: false });
     }
 
-    fn with_locks(&self, work: impl FnOnce(&mut State)) {
-        let mut state = self.statement_locks.0.lock();
-        let term = self.node().map(|node| node.term()).unwrap_or_default();
+    fn with_locks(self: &Arc<Self>, work: impl FnOnce(&mut State)) {
+        let mut state = self.state.lock();
+        let term = self.replica.node().map(|node| node.term()).unwrap_or_default();
         if std::mem::replace(&mut state.term, term) != term {
             state.table.clear();
         }
@@ -90,12 +66,12 @@ impl Coordinator {
         }
     }
 
-    fn watch_locks(&self) {
-        let coordinator = self.shared_self();
-        self.timer().after(WATCH_INTERVAL, move || {
-            coordinator.with_locks(|state| {
+    fn watch_locks(self: &Arc<Self>) {
+        let locks = Arc::clone(self);
+        self.timer.after(WATCH_INTERVAL, move || {
+            locks.with_locks(|state| {
                 state.is_watched = false;
-                state.table.expire(clock::now(), coordinator.applied_index());
+                state.table.expire(clock::now(), locks.replica.applied_index());
             });
         });
     }

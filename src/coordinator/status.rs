@@ -1,6 +1,6 @@
 //! What a node knows about itself, as plain data for `/status`, `/nodes` and `/readyz`.
 
-use super::{Coordinator, Error, leaderless, space};
+use super::{Coordinator, Error, alarms, leaderless, space};
 use crate::command::Extensions;
 use crate::db::DbStatus;
 use crate::node::space::Level;
@@ -118,9 +118,9 @@ pub trait ReportStatus {
 
 impl ReportStatus for Coordinator {
     fn store_status(&self) -> Option<StoreStatus> {
-        let node = match self.node() {
+        let node = match self.replica.node() {
             Ok(node) => node,
-            Err(Error::LeaderNotFound) => return Some(self.seeker_status()),
+            Err(Error::LeaderNotFound) => return Some(seeker_status(&self.settings.data_dir)),
             Err(_) => return None,
         };
         let state = node.shared();
@@ -168,17 +168,17 @@ impl ReportStatus for Coordinator {
     }
 
     fn leader(&self) -> Option<(String, String)> {
-        self.node.get()?.known_leader()
+        self.replica.opened()?.known_leader()
     }
 
     fn services(&self) -> Vec<(&'static str, Value)> {
-        let alarms = ("alarms", self.alarms_status());
-        let names = || self.node.get().and_then(|node| node.readers().names().ok());
-        let conflicts = self.conflicts.list_without_values(crate::sys::clock::now(), names);
+        let alarms = ("alarms", alarms::status(self.raised()));
+        let names = || self.replica.opened().and_then(|node| node.readers().names().ok());
+        let conflicts =
+            self.contention.conflicts.list_without_values(crate::sys::clock::now(), names);
         let conflicts = Some(conflicts).filter(|list| !list.is_empty());
         let others = [alarms].into_iter().chain(conflicts.map(|list| ("conflicts", list.into())));
-        let services = self.services.lock();
-        services.iter().map(|(it, _)| (it.name(), it.status())).chain(others).collect()
+        self.services.statuses().into_iter().chain(others).collect()
     }
 
     fn alarms(&self) -> Vec<String> {
@@ -186,24 +186,24 @@ impl ReportStatus for Coordinator {
     }
 
     fn why_no_leader(&self) -> Option<String> {
-        let node = match self.node() {
+        let node = match self.replica.node() {
             Ok(node) => node,
             Err(Error::LeaderNotFound) => return Some(TEXT_SEEKING.to_owned()),
             Err(_) => return None,
         };
-        if self.leader().is_some() || self.is_edge() {
+        if self.leader().is_some() || self.replica.is_edge() {
             return None;
         }
-        let links = self.net().map(|net| net.status()).unwrap_or_default();
+        let links = self.parts.net.get().map(|net| net.status()).unwrap_or_default();
         Some(leaderless::reason(&self.settings.node_id, &node.members(), &links))
     }
 
     fn node_tls(&self) -> Option<&NodeTls> {
-        self.net()?.tls()
+        self.parts.net.get()?.tls()
     }
 
     fn shortage(&self) -> Option<String> {
-        let node = self.node.get()?;
+        let node = self.replica.opened()?;
         space::shortage(node).or_else(|| node.shared().space.refusal())
     }
 
@@ -212,20 +212,18 @@ impl ReportStatus for Coordinator {
     }
 }
 
-impl Coordinator {
-    /// The status of a node that has not found its cluster yet.
-    fn seeker_status(&self) -> StoreStatus {
-        StoreStatus {
-            dir: self.settings.data_dir.clone(),
-            dir_bytes: directory_bytes(&self.settings.data_dir),
-            no_leader: Some(TEXT_SEEKING.to_owned()),
-            raft: RaftStatus {
-                state: "Follower",
-                last_contact_ms: Some(None),
-                ..RaftStatus::default()
-            },
-            ..StoreStatus::default()
-        }
+/// The status of a node that has not found its cluster yet.
+fn seeker_status(dir: &Path) -> StoreStatus {
+    StoreStatus {
+        dir: dir.to_owned(),
+        dir_bytes: directory_bytes(dir),
+        no_leader: Some(TEXT_SEEKING.to_owned()),
+        raft: RaftStatus {
+            state: "Follower",
+            last_contact_ms: Some(None),
+            ..RaftStatus::default()
+        },
+        ..StoreStatus::default()
     }
 }
 

@@ -31,11 +31,13 @@ impl Submission {
         timeout: Duration,
         done: WriteDone,
     ) -> Box<Submission> {
-        let (election, applied) = (coordinator.election_wait(), coordinator.applied_index());
+        let (election, applied) =
+            (coordinator.restart.election_wait(), coordinator.replica.applied_index());
         let key = request.is_from_client().then(|| &request.key()[1..]);
         let register =
             |node| activity::begin_write(node, Client { callers: &callers, key }, &action);
-        let activity = coordinator.node.get().map(register).inspect(|it| it.sent_as(&request));
+        let activity =
+            coordinator.replica.opened().map(register).inspect(|it| it.sent_as(&request));
         let write = Write::new(clock::now(), (action, request), timeout, election, applied);
         Box::new(Submission { coordinator, write, callers, activity, done })
     }

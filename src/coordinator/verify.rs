@@ -31,7 +31,7 @@ impl ServeChecks for Coordinator {
     fn verify(&self, caller: Credentials, timeout: Duration, done: VerifyDone) {
         let Some((route, done)) = self.route_for_client(None, done) else { return };
         let leader = match route {
-            Route::Here(_) => return self.verify_here(timeout, done),
+            Route::Here(_) => return check_here(self, timeout, done),
             Route::Leader(leader) => leader,
         };
         let answered = Box::new(move |answer| {
@@ -45,22 +45,22 @@ impl ServeChecks for Coordinator {
     }
 }
 
-impl Coordinator {
-    /// Makes the check on this node, which leads.
-    pub(super) fn verify_here(&self, timeout: Duration, done: VerifyDone) {
-        let Some(verifier) = self.verifier.get() else { return done(Err(Error::StoreNotOpen)) };
-        // An automatic check may be under way. It has more time than this one.
-        let pending = Pending::new(self.timer(), done);
-        pending.after(timeout + ANSWER_TIME_MAX / 2, |pending| {
-            pending.finish(Err(Error::Request(BUSY.to_owned())));
-        });
-        verifier.check(
-            timeout,
-            Box::new(move |report| {
-                pending.finish(report.map(|report| to_json(&report)).map_err(Error::Request));
-            }),
-        );
-    }
+/// Makes the check on this node, which leads.
+pub(super) fn check_here(coordinator: &Coordinator, timeout: Duration, done: VerifyDone) {
+    let Some(verifier) = coordinator.parts.verifier.get() else {
+        return done(Err(Error::StoreNotOpen));
+    };
+    // An automatic check may be under way. It has more time than this one.
+    let pending = Pending::new(coordinator.timer(), done);
+    pending.after(timeout + ANSWER_TIME_MAX / 2, |pending| {
+        pending.finish(Err(Error::Request(BUSY.to_owned())));
+    });
+    verifier.check(
+        timeout,
+        Box::new(move |report| {
+            pending.finish(report.map(|report| to_json(&report)).map_err(Error::Request));
+        }),
+    );
 }
 
 /// The answer to `POST /verify`.

@@ -4,7 +4,9 @@
 use super::leader::Route;
 use super::machine::write::{lock_wait_max, written};
 use super::submit::{Submission, random_id};
-use super::{Coordinator, Done, Error, ReadOptions, Session, activity, temporary_tables};
+use super::{
+    Coordinator, CoordinatorSettings, Done, Error, ReadOptions, Session, activity, temporary_tables,
+};
 use crate::activity::Activity;
 use crate::auth::{AccessControl, Callers};
 use crate::command::request_id::KeyError;
@@ -78,9 +80,9 @@ impl Coordinator {
         if let Err(error) = Self::check_statements(&request.statements) {
             return done(Err(error));
         }
-        request.vm_steps_max = self.vm_steps_max(options);
+        request.vm_steps_max = self.settings.vm_steps_max(options);
         let action = action(request);
-        let has_sessions = |_: &_| self.node().is_ok_and(|node| node.level() >= Level::THIRD);
+        let has_sessions = |_: &_| self.replica.has_level(Level::THIRD);
         let Some((batch, plan)) = temporary_tables::as_batch(&action).filter(has_sessions) else {
             return self.write_action(action, options, options.once, done);
         };
@@ -92,7 +94,7 @@ impl Coordinator {
             Ok(written)
         };
         let done: WriteDone = Box::new(move |written| done(written.and_then(of_request)));
-        if self.node().is_ok_and(|node| node.level() >= Level::FIFTH) {
+        if self.replica.has_level(Level::FIFTH) {
             // The plan is still needed if its key has the stored answer of an earlier level.
             return self.write_action(action, options, options.once, done);
         }
@@ -117,7 +119,7 @@ impl Coordinator {
         };
         let Some((_, done)) = self.route_for_write(options, done) else { return };
         let callers = options.callers.clone();
-        let id = match self.sender(&action, &callers, id.is_from_client()) {
+        let id = match self.permissions.sender(&action, &callers, id.is_from_client()) {
             Ok(sender) => id.sent_by(sender),
             Err(error) => return done(Err(error)),
         };
@@ -130,20 +132,11 @@ impl Coordinator {
         options: &ReadOptions,
         done: WriteDone,
     ) -> Option<(Option<Route<'_>>, WriteDone)> {
-        if !options.redirect && self.expects_leader() {
+        if !options.redirect && self.restart.expects_leader() {
             return Some((self.route().ok(), done));
         }
         let redirect = options.redirect.then_some(options.timeout);
         self.route_for_client(redirect, done).map(|(route, done)| (Some(route), done))
-    }
-
-    /// How far this node has applied the log; 0 if it is not open.
-    pub(crate) fn applied_index(&self) -> Index {
-        self.node().map_or(Index(0), |node| node.applied())
-    }
-
-    pub(super) fn vm_steps_max(&self, options: &ReadOptions) -> u64 {
-        vm_steps(options.db_timeout, self.settings.write_steps_max)
     }
 
     /// With `once`, the action gets a request id even if this node leads.
@@ -163,8 +156,9 @@ impl Coordinator {
             // The common case: this node leads, and the client would not send the write again.
             // A draining node is about to hand over, and must then forward the write.
             // Grants go into the log with the id of their request.
-            let is_plain = self.access.get().is_none_or(|it| !it.may_have_grants(&options.callers));
-            if options.idempotency_key.is_none() && !once && is_plain && !self.is_draining() {
+            let is_plain = !self.permissions.may_have_grants(&options.callers);
+            if options.idempotency_key.is_none() && !once && is_plain && !self.restart.is_draining()
+            {
                 let activity = activity::begin_write(node, options.client(), &action);
                 let (wait_max, label) = (lock_wait_max(options.timeout), activity.label());
                 return node.propose_within(action, wait_max, label, answer(activity, done));
@@ -184,7 +178,7 @@ impl Coordinator {
         timeout: Duration,
         done: WriteDone,
     ) {
-        let node = match self.node() {
+        let node = match self.replica.node() {
             Ok(node) => node,
             Err(error) => return done(Err(error)),
         };
@@ -194,12 +188,20 @@ impl Coordinator {
             // The id is new, so no entry up to the applied one can carry it.
             None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
         };
-        match id.and_then(|id| Ok(id.sent_by(self.sender(&action, &callers, key.is_some())?))) {
+        match id.and_then(|id| {
+            Ok(id.sent_by(self.permissions.sender(&action, &callers, key.is_some())?))
+        }) {
             Ok(id) => {
                 Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt()
             }
             Err(error) => done(Err(error)),
         }
+    }
+}
+
+impl CoordinatorSettings {
+    pub(super) fn vm_steps_max(&self, options: &ReadOptions) -> u64 {
+        vm_steps(options.db_timeout, self.write_steps_max)
     }
 }
 

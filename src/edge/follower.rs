@@ -63,8 +63,8 @@ impl Follower {
         let marker = Marker::open(&options.data_dir).map_err(|error| error.to_string())?;
         let (progress, cancel) = (Arc::new(Progress::default()), upstream.cancel.clone());
         upstream.url().clone_into(&mut progress.0.lock().source);
-        coordinator.attach_edge(Arc::clone(&progress) as _);
-        coordinator.show(Arc::clone(&progress) as _, Alarm::EdgeStopped);
+        coordinator.replica.attach_edge(Arc::clone(&progress) as _);
+        coordinator.services.show(Arc::clone(&progress) as _, Alarm::EdgeStopped);
         let (replica, hash, heartbeats) = (None, None, VecDeque::new());
         let mut thread = Following {
             upstream,

@@ -76,8 +76,8 @@ impl Source {
             staged_bytes: AtomicU64::new(0),
         });
         let listed = Arc::clone(&source);
-        coordinator.attach_fleet(Box::new(move || listed.fleet.list()));
-        coordinator.show(Arc::clone(&source) as _, Alarm::EdgeStopped);
+        coordinator.parts.fleet.attach(Box::new(move || listed.fleet.list()));
+        coordinator.services.show(Arc::clone(&source) as _, Alarm::EdgeStopped);
         source
     }
 

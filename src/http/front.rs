@@ -229,7 +229,7 @@ impl Front {
 
 fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
     let (streams, coordinator) = (&services.streams, &services.streams.coordinator);
-    if let Some(refusal) = coordinator.edge_refusal(call.params.has(Flag::Redirect)) {
+    if let Some(refusal) = coordinator.replica.edge_refusal(call.params.has(Flag::Redirect)) {
         if route.permissions == [Permission::Execute] {
             return reply.send(super::errors::data_endpoint(&call, &refusal));
         }
@@ -264,7 +264,7 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
         // These need more of the coordinator than `Backend` offers.
         match route.path {
             router::READYZ => readyz::check(call, reply, Some(coordinator)),
-            router::METRICS => metrics::report(call, reply, coordinator.is_draining()),
+            router::METRICS => metrics::report(call, reply, coordinator.restart.is_draining()),
             router::EDGES => edge::list(coordinator, &call, reply),
             router::LOAD_PATH => load::serve(call, reply, Some(coordinator)),
             _ => (route.handle)(call, reply),

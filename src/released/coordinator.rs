@@ -7,6 +7,6 @@ use std::sync::Arc;
 impl Coordinator {
     /// From now on `/status` and the alarms show a service of a program that embeds this crate.
     pub fn attach_service(&self, service: Arc<dyn Service>) {
-        self.show(service, Alarm::Embedded);
+        self.services.show(service, Alarm::Embedded);
     }
 }

@@ -15,7 +15,7 @@ impl Server {
     pub(super) fn drain(&self, config: &Config, delay: Duration, skip: &Cancel) {
         let (began, timeout) = (Instant::now(), config.http.shutdown_timeout);
         self.api.engine.end_keep_alive();
-        self.coordinator.begin_drain();
+        self.coordinator.restart.begin_drain();
         log::info!(
             target: "http",
             "/readyz fails from now on, and the node serves for another {delay:?} (-http-shutdown-delay). A second signal skips that"

@@ -52,7 +52,7 @@ impl EdgeServer {
         let listeners = super::listen(&config.http.addr, "http", "failed to start HTTP server")?;
         let timer = Timer::start().context("failed to start the timer")?;
         let coordinator = api::coordinator(config, &timer, reloader);
-        coordinator.enforce_grants(&access);
+        coordinator.permissions.enforce(&access);
         super::watch_expiry(&coordinator, https.clone(), None);
 
         let following = api::following()?;

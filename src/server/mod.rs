@@ -296,7 +296,7 @@ fn start(
     let timer = Timer::start().context("failed to start the timer")?;
     let coordinator = api::coordinator(config, &timer, reloader);
     if config.shutdown_delay.is_some() {
-        coordinator.hide_restarts(!is_new);
+        coordinator.restart.hide(!is_new);
     }
     watch_expiry(&coordinator, https.clone(), tls.clone());
     // Other nodes get an answer from the first second too, if only "not ready".
@@ -314,7 +314,7 @@ fn start(
     log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
     net.handle().set_metered(config.metered_link);
     coordinator.attach_net(net.handle());
-    coordinator.attach_log_server(continuous::serve_log);
+    coordinator.parts.log_server.attach(continuous::serve_log);
     let ask = Arc::new(NetAsk::new(net.handle(), user));
     let settings = cluster::ClusterSettings::from_config(config);
     let cluster = Cluster::new(settings, ask, Arc::clone(&discovery));
@@ -372,14 +372,14 @@ fn start(
         Optional::start(Alarm::OtlpStart, &coordinator, is_new, move || {
             let otlp = start_otlp(&otlp, &config, &launch)
                 .context("failed to start OTLP metrics reporting")?;
-            watcher.watch_external(Alarm::OtlpDelivery, otlp.last_error());
+            watcher.services.watch_external(Alarm::OtlpDelivery, otlp.last_error());
             Ok(otlp)
         })
     });
     let otlp = otlp.transpose()?;
     if config.cluster.disco.is_some() {
         let cluster = Arc::clone(&cluster);
-        coordinator.watch_external(Alarm::Discovery, move || cluster.discovery_error());
+        coordinator.services.watch_external(Alarm::Discovery, move || cluster.discovery_error());
     }
     let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
         .context("failed to start maintenance")?;

@@ -41,7 +41,9 @@ impl<T: Send + 'static> Optional<T> {
         };
         log::error!(target: "rqlited", "{problem}. This node serves, and keeps trying");
         let watched = Arc::clone(&service.started);
-        coordinator.watch_external(alarm, move || watched.lock().as_ref().err().map(shown));
+        coordinator
+            .services
+            .watch_external(alarm, move || watched.lock().as_ref().err().map(shown));
         let (started, cancel) = (Arc::clone(&service.started), service.cancel.clone());
         let retry = move || {
             while started.lock().is_err() && !cancel.sleep(RETRY_INTERVAL) {

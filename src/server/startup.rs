@@ -7,9 +7,9 @@ use crate::backup::{continuous, empty_start, lineage};
 use crate::cluster::open::{Files, Opener, StartError, is_unused, settle};
 use crate::cluster::{Cluster, Watched, identity, peers_json};
 use crate::config::ServerConfig;
-use crate::coordinator::Coordinator;
 use crate::coordinator::idempotency::IdempotencyReport;
 use crate::coordinator::upgrade::UpgradeReport;
+use crate::coordinator::{Coordinator, clock_skew};
 use crate::db::sqlite::keep_temporary_files_in;
 use crate::net::Net;
 use crate::node::open::Lock;
@@ -118,8 +118,7 @@ impl Startup<'_> {
         *node.handle().shared().transaction_mode.lock() = self.config.transaction_mode;
         node.handle().shared().is_metered.store(self.config.metered_link, Ordering::Relaxed);
         node.handle().shared().applying.set_timeout(self.config.write_timeout);
-        self.coordinator
-            .watch_clock(node.handle(), self.net.handle(), last_write_us)
+        clock_skew::watch(self.coordinator, node.handle(), self.net.handle(), last_write_us)
             .context(FAILED)?;
         if let Some(changes) = changes {
             node.handle().require_changes(changes);
@@ -130,8 +129,10 @@ impl Startup<'_> {
         upgrade.start(node.handle()).context(FAILED)?;
         let (net, own_id) = (self.net.handle(), self.config.node_id.clone());
         let report = UpgradeReport { node: node.handle(), net, own_id };
-        self.coordinator.show(Arc::new(report), Alarm::Settings);
-        self.coordinator.show(Arc::new(IdempotencyReport(node.handle())), Alarm::IdempotencyKeys);
+        self.coordinator.services.show(Arc::new(report), Alarm::Settings);
+        self.coordinator
+            .services
+            .show(Arc::new(IdempotencyReport(node.handle())), Alarm::IdempotencyKeys);
         extensions::agree(node.handle(), self.net.handle(), self.config.node_id.clone())
             .context(FAILED)?;
         // Do this before anybody can write: the imported data replace everything that is there.

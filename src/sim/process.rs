@@ -129,7 +129,7 @@ impl Process {
             version: String::new(),
         };
         let coordinator = Coordinator::new(settings, timer.clone());
-        coordinator.attach_calls(Box::new(transport.clone()));
+        coordinator.parts.calls.attach(Box::new(transport.clone()));
         coordinator.attach_membership(Arc::new(transport.clone()));
         Process {
             node: OpenNode(None),

@@ -82,7 +82,7 @@ impl Cdc {
             sink: self.sink(),
             state: Mutex::default(),
         });
-        coordinator.show(Arc::clone(&state) as _, Alarm::CdcDelivery);
+        coordinator.services.show(Arc::clone(&state) as _, Alarm::CdcDelivery);
         let (cancel, (wake_tx, wake_rx)) = (self.cancel.clone(), bounded(1));
         let sender = Transmitter { cdc: self, node, hub, state, wake_tx: wake_tx.clone(), wake_rx };
         let join = Builder::new().name("cdc".into()).spawn(move || sender.run())?;

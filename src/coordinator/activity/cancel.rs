@@ -3,11 +3,12 @@
 //!
 //! Each cancellation has a short-lived thread (`cancel`), because all HTTP workers may be busy.
 
-use super::{APPLYING, Question, applying_id, node_prefix, refs_of};
+use super::{APPLYING, Question, applying_id, ask_node, id_prefix, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};
 use crate::auth::Callers;
 use crate::command::{Level, StatementId};
 use crate::coordinator::leader::Route;
+use crate::coordinator::replica::LocalReplica;
 use crate::coordinator::{Coordinator, Error};
 use crate::db::applying::{Cancellation, Running, Scope};
 use crate::node::NodeHandle;
@@ -16,7 +17,7 @@ use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 const THREADS_MAX: usize = 32;
@@ -150,28 +151,45 @@ impl Coordinator {
         callers: Callers,
         done: impl FnOnce(Verdict) + Send + 'static,
     ) {
-        self.on_cancel_thread(move |me, node| me.cancel_anywhere(node, &wanted, &callers), done);
+        let coordinator = self.shared_self();
+        let work = move |node: &NodeHandle| {
+            Attempt { coordinator: &coordinator, node, wanted: &wanted, callers: &callers }
+                .anywhere()
+        };
+        self.cancellers.run(work, done);
+    }
+}
+
+/// The threads that cancel something.
+pub(in crate::coordinator) struct Cancellers {
+    replica: Arc<LocalReplica>,
+    running: Arc<AtomicUsize>,
+}
+
+impl Cancellers {
+    pub fn new(replica: Arc<LocalReplica>) -> Cancellers {
+        Cancellers { replica, running: Arc::default() }
     }
 
-    pub(super) fn on_cancel_thread(
+    pub(super) fn run(
         &self,
-        work: impl FnOnce(&Coordinator, &NodeHandle) -> Verdict + Send + 'static,
+        work: impl FnOnce(&NodeHandle) -> Verdict + Send + 'static,
         done: impl FnOnce(Verdict) + Send + 'static,
     ) {
-        let (me, done) = (self.shared_self(), Arc::new(Mutex::new(Some(done))));
+        let (running, done) = (Arc::clone(&self.running), Arc::new(Mutex::new(Some(done))));
         let finish = move |verdict| {
-            me.cancellations.fetch_sub(1, Ordering::Relaxed);
+            running.fetch_sub(1, Ordering::Relaxed);
             if let Some(done) = done.lock().take() {
                 done(verdict);
             }
         };
-        if self.cancellations.fetch_add(1, Ordering::Relaxed) >= THREADS_MAX {
+        if self.running.fetch_add(1, Ordering::Relaxed) >= THREADS_MAX {
             return finish(Verdict::Unavailable("too many cancellations are in progress".into()));
         }
-        let (me, at_end) = (self.shared_self(), finish.clone());
+        let (replica, at_end) = (Arc::clone(&self.replica), finish.clone());
         let run = move || {
             let unavailable = |error: Error| Verdict::Unavailable(error.to_string());
-            at_end(me.node().map_or_else(unavailable, |node| work(&me, node)));
+            at_end(replica.node().map_or_else(unavailable, work));
         };
         if let Err(error) = std::thread::Builder::new().name("cancel".into()).spawn(run) {
             finish(Verdict::Unavailable(format!(
@@ -179,16 +197,26 @@ impl Coordinator {
             )));
         }
     }
+}
 
-    fn cancel_anywhere(&self, node: &NodeHandle, wanted: &Wanted, callers: &Callers) -> Verdict {
+/// An attempt of `callers` to cancel something.
+pub(super) struct Attempt<'a> {
+    pub coordinator: &'a Coordinator,
+    pub node: &'a NodeHandle,
+    pub wanted: &'a Wanted,
+    pub callers: &'a Callers,
+}
+
+impl Attempt<'_> {
+    fn anywhere(&self) -> Verdict {
         let began = Instant::now();
         loop {
-            let (verdict, wait_max) = match wanted {
+            let (verdict, wait_max) = match self.wanted {
                 Wanted::Id(id) if id.starts_with(APPLYING) => {
-                    (self.cancel_on_leader(id, callers), RESTART_WAIT_MAX)
+                    (self.on_leader(id), RESTART_WAIT_MAX)
                 }
-                _ => match self.cancel_on_its_node(node, wanted, callers) {
-                    Verdict::Waiting(name) => match self.cancel_on_leader(&name, callers) {
+                _ => match self.on_its_node() {
+                    Verdict::Waiting(name) => match self.on_leader(&name) {
                         Verdict::NotRunning => (Verdict::Waiting(name), START_WAIT_MAX),
                         verdict => return verdict,
                     },
@@ -203,16 +231,11 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn cancel_here(
-        &self,
-        node: &NodeHandle,
-        wanted: &Wanted,
-        callers: &Callers,
-        is_vouched: bool,
-    ) -> Verdict {
+    pub(super) fn here(&self, is_vouched: bool) -> Verdict {
+        let Attempt { coordinator, node, wanted, callers } = *self;
         let target = match wanted {
             Wanted::Id(id) => {
-                let serial = id.strip_prefix(&self.id_prefix(node));
+                let serial = id.strip_prefix(&id_prefix(coordinator, node));
                 serial.and_then(|serial| serial.parse().ok()).map(Target::Serial)
             }
             Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key) => {
@@ -234,14 +257,15 @@ impl Coordinator {
     }
 
     /// Asks the nodes that may have it. The first one that has it decides.
-    fn cancel_on_its_node(&self, node: &NodeHandle, wanted: &Wanted, callers: &Callers) -> Verdict {
-        let mut verdict = self.cancel_here(node, wanted, callers, false);
+    fn on_its_node(&self) -> Verdict {
+        let Attempt { coordinator, node, wanted, callers } = *self;
+        let mut verdict = self.here(false);
         if verdict != Verdict::NotRunning {
             return verdict;
         }
         let mut others = node.members();
         others.retain(|member| match wanted {
-            _ if *member.id.0 == *self.settings.node_id => false,
+            _ if *member.id.0 == *coordinator.settings.node_id => false,
             Wanted::Id(id) => id.starts_with(&node_prefix(&member.id.0)),
             Wanted::OwnKey(_) => true,
             Wanted::KeyOnThisNode(_) => false,
@@ -250,7 +274,7 @@ impl Coordinator {
         for member in &others {
             let (tx, name) = (tx.clone(), format!("node {}", member.id));
             let done = move |answer| drop(tx.send(Verdict::of_answer(&name, answer)));
-            self.ask_about_activity(&member.address, (&question, callers), CANCEL_TIME, done);
+            ask_node(coordinator, &member.address, (&question, callers), CANCEL_TIME, done);
         }
         drop(tx);
         for answer in answers {
@@ -263,15 +287,16 @@ impl Coordinator {
         verdict
     }
 
-    fn cancel_on_leader(&self, name: &str, callers: &Callers) -> Verdict {
-        let address = match self.route() {
+    fn on_leader(&self, name: &str) -> Verdict {
+        let Attempt { coordinator, callers, .. } = *self;
+        let address = match coordinator.route() {
             Ok(Route::Here(node)) => return cancel_applying(node, name),
             Ok(Route::Leader(leader)) => leader.address,
             Err(error) => return Verdict::Unavailable(error.to_string()),
         };
         let question = Question::CancelWrite(name.to_owned());
         let (done, answer) = oneshot::channel();
-        self.ask_about_activity(&address, (&question, callers), COMMIT_TIME, done);
+        ask_node(coordinator, &address, (&question, callers), COMMIT_TIME, done);
         let answer = answer.recv().unwrap_or(Err(super::NoReport::Stopping));
         Verdict::of_answer("the leader", answer)
     }

@@ -3,7 +3,7 @@
 //! A node reports JSON. `rows` are as clients see them, with two more keys that only the merge
 //! reads: `write` and `lock`. `applying` has `writes`, and the leader names its `lock_holder`.
 
-use super::{NoReport, Question, applying_id, refs_of};
+use super::{NoReport, Question, applying_id, ask_node, id_prefix, refs_of};
 use crate::activity::{Kind, Listed, WriteRef, append_sql};
 use crate::auth::Callers;
 use crate::coordinator::{Coordinator, Done};
@@ -32,7 +32,7 @@ struct Gathering {
 impl Coordinator {
     /// The document of `GET /db/activity`. `done` runs after `timeout` at the latest.
     pub(crate) fn activity(&self, callers: &Callers, timeout: Duration, done: Done<Value>) {
-        let node = match self.node() {
+        let node = match self.replica.node() {
             Ok(node) => node,
             Err(error) => return done(Err(error)),
         };
@@ -41,7 +41,7 @@ impl Coordinator {
         let silent = || Err(NoReport::Timeout(timeout));
         let mut reports: Vec<Report> =
             others.iter().map(|it| (it.id.to_string(), silent())).collect();
-        reports.push((self.settings.node_id.clone(), Ok(self.own_activity(node))));
+        reports.push((self.settings.node_id.clone(), Ok(own(self, node))));
         if others.is_empty() {
             return done(Ok(merge(reports)));
         }
@@ -51,7 +51,7 @@ impl Coordinator {
         self.timer().after(timeout, move || Gathering::finish(&late));
         for (at, member) in others.iter().enumerate() {
             let (gathering, question) = (Arc::clone(&gathering), (&Question::List, callers));
-            self.ask_about_activity(&member.address, question, timeout, move |report| {
+            ask_node(self, &member.address, question, timeout, move |report| {
                 let mut state = gathering.lock();
                 if let Some((_, kept)) = state.reports.get_mut(at) {
                     *kept = report;
@@ -64,54 +64,54 @@ impl Coordinator {
             });
         }
     }
+}
 
-    pub(super) fn own_activity(&self, node: &NodeHandle) -> Value {
-        let (state, prefix) = (node.shared(), self.id_prefix(node));
-        let (listed, omitted) = state.activity.list(ROWS_MAX);
-        let row = |listed: Listed| {
-            let state = match listed.kind {
-                _ if listed.is_cancelled => "cancelling",
-                Kind::Read => "reading",
-                Kind::Write | Kind::Forwarded | Kind::Committing => "waiting",
-                Kind::Transaction => "in transaction",
-                Kind::AwaitsLock => "waiting for write lock",
-                Kind::AwaitsStatementLock => "waiting for statement lock",
-                Kind::IdleTransaction => "idle in transaction",
-                Kind::Validation => VALIDATING,
-            };
-            json!({
-                "id": format!("{prefix}{}", listed.serial),
-                "user": listed.user,
-                "state": state,
-                "seconds": seconds(listed.age),
-                "sql": listed.sql,
-                "cancellable": listed.kind != Kind::Write,
-                "write": listed.write.as_ref().map(WriteRef::name),
-                "lock": listed.lock,
-            })
+pub(super) fn own(coordinator: &Coordinator, node: &NodeHandle) -> Value {
+    let (state, prefix) = (node.shared(), id_prefix(coordinator, node));
+    let (listed, omitted) = state.activity.list(ROWS_MAX);
+    let row = |listed: Listed| {
+        let state = match listed.kind {
+            _ if listed.is_cancelled => "cancelling",
+            Kind::Read => "reading",
+            Kind::Write | Kind::Forwarded | Kind::Committing => "waiting",
+            Kind::Transaction => "in transaction",
+            Kind::AwaitsLock => "waiting for write lock",
+            Kind::AwaitsStatementLock => "waiting for statement lock",
+            Kind::IdleTransaction => "idle in transaction",
+            Kind::Validation => VALIDATING,
         };
-        let applying = state.applying.current().map(|running| {
-            let (refs, mut sql) = (refs_of(&running), String::new());
-            append_sql(&mut sql, &running.sql);
-            json!({
-                "id": applying_id(node, &running),
-                "user": state.activity.user_of(&refs).unwrap_or_default(),
-                "state": "applying",
-                "seconds": seconds(clock::since(running.entry_since)),
-                "sql": sql,
-                "cancellable": running.is_cancellable && node.is_leader(),
-                "writes": refs.iter().map(WriteRef::name).collect::<Vec<_>>(),
-            })
-        });
         json!({
-            "conflicts": self.conflicts.list(clock::now()),
-            "rows": listed.into_iter().map(row).collect::<Vec<_>>(),
-            "omitted": omitted,
-            "applying": applying,
-            "is_leader": node.is_leader(),
-            "lock_holder": state.write_lock.holder.load(Ordering::Relaxed),
+            "id": format!("{prefix}{}", listed.serial),
+            "user": listed.user,
+            "state": state,
+            "seconds": seconds(listed.age),
+            "sql": listed.sql,
+            "cancellable": listed.kind != Kind::Write,
+            "write": listed.write.as_ref().map(WriteRef::name),
+            "lock": listed.lock,
         })
-    }
+    };
+    let applying = state.applying.current().map(|running| {
+        let (refs, mut sql) = (refs_of(&running), String::new());
+        append_sql(&mut sql, &running.sql);
+        json!({
+            "id": applying_id(node, &running),
+            "user": state.activity.user_of(&refs).unwrap_or_default(),
+            "state": "applying",
+            "seconds": seconds(clock::since(running.entry_since)),
+            "sql": sql,
+            "cancellable": running.is_cancellable && node.is_leader(),
+            "writes": refs.iter().map(WriteRef::name).collect::<Vec<_>>(),
+        })
+    });
+    json!({
+        "conflicts": coordinator.contention.conflicts.list(clock::now()),
+        "rows": listed.into_iter().map(row).collect::<Vec<_>>(),
+        "omitted": omitted,
+        "applying": applying,
+        "is_leader": node.is_leader(),
+        "lock_holder": state.write_lock.holder.load(Ordering::Relaxed),
+    })
 }
 
 fn seconds(time: Duration) -> f64 {

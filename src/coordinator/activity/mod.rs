@@ -6,6 +6,7 @@ mod cancel;
 mod list;
 mod revoke;
 
+pub(super) use cancel::Cancellers;
 pub(crate) use cancel::{Verdict, Wanted};
 
 use super::{Coordinator, ReadOptions, relay};
@@ -142,72 +143,72 @@ enum NoReport {
     Unreadable(#[from] serde_json::Error),
 }
 
-impl Coordinator {
-    /// What stands before the serial number in the ids of this process.
-    fn id_prefix(&self, node: &NodeHandle) -> String {
-        let process = node.shared().activity.process() >> 16;
-        format!("{}{process:012x}-", node_prefix(&self.settings.node_id))
-    }
+/// What stands before the serial number in the ids of this process.
+fn id_prefix(coordinator: &Coordinator, node: &NodeHandle) -> String {
+    let process = node.shared().activity.process() >> 16;
+    format!("{}{process:012x}-", node_prefix(&coordinator.settings.node_id))
+}
 
-    /// Asks the node at `address`. `done` gets its answer, or the reason why there is none.
-    fn ask_about_activity(
-        &self,
-        address: &str,
-        (question, callers): (&Question, &Callers),
-        timeout: Duration,
-        done: impl FnOnce(Result<Value, NoReport>) + Send + 'static,
-    ) {
-        let Some(calls) = self.calls.get() else {
-            return done(Err(NoReport::NetworkClosed));
-        };
-        let answered = Box::new(|answer| {
-            done(match answer {
-                Ok(CallAnswer::Stream(json)) => serde_json::from_slice(&json).map_err(Into::into),
-                Ok(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })) => {
-                    Err(NoReport::Refused(text))
-                }
-                Ok(CallAnswer::Failed(failure)) => Err(NoReport::Failed(failure.text)),
-                Ok(_) => Err(NoReport::Unexpected),
-                Err(error) => Err(NoReport::Failed(CallError::into_text(error))),
-            });
-        });
-        let is_for_leader = matches!(question, Question::CancelWrite(_));
-        let is_vouched = !is_for_leader && self.withholds_passwords();
-        let callers = match callers.as_slice().first() {
-            Some(caller) if is_vouched => caller.without_password().into(),
-            _ => callers.clone(),
-        };
-        let call = Call::Activity(question.encode(is_vouched)).in_name_of(callers);
-        calls.call(address, call, timeout, answered);
-    }
-
-    pub(super) fn activity_for_peer(
-        &self,
-        access: &AccessControl,
-        callers: &Callers,
-        question: &str,
-        reply: AnswerSender,
-    ) {
-        let answer = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
-        let Some((question, is_vouched)) = Question::decode(question) else {
-            return reply.send(refused("unknown question"));
-        };
-        if !question.is_permitted(access, callers, is_vouched) {
-            return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
-        }
-        let node = match self.node() {
-            Ok(node) => node,
-            Err(error) => return reply.send(not_ready(&error.to_string())),
-        };
-        match question {
-            Question::List => reply.send(answer(self.own_activity(node))),
-            Question::Cancel(wanted) => {
-                reply.send(answer(self.cancel_here(node, &wanted, callers, is_vouched).encode()));
+/// Asks the node at `address`. `done` gets its answer, or the reason why there is none.
+fn ask_node(
+    coordinator: &Coordinator,
+    address: &str,
+    (question, callers): (&Question, &Callers),
+    timeout: Duration,
+    done: impl FnOnce(Result<Value, NoReport>) + Send + 'static,
+) {
+    let Some(calls) = coordinator.parts.calls.get() else {
+        return done(Err(NoReport::NetworkClosed));
+    };
+    let answered = Box::new(|answer| {
+        done(match answer {
+            Ok(CallAnswer::Stream(json)) => serde_json::from_slice(&json).map_err(Into::into),
+            Ok(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })) => {
+                Err(NoReport::Refused(text))
             }
-            Question::CancelWrite(name) => self.on_cancel_thread(
-                move |_, node| cancel::cancel_applying(node, &name),
-                move |verdict| reply.send(answer(verdict.encode())),
-            ),
+            Ok(CallAnswer::Failed(failure)) => Err(NoReport::Failed(failure.text)),
+            Ok(_) => Err(NoReport::Unexpected),
+            Err(error) => Err(NoReport::Failed(CallError::into_text(error))),
+        });
+    });
+    let is_for_leader = matches!(question, Question::CancelWrite(_));
+    let is_vouched = !is_for_leader && coordinator.replica.withholds_passwords();
+    let callers = match callers.as_slice().first() {
+        Some(caller) if is_vouched => caller.without_password().into(),
+        _ => callers.clone(),
+    };
+    let call = Call::Activity(question.encode(is_vouched)).in_name_of(callers);
+    calls.call(address, call, timeout, answered);
+}
+
+/// Answers another node.
+pub(super) fn serve(
+    coordinator: &Coordinator,
+    access: &AccessControl,
+    callers: &Callers,
+    question: &str,
+    reply: AnswerSender,
+) {
+    let answer = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
+    let Some((question, is_vouched)) = Question::decode(question) else {
+        return reply.send(refused("unknown question"));
+    };
+    if !question.is_permitted(access, callers, is_vouched) {
+        return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
+    }
+    let node = match coordinator.replica.node() {
+        Ok(node) => node,
+        Err(error) => return reply.send(not_ready(&error.to_string())),
+    };
+    match question {
+        Question::List => reply.send(answer(list::own(coordinator, node))),
+        Question::Cancel(wanted) => {
+            let attempt = cancel::Attempt { coordinator, node, wanted: &wanted, callers };
+            reply.send(answer(attempt.here(is_vouched).encode()));
         }
+        Question::CancelWrite(name) => coordinator.cancellers.run(
+            move |node| cancel::cancel_applying(node, &name),
+            move |verdict| reply.send(answer(verdict.encode())),
+        ),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{cancel, refs_of};
 use crate::activity::{Kind, Target};
-use crate::auth::{Callers, Operation};
+use crate::auth::Operation;
 use crate::coordinator::Coordinator;
 use std::time::Duration;
 
@@ -10,21 +10,12 @@ use std::time::Duration;
 const AGE_MIN: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Whether callers who were let in for `operation` have lost it. May block for a slow hash.
-    pub(in crate::coordinator) fn has_revoked(
-        &self,
-        callers: &Callers,
-        operation: Operation,
-    ) -> bool {
-        self.access.get().is_some_and(|it| it.version() > 0 && !it.permits_all(callers, operation))
-    }
-
     /// Cancels reads and transactions, and on the leader the write that is being applied.
     pub(crate) fn cancel_revoked(&self) {
-        let Ok(node) = self.node() else { return };
+        let Ok(node) = self.replica.node() else { return };
         let registry = &node.shared().activity;
         for open in registry.older_than(AGE_MIN) {
-            let lost = |operation| self.has_revoked(&open.callers, operation);
+            let lost = |operation| self.permissions.has_revoked(&open.callers, operation);
             match open.kind {
                 Kind::Validation | Kind::Committing => {}
                 // It may be the node's own. A client's ends with its connection.
@@ -39,10 +30,7 @@ impl Coordinator {
                         && lost(Operation::Execute)
                         && lost(Operation::Load)
                     {
-                        self.on_cancel_thread(
-                            move |_, it| cancel::cancel_applying(it, &name),
-                            drop,
-                        );
+                        self.cancellers.run(move |it| cancel::cancel_applying(it, &name), drop);
                     }
                 }
                 Kind::Read => drop(registry.cancel(Target::Serial(open.serial))),

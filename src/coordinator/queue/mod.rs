@@ -122,7 +122,9 @@ impl QueueWrites for QueueHandle {
         timeout: Duration,
         done: QueueDone,
     ) {
-        let grants = || self.coordinator.grants_to_log(&caller.clone().into(), Operation::Execute);
+        let grants = || {
+            self.coordinator.permissions.grants_to_log(&caller.clone().into(), Operation::Execute)
+        };
         if let Err(error) = self.coordinator.check_queued(&statements).and_then(|()| grants()) {
             return done(Err(error));
         }

@@ -182,7 +182,7 @@ impl QueueThread {
             // All of them only wait for what is before them, and that is written.
             return self.finish();
         }
-        if self.coordinator.has_revoked(&callers, Operation::Execute) {
+        if self.coordinator.permissions.has_revoked(&callers, Operation::Execute) {
             return self.settle(Err(Error::Unauthorized(Operation::Execute)));
         }
         vars::http::QUEUED_EXECUTIONS_NUM_STMTS_TX.add(statements as u64);

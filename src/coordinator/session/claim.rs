@@ -74,10 +74,13 @@ impl Claim {
         let claim = self.queue(clock::now() + wait_max);
         let passed = Box::new(move |pass: Pass| {
             claim.state.lock().lease.resume();
-            claim.coordinator.when_applied(pass.index, timeout, Box::new(move |_| passed(pass)));
+            claim.coordinator.replica.when_applied(
+                pass.index,
+                timeout,
+                Box::new(move |_| passed(pass)),
+            );
         });
-        let step = (self.0.id, StatementLockStep::Take { key });
-        self.0.coordinator.lock_statement(step, &self.0.callers, wait_max, passed);
+        self.0.lock_statement(StatementLockStep::Take { key }, wait_max, passed);
     }
 
     /// `done` runs when the transaction can begin: this node has applied everything before the
@@ -90,7 +93,7 @@ impl Claim {
                 claim.state.lock().lease.resume();
                 let index =
                     if mutant!("lock_before_the_node_has_applied") { Index(0) } else { index };
-                claim.coordinator.when_applied(index, timeout, done);
+                claim.coordinator.replica.when_applied(index, timeout, done);
             }
             Err(error) => done(Err(error)),
         };
@@ -104,7 +107,7 @@ impl Claim {
             }
             Ok(Route::Leader(leader)) => {
                 let coordinator = Arc::clone(&self.0.coordinator);
-                let answered = Box::new(move |answer| match (answer, coordinator.node()) {
+                let answered = Box::new(move |answer| match (answer, coordinator.replica.node()) {
                     (Ok(CallAnswer::Readable { term, index, .. }), Ok(node)) => {
                         node.hear_commit(term, index);
                         granted(Ok(index));
@@ -134,7 +137,7 @@ impl Claim {
 
     /// The request is answered, and the client's silence begins.
     pub fn end_request(&self) {
-        let Ok(node) = self.0.coordinator.node() else { return };
+        let Ok(node) = self.0.coordinator.replica.node() else { return };
         let until = clock::now() + node.shared().write_lock.times.lock().idle;
         self.0.state.lock().lease.pause(until, admission::overloads());
     }
@@ -202,7 +205,7 @@ impl Shared {
         if self.locks == Locks::Statements {
             return self.notify(StatementLockStep::Renew);
         }
-        if is_migration && self.coordinator.node().is_ok_and(|node| node.level() >= Level::FOURTH) {
+        if is_migration && self.coordinator.replica.has_level(Level::FOURTH) {
             return self.hold();
         }
         let claim = Arc::clone(self);
@@ -226,13 +229,33 @@ impl Shared {
 
     /// If the message is lost, the lease runs out.
     fn notify(&self, step: StatementLockStep) {
-        let step = (self.id, step);
-        self.coordinator.lock_statement(step, &self.callers, CALL_TIMEOUT, Box::new(drop));
+        self.lock_statement(step, CALL_TIMEOUT, Box::new(drop));
+    }
+
+    /// Takes a step on the node that keeps the locks of statements. If the leader does not answer
+    /// within `timeout`, or is replaced, the transaction gets a pass without the lock.
+    fn lock_statement(&self, step: StatementLockStep, timeout: Duration, passed: Passed) {
+        let (coordinator, id) = (&self.coordinator, self.id);
+        let (leader, node) = match (coordinator.route(), coordinator.replica.node()) {
+            (Ok(Route::Leader(leader)), Ok(node)) if node.level() >= Level::FIFTH => {
+                (leader, node.clone())
+            }
+            _ => return coordinator.contention.statement_locks.step(id, step, passed),
+        };
+        let answered = Box::new(move |answer| match answer {
+            Ok(CallAnswer::StatementLock { term, index, was_contended }) => {
+                node.hear_commit(term, index);
+                passed(Pass { index, was_contended });
+            }
+            _ => passed(Pass::default()),
+        });
+        let call = Call::StatementLock { id, step }.in_name_of(self.callers.clone());
+        leader.call_while_it_leads(call, timeout, answered);
     }
 
     fn end(&self) {
         if self.locks == Locks::Statements {
-            let index = self.coordinator.applied_index().max(self.state.lock().committed);
+            let index = self.coordinator.replica.applied_index().max(self.state.lock().committed);
             return self.notify(StatementLockStep::End { index });
         }
         self.coordinator.notify_leader(self.id, WriteLockStep::End, &self.callers, |_| {});

@@ -59,7 +59,7 @@ impl Drop for HotLocks {
     /// The locks go afterwards, so their next holders see it.
     fn drop(&mut self) {
         if let Some(Reader { coordinator, statements }) = &self.reader {
-            coordinator.conflicts.suspend(statements, clock::now());
+            coordinator.contention.conflicts.suspend(statements, clock::now());
         }
     }
 }
@@ -95,7 +95,7 @@ impl HotLocks {
 
     pub fn wanted(&mut self, coordinator: &Coordinator, statement: &Statement) -> Option<Wanted> {
         let Heat { keys, grace, is_starving } =
-            coordinator.conflicts.heat(statement, self.context, clock::now())?;
+            coordinator.contention.conflicts.heat(statement, self.context, clock::now())?;
         let key = keys.lock;
         if self.watched.len() < WATCHED_MAX {
             self.watched.insert(key, keys);
@@ -140,7 +140,10 @@ impl HotLocks {
         let claims = self.claim.iter().chain(write_lock);
         if self.grace.is_zero() {
             return;
-        } else if statements.iter().any(|keys| coordinator.conflicts.is_suspended(keys, now)) {
+        } else if statements
+            .iter()
+            .any(|keys| coordinator.contention.conflicts.is_suspended(keys, now))
+        {
             self.reader = None;
             return claims.for_each(Claim::give_back);
         }
@@ -149,7 +152,7 @@ impl HotLocks {
         let (timer, node, read) =
             (coordinator.timer().clone(), Arc::downgrade(&coordinator), statements.clone());
         let key = timer.at(ends_at, move || {
-            node.upgrade().inspect(|node| node.conflicts.suspend(&read, clock::now()));
+            node.upgrade().inspect(|node| node.contention.conflicts.suspend(&read, clock::now()));
             releasers.into_iter().for_each(|release| release());
         });
         self.reader_limit = Some(Limit(timer, key));
@@ -175,7 +178,7 @@ impl HotLocks {
     }
 
     pub fn note_commit(&self, coordinator: &Coordinator) {
-        coordinator.conflicts.win(self.watched.values(), &self.attempt());
+        coordinator.contention.conflicts.win(self.watched.values(), &self.attempt());
     }
 
     /// What `conflicts` must know of the transaction when it has won or lost.

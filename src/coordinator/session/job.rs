@@ -14,6 +14,7 @@ use crate::command::{
     SessionState, SqlError, StatementResult, Step, StepResult, StepRows,
 };
 use crate::config::TransactionMode;
+use crate::coordinator::delegated_read::Delegation;
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
@@ -131,7 +132,7 @@ impl Job {
     ) -> Box<Job> {
         let began = clock::now();
         let mut job = Box::new(Job {
-            election: session.coordinator.election_wait(),
+            election: session.coordinator.restart.election_wait(),
             session,
             kinds: steps.iter().map(|step| Kind::of(&step.statement.sql)).collect(),
             results: Vec::with_capacity(steps.len()),
@@ -257,7 +258,7 @@ impl Job {
         if self.transaction().mode != Mode::Concurrent
             && self.session.setting(&self.options.callers) == Some(TransactionMode::Standard)
         {
-            coordinator.note_lock_wait(waited);
+            coordinator.contention.lock_queue.note_wait(waited, coordinator.board());
         }
     }
 
@@ -278,8 +279,12 @@ impl Job {
             return self.session.coordinator.permit_read(&self.options, Box::new(done));
         }
         if let Need::StatementLock { key } = self.need {
-            let times =
-                self.session.coordinator.node().map(|it| *it.shared().write_lock.times.lock());
+            let times = self
+                .session
+                .coordinator
+                .replica
+                .node()
+                .map(|it| *it.shared().write_lock.times.lock());
             let wait_max = lock_wait_max(timeout).min(times.unwrap_or_default().wait);
             self.transaction().pause(Some(wait_max.saturating_add(timeout)));
             let passed = Box::new(move |pass| sender.send(Event::Passed(key, pass)));
@@ -293,7 +298,7 @@ impl Job {
             Need::Applied(index) => {
                 let done = Box::new(move |applied: Result<_, _>| answered(applied.map(|()| None)));
                 let timeout = self.options.linearizable_timeout;
-                return self.session.coordinator.when_applied(index, timeout, done);
+                return self.session.coordinator.replica.when_applied(index, timeout, done);
             }
             Need::Snapshot => {
                 let done = Box::new(move |permit: Result<_, _>| answered(permit.map(|_| None)));
@@ -377,7 +382,7 @@ impl Job {
     }
 
     fn vm_steps_max(&self) -> u64 {
-        self.session.coordinator.vm_steps_max(&self.options)
+        self.session.coordinator.settings.vm_steps_max(&self.options)
     }
 
     fn take(&mut self, answer: Result<Option<Written>, Error>) {
@@ -590,7 +595,7 @@ impl Job {
     /// Gives the grants by which each statement must be judged, if there are any.
     fn check_permitted(&self, operation: Operation) -> Result<Option<Arc<Grants>>, SqlError> {
         if operation != Operation::Query
-            && let Some(refusal) = self.session.coordinator.edge_refusal(false)
+            && let Some(refusal) = self.session.coordinator.replica.edge_refusal(false)
         {
             return Err(refusal.into());
         }
@@ -614,7 +619,8 @@ impl Job {
     }
 
     fn check_level(&self) -> Result<(), SqlError> {
-        let (level, needed) = (self.session.coordinator.node()?.level(), command::Level::THIRD);
+        let (level, needed) =
+            (self.session.coordinator.replica.node()?.level(), command::Level::THIRD);
         if level >= needed {
             return Ok(());
         }
@@ -635,7 +641,7 @@ impl Job {
         match &self.permit {
             None => Err(Stop::Needs(Need::Permit)),
             Some(Err(error)) => Err(error.clone().into()),
-            Some(Ok(permit)) => Ok(self.session.coordinator.lacks(permit)),
+            Some(Ok(permit)) => Ok(self.session.coordinator.replica.lacks(permit)),
         }
     }
 
@@ -657,10 +663,11 @@ impl Job {
         self.require_permit()?;
         if Kind::is_described_on_layer(sql) {
             let start = transaction::start(self.session.state, 0)?;
-            let mut layer = self.session.coordinator.open_layer(&self.options.callers, start)?;
+            let mut layer =
+                transaction::open_layer(&self.session.coordinator, &self.options.callers, start)?;
             return Ok(layer.describe(sql)??);
         }
-        Ok(self.session.coordinator.readable_node()?.readers().describe(sql)??)
+        Ok(self.session.coordinator.replica.readable_node()?.readers().describe(sql)??)
     }
 
     fn step(&mut self, at: usize) -> Result<StepRows, Stop> {
@@ -740,7 +747,7 @@ impl Job {
                 self.require_level()?;
                 let mode = self.session.mode_of(&control, &statement.sql, &self.options.callers);
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
-                let registry = &coordinator.node()?.shared().activity;
+                let registry = &coordinator.replica.node()?.shared().activity;
                 let activity = registry.begin(
                     ActivityKind::Transaction,
                     self.options.client(),
@@ -759,9 +766,11 @@ impl Job {
             }
             Kind::Control(control) => Err(no_transaction(&control).into()),
             Kind::Read if !depends_on_pragmas(&statement.sql, &self.session.state) => {
-                let delegate = |index| coordinator.delegate_step(index, statement, &self.options);
+                let delegate = |index| {
+                    Delegation { coordinator, index, options: &self.options }.step(statement)
+                };
                 let permit = self.permit.as_ref().and_then(|permit| permit.as_ref().ok());
-                let index = permit.and_then(|permit| coordinator.leaves_to_leader(permit));
+                let index = permit.and_then(|permit| coordinator.replica.leaves_to_leader(permit));
                 // The leader would collect the rows of a script.
                 if let Some(result) = index.filter(|_| !self.ignores_rows).and_then(delegate) {
                     // The step may have seen more than the permit asks for, and so must the next.
@@ -775,8 +784,8 @@ impl Job {
             Kind::Read | Kind::OfSession => {
                 self.require_permit()?;
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
-                let mut layer = coordinator.open_layer(&self.options.callers, start)?;
-                let registry = &coordinator.node()?.shared().activity;
+                let mut layer = transaction::open_layer(coordinator, &self.options.callers, start)?;
+                let registry = &coordinator.replica.node()?.shared().activity;
                 let activity =
                     registry.begin(ActivityKind::Read, self.options.client(), [&*statement.sql]);
                 let _watching = activity.watch();

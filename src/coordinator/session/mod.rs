@@ -133,7 +133,7 @@ impl Session {
 
     /// The feature level, as far as this node knows it.
     pub(crate) fn level(&self) -> Level {
-        self.coordinator.node().map(|node| node.level()).unwrap_or_default()
+        self.coordinator.replica.node().map(|node| node.level()).unwrap_or_default()
     }
 
     pub fn state(&self) -> SessionState {

@@ -17,7 +17,7 @@ impl Session {
 
     /// `None`: neither the flag nor the user's mode applies to this session.
     pub(super) fn setting(&self, callers: &Callers) -> Option<TransactionMode> {
-        let node = self.coordinator.node().ok().filter(|_| self.uses_transaction_mode)?;
+        let node = self.coordinator.replica.node().ok().filter(|_| self.uses_transaction_mode)?;
         let of_node = || *node.shared().transaction_mode.lock();
         Some(self.access.transaction_mode(callers).unwrap_or_else(of_node))
     }

@@ -18,6 +18,7 @@ use crate::command::{
 };
 use crate::coordinator::Coordinator;
 use crate::coordinator::machine::lock_table::Pass;
+use crate::coordinator::timer::TimerHandle;
 use crate::db;
 use crate::db::session::kind::{Kind, Mode};
 use crate::db::session::layers::{Base, OpenLayer, Start, cancelled, timed_out};
@@ -233,7 +234,8 @@ impl Transaction {
         let write_lock = Claim::new(Locks::Write, Arc::clone(coordinator), id, callers.clone());
         self.activity.locks(id, write_lock.releaser());
         self.write_lock = Some(write_lock);
-        self.time_left = coordinator.node().ok().and_then(|node| node.shared().applying.timeout());
+        self.time_left =
+            coordinator.replica.node().ok().and_then(|node| node.shared().applying.timeout());
     }
 
     /// Call it when the transaction has asked for the lock of a statement.
@@ -318,7 +320,7 @@ impl Transaction {
         }
         let needs_supply = *kind == Kind::Write && self.reserves_rowids();
         if needs_supply
-            && let Some(table) = coordinator.single_inserts.table_of(&statement.sql)
+            && let Some(table) = coordinator.contention.single_inserts.table_of(&statement.sql)
             && self.rowids.guess(table, steps_left)
         {
             return Ok(None);
@@ -341,7 +343,7 @@ impl Transaction {
             supply => step.rowids = supply.map(|supply| self.rowids.settle(supply)),
         }
         if let Some(used) = &step.rowids {
-            coordinator.single_inserts.note(&step.statement.sql, used);
+            coordinator.contention.single_inserts.note(&step.statement.sql, used);
         }
         if !*VALIDATES {
             step.digest = Observed::ANY;
@@ -360,8 +362,8 @@ impl Transaction {
         self.is_movable()
             && !self.is_empty()
             && !self.has_tried_write
-            && coordinator.applied_index() > self.base.index
-            && !coordinator.conflicts.are_rare()
+            && coordinator.replica.applied_index() > self.base.index
+            && !coordinator.contention.conflicts.are_rare()
     }
 
     /// The leader has rejected the transaction over this step. If that is its COMMIT, no statement
@@ -371,7 +373,11 @@ impl Transaction {
         let (blamed, mut at) = (if needs_lock { 1 } else { step }, 0..);
         let _ = self.steps.try_for_each(|step| {
             if at.next() == Some(blamed) {
-                coordinator.conflicts.lose(&step.statement, needs_lock, &self.hot.attempt());
+                coordinator.contention.conflicts.lose(
+                    &step.statement,
+                    needs_lock,
+                    &self.hot.attempt(),
+                );
             }
             Ok(())
         });
@@ -392,7 +398,7 @@ impl Transaction {
         if self.start.is_new {
             self.start.time_us = now_us();
         }
-        let mut layer = coordinator.open_layer(callers, self.start)?;
+        let mut layer = open_layer(coordinator, callers, self.start)?;
         (self.start.time_us, self.start.is_new) = (layer.time_us, false);
         let reads_hold = layer.base.reads_like(&self.base);
         self.steps.try_for_each(|step| {
@@ -404,7 +410,7 @@ impl Transaction {
                 return Ok(());
             }
             if self.has_tried_write {
-                coordinator.conflicts.lose(&step.statement, false, &self.hot.attempt());
+                coordinator.contention.conflicts.lose(&step.statement, false, &self.hot.attempt());
             }
             Err(conflict())
         })?;
@@ -457,27 +463,25 @@ impl Drop for Transaction {
     }
 }
 
-impl Coordinator {
-    pub(super) fn open_layer(
-        &self,
-        callers: &Callers,
-        start: Start,
-    ) -> Result<OpenLayer, SqlError> {
-        let node = self.readable_node()?;
-        let user = callers.as_slice().first().map_or("", |caller| caller.username());
-        let layer = OpenLayer::begin(node.shared_readers(), user, start)?;
-        if node.readers().layers().needs_watching() {
-            self.watch_layers(node.clone());
-        }
-        Ok(layer)
+pub fn open_layer(
+    coordinator: &Coordinator,
+    callers: &Callers,
+    start: Start,
+) -> Result<OpenLayer, SqlError> {
+    let node = coordinator.replica.readable_node()?;
+    let user = callers.as_slice().first().map_or("", |caller| caller.username());
+    let layer = OpenLayer::begin(node.shared_readers(), user, start)?;
+    if node.readers().layers().needs_watching() {
+        watch_layers(coordinator.timer(), node.clone());
     }
+    Ok(layer)
+}
 
-    fn watch_layers(&self, node: NodeHandle) {
-        let coordinator = self.shared_self();
-        self.timer().after(WATCH_INTERVAL, move || {
-            if node.readers().layers().enforce_limits(clock::now()) {
-                coordinator.watch_layers(node);
-            }
-        });
-    }
+fn watch_layers(timer: &TimerHandle, node: NodeHandle) {
+    let later = timer.clone();
+    timer.after(WATCH_INTERVAL, move || {
+        if node.readers().layers().enforce_limits(clock::now()) {
+            watch_layers(&later, node);
+        }
+    });
 }

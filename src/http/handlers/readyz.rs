@@ -42,11 +42,12 @@ pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordin
     if check.call.params.has(Flag::Alarms) {
         return check.alarms(coordinator);
     }
-    if coordinator.is_some_and(Coordinator::is_draining) {
+    if coordinator.is_some_and(|it| it.restart.is_draining()) {
         return check.fail("node is stopping".to_owned());
     }
     let (backend, timeout) = (check.call.api.backend.clone(), check.call.params.timeout);
-    if check.call.params.has(Flag::Sync) && coordinator.is_some_and(|it| it.is_stale_edge(timeout))
+    if check.call.params.has(Flag::Sync)
+        && coordinator.is_some_and(|it| it.replica.is_stale_edge(timeout))
     {
         return check
             .fail("sync this edge replica has not been up to date within the timeout".into());

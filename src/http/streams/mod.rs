@@ -90,9 +90,9 @@ impl Streams {
     /// From now on, the requests that other nodes forward run on `executor`.
     pub fn attach(self: &Arc<Self>, executor: Executor) {
         let _ = self.executor.set(executor.clone());
-        self.coordinator.attach_workers(Box::new(move |work| executor.run(work)));
+        self.coordinator.parts.workers.attach(Box::new(move |work| executor.run(work)));
         let streams = Arc::downgrade(self);
-        self.coordinator.attach_relay(Box::new(move |caller, request, reply| {
+        self.coordinator.parts.relay.attach(Box::new(move |caller, request, reply| {
             if let Some(streams) = streams.upgrade() {
                 relay::receive(streams, caller, request, reply);
             }

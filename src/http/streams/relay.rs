@@ -48,7 +48,7 @@ impl Request {
         let timeout =
             asked.params.timeout.saturating_mul(2).saturating_add(asked.params.db_timeout);
         let (mut caller, mut bytes) = (asked.caller.clone(), encode(asked));
-        if !caller.password().is_empty() && streams.coordinator.withholds_passwords() {
+        if !caller.password().is_empty() && streams.coordinator.replica.withholds_passwords() {
             let proof = proof(&ticket.id, &caller);
             bytes.splice(..0, [&[VOUCHED][..], &ticket.id, proof.as_bytes()].concat());
             caller = caller.without_password();

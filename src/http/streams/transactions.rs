@@ -99,7 +99,7 @@ fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> 
     if rest.is_empty() {
         let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
         let (kind, holder, state) = (Kind::Transaction, streams.own, initial_state(&asked.query)?);
-        let (began_after, has_own_verdict) = (streams.coordinator.applied_index(), false);
+        let (began_after, has_own_verdict) = (streams.coordinator.replica.applied_index(), false);
         let ticket = Ticket { kind, holder, id, sequence: 0, state, began_after, has_own_verdict };
         return Ok((Verb::Begin, ticket));
     }

@@ -153,7 +153,7 @@ impl Archive {
         let no_thread = |error| format!("cannot start the thread for continuous backups: {error}");
         let report = Arc::clone(&self.report);
         report.access.watch(&self.storage, format!("{BASES}probe"), &cancel).map_err(no_thread)?;
-        coordinator.show(Arc::clone(&report) as _, Alarm::ContinuousBackups);
+        coordinator.services.show(Arc::clone(&report) as _, Alarm::ContinuousBackups);
         let calls =
             Calls { storage: Arc::clone(&self.storage), report, batch_size: BatchSize::default() };
         let archiver = Archiver {

@@ -128,7 +128,7 @@ impl Plan {
             plan: self.settings.clone(),
             state: Mutex::default(),
         });
-        coordinator.show(Arc::clone(&report) as _, Alarm::PeriodicBackups);
+        coordinator.services.show(Arc::clone(&report) as _, Alarm::PeriodicBackups);
         let uploader = Uploader {
             plan: self,
             coordinator: Arc::clone(coordinator),
