@@ -4,8 +4,7 @@ use super::{directory, warnings};
 use crate::backup::work_dir::WorkDir;
 use crate::client::{Client, ClientSettings};
 use crate::cluster::{disco, identity, peers_json};
-use crate::config::ServerConfig;
-use crate::config::{CDC_OFF, Config};
+use crate::config::{Config, ServerConfig};
 use crate::db::transfer::swap::is_interrupted;
 use crate::db::{checksums, extensions};
 use crate::edge::{self, Upstream};
@@ -47,7 +46,7 @@ pub(crate) fn run(config: &ServerConfig) {
         }),
     });
     report(disco::check(config).map_err(Error::msg));
-    if let Some(value) = services.cdc.as_deref().filter(|value| *value != CDC_OFF) {
+    if let Some(value) = super::start::cdc_config(config) {
         report(super::read_cdc(value).map(drop));
     }
     if let Some(otlp) = &services.otlp {

@@ -14,8 +14,8 @@ impl Server {
     /// Each wait after `delay` takes `-http-shutdown-timeout` at most. `skip` ends them all.
     pub(super) fn drain(&self, config: &Config, delay: Duration, skip: &Cancel) {
         let (began, timeout) = (Instant::now(), config.http.shutdown_timeout);
-        self.api.engine.end_keep_alive();
-        self.coordinator.restart.begin_drain();
+        self.core.api.engine.end_keep_alive();
+        self.core.coordinator.restart.begin_drain();
         log::info!(
             target: "http",
             "/readyz fails from now on, and the node serves for another {delay:?} (-http-shutdown-delay). A second signal skips that"
@@ -26,17 +26,18 @@ impl Server {
         skip.sleep(delay.saturating_sub(began.elapsed()));
 
         // The clients of these transactions may know no other node, so the port stays open.
-        let open = self.api.streams.held();
+        let open = self.core.api.streams.held();
         if !open.is_empty() {
             log::info!(target: "http", "the port stays open for {} transactions", open.len());
         }
-        poll(began + delay + timeout, skip, || self.api.streams.held().is_disjoint(&open));
+        poll(began + delay + timeout, skip, || self.core.api.streams.held().is_disjoint(&open));
 
         // A proxy without health checks brings new transactions until it is refused. Other nodes
         // forward the rest of their requests.
         log::info!(target: "http", "closing the HTTP port");
-        self.api.engine.close_port();
-        let is_drained = || self.api.engine.is_drained() && self.api.streams.held().is_empty();
+        self.core.api.engine.close_port();
+        let is_drained =
+            || self.core.api.engine.is_drained() && self.core.api.streams.held().is_empty();
         if !poll(Instant::now() + timeout, skip, is_drained) {
             let why =
                 if skip.is_cancelled() { "a second signal" } else { "-http-shutdown-timeout" };
@@ -47,14 +48,14 @@ impl Server {
     /// A change of the leader takes the write lock from its holder, whose commit may then conflict.
     /// So this node first takes the lock itself.
     fn hand_over_between_transactions(&self, until: Instant, skip: &Cancel) {
-        let node = self.node.handle();
+        let node = self.core.node.handle();
         if !node.is_leader() || node.members().len() < 2 {
             return;
         }
-        if let Some(archiving) = &self.archiving {
+        if let Some(archiving) = &self.background.archiving {
             archiving.send_last();
         }
-        let Ok(id) = random::u64() else { return self.cluster.hand_over() };
+        let Ok(id) = random::u64() else { return self.core.cluster.hand_over() };
         let (answered_tx, answered_rx) = bounded::<()>(0);
         node.acquire_write_lock(id, Box::new(move |_| drop(answered_tx)));
         log::info!(target: "store", "waiting for the write lock, to transfer the leadership");
@@ -62,7 +63,7 @@ impl Server {
             node.keep_write_lock(id, true);
             answered_rx.try_recv() == Err(TryRecvError::Disconnected)
         });
-        self.cluster.hand_over();
+        self.core.cluster.hand_over();
         node.keep_write_lock(id, false);
     }
 }

@@ -8,6 +8,7 @@ mod directory;
 mod drain;
 mod edge;
 mod optional;
+mod start;
 pub(crate) mod startup;
 mod warnings;
 
@@ -16,36 +17,20 @@ pub use crate::released::server::*;
 pub(crate) use warnings::misuse;
 
 use crate::auth::{AccessControl, CredentialFile, Credentials, OwnUser, Permission, Verdict};
-use crate::backup::continuous::{self, Archive, Archiving, History};
-use crate::backup::periodic::{Backups, Plan};
-use crate::changes::cdc::{Cdc, Sending};
+use crate::changes::cdc::Cdc;
 use crate::client::TlsSettings;
-use crate::cluster::disco;
-use crate::cluster::{self, Cluster, NetAsk, lan_address};
+use crate::cluster::{self, lan_address};
 use crate::config::address::{is_only_here, split_host_port};
-use crate::config::{
-    CDC_OFF, Config, Launch, NodeProtection, OtlpConfig, ServerConfig, build_info,
-};
+use crate::config::{Config, Launch, NodeProtection, OtlpConfig, ServerConfig};
 use crate::coordinator::Coordinator;
-use crate::coordinator::inbound::Inbound;
-use crate::coordinator::space::SpaceWatch;
-use crate::coordinator::timer::Timer;
-use crate::db::{build, extensions, limits};
-use crate::edge::Source;
+use crate::db::limits;
 use crate::http::https::Https;
 use crate::json::DEFAULT_RESULT_BYTES_MAX;
-use crate::net::{Net, NetOptions};
-use crate::node::change_list;
 use crate::node::crash_note::blame_machine;
-use crate::node::slow_log::SlowLog;
 use crate::node::space::{self, Disk};
-use crate::node::verify::Verifier;
-use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
-use crate::otlp::{Otlp, OtlpSettings};
-use crate::server::api::HttpApi;
 use crate::server::edge::EdgeServer;
 use crate::server::optional::Optional;
-use crate::server::startup::Startup;
+use crate::server::start::{Background, Core, start};
 use crate::sys::admission::LARGE_RESULTS_MAX;
 use crate::sys::cancel::Cancel;
 use crate::sys::machine::systemd;
@@ -233,197 +218,8 @@ impl Events {
 
 /// Everything that runs.
 struct Server {
-    api: HttpApi,
-    coordinator: Arc<Coordinator>,
-    backups: Option<Backups>,
-    archiving: Option<Archiving>,
-    sending: Option<Optional<Sending>>,
-    space: SpaceWatch,
-    slow_log: Option<SlowLog>,
-    otlp: Option<Optional<Otlp>>,
-    maintenance: Maintenance,
-    verifier: Verifier,
-    node: Node,
-    cluster: Arc<Cluster>,
-    net: Net,
-    timer: Timer,
-}
-
-fn start(
-    config: &ServerConfig,
-    launch: &Launch,
-    events: &Events,
-    reloader: &Reloader,
-) -> Result<Server> {
-    // `check::run` takes the same steps, as far as they only read.
-    warnings::warn(config);
-    let (access, user) = credentials(config, reloader)?;
-    let https = https(config, reloader)?;
-    if let Some(text) =
-        crate::edge::refusal(&config.data_dir, false).or_else(|| directory::refusal(config))
-    {
-        bail!(text);
-    }
-    // A wrong configuration must be found before a new node joins anything. A node with data serves
-    // whatever is wrong with an outside service, and raises an alarm.
-    let is_new = !Node::exists(&config.data_dir).unwrap_or(false);
-    let discovery = disco::open(config, reloader).map_err(Error::msg)?;
-    let services = &config.services;
-    for warning in crate::backup::check::warnings(config) {
-        log::warn!(target: "uploader", "{warning}");
-    }
-    let file = services.auto_backup.as_deref();
-    let archive = file.map_or(Ok(None), Archive::read).map_err(Error::msg);
-    let archive = archive.context("failed to start auto-backups")?;
-    let backups =
-        file.filter(|_| archive.is_none()).map(Plan::read).transpose().map_err(Error::msg);
-    let backups = backups.context("failed to start auto-backups")?;
-    let cdc_config = services.cdc.clone().filter(|value| value != CDC_OFF);
-    let mut cdc = cdc_config.as_deref().filter(|_| is_new).map(read_cdc).transpose()?;
-    let (restore, restore_error) =
-        match services.auto_restore.as_deref().map(continuous::auto_restore).transpose() {
-            Err(error) if !is_new => (None, Some(error.to_string())),
-            restore => (restore?, None),
-        };
-    let tls = protect(config, reloader)?;
-    // A second process must fail before it disturbs anything.
-    let lock = Node::lock(&config.data_dir).context("failed to open store")?;
-
-    extensions::offer(&config.data_dir, &config.db.extensions).map_err(Error::msg)?;
-
-    // HTTP answers from the first second, also while the store is being opened.
-    let listeners = listen(&config.http.addr, "http", "failed to start HTTP server")?;
-    let timer = Timer::start().context("failed to start the timer")?;
-    let coordinator = api::coordinator(config, &timer, reloader);
-    if config.shutdown_delay.is_some() {
-        coordinator.restart.hide(!is_new);
-    }
-    watch_expiry(&coordinator, https.clone(), tls.clone());
-    // Other nodes get an answer from the first second too, if only "not ready".
-    let inbound = Inbound::new(Arc::clone(&coordinator), Arc::clone(&access));
-    let raft_listeners = listen_raft(config)?;
-    let is_reachable = raft_listeners
-        .iter()
-        .any(|listener| listener.local_addr().is_ok_and(|address| !address.ip().is_loopback()));
-    if is_reachable {
-        warn_of_openness(config);
-    }
-    let kind = if tls.is_some() { "TLS " } else { "" };
-    let net = Net::start(raft_listeners, net_options(config, tls)?, Arc::clone(&inbound) as _)
-        .context(format!("failed to listen on {}", config.raft.addr))?;
-    log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
-    net.handle().set_metered(config.metered_link);
-    coordinator.attach_net(net.handle());
-    coordinator.parts.log_server.attach(continuous::serve_log);
-    let ask = Arc::new(NetAsk::new(net.handle(), user));
-    let settings = cluster::ClusterSettings::from_config(config);
-    let cluster = Cluster::new(settings, ask, Arc::clone(&discovery));
-    coordinator.attach_membership(Arc::clone(&cluster) as _);
-    events.cancel_also(cluster.canceller());
-    let claims = events.tx.clone();
-    // This happens once for each cluster, so the channel has capacity.
-    cluster.when_claimed(move || {
-        let _ = claims.try_send(Event::Claimed);
-    });
-    let (following, source) =
-        (api::following()?, Source::new(&coordinator, &config.data_dir, &config.node_id, true));
-    let parts =
-        api::Parts { listeners, access, https, discovery, following, source: Arc::clone(&source) };
-    let api = HttpApi::start(config, launch, reloader, &coordinator, parts)?;
-    log::info!(
-        target: "http",
-        "execute queue processing started with capacity {}, batch size {}, timeout {:?}",
-        config.queue.capacity, config.queue.batch_size, config.queue.timeout.unwrap_or_default(),
-    );
-
-    if is_new && let Some(backups) = &backups {
-        backups.check().map_err(Error::msg).context("failed to start auto-backups")?;
-    }
-    if is_new && let Some(archive) = &archive {
-        archive.check().map_err(Error::msg).context("failed to start auto-backups")?;
-    }
-    let startup = Startup {
-        config,
-        lock,
-        cluster: &cluster,
-        net: &net,
-        coordinator: &coordinator,
-        restore: restore.as_ref(),
-        restore_error,
-        is_archived: archive.is_some(),
-    };
-    let node = startup.run()?;
-    let verifier = Verifier::start(
-        node.handle(),
-        net.handle(),
-        config.node_id.clone(),
-        config.cluster.verify_interval,
-    )
-    .context("failed to start the divergence check")?;
-    coordinator.attach_verifier(verifier.handle());
-    api.following.hub().attach(node.handle());
-    source.attach(node.handle());
-    let space = SpaceWatch::start(&coordinator, node.handle(), net.handle())
-        .context("failed to watch the disk")?;
-    let slow_log = config.db.slow_limit.map(|limit| SlowLog::start(node.handle(), limit));
-    let slow_log = slow_log.transpose().context("failed to log slow statements")?;
-    let otlp = services.otlp.clone().map(|otlp| {
-        let (config, launch, watcher) = (config.clone(), launch.clone(), Arc::clone(&coordinator));
-        Optional::start(Alarm::OtlpStart, &coordinator, is_new, move || {
-            let otlp = start_otlp(&otlp, &config, &launch)
-                .context("failed to start OTLP metrics reporting")?;
-            watcher.services.watch_external(Alarm::OtlpDelivery, otlp.last_error());
-            Ok(otlp)
-        })
-    });
-    let otlp = otlp.transpose()?;
-    if config.cluster.disco.is_some() {
-        let cluster = Arc::clone(&cluster);
-        coordinator.services.watch_external(Alarm::Discovery, move || cluster.discovery_error());
-    }
-    let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
-        .context("failed to start maintenance")?;
-    let sending = cdc_config.map(|value| {
-        let (watcher, id) = (Arc::clone(&coordinator), config.node_id.clone());
-        let (node, hub) = (node.handle(), api.following.hub());
-        Optional::start(Alarm::CdcStart, &coordinator, is_new, move || {
-            let cdc = cdc.take().map_or_else(|| read_cdc(&value), Ok)?;
-            cdc.start(&watcher, node.clone(), Arc::clone(&hub), &id)
-                .context("failed to create CDC Service")
-        })
-    });
-    let sending = sending.transpose()?;
-    let start = |plan: Plan| plan.start(&coordinator, node.handle(), config.data_dir.clone());
-    let backups = backups.map(start).transpose();
-    let backups = backups.context("failed to start auto-backups")?;
-    let archiving = match archive {
-        Some(archive) => {
-            let foreign_keys = config.db.foreign_keys;
-            archive
-                .start(&coordinator, node.handle(), &config.data_dir, foreign_keys)
-                .map(Some)
-                .map_err(Error::msg)
-        }
-        None => History::forget(&config.data_dir).map(|()| None).map_err(Error::from),
-    };
-    let archiving = archiving.context("failed to start auto-backups")?;
-    announce(config);
-    Ok(Server {
-        api,
-        coordinator,
-        backups,
-        archiving,
-        sending,
-        space,
-        slow_log,
-        otlp,
-        maintenance,
-        verifier,
-        node,
-        cluster,
-        net,
-        timer,
-    })
+    core: Core,
+    background: Background,
 }
 
 fn watch_expiry(coordinator: &Coordinator, https: Option<Arc<Https>>, tls: Option<Arc<NodeTls>>) {
@@ -450,19 +246,6 @@ fn otlp_tls(otlp: &OtlpConfig) -> Result<TlsSettings> {
         server_name: None,
         accepts_any: otlp.accepts_any,
     })
-}
-
-fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otlp> {
-    let tls = otlp_tls(otlp)?;
-    Otlp::start(OtlpSettings {
-        endpoint: otlp.endpoint.clone(),
-        tls: (!otlp.is_insecure).then_some(tls),
-        interval: otlp.interval,
-        node_id: config.node_id.clone(),
-        version: build_info::VERSION.to_owned(),
-        started_at: launch.started_at,
-    })
-    .map_err(Error::msg)
 }
 
 /// Reads certificate and key of the API, now and whenever they change.
@@ -534,45 +317,45 @@ impl Server {
         // The process ends because somebody wants it. If it must be killed, no entry is the reason.
         blame_machine();
         let hands_over = hands_over(config);
-        if let Some(archiving) = self.archiving.as_ref().filter(|_| hands_over) {
+        if let Some(archiving) = self.background.archiving.as_ref().filter(|_| hands_over) {
             archiving.send_last();
         }
         let _watch = self.watch_stop(config.http.shutdown_timeout + leave_time + CLOSE_TIME_MAX);
         if hands_over {
-            self.cluster.hand_over();
+            self.core.cluster.hand_over();
         }
-        let following = self.api.stop(config);
+        let following = self.core.api.stop(config);
         // While this node still leads, it can send the last entries.
-        if let Some(archiving) = self.archiving {
+        if let Some(archiving) = self.background.archiving {
             archiving.stop();
         }
-        if let Some(sending) = self.sending.and_then(Optional::end) {
+        if let Some(sending) = self.background.sending.and_then(Optional::end) {
             sending.stop();
         }
         // Not earlier: queued writes need a leader, and only a member knows it.
-        if leaves && let Err(why) = self.cluster.leave() {
+        if leaves && let Err(why) = self.core.cluster.leave() {
             log::error!(target: "rqlited", "failed to remove this node from cluster before shutdown: {why}");
             log::logger().flush();
             // The flag promises to end at once. No acknowledged write is lost by it.
             std::process::exit(1);
         }
-        if let Some(backups) = self.backups {
+        if let Some(backups) = self.background.backups {
             backups.stop();
         }
-        self.space.stop();
-        if let Some(slow_log) = self.slow_log {
+        self.background.space.stop();
+        if let Some(slow_log) = self.background.slow_log {
             slow_log.stop();
         }
-        if let Some(otlp) = self.otlp.and_then(Optional::end) {
+        if let Some(otlp) = self.background.otlp.and_then(Optional::end) {
             otlp.stop();
         }
-        self.maintenance.stop();
+        self.background.maintenance.stop();
         following.stop();
-        self.cluster.stop();
-        self.node.stop();
-        self.verifier.stop();
-        self.net.stop();
-        self.timer.stop();
+        self.core.cluster.stop();
+        self.core.node.stop();
+        self.core.verifier.stop();
+        self.core.net.stop();
+        self.core.timer.stop();
         log::info!(target: "store", "store closed with node ID {}, listening on {}", config.node_id, config.raft.addr);
     }
 }
@@ -586,7 +369,7 @@ impl Server {
     /// Ends the process when a stop takes longer than `limit`: the applier may be in a long
     /// statement, which must not be interrupted. Dropping the result ends the watch.
     fn watch_stop(&self, limit: Duration) -> Option<Sender<()>> {
-        let node = self.node.handle();
+        let node = self.core.node.handle();
         let (done_tx, done_rx) = bounded::<()>(1);
         let watch = Builder::new().name("stop".into()).stack_size(128 * 1024).spawn(move || {
             if done_rx.recv_timeout(limit) != Err(RecvTimeoutError::Timeout) {
@@ -659,10 +442,6 @@ fn warn_of_openness(config: &Config) {
     }
 }
 
-fn listen_raft(config: &Config) -> Result<Vec<TcpListener>> {
-    listen(&config.raft.addr, "raft", &format!("failed to listen on {}", config.raft.addr))
-}
-
 /// The addresses to listen on. `flags` is the beginning of the names of the flags, for the warning.
 fn resolve(addr: &str, flags: &str) -> Result<Vec<SocketAddr>> {
     // Usually the first covers both families, and the second is then in use. It is for machines
@@ -710,28 +489,4 @@ fn announce(config: &Config) {
     log::info!(target: "rqlited", "node HTTP API available at {url}");
     log::info!(target: "rqlited", "try it with: curl -G '{url}/db/query' --data-urlencode 'q=SELECT 1'");
     log::info!(target: "rqlited", "visit the console for this node at {url}/console/");
-}
-
-fn net_options(config: &Config, tls: Option<Arc<NodeTls>>) -> Result<NetOptions> {
-    Ok(NetOptions {
-        connect_timeout: config.cluster.connect_timeout,
-        compress_snapshots: config.cluster.compress_snapshots,
-        fingerprint: build::fingerprint_for_peers(),
-        advertised: config.raft.adv_addr.clone(),
-        node_id: config.node_id.clone(),
-        tls,
-    })
-}
-
-fn maintenance_options(config: &Config) -> MaintenanceOptions {
-    MaintenanceOptions {
-        vacuum: config.db.auto_vacuum_interval,
-        optimize: config.db.auto_optimize_interval,
-        changes: change_list::limits(config),
-        receiver: match config.services.cdc.as_deref() {
-            None => ReceiverOfChanges::Unknown,
-            Some(CDC_OFF) => ReceiverOfChanges::Gone,
-            Some(_) => ReceiverOfChanges::Named,
-        },
-    }
 }

@@ -1,0 +1,323 @@
+//! The start of a member, phase by phase. Runs on the main thread.
+//!
+//! A phase that can fail on a wrong configuration comes before those that change something.
+
+use super::api::{self, HttpApi};
+use super::optional::Optional;
+use super::startup::Startup;
+use super::{Event, Events, Server, directory, listen, otlp_tls, read_cdc, warnings};
+use crate::auth::{AccessControl, OwnUser};
+use crate::backup::continuous::{self, Archive, Archiving, History};
+use crate::backup::periodic::{Backups, Plan, Restore};
+use crate::changes::cdc::{Cdc, Sending};
+use crate::cluster::disco::{self, Discovery};
+use crate::cluster::{Cluster, ClusterSettings, NetAsk};
+use crate::config::{CDC_OFF, Config, Launch, OtlpConfig, ServerConfig, build_info};
+use crate::coordinator::Coordinator;
+use crate::coordinator::inbound::Inbound;
+use crate::coordinator::space::SpaceWatch;
+use crate::coordinator::timer::Timer;
+use crate::db::{build, extensions};
+use crate::edge::Source;
+use crate::http::https::Https;
+use crate::net::{Net, NetOptions};
+use crate::node::slow_log::SlowLog;
+use crate::node::verify::Verifier;
+use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges, change_list};
+use crate::otlp::{Otlp, OtlpSettings};
+use crate::sys::reload::Reloader;
+use crate::telemetry::alarms::Alarm;
+use crate::tls::NodeTls;
+use anyhow::{Context, Error, Result, bail};
+use std::sync::Arc;
+
+const BACKUPS_FAILED: &str = "failed to start auto-backups";
+
+pub(super) fn start(
+    config: &ServerConfig,
+    launch: &Launch,
+    events: &Events,
+    reloader: &Reloader,
+) -> Result<Server> {
+    let Inputs { access, user, https, tls, discovery, plans } = Inputs::read(config, reloader)?;
+    // A second process must fail before it disturbs anything.
+    let lock = Node::lock(&config.data_dir).context("failed to open store")?;
+    extensions::offer(&config.data_dir, &config.db.extensions).map_err(Error::msg)?;
+
+    // Clients and other nodes get an answer from the first second, if only "not ready".
+    let listeners = listen(&config.http.addr, "http", "failed to start HTTP server")?;
+    let timer = Timer::start().context("failed to start the timer")?;
+    let coordinator = api::coordinator(config, &timer, reloader);
+    if config.shutdown_delay.is_some() {
+        coordinator.restart.hide(!plans.is_new);
+    }
+    super::watch_expiry(&coordinator, https.clone(), tls.clone());
+    let net = start_net(config, &coordinator, &access, tls)?;
+    let ask = Arc::new(NetAsk::new(net.handle(), user));
+    let cluster = Cluster::new(ClusterSettings::from_config(config), ask, Arc::clone(&discovery));
+    coordinator.attach_membership(Arc::clone(&cluster) as _);
+    report_to(events, &cluster);
+    let following = api::following()?;
+    let source = Source::new(&coordinator, &config.data_dir, &config.node_id, true);
+    let parts =
+        api::Parts { listeners, access, https, discovery, following, source: Arc::clone(&source) };
+    let api = HttpApi::start(config, launch, reloader, &coordinator, parts)?;
+    log::info!(
+        target: "http",
+        "execute queue processing started with capacity {}, batch size {}, timeout {:?}",
+        config.queue.capacity, config.queue.batch_size, config.queue.timeout.unwrap_or_default(),
+    );
+
+    plans.check_destination()?;
+    let startup = Startup {
+        config,
+        lock,
+        cluster: &cluster,
+        net: &net,
+        coordinator: &coordinator,
+        restore: plans.restore.as_ref(),
+        restore_error: plans.restore_error.clone(),
+        is_archived: plans.archive.is_some(),
+    };
+    let node = startup.run()?;
+
+    let (id, interval) = (config.node_id.clone(), config.cluster.verify_interval);
+    let verifier = Verifier::start(node.handle(), net.handle(), id, interval)
+        .context("failed to start the divergence check")?;
+    coordinator.attach_verifier(verifier.handle());
+    api.following.hub().attach(node.handle());
+    source.attach(node.handle());
+    let core = Core { api, coordinator, verifier, node, cluster, net, timer };
+    let background = Background::start(config, launch, &core, plans)?;
+    super::announce(config);
+    Ok(Server { core, background })
+}
+
+/// What the files of the configuration say.
+struct Inputs {
+    access: Arc<AccessControl>,
+    user: OwnUser,
+    https: Option<Arc<Https>>,
+    tls: Option<Arc<NodeTls>>,
+    discovery: Arc<dyn Discovery>,
+    plans: Plans,
+}
+
+impl Inputs {
+    /// `check::run` takes the same steps, as far as they only read.
+    fn read(config: &ServerConfig, reloader: &Reloader) -> Result<Inputs> {
+        warnings::warn(config);
+        let (access, user) = super::credentials(config, reloader)?;
+        let https = super::https(config, reloader)?;
+        if let Some(text) =
+            crate::edge::refusal(&config.data_dir, false).or_else(|| directory::refusal(config))
+        {
+            bail!(text);
+        }
+        let discovery = disco::open(config, reloader).map_err(Error::msg)?;
+        let plans = Plans::read(config)?;
+        let tls = super::protect(config, reloader)?;
+        Ok(Inputs { access, user, https, tls, discovery, plans })
+    }
+}
+
+/// What the node is to do with outside services.
+///
+/// A wrong configuration must be found before a new node joins anything. A node with data serves
+/// whatever is wrong with an outside service, and raises an alarm.
+struct Plans {
+    is_new: bool,
+    archive: Option<Archive>,
+    periodic: Option<Plan>,
+    /// Only a new node reads it so early.
+    cdc: Option<Cdc>,
+    restore: Option<Restore>,
+    restore_error: Option<String>,
+}
+
+impl Plans {
+    fn read(config: &ServerConfig) -> Result<Plans> {
+        let is_new = !Node::exists(&config.data_dir).unwrap_or(false);
+        for warning in crate::backup::check::warnings(config) {
+            log::warn!(target: "uploader", "{warning}");
+        }
+        let file = config.services.auto_backup.as_deref();
+        let archive = file.map_or(Ok(None), Archive::read).map_err(Error::msg);
+        let archive = archive.context(BACKUPS_FAILED)?;
+        let periodic = file.filter(|_| archive.is_none()).map(Plan::read).transpose();
+        let periodic = periodic.map_err(Error::msg).context(BACKUPS_FAILED)?;
+        let cdc = cdc_config(config).filter(|_| is_new).map(read_cdc).transpose()?;
+        let restore = config.services.auto_restore.as_deref().map(continuous::auto_restore);
+        let (restore, restore_error) = match restore.transpose() {
+            Err(error) if !is_new => (None, Some(error.to_string())),
+            restore => (restore?, None),
+        };
+        Ok(Plans { is_new, archive, periodic, cdc, restore, restore_error })
+    }
+
+    /// A new node tries the destination of its backups.
+    fn check_destination(&self) -> Result<()> {
+        if self.is_new
+            && let Some(periodic) = &self.periodic
+        {
+            periodic.check().map_err(Error::msg).context(BACKUPS_FAILED)?;
+        }
+        if self.is_new
+            && let Some(archive) = &self.archive
+        {
+            archive.check().map_err(Error::msg).context(BACKUPS_FAILED)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn cdc_config(config: &Config) -> Option<&str> {
+    config.services.cdc.as_deref().filter(|value| *value != CDC_OFF)
+}
+
+/// Opens the port for other nodes.
+fn start_net(
+    config: &ServerConfig,
+    coordinator: &Arc<Coordinator>,
+    access: &Arc<AccessControl>,
+    tls: Option<Arc<NodeTls>>,
+) -> Result<Net> {
+    let inbound = Inbound::new(Arc::clone(coordinator), Arc::clone(access));
+    let failed = format!("failed to listen on {}", config.raft.addr);
+    let listeners = listen(&config.raft.addr, "raft", &failed)?;
+    let is_reachable = listeners
+        .iter()
+        .any(|listener| listener.local_addr().is_ok_and(|address| !address.ip().is_loopback()));
+    if is_reachable {
+        super::warn_of_openness(config);
+    }
+    let kind = if tls.is_some() { "TLS " } else { "" };
+    let options = NetOptions {
+        connect_timeout: config.cluster.connect_timeout,
+        compress_snapshots: config.cluster.compress_snapshots,
+        fingerprint: build::fingerprint_for_peers(),
+        advertised: config.raft.adv_addr.clone(),
+        node_id: config.node_id.clone(),
+        tls,
+    };
+    let net = Net::start(listeners, options, inbound).context(failed)?;
+    log::info!(target: "mux", "{kind}mux serving on {}, advertising {}", config.raft.addr, config.raft.adv_addr);
+    net.handle().set_metered(config.metered_link);
+    coordinator.attach_net(net.handle());
+    coordinator.parts.log_server.attach(continuous::serve_log);
+    Ok(net)
+}
+
+/// A signal ends the search for a cluster, and a claim by another cluster stops the node.
+fn report_to(events: &Events, cluster: &Cluster) {
+    events.cancel_also(cluster.canceller());
+    let claims = events.tx.clone();
+    // This happens once for each cluster, so the channel has capacity.
+    cluster.when_claimed(move || {
+        let _ = claims.try_send(Event::Claimed);
+    });
+}
+
+/// What a member needs to serve.
+pub(super) struct Core {
+    pub api: HttpApi,
+    pub coordinator: Arc<Coordinator>,
+    pub verifier: Verifier,
+    pub node: Node,
+    pub cluster: Arc<Cluster>,
+    pub net: Net,
+    pub timer: Timer,
+}
+
+/// What it does besides.
+pub(super) struct Background {
+    pub space: SpaceWatch,
+    pub slow_log: Option<SlowLog>,
+    pub otlp: Option<Optional<Otlp>>,
+    pub maintenance: Maintenance,
+    pub sending: Option<Optional<Sending>>,
+    pub backups: Option<Backups>,
+    pub archiving: Option<Archiving>,
+}
+
+impl Background {
+    fn start(
+        config: &ServerConfig,
+        launch: &Launch,
+        core: &Core,
+        plans: Plans,
+    ) -> Result<Background> {
+        let Core { coordinator, node, net, .. } = core;
+        let Plans { is_new, archive, periodic, mut cdc, .. } = plans;
+        let space = SpaceWatch::start(coordinator, node.handle(), net.handle())
+            .context("failed to watch the disk")?;
+        let slow_log = config.db.slow_limit.map(|limit| SlowLog::start(node.handle(), limit));
+        let slow_log = slow_log.transpose().context("failed to log slow statements")?;
+        let otlp = config.services.otlp.clone().map(|otlp| {
+            let (config, launch, watcher) =
+                (config.clone(), launch.clone(), Arc::clone(coordinator));
+            Optional::start(Alarm::OtlpStart, coordinator, is_new, move || {
+                let otlp = start_otlp(&otlp, &config, &launch)
+                    .context("failed to start OTLP metrics reporting")?;
+                watcher.services.watch_external(Alarm::OtlpDelivery, otlp.last_error());
+                Ok(otlp)
+            })
+        });
+        let otlp = otlp.transpose()?;
+        if config.cluster.disco.is_some() {
+            let cluster = Arc::clone(&core.cluster);
+            coordinator
+                .services
+                .watch_external(Alarm::Discovery, move || cluster.discovery_error());
+        }
+        let maintenance = Maintenance::start(node.handle(), maintenance_options(config))
+            .context("failed to start maintenance")?;
+        let sending = cdc_config(config).map(str::to_owned).map(|value| {
+            let (watcher, id) = (Arc::clone(coordinator), config.node_id.clone());
+            let (node, hub) = (node.handle(), core.api.following.hub());
+            Optional::start(Alarm::CdcStart, coordinator, is_new, move || {
+                let cdc = cdc.take().map_or_else(|| read_cdc(&value), Ok)?;
+                cdc.start(&watcher, node.clone(), Arc::clone(&hub), &id)
+                    .context("failed to create CDC Service")
+            })
+        });
+        let sending = sending.transpose()?;
+        let start = |plan: Plan| plan.start(coordinator, node.handle(), config.data_dir.clone());
+        let backups = periodic.map(start).transpose().context(BACKUPS_FAILED)?;
+        let archiving = match archive {
+            Some(archive) => archive
+                .start(coordinator, node.handle(), &config.data_dir, config.db.foreign_keys)
+                .map(Some)
+                .map_err(Error::msg),
+            None => History::forget(&config.data_dir).map(|()| None).map_err(Error::from),
+        };
+        let archiving = archiving.context(BACKUPS_FAILED)?;
+        Ok(Background { space, slow_log, otlp, maintenance, sending, backups, archiving })
+    }
+}
+
+fn start_otlp(otlp: &OtlpConfig, config: &Config, launch: &Launch) -> Result<Otlp> {
+    let tls = otlp_tls(otlp)?;
+    Otlp::start(OtlpSettings {
+        endpoint: otlp.endpoint.clone(),
+        tls: (!otlp.is_insecure).then_some(tls),
+        interval: otlp.interval,
+        node_id: config.node_id.clone(),
+        version: build_info::VERSION.to_owned(),
+        started_at: launch.started_at,
+    })
+    .map_err(Error::msg)
+}
+
+fn maintenance_options(config: &Config) -> MaintenanceOptions {
+    MaintenanceOptions {
+        vacuum: config.db.auto_vacuum_interval,
+        optimize: config.db.auto_optimize_interval,
+        changes: change_list::limits(config),
+        receiver: match config.services.cdc.as_deref() {
+            None => ReceiverOfChanges::Unknown,
+            Some(CDC_OFF) => ReceiverOfChanges::Gone,
+            Some(_) => ReceiverOfChanges::Named,
+        },
+    }
+}
