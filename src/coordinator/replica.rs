@@ -183,7 +183,7 @@ impl LocalReplica {
 
     /// Whether this is an edge replica with a database that was not up to date within `span`.
     pub(crate) fn is_stale_edge(&self, span: Duration) -> bool {
-        let age = |node: &NodeHandle| node.shared().leader_heard().map(Duration::from_millis);
+        let age = |node: &NodeHandle| node.shared().leader_silence();
         self.is_edge() && self.node.get().is_some_and(|node| age(node).is_none_or(|it| it > span))
     }
 

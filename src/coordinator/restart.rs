@@ -40,11 +40,11 @@ impl Restart {
 
     /// Whether a missing leader would be about to be replaced.
     pub(super) fn expects_leader(&self) -> bool {
-        let is_recent = |ms| Duration::from_millis(ms) < self.election_wait;
+        let is_recent = |silence| silence < self.election_wait;
         let was_heard = || {
             self.replica
                 .opened()
-                .and_then(|node| node.shared().leader_heard())
+                .and_then(|node| node.shared().leader_silence())
                 .is_some_and(is_recent)
         };
         self.is_hidden.load(Ordering::Acquire) && (self.is_draining() || was_heard())

@@ -34,7 +34,7 @@ impl Contact {
     ) -> (Index, Option<Duration>) {
         if !is_member {
             // In this order, the index is at least as new as the age says.
-            let age = node.shared().leader_heard().map(Duration::from_millis);
+            let age = node.shared().leader_silence();
             return (node.applied(), age);
         }
         if node.is_leader() {

@@ -271,7 +271,7 @@ impl Following {
                 return Ok(());
             }
         }
-        let age = self.replica().handle().shared().leader_heard().map(Duration::from_millis);
+        let age = self.replica().handle().shared().leader_silence();
         let is_fresh = age.is_some_and(|age| age < SOURCE_AGE_MAX + pace(self.is_metered).0);
         let is_stuck = !is_fresh && self.replica().applied().index == began_at;
         match asked.elapsed() {

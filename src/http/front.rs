@@ -8,6 +8,7 @@ use super::audit;
 use super::basic;
 use super::engine::config::SCRATCH_BYTES_MAX;
 use super::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
+use super::errors;
 use super::handlers::edge;
 use super::handlers::{activity, load, metrics, readyz};
 use super::headers::{self, CommonHeaders};
@@ -15,7 +16,7 @@ use super::https::Https;
 use super::params::{self, Flag, Params};
 use super::reply::{self, ApiReply};
 use super::revocation::{Admission, Needs};
-use super::router::{self, Route};
+use super::router::{self, OnEdge, Route};
 use super::sites;
 use super::streams::{self, Streams};
 use crate::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
@@ -230,15 +231,12 @@ impl Front {
 fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
     let (streams, coordinator) = (&services.streams, &services.streams.coordinator);
     if let Some(refusal) = coordinator.replica.edge_refusal(call.params.has(Flag::Redirect)) {
-        if route.permissions == [Permission::Execute] {
-            return reply.send(super::errors::data_endpoint(&call, &refusal));
-        }
-        let needs_leader = |permission: &Permission| {
-            use Permission::{LeaderOps, Load, Remove, Snapshot};
-            matches!(permission, Load | Remove | Snapshot | LeaderOps)
-        };
-        if route.path == router::IMPORT || route.permissions.iter().any(needs_leader) {
-            return reply.send(super::errors::admin_endpoint(&call, &refusal, ""));
+        match route.on_edge() {
+            OnEdge::Served => {}
+            OnEdge::RefusedAsWrite => return reply.send(errors::data_endpoint(&call, &refusal)),
+            OnEdge::RefusedAsAdmin => {
+                return reply.send(errors::admin_endpoint(&call, &refusal, ""));
+            }
         }
         let is_chosen = params::pairs(&call.request.query).any(|(name, _)| name == "level");
         if !is_chosen || call.params.level == Level::Auto {

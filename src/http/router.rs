@@ -23,6 +23,13 @@ pub enum Match {
     Prefix,
 }
 
+/// What an edge replica does with a route. A refusal has the form of the route's other errors.
+pub(super) enum OnEdge {
+    Served,
+    RefusedAsWrite,
+    RefusedAsAdmin,
+}
+
 /// One line of the table.
 pub struct Route {
     pub path: &'static str,
@@ -79,6 +86,18 @@ impl Route {
     /// Whether edge replicas ask it. That needs the permission `replicate`.
     pub(super) fn is_for_edges(&self) -> bool {
         self.permissions.is_empty() && self.path.starts_with("/db/edge/")
+    }
+
+    /// An edge replica refuses the routes that always need the leader.
+    pub(super) fn on_edge(&self) -> OnEdge {
+        let needs_leader = |it: &Permission| matches!(it, Load | Remove | Snapshot | LeaderOps);
+        if self.permissions == [Execute] {
+            OnEdge::RefusedAsWrite
+        } else if self.path == IMPORT || self.permissions.iter().any(needs_leader) {
+            OnEdge::RefusedAsAdmin
+        } else {
+            OnEdge::Served
+        }
     }
 
     /// Whether it only reports on the node.

@@ -156,6 +156,11 @@ impl NodeState {
         self.signals.stopping.load(Ordering::Acquire)
     }
 
+    /// [`Self::leader_heard`] as a duration. On an edge replica, it is the age of the data.
+    pub(crate) fn leader_silence(&self) -> Option<Duration> {
+        self.leader_heard().map(Duration::from_millis)
+    }
+
     /// Milliseconds since the leader was last heard; `None`: never.
     pub fn leader_heard(&self) -> Option<u64> {
         match self.raft.leader_heard_ms.load(Ordering::Relaxed) {
