@@ -1,0 +1,298 @@
+//! One call of a session. It runs `steps` until it needs something from the cluster, asks for that
+//! (`requests`), and goes on with the answer.
+
+mod requests;
+mod steps;
+
+use super::claim::Claim;
+use super::progress::{Mailbox, Progress, Waiting};
+use super::transaction::Transaction;
+use super::{Session, Stage};
+use crate::command::{Code, Condition, SqlError, Step, StepResult, StepRows};
+use crate::config::TransactionMode;
+use crate::coordinator::machine::lock_table::Pass;
+use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
+use crate::coordinator::{Error, ReadOptions, ReadPermit, Written};
+use crate::db::session::kind::{Kind, Mode};
+use crate::sys::clock;
+use crate::telemetry::metrics::Ending;
+use raft::Index;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub struct Job {
+    session: Session,
+    steps: Vec<Step>,
+    kinds: Vec<Kind>,
+    results: Vec<Option<StepResult>>,
+    /// Of the results so far, and when the last of them came.
+    durations: Vec<Duration>,
+    timed_until: Instant,
+    ignores_rows: bool,
+    result_bytes: usize,
+    /// See [`super::Answer::Steps`].
+    has_written: bool,
+    /// A write has been sent with the idempotency key of the call.
+    has_used_key: bool,
+    /// Set if the call describes this statement, and has no steps.
+    to_describe: Option<String>,
+    options: ReadOptions,
+    /// The answer to `Need::Permit`, until the session writes.
+    permit: Option<Result<ReadPermit, SqlError>>,
+    /// No step before this one begins a log entry.
+    unlogged_until: usize,
+    need: Need,
+    election: ElectionWait,
+    began: Instant,
+}
+
+/// What a job needs from the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Need {
+    /// The permission to read this node's replica, at the level of the call.
+    Permit,
+    /// That this node applies the index which the permit names.
+    Applied(Index),
+    /// The permission to read for the snapshot of a transaction.
+    Snapshot,
+    WriteLock,
+    /// The lock of the next step, which is hot.
+    StatementLock {
+        key: u64,
+    },
+    /// A log entry of the steps from the next one up to this one.
+    Entry {
+        end: usize,
+    },
+    Vacuum,
+    /// Rowids for the next step.
+    Rowids,
+    Commit,
+    /// The outcome of an earlier COMMIT.
+    Question,
+}
+
+/// What a job has waited for.
+pub enum Event {
+    /// With the outcome, if it was a write.
+    Answered(Result<Option<Written>, Error>),
+    Permitted(ReadPermit),
+    /// The wait for the lock with this key is over.
+    Passed(u64, Pass),
+    /// It is time to ask again.
+    Paused,
+    /// No answer will come: the node stops.
+    Stopped,
+}
+
+impl From<Error> for SqlError {
+    fn from(error: Error) -> SqlError {
+        let code = match error {
+            Error::OutcomeUnknown { .. } | Error::LeadershipLost => Code::OUTCOME_UNKNOWN,
+            Error::Unauthorized(_) => Code::UNAUTHORIZED,
+            Error::NoSpace(_) => Code::FULL,
+            Error::Request(_) | Error::DisallowedPragma => Code::ERROR,
+            _ => Code::UNAVAILABLE,
+        };
+        SqlError::new(code, error.to_string())
+    }
+}
+
+fn done() -> StepResult {
+    Ok(StepRows::default())
+}
+
+impl Job {
+    pub fn new(
+        session: Session,
+        steps: Vec<Step>,
+        to_describe: Option<String>,
+        options: ReadOptions,
+    ) -> Box<Job> {
+        let began = clock::now();
+        let mut job = Box::new(Job {
+            election: session.coordinator.restart.election_wait(),
+            session,
+            kinds: steps.iter().map(|step| Kind::of(&step.statement.sql)).collect(),
+            results: Vec::with_capacity(steps.len()),
+            steps,
+            durations: Vec::new(),
+            timed_until: began,
+            ignores_rows: false,
+            result_bytes: 0,
+            has_written: false,
+            has_used_key: false,
+            to_describe,
+            options: ReadOptions { redirect: false, ..options },
+            permit: None,
+            unlogged_until: 0,
+            need: Need::Permit,
+            began,
+        });
+        job.claims_of_request().for_each(Claim::begin_request);
+        if let Stage::Open(transaction) = &mut job.session.stage {
+            transaction.rowids = Default::default();
+        }
+        let depth = Condition::DEPTH_MAX;
+        if !job.steps.iter().flat_map(|step| &step.condition).all(|it| it.is_within(depth)) {
+            let text = format!("a condition is nested more than {depth} levels deep");
+            job.fail_until(job.steps.len(), &SqlError::new(Code::ERROR, text));
+        }
+        job
+    }
+
+    pub fn ignoring_rows(mut self: Box<Self>) -> Box<Self> {
+        self.ignores_rows = true;
+        self
+    }
+
+    pub fn advance(mut self: Box<Self>, mut event: Option<Event>) -> Progress {
+        loop {
+            let mailbox = Mailbox::default();
+            match event {
+                Some(Event::Paused) => self.ask(&mailbox),
+                Some(Event::Answered(Err(error))) if self.waits_for_leader(&error) => {
+                    self.pause(&mailbox);
+                }
+                event => {
+                    match event {
+                        Some(Event::Answered(answer)) => self.take(answer),
+                        Some(Event::Permitted(permit)) => {
+                            self.election.end();
+                            self.permit = Some(Ok(permit));
+                        }
+                        Some(Event::Passed(key, pass)) => self.end_wait(Some((key, pass))),
+                        Some(_) => self.take(Err(self.stopped())),
+                        None => {}
+                    }
+                    match self.work() {
+                        Ok(answer) => {
+                            self.claims_of_request().for_each(Claim::end_request);
+                            if let Stage::Open(transaction) = &mut self.session.stage {
+                                transaction.activity.idles();
+                                transaction.pause(None);
+                            }
+                            return Progress::Done(self.session, answer);
+                        }
+                        Err(need) => self.need = need,
+                    }
+                    self.ask(&mailbox);
+                }
+            }
+            event = mailbox.take();
+            if event.is_none() {
+                return Progress::Waits(Waiting { job: self, mailbox });
+            }
+        }
+    }
+
+    fn pause(&self, mailbox: &Mailbox) {
+        let sender = mailbox.sender();
+        self.session.coordinator.timer().after(RETRY_INTERVAL, move || sender.send(Event::Paused));
+    }
+
+    /// Drivers do not retry, so an election is waited out here. After these errors nothing was
+    /// done.
+    fn waits_for_leader(&mut self, error: &Error) -> bool {
+        let now = clock::now();
+        let is_undone =
+            matches!(error, Error::LeaderNotFound | Error::NotLeader | Error::StoreNotReady);
+        // A second reservation only leaves a gap.
+        (is_undone || self.need == Need::Rowids && matches!(error, Error::LeadershipLost))
+            && now - self.began < self.options.timeout
+            && self.election.goes_on(now)
+    }
+
+    fn stopped(&self) -> Error {
+        match self.need {
+            Need::Entry { .. } | Need::Vacuum | Need::Commit | Need::Question => {
+                Error::OutcomeUnknown { why: "the node is stopping".to_owned(), key: None }
+            }
+            _ => Error::StoreNotOpen,
+        }
+    }
+
+    fn transaction(&mut self) -> &mut Transaction {
+        match &mut self.session.stage {
+            Stage::Open(transaction) => transaction,
+            _ => unreachable!("only an open transaction asks for this"),
+        }
+    }
+
+    /// The locks of the open transaction. A call that only keeps the transaction alive does not end
+    /// the silence of its client.
+    fn claims_of_request(&self) -> impl Iterator<Item = &Claim> {
+        let is_request = !self.steps.is_empty() || self.to_describe.is_some();
+        let transaction = match &self.session.stage {
+            Stage::Open(transaction) if is_request => Some(transaction),
+            _ => None,
+        };
+        transaction.into_iter().flat_map(|transaction| transaction.claims())
+    }
+
+    fn end_wait(&mut self, passed: Option<(u64, Pass)>) {
+        let coordinator = Arc::clone(&self.session.coordinator);
+        let waited = self.transaction().hot.end_wait();
+        self.transaction().end_wait(&coordinator, passed);
+        if self.transaction().mode != Mode::Concurrent
+            && self.session.setting(&self.options.callers) == Some(TransactionMode::Standard)
+        {
+            coordinator.contention.lock_queue.note_wait(waited, coordinator.board());
+        }
+    }
+
+    fn push(&mut self, mut result: Option<StepResult>) {
+        if let Some(Ok(rows)) = &mut result {
+            if self.ignores_rows {
+                *rows = StepRows::default();
+            }
+            let columns = rows.columns.iter();
+            let columns = columns.map(|it| size_of_val(it) + it.name.len() + it.decl_type.len());
+            let values = rows.rows.iter().flatten().map(|it| it.as_ref().response_bytes_min());
+            self.result_bytes += values.sum::<usize>() + columns.sum::<usize>();
+            self.has_written |= self.kinds.get(self.results.len()).is_some_and(Kind::writes);
+        }
+        self.results.push(result);
+    }
+
+    /// Divides the time since the last results among the new ones.
+    fn time_results(&mut self) {
+        let new = self.results[self.durations.len()..].iter().flatten().count();
+        if let Ok(new @ 1..) = u32::try_from(new) {
+            let now = clock::now();
+            let share = (now - std::mem::replace(&mut self.timed_until, now)) / new;
+            self.durations.resize(self.results.len(), share);
+        } else {
+            self.durations.resize(self.results.len(), Duration::ZERO);
+        }
+    }
+
+    fn fail_until(&mut self, end: usize, error: &SqlError) {
+        self.results.resize(end, Some(Err(error.clone())));
+    }
+
+    fn end(&mut self, ending: Ending) {
+        if let Stage::Open(transaction) = &mut self.session.stage {
+            transaction.ending = ending;
+        }
+        self.session.stage = Stage::Autocommit;
+        self.session.state.defers_foreign_keys = false;
+    }
+
+    fn abort(&mut self, error: SqlError) {
+        self.end(ending_of(&error));
+        self.session.stage = Stage::Aborted(error);
+    }
+
+    fn vm_steps_max(&self) -> u64 {
+        self.session.coordinator.settings.vm_steps_max(&self.options)
+    }
+}
+
+fn ending_of(error: &SqlError) -> Ending {
+    match error.code {
+        Code::BUSY => Ending::Conflict,
+        Code::OUTCOME_UNKNOWN => Ending::Unknown,
+        _ => Ending::Aborted,
+    }
+}

@@ -1,0 +1,270 @@
+//! What a job asks of the cluster, and what it makes of the answers.
+
+use super::{Event, Job, Need, done, ending_of};
+use crate::auth::Operation;
+use crate::command::{
+    self, Action, Batch, BatchResult, Code, Request, RequestId, SessionState, SqlError,
+    StatementResult, Step, StepResult,
+};
+use crate::coordinator::machine::write::lock_wait_max;
+use crate::coordinator::session::claim::Claim;
+use crate::coordinator::session::progress::Mailbox;
+use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Written};
+use crate::sys::clock;
+use crate::telemetry::metrics::Ending;
+use raft::Index;
+use std::sync::Arc;
+
+impl Job {
+    pub(super) fn ask(&mut self, mailbox: &Mailbox) {
+        let timeout = self.options.timeout;
+        if self.need == Need::Commit && !self.transaction().may_send_commit(timeout) {
+            return self.pause(mailbox);
+        }
+        let mut extended = None;
+        let sender = mailbox.sender();
+        if self.need == Need::Permit {
+            let failed = |error| Event::Answered(Err(error));
+            let done = move |permit: Result<_, _>| {
+                sender.send(permit.map_or_else(failed, Event::Permitted))
+            };
+            return self.session.coordinator.permit_read(&self.options, Box::new(done));
+        }
+        if let Need::StatementLock { key } = self.need {
+            let times = self
+                .session
+                .coordinator
+                .replica
+                .node()
+                .map(|it| *it.shared().write_lock.times.lock());
+            let wait_max = lock_wait_max(timeout).min(times.unwrap_or_default().wait);
+            self.transaction().pause(Some(wait_max.saturating_add(timeout)));
+            let passed = Box::new(move |pass| sender.send(Event::Passed(key, pass)));
+            let claim = self.transaction().hot.claim.as_ref().expect("it has queued");
+            claim.take_statement_lock(key, wait_max, timeout, passed);
+            return self.transaction().give_way_to_checkpoints();
+        }
+        let answered = move |answer| sender.send(Event::Answered(answer));
+        let action = match self.need {
+            Need::Permit | Need::StatementLock { .. } => unreachable!("see above"),
+            Need::Applied(index) => {
+                let done = Box::new(move |applied: Result<_, _>| answered(applied.map(|()| None)));
+                let timeout = self.options.linearizable_timeout;
+                return self.session.coordinator.replica.when_applied(index, timeout, done);
+            }
+            Need::Snapshot => {
+                let done = Box::new(move |permit: Result<_, _>| answered(permit.map(|_| None)));
+                let coordinator = &self.session.coordinator;
+                if self.options.level == Level::None {
+                    return coordinator.permit_read(&self.options, done);
+                }
+                if self.session.level() >= command::Level::FOURTH
+                    && self.session.access.is_on()
+                    && self.check_permitted(Operation::Query).is_err()
+                {
+                    return coordinator.permit_writer(&self.options, done);
+                }
+                let options = ReadOptions { level: Level::Linearizable, ..self.options.clone() };
+                return coordinator.permit_read(&options, done);
+            }
+            Need::WriteLock => {
+                self.transaction().pause(Some(lock_wait_max(timeout).saturating_add(timeout)));
+                let waits_until = clock::now() + lock_wait_max(timeout);
+                let done = Box::new(move |taken: Result<_, _>| answered(taken.map(|()| None)));
+                let write_lock = self.transaction().write_lock.as_ref().expect("it has queued");
+                return write_lock.take_write_lock(waits_until, timeout, done);
+            }
+            Need::Entry { end } => Action::Batch(self.entry(end)),
+            Need::Vacuum => {
+                let statements = vec![self.steps[self.results.len()].statement.clone()];
+                Action::Execute(Request { statements, ..Request::default() })
+            }
+            Need::Rowids => {
+                let transaction = self.transaction();
+                transaction.pause(Some(timeout));
+                let reservation = transaction.rowids.reservation();
+                extended = Some(ReadOptions {
+                    idempotency_key: None,
+                    once: false,
+                    ..self.options.clone()
+                });
+                Action::Reserve(reservation)
+            }
+            Need::Commit => {
+                let level = self.session.level();
+                let timeout = self.options.timeout.saturating_add(self.transaction().commit_time());
+                // A timeout of zero has a meaning of its own.
+                extended = (!self.options.timeout.is_zero())
+                    .then(|| ReadOptions { timeout, ..self.options.clone() });
+                match self.transaction().commit(level) {
+                    Ok(action) => action,
+                    Err(error) => return answered(Err(Error::Request(error.message))),
+                }
+            }
+            Need::Question => Action::Batch(Batch::question()),
+        };
+        let done = Box::new(move |written: Result<_, _>| answered(written.map(Some)));
+        let (coordinator, options) =
+            (&self.session.coordinator, extended.as_ref().unwrap_or(&self.options));
+        let once = options.once || self.need == Need::Commit;
+        match &options.idempotency_key {
+            Some(key) if self.need == Need::Question => {
+                // With index 0, a key that has expired would count as one that was never used.
+                let since = self.session.asks_since.unwrap_or_default().max(Index(1));
+                let id = RequestId::from_client(key, since, &action);
+                coordinator.write_with_id(action, id, options, done);
+            }
+            Some(_) if self.has_used_key => {
+                let options = options.of_part("step", self.results.len());
+                coordinator.write_action(action, &options, once, done);
+            }
+            _ => coordinator.write_action(action, options, once, done),
+        }
+    }
+
+    fn entry(&self, end: usize) -> Batch {
+        let step = |Step { condition, statement }: &Step| Step {
+            condition: condition.as_ref().map(|condition| condition.after(&self.results)),
+            statement: statement.clone(),
+        };
+        let steps = self.steps[self.results.len()..end].iter().map(step).collect();
+        let ignores_rows = self.ignores_rows && self.session.level() >= command::Level::FOURTH;
+        let state = SessionState { ignores_rows, ..self.session.state };
+        Batch { steps, state, vm_steps_max: self.vm_steps_max(), told: None }
+    }
+
+    pub(super) fn take(&mut self, answer: Result<Option<Written>, Error>) {
+        self.election.end();
+        self.has_used_key |= matches!(self.need, Need::Entry { .. } | Need::Vacuum | Need::Commit);
+        let unavailable = |error: Error| match SqlError::from(error) {
+            SqlError { code: Code::ERROR, message } => SqlError::new(Code::UNAVAILABLE, message),
+            error => error,
+        };
+        match (self.need, answer) {
+            (Need::Permit | Need::Applied(_), answer) => {
+                self.permit = Some(answer.map(|_| ReadPermit::default()).map_err(unavailable));
+            }
+            (Need::Snapshot | Need::StatementLock { .. }, Err(error)) => {
+                self.abort(unavailable(error))
+            }
+            (Need::Rowids, Ok(written)) => {
+                self.transaction().rowids.receive(&written.expect("it is a write").results);
+            }
+            // Whatever has become of the reservation, the transaction is not committed.
+            (Need::Rowids, Err(Error::OutcomeUnknown { why, .. })) => {
+                self.abort(SqlError::new(Code::UNAVAILABLE, why));
+            }
+            (Need::Rowids, Err(Error::LeadershipLost)) => self.abort(Error::NotLeader.into()),
+            (Need::Rowids, Err(error)) => self.abort(unavailable(error)),
+            (Need::Snapshot | Need::StatementLock { .. }, Ok(_)) => {
+                self.transaction().is_fresh = true
+            }
+            (Need::WriteLock, answer) => {
+                match answer {
+                    Ok(_) => self.transaction().is_fresh = true,
+                    Err(_) => self.transaction().write_lock.iter().for_each(Claim::give_back),
+                }
+                self.end_wait(None);
+            }
+            (Need::Entry { end }, answer) => match self.batch_result(answer) {
+                Ok(BatchResult { mut steps, state }) => {
+                    if self.results.len() + steps.len() > end
+                        && let Some(Some(Err(error))) = steps.pop()
+                    {
+                        self.abort(error);
+                    }
+                    // Without results, a transaction was left open: it needs a layer.
+                    self.unlogged_until = self.results.len() + 1;
+                    self.session.state = SessionState { ignores_rows: false, ..state };
+                    steps.into_iter().for_each(|result| self.push(result));
+                }
+                Err(error) => self.fail_until(end, &error),
+            },
+            (Need::Question, Err(error)) if error.is_expired() => {
+                let text = "outcome unknown: the cluster no longer remembers whether this \
+                            transaction was committed. Read its data to find out";
+                self.push(Some(Err(SqlError::new(Code::FORGOTTEN, text))));
+            }
+            // That the question has failed says nothing about the COMMIT before it.
+            (Need::Question, Err(error)) if !matches!(error, Error::Unauthorized(_)) => {
+                self.push(Some(Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.to_string()))));
+            }
+            (Need::Question, answer) => {
+                let result = self.only_result(answer).and_then(|_| self.earlier_commit());
+                self.push(Some(result));
+            }
+            (Need::Vacuum, answer) => {
+                let result = self.only_result(answer);
+                self.push(Some(result));
+            }
+            (Need::Commit, answer) => {
+                if let (Ok(_), Some(write_lock)) = (&answer, &self.transaction().write_lock) {
+                    write_lock.stop_renewing();
+                }
+                if let (Ok(Some(written)), Some(claim)) = (&answer, &self.transaction().hot.claim) {
+                    claim.note_commit(written.raft_index);
+                }
+                let result = self.commit_result(answer);
+                self.end(result.as_ref().map_or_else(ending_of, |_| Ending::Committed));
+                self.session.state.has_failed_commit = result.is_err();
+                self.has_written |= result.is_ok();
+                self.push(Some(result));
+            }
+        }
+    }
+
+    fn batch_result(
+        &mut self,
+        answer: Result<Option<Written>, Error>,
+    ) -> Result<BatchResult, SqlError> {
+        self.permit = None;
+        let mut written = answer?.expect("a write has an outcome");
+        self.session.raft_index = Some(written.raft_index);
+        match written.results.pop() {
+            Some(StatementResult::Batch(result)) => Ok(*result),
+            Some(StatementResult::Error { text, .. }) => Err(SqlError::new(Code::ERROR, text)),
+            _ if self.need == Need::Vacuum => {
+                Ok(BatchResult { steps: vec![Some(done())], state: self.session.state })
+            }
+            _ => Err(used_key()),
+        }
+    }
+
+    fn only_result(&mut self, answer: Result<Option<Written>, Error>) -> StepResult {
+        match <[_; 1]>::try_from(self.batch_result(answer)?.steps) {
+            Ok([Some(result)]) => result,
+            _ => Err(used_key()),
+        }
+    }
+
+    /// The answer to a repeated COMMIT whose key belongs to a write that has succeeded.
+    fn earlier_commit(&self) -> StepResult {
+        let text = "outcome unknown: no transaction is active, and the write that has used this \
+                    idempotency key may be another one. Read the data to find out";
+        match self.session.asks_since {
+            Some(began) if self.session.raft_index > Some(began) => done(),
+            Some(_) => Err(used_key()),
+            None => Err(SqlError::new(Code::OUTCOME_UNKNOWN, text)),
+        }
+    }
+
+    /// The error of a conflict has the position of the step that is the cause, if that is known.
+    fn commit_result(&mut self, answer: Result<Option<Written>, Error>) -> StepResult {
+        let mut steps = self.batch_result(answer)?.steps;
+        let Some(result) = steps.pop().flatten().filter(|_| steps.iter().all(Option::is_none))
+        else {
+            return Err(used_key());
+        };
+        let coordinator = Arc::clone(&self.session.coordinator);
+        match (&result, steps.len()) {
+            (Ok(_), _) => self.transaction().note_commit(&coordinator),
+            (Err(_), 0) => {}
+            (Err(_), step) => self.transaction().note_conflict(&coordinator, step),
+        }
+        result
+    }
+}
+
+fn used_key() -> SqlError {
+    SqlError::new(Code::ERROR, "the idempotency key was used for another request")
+}

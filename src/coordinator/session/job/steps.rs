@@ -1,0 +1,371 @@
+//! What a job runs on this node, up to the first step that needs the cluster.
+
+use super::{Job, Need, done};
+use crate::activity::Kind as ActivityKind;
+use crate::auth::Operation;
+use crate::command::outcome::VALUES_BYTES_MAX;
+use crate::command::{self, Code, Description, Grants, SqlError, StepRows};
+use crate::coordinator::delegated_read::Delegation;
+use crate::coordinator::session::hot::Wanted;
+use crate::coordinator::session::transaction::{self, Transaction};
+use crate::coordinator::session::{Answer, Session, Stage};
+use crate::coordinator::{Error, access};
+use crate::db::Restriction;
+use crate::db::session::kind::{Control, Kind, depends_on_pragmas};
+use crate::db::session::layers::rolled_back;
+use crate::db::session::statement::no_transaction;
+use crate::telemetry::metrics::Ending;
+use raft::Index;
+use std::sync::Arc;
+
+/// Why a step has no result yet, or has failed before it ran.
+enum Stop {
+    Needs(Need),
+    Fails(SqlError),
+}
+
+impl<E: Into<SqlError>> From<E> for Stop {
+    fn from(error: E) -> Stop {
+        Stop::Fails(error.into())
+    }
+}
+
+impl Job {
+    pub(super) fn work(&mut self) -> Result<Answer, Need> {
+        if let Some(sql) = self.to_describe.clone() {
+            return match self.describe(&sql) {
+                Ok(description) => Ok(Answer::Described(Ok(description))),
+                Err(Stop::Fails(error)) => Ok(Answer::Described(Err(error))),
+                Err(Stop::Needs(need)) => Err(need),
+            };
+        }
+        if self.steps.is_empty() {
+            self.session.keep_alive();
+        }
+        loop {
+            self.time_results();
+            let Some(step) = self.steps.get(self.results.len()) else { break };
+            if !step.is_due(&self.results, self.session.is_autocommit()) {
+                self.push(None);
+                continue;
+            }
+            match self.step(self.results.len()) {
+                Ok(rows) => self.push(Some(Ok(rows))),
+                Err(Stop::Fails(error)) => self.push(Some(Err(error))),
+                Err(Stop::Needs(need)) => return Err(need),
+            }
+        }
+        self.session.durations = std::mem::take(&mut self.durations);
+        Ok(Answer::Steps {
+            results: std::mem::take(&mut self.results),
+            has_written: self.has_written,
+        })
+    }
+
+    /// Gives the grants by which each statement must be judged, if there are any.
+    pub(super) fn check_permitted(
+        &self,
+        operation: Operation,
+    ) -> Result<Option<Arc<Grants>>, SqlError> {
+        if operation != Operation::Query
+            && let Some(refusal) = self.session.coordinator.replica.edge_refusal(false)
+        {
+            return Err(refusal.into());
+        }
+        let (access, callers) = (&self.session.access, &self.options.callers);
+        if access.permits_all(callers, operation)
+            && let Ok(grants) = access.grants(callers, operation)
+        {
+            return Ok(grants);
+        }
+        let needed = match operation {
+            Operation::Query => "permission query",
+            Operation::Execute => "permission execute",
+            _ => "permissions query and execute",
+        };
+        Err(SqlError::new(Code::UNAUTHORIZED, format!("not authorized: this needs the {needed}")))
+    }
+
+    fn may_write(&self, operation: Operation) -> bool {
+        self.check_permitted(operation)
+            .is_ok_and(|grants| grants.is_none_or(|it| it.allow_writes()))
+    }
+
+    fn check_level(&self) -> Result<(), SqlError> {
+        let (level, needed) =
+            (self.session.coordinator.replica.node()?.level(), command::Level::THIRD);
+        if level >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "this needs feature level {needed}, and the cluster is at level {level}: upgrade all \
+             nodes, and start them without a lower -feature-level-max"
+        );
+        Err(SqlError::new(Code::UNAVAILABLE, text))
+    }
+
+    /// As [`Job::check_level`]. A node that has just started may be behind, so it catches up first.
+    fn require_level(&self) -> Result<(), Stop> {
+        self.check_level().or_else(|error| self.require_permit().and(Err(error.into())))
+    }
+
+    /// The index that a read must see, if this node has not applied it.
+    fn lacks(&self) -> Result<Option<Index>, Stop> {
+        match &self.permit {
+            None => Err(Stop::Needs(Need::Permit)),
+            Some(Err(error)) => Err(error.clone().into()),
+            Some(Ok(permit)) => Ok(self.session.coordinator.replica.lacks(permit)),
+        }
+    }
+
+    /// This node's replica may be read.
+    fn require_permit(&self) -> Result<(), Stop> {
+        self.lacks()?.map_or(Ok(()), |index| Err(Stop::Needs(Need::Applied(index))))
+    }
+
+    fn describe(&mut self, sql: &str) -> Result<Description, Stop> {
+        self.check_permitted(Operation::Query)?;
+        if matches!(Kind::of(sql), Kind::Control(_)) {
+            return Ok(Description { is_readonly: true, ..Description::default() });
+        }
+        if let Stage::Open(transaction) = &mut self.session.stage
+            && let Some(layer) = transaction.layer()
+        {
+            return Ok(layer.describe(sql).inspect_err(|error| self.abort(error.clone()))??);
+        }
+        self.require_permit()?;
+        if Kind::is_described_on_layer(sql) {
+            let start = transaction::start(self.session.state, 0)?;
+            let mut layer =
+                transaction::open_layer(&self.session.coordinator, &self.options.callers, start)?;
+            return Ok(layer.describe(sql)??);
+        }
+        Ok(self.session.coordinator.replica.readable_node()?.readers().describe(sql)??)
+    }
+
+    fn step(&mut self, at: usize) -> Result<StepRows, Stop> {
+        let kind = self.kinds[at].clone();
+        let follows_failed_commit = std::mem::take(&mut self.session.state.has_failed_commit);
+        let grants = match &kind {
+            // Clients expect that the transaction is still open then, as in SQLite.
+            Kind::Control(Control::Rollback) if follows_failed_commit => return Ok(done()?),
+            Kind::Control(_) => self
+                .check_permitted(Operation::Query)
+                .or_else(|_| self.check_permitted(Operation::Execute))?,
+            _ if self.result_bytes > self.session.response_bytes_max.max(VALUES_BYTES_MAX) => {
+                let text = format!(
+                    "the results before it have more than {} bytes (-db-max-result-size), counting \
+                     up to 26 for each value besides its text or blob",
+                    self.session.response_bytes_max
+                );
+                return Err(SqlError::new(Code::TOO_LARGE, text).into());
+            }
+            kind if kind.writes() => self.check_permitted(Operation::Execute)?,
+            _ => self.check_permitted(Operation::Query)?,
+        };
+        let _restriction = Restriction::to(grants.as_ref());
+        if let Stage::Open(transaction) = &self.session.stage
+            && let Some(error) = transaction.ended()
+        {
+            self.abort(error);
+        }
+        match (&self.session.stage, kind) {
+            (Stage::Autocommit, kind) => self.step_in_autocommit(at, kind),
+            (_, Kind::Control(Control::Rollback)) => {
+                self.end(Ending::RolledBack);
+                Ok(done()?)
+            }
+            (Stage::Aborted(error), kind) => {
+                let error = error.clone();
+                if kind == Kind::Control(Control::Commit) {
+                    self.end(Ending::Aborted);
+                    self.session.state.has_failed_commit = true;
+                }
+                Err(error.into())
+            }
+            (Stage::Open(_), kind) => self.step_in_transaction(at, &kind),
+        }
+    }
+
+    fn step_in_autocommit(&mut self, at: usize, kind: Kind) -> Result<StepRows, Stop> {
+        if at >= self.unlogged_until {
+            let (end, writes) = closed_part(&self.kinds[at..]);
+            self.unlogged_until = at + end;
+            let operation = || access::of_steps(&self.steps[at..at + end]);
+            // Otherwise the steps are judged one by one.
+            if writes && (!self.session.access.is_on() || self.may_write(operation())) {
+                self.unlogged_until = at;
+                self.require_level()?;
+                return Err(Stop::Needs(Need::Entry { end: at + end }));
+            }
+        }
+        let coordinator = &self.session.coordinator;
+        let statement = &self.steps[at].statement;
+        // The write of a user who may only read is refused on a layer, with its table and right.
+        let kind = if kind.writes() && !self.may_write(Operation::Execute) {
+            Kind::OfSession
+        } else {
+            kind
+        };
+        match kind {
+            Kind::Write => {
+                self.require_level()?;
+                Err(Stop::Needs(Need::Entry { end: at + 1 }))
+            }
+            Kind::Vacuum => {
+                crate::db::session::statement::check_single(&statement.sql)?;
+                Err(Stop::Needs(Need::Vacuum))
+            }
+            Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))) => {
+                self.require_level()?;
+                let mode = self.session.mode_of(&control, &statement.sql, &self.options.callers);
+                let start = transaction::start(self.session.state, self.vm_steps_max())?;
+                let registry = &coordinator.replica.node()?.shared().activity;
+                let activity = registry.begin(
+                    ActivityKind::Transaction,
+                    self.options.client(),
+                    [&*statement.sql],
+                );
+                self.session.stage =
+                    Stage::Open(Transaction::new(statement.clone(), mode, start, activity));
+                Ok(done()?)
+            }
+            Kind::Control(Control::Commit)
+                if self.steps.len() == 1 && self.options.idempotency_key.is_some() =>
+            {
+                self.check_permitted(Operation::Execute)?;
+                self.require_level()?;
+                Err(Stop::Needs(Need::Question))
+            }
+            Kind::Control(control) => Err(no_transaction(&control).into()),
+            Kind::Read if !depends_on_pragmas(&statement.sql, &self.session.state) => {
+                let delegate = |index| {
+                    Delegation { coordinator, index, options: &self.options }.step(statement)
+                };
+                let permit = self.permit.as_ref().and_then(|permit| permit.as_ref().ok());
+                let index = permit.and_then(|permit| coordinator.replica.leaves_to_leader(permit));
+                // The leader would collect the rows of a script.
+                if let Some(result) = index.filter(|_| !self.ignores_rows).and_then(delegate) {
+                    // The step may have seen more than the permit asks for, and so must the next.
+                    self.permit = None;
+                    return Ok(result?);
+                }
+                self.require_permit()?;
+                let limit = (!self.ignores_rows).then_some(self.session.response_bytes_max);
+                Ok(coordinator.read_step_here(statement, limit, &self.options)?)
+            }
+            Kind::Read | Kind::OfSession => {
+                self.require_permit()?;
+                let start = transaction::start(self.session.state, self.vm_steps_max())?;
+                let mut layer = transaction::open_layer(coordinator, &self.options.callers, start)?;
+                let registry = &coordinator.replica.node()?.shared().activity;
+                let activity =
+                    registry.begin(ActivityKind::Read, self.options.client(), [&*statement.sql]);
+                let _watching = activity.watch();
+                layer.ignores_rows = self.ignores_rows;
+                let result = layer.run(statement)?;
+                if layer.has_written {
+                    let text = "this form of the statement is not supported";
+                    return Err(SqlError::new(Code::ERROR, text).into());
+                }
+                self.session.state = layer.state;
+                Ok(result?)
+            }
+        }
+    }
+
+    fn step_in_transaction(&mut self, at: usize, kind: &Kind) -> Result<StepRows, Stop> {
+        let may_write = self.may_write(Operation::Execute);
+        let Session { coordinator, stage: Stage::Open(transaction), state, .. } = &mut self.session
+        else {
+            unreachable!("the caller has checked");
+        };
+        if transaction.is_empty() && *kind == Kind::Control(Control::Commit) {
+            self.end(Ending::Committed);
+            return Ok(done()?);
+        }
+        transaction.activity.runs(self.options.client(), &self.steps[at].statement.sql);
+        let wanted =
+            transaction.wanted_lock(coordinator, &self.steps[at].statement, kind, may_write);
+        let need = match wanted {
+            Some(Wanted::WriteLock) => Some(Need::WriteLock),
+            // Before a statement's lock, so that nobody waits for this round trip.
+            _ if !transaction.is_fresh => return Err(Stop::Needs(Need::Snapshot)),
+            Some(Wanted::StatementLock { key }) => Some(Need::StatementLock { key }),
+            None => None,
+        };
+        if let Some((wanted, need)) = wanted.zip(need) {
+            transaction.queue(coordinator, &self.options.callers, wanted, kind);
+            return Err(Stop::Needs(need));
+        }
+        let (statement, left) = (self.steps[at].statement.clone(), self.steps.len() - at);
+        let (result, layer) = match transaction.run(
+            coordinator,
+            &self.options.callers,
+            statement,
+            kind,
+            self.ignores_rows,
+            left,
+        ) {
+            Ok(Some(ran)) => ran,
+            Ok(None) => return Err(Stop::Needs(Need::Rowids)),
+            Err(error) => {
+                // The step is taken again, as for a transaction that is aborted.
+                let error = transaction.ended().unwrap_or(error);
+                self.abort(error);
+                return self.step(at);
+            }
+        };
+        *state = layer.state;
+        match (layer.is_autocommit, &result) {
+            (false, _) => {}
+            (true, Ok(_)) if layer.has_written && !may_write => {
+                self.end(Ending::Aborted);
+                self.check_permitted(Operation::Execute)?;
+                return Err(SqlError::from(Error::Unauthorized(Operation::Execute)).into());
+            }
+            (true, Ok(_)) if layer.has_written => {
+                if !transaction.activity.commits() {
+                    return self.step(at);
+                }
+                transaction.leave_layer();
+                return Err(Stop::Needs(Need::Commit));
+            }
+            (true, Ok(_)) => self.end(Ending::Committed),
+            (true, Err(error)) if error.is_constraint() => self.end(Ending::RolledBack),
+            // The client has not asked for this rollback, and may not notice it.
+            (true, Err(error)) => {
+                self.abort(rolled_back(error.code, &error.message));
+                return self.step(at);
+            }
+        }
+        Ok(result?)
+    }
+}
+
+/// How many of these steps can be one log entry, and whether one of those writes. They begin
+/// outside of a transaction, and end there unless something fails.
+fn closed_part(kinds: &[Kind]) -> (usize, bool) {
+    // The statement that began the open transaction.
+    let mut opener: Option<&Control> = None;
+    let (mut closed, mut writes) = ((0, false), false);
+    for (number, kind) in kinds.iter().enumerate() {
+        match (kind, opener) {
+            (Kind::Vacuum, None) => break,
+            (Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))), None) => {
+                opener = Some(control);
+            }
+            (Kind::Control(Control::Commit | Control::Rollback), _) => opener = None,
+            (Kind::Control(Control::Release(name)), Some(Control::Savepoint(first)))
+                if name.eq_ignore_ascii_case(first) =>
+            {
+                opener = None;
+            }
+            (kind, _) => writes |= kind.writes(),
+        }
+        if opener.is_none() {
+            closed = (number + 1, writes);
+        }
+    }
+    closed
+}
