@@ -7,7 +7,7 @@
 use super::leader::Route;
 use super::machine::read::check_ready;
 use super::replica::LocalReplica;
-use super::{Coordinator, Done, Error, Level, ReadOptions, ReadPurpose, ServeReads};
+use super::{Coordinator, Done, Error, Level, ReadPurpose, RequestOptions, ServeReads};
 use crate::auth::{Credentials, Operation};
 use crate::db::LogicalHash;
 use crate::db::backup::BackupOptions;
@@ -85,14 +85,14 @@ impl ServeBackups for Coordinator {
             return done(Ok(Box::new(move || fetch(&net, &address, &options, caller, timeout))));
         }
         // A node that does not lead any more lacks what another leader has acknowledged since.
-        let read = ReadOptions {
+        let read = RequestOptions {
             level: Level::Linearizable,
             redirect,
             timeout,
             linearizable_timeout: APPLY_TIME_MAX,
             callers: caller.into(),
             purpose: ReadPurpose::Backup,
-            ..ReadOptions::default()
+            ..RequestOptions::default()
         };
         let here: BackupStart = Box::new(move || backup_here(&coordinator.replica, &options));
         self.permit_read(&read, Box::new(move |permit| done(permit.map(|_| here))));

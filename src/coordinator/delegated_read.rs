@@ -7,7 +7,7 @@
 
 use super::activity::Wanted;
 use super::leader::Route;
-use super::{Coordinator, Error, ReadOptions};
+use super::{Coordinator, Error, RequestOptions};
 use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
@@ -43,7 +43,7 @@ pub(super) struct Delegation<'a> {
     pub coordinator: &'a Coordinator,
     /// What the read must see.
     pub index: Index,
-    pub options: &'a ReadOptions,
+    pub options: &'a RequestOptions,
 }
 
 impl Delegation<'_> {
@@ -134,7 +134,7 @@ fn run(
         return None;
     };
     let (db_timeout, idempotency_key) = (call.timeout, Some(call.key.into()));
-    let options = ReadOptions { db_timeout, callers, idempotency_key, ..Default::default() };
+    let options = RequestOptions { db_timeout, callers, idempotency_key, ..Default::default() };
     if call.is_step {
         let result = coordinator.read_step_here(
             request.statements.first()?,

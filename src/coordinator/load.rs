@@ -4,7 +4,7 @@
 
 use super::leader::Route;
 use super::machine::read::check_ready;
-use super::{Coordinator, Done, Error, ReadOptions, Written};
+use super::{Coordinator, Done, Error, RequestOptions, Written};
 use crate::auth::{Callers, Operation};
 use crate::command::{Action, Extensions, Level};
 use crate::db::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
@@ -106,7 +106,7 @@ impl Coordinator {
     }
 
     /// `/db/load` with SQL of any size, which is not compressed.
-    pub(crate) fn load_script(&self, source: LoadSource, options: ReadOptions, done: LoadDone) {
+    pub(crate) fn load_script(&self, source: LoadSource, options: RequestOptions, done: LoadDone) {
         let redirect = options.redirect.then_some(options.timeout);
         let Some(done) = self.admit_load(redirect, done) else { return };
         let coordinator = self.shared_self();

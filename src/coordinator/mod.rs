@@ -70,7 +70,7 @@ pub use backup::{
 };
 pub use error::Error;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
-pub use options::{Level, ReadOptions, ReadPurpose};
+pub use options::{Level, ReadPurpose, RequestOptions};
 pub use peers::ReportNodes;
 pub use read::{PermitDone, ReadPermit, ServeReads};
 pub(crate) use replica::EdgeView;
@@ -94,6 +94,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Once, Weak};
 use std::time::{Duration, SystemTime};
 use timer::TimerHandle;
+
+#[doc(hidden)]
+pub use crate::released::coordinator::*;
 
 /// Called exactly once, on any thread.
 pub type Done<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;

@@ -4,6 +4,9 @@ use crate::auth::Callers;
 pub use crate::net::call::ReadPurpose;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::released::coordinator::*;
+
 /// Read consistency (spec: `level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Level {
@@ -17,7 +20,7 @@ pub enum Level {
 
 /// Options of execute, query and request. Those that do not apply are ignored.
 #[derive(Clone, Debug, Default)]
-pub struct ReadOptions {
+pub struct RequestOptions {
     pub level: Level,
     /// Zero: off.
     pub freshness: Duration,
@@ -43,12 +46,15 @@ pub struct ReadOptions {
     pub idempotency_key: Option<Box<[u8]>>,
 }
 
-impl ReadOptions {
+impl RequestOptions {
     /// The options of one more write of the same request. It needs a key of its own, or it would be
     /// taken for a repetition of the first.
-    pub(crate) fn of_part(&self, kind: &str, number: usize) -> ReadOptions {
+    pub(crate) fn of_part(&self, kind: &str, number: usize) -> RequestOptions {
         // No key in a header has a line break.
         let key_of = |key| [key, format!("\n{kind} {number}").as_bytes()].concat().into();
-        ReadOptions { idempotency_key: self.idempotency_key.as_deref().map(key_of), ..self.clone() }
+        RequestOptions {
+            idempotency_key: self.idempotency_key.as_deref().map(key_of),
+            ..self.clone()
+        }
     }
 }

@@ -6,7 +6,7 @@
 use super::delegated_read::Delegation;
 use super::leader::{Leader, Route};
 use super::machine::read::{Read, Step, check_fresh, leader_level};
-use super::{Coordinator, CoordinatorSettings, Done, Error, ReadOptions, ReadPurpose, Written};
+use super::{Coordinator, CoordinatorSettings, Done, Error, ReadPurpose, RequestOptions, Written};
 use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
@@ -51,7 +51,7 @@ pub trait ServeReads {
     ///
     /// A strong read takes a position in the log, and runs when that position is applied here. So
     /// it sees every write before it, but its SQL never runs on the applier.
-    fn permit_read(&self, options: &ReadOptions, done: PermitDone);
+    fn permit_read(&self, options: &RequestOptions, done: PermitDone);
 
     /// Runs a read on this node's replica, all statements on one snapshot. Blocks the calling
     /// thread until the deadline at most.
@@ -62,7 +62,7 @@ pub trait ServeReads {
         &self,
         permit: &ReadPermit,
         request: &Request,
-        options: &ReadOptions,
+        options: &RequestOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error>;
 }
@@ -73,7 +73,7 @@ impl ServeReads for Coordinator {
         self.replica.node()?.readers().only_reads(request, None).map_err(Error::from)
     }
 
-    fn permit_read(&self, options: &ReadOptions, done: PermitDone) {
+    fn permit_read(&self, options: &RequestOptions, done: PermitDone) {
         let done = self.behind_min_index(options, done);
         let node = match self.replica.readable_node() {
             Err(_) if self.replica.is_under_repair() && self.may_delegate() => {
@@ -115,7 +115,7 @@ impl ServeReads for Coordinator {
         &self,
         permit: &ReadPermit,
         request: &Request,
-        options: &ReadOptions,
+        options: &RequestOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
         if let Some(index) = self.replica.leaves_to_leader(permit) {
@@ -136,7 +136,7 @@ impl Coordinator {
     pub(super) fn read_here(
         &self,
         request: &Request,
-        options: &ReadOptions,
+        options: &RequestOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
         let deadline = self.settings.read_deadline(options);
@@ -165,7 +165,7 @@ impl Coordinator {
         &self,
         step: &Statement,
         response_bytes_max: Option<usize>,
-        options: &ReadOptions,
+        options: &RequestOptions,
     ) -> StepResult {
         let node = self.replica.readable_node()?;
         let _restriction = self.permissions.restrict_reads(&options.callers);
@@ -184,7 +184,7 @@ impl Coordinator {
 
     /// A linearizable permit for the snapshot of a client who may write, but not read. The leader
     /// would refuse it a read index. It answers an empty reservation with the same index.
-    pub(super) fn permit_writer(&self, options: &ReadOptions, done: PermitDone) {
+    pub(super) fn permit_writer(&self, options: &RequestOptions, done: PermitDone) {
         let (me, timeout) = (self.shared_self(), options.linearizable_timeout);
         let reserved = Box::new(move |written: Result<Written, Error>| match written {
             Ok(Written { raft_index, .. }) => {
@@ -198,13 +198,13 @@ impl Coordinator {
             }
             Err(error) => done(Err(error)),
         });
-        let options = ReadOptions { idempotency_key: None, ..options.clone() };
+        let options = RequestOptions { idempotency_key: None, ..options.clone() };
         self.write_action(Action::Reserve(Reservation::default()), &options, false, reserved);
     }
 
     /// With `min_index`, a read of any level also waits until this node has applied so much. The
     /// leader is asked for its commit index, because it announces commits only a little later.
-    fn behind_min_index(&self, options: &ReadOptions, done: PermitDone) -> PermitDone {
+    fn behind_min_index(&self, options: &RequestOptions, done: PermitDone) -> PermitDone {
         let (min_index, timeout) =
             (Index(options.min_index), options.timeout.min(MIN_INDEX_WAIT_MAX));
         if min_index == Index(0) {
@@ -256,7 +256,7 @@ impl Coordinator {
 
 impl CoordinatorSettings {
     /// The end of a read that begins now.
-    pub(super) fn read_deadline(&self, options: &ReadOptions) -> Instant {
+    pub(super) fn read_deadline(&self, options: &RequestOptions) -> Instant {
         let limit = match options.db_timeout.is_zero() {
             true => self.read_timeout,
             false => options.db_timeout.min(self.read_timeout),

@@ -5,7 +5,8 @@ use super::leader::Route;
 use super::machine::write::{lock_wait_max, written};
 use super::submit::{Submission, random_id};
 use super::{
-    Coordinator, CoordinatorSettings, Done, Error, ReadOptions, Session, activity, temporary_tables,
+    Coordinator, CoordinatorSettings, Done, Error, RequestOptions, Session, activity,
+    temporary_tables,
 };
 use crate::activity::Activity;
 use crate::auth::{AccessControl, Callers};
@@ -35,14 +36,14 @@ const VM_STEPS_PER_MS: u64 = 20_000;
 /// What the HTTP API asks about writes.
 pub trait ServeWrites {
     /// `/db/execute`: through the log.
-    fn execute(&self, request: Request, options: &ReadOptions, done: WriteDone);
+    fn execute(&self, request: Request, options: &RequestOptions, done: WriteDone);
 
     /// `/db/request` with a write in it, or at level strong: through the log.
-    fn request(&self, request: Request, options: &ReadOptions, done: WriteDone);
+    fn request(&self, request: Request, options: &RequestOptions, done: WriteDone);
 
     /// `/db/load` with SQL text: through the log as one string, in which transactions may begin and
     /// end.
-    fn load_text(&self, request: Request, options: &ReadOptions, done: WriteDone);
+    fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone);
 
     /// A session that has this state, and checks its callers against `access`. `None`: this backend
     /// has no sessions.
@@ -52,15 +53,15 @@ pub trait ServeWrites {
 }
 
 impl ServeWrites for Coordinator {
-    fn execute(&self, request: Request, options: &ReadOptions, done: WriteDone) {
+    fn execute(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.write(request, options, Action::Execute, done);
     }
 
-    fn request(&self, request: Request, options: &ReadOptions, done: WriteDone) {
+    fn request(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.write(request, options, Action::Request, done);
     }
 
-    fn load_text(&self, request: Request, options: &ReadOptions, done: WriteDone) {
+    fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.write(request, options, Action::Script, done);
     }
 
@@ -73,7 +74,7 @@ impl Coordinator {
     fn write(
         &self,
         mut request: Request,
-        options: &ReadOptions,
+        options: &RequestOptions,
         action: fn(Request) -> Action,
         done: WriteDone,
     ) {
@@ -110,7 +111,7 @@ impl Coordinator {
         &self,
         action: Action,
         id: Result<RequestId, KeyError>,
-        options: &ReadOptions,
+        options: &RequestOptions,
         done: WriteDone,
     ) {
         let id = match id {
@@ -129,7 +130,7 @@ impl Coordinator {
     /// As [`Coordinator::route_for_client`]. Without a route, the write waits for the next leader.
     fn route_for_write(
         &self,
-        options: &ReadOptions,
+        options: &RequestOptions,
         done: WriteDone,
     ) -> Option<(Option<Route<'_>>, WriteDone)> {
         if !options.redirect && self.restart.expects_leader() {
@@ -143,7 +144,7 @@ impl Coordinator {
     pub(super) fn write_action(
         &self,
         action: Action,
-        options: &ReadOptions,
+        options: &RequestOptions,
         once: bool,
         done: WriteDone,
     ) {
@@ -200,7 +201,7 @@ impl Coordinator {
 }
 
 impl CoordinatorSettings {
-    pub(super) fn vm_steps_max(&self, options: &ReadOptions) -> u64 {
+    pub(super) fn vm_steps_max(&self, options: &RequestOptions) -> u64 {
         vm_steps(options.db_timeout, self.write_steps_max)
     }
 }

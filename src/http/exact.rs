@@ -10,7 +10,7 @@ use super::front::ApiCall;
 use super::params::Flag;
 use super::{errors, headers, reply};
 use crate::command::{Column, Request, ResultSink, SinkFull, ValueRef};
-use crate::coordinator::{Error, ReadOptions, ReadPermit, Written};
+use crate::coordinator::{Error, ReadPermit, RequestOptions, Written};
 use crate::json;
 use std::io::{self, Write};
 
@@ -22,7 +22,7 @@ pub fn read(
     call: ApiCall,
     permit: Result<ReadPermit, Error>,
     request: Request,
-    options: ReadOptions,
+    options: RequestOptions,
 ) -> Response {
     let permit = match permit {
         Ok(permit) => permit,

@@ -3,7 +3,7 @@
 //! API. Pure functions.
 
 use super::engine::percent;
-use crate::coordinator::{Level, ReadOptions};
+use crate::coordinator::{Level, RequestOptions};
 use crate::text::{self, duration};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -217,8 +217,8 @@ impl Params {
     }
 
     /// The parameters for the coordinator.
-    pub fn read_options(&self) -> ReadOptions {
-        ReadOptions {
+    pub fn read_options(&self) -> RequestOptions {
+        RequestOptions {
             level: self.level,
             freshness: self.freshness,
             freshness_strict: self.has(Flag::FreshnessStrict),
@@ -228,7 +228,7 @@ impl Params {
             retries: self.retries,
             redirect: self.has(Flag::Redirect),
             min_index: self.min_index,
-            ..ReadOptions::default()
+            ..RequestOptions::default()
         }
     }
 }

@@ -10,7 +10,7 @@ use super::params::Flag;
 use super::reply::{self, ApiReply};
 use super::returned_rows::{RETURNED_ROWS, Slot};
 use crate::command::{Request, StatementResult};
-use crate::coordinator::{Error, ReadOptions, ReadPermit, WriteDone, Written};
+use crate::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
 use crate::db::tokens::mentions;
 use crate::json::{EncodeOptions, ResponseTail, ResultEncoder};
 use crate::sys::budget;
@@ -76,7 +76,7 @@ pub fn read(
     call: &ApiCall,
     permit: Result<ReadPermit, Error>,
     request: &Request,
-    options: &ReadOptions,
+    options: &RequestOptions,
 ) -> Response {
     let mut encoder = encoder(call);
     let read = permit.and_then(|permit| {

@@ -4,6 +4,8 @@ use crate::coordinator::{Coordinator, Service};
 use crate::telemetry::alarms::Alarm;
 use std::sync::Arc;
 
+pub use crate::coordinator::options::RequestOptions as ReadOptions;
+
 impl Coordinator {
     /// From now on `/status` and the alarms show a service of a program that embeds this crate.
     pub fn attach_service(&self, service: Arc<dyn Service>) {

@@ -5,7 +5,7 @@ pub(crate) mod backup;
 mod changes;
 pub(crate) mod cli;
 pub(crate) mod cluster;
-mod coordinator;
+pub(crate) mod coordinator;
 pub(crate) mod db;
 pub(crate) mod http;
 pub(crate) mod net;

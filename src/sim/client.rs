@@ -6,7 +6,7 @@ use super::secs;
 use super::world::{Pid, World};
 use crate::command::{Request, SessionState, Statement, Step, StepResult, Value};
 use crate::coordinator::{
-    Answer, Error, Level, Progress, ReadOptions, ServeReads, ServeWrites, Written,
+    Answer, Error, Level, Progress, RequestOptions, ServeReads, ServeWrites, Written,
 };
 use crate::sys::clock;
 use parking_lot::Mutex;
@@ -53,12 +53,12 @@ pub struct Stream {
 }
 
 /// The defaults of the API, with a level for reads.
-pub fn options(level: Level) -> ReadOptions {
-    ReadOptions {
+pub fn options(level: Level) -> RequestOptions {
+    RequestOptions {
         level,
         timeout: secs(30),
         linearizable_timeout: secs(1),
-        ..ReadOptions::default()
+        ..RequestOptions::default()
     }
 }
 
@@ -95,7 +95,7 @@ impl World {
         &mut self,
         at: usize,
         sql: &[impl AsRef<str>],
-        options: ReadOptions,
+        options: RequestOptions,
     ) -> Reply<Result<Written, Error>> {
         let statements = sql.iter().map(statement).collect();
         let request = Request { statements, transaction: true, ..Request::default() };
@@ -107,7 +107,7 @@ impl World {
         &mut self,
         at: usize,
         sql: &str,
-        options: ReadOptions,
+        options: RequestOptions,
     ) -> Reply<Result<Rows, Error>> {
         let statement = statement(sql);
         let read = move |process: &mut Process| {
@@ -136,7 +136,7 @@ impl World {
         &mut self,
         stream: Stream,
         sql: &[impl AsRef<str>],
-        options: ReadOptions,
+        options: RequestOptions,
     ) -> Reply<Vec<StepResult>> {
         let Some(at) = self.host_of(stream) else {
             return Reply { response: Arc::default(), process: None };

@@ -6,7 +6,7 @@ use super::history::{Item, Operation, Outcome};
 use super::world::World;
 use super::{ms, secs};
 use crate::command::{Code, StatementResult, StepResult};
-use crate::coordinator::{Error, Level, ReadOptions, Written};
+use crate::coordinator::{Error, Level, RequestOptions, Written};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ enum Doing {
     /// With a key it is sent again, to any node, until it succeeds.
     Write {
         reply: Reply<Result<Written, Error>>,
-        options: ReadOptions,
+        options: RequestOptions,
         attempts: u32,
     },
     Read {
@@ -215,7 +215,7 @@ impl Client {
         let key = world.rng.percent(35).then(|| item.1.to_string().into_bytes().into());
         let what = format!("write of {item:?}{}", if key.is_some() { " with a key" } else { "" });
         let timeout = world.rng.pick(&[secs(2), secs(30)]);
-        let options = ReadOptions { idempotency_key: key, timeout, ..options(Level::Weak) };
+        let options = RequestOptions { idempotency_key: key, timeout, ..options(Level::Weak) };
         let reply = world.execute(at, &plain(item), options.clone());
         self.doing = Doing::Write { reply, options, attempts: 1 };
         what
@@ -243,7 +243,7 @@ impl Client {
             _ => world.rng.below(LISTS) as i64,
         };
         let min_index = written.map_or(0, |(_, index)| index);
-        let options = ReadOptions { min_index, timeout: secs(3), ..options(level) };
+        let options = RequestOptions { min_index, timeout: secs(3), ..options(level) };
         self.doing = Doing::Read { reply: world.query(at, &select(list), options), list };
         format!("read of list {list} at level {level:?}")
     }
@@ -252,7 +252,7 @@ impl Client {
     fn read_back(&mut self, world: &mut World, at: usize) -> String {
         let ((list, _), _) = self.written.expect("it has written");
         self.operation.is_linearizable = true;
-        let options = ReadOptions { timeout: secs(3), ..options(Level::Linearizable) };
+        let options = RequestOptions { timeout: secs(3), ..options(Level::Linearizable) };
         self.doing = Doing::Read { reply: world.query(at, &select(list), options), list };
         format!("read of list {list} after its write")
     }
@@ -360,7 +360,7 @@ impl Transaction {
             Step::Append(item) => append(item),
             Step::Number(value) => number(value),
         });
-        let options = ReadOptions { timeout: secs(6), ..options(Level::Weak) };
+        let options = RequestOptions { timeout: secs(6), ..options(Level::Weak) };
         self.reply = Some(world.pipeline(self.stream, &sql.collect::<Vec<_>>(), options));
     }
 

@@ -9,7 +9,7 @@ mod revoke;
 pub(super) use cancel::Cancellers;
 pub(crate) use cancel::{Verdict, Wanted};
 
-use super::{Coordinator, ReadOptions, relay};
+use super::{Coordinator, RequestOptions, relay};
 use crate::activity::{Activity, Client, Kind, WriteRef};
 use crate::auth::{AccessControl, Callers, Credentials, Operation};
 use crate::command::Action;
@@ -83,7 +83,7 @@ impl Question {
     }
 }
 
-impl ReadOptions {
+impl RequestOptions {
     pub(super) fn client(&self) -> Client<'_> {
         Client { callers: &self.callers, key: self.idempotency_key.as_deref() }
     }

@@ -5,7 +5,7 @@
 //! soon, the permit of a `weak` read names that index, and the leader runs the read.
 
 use super::{Destination, ElectionWait, retry_at};
-use crate::coordinator::options::{Level, ReadOptions, ReadPurpose};
+use crate::coordinator::options::{Level, ReadPurpose, RequestOptions};
 use crate::coordinator::{Error, ReadPermit, access};
 use crate::net::CallError;
 use crate::net::call::{CallAnswer, FailureKind, ReadLevel};
@@ -85,7 +85,7 @@ impl Read {
     pub fn new(
         now: Instant,
         level: ReadLevel,
-        options: &ReadOptions,
+        options: &RequestOptions,
         election: ElectionWait,
     ) -> Read {
         let timeout = options.timeout.min(TIMEOUT_MAX);
@@ -282,7 +282,11 @@ pub fn check_ready(node: &SharedState) -> Result<(), Error> {
 }
 
 /// A read of level none may set a limit to the age of the replica.
-pub fn check_fresh(now: Instant, node: &SharedState, options: &ReadOptions) -> Result<(), Error> {
+pub fn check_fresh(
+    now: Instant,
+    node: &SharedState,
+    options: &RequestOptions,
+) -> Result<(), Error> {
     if node.is_set_back.load(Ordering::Relaxed) {
         check_ready(node)?;
     }
@@ -316,8 +320,11 @@ mod tests {
     fn read(now: Instant, level: ReadLevel) -> (Read, SharedState) {
         let node = SharedState::default();
         node.applier.caught_up.store(true, Ordering::Release);
-        let options =
-            ReadOptions { timeout: 5 * SECOND, linearizable_timeout: SECOND, ..Default::default() };
+        let options = RequestOptions {
+            timeout: 5 * SECOND,
+            linearizable_timeout: SECOND,
+            ..Default::default()
+        };
         (Read::new(now, level, &options, ElectionWait::new(10 * SECOND)), node)
     }
 

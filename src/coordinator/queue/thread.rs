@@ -4,7 +4,7 @@ use super::admission::Entrance;
 use super::{QueueOptions, Queued, Waiter};
 use crate::auth::{Callers, Operation};
 use crate::command::Request;
-use crate::coordinator::{Coordinator, Error, ReadOptions, ServeWrites, Written};
+use crate::coordinator::{Coordinator, Error, RequestOptions, ServeWrites, Written};
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
@@ -194,8 +194,12 @@ impl QueueThread {
             // This never blocks: the channel has capacity for one answer, and one batch is written.
             let _ = answer_tx.send(answer);
         });
-        let options =
-            ReadOptions { timeout: WRITE_TIME_MAX, once: true, callers, ..ReadOptions::default() };
+        let options = RequestOptions {
+            timeout: WRITE_TIME_MAX,
+            once: true,
+            callers,
+            ..RequestOptions::default()
+        };
         self.coordinator.execute(request, &options, done);
     }
 

@@ -21,7 +21,7 @@ mod transaction;
 pub use progress::{Answer, Progress, Ready, Waiting};
 pub(super) use rowids::SingleInserts;
 
-use super::{Coordinator, ReadOptions};
+use super::{Coordinator, RequestOptions};
 use crate::auth::AccessControl;
 use crate::command::outcome::VALUES_BYTES_MAX;
 use crate::command::{Condition, Level, SessionState, SqlError, Statement, Step};
@@ -96,12 +96,12 @@ impl Session {
 
     /// Runs the steps in order, as far as `options.callers` may. Ends with [`Answer::Steps`].
     /// Without steps, it only keeps an open transaction from being idle.
-    pub fn run(self, steps: Vec<Step>, options: ReadOptions) -> Progress {
+    pub fn run(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
         Job::new(self, steps, None, options).advance(None)
     }
 
     /// As [`Session::run`], but the results have no rows, so that no limit of their size applies.
-    pub(crate) fn run_script(self, steps: Vec<Step>, options: ReadOptions) -> Progress {
+    pub(crate) fn run_script(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
         Job::new(self, steps, None, options).ignoring_rows().advance(None)
     }
 
@@ -112,7 +112,7 @@ impl Session {
     }
 
     /// Prepares a statement without running it. Ends with [`Answer::Described`].
-    pub fn describe(self, sql: String, options: ReadOptions) -> Progress {
+    pub fn describe(self, sql: String, options: RequestOptions) -> Progress {
         Job::new(self, Vec::new(), Some(sql), options).advance(None)
     }
 

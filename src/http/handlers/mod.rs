@@ -35,7 +35,7 @@ use super::statements::{self, BodyError};
 use super::streams;
 use crate::command::{Request, Statement};
 use crate::coordinator::{
-    AdminOptions, LoadSource, PACKED_START_BYTES, ReadOptions, ReadPurpose, unpacked_start,
+    AdminOptions, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions, unpacked_start,
 };
 use crate::sys::{admission, budget};
 use crate::tabular::dump_refusal;
@@ -149,14 +149,14 @@ fn bad_body(error: BodyError) -> Response {
 }
 
 /// The options of a read: the parameters, the user, and the purpose.
-fn read_options(call: &ApiCall, purpose: ReadPurpose) -> ReadOptions {
-    ReadOptions { callers: call.caller.clone().into(), purpose, ..call.params.read_options() }
+fn read_options(call: &ApiCall, purpose: ReadPurpose) -> RequestOptions {
+    RequestOptions { callers: call.caller.clone().into(), purpose, ..call.params.read_options() }
 }
 
 /// The options of a write: the parameters, the user, and the `Idempotency-Key`.
-fn write_options(call: &ApiCall) -> Result<ReadOptions, Response> {
+fn write_options(call: &ApiCall) -> Result<RequestOptions, Response> {
     let idempotency_key = idempotency_key(call)?;
-    Ok(ReadOptions { idempotency_key, ..read_options(call, ReadPurpose::default()) })
+    Ok(RequestOptions { idempotency_key, ..read_options(call, ReadPurpose::default()) })
 }
 
 pub(super) fn idempotency_key(call: &ApiCall) -> Result<Option<Box<[u8]>>, Response> {

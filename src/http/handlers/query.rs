@@ -2,7 +2,7 @@
 
 use super::{json_or_plain_statements, read_options, to_request};
 use crate::command::{Request, Statement};
-use crate::coordinator::{ReadOptions, ReadPurpose};
+use crate::coordinator::{ReadPurpose, RequestOptions};
 use crate::http::front::ApiCall;
 use crate::http::params::Flag;
 use crate::http::reply::ApiReply;
@@ -28,7 +28,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
 struct Waiting {
     call: ApiCall,
     request: Request,
-    options: ReadOptions,
+    options: RequestOptions,
 }
 
 /// Waits until this node may read at the chosen level, and then reads on a worker. No thread is

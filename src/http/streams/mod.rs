@@ -25,7 +25,7 @@ use crate::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
 use crate::command::SessionState;
 use crate::config::Config;
 use crate::coordinator::relay::{NodeTag, node_tag};
-use crate::coordinator::{Answer, Coordinator, Progress, ReadOptions, ServeWrites, Session};
+use crate::coordinator::{Answer, Coordinator, Progress, RequestOptions, ServeWrites, Session};
 use crate::net::AnswerSender;
 use crate::sys::admission::Permit;
 use crate::sys::budget;
@@ -219,9 +219,9 @@ pub(super) fn refuse_replica(_: ApiCall, reply: ApiReply) {
 }
 
 impl Asked {
-    fn options(&self) -> ReadOptions {
+    fn options(&self) -> RequestOptions {
         let (callers, idempotency_key) = (self.caller.clone().into(), self.key.clone());
-        ReadOptions { callers, idempotency_key, ..self.params.read_options() }
+        RequestOptions { callers, idempotency_key, ..self.params.read_options() }
     }
 
     /// The body as statements of our own API. It may be empty.

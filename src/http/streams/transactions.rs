@@ -13,7 +13,7 @@ use crate::command::request_id::commit_key;
 use crate::command::{
     Code, Condition, Level, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
 };
-use crate::coordinator::{Answer, ReadOptions, Session, split_statements};
+use crate::coordinator::{Answer, RequestOptions, Session, split_statements};
 use crate::db::policy::pragma;
 use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::http::engine::Response;
@@ -140,7 +140,7 @@ impl Exchange {
     }
 
     /// Every commit has a key, so that every commit can be repeated.
-    fn options(&self) -> ReadOptions {
+    fn options(&self) -> RequestOptions {
         let mut options = self.asked.options();
         if self.ticket.has_own_verdict {
             let of_client = options.idempotency_key.unwrap_or_default();

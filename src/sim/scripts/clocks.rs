@@ -1,7 +1,7 @@
 //! Wall clocks that jump.
 
 use super::kit::cluster;
-use crate::coordinator::{Level, ReadOptions};
+use crate::coordinator::{Level, RequestOptions};
 use crate::sim::client::options;
 use crate::sim::world::Setup;
 
@@ -11,7 +11,7 @@ const DECADE_S: i64 = 3650 * 24 * 3600;
 fn writes_follow_a_clock_that_jumps_and_no_idempotency_key_expires() {
     let (mut world, node, _) = cluster(Setup::voters(1));
     world.write(node, "CREATE TABLE once(n); INSERT INTO t VALUES(unixepoch())");
-    let keyed = ReadOptions { idempotency_key: Some(b"k"[..].into()), ..options(Level::Weak) };
+    let keyed = RequestOptions { idempotency_key: Some(b"k"[..].into()), ..options(Level::Weak) };
     for error_s in [0, DECADE_S, 0] {
         world.hosts[node].clock.wall_error_us = error_s * 1_000_000;
         let first = world.read(node, Level::None, "SELECT max(rowid) + 1 FROM t")[0];

@@ -2,7 +2,7 @@
 
 use super::kit::{Client, cluster, is_conflict, run_clients};
 use crate::command::{Level as FeatureLevel, StepResult};
-use crate::coordinator::{Level, ReadOptions};
+use crate::coordinator::{Level, RequestOptions};
 use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
@@ -244,7 +244,7 @@ fn a_reader_waits_for_a_silent_leader_no_longer_than_its_timeout() {
     let reader = world.open_stream(follower);
     world.run_all(reader, &[BEGIN, READ[1]]);
     world.pause(leader, secs(60));
-    let options = ReadOptions { timeout: ms(500), ..options(Level::Weak) };
+    let options = RequestOptions { timeout: ms(500), ..options(Level::Weak) };
     let read = world.pipeline(reader, &READ[..1], options);
     let took = world.time_of(|world| assert_eq!(world.number(read), 1));
     assert!(took < ms(600), "{took:?}");

@@ -1,7 +1,7 @@
 //! What several scripts share: a cluster with a table, and clients that run transactions.
 
 use crate::command::{Code, SqlError, StatementResult, StepResult};
-use crate::coordinator::{Error, Level, ReadOptions, Written};
+use crate::coordinator::{Error, Level, RequestOptions, Written};
 use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::world::{Setup, World};
 use std::collections::VecDeque;
@@ -17,8 +17,8 @@ pub fn cluster(setup: Setup) -> (World, usize, usize) {
     (world, leader, next)
 }
 
-pub fn within(timeout: Duration, level: Level) -> ReadOptions {
-    ReadOptions { timeout, linearizable_timeout: timeout, ..options(level) }
+pub fn within(timeout: Duration, level: Level) -> RequestOptions {
+    RequestOptions { timeout, linearizable_timeout: timeout, ..options(level) }
 }
 
 impl World {

@@ -3,7 +3,7 @@
 use super::kit::{cluster, within};
 use crate::command::{Code, StatementId, StatementResult};
 use crate::config::SnapshotConfig;
-use crate::coordinator::{Error, Level, ReadOptions, Written};
+use crate::coordinator::{Error, Level, RequestOptions, Written};
 use crate::sim::client::{Reply, options};
 use crate::sim::workload::is_cancelled;
 use crate::sim::world::{Setup, World};
@@ -103,7 +103,7 @@ fn a_cancelled_write_does_not_run_again_under_its_key() {
     let (mut world, leader, next) = cluster(Setup::voters(3));
     world.set_statement_time(secs(40));
     let keyed =
-        ReadOptions { idempotency_key: Some(b"key".to_vec().into()), ..options(Level::Weak) };
+        RequestOptions { idempotency_key: Some(b"key".to_vec().into()), ..options(Level::Weak) };
     let first = world.execute(next, &[LONG], keyed.clone());
     world.await_long_statement();
     let again = world.execute(leader, &[LONG], keyed);

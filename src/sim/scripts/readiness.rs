@@ -2,7 +2,7 @@
 
 use super::kit::cluster;
 use crate::coordinator::readiness::READ_PATIENCE;
-use crate::coordinator::{Level, ReadOptions, ReportNodes, ReportStatus};
+use crate::coordinator::{Level, ReportNodes, ReportStatus, RequestOptions};
 use crate::sim::client::options;
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
@@ -22,7 +22,8 @@ impl World {
     }
 
     fn serves_default_read(&mut self, at: usize) -> bool {
-        let options = ReadOptions { linearizable_timeout: READ_PATIENCE, ..options(Level::Weak) };
+        let options =
+            RequestOptions { linearizable_timeout: READ_PATIENCE, ..options(Level::Weak) };
         let read = self.query(at, "SELECT count(*) FROM t", options);
         self.wait(read).is_ok()
     }

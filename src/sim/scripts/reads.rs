@@ -2,7 +2,7 @@
 
 use super::kit::{cluster, within};
 use crate::config::RaftTiming;
-use crate::coordinator::{Error, Level, ReadOptions};
+use crate::coordinator::{Error, Level, RequestOptions};
 use crate::sim::client::{integers, options};
 use crate::sim::world::Setup;
 use crate::sim::{ms, secs};
@@ -24,7 +24,7 @@ fn a_follower_read_right_after_a_write_does_not_wait_for_a_heartbeat() {
         let min_index = world.write(leader, "INSERT INTO t VALUES(1)").raft_index.0;
         let options = match round % 2 {
             0 => options(Level::Weak),
-            _ => ReadOptions { min_index, ..options(Level::None) },
+            _ => RequestOptions { min_index, ..options(Level::None) },
         };
         let (began, read) = (world.now, world.query(follower, COUNT, options));
         assert_eq!(integers(&world.wait(read).unwrap(), 0), [round]);
@@ -53,7 +53,7 @@ fn after_a_transfer_to_a_node_that_is_behind_reads_wait_for_acknowledged_writes(
 fn reads_that_time_out_leave_nothing_behind() {
     let (mut world, node, _) = cluster(Setup::voters(1));
     let index = 1 << 60;
-    let options = ReadOptions { min_index: index, ..within(ms(10), Level::None) };
+    let options = RequestOptions { min_index: index, ..within(ms(10), Level::None) };
     let reads: Vec<_> = (0..100).map(|_| world.query(node, COUNT, options.clone())).collect();
     let state = world.node(node).unwrap().clone();
     let waiting = || state.shared().applier.applied.waiting();

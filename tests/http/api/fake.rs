@@ -9,8 +9,8 @@ use ferrolite::coordinator::queue::{QueueDone, QueueWrites};
 use ferrolite::coordinator::status::{DiskStatus, ExtensionsStatus, RaftStatus, StoreStatus};
 use ferrolite::coordinator::{
     AdminDone, AdminOptions, BackupDone, BackupRequest, BackupStream, BootStart, Done, Error,
-    Level, LoadDone, LoadRequest, LoadSource, PermitDone, ReadOptions, ReadPermit, ReportNodes,
-    ReportStatus, ServeAdmin, ServeBackups, ServeChecks, ServeLoads, ServeReads, ServeWrites,
+    Level, LoadDone, LoadRequest, LoadSource, PermitDone, ReadPermit, ReportNodes, ReportStatus,
+    RequestOptions, ServeAdmin, ServeBackups, ServeChecks, ServeLoads, ServeReads, ServeWrites,
     VerifyDone, WriteDone, Written,
 };
 use ferrolite::db::DbStatus;
@@ -135,7 +135,7 @@ impl Node {
 pub struct Fake {
     node_id: String,
     calls: Mutex<Vec<&'static str>>,
-    last: Mutex<(Request, ReadOptions)>,
+    last: Mutex<(Request, RequestOptions)>,
     /// The credentials of the last request, if they are not part of the options.
     last_caller: Mutex<Credentials>,
     holds: AtomicBool,
@@ -170,7 +170,12 @@ impl Fake {
         self.calls.lock().expect("no test panicked")
     }
 
-    fn note(&self, call: &'static str, request: Option<&Request>, options: Option<&ReadOptions>) {
+    fn note(
+        &self,
+        call: &'static str,
+        request: Option<&Request>,
+        options: Option<&RequestOptions>,
+    ) {
         self.log().push(call);
         let mut last = self.last.lock().expect("no test panicked");
         if let Some(request) = request {
@@ -190,7 +195,7 @@ impl Fake {
         self.last.lock().expect("no test panicked").0.clone()
     }
 
-    pub fn last_options(&self) -> ReadOptions {
+    pub fn last_options(&self) -> RequestOptions {
         self.last.lock().expect("no test panicked").1.clone()
     }
 
@@ -279,17 +284,17 @@ fn in_memory(source: LoadSource) -> Vec<u8> {
 }
 
 impl ServeWrites for Fake {
-    fn execute(&self, request: Request, options: &ReadOptions, done: WriteDone) {
+    fn execute(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.note("execute", Some(&request), Some(options));
         self.write(&request, done);
     }
 
-    fn request(&self, request: Request, options: &ReadOptions, done: WriteDone) {
+    fn request(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.note("request", Some(&request), Some(options));
         self.write(&request, done);
     }
 
-    fn load_text(&self, request: Request, options: &ReadOptions, done: WriteDone) {
+    fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone) {
         self.note("load_text", Some(&request), Some(options));
         self.write(&request, done);
     }
@@ -338,7 +343,7 @@ impl ServeReads for Fake {
         Ok(request.statements.iter().all(|statement| !statement.sql.starts_with("INSERT")))
     }
 
-    fn permit_read(&self, options: &ReadOptions, done: PermitDone) {
+    fn permit_read(&self, options: &RequestOptions, done: PermitDone) {
         self.note("permit_read", None, Some(options));
         let raft_index = (options.level == Level::Strong).then_some(raft::Index(43));
         done(Ok(ReadPermit { raft_index, served_by: None }));
@@ -348,7 +353,7 @@ impl ServeReads for Fake {
         &self,
         _permit: &ReadPermit,
         request: &Request,
-        _options: &ReadOptions,
+        _options: &RequestOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
         self.note("read", Some(request), None);

@@ -12,7 +12,7 @@ use crate::command::{Code, Condition, SqlError, Step, StepResult, StepRows};
 use crate::config::TransactionMode;
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::machine::{ElectionWait, RETRY_INTERVAL};
-use crate::coordinator::{Error, ReadOptions, ReadPermit, Written};
+use crate::coordinator::{Error, ReadPermit, RequestOptions, Written};
 use crate::db::session::kind::{Kind, Mode};
 use crate::sys::clock;
 use crate::telemetry::metrics::Ending;
@@ -36,7 +36,7 @@ pub struct Job {
     has_used_key: bool,
     /// Set if the call describes this statement, and has no steps.
     to_describe: Option<String>,
-    options: ReadOptions,
+    options: RequestOptions,
     /// The answer to `Need::Permit`, until the session writes.
     permit: Option<Result<ReadPermit, SqlError>>,
     /// No step before this one begins a log entry.
@@ -107,7 +107,7 @@ impl Job {
         session: Session,
         steps: Vec<Step>,
         to_describe: Option<String>,
-        options: ReadOptions,
+        options: RequestOptions,
     ) -> Box<Job> {
         let began = clock::now();
         let mut job = Box::new(Job {
@@ -123,7 +123,7 @@ impl Job {
             has_written: false,
             has_used_key: false,
             to_describe,
-            options: ReadOptions { redirect: false, ..options },
+            options: RequestOptions { redirect: false, ..options },
             permit: None,
             unlogged_until: 0,
             need: Need::Permit,

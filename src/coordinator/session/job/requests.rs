@@ -9,7 +9,7 @@ use crate::command::{
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::session::claim::Claim;
 use crate::coordinator::session::progress::Mailbox;
-use crate::coordinator::{Error, Level, ReadOptions, ReadPermit, ServeReads, Written};
+use crate::coordinator::{Error, Level, ReadPermit, RequestOptions, ServeReads, Written};
 use crate::sys::clock;
 use crate::telemetry::metrics::Ending;
 use raft::Index;
@@ -64,7 +64,7 @@ impl Job {
                 {
                     return coordinator.permit_writer(&self.options, done);
                 }
-                let options = ReadOptions { level: Level::Linearizable, ..self.options.clone() };
+                let options = RequestOptions { level: Level::Linearizable, ..self.options.clone() };
                 return coordinator.permit_read(&options, done);
             }
             Need::WriteLock => {
@@ -83,7 +83,7 @@ impl Job {
                 let transaction = self.transaction();
                 transaction.pause(Some(timeout));
                 let reservation = transaction.rowids.reservation();
-                extended = Some(ReadOptions {
+                extended = Some(RequestOptions {
                     idempotency_key: None,
                     once: false,
                     ..self.options.clone()
@@ -95,7 +95,7 @@ impl Job {
                 let timeout = self.options.timeout.saturating_add(self.transaction().commit_time());
                 // A timeout of zero has a meaning of its own.
                 extended = (!self.options.timeout.is_zero())
-                    .then(|| ReadOptions { timeout, ..self.options.clone() });
+                    .then(|| RequestOptions { timeout, ..self.options.clone() });
                 match self.transaction().commit(level) {
                     Ok(action) => action,
                     Err(error) => return answered(Err(Error::Request(error.message))),

@@ -6,7 +6,7 @@ mod report;
 mod target;
 
 use super::read_options;
-use crate::coordinator::{ADVICE_JOINED, ReadOptions, ReadPurpose};
+use crate::coordinator::{ADVICE_JOINED, ReadPurpose, RequestOptions};
 use crate::http::engine::{Body, Response, ResponseBody};
 use crate::http::front::ApiCall;
 use crate::http::params::{self, Flag};
@@ -92,7 +92,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     // Once begun, an import follows the leader, and each batch is applied once.
     let cluster = Cluster::new(
         backend.clone(),
-        ReadOptions { once: true, redirect: false, ..options.clone() },
+        RequestOptions { once: true, redirect: false, ..options.clone() },
     );
     let done = Box::new(move |permit: Result<_, _>| {
         reply.send_with(move || {

@@ -1,7 +1,7 @@
 //! Writes the batches of an import through the coordinator, and waits for each.
 
 use crate::command::{Parameter, Request, Statement, StatementResult, Value};
-use crate::coordinator::{Backend, Error, ReadOptions, ReadPermit};
+use crate::coordinator::{Backend, Error, ReadPermit, RequestOptions};
 use crate::sys::oneshot;
 use crate::tabular::{Database, Message, Sql, TableColumn, Target, WriteError, WriteResult};
 use std::sync::Arc;
@@ -11,13 +11,13 @@ const LEADER_POLL: Duration = Duration::from_millis(50);
 
 pub struct Cluster {
     backend: Arc<dyn Backend>,
-    options: ReadOptions,
+    options: RequestOptions,
     /// The HTTP status, if the cluster has failed and not the file.
     pub failure_status: Option<u16>,
 }
 
 impl Cluster {
-    pub fn new(backend: Arc<dyn Backend>, options: ReadOptions) -> Cluster {
+    pub fn new(backend: Arc<dyn Backend>, options: RequestOptions) -> Cluster {
         Cluster { backend, options, failure_status: None }
     }
 

@@ -15,7 +15,7 @@ pub(super) use encode::Fault;
 pub(super) use texts::Texts;
 
 use crate::command::{SessionState, Step};
-use crate::coordinator::{Progress, ReadOptions, Session};
+use crate::coordinator::{Progress, RequestOptions, Session};
 
 /// libSQL's drivers count on foreign keys being enforced, whatever `-fk` says.
 fn first_state() -> SessionState {
@@ -42,7 +42,7 @@ enum Task {
 }
 
 impl Task {
-    fn start(self, session: Session, options: ReadOptions) -> (Shape, Progress) {
+    fn start(self, session: Session, options: RequestOptions) -> (Shape, Progress) {
         match self {
             Task::Run(shape @ Shape::Sequence, steps) => {
                 (shape, session.run_script(steps, options))

@@ -7,7 +7,7 @@ use super::decode::{self, Message, Order, Request, Unreadable};
 use super::encode::{Encoder, boolean};
 use super::{Fault, Shape, Task, Texts, first_state};
 use crate::auth::{Credentials, Origin, Verdict};
-use crate::coordinator::{Answer, Progress, ReadOptions, Session};
+use crate::coordinator::{Answer, Progress, RequestOptions, Session};
 use crate::http::engine::{self, Charge, Closing, Dialog, DialogState, DialogUsage, Line};
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
@@ -79,7 +79,7 @@ struct Connection {
     origin: Origin,
     /// From the last `hello`, or else from the header `Authorization`.
     caller: Credentials,
-    options: ReadOptions,
+    options: RequestOptions,
     is_greeted: bool,
     admission: Option<Arc<Admission>>,
     texts: Texts,
@@ -122,7 +122,7 @@ struct Receipt {
 }
 
 enum Job {
-    Task(Task, Box<ReadOptions>),
+    Task(Task, Box<RequestOptions>),
     GetAutocommit,
     FetchCursor(u32),
     CloseCursor,

@@ -8,7 +8,7 @@ use super::encode::{Encoder, JSON, write_optional};
 use super::{Fault, Shape, Task, Texts, first_state};
 use crate::auth::Credentials;
 use crate::command::{Code, StepRows};
-use crate::coordinator::{Answer, Progress, ReadOptions, Session};
+use crate::coordinator::{Answer, Progress, RequestOptions, Session};
 use crate::http::engine::Response;
 use crate::http::reply;
 use crate::http::streams::registry::{Lease, Refusal, Stream};
@@ -68,7 +68,7 @@ struct Pipeline {
     streams: Arc<Streams>,
     form: Form,
     caller: Credentials,
-    options: ReadOptions,
+    options: RequestOptions,
     /// The baton that came with the request.
     ticket: Option<Ticket>,
     lease: Option<Lease>,
@@ -248,7 +248,7 @@ impl Pipeline {
 
     /// Each request of a pipeline needs a key of its own, or the second would be taken for a
     /// repetition of the first.
-    fn next_options(&mut self) -> ReadOptions {
+    fn next_options(&mut self) -> RequestOptions {
         self.tasks += 1;
         match self.tasks {
             1 => self.options.clone(),
