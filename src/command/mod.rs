@@ -44,7 +44,7 @@ pub use request_id::{KeyError, RequestId};
 pub(crate) use reservation::{Reservation, RowidRange};
 pub use result::{Column, ResultSink, SinkFull, StatementResult};
 pub(crate) use script::{LoadScript, ScriptPart};
-pub(crate) use settings::Level;
+pub(crate) use settings::FeatureLevel;
 pub use settings::Settings;
 pub use sql_error::{Code, SqlError};
 pub use statement::{

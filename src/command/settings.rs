@@ -8,30 +8,30 @@ use std::ops::RangeInclusive;
 /// A feature level: one set of entry kinds, formats and apply behaviour. A released level never
 /// changes. `docs/upgrading.md` says what each one brings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Level(pub u8);
+pub(crate) struct FeatureLevel(pub u8);
 
-impl Level {
+impl FeatureLevel {
     /// Release 0.1.0.
-    pub const FIRST: Level = Level(1);
+    pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// Release 0.2.0.
-    pub const SECOND: Level = Level(2);
+    pub const SECOND: FeatureLevel = FeatureLevel(2);
     /// Sessions: interactive transactions and conditional batches.
-    pub const THIRD: Level = Level(3);
+    pub const THIRD: FeatureLevel = FeatureLevel(3);
     /// The leader alone decides whether a transaction commits.
-    pub const FOURTH: Level = Level(4);
+    pub const FOURTH: FeatureLevel = FeatureLevel(4);
     /// The result of an entry depends only on the entry and the database.
-    pub const FIFTH: Level = Level(5);
+    pub const FIFTH: FeatureLevel = FeatureLevel(5);
     /// This build knows all levels from the first to this one.
-    pub const NEWEST: Level = Level::FIFTH;
+    pub const NEWEST: FeatureLevel = FeatureLevel::FIFTH;
 }
 
-impl Default for Level {
-    fn default() -> Level {
-        Level::FIRST
+impl Default for FeatureLevel {
+    fn default() -> FeatureLevel {
+        FeatureLevel::FIRST
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -40,7 +40,7 @@ impl fmt::Display for Level {
 /// The replicated settings. At level 1 they are not in the log, and each node uses its own flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    pub(crate) level: Level,
+    pub(crate) level: FeatureLevel,
     /// `-fk`.
     pub(crate) foreign_keys: bool,
     /// `-idempotency-keys-max`. 0 below level 4, where it is not a setting.
@@ -53,15 +53,15 @@ impl Settings {
     pub(crate) const KEYS_ALLOWED: RangeInclusive<u64> = 1000..=1_000_000_000;
 
     /// With the defaults of everything else.
-    pub(crate) fn new(level: Level, foreign_keys: bool) -> Settings {
-        let keys_max = if level >= Level::FOURTH { Settings::KEYS_DEFAULT } else { 0 };
+    pub(crate) fn new(level: FeatureLevel, foreign_keys: bool) -> Settings {
+        let keys_max = if level >= FeatureLevel::FOURTH { Settings::KEYS_DEFAULT } else { 0 };
         Settings { level, foreign_keys, keys_max }
     }
 
     /// Level u8, foreign keys u8. The level says what follows it: from level 4 on, `keys_max` u64.
     pub(crate) fn encode(self) -> Vec<u8> {
         let mut bytes = vec![self.level.0, u8::from(self.foreign_keys)];
-        if self.level >= Level::FOURTH {
+        if self.level >= FeatureLevel::FOURTH {
             bytes.extend_from_slice(&self.keys_max.to_le_bytes());
         }
         bytes
@@ -69,8 +69,8 @@ impl Settings {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Settings, DecodeError> {
         let mut input = Input::new(bytes);
-        let level = Level(input.u8()?);
-        if !(Level::SECOND..=Level::NEWEST).contains(&level) {
+        let level = FeatureLevel(input.u8()?);
+        if !(FeatureLevel::SECOND..=FeatureLevel::NEWEST).contains(&level) {
             return Err(DecodeError::Version(level.0));
         }
         let foreign_keys = match input.u8()? {
@@ -78,7 +78,7 @@ impl Settings {
             other => return Err(DecodeError::Tag(other)),
         };
         let mut settings = Settings::new(level, foreign_keys);
-        if level >= Level::FOURTH {
+        if level >= FeatureLevel::FOURTH {
             settings.keys_max = input.u64()?;
             if !Settings::KEYS_ALLOWED.contains(&settings.keys_max) {
                 return Err(DecodeError::Length(settings.keys_max as usize));
@@ -95,18 +95,18 @@ mod tests {
 
     #[test]
     fn only_settings_of_a_known_level_are_read() {
-        let settings = Settings::new(Level::SECOND, true);
+        let settings = Settings::new(FeatureLevel::SECOND, true);
         assert_eq!(settings.encode(), [2, 1]);
         assert_eq!(Settings::decode(&[2, 1]), Ok(settings));
-        for bytes in [&[1, 0][..], &[Level::NEWEST.0 + 1, 0], &[2, 2], &[2], &[2, 0, 0]] {
+        for bytes in [&[1, 0][..], &[FeatureLevel::NEWEST.0 + 1, 0], &[2, 2], &[2], &[2, 0, 0]] {
             assert!(Settings::decode(bytes).is_err(), "{bytes:?}");
         }
     }
 
     #[test]
     fn the_budget_of_keys_is_encoded_from_level_4_on() {
-        assert_eq!(Settings::new(Level::THIRD, false).encode(), [3, 0]);
-        let settings = Settings { keys_max: 1024, ..Settings::new(Level::FOURTH, false) };
+        assert_eq!(Settings::new(FeatureLevel::THIRD, false).encode(), [3, 0]);
+        let settings = Settings { keys_max: 1024, ..Settings::new(FeatureLevel::FOURTH, false) };
         assert_eq!(settings.encode(), [4, 0, 0, 4, 0, 0, 0, 0, 0, 0]);
         assert_eq!(Settings::decode(&settings.encode()), Ok(settings));
         assert!(Settings::decode(&[4, 0]).is_err());

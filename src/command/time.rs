@@ -1,7 +1,7 @@
 //! The time of log entries, in microseconds since the Unix epoch. From feature level 2 on, these
 //! values are part of the state machine.
 
-use super::Level;
+use super::FeatureLevel;
 
 /// A clock that goes back by at most this much does not take the entries with it.
 pub const SMOOTHED_US: i64 = 5_000_000;
@@ -18,8 +18,12 @@ pub fn after(previous_us: i64, stamp_us: i64) -> i64 {
 }
 
 /// As [`after`]. At the first level, time never goes back.
-pub fn after_at(level: Level, previous_us: i64, stamp_us: i64) -> i64 {
-    if level >= Level::SECOND { after(previous_us, stamp_us) } else { previous_us.max(stamp_us) }
+pub fn after_at(level: FeatureLevel, previous_us: i64, stamp_us: i64) -> i64 {
+    if level >= FeatureLevel::SECOND {
+        after(previous_us, stamp_us)
+    } else {
+        previous_us.max(stamp_us)
+    }
 }
 
 #[cfg(test)]
@@ -33,8 +37,8 @@ mod tests {
         for (stamp, time) in
             [(now + 1, now + 1), (corrected + 1, now), (corrected, corrected), (9, now)]
         {
-            assert_eq!(after_at(Level::SECOND, now, stamp), time);
-            assert_eq!(after_at(Level::FIRST, now, stamp), now.max(stamp));
+            assert_eq!(after_at(FeatureLevel::SECOND, now, stamp), time);
+            assert_eq!(after_at(FeatureLevel::FIRST, now, stamp), now.max(stamp));
         }
     }
 }

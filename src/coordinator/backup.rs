@@ -7,7 +7,7 @@
 use super::leader::Route;
 use super::machine::read::check_ready;
 use super::replica::LocalReplica;
-use super::{Coordinator, Done, Error, Level, ReadPurpose, RequestOptions, ServeReads};
+use super::{Consistency, Coordinator, Done, Error, ReadPurpose, RequestOptions, ServeReads};
 use crate::auth::{Credentials, Operation};
 use crate::db::LogicalHash;
 use crate::db::backup::BackupOptions;
@@ -86,7 +86,7 @@ impl ServeBackups for Coordinator {
         }
         // A node that does not lead any more lacks what another leader has acknowledged since.
         let read = RequestOptions {
-            level: Level::Linearizable,
+            level: Consistency::Linearizable,
             redirect,
             timeout,
             linearizable_timeout: APPLY_TIME_MAX,

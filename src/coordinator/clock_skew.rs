@@ -4,7 +4,7 @@
 //! traffic.
 
 use super::{Coordinator, Service};
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::command::time::{PLAUSIBLE_FROM_US, SMOOTHED_US};
 use crate::net::NetHandle;
 use crate::node::NodeHandle;
@@ -122,7 +122,7 @@ impl Watch {
                     .to_owned(),
             );
         } else if let Some(idle_us) = self.idle_us().filter(|us| *us < -SMOOTHED_US)
-            && self.node.level() == Level::FIRST
+            && self.node.level() == FeatureLevel::FIRST
         {
             alarms.push(format!(
                 "the clock is {} the last write, and at feature level 1 later writes keep that time",

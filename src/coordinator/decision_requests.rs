@@ -3,7 +3,7 @@
 
 use super::Coordinator;
 use super::leader::Route;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::net::call::Call;
 use crate::node::NodeHandle;
 use raft::Index;
@@ -23,7 +23,7 @@ pub(super) fn send_reminders(coordinator: &Coordinator, node: &NodeHandle) {
 
 /// An entry that is not applied here gets its decision in the usual way.
 pub(super) fn hear_reminder(node: &NodeHandle, entry: Index) {
-    if entry <= node.applied() && node.level() >= Level::FOURTH {
+    if entry <= node.applied() && node.level() >= FeatureLevel::FOURTH {
         node.shared().applying.remind(entry);
     }
 }

@@ -11,7 +11,7 @@ use super::{Coordinator, Error, RequestOptions};
 use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
-    Action, BatchResult, Code, Column, Command, Level, Outcome, Repeat, Request, ResultSink,
+    Action, BatchResult, Code, Column, Command, FeatureLevel, Outcome, Repeat, Request, ResultSink,
     SessionState, SinkFull, Statement, StatementResult, StepResult, ValueRef,
 };
 use crate::db::TEXT_READ_CANCELLED;
@@ -34,7 +34,7 @@ pub(crate) type Workers = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 impl Coordinator {
     pub(super) fn may_delegate(&self) -> bool {
-        self.parts.workers.get().is_some() && self.replica.has_level(Level::FOURTH)
+        self.parts.workers.get().is_some() && self.replica.has_level(FeatureLevel::FOURTH)
     }
 }
 

@@ -7,7 +7,7 @@
 use super::replica::LocalReplica;
 use super::{Error, access};
 use crate::auth::{AccessControl, Callers, Operation};
-use crate::command::{Action, Command, Grants, Level, Sender, codec};
+use crate::command::{Action, Command, FeatureLevel, Grants, Sender, codec};
 use crate::db::Restriction;
 use std::sync::{Arc, OnceLock};
 
@@ -63,11 +63,11 @@ impl Permissions {
             return Err(Error::Unauthorized(operation));
         }
         match self.replica.node()?.level() {
-            level if level >= Level::FIFTH => Ok(Some(grants)),
+            level if level >= FeatureLevel::FIFTH => Ok(Some(grants)),
             level => Err(Error::Request(format!(
                 "a user with grants on tables can write from feature level {} on, and this node \
                  is at level {level}: upgrade all nodes, without a lower -feature-level-max",
-                Level::FIFTH
+                FeatureLevel::FIFTH
             ))),
         }
     }
@@ -88,7 +88,7 @@ impl Permissions {
             }
             _ => None,
         };
-        let knows_owners = has_key && self.replica.node()?.level() >= Level::FIFTH;
+        let knows_owners = has_key && self.replica.node()?.level() >= FeatureLevel::FIFTH;
         Ok(Sender { grants, owner: knows_owners.then(|| access.key_owner(callers)).flatten() })
     }
 

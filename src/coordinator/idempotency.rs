@@ -1,7 +1,7 @@
 //! The part `idempotency` of `/status`, and its alarm: how long the keys of clients are kept.
 
 use super::Service;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ impl Service for IdempotencyReport {
         if !retention.is_cut_short(now_us) {
             return Vec::new();
         }
-        let advice = match self.0.level() >= Level::FOURTH {
+        let advice = match self.0.level() >= FeatureLevel::FOURTH {
             true => "Raise -idempotency-keys-max on all nodes",
             false => "A larger budget needs feature level 4",
         };

@@ -11,7 +11,7 @@ use super::{Coordinator, Error, ReportStatus, access, activity, backup, decision
 use super::{delegated_read, fleet, log_fetch, peer_users, readiness};
 use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
-use crate::command::{Action, Level, codec};
+use crate::command::{Action, FeatureLevel, codec};
 use crate::db::extensions;
 use crate::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
@@ -312,7 +312,7 @@ impl Inbound {
         let Some((node, reply)) = self.leading(reply) else { return };
         if step != WriteLockStep::Take {
             node.keep_write_lock(id, step == WriteLockStep::Renew);
-            let left = node.writes_can_wait().filter(|_| node.level() >= Level::FOURTH);
+            let left = node.writes_can_wait().filter(|_| node.level() >= FeatureLevel::FOURTH);
             return reply
                 .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));
         }

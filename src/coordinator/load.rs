@@ -6,7 +6,7 @@ use super::leader::Route;
 use super::machine::read::check_ready;
 use super::{Coordinator, Done, Error, RequestOptions, Written};
 use crate::auth::{Callers, Operation};
-use crate::command::{Action, Extensions, Level};
+use crate::command::{Action, Extensions, FeatureLevel};
 use crate::db::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
 use crate::db::{self, extensions};
 use crate::node::NodeHandle;
@@ -102,7 +102,7 @@ impl ServeLoads for Coordinator {
 impl Coordinator {
     /// Whether [`Self::load_script`] works. Otherwise SQL must fit into one log entry.
     pub(crate) fn stages_scripts(&self) -> bool {
-        self.replica.has_level(Level::FOURTH)
+        self.replica.has_level(FeatureLevel::FOURTH)
     }
 
     /// `/db/load` with SQL of any size, which is not compressed.

@@ -70,7 +70,7 @@ pub use backup::{
 };
 pub use error::Error;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
-pub use options::{Level, ReadPurpose, RequestOptions};
+pub use options::{Consistency, ReadPurpose, RequestOptions};
 pub use peers::ReportNodes;
 pub use read::{PermitDone, ReadPermit, ServeReads};
 pub(crate) use replica::EdgeView;

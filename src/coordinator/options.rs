@@ -9,7 +9,7 @@ pub use crate::released::coordinator::*;
 
 /// Read consistency (spec: `level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Level {
+pub enum Consistency {
     None,
     #[default]
     Weak,
@@ -21,7 +21,7 @@ pub enum Level {
 /// Options of execute, query and request. Those that do not apply are ignored.
 #[derive(Clone, Debug, Default)]
 pub struct RequestOptions {
-    pub level: Level,
+    pub level: Consistency,
     /// Zero: off.
     pub freshness: Duration,
     pub freshness_strict: bool,

@@ -4,7 +4,7 @@
 use super::pending::Pending;
 use super::timer::TimerHandle;
 use super::{Done, Error, ReadPermit};
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::node::NodeHandle;
 use parking_lot::Mutex;
 use raft::{ClusterId, Index, LogId, Term};
@@ -106,7 +106,7 @@ impl LocalReplica {
     }
 
     /// Whether the store is open, and at this feature level or above.
-    pub(super) fn has_level(&self, level: Level) -> bool {
+    pub(super) fn has_level(&self, level: FeatureLevel) -> bool {
         self.node.get().is_some_and(|node| node.level() >= level)
     }
 
@@ -169,7 +169,7 @@ impl LocalReplica {
     /// Whether a client's password goes to no node but the leader. Release 0.3.0 demands it, and
     /// feature level 5 proves that no member runs that.
     pub(crate) fn withholds_passwords(&self) -> bool {
-        self.node.get().is_none_or(|node| node.level() >= Level::FIFTH)
+        self.node.get().is_none_or(|node| node.level() >= FeatureLevel::FIFTH)
     }
 
     /// This node is an edge replica. Call it before the first request.

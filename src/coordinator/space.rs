@@ -12,7 +12,7 @@ use super::status::Service;
 use crate::net::NetHandle;
 use crate::net::call::Call;
 use crate::node::NodeHandle;
-use crate::node::space::Level;
+use crate::node::space::DiskState;
 use crate::telemetry::alarms::Alarm;
 use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
@@ -51,8 +51,14 @@ impl SpaceWatch {
         coordinator.services.show(Arc::new(DiskService(node.clone())), Alarm::DiskSpace);
         let (stop_tx, stop_rx) = bounded(1);
         let own_id = NodeId(coordinator.settings.node_id.as_str().into());
-        let watcher =
-            Watcher { node, net, own_id, reported: None, handed_over: None, before: Level::Ample };
+        let watcher = Watcher {
+            node,
+            net,
+            own_id,
+            reported: None,
+            handed_over: None,
+            before: DiskState::Ample,
+        };
         let join = Builder::new()
             .name("disk".into())
             .stack_size(256 * 1024)
@@ -74,7 +80,7 @@ struct Watcher {
     reported: Option<Instant>,
     /// When this node last tried to hand the leadership over.
     handed_over: Option<Instant>,
-    before: Level,
+    before: DiskState,
 }
 
 impl Watcher {
@@ -104,14 +110,14 @@ impl Watcher {
                     self.report(level);
                 }
             }
-            pause = if level == Level::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
+            pause = if level == DiskState::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
         }
     }
 
     /// Logs when the disk gets short, and when it has space again.
-    fn log_change(&mut self, level: Level) {
+    fn log_change(&mut self, level: DiskState) {
         let before = std::mem::replace(&mut self.before, level);
-        if (before >= Level::Low) != (level >= Level::Low) {
+        if (before >= DiskState::Low) != (level >= DiskState::Low) {
             match shortage(&self.node) {
                 Some(text) => log::warn!(target: "store", "{text}"),
                 None => log::info!(target: "store", "the disk has space again"),
@@ -119,7 +125,7 @@ impl Watcher {
         }
     }
 
-    fn lead(&mut self, level: Level) {
+    fn lead(&mut self, level: DiskState) {
         let space = &self.node.shared().space;
         let short = space.short_peers();
         let voters: Vec<NodeId> = self
@@ -129,7 +135,7 @@ impl Watcher {
             .filter(|member| member.suffrage == Suffrage::Voter)
             .map(|member| member.id)
             .collect();
-        let is_short = level >= Level::Low;
+        let is_short = level >= DiskState::Low;
         match verdict(&self.own_id, is_short, &voters, &short) {
             Verdict::Accept => space.refuse(None),
             Verdict::Refuse => space.refuse(Some(refusal(&self.node, is_short, &short))),
@@ -165,8 +171,9 @@ impl Watcher {
         );
     }
 
-    fn report(&mut self, level: Level) {
-        if level < Level::Low || self.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
+    fn report(&mut self, level: DiskState) {
+        if level < DiskState::Low || self.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL)
+        {
             return;
         }
         if let Some((_, leader)) = self.node.known_leader() {
@@ -217,11 +224,11 @@ pub(super) fn shortage(node: &NodeHandle) -> Option<String> {
     let space = &node.shared().space;
     let (free, min) = (friendly(space.free_bytes()), friendly(space.disk().min_bytes()));
     match space.level() {
-        Level::Ample | Level::Tight => None,
-        Level::Low => Some(format!(
+        DiskState::Ample | DiskState::Tight => None,
+        DiskState::Low => Some(format!(
             "the disk is nearly full: {free} are free, less than {min} (-disk-min-free)"
         )),
-        Level::Full => Some(format!(
+        DiskState::Full => Some(format!(
             "the disk is full: {free} are free. This node accepts no more log entries until there \
              is space"
         )),

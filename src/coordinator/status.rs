@@ -3,7 +3,7 @@
 use super::{Coordinator, Error, alarms, leaderless, space};
 use crate::command::Extensions;
 use crate::db::DbStatus;
-use crate::node::space::Level;
+use crate::node::space::DiskState;
 pub use crate::node::{PeerContact, RaftStatus};
 use crate::telemetry::alarms::Raised;
 use crate::tls::NodeTls;
@@ -156,7 +156,7 @@ impl ReportStatus for Coordinator {
             disk: DiskStatus {
                 free_bytes: state.space.disk().free_bytes().unwrap_or(0),
                 min_bytes: state.space.disk().min_bytes(),
-                is_short: state.space.level() >= Level::Low,
+                is_short: state.space.level() >= DiskState::Low,
             },
             db: node.readers().database_status(pragmas_rw).unwrap_or_default(),
             extensions: ExtensionsStatus {

@@ -1,7 +1,7 @@
 //! The part `upgrade` of `/status`, and its alarms: the feature level and each member's build.
 
 use super::Service;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::net::{NetHandle, Profile};
 use crate::node::NodeHandle;
 use crate::node::upgrade::Roster;
@@ -32,7 +32,7 @@ impl Service for UpgradeReport {
         });
         json!({
             "level": roster.in_force.level.0,
-            "level_newest": Level::NEWEST.0,
+            "level_newest": FeatureLevel::NEWEST.0,
             "held_by": roster.holds(silent.as_ref().map(|id| &*id.0)),
             "foreign_keys": roster.in_force.foreign_keys,
             "mixed_engines": roster.has_mixed_engines(),

@@ -11,7 +11,7 @@ use super::{
 use crate::activity::Activity;
 use crate::auth::{AccessControl, Callers};
 use crate::command::request_id::KeyError;
-use crate::command::{Action, Level, Request, RequestId, SessionState, StatementResult};
+use crate::command::{Action, FeatureLevel, Request, RequestId, SessionState, StatementResult};
 use crate::node::handle::ApplyDone;
 use raft::Index;
 use std::sync::Arc;
@@ -83,7 +83,7 @@ impl Coordinator {
         }
         request.vm_steps_max = self.settings.vm_steps_max(options);
         let action = action(request);
-        let has_sessions = |_: &_| self.replica.has_level(Level::THIRD);
+        let has_sessions = |_: &_| self.replica.has_level(FeatureLevel::THIRD);
         let Some((batch, plan)) = temporary_tables::as_batch(&action).filter(has_sessions) else {
             return self.write_action(action, options, options.once, done);
         };
@@ -95,7 +95,7 @@ impl Coordinator {
             Ok(written)
         };
         let done: WriteDone = Box::new(move |written| done(written.and_then(of_request)));
-        if self.replica.has_level(Level::FIFTH) {
+        if self.replica.has_level(FeatureLevel::FIFTH) {
             // The plan is still needed if its key has the stored answer of an earlier level.
             return self.write_action(action, options, options.once, done);
         }

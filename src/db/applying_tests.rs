@@ -4,8 +4,8 @@ use super::applying::{Applying, Cancellation};
 use super::tests::{Node, execute, request, request_of, show, transaction};
 use super::{Item, Supervised, hash};
 use crate::command::{
-    Action, Batch, Command, Decision, Ending, Level, Request, Settings, Statement, StatementId,
-    Step,
+    Action, Batch, Command, Decision, Ending, FeatureLevel, Request, Settings, Statement,
+    StatementId, Step,
 };
 use raft::{Index, LogId, Term};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const BEFORE: &str = "INSERT INTO t(n) VALUES('before')";
 const AFTER: &str =
     "INSERT INTO t(n) VALUES(changes() || ' ' || total_changes() || ' ' || last_insert_rowid())";
 
-fn replica(level: Level) -> Node {
+fn replica(level: FeatureLevel) -> Node {
     let mut node = Node::new();
     node.one(Action::Configure(Settings::new(level, false)));
     node.execute(&SCHEMA);
@@ -61,10 +61,10 @@ fn cancel(node: &mut Node, action: &Action, number: u32, blind_polls: u64) -> Ve
 
 #[test]
 fn replicas_are_equal_whenever_they_learn_of_a_cancellation() {
-    [Level::FOURTH, Level::FIFTH].into_iter().for_each(cancel_at_any_step);
+    [FeatureLevel::FOURTH, FeatureLevel::FIFTH].into_iter().for_each(cancel_at_any_step);
 }
 
-fn cancel_at_any_step(level: Level) {
+fn cancel_at_any_step(level: FeatureLevel) {
     let mut nodes = [0, 2, u64::MAX].map(|blind_polls| (replica(level), blind_polls));
     for long in LONG {
         let queued = Request { queued: true, ..request_of(&[BEFORE, long, AFTER, "", AFTER]) };
@@ -99,9 +99,9 @@ fn cancel_at_any_step(level: Level) {
 
 #[test]
 fn a_restore_cancels_a_statement_that_has_become_short_but_none_of_an_older_level() {
-    let results = cancel(&mut replica(Level::FOURTH), &execute(&[BEFORE]), 0, 0);
+    let results = cancel(&mut replica(FeatureLevel::FOURTH), &execute(&[BEFORE]), 0, 0);
     assert!(results[1][0].contains("was cancelled"), "{results:?}");
-    let results = cancel(&mut replica(Level::THIRD), &execute(&[LONG[0]]), 0, 0);
+    let results = cancel(&mut replica(FeatureLevel::THIRD), &execute(&[LONG[0]]), 0, 0);
     assert_eq!(results[1], ["9002/9000"]);
 }
 
@@ -115,7 +115,7 @@ fn entries(node: &Node, actions: Vec<Action>) -> Vec<(LogId, Item)> {
 
 #[test]
 fn an_undecided_statement_waits_and_leaves_nothing_when_it_is_given_up() {
-    let (mut node, applying) = (replica(Level::FOURTH), Arc::new(Applying::default()));
+    let (mut node, applying) = (replica(FeatureLevel::FOURTH), Arc::new(Applying::default()));
     let entries =
         entries(&node, vec![execute(&[BEFORE]), execute(&["BEGIN", "COMMIT", BEFORE, LONG[0]])]);
     let id = StatementId { entry: entries[1].0.index, number: 3 };
@@ -147,7 +147,7 @@ fn an_undecided_statement_waits_and_leaves_nothing_when_it_is_given_up() {
 
 #[test]
 fn work_without_steps_cannot_be_cancelled() {
-    let (mut node, applying) = (replica(Level::FOURTH), Arc::new(Applying::default()));
+    let (mut node, applying) = (replica(FeatureLevel::FOURTH), Arc::new(Applying::default()));
     let _supervised = Supervised::by(&applying);
     assert!(!node.execute(&["VACUUM"])[0].starts_with("error"));
     let running = applying.current().unwrap();
@@ -204,7 +204,7 @@ fn inner_steps_and_many_short_statements_are_cancelled_alike_on_all_replicas_fro
         batch(&[BEFORE, "ALTER TABLE big ALTER COLUMN n TO n TEXT", AFTER]),
     ] {
         let [mut old, mut leader, mut follower] =
-            [Level::FOURTH, Level::FIFTH, Level::FIFTH].map(|level| {
+            [FeatureLevel::FOURTH, FeatureLevel::FIFTH, FeatureLevel::FIFTH].map(|level| {
                 let mut node = replica(level);
                 node.execute(&[index]);
                 node
@@ -227,13 +227,13 @@ fn inner_steps_and_many_short_statements_are_cancelled_alike_on_all_replicas_fro
 
 #[test]
 fn an_ordinary_bulk_request_needs_no_decision() {
-    assert_eq!(lead(&mut replica(Level::FIFTH), &transaction(&[BEFORE; 4000])).1, []);
+    assert_eq!(lead(&mut replica(FeatureLevel::FIFTH), &transaction(&[BEFORE; 4000])).1, []);
 }
 
 #[test]
 fn pages_that_are_written_before_the_log_is_durable_are_not_seen() {
     use super::sqlite::{Access, Connection, bytes_written};
-    let (mut early, mut late) = (replica(Level::NEWEST), replica(Level::NEWEST));
+    let (mut early, mut late) = (replica(FeatureLevel::NEWEST), replica(FeatureLevel::NEWEST));
     let entries = entries(&early, vec![execute(&["INSERT INTO t(n) VALUES(zeroblob(200000))"])]);
     let reader = Connection::open(&early.scratch.file(), Access::ReadOnly, None).unwrap();
     let rows = || reader.query_integer("SELECT count(*) FROM t").unwrap();

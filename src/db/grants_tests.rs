@@ -3,7 +3,7 @@
 
 use super::tests::{Node, execute, request, show};
 use super::{Item, Restriction};
-use crate::command::{Action, Command, Grants, Level, Outcome, RequestId, Sender, Settings};
+use crate::command::{Action, Command, FeatureLevel, Grants, Outcome, RequestId, Sender, Settings};
 use crate::db::{ReaderOptions, Readers};
 use raft::{Index, LogId, Term};
 
@@ -78,7 +78,7 @@ const ALL_RIGHTS: &str = "read:* insert:* update:* delete:*";
 
 fn node() -> Node {
     let mut node = Node::new();
-    node.one(Action::Configure(Settings::new(Level::FIFTH, true)));
+    node.one(Action::Configure(Settings::new(FeatureLevel::FIFTH, true)));
     assert!(!node.execute(&[SCHEMA])[0].starts_with("error"));
     node
 }

@@ -2,7 +2,7 @@
 
 use super::tests::{Node, execute, request_of, transaction};
 use super::{ReaderOptions, Readers};
-use crate::command::{Action, Level, Settings, StatementResult};
+use crate::command::{Action, FeatureLevel, Settings, StatementResult};
 use crate::db::tables::TableSet;
 use std::sync::Arc;
 
@@ -262,7 +262,7 @@ fn indirect_dependencies_are_followed() {
         ),
     ] {
         let mut node = Node::new();
-        node.one(Action::Configure(Settings::new(Level::NEWEST, false)));
+        node.one(Action::Configure(Settings::new(FeatureLevel::NEWEST, false)));
         let readers = Arc::new(Readers::open(&node.scratch.file(), ReaderOptions::default()));
         node.writer.attach_readers(Arc::clone(&readers));
         node.execute(SCHEMA);

@@ -11,7 +11,7 @@ use super::upstream::{Trouble, Upstream};
 use super::{LOG_PATH, Report, SNAPSHOT_PATH, Source};
 use crate::backup::continuous::Segment;
 use crate::client::Answer;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::config::build_info;
 use crate::coordinator::Coordinator;
 use crate::db::{Incoming, SnapshotHeader};
@@ -55,7 +55,7 @@ impl Follower {
     /// The directory cannot be used.
     pub fn start(
         upstream: Upstream,
-        (options, level_max, is_metered): (NodeOptions, Level, bool),
+        (options, level_max, is_metered): (NodeOptions, FeatureLevel, bool),
         coordinator: &Coordinator,
         source: Arc<Source>,
         serve: Box<dyn Fn(NodeHandle) + Send>,
@@ -97,7 +97,7 @@ impl Follower {
 struct Following {
     upstream: Upstream,
     options: NodeOptions,
-    level_max: Level,
+    level_max: FeatureLevel,
     is_metered: bool,
     marker: Marker,
     source: Arc<Source>,
@@ -410,7 +410,7 @@ impl Following {
             )));
         }
         // Below it, `-fk` is not in the log. A new cluster is there for a moment.
-        if found.level < Level::SECOND {
+        if found.level < FeatureLevel::SECOND {
             return Err(broken("edge replicas need a cluster at feature level 2 or higher"));
         }
         edge::check_level(found.level, self.level_max).map_err(Trouble::Stopped)?;

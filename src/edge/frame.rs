@@ -3,7 +3,7 @@
 //! A frame is: kind u8, length u32, payload (integers little-endian). A reader skips the kinds that
 //! it does not know, and JSON keys too.
 
-use crate::command::{Extensions, Level};
+use crate::command::{Extensions, FeatureLevel};
 use crate::node::epoch::{EntryHash, Epoch, parse_cluster};
 use raft::bytes::Reader;
 use raft::{ClusterId, Index};
@@ -87,7 +87,7 @@ pub(super) struct Description {
     pub cluster: ClusterId,
     /// Set if the cluster was restored or recovered.
     pub epoch: Option<Epoch>,
-    pub level: Level,
+    pub level: FeatureLevel,
     /// `None`: this build cannot read them.
     pub extensions: Option<Extensions>,
     pub index: Index,
@@ -119,7 +119,7 @@ impl Description {
         Some(Description {
             cluster: parse_cluster(&value["cluster"])?,
             epoch: Epoch::from_json(&value["epoch"]),
-            level: Level(value["level"].as_u64()?.try_into().ok()?),
+            level: FeatureLevel(value["level"].as_u64()?.try_into().ok()?),
             extensions: Extensions::decode(&extensions).ok(),
             index: Index(value["index"].as_u64()?),
             hash: value["hash"].as_str().and_then(EntryHash::parse),

@@ -24,7 +24,7 @@ use crate::changes::Hub;
 use crate::cluster::disco::Discovery;
 use crate::config::{Config, Launch, build_info};
 use crate::coordinator::queue::QueueWrites;
-use crate::coordinator::{Backend, Level, file_bytes_max};
+use crate::coordinator::{Backend, Consistency, file_bytes_max};
 use crate::edge::{SNAPSHOT_PATH, Source};
 use crate::sys::admission::Permit;
 use crate::sys::reload::Reloader;
@@ -239,11 +239,11 @@ fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, 
             }
         }
         let is_chosen = params::pairs(&call.request.query).any(|(name, _)| name == "level");
-        if !is_chosen || call.params.level == Level::Auto {
-            call.params.level = Level::None;
+        if !is_chosen || call.params.level == Consistency::Auto {
+            call.params.level = Consistency::None;
         }
     }
-    let (needs_leader, waited) = (call.params.level != Level::None, call.started.elapsed());
+    let (needs_leader, waited) = (call.params.level != Consistency::None, call.started.elapsed());
     if coordinator.should_hold(needs_leader, waited)
         && !route.is_for_monitoring()
         && waited < call.params.timeout

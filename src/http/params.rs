@@ -3,7 +3,7 @@
 //! API. Pure functions.
 
 use super::engine::percent;
-use crate::coordinator::{Level, RequestOptions};
+use crate::coordinator::{Consistency, RequestOptions};
 use crate::text::{self, duration};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -97,7 +97,7 @@ pub enum ParamError {
 pub struct Params {
     /// One bit for each [`Flag`].
     flags: u32,
-    pub level: Level,
+    pub level: Consistency,
     /// 0 means that the age of the data does not matter.
     pub freshness: Duration,
     pub linearizable_timeout: Duration,
@@ -133,7 +133,7 @@ impl Default for Params {
     fn default() -> Params {
         Params {
             flags: 0,
-            level: Level::Weak,
+            level: Consistency::Weak,
             freshness: Duration::ZERO,
             linearizable_timeout: LINEARIZABLE_TIMEOUT_DEFAULT,
             timeout: TIMEOUT_DEFAULT,
@@ -188,7 +188,7 @@ impl Params {
         };
         Ok(Params {
             flags,
-            level: pairs.get("level").map_or(Level::Weak, level),
+            level: pairs.get("level").map_or(Consistency::Weak, level),
             freshness: freshness_ns.map_or(Duration::ZERO, freshness),
             linearizable_timeout: match linearizable_timeout_ns {
                 None => LINEARIZABLE_TIMEOUT_DEFAULT,
@@ -240,15 +240,15 @@ fn names(list: &[u8]) -> Vec<String> {
 }
 
 /// An unknown or empty level means weak.
-fn level(value: &[u8]) -> Level {
-    const LEVELS: [(&str, Level); 4] = [
-        ("none", Level::None),
-        ("linearizable", Level::Linearizable),
-        ("strong", Level::Strong),
-        ("auto", Level::Auto),
+fn level(value: &[u8]) -> Consistency {
+    const LEVELS: [(&str, Consistency); 4] = [
+        ("none", Consistency::None),
+        ("linearizable", Consistency::Linearizable),
+        ("strong", Consistency::Strong),
+        ("auto", Consistency::Auto),
     ];
     let found = LEVELS.iter().find(|(name, _)| value.eq_ignore_ascii_case(name.as_bytes()));
-    found.map_or(Level::Weak, |(_, level)| *level)
+    found.map_or(Consistency::Weak, |(_, level)| *level)
 }
 
 /// With a negative freshness, all data is too old. The shortest positive duration has the same
@@ -400,7 +400,7 @@ mod tests {
         let params = Params::parse("q=SELECT+1&q=SELECT%202&level=none&level=strong&ver=2&ver=3")
             .expect("valid");
         assert_eq!(params.q.as_deref(), Some("SELECT 1"));
-        assert_eq!(params.level, Level::None);
+        assert_eq!(params.level, Consistency::None);
         assert!(params.nodes_as_array);
     }
 
@@ -421,12 +421,14 @@ mod tests {
         assert_eq!((params.timeout, params.db_timeout), (Duration::ZERO, Duration::ZERO));
         assert_eq!(params.freshness, Duration::from_nanos(1));
         assert_eq!(params.trailing_logs, 7);
-        for (value, level) in
-            [("STRONG", Level::Strong), ("Linearizable", Level::Linearizable), ("", Level::Weak)]
-        {
+        for (value, level) in [
+            ("STRONG", Consistency::Strong),
+            ("Linearizable", Consistency::Linearizable),
+            ("", Consistency::Weak),
+        ] {
             assert_eq!(Params::parse(&format!("level={value}")).expect("valid").level, level);
         }
-        assert_eq!(Params::parse("level=bogus").expect("valid").level, Level::Weak);
+        assert_eq!(Params::parse("level=bogus").expect("valid").level, Consistency::Weak);
     }
 
     #[test]

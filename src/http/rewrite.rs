@@ -51,7 +51,7 @@ impl Token<'_> {
 
 /// An open parenthesis, or a whole statement.
 #[derive(Default)]
-struct Level {
+struct Scope {
     /// The current tokens are the terms of an ORDER BY.
     is_order_by: bool,
     /// In the call of a function of time: the arguments that may be the word `now`.
@@ -71,7 +71,7 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
     // The replacement of each significant token, if it has one. If a call is replaced, its further
     // tokens become empty.
     let mut replaced: Vec<Option<String>> = vec![None; significant.len()];
-    let mut levels = vec![Level::default()];
+    let mut levels = vec![Scope::default()];
     let mut is_first = true;
     let mut n = 0;
     while let Some(current) = token(n) {
@@ -83,11 +83,11 @@ pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
         let level = levels.last_mut().expect("the outermost level stays");
         let starts_argument = std::mem::take(&mut level.starts_argument);
         if is_first {
-            levels = vec![Level::default()];
+            levels = vec![Scope::default()];
         } else if current.is("(") {
             let is_order_by = level.is_order_by;
             let now_arguments = n.checked_sub(1).and_then(token).map_or(&[][..], now_arguments);
-            levels.push(Level { is_order_by, now_arguments, argument: 0, starts_argument: true });
+            levels.push(Scope { is_order_by, now_arguments, argument: 0, starts_argument: true });
         } else if current.is(")") {
             // A parenthesis too many must not remove the outermost level.
             if levels.len() > 1 {

@@ -6,7 +6,7 @@
 
 use super::error::Refusal;
 use super::handshake::{Hello, Welcome, printable};
-use crate::command::{Level, Settings};
+use crate::command::{FeatureLevel, Settings};
 use parking_lot::Mutex;
 use raft::{ClusterId, NodeId};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use std::time::{Instant, UNIX_EPOCH};
 
 const LEVEL_SHIFT: u32 = 24;
 /// For the features of each hello and welcome.
-pub(super) const LEVEL_BITS: u32 = (Level::NEWEST.0 as u32) << LEVEL_SHIFT;
+pub(super) const LEVEL_BITS: u32 = (FeatureLevel::NEWEST.0 as u32) << LEVEL_SHIFT;
 
 /// The build of one process, and those of its flags that concern the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,9 +24,9 @@ pub(crate) struct Profile {
     pub commit: String,
     /// See `db::build::engine`.
     pub engine: String,
-    pub level_newest: Level,
+    pub level_newest: FeatureLevel,
     /// The newest level that `-feature-level-max` allows.
-    pub level_allowed: Level,
+    pub level_allowed: FeatureLevel,
     /// `-fk`. Release 0.1.0 does not tell it.
     pub foreign_keys: Option<bool>,
     /// `-idempotency-keys-max`. Builds below feature level 4 do not tell it.
@@ -60,7 +60,7 @@ impl Profile {
     /// `None`: the node has not opened its data directory yet.
     fn of(welcome: &Welcome) -> Option<Profile> {
         let (level_newest, run) = (newest_level(welcome.features), welcome.run);
-        if level_newest == Level::FIRST {
+        if level_newest == FeatureLevel::FIRST {
             let engine = printable(welcome.fingerprint.splitn(3, ' ').last()?);
             let (version, commit) = ("0.1.0".to_owned(), "unknown".to_owned());
             return Some(Profile { version, commit, engine, run, ..Profile::default() });
@@ -72,7 +72,7 @@ impl Profile {
             commit: text("commit")?,
             engine: text("engine")?,
             level_newest,
-            level_allowed: Level(reported["level_allowed"].as_u64()?.try_into().ok()?),
+            level_allowed: FeatureLevel(reported["level_allowed"].as_u64()?.try_into().ok()?),
             foreign_keys: reported["foreign_keys"].as_bool(),
             keys_max: reported["idempotency_keys_max"]
                 .as_u64()
@@ -89,8 +89,8 @@ fn reported_in(welcome: &Welcome) -> Option<Value> {
     serde_json::from_str(welcome.fingerprint.split_once('\n')?.1).ok()
 }
 
-fn newest_level(features: u32) -> Level {
-    Level((features >> LEVEL_SHIFT) as u8).max(Level::FIRST)
+fn newest_level(features: u32) -> FeatureLevel {
+    FeatureLevel((features >> LEVEL_SHIFT) as u8).max(FeatureLevel::FIRST)
 }
 
 /// The profiles of this node and of the members that it has connected to.
@@ -98,7 +98,7 @@ fn newest_level(features: u32) -> Level {
 pub(crate) struct Builds {
     own: Mutex<Option<Profile>>,
     others: Mutex<HashMap<NodeId, Profile>>,
-    in_force: Mutex<Level>,
+    in_force: Mutex<FeatureLevel>,
     /// The cluster began with a restore.
     restored: Mutex<Fact>,
     /// It began empty, although it had `-auto-restore`.
@@ -122,7 +122,7 @@ impl Builds {
     }
 
     /// From now on, builds that do not know this level are refused.
-    pub fn require(&self, level: Level) {
+    pub fn require(&self, level: FeatureLevel) {
         *self.in_force.lock() = level;
     }
 
@@ -166,7 +166,7 @@ impl Builds {
 
     /// The fingerprint for the welcome that answers `hello`.
     pub(super) fn present(&self, fingerprint: &str, hello: &Hello) -> String {
-        match self.own().filter(|_| newest_level(hello.features) > Level::FIRST) {
+        match self.own().filter(|_| newest_level(hello.features) > FeatureLevel::FIRST) {
             Some(own) => {
                 let mut reported = own.to_json();
                 reported["clock_us"] =
@@ -224,9 +224,12 @@ mod tests {
     #[test]
     fn profiles_of_both_releases_are_read() {
         let old = heard(0, "ferrolite v10 sqlite 3.1 ab 64-bit".to_owned()).unwrap();
-        assert_eq!((old.engine.as_str(), old.level_allowed), ("sqlite 3.1 ab 64-bit", Level(1)));
+        assert_eq!(
+            (old.engine.as_str(), old.level_allowed),
+            ("sqlite 3.1 ab 64-bit", FeatureLevel(1))
+        );
         let (foreign_keys, keys_max) = (Some(true), Some(5000));
-        let new = Profile { level_newest: Level::NEWEST, foreign_keys, keys_max, ..old };
+        let new = Profile { level_newest: FeatureLevel::NEWEST, foreign_keys, keys_max, ..old };
         assert_eq!(heard(LEVEL_BITS, format!("x\n{}", new.to_json())), Some(new));
         for starting_or_broken in ["x", "x\n[1]", "x\n{"] {
             assert_eq!(heard(LEVEL_BITS, starting_or_broken.to_owned()), None);
@@ -237,7 +240,7 @@ mod tests {
     fn an_old_build_is_refused_once_the_level_has_risen() {
         let (builds, id) = (Builds::default(), NodeId("a".into()));
         assert_eq!(builds.judge(&id, 0), Ok(()));
-        builds.require(Level::SECOND);
+        builds.require(FeatureLevel::SECOND);
         assert!(builds.judge(&id, 0).unwrap_err().to_string().contains("upgrade that node"));
         assert_eq!(builds.judge(&id, LEVEL_BITS), Ok(()));
     }

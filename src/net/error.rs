@@ -1,7 +1,7 @@
 //! Why an incoming connection was refused or has ended. The texts are lines of the log.
 
 use super::handshake::HelloError;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use std::io;
 
 /// An error of the framing, of a decoder or of the socket, or a reason in words.
@@ -35,7 +35,7 @@ pub(super) enum Refusal {
         "the cluster is at feature level {in_force}, and the build of node {node} knows only level {known}: upgrade that node to Ferrolite {}",
         env!("CARGO_PKG_VERSION")
     )]
-    OldBuild { node: String, known: Level, in_force: Level },
+    OldBuild { node: String, known: FeatureLevel, in_force: FeatureLevel },
     /// Another process speaks for that node.
     #[error("{0}")]
     Clone(String),

@@ -1,6 +1,6 @@
 //! The time and the random seed that a leader writes into each entry.
 
-use crate::command::{Level, time};
+use crate::command::{FeatureLevel, time};
 
 /// Belongs to the consensus machine.
 pub struct EntryClock {
@@ -19,8 +19,8 @@ impl EntryClock {
     /// The stamp of the next entry, if the wall clock shows `now_us`. Small steps back of the clock
     /// are smoothed. At the first level, stamps never go back: release 0.1.0 must be able to read
     /// backups of that level.
-    pub(crate) fn next_time_at(&mut self, level: Level, now_us: i64) -> i64 {
-        if level == Level::FIRST {
+    pub(crate) fn next_time_at(&mut self, level: FeatureLevel, now_us: i64) -> i64 {
+        if level == FeatureLevel::FIRST {
             self.last_us = self.last_us.max(now_us);
             return self.last_us;
         }

@@ -11,7 +11,7 @@ use super::inbox::inbox;
 use super::open::{DATABASE_FILE, NodeOptions, open_readers, shared_state};
 use super::spawn::{spawn_critical, stop_process};
 use super::verify::spawn_hash;
-use crate::command::{Action, Command, Decision, Extensions, Level};
+use crate::command::{Action, Command, Decision, Extensions, FeatureLevel};
 use crate::db::applying::Applying;
 use crate::db::digest::Mark;
 use crate::db::transfer::swap;
@@ -30,7 +30,7 @@ use std::time::Instant;
 pub(crate) struct EdgeReplica {
     database: Database,
     handle: NodeHandle,
-    level_max: Level,
+    level_max: FeatureLevel,
     scrub: JoinHandle<()>,
 }
 
@@ -47,7 +47,7 @@ impl From<Fatal> for Halt {
     }
 }
 
-pub(crate) fn check_level(level: Level, level_max: Level) -> Result<(), String> {
+pub(crate) fn check_level(level: FeatureLevel, level_max: FeatureLevel) -> Result<(), String> {
     match level <= level_max {
         true => Ok(()),
         false => Err(format!(
@@ -88,7 +88,10 @@ fn open_database(options: &NodeOptions) -> Result<Database, Fatal> {
 
 impl EdgeReplica {
     /// `None`: there is no database, or it was too damaged to be opened.
-    pub fn open(options: &NodeOptions, level_max: Level) -> Result<Option<EdgeReplica>, String> {
+    pub fn open(
+        options: &NodeOptions,
+        level_max: FeatureLevel,
+    ) -> Result<Option<EdgeReplica>, String> {
         let path = options.data_dir.join(DATABASE_FILE);
         let text = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
         let mut database = match path.exists().then(|| open_database(options)) {

@@ -5,7 +5,7 @@
 use super::NodeHandle;
 use super::applier_thread::now_us;
 use super::change_list::for_receiver;
-use crate::command::{Action, KeepChanges, Level};
+use crate::command::{Action, FeatureLevel, KeepChanges};
 use crate::db::changes::{self, Delivery};
 use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
@@ -119,7 +119,8 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
         Some(wanted) if wanted != limits => Action::KeepChanges(wanted),
         _ if wait && options.receiver == ReceiverOfChanges::Gone => {
             // If a receiver comes back, it must learn what it has missed.
-            let sent = kept.and_then(|kept| kept.sent).filter(|_| node.level() >= Level::SECOND);
+            let sent =
+                kept.and_then(|kept| kept.sent).filter(|_| node.level() >= FeatureLevel::SECOND);
             Action::ChangesSent(sent.map_or(Index(u64::MAX), Delivery::stop_after))
         }
         _ => return true,

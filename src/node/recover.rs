@@ -11,7 +11,7 @@ use super::epoch::{Cause, Epoch, Mark};
 use super::inventory::{self, Inventory};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::space::Disk;
-use crate::command::{Command, Level};
+use crate::command::{Command, FeatureLevel};
 use crate::db::Supervised;
 use crate::db::applying::Applying;
 use crate::db::changes::Wanted;
@@ -257,7 +257,7 @@ impl Store {
     /// as committed, so nodes with the same log give the same answer.
     pub(crate) fn has_stream_to_protect(&mut self) -> Result<bool, OpenError> {
         self.apply_all()?;
-        Ok(self.writer.delivery().is_some() && self.writer.settings().level >= Level::SECOND)
+        Ok(self.writer.delivery().is_some() && self.writer.settings().level >= FeatureLevel::SECOND)
     }
 
     /// Whether clients have written to this store. It treats the whole log as committed, so call it

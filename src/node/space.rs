@@ -55,7 +55,7 @@ static DISK: OnceLock<Disk> = OnceLock::new();
 
 /// How much space there is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub enum DiskState {
     #[default]
     Ample,
     Tight,
@@ -63,16 +63,17 @@ pub enum Level {
     Full,
 }
 
-impl Level {
-    const ALL: [Level; 4] = [Level::Ample, Level::Tight, Level::Low, Level::Full];
+impl DiskState {
+    const ALL: [DiskState; 4] =
+        [DiskState::Ample, DiskState::Tight, DiskState::Low, DiskState::Full];
 
     /// The name in `/status`.
     pub fn name(self) -> &'static str {
         match self {
-            Level::Ample => "ok",
-            Level::Tight => "tight",
-            Level::Low => "low",
-            Level::Full => "full",
+            DiskState::Ample => "ok",
+            DiskState::Tight => "tight",
+            DiskState::Low => "low",
+            DiskState::Full => "full",
         }
     }
 }
@@ -101,19 +102,20 @@ impl Disk {
 
     /// The level that follows `before`. It gets better only when there is an eighth more space than
     /// it needs, so that it does not change all the time. `free` is without what the database owes.
-    fn level(&self, before: Level, free: u64, reusable: u64) -> Level {
+    fn level(&self, before: DiskState, free: u64, reusable: u64) -> DiskState {
         let min = self.min_bytes;
-        let enough = |level: Level, bytes: u64| bytes + if before >= level { bytes / 8 } else { 0 };
+        let enough =
+            |level: DiskState, bytes: u64| bytes + if before >= level { bytes / 8 } else { 0 };
         // The log and the `-wal` file cannot use the free pages of the database.
         let inside = if free >= min / 2 { reusable } else { 0 };
-        if free < enough(Level::Full, min / 4) {
-            Level::Full
-        } else if free.saturating_add(inside) < enough(Level::Low, min) {
-            Level::Low
-        } else if free < enough(Level::Tight, self.tight_bytes()) {
-            Level::Tight
+        if free < enough(DiskState::Full, min / 4) {
+            DiskState::Full
+        } else if free.saturating_add(inside) < enough(DiskState::Low, min) {
+            DiskState::Low
+        } else if free < enough(DiskState::Tight, self.tight_bytes()) {
+            DiskState::Tight
         } else {
-            Level::Ample
+            DiskState::Ample
         }
     }
 
@@ -125,16 +127,16 @@ impl Disk {
     ///
     /// # Errors
     /// The file cannot be changed. A node can live without it.
-    pub fn keep_reserve(&self, free: u64, level: Level) -> io::Result<()> {
+    pub fn keep_reserve(&self, free: u64, level: DiskState) -> io::Result<()> {
         let (path, bytes) = (self.dir.join(RESERVE_FILE), self.min_bytes / 2);
         let exists = path.exists();
-        if exists && (free < self.min_bytes / 2 || level == Level::Ample) {
-            if level > Level::Tight {
+        if exists && (free < self.min_bytes / 2 || level == DiskState::Ample) {
+            if level > DiskState::Tight {
                 log::warn!(target: "store", "the disk has only {} free: releasing its reserve of {}", friendly(free), friendly(bytes));
             }
             return fs::remove_file(path);
         }
-        if !exists && level == Level::Tight && free >= self.min_bytes * 2 + bytes {
+        if !exists && level == DiskState::Tight && free >= self.min_bytes * 2 + bytes {
             let file = File::create(&path)?;
             let reserved = fallocate(&file, FallocateFlags::empty(), 0, bytes);
             if reserved.is_err() {
@@ -189,12 +191,12 @@ impl Space {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    pub fn level(&self) -> Level {
-        Level::ALL[usize::from(self.level.load(Ordering::Relaxed))]
+    pub fn level(&self) -> DiskState {
+        DiskState::ALL[usize::from(self.level.load(Ordering::Relaxed))]
     }
 
     /// Checks the disk, and the database if there is not much space.
-    pub(crate) fn poll(&self, readers: &Readers) -> Level {
+    pub(crate) fn poll(&self, readers: &Readers) -> DiskState {
         let Some(free) = self.disk.free_bytes() else { return self.level() };
         let space = match free < self.disk.tight_bytes().saturating_mul(2) {
             true => readers.file_space().unwrap_or_default(),
@@ -248,7 +250,7 @@ impl Space {
 /// the space to start.
 pub fn watch_for_end(disk: Disk) {
     if let Some(free) = disk.free_bytes().filter(|free| *free < disk.min_bytes / 2)
-        && let Err(error) = disk.keep_reserve(free, Level::Low)
+        && let Err(error) = disk.keep_reserve(free, DiskState::Low)
     {
         log::warn!(target: "store", "cannot release the reserved disk space: {error}");
     }
@@ -324,32 +326,32 @@ mod tests {
     #[test]
     fn the_level_follows_the_free_space_and_gets_better_later_than_worse() {
         let level = |before, free| disk().level(before, free * MB, 0);
-        assert_eq!(level(Level::Ample, 320), Level::Ample);
-        assert_eq!(level(Level::Ample, 319), Level::Tight);
-        assert_eq!(level(Level::Tight, 359), Level::Tight);
-        assert_eq!(level(Level::Tight, 360), Level::Ample);
-        assert_eq!(level(Level::Tight, 80), Level::Tight);
-        assert_eq!(level(Level::Tight, 79), Level::Low);
-        assert_eq!(level(Level::Low, 89), Level::Low);
-        assert_eq!(level(Level::Low, 90), Level::Tight);
-        assert_eq!(level(Level::Low, 20), Level::Low);
-        assert_eq!(level(Level::Low, 19), Level::Full);
-        assert_eq!(level(Level::Full, 22), Level::Full);
-        assert_eq!(level(Level::Full, 23), Level::Low);
+        assert_eq!(level(DiskState::Ample, 320), DiskState::Ample);
+        assert_eq!(level(DiskState::Ample, 319), DiskState::Tight);
+        assert_eq!(level(DiskState::Tight, 359), DiskState::Tight);
+        assert_eq!(level(DiskState::Tight, 360), DiskState::Ample);
+        assert_eq!(level(DiskState::Tight, 80), DiskState::Tight);
+        assert_eq!(level(DiskState::Tight, 79), DiskState::Low);
+        assert_eq!(level(DiskState::Low, 89), DiskState::Low);
+        assert_eq!(level(DiskState::Low, 90), DiskState::Tight);
+        assert_eq!(level(DiskState::Low, 20), DiskState::Low);
+        assert_eq!(level(DiskState::Low, 19), DiskState::Full);
+        assert_eq!(level(DiskState::Full, 22), DiskState::Full);
+        assert_eq!(level(DiskState::Full, 23), DiskState::Low);
     }
 
     #[test]
     fn free_pages_of_the_database_count_unless_the_log_has_no_space() {
-        let level = |free| disk().level(Level::Low, free * MB, 60 * MB);
-        assert_eq!(level(40), Level::Tight);
-        assert_eq!(level(29), Level::Low);
-        assert_eq!(disk().level(Level::Low, 40 * MB, 49 * MB), Level::Low);
+        let level = |free| disk().level(DiskState::Low, free * MB, 60 * MB);
+        assert_eq!(level(40), DiskState::Tight);
+        assert_eq!(level(29), DiskState::Low);
+        assert_eq!(disk().level(DiskState::Low, 40 * MB, 49 * MB), DiskState::Low);
     }
 
     #[test]
     fn without_a_limit_the_disk_is_never_short() {
         let disk = Disk::new(Path::new("/"), 0);
-        assert_eq!(disk.level(Level::Ample, 0, 0), Level::Ample);
-        assert!(disk.keep_reserve(0, Level::Ample).is_ok());
+        assert_eq!(disk.level(DiskState::Ample, 0, 0), DiskState::Ample);
+        assert!(disk.keep_reserve(0, DiskState::Ample).is_ok());
     }
 }

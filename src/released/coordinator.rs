@@ -4,7 +4,7 @@ use crate::coordinator::{Coordinator, Service};
 use crate::telemetry::alarms::Alarm;
 use std::sync::Arc;
 
-pub use crate::coordinator::options::RequestOptions as ReadOptions;
+pub use crate::coordinator::options::{Consistency as Level, RequestOptions as ReadOptions};
 
 impl Coordinator {
     /// From now on `/status` and the alarms show a service of a program that embeds this crate.

@@ -13,7 +13,7 @@ use crate::node::outbox::Outbox;
 use crate::node::raft_peers::PeerNotes;
 use crate::node::raft_thread::{LogBounds, RaftInput, RaftThread};
 use crate::node::shared::SharedState;
-use crate::node::space::{Level, Space};
+use crate::node::space::{DiskState, Space};
 use crate::node::state::NodeState;
 use crate::node::wal_thread::WalThread;
 use parking_lot::Mutex;
@@ -29,6 +29,8 @@ pub(crate) mod raft_peers {
 }
 
 pub(crate) mod space {
+    pub use crate::node::space::DiskState as Level;
+
     pub fn lacks_room() -> bool {
         crate::node::space::lacks_space()
     }
@@ -121,7 +123,7 @@ impl WalThread {
 
 impl EntryClock {
     pub fn next_time_us(&mut self) -> i64 {
-        self.next_time_at(crate::command::Level::NEWEST, now_us())
+        self.next_time_at(crate::command::FeatureLevel::NEWEST, now_us())
     }
 }
 
@@ -132,7 +134,7 @@ impl CrashNote {
 }
 
 impl Space {
-    pub fn look(&self, readers: &Readers) -> Level {
+    pub fn look(&self, readers: &Readers) -> DiskState {
         self.poll(readers)
     }
 }

@@ -4,7 +4,7 @@ use super::api::{self, HttpApi};
 use super::startup::node_options;
 use super::{announce, directory, warnings};
 use crate::cluster::disco;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::config::{Follow, Launch, ServerConfig};
 use crate::coordinator::timer::Timer;
 use crate::db::extensions;
@@ -66,7 +66,8 @@ impl EdgeServer {
             serving.attach_node(node);
         });
         let level_max = config.level_max.and_then(|level| u8::try_from(level).ok());
-        let level_max = level_max.map_or(Level::NEWEST, |level| Level(level).min(Level::NEWEST));
+        let level_max = level_max
+            .map_or(FeatureLevel::NEWEST, |level| FeatureLevel(level).min(FeatureLevel::NEWEST));
         let options: NodeOptions = node_options(config, false);
         let settings = (options, level_max, config.metered_link);
         let follower =

@@ -11,7 +11,7 @@ use super::world::{Setup, World};
 use super::{ms, secs};
 use crate::command;
 use crate::config::SnapshotConfig;
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::LazyLock;
@@ -109,17 +109,17 @@ pub struct Report {
 /// # Errors
 /// The property that did not hold, or the assertion that failed in a node.
 pub fn run(seed: u64) -> Result<Report, String> {
-    run_at(command::Level::NEWEST, seed)
+    run_at(command::FeatureLevel::NEWEST, seed)
 }
 
-pub fn run_at(level: command::Level, seed: u64) -> Result<Report, String> {
+pub fn run_at(level: command::FeatureLevel, seed: u64) -> Result<Report, String> {
     catch_unwind(AssertUnwindSafe(|| simulate(level, seed))).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
     })
 }
 
-fn simulate(level: command::Level, seed: u64) -> Report {
+fn simulate(level: command::FeatureLevel, seed: u64) -> Report {
     let mut plan = Plan::of(seed);
     plan.setup.level = level;
     let mut world = World::empty(seed, plan.setup.clone());
@@ -156,7 +156,7 @@ fn simulate(level: command::Level, seed: u64) -> Report {
 
     let leader = world.await_leader();
     let [items, ids] = [ALL_ITEMS, ALL_IDS].map(|sql| {
-        let rows = world.query(leader, sql, options(Level::Strong));
+        let rows = world.query(leader, sql, options(Consistency::Strong));
         let rows = world.wait(rows).unwrap();
         integers(&rows, 0).into_iter().zip(integers(&rows, 1)).collect::<Vec<_>>()
     });
@@ -260,9 +260,10 @@ fn recover(world: &mut World, kind: Kind) {
     world.await_complete();
     for at in 0..world.hosts.len() {
         retry(world, &format!("n{at} to serve"), |world| {
-            let write = world.execute(at, &["UPDATE docs SET body = body"], options(Level::Weak));
+            let write =
+                world.execute(at, &["UPDATE docs SET body = body"], options(Consistency::Weak));
             world.wait(write).is_ok() && {
-                let read = world.query(at, "SELECT 1", options(Level::Linearizable));
+                let read = world.query(at, "SELECT 1", options(Consistency::Linearizable));
                 world.wait(read).is_ok()
             }
         });

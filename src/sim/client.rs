@@ -6,7 +6,7 @@ use super::secs;
 use super::world::{Pid, World};
 use crate::command::{Request, SessionState, Statement, Step, StepResult, Value};
 use crate::coordinator::{
-    Answer, Error, Level, Progress, RequestOptions, ServeReads, ServeWrites, Written,
+    Answer, Consistency, Error, Progress, RequestOptions, ServeReads, ServeWrites, Written,
 };
 use crate::sys::clock;
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ pub struct Stream {
 }
 
 /// The defaults of the API, with a level for reads.
-pub fn options(level: Level) -> RequestOptions {
+pub fn options(level: Consistency) -> RequestOptions {
     RequestOptions {
         level,
         timeout: secs(30),
@@ -167,7 +167,7 @@ impl World {
 
     #[track_caller]
     pub fn write(&mut self, at: usize, sql: &str) -> Written {
-        let reply = self.execute(at, &[sql], options(Level::Weak));
+        let reply = self.execute(at, &[sql], options(Consistency::Weak));
         let written = self.wait(reply).unwrap();
         assert!(!written.results[0].is_error(), "{sql}: {:?}", written.results);
         written
@@ -175,7 +175,7 @@ impl World {
 
     /// The first column, of integers.
     #[track_caller]
-    pub fn read(&mut self, at: usize, level: Level, sql: &str) -> Vec<i64> {
+    pub fn read(&mut self, at: usize, level: Consistency, sql: &str) -> Vec<i64> {
         let reply = self.query(at, sql, options(level));
         integers(&self.wait(reply).unwrap(), 0)
     }
@@ -183,7 +183,7 @@ impl World {
     /// One step of a stream, which may fail.
     #[track_caller]
     pub fn run(&mut self, stream: Stream, sql: &str) -> StepResult {
-        let reply = self.pipeline(stream, &[sql], options(Level::Weak));
+        let reply = self.pipeline(stream, &[sql], options(Consistency::Weak));
         self.wait(reply).remove(0)
     }
 }

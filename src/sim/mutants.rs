@@ -2,15 +2,15 @@
 //! each, by the property that it breaks.
 
 use super::campaign::{self, Kind, SEEDS};
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::sys::mutant::CHOSEN;
 
 /// Only the runs of one kind are tried, to save time.
 fn is_found(mutant: &'static str, kind: Kind, property: &str) {
-    is_found_at(Level::NEWEST, mutant, kind, property);
+    is_found_at(FeatureLevel::NEWEST, mutant, kind, property);
 }
 
-fn is_found_at(level: Level, mutant: &'static str, kind: Kind, property: &str) {
+fn is_found_at(level: FeatureLevel, mutant: &'static str, kind: Kind, property: &str) {
     CHOSEN.set(mutant);
     let mut seeds = SEEDS.filter(|seed| Kind::of(*seed) == kind);
     let found = seeds.find_map(|seed| Some((seed, campaign::run_at(level, seed).err()?)));
@@ -28,7 +28,7 @@ fn a_read_index_that_misses_what_a_sole_voter_applied_early() {
 #[test]
 fn a_replica_that_decides_a_commit() {
     // It shows only through a read that differs between replicas, and later levels have none.
-    is_found_at(Level::FOURTH, "replica_decides_a_commit", Kind::Faulty, "equal replicas");
+    is_found_at(FeatureLevel::FOURTH, "replica_decides_a_commit", Kind::Faulty, "equal replicas");
 }
 
 #[test]

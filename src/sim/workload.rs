@@ -6,7 +6,7 @@ use super::history::{Item, Operation, Outcome};
 use super::world::World;
 use super::{ms, secs};
 use crate::command::{Code, StatementResult, StepResult};
-use crate::coordinator::{Error, Level, RequestOptions, Written};
+use crate::coordinator::{Consistency, Error, RequestOptions, Written};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -215,14 +215,15 @@ impl Client {
         let key = world.rng.percent(35).then(|| item.1.to_string().into_bytes().into());
         let what = format!("write of {item:?}{}", if key.is_some() { " with a key" } else { "" });
         let timeout = world.rng.pick(&[secs(2), secs(30)]);
-        let options = RequestOptions { idempotency_key: key, timeout, ..options(Level::Weak) };
+        let options =
+            RequestOptions { idempotency_key: key, timeout, ..options(Consistency::Weak) };
         let reply = world.execute(at, &plain(item), options.clone());
         self.doing = Doing::Write { reply, options, attempts: 1 };
         what
     }
 
     fn begin_read(&mut self, world: &mut World, at: usize, is_calm: bool) -> String {
-        use Level::{Auto, Linearizable, None, Strong, Weak};
+        use Consistency::{Auto, Linearizable, None, Strong, Weak};
         let level = world.rng.pick(&[
             None,
             None,
@@ -252,7 +253,7 @@ impl Client {
     fn read_back(&mut self, world: &mut World, at: usize) -> String {
         let ((list, _), _) = self.written.expect("it has written");
         self.operation.is_linearizable = true;
-        let options = RequestOptions { timeout: secs(3), ..options(Level::Linearizable) };
+        let options = RequestOptions { timeout: secs(3), ..options(Consistency::Linearizable) };
         self.doing = Doing::Read { reply: world.query(at, &select(list), options), list };
         format!("read of list {list} after its write")
     }
@@ -360,7 +361,7 @@ impl Transaction {
             Step::Append(item) => append(item),
             Step::Number(value) => number(value),
         });
-        let options = RequestOptions { timeout: secs(6), ..options(Level::Weak) };
+        let options = RequestOptions { timeout: secs(6), ..options(Consistency::Weak) };
         self.reply = Some(world.pipeline(self.stream, &sql.collect::<Vec<_>>(), options));
     }
 

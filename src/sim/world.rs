@@ -5,7 +5,7 @@ use super::host::Host;
 use super::network::Network;
 use super::rng::Rng;
 use super::{ms, secs, us};
-use crate::command::{Action, Level, Settings, StepResult};
+use crate::command::{Action, FeatureLevel, Settings, StepResult};
 use crate::config::{RaftTiming, SnapshotConfig, WriteLockTimes};
 use crate::db::HashSource;
 use crate::node::NodeHandle;
@@ -26,7 +26,7 @@ pub struct Setup {
     pub voters: usize,
     /// Read replicas. They are the hosts after the voters.
     pub replicas: usize,
-    pub level: Level,
+    pub level: FeatureLevel,
     pub timing: RaftTiming,
     pub snapshot: SnapshotConfig,
     pub write_lock: WriteLockTimes,
@@ -42,7 +42,7 @@ impl Setup {
         Setup {
             voters,
             replicas: 0,
-            level: Level::NEWEST,
+            level: FeatureLevel::NEWEST,
             timing: RaftTiming {
                 heartbeat_timeout: secs(1),
                 election_timeout: secs(1),

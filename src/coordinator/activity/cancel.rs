@@ -6,7 +6,7 @@
 use super::{APPLYING, Question, applying_id, ask_node, id_prefix, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};
 use crate::auth::Callers;
-use crate::command::{Level, StatementId};
+use crate::command::{FeatureLevel, StatementId};
 use crate::coordinator::leader::Route;
 use crate::coordinator::replica::LocalReplica;
 use crate::coordinator::{Coordinator, Error};
@@ -131,7 +131,7 @@ fn cancel_on_all_replicas(node: &NodeHandle, running: &Running) -> Verdict {
     if !node.is_leader() {
         return Verdict::Unavailable(Error::NotLeader.to_string());
     }
-    if node.level() < Level::FOURTH {
+    if node.level() < FeatureLevel::FOURTH {
         return Verdict::Impossible(TEXT_LEVEL.to_owned());
     }
     let id = StatementId { entry: running.entry.index, number: running.statement };

@@ -5,7 +5,7 @@
 //! soon, the permit of a `weak` read names that index, and the leader runs the read.
 
 use super::{Destination, ElectionWait, retry_at};
-use crate::coordinator::options::{Level, ReadPurpose, RequestOptions};
+use crate::coordinator::options::{Consistency, ReadPurpose, RequestOptions};
 use crate::coordinator::{Error, ReadPermit, access};
 use crate::net::CallError;
 use crate::net::call::{CallAnswer, FailureKind, ReadLevel};
@@ -70,13 +70,13 @@ pub struct Read {
 }
 
 /// The level of a read that needs the leader; `None`: it needs nobody.
-pub fn leader_level(level: Level, node: &SharedState) -> Option<ReadLevel> {
+pub fn leader_level(level: Consistency, node: &SharedState) -> Option<ReadLevel> {
     match level {
-        Level::Auto if node.raft.status.lock().voter => Some(ReadLevel::Weak),
-        Level::None | Level::Auto => None,
-        Level::Weak => Some(ReadLevel::Weak),
-        Level::Linearizable => Some(ReadLevel::Linearizable),
-        Level::Strong => Some(ReadLevel::Strong),
+        Consistency::Auto if node.raft.status.lock().voter => Some(ReadLevel::Weak),
+        Consistency::None | Consistency::Auto => None,
+        Consistency::Weak => Some(ReadLevel::Weak),
+        Consistency::Linearizable => Some(ReadLevel::Linearizable),
+        Consistency::Strong => Some(ReadLevel::Strong),
     }
 }
 

@@ -3,7 +3,7 @@
 //! The timer renews the lease, so that no wait for this node counts as silence of the client.
 
 use crate::auth::{Callers, Operation};
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::coordinator::access::error_of;
 use crate::coordinator::leader::Route;
 use crate::coordinator::machine::lease::Lease;
@@ -205,7 +205,7 @@ impl Shared {
         if self.locks == Locks::Statements {
             return self.notify(StatementLockStep::Renew);
         }
-        if is_migration && self.coordinator.replica.has_level(Level::FOURTH) {
+        if is_migration && self.coordinator.replica.has_level(FeatureLevel::FOURTH) {
             return self.hold();
         }
         let claim = Arc::clone(self);
@@ -237,7 +237,7 @@ impl Shared {
     fn lock_statement(&self, step: StatementLockStep, timeout: Duration, passed: Passed) {
         let (coordinator, id) = (&self.coordinator, self.id);
         let (leader, node) = match (coordinator.route(), coordinator.replica.node()) {
-            (Ok(Route::Leader(leader)), Ok(node)) if node.level() >= Level::FIFTH => {
+            (Ok(Route::Leader(leader)), Ok(node)) if node.level() >= FeatureLevel::FIFTH => {
                 (leader, node.clone())
             }
             _ => return coordinator.contention.statement_locks.step(id, step, passed),

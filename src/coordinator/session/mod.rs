@@ -24,7 +24,7 @@ pub(super) use rowids::SingleInserts;
 use super::{Coordinator, RequestOptions};
 use crate::auth::AccessControl;
 use crate::command::outcome::VALUES_BYTES_MAX;
-use crate::command::{Condition, Level, SessionState, SqlError, Statement, Step};
+use crate::command::{Condition, FeatureLevel, SessionState, SqlError, Statement, Step};
 use crate::db::split;
 use job::Job;
 use raft::Index;
@@ -132,7 +132,7 @@ impl Session {
     }
 
     /// The feature level, as far as this node knows it.
-    pub(crate) fn level(&self) -> Level {
+    pub(crate) fn level(&self) -> FeatureLevel {
         self.coordinator.replica.node().map(|node| node.level()).unwrap_or_default()
     }
 

@@ -2,7 +2,7 @@
 
 use super::Session;
 use crate::auth::Callers;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::config::TransactionMode;
 use crate::db::session::kind::{Control, Mode};
 use crate::db::tokens::Tokens;
@@ -23,7 +23,7 @@ impl Session {
     }
 }
 
-fn resolve(setting: TransactionMode, level: Level, written: Mode, sql: &str) -> Mode {
+fn resolve(setting: TransactionMode, level: FeatureLevel, written: Mode, sql: &str) -> Mode {
     // The parser's `Mode` does not tell EXCLUSIVE from IMMEDIATE, nor READONLY from DEFERRED.
     let is_begin_with = |word| {
         let has = |word| Tokens::new(sql).any(|token| token.is(word));
@@ -35,7 +35,7 @@ fn resolve(setting: TransactionMode, level: Level, written: Mode, sql: &str) -> 
         (_, Mode::Immediate) if is_begin_with("exclusive") => written,
         (TransactionMode::Exclusive, _) => Mode::Immediate,
         // Without reserved rowids, nearly all transactions that insert would conflict.
-        (TransactionMode::Concurrent, _) if level < Level::FOURTH => written,
+        (TransactionMode::Concurrent, _) if level < FeatureLevel::FOURTH => written,
         (TransactionMode::Concurrent, _) => Mode::Concurrent,
     }
 }
@@ -64,11 +64,11 @@ mod tests {
                 _ => Deferred,
             };
             for (setting, level, expected) in [
-                (TransactionMode::Standard, Level::FOURTH, standard),
-                (TransactionMode::Concurrent, Level::FOURTH, concurrent),
-                (TransactionMode::Exclusive, Level::FOURTH, exclusive),
-                (TransactionMode::Concurrent, Level::THIRD, standard),
-                (TransactionMode::Exclusive, Level::THIRD, exclusive),
+                (TransactionMode::Standard, FeatureLevel::FOURTH, standard),
+                (TransactionMode::Concurrent, FeatureLevel::FOURTH, concurrent),
+                (TransactionMode::Exclusive, FeatureLevel::FOURTH, exclusive),
+                (TransactionMode::Concurrent, FeatureLevel::THIRD, standard),
+                (TransactionMode::Exclusive, FeatureLevel::THIRD, exclusive),
             ] {
                 assert_eq!(resolve(setting, level, written, sql), expected, "{sql}, {setting:?}");
             }

@@ -13,8 +13,8 @@ use super::rowids::Rowids;
 use crate::activity::Activity;
 use crate::auth::Callers;
 use crate::command::{
-    Action, Batch, Code, Commit, CommitStep, Level, Observed, SessionState, SqlError, Statement,
-    Step, StepResult, StepRows,
+    Action, Batch, Code, Commit, CommitStep, FeatureLevel, Observed, SessionState, SqlError,
+    Statement, Step, StepResult, StepRows,
 };
 use crate::coordinator::Coordinator;
 use crate::coordinator::machine::lock_table::Pass;
@@ -264,7 +264,7 @@ impl Transaction {
     fn reserves_rowids(&self) -> bool {
         self.mode == Mode::Concurrent
             && self.write_lock.is_none()
-            && self.base.level >= Level::FOURTH
+            && self.base.level >= FeatureLevel::FOURTH
     }
 
     /// Runs a step, the first of `steps_left` in its request. `None`: it must run again after
@@ -433,10 +433,10 @@ impl Transaction {
     }
 
     /// What is sent to the leader, after the COMMIT has run on the layer.
-    pub fn commit(&self, level: Level) -> Result<Action, SqlError> {
+    pub fn commit(&self, level: FeatureLevel) -> Result<Action, SqlError> {
         let steps = self.steps.load()?;
         let Start { state, seed, vm_steps_max, time_us, .. } = self.start;
-        if level < Level::FOURTH || mutant!("replica_decides_a_commit") {
+        if level < FeatureLevel::FOURTH || mutant!("replica_decides_a_commit") {
             let digests = steps.iter().map(|step| step.digest).collect();
             let steps = steps.into_iter().map(|step| Step::new(step.statement)).collect();
             let told = Some(Observed { time_us, seed, digests });

@@ -160,7 +160,7 @@ fn measure_growth(connection: &Connection) -> Result<u64, Fatal> {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::{Action, Level, Request, Settings};
+    use crate::command::{Action, FeatureLevel, Request, Settings};
     use crate::db::tests::{Node, request_of, show};
 
     const MIB: usize = 1024 * 1024;
@@ -169,7 +169,7 @@ mod tests {
         result.strip_prefix("error: ") == Some(super::TEXT_DISK_LIMIT)
     }
 
-    fn node(level: Level, cache_bytes: usize) -> Node {
+    fn node(level: FeatureLevel, cache_bytes: usize) -> Node {
         let mut node = Node::new();
         node.one(Action::Configure(Settings::new(level, false)));
         node.writer.applier.resize_cache(cache_bytes).unwrap();
@@ -197,7 +197,7 @@ mod tests {
     fn a_page_that_spills_again_and_again_counts_once_from_level_4_on() {
         let insert = format!("INSERT INTO k {}", rows(60_000, "randomblob(400)"));
         for (level, expected) in
-            [(Level::THIRD, "error: execute timeout"), (Level::FOURTH, "0/60000")]
+            [(FeatureLevel::THIRD, "error: execute timeout"), (FeatureLevel::FOURTH, "0/60000")]
         {
             assert_eq!(show(&node(level, 4 * MIB).one(limited(&[&insert]))), [expected]);
         }
@@ -207,7 +207,7 @@ mod tests {
     fn neither_the_cache_nor_the_batch_decides_a_write() {
         let (fits, too_large) = (megabytes(97), megabytes(101));
         for cache_bytes in [MIB, 300 * MIB] {
-            let mut node = node(Level::FOURTH, cache_bytes);
+            let mut node = node(FeatureLevel::FOURTH, cache_bytes);
             let entries = [&megabytes(5), &fits, &too_large].map(|sql| limited(&[sql]));
             let shown: Vec<_> = node.apply(entries.into()).iter().flat_map(show).collect();
             assert_eq!(shown[..2], ["50/50", "1020/970"], "{cache_bytes}");
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn a_large_cache_is_used_and_does_not_count_as_memory_of_a_statement() {
         // The budget of a statement is 128 MiB in tests.
-        let mut node = node(Level::FOURTH, 300 * MIB);
+        let mut node = node(FeatureLevel::FOURTH, 300 * MIB);
         let written = crate::db::sqlite::bytes_written();
         let shown = node.execute(&["BEGIN", &megabytes(150), "ROLLBACK"]);
         assert_eq!(shown[1], "1500/1500");
@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn temporary_files_count_while_they_exist_and_commits_as_the_database_grows() {
-        let mut node = node(Level::FOURTH, 4 * MIB);
+        let mut node = node(FeatureLevel::FOURTH, 4 * MIB);
         let sort = |count| {
             let rows = rows(count, "n || zeroblob(100000)");
             format!("INSERT INTO t SELECT count(*) FROM ({rows}) GROUP BY v HAVING count(*) > 1")

@@ -4,7 +4,7 @@
 //! is an [`Observer`], and `applier` tells all of them about each event. Observers do not use each
 //! other. A new one needs an `impl Observer` and a field in `observers`.
 
-use crate::command::{Command, Level, Outcome, RequestId};
+use crate::command::{Command, FeatureLevel, Outcome, RequestId};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record::EntryProgress;
 use crate::db::sqlite::Connection;
@@ -25,7 +25,7 @@ pub struct EntryStart<'a> {
 /// An entry that has been applied. The transaction that holds its last effects is still open.
 pub struct EntryEnd<'a> {
     pub id: LogId,
-    pub(crate) level: Level,
+    pub(crate) level: FeatureLevel,
     /// The time of the entry, microseconds since the Unix epoch.
     pub time_us: i64,
     /// `None`: the entry holds no command.

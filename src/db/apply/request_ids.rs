@@ -28,7 +28,7 @@
 //! removed.
 
 use crate::command::request_id::TEXT_EXPIRED;
-use crate::command::{Commit, Level, Outcome, Repeat, RequestId, ValueRef, time};
+use crate::command::{Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time};
 use crate::db::apply::client_keys::{self, ClientKeys, KeyRetention};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
@@ -235,7 +235,7 @@ impl RequestIds {
         let mut ids = RequestIds::unread(connection)?;
         ids.read_all(connection)?;
         if let Some(settings) = own_table::settings::read(connection)?
-            && settings.level >= Level::FOURTH
+            && settings.level >= FeatureLevel::FOURTH
         {
             ids.on_disk = Some(ClientKeys::open(connection, settings.keys_max)?);
         }
@@ -534,7 +534,7 @@ fn is_far(now: &EntryEnd<'_>, index: Index) -> bool {
 
 /// Whether the id of the entry with this index and time has been kept for `kept_us`.
 pub(super) fn has_lasted(now: &EntryEnd<'_>, index: Index, time_us: i64, kept_us: i64) -> bool {
-    if now.level >= Level::SECOND && now.time_us.abs_diff(time_us) > time::JUMP_US {
+    if now.level >= FeatureLevel::SECOND && now.time_us.abs_diff(time_us) > time::JUMP_US {
         return is_far(now, index);
     }
     now.time_us.saturating_sub(time_us) >= kept_us

@@ -3,7 +3,7 @@
 //! A released level never changes, because old logs and backups are replayed by it. The logs that
 //! released programs have recorded in `tests/fixtures/releases/` guard that.
 
-use crate::command::Level;
+use crate::command::FeatureLevel;
 
 /// The rules of one level. A connection is opened anew when the level rises.
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +51,8 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    pub fn of(level: Level) -> Rules {
-        let (fourth, fifth) = (level >= Level::FOURTH, level >= Level::FIFTH);
+    pub fn of(level: FeatureLevel) -> Rules {
+        let (fourth, fifth) = (level >= FeatureLevel::FOURTH, level >= FeatureLevel::FIFTH);
         Rules {
             has_builtins: fourth,
             counts_occupied_pages: fourth,

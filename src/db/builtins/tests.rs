@@ -1,7 +1,7 @@
 //! The built-in functions in the log. `tests/outside/vectors` compares them with libSQL.
 
 use super::vector::{Component, cosine, euclidean};
-use crate::command::{Action, Level, Request, SessionState, Settings, Statement};
+use crate::command::{Action, FeatureLevel, Request, SessionState, Settings, Statement};
 use crate::db::policy::callable::BUILT_IN;
 use crate::db::policy::random::Random;
 use crate::db::session::layers::{OpenLayer, Start};
@@ -11,13 +11,13 @@ use crate::db::{ReaderOptions, Readers, extensions};
 use std::path::Path;
 use std::sync::Arc;
 
-fn at_level(level: Level) -> Action {
+fn at_level(level: FeatureLevel) -> Action {
     Action::Configure(Settings::new(level, false))
 }
 
 fn node(statements: &[&str]) -> Node {
     let mut node = Node::new();
-    node.one(at_level(Level::FOURTH));
+    node.one(at_level(FeatureLevel::FOURTH));
     let results = node.execute(statements);
     assert!(!results.iter().any(|result| result.starts_with("error")), "{results:?}");
     node
@@ -86,7 +86,13 @@ fn writes_get_the_functions_at_the_entry_that_raises_the_level() {
         "CREATE TABLE defaults(x DEFAULT (uuid4()))",
     ];
     let all = execute(&uses.map(|(sql, _)| sql));
-    let log = [at_level(Level::THIRD), execute(&schema), all.clone(), at_level(Level::FOURTH), all];
+    let log = [
+        at_level(FeatureLevel::THIRD),
+        execute(&schema),
+        all.clone(),
+        at_level(FeatureLevel::FOURTH),
+        all,
+    ];
     let mut together = Node::new();
     let outcomes: Vec<_> = together.apply(log.to_vec()).iter().map(show).collect();
     assert_eq!(outcomes[2], uses.map(|(_, error)| format!("error: {error}")));
@@ -103,7 +109,7 @@ fn writes_get_the_functions_at_the_entry_that_raises_the_level() {
 #[test]
 fn a_connection_that_is_kept_for_transactions_follows_the_level() {
     let mut node = Node::new();
-    node.one(at_level(Level::THIRD));
+    node.one(at_level(FeatureLevel::THIRD));
     let readers = Arc::new(Readers::open(node.writer.path(), ReaderOptions::default()));
     node.writer.attach_readers(Arc::clone(&readers));
     let try_it = || {
@@ -116,7 +122,7 @@ fn a_connection_that_is_kept_for_transactions_follows_the_level() {
         run("SELECT uuid4()").unwrap().map(drop).map_err(|error| error.message)
     };
     assert_eq!(try_it(), Err("no such function: uuid4".to_owned()));
-    node.one(at_level(Level::FOURTH));
+    node.one(at_level(FeatureLevel::FOURTH));
     assert_eq!(try_it(), Ok(()));
 }
 

@@ -3,7 +3,7 @@
 
 use super::error::{LoadError, invalid};
 use super::{LoadSource, Sections, Staging};
-use crate::command::{Action, Command, Extensions, Level, Settings, StatementResult};
+use crate::command::{Action, Command, Extensions, FeatureLevel, Settings, StatementResult};
 use crate::db::transfer::swap::remove_database;
 use crate::db::{Fatal, Item, Writer, WriterOptions};
 use crate::sys::{clock, random};
@@ -51,7 +51,7 @@ impl LoadSource {
 fn run(source: &LoadSource, path: &Path, extensions: &Extensions) -> Result<(), LoadError> {
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let mut writer = Writer::open(path, &options)?;
-    apply(&mut writer, Action::Configure(Settings::new(Level::NEWEST, false)))?;
+    apply(&mut writer, Action::Configure(Settings::new(FeatureLevel::NEWEST, false)))?;
     apply(&mut writer, Action::UseExtensions(extensions.clone()))?;
     // The cache of the memory budget belongs to the node's own database.
     writer.applier.resize_cache(CACHE_BYTES)?;

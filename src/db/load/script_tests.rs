@@ -2,7 +2,7 @@
 
 use super::{LoadSource, Sections, Staging};
 use crate::command::{
-    Action, Command, Extensions, KeepChanges, LOAD_CHUNK_BYTES, Level, RequestId, Settings,
+    Action, Command, Extensions, FeatureLevel, KeepChanges, LOAD_CHUNK_BYTES, RequestId, Settings,
 };
 use crate::db::apply::load_parts::{ROW_PART_FIRST, TEXT_GIVEN_UP};
 use crate::db::tests::{Node, Scratch, request_of, show};
@@ -11,7 +11,7 @@ use raft::{Index, LogId, Term};
 
 fn node() -> Node {
     let mut node = Node::new();
-    node.one(Action::Configure(Settings::new(Level::FOURTH, true)));
+    node.one(Action::Configure(Settings::new(FeatureLevel::FOURTH, true)));
     node.one(Action::KeepChanges(KeepChanges { bytes_max: 1 << 20, age_max: 0 }));
     node
 }

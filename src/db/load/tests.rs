@@ -4,8 +4,8 @@
 use super::*;
 use crate::command::change::Change;
 use crate::command::{
-    Action, Command, KeepChanges, LOAD_CHUNK_BYTES, Level, LoadChunk, LoadCommit, Outcome, Repeat,
-    Request, RequestId, Settings, Statement, StatementResult,
+    Action, Command, FeatureLevel, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Outcome,
+    Repeat, Request, RequestId, Settings, Statement, StatementResult,
 };
 use crate::db::apply::load_parts::{LOAD_KEPT_US, ROW_PART_FIRST, TEXT_DAMAGED, TEXT_GIVEN_UP};
 use crate::db::changes::{self, ChangesFound, Cursor};
@@ -195,12 +195,12 @@ fn an_exchange_is_one_change_and_the_list_of_changes_goes_on() {
 
 #[test]
 fn everything_but_the_data_survives_the_exchange() {
-    for level in [Level::FIRST, Level::FOURTH] {
+    for level in [FeatureLevel::FIRST, FeatureLevel::FOURTH] {
         assert_everything_but_the_data_survives(level);
     }
 }
 
-fn assert_everything_but_the_data_survives(level: Level) {
+fn assert_everything_but_the_data_survives(level: FeatureLevel) {
     let mut node = Node::new();
     let membership: std::sync::Arc<[u8]> = b"a,b,c".as_slice().into();
     node.apply_item(LogId { term: Term(1), index: Index(1) }, Item::Membership(membership));

@@ -11,14 +11,14 @@
 //!   differ in it.
 //! - 7 lists the last skipped entries (index u64, term u64 each). It is missing if there were none.
 //! - 5 and the rows from 1024 on: see `apply::request_ids`. 8 and the rows from 2^61 on: see
-//!   `own_table::changes`. 9: see `own_table::extensions`. 6 and the rows from 2^62 on: see `apply::load_parts`. Rows below 0: see
-//!   `apply::partial_results`.
+//!   `own_table::changes`. 9: see `own_table::extensions`. 6 and the rows from 2^62 on: see
+//!   `apply::load_parts`. Rows below 0: see `apply::partial_results`.
 //! - 10: see `own_table::settings`. 11 and the rows from 2^52 on: see `apply::client_keys`.
 //! - 12 is the result digest (`db::digest`), from feature level 5 on. It is overwritten like row 1.
 //!   The content hash leaves it out, so that equal content clears a mismatch of digests.
 //! - 256 to 511: see `own_table::rowid_marks`.
 
-use crate::command::{Level, ValueRef};
+use crate::command::{FeatureLevel, ValueRef};
 use crate::db::digest::{DIGEST_BYTES, Digest};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
@@ -29,7 +29,7 @@ use raft::{ClusterId, Index, LogId, Term};
 
 /// Format 1 had only rows 1 and 2. A program that knows only these would ignore request ids, so it
 /// must refuse the database. Each later format is the feature level plus 1, for the same reason.
-const FORMAT: u32 = Level::NEWEST.0 as u32 + 1;
+const FORMAT: u32 = FeatureLevel::NEWEST.0 as u32 + 1;
 const FORMAT_MIN: u32 = 1;
 const RECORD_BYTES: usize = 128;
 const ROW_RECORD: i64 = 1;
@@ -56,7 +56,7 @@ const ADVICE_FORMAT: &str =
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The feature level for the next entry.
-    pub(crate) level: Level,
+    pub(crate) level: FeatureLevel,
     pub cluster: ClusterId,
     pub applied: LogId,
     /// The time of the last entry (`command::time`): microseconds since the Unix epoch.
@@ -154,7 +154,7 @@ impl Record {
             return Err(Fatal::new(text).with_advice(ADVICE_FORMAT));
         }
         Ok(Record {
-            level: Level((format - 1) as u8).max(Level::FIRST),
+            level: FeatureLevel((format - 1) as u8).max(FeatureLevel::FIRST),
             cluster: ClusterId(u128::from_le_bytes(take(&mut rest))),
             applied: decode_id(&take(&mut rest)),
             time_us: i64::from_le_bytes(take(&mut rest)),
@@ -230,7 +230,7 @@ impl Record {
     /// The record of an empty database.
     pub fn new(cluster: ClusterId) -> Record {
         Record {
-            level: Level::FIRST,
+            level: FeatureLevel::FIRST,
             cluster,
             applied: LogId::default(),
             time_us: 0,
@@ -273,7 +273,7 @@ impl Record {
     }
 
     pub(crate) fn has_digest(&self) -> bool {
-        self.level >= Level::FIFTH
+        self.level >= FeatureLevel::FIFTH
     }
 
     /// Makes room for the digest inside the open transaction, if the level has one.
@@ -413,7 +413,7 @@ mod tests {
     #[test]
     fn the_record_is_read_as_it_was_written() {
         let record = Record {
-            level: Level::NEWEST,
+            level: FeatureLevel::NEWEST,
             cluster: ClusterId(7),
             applied: LogId { term: Term(2), index: Index(9) },
             time_us: -1,

@@ -1,6 +1,6 @@
 //! Row 10 of the reserved table: the [`Settings`] of the cluster. It is missing at level 1.
 
-use crate::command::{Level, Settings};
+use crate::command::{FeatureLevel, Settings};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::sqlite::Connection;
@@ -16,7 +16,7 @@ pub fn read(connection: &Connection) -> Result<Option<Settings>, Fatal> {
 
 /// Writes the row inside the open transaction.
 pub fn write(connection: &Connection, settings: Settings) -> Result<(), Fatal> {
-    if settings.level == Level::FIRST {
+    if settings.level == FeatureLevel::FIRST {
         return Ok(());
     }
     let bytes = settings.encode();

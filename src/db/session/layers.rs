@@ -10,7 +10,7 @@ pub use super::layer::Start;
 use super::statement::{digest, digest_of_data, has_digest};
 use super::steps::entry_bytes;
 use crate::command::{
-    Code, CommitStep, Description, Level, SessionState, SqlError, Statement, StepResult,
+    Code, CommitStep, Description, FeatureLevel, SessionState, SqlError, Statement, StepResult,
 };
 use crate::db::fatal::Fatal;
 use crate::db::read::pool::{LongRead, Readers};
@@ -289,7 +289,7 @@ impl Slot {
 pub struct Base {
     /// The last entry that it holds in whole.
     pub index: Index,
-    pub level: Level,
+    pub level: FeatureLevel,
     /// The last change, and the generation of the layers. `None`: an entry is applied in part.
     version: Option<(Index, u64)>,
 }
@@ -367,8 +367,11 @@ impl OpenLayer {
             open.time_us = layer.time_us;
             let record = layer.record();
             // At level 4, a commit whose outcome is unknown can have effects that `changed` omits.
-            let changed =
-                if record.level == Level::FOURTH { record.applied.index } else { record.changed };
+            let changed = if record.level == FeatureLevel::FOURTH {
+                record.applied.index
+            } else {
+                record.changed
+            };
             let version = (changed, open.slot.generation);
             let version = (record.progress.statements == 0).then_some(version);
             open.base = Base { index: record.applied.index, level: record.level, version };
@@ -409,7 +412,7 @@ impl OpenLayer {
     pub fn record(&mut self, statement: Statement) -> Result<(StepResult, CommitStep), SqlError> {
         let number = self.number;
         let result = self.run(&statement)?;
-        let digest = if self.base.level >= Level::FOURTH { digest_of_data } else { digest };
+        let digest = if self.base.level >= FeatureLevel::FOURTH { digest_of_data } else { digest };
         let (digest, has_failed) = (digest(&statement.sql, &result), result.is_err());
         let is_read = !self.has_just_written && only_reads(&statement.sql);
         let (ignores_rows, rowids) = (self.discards_rows(), None);
@@ -419,7 +422,7 @@ impl OpenLayer {
     }
 
     fn discards_rows(&self) -> bool {
-        self.ignores_rows && self.base.level >= Level::FOURTH
+        self.ignores_rows && self.base.level >= FeatureLevel::FOURTH
     }
 
     /// Runs a recorded step again, and says whether its result is the same.

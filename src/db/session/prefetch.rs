@@ -174,14 +174,14 @@ fn try_entry(readers: &Arc<Readers>, layer: &mut Option<OpenLayer>, payload: &[u
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Level, Settings};
+    use crate::command::{FeatureLevel, Settings};
     use crate::db::ReaderOptions;
     use crate::db::tests::{Node, execute};
     use raft::Term;
 
     fn node() -> (Node, Arc<Readers>) {
         let mut node = Node::new();
-        node.one(Action::Configure(Settings::new(Level::FOURTH, false)));
+        node.one(Action::Configure(Settings::new(FeatureLevel::FOURTH, false)));
         node.execute(&["CREATE TABLE t(id INTEGER PRIMARY KEY, x)"]);
         let readers = Arc::new(Readers::open(&node.scratch.file(), ReaderOptions::default()));
         node.writer.attach_readers(Arc::clone(&readers));

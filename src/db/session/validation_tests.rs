@@ -5,7 +5,7 @@ use super::kind::Kind;
 use super::layers::{OpenLayer, Start};
 use super::validation::Validation;
 use crate::command::{
-    Action, Batch, Code, Command, Commit, CommitStep, Level, Observed, Outcome, RequestId,
+    Action, Batch, Code, Command, Commit, CommitStep, FeatureLevel, Observed, Outcome, RequestId,
     Reservation, SessionState, Settings, Statement, StatementResult, Step, StepResult,
 };
 use crate::db::policy::random::Random;
@@ -56,7 +56,7 @@ const STATEMENTS: [&str; 26] = [
 
 fn replica() -> Node {
     let mut node = Node::new();
-    node.one(Action::Configure(Settings::new(Level::FOURTH, false)));
+    node.one(Action::Configure(Settings::new(FeatureLevel::FOURTH, false)));
     node.execute(&SCHEMA);
     node
 }

@@ -10,7 +10,7 @@ use crate::auth::{Credentials, Origin, Permission, Verdict};
 use crate::changes::{Basis, Follower, Next, is_foreign, is_visible};
 use crate::command::{Grants, Request, Statement};
 use crate::coordinator::peers::NodeReport;
-use crate::coordinator::{Level, ReadPurpose, RequestOptions};
+use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
 use crate::db::changes::{Cursor, INDEX_END};
 use crate::http::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
 use crate::http::front::{Api, ApiCall};
@@ -308,7 +308,8 @@ impl Answers {
         let request = to_request(&call, vec![Statement { sql, parameters: Vec::new() }]);
         // Every node answers from its own replica.
         let purpose = ReadPurpose::default();
-        let options = RequestOptions { level: Level::None, ..super::read_options(&call, purpose) };
+        let options =
+            RequestOptions { level: Consistency::None, ..super::read_options(&call, purpose) };
         let interval = call.params.interval.unwrap_or(INTERVAL_DEFAULT).max(INTERVAL_MIN);
         let now = Instant::now();
         Answers {

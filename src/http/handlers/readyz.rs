@@ -7,7 +7,7 @@
 use crate::auth::{Origin, Permission, Verdict};
 use crate::command::{Request, Statement, StatementResult};
 use crate::coordinator::readiness::READ_PATIENCE;
-use crate::coordinator::{Coordinator, Error, Level, ReadPermit, RequestOptions};
+use crate::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::headers;
@@ -138,7 +138,7 @@ impl ReadyCheck {
 
     fn read(self) {
         let ReadyCheck { call, reply, lines } = self;
-        let options = RequestOptions { level: Level::None, ..RequestOptions::default() };
+        let options = RequestOptions { level: Consistency::None, ..RequestOptions::default() };
         let backend = call.api.backend.clone();
         let done =
             Box::new(move |permit| reply.send_with(move || check_database(&call, permit, lines)));
@@ -154,7 +154,7 @@ fn check_database(
     let statement = Statement { sql: "SELECT 1".to_owned(), parameters: Vec::new() };
     let request = Request { statements: vec![statement], ..Request::default() };
     let options = RequestOptions {
-        level: Level::None,
+        level: Consistency::None,
         db_timeout: CONNECTION_WAIT,
         ..RequestOptions::default()
     };

@@ -2,7 +2,7 @@
 //! a query. Otherwise all of it goes through the log.
 
 use super::{json_statements, query, to_request};
-use crate::coordinator::{Level, ReadPurpose};
+use crate::coordinator::{Consistency, ReadPurpose};
 use crate::http::front::ApiCall;
 use crate::http::reply::ApiReply;
 use crate::http::{errors, results};
@@ -19,7 +19,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
         return query::read(call, reply, request, ReadPurpose::Request);
     }
     let backend = call.api.backend.clone();
-    if call.params.level != Level::Strong {
+    if call.params.level != Consistency::Strong {
         match backend.only_reads(&request) {
             Ok(true) => return query::read(call, reply, request, ReadPurpose::Request),
             Ok(false) => {}

@@ -11,7 +11,8 @@ use super::ticket::{Kind, Ticket};
 use super::{Asked, Back, Streams, relay, when_done};
 use crate::command::request_id::commit_key;
 use crate::command::{
-    Code, Condition, Level, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
+    Code, Condition, FeatureLevel, SessionState, SqlError, Statement, StatementResult, Step,
+    StepResult,
 };
 use crate::coordinator::{Answer, RequestOptions, Session, split_statements};
 use crate::db::policy::pragma;
@@ -202,7 +203,7 @@ impl Exchange {
         if is_open {
             // Only now: a node that has just started learns the level while it serves the request.
             self.ticket.has_own_verdict |=
-                self.verb == Verb::Begin && session.level() >= Level::FIFTH;
+                self.verb == Verb::Begin && session.level() >= FeatureLevel::FIFTH;
             let stream = Stream { session, texts: Texts::new(&self.streams.texts) };
             let held = self.streams.registry.hold(&self.ticket, &self.asked.caller, stream, lease);
             if let Err(full) = held {

@@ -20,7 +20,7 @@ use super::pins::Pin;
 use super::shared::SharedState;
 use super::space;
 use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
-use crate::command::{Action, Command, Level, Outcome, Settings};
+use crate::command::{Action, Command, FeatureLevel, Outcome, Settings};
 use crate::db::applying::Next;
 use crate::db::{Fatal, HashSource, Incoming, Item, Readers, Supervised, pace};
 use crate::telemetry::alarms::Alarm;
@@ -239,7 +239,7 @@ impl Applier {
     fn tidy(&mut self) {
         let last = self.writer.applied().id;
         // Some file systems need space to overwrite, and a failure in the middle would stop reads.
-        let has_space = || self.state.space.level() == space::Level::Ample;
+        let has_space = || self.state.space.level() == space::DiskState::Ample;
         let squashed = self.writer.squash_wal(|| has_space() && self.note.may_set_back(last));
         let is_pinned = self.state.copy.pins.is_any();
         let tidied = squashed.and_then(|()| self.writer.tidy_up(is_pinned));
@@ -263,7 +263,7 @@ impl Applier {
         let has_data = self.writer.applied().changed > Index(0)
             || batch.iter().any(|(_, item)| item.has_sql());
         // The only voter could get a snapshot from nobody.
-        if own.level == Level::FIRST
+        if own.level == FeatureLevel::FIRST
             && own.foreign_keys != foreign_keys
             && has_data
             && self.state.has_other_voters()

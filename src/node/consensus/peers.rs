@@ -3,7 +3,7 @@
 
 use super::lag::{Advance, Backlog};
 use super::{Consensus, Effect, Links};
-use crate::node::space::Level;
+use crate::node::space::DiskState;
 use crate::node::status::PeerContact;
 use crate::node::wal_thread::WalInput;
 use crate::telemetry::alarms::Alarm;
@@ -79,7 +79,7 @@ impl Consensus {
     pub(super) fn message(&mut self, envelope: Envelope, address: &Arc<str>, links: &dyn Links) {
         let brings_entries =
             matches!(&envelope.message, Message::Append { entries, .. } if !entries.is_empty());
-        if brings_entries && self.state.space.level() == Level::Full {
+        if brings_entries && self.state.space.level() == DiskState::Full {
             // As if the network had lost it: the leader sends it again.
             return;
         }

@@ -7,7 +7,7 @@
 //! given out larger ids. What is left after a run is a gap.
 
 use super::Consensus;
-use crate::command::{Action, Command, Level, Reservation, RowidRange, codec};
+use crate::command::{Action, Command, FeatureLevel, Reservation, RowidRange, codec};
 use crate::node::handle::{AppliedEntry, ApplyDone};
 use parking_lot::Mutex;
 use raft::{LogId, Term};
@@ -129,7 +129,7 @@ impl Consensus {
         done: ApplyDone,
     ) -> Option<(Vec<u8>, ApplyDone)> {
         let is_served =
-            codec::is_reservation(&payload) && self.state.upgrade.level() >= Level::FIFTH;
+            codec::is_reservation(&payload) && self.state.upgrade.level() >= FeatureLevel::FIFTH;
         let Some(Ok(Command { action: Action::Reserve(Reservation { wanted }), .. })) =
             is_served.then(|| Command::decode(&payload))
         else {

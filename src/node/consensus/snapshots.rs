@@ -3,7 +3,7 @@
 
 use super::{Consensus, Effect, ReceivedSnapshot};
 use crate::node::applier::ApplierInput;
-use crate::node::space::Level;
+use crate::node::space::DiskState;
 use crate::node::wal_thread::{LOG_BYTES_KEPT, LOG_BYTES_KEPT_TIGHT, WalInput};
 use raft::{Index, LogId, NodeId, SnapshotMeta, Standing, Suffrage};
 use std::collections::BTreeMap;
@@ -231,7 +231,7 @@ impl Consensus {
                 from => Index(from - 1),
             };
             let bytes_kept = match self.state.space.level() {
-                Level::Ample => LOG_BYTES_KEPT,
+                DiskState::Ample => LOG_BYTES_KEPT,
                 _ => LOG_BYTES_KEPT_TIGHT,
             };
             self.state.damage.log_kept_after.store(needless.0, Ordering::Release);

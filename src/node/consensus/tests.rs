@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::command::{
-    Action, Code, Command, Commit, CommitStep, Level, Request, Settings, SqlError, Statement,
+    Action, Code, Command, Commit, CommitStep, FeatureLevel, Request, Settings, SqlError, Statement,
 };
 use crate::net::LinkFigures;
 use crate::node::applier::Committed;
@@ -46,7 +46,7 @@ impl Bench {
         let member = Member { id, incarnation, suffrage: Suffrage::Voter, address: "a:1".into() };
         replica.bootstrap(Membership::new(vec![member]).unwrap()).unwrap();
         let state = Arc::new(SharedState::default());
-        state.upgrade.show(Settings::new(Level::NEWEST, false));
+        state.upgrade.show(Settings::new(FeatureLevel::NEWEST, false));
         let (now, none) = (state.facts.started.0, LogId::default());
         let log = LogBounds {
             purged_to: none,

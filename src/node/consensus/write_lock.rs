@@ -10,7 +10,7 @@
 //! would wait just as long for its validation, and it could never commit beside them.
 
 use super::Consensus;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::net::call::ANY_LOCK_HOLDER;
 use crate::node::handle::{NodeError, ReadDone};
 use crate::sys::mutant::mutant;
@@ -130,7 +130,7 @@ impl Consensus {
         self.proposals.release_blocked_writes();
         while let Some(Asked { id, lease_ends, done, .. }) = self.write_lock.queue.pop_front() {
             // Below level 4, a node may have a build that renews nothing while it waits.
-            if self.now.at >= lease_ends && self.state.upgrade.level() >= Level::FOURTH {
+            if self.now.at >= lease_ends && self.state.upgrade.level() >= FeatureLevel::FOURTH {
                 self.let_go_on(done);
                 continue;
             }

@@ -1,7 +1,7 @@
 //! The file `last-build`: what has last run on this data directory. It is read before anything
 //! else is opened, so that a build that is too old changes nothing.
 
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::db::hash;
 use crate::sys::durable;
 use raft::Index;
@@ -17,7 +17,7 @@ const FORMAT: u64 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastBuild {
     pub version: String,
-    pub level: Level,
+    pub level: FeatureLevel,
     /// See `db::build::engine`.
     pub engine: String,
     /// Another engine has applied the log up to here; 0: none has.
@@ -31,7 +31,7 @@ impl LastBuild {
         let found: Value = serde_json::from_str(&text).ok()?;
         Some(LastBuild {
             version: found["version"].as_str()?.to_owned(),
-            level: Level(found["level"].as_u64()?.try_into().ok()?),
+            level: FeatureLevel(found["level"].as_u64()?.try_into().ok()?),
             engine: found["engine"].as_str().unwrap_or_default().to_owned(),
             engine_after: Index(found["engine_after"].as_u64().unwrap_or(0)),
         })
@@ -53,12 +53,12 @@ impl LastBuild {
 /// Why this build must not open the directory.
 pub(crate) fn refusal(dir: &Path) -> Option<String> {
     let LastBuild { level, version, .. } = LastBuild::read(dir)?;
-    (level > Level::NEWEST).then(|| {
+    (level > FeatureLevel::NEWEST).then(|| {
         format!(
             "{} is at feature level {level}, and this build knows levels up to {}. Nothing was changed. Start Ferrolite {version} or a \
              later release, or restore a backup from before the upgrade into a new directory",
             dir.display(),
-            Level::NEWEST
+            FeatureLevel::NEWEST
         )
     })
 }

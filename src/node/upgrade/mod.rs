@@ -14,7 +14,7 @@ pub(crate) use transition::Transition;
 
 use super::quarantine::Quarantine;
 use super::{NodeHandle, Store, verify};
-use crate::command::{Action, Level, Settings};
+use crate::command::{Action, FeatureLevel, Settings};
 use crate::config::{ServerConfig, build_info};
 use crate::db::build;
 use crate::net::{NetHandle, Profile};
@@ -69,7 +69,7 @@ impl UpgradeState {
         self.woken.notify_all();
     }
 
-    pub(super) fn level(&self) -> Level {
+    pub(super) fn level(&self) -> FeatureLevel {
         self.in_force.lock().level
     }
 
@@ -85,7 +85,7 @@ impl NodeHandle {
     }
 
     /// The feature level at the applied index. It never falls.
-    pub(crate) fn level(&self) -> Level {
+    pub(crate) fn level(&self) -> FeatureLevel {
         self.settings().level
     }
 }
@@ -113,7 +113,8 @@ impl Upgrade {
         };
         let hashed = Quarantine::open(&dir)?.kept_hash()?.map_or(Index(0), |(index, _)| index);
         let held = config.level_max.and_then(|level| u8::try_from(level).ok());
-        let level_allowed = held.map_or(Level::NEWEST, Level).min(Level::NEWEST);
+        let level_allowed =
+            held.map_or(FeatureLevel::NEWEST, FeatureLevel).min(FeatureLevel::NEWEST);
         let level = store.writer.settings().level;
         if level > level_allowed {
             log::warn!(target: "store", "-feature-level-max {level_allowed} cannot lower the feature level, which is {level}");
@@ -123,7 +124,7 @@ impl Upgrade {
             version: version.clone(),
             commit: build_info::COMMIT.chars().take(64).collect(),
             engine: engine.clone(),
-            level_newest: Level::NEWEST,
+            level_newest: FeatureLevel::NEWEST,
             level_allowed,
             foreign_keys: Some(store.options.foreign_keys),
             keys_max: Some(config.idempotency_keys_max),
@@ -154,7 +155,8 @@ impl Upgrade {
         {
             thread::sleep(FOUNDING_INTERVAL / 10);
         }
-        let may_rise = self.net.builds().own().is_some_and(|own| own.level_allowed > Level::FIRST);
+        let may_rise =
+            self.net.builds().own().is_some_and(|own| own.level_allowed > FeatureLevel::FIRST);
         node.state.upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
         let work = move || self.run(&node);
         Builder::new().name("upgrade".into()).stack_size(256 * 1024).spawn(work).map(drop)
@@ -178,7 +180,8 @@ impl Upgrade {
             if state.is_founding() && node.known_leader().is_some() {
                 let is_late =
                     led_since.get_or_insert_with(Instant::now).elapsed() >= FOUNDING_TIME_MAX;
-                let is_held = self.roster(node).profiles().any(|p| p.level_allowed == Level::FIRST);
+                let is_held =
+                    self.roster(node).profiles().any(|p| p.level_allowed == FeatureLevel::FIRST);
                 if is_late || is_held || !is_new(node) {
                     state.is_founding.store(false, Ordering::Release);
                 }
@@ -261,5 +264,6 @@ impl Upgrade {
 
 /// No settings and no write are applied yet.
 fn is_new(node: &NodeHandle) -> bool {
-    node.level() == Level::FIRST && node.state.applier.changed_index.load(Ordering::Relaxed) == 0
+    node.level() == FeatureLevel::FIRST
+        && node.state.applier.changed_index.load(Ordering::Relaxed) == 0
 }

@@ -1,7 +1,7 @@
 //! The members with their builds, and the settings that follow from them. Pure functions, apart
 //! from [`Roster::read`].
 
-use crate::command::{Level, Settings};
+use crate::command::{FeatureLevel, Settings};
 use crate::net::{NetHandle, Profile};
 use crate::node::NodeHandle;
 use raft::{Member, Suffrage};
@@ -54,7 +54,7 @@ impl Roster {
         let level = allowed.max(self.in_force.level);
         let current = self.in_force.foreign_keys;
         let is_against = |seat: &&Seat| seat.foreign_keys() == Some(!current);
-        let flips = if self.in_force.level == Level::FIRST {
+        let flips = if self.in_force.level == FeatureLevel::FIRST {
             // No value is agreed yet. In a tie this node's flag stays.
             let voters = || self.seats.iter().filter(|seat| seat.votes());
             2 * voters().filter(is_against).count() > voters().count()
@@ -62,10 +62,10 @@ impl Roster {
             self.seats.iter().filter(is_against).count() == self.profiles().count()
         };
         let mut wanted = Settings::new(level, current != flips);
-        if level >= Level::FOURTH {
+        if level >= FeatureLevel::FOURTH {
             wanted.keys_max = self.keys_max().unwrap_or(wanted.keys_max);
         }
-        (level > Level::FIRST && wanted != self.in_force).then_some(wanted)
+        (level > FeatureLevel::FIRST && wanted != self.in_force).then_some(wanted)
     }
 
     /// The budget of keys from level 4 on. The first is the largest that a member asks for, which
@@ -73,7 +73,7 @@ impl Roster {
     fn keys_max(&self) -> Option<u64> {
         let flags = || self.profiles().map(|profile| profile.keys_max);
         let largest = flags().max().flatten();
-        if self.in_force.level < Level::FOURTH {
+        if self.in_force.level < FeatureLevel::FOURTH {
             return largest;
         }
         largest.filter(|_| flags().all(|flag| flag == largest)).or(Some(self.in_force.keys_max))
@@ -95,7 +95,7 @@ impl Roster {
             };
             Some(format!("node {} {why}", seat.member.id))
         };
-        self.seats.iter().filter(|_| level < Level::NEWEST).filter_map(hold).collect()
+        self.seats.iter().filter(|_| level < FeatureLevel::NEWEST).filter_map(hold).collect()
     }
 
     pub fn has_mixed_engines(&self) -> bool {
@@ -105,7 +105,7 @@ impl Roster {
     /// Members apply the log with different values of `-fk`. Only level 1 lets them.
     pub fn has_mixed_flags(&self) -> bool {
         let differs = |seat: &Seat| seat.foreign_keys() == Some(!self.in_force.foreign_keys);
-        self.in_force.level == Level::FIRST && self.seats.iter().any(differs)
+        self.in_force.level == FeatureLevel::FIRST && self.seats.iter().any(differs)
     }
 
     /// What the operator of this node must know about the flags that are settings of the cluster.
@@ -115,7 +115,7 @@ impl Roster {
 
     fn keys_max_warning(&self) -> Option<String> {
         let (own, in_force) = (self.own()?.keys_max?, self.in_force.keys_max);
-        (self.in_force.level >= Level::FOURTH && own != in_force)
+        (self.in_force.level >= FeatureLevel::FOURTH && own != in_force)
             .then(|| overruled("-idempotency-keys-max", own, in_force))
     }
 
@@ -155,15 +155,15 @@ pub(super) mod tests {
             },
             is_own: at == 0,
             profile: Some(Profile {
-                level_newest: Level::NEWEST,
-                level_allowed: Level(*allowed),
+                level_newest: FeatureLevel::NEWEST,
+                level_allowed: FeatureLevel(*allowed),
                 foreign_keys: Some(*foreign_keys),
                 run: at as u64,
                 ..Profile::default()
             }),
         };
         let seats = members.iter().enumerate().map(seat).collect();
-        Roster { seats, in_force: Settings::new(Level(level), foreign_keys) }
+        Roster { seats, in_force: Settings::new(FeatureLevel(level), foreign_keys) }
     }
 
     #[test]
@@ -172,7 +172,7 @@ pub(super) mod tests {
         assert_eq!(held.change(), None);
         assert_eq!(held.holds(None), ["node 1 has -feature-level-max 1"]);
         let free = roster(1, false, &[(2, false), (3, false)]);
-        assert_eq!(free.change().unwrap().level, Level(2));
+        assert_eq!(free.change().unwrap().level, FeatureLevel(2));
         assert_eq!(free.holds(Some("1")), ["node 1 has not answered"]);
         assert_eq!(roster(2, false, &[(1, false), (1, false)]).change(), None);
     }

@@ -3,7 +3,7 @@
 
 use super::Roster;
 use super::roster::Seat;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::node::quarantine::Hash;
 use crate::node::verify::{Report, majority};
 use crate::sys::clock;
@@ -23,7 +23,7 @@ pub(crate) struct Transition {
     is_of_engines: bool,
     was_mixed: bool,
     /// At the last poll: the level, and the last entry that could change data.
-    seen: Option<(Level, Index)>,
+    seen: Option<(FeatureLevel, Index)>,
     /// The processes that were compared after the last doubtful write.
     compared: HashSet<u64>,
     /// While this node leads in this term, it has answered every write that is not compared yet.

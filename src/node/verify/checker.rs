@@ -6,7 +6,7 @@ use super::repair::Repair;
 use super::report::log_report;
 use super::watch::Watch;
 use super::{CheckDone, CheckError, Peers, Question, Report};
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::db::transfer::swap::dir_of;
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::node::NodeHandle;
@@ -243,7 +243,7 @@ impl Checker {
         let profile = leader.and_then(|seat| seat.profile.as_ref());
         if !question.is_open()
             && roster.has_mixed_engines()
-            && profile.is_some_and(|profile| profile.level_newest == Level::FIRST)
+            && profile.is_some_and(|profile| profile.level_newest == FeatureLevel::FIRST)
             && transition.is_due(roster, |_| false)
         {
             let call = Call::Verify { timeout: CHECK_TIMEOUT };

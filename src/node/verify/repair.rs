@@ -7,7 +7,7 @@
 
 use super::checker::Context;
 use super::{NO_VOTE, Question};
-use crate::command::{Action, Level};
+use crate::command::{Action, FeatureLevel};
 use crate::net::call::{Call, CallAnswer};
 use crate::node::consensus::RaftInput;
 use crate::node::quarantine::Hash;
@@ -99,7 +99,7 @@ impl Repair {
             return;
         };
         self.attempt_at = now + ATTEMPT_INTERVAL;
-        if let Some(index) = outvoted_at.filter(|_| cx.node.level() >= Level::FIFTH) {
+        if let Some(index) = outvoted_at.filter(|_| cx.node.level() >= FeatureLevel::FIFTH) {
             Question::ask(&*cx.peers, &leader, Call::Outvoted { index });
         }
         self.request = Question::ask(&*cx.peers, &leader, Call::SendCopy { id: cx.own_id.clone() });

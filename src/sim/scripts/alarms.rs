@@ -2,7 +2,7 @@
 //! are tested with their features.
 
 use super::kit::cluster;
-use crate::coordinator::{Level, Service};
+use crate::coordinator::{Consistency, Service};
 use crate::sim::client::options;
 use crate::sim::host::Host;
 use crate::sim::secs;
@@ -28,7 +28,7 @@ impl World {
 fn disk_stalled_lasts_until_the_sync_returns() {
     let (mut world, leader, _) = cluster(Setup::voters(3));
     world.hosts[leader].sync_time = secs(50);
-    let _write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Level::Weak));
+    let _write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Consistency::Weak));
     world.until_alarm_is(leader, "disk_stalled", true);
     world.hosts[leader].sync_time = Host::SYNC_TIME;
     world.until_alarm_is(leader, "disk_stalled", false);

@@ -1,7 +1,7 @@
 //! Concurrent transactions: rowids from a sequence, early conflicts, and starvation.
 
 use super::kit::{cluster, is_conflict};
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use crate::sim::client::{Stream, integers, options};
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
@@ -18,7 +18,7 @@ impl World {
     }
 
     fn insert(&mut self, at: usize, sql: &str) -> i64 {
-        let reply = self.execute(at, &[sql], options(Level::Weak));
+        let reply = self.execute(at, &[sql], options(Consistency::Weak));
         self.rowid(reply)
     }
 }
@@ -47,12 +47,16 @@ fn inserts_into_every_kind_of_table_commit_in_any_order_with_their_rowids() {
         world.run_all(second.0, &["COMMIT"]);
         world.run_all(first.0, &["COMMIT"]);
         let rowids = format!("SELECT rowid FROM {table} ORDER BY 1");
-        assert_eq!(world.read(follower, Level::Strong, &rowids), [1, 2, 3, 4, 5, 6], "{table}");
+        assert_eq!(
+            world.read(follower, Consistency::Strong, &rowids),
+            [1, 2, 3, 4, 5, 6],
+            "{table}"
+        );
     }
     let sequence = "SELECT seq - (SELECT max(id) FROM auto) FROM sqlite_sequence";
-    assert_eq!(world.read(leader, Level::Strong, sequence), [0]);
+    assert_eq!(world.read(leader, Consistency::Strong, sequence), [0]);
     let sound = "SELECT integrity_check = 'ok' FROM pragma_integrity_check";
-    assert_eq!(world.read(leader, Level::Strong, sound), [1]);
+    assert_eq!(world.read(leader, Consistency::Strong, sound), [1]);
     world.assert_equal_replicas();
 }
 
@@ -68,13 +72,13 @@ fn a_statement_that_runs_again_for_its_rowids_has_its_effects_once() {
     let (stream, last) = world.begin_with(node, many);
     assert_eq!((last, world.last_log_index(node)), (500, before + 1));
     // One request reserves for its further inserts.
-    let reply = world.pipeline(stream, &[INSERT; 100], options(Level::Weak));
+    let reply = world.pipeline(stream, &[INSERT; 100], options(Consistency::Weak));
     assert_eq!(world.wait(reply).pop().unwrap().unwrap().last_insert_rowid, Some(600));
     assert_eq!(world.last_log_index(node), before + 8);
     let total = world.run(stream, "SELECT total_changes()").unwrap().rows;
     assert_eq!(integers(&total, 0), [1200]);
     world.run_all(stream, &["COMMIT"]);
-    assert_eq!(world.read(node, Level::Strong, "SELECT n FROM counter"), [600]);
+    assert_eq!(world.read(node, Consistency::Strong, "SELECT n FROM counter"), [600]);
 }
 
 #[test]
@@ -84,7 +88,7 @@ fn an_explicit_rowid_is_never_given_out_and_makes_its_reservation_conflict() {
     assert_eq!(world.run(stream, INSERT).unwrap().last_insert_rowid, Some(101));
     world.write(node, "INSERT INTO t(rowid, n) VALUES(101, 7)");
     assert!(is_conflict(&world.run(stream, "COMMIT").unwrap_err()));
-    assert_eq!(world.read(node, Level::Strong, "SELECT n FROM t"), [7]);
+    assert_eq!(world.read(node, Consistency::Strong, "SELECT n FROM t"), [7]);
     // So large a rowid leaves no mark that would fill the table.
     let (stream, _) = world.begin_with(node, "INSERT INTO t(rowid) VALUES(9223372036854775805)");
     world.run_all(stream, &[INSERT, "ROLLBACK"]);
@@ -129,7 +133,7 @@ fn a_rowid_that_was_reserved_on_a_wrong_guess_does_no_harm() {
     assert_eq!(last_after(&mut world, "INSERT INTO t(rowid) VALUES(21), (50)"), 51);
     assert_eq!(last_after(&mut world, "INSERT INTO source VALUES(0), (0)"), 55);
     assert_eq!(last_after(&mut world, "DELETE FROM source WHERE rowid > 1"), 56);
-    let rowids = world.read(node, Level::Strong, "SELECT rowid FROM t WHERE rowid > 19");
+    let rowids = world.read(node, Consistency::Strong, "SELECT rowid FROM t WHERE rowid > 19");
     assert_eq!(rowids, [20, 21, 50, 51, 53, 54, 55, 56]);
     assert!((57..=76).all(|id| last_after(&mut world, "SELECT 1") == id));
     world.write(node, "DROP TABLE t; CREATE TABLE t(n PRIMARY KEY) WITHOUT ROWID");
@@ -160,7 +164,7 @@ fn a_busy_table_needs_few_entries_for_its_rowids_which_rise_nevertheless() {
     let above = insert(&mut world, 1);
     assert!(above > plain + 41 && insert(&mut world, 0) == above + 1, "{above}");
     streams.into_iter().for_each(|stream| world.run_all(stream, &["COMMIT"]));
-    assert_eq!(world.read(follower, Level::Strong, "SELECT count(*) FROM t"), [243]);
+    assert_eq!(world.read(follower, Consistency::Strong, "SELECT count(*) FROM t"), [243]);
     world.assert_equal_replicas();
 }
 
@@ -170,7 +174,7 @@ fn a_reservation_waits_for_the_write_lock_and_a_change_of_the_schema_takes_it() 
     let (holder, waiting) = (world.open_stream(leader), world.open_stream(follower));
     world.run_all(holder, &[BEGIN, INSERT, "CREATE INDEX i ON t(n)"]);
     world.run_all(waiting, &[BEGIN]);
-    let insert = world.pipeline(waiting, &[INSERT], options(Level::Weak));
+    let insert = world.pipeline(waiting, &[INSERT], options(Consistency::Weak));
     // That is longer than a transaction may be idle.
     for _ in 0..4 {
         world.run_for(secs(3));
@@ -208,7 +212,7 @@ fn a_count_of_a_table_that_plain_writes_keep_changing_commits_at_the_fifth_attem
     let stream = world.open_stream(follower);
     let commits = [(); 5].map(|()| {
         world.run_all(stream, &[BEGIN, "SELECT count(*) FROM t", "DELETE FROM t WHERE n = 1"]);
-        let write = world.execute(leader, &[INSERT], options(Level::Weak));
+        let write = world.execute(leader, &[INSERT], options(Consistency::Weak));
         world.run_for(secs(1));
         let commit = world.run(stream, "COMMIT");
         world.rowid(write);

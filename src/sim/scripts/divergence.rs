@@ -2,7 +2,7 @@
 //! leader is lost meanwhile.
 
 use super::kit::cluster;
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use crate::db::sqlite::{Access, Connection};
 use crate::node::open::DATABASE_FILE;
 use crate::sim::client::options;
@@ -45,7 +45,7 @@ impl World {
     }
 
     fn local_rows(&mut self, at: usize) -> Vec<i64> {
-        self.read(at, Level::None, "SELECT n FROM t ORDER BY n")
+        self.read(at, Consistency::None, "SELECT n FROM t ORDER BY n")
     }
 
     fn is_quarantined(&self, at: usize) -> bool {
@@ -83,7 +83,7 @@ impl World {
         loop {
             assert!(self.now - began < secs(30), "the cluster takes no writes");
             if let Some(leader) = self.leader().filter(|at| !self.is_quarantined(*at)) {
-                let reply = self.execute(leader, &[sql], options(Level::Weak));
+                let reply = self.execute(leader, &[sql], options(Consistency::Weak));
                 if self.wait(reply).is_ok() {
                     return;
                 }

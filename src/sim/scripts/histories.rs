@@ -2,7 +2,7 @@
 
 use super::membership::{assert_rows, joined};
 use crate::command::Action;
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use crate::node::diverged_database;
 use crate::node::epoch::{Cause, Epoch};
 use crate::node::open::WAL_DIR;
@@ -55,7 +55,7 @@ impl World {
     }
 
     fn rows(&mut self, at: usize) -> Vec<i64> {
-        self.read(at, Level::None, "SELECT x FROM t")
+        self.read(at, Consistency::None, "SELECT x FROM t")
     }
 
     /// Waits until `at` follows the cluster of `leader`.
@@ -328,7 +328,7 @@ fn a_node_that_has_set_its_data_aside_serves_no_empty_database() {
     start_with(&mut world, &["-join=n0:4002", "-raft-non-voter"]);
     world.until("it to join", |world| world.node(1).map(drop));
     world.isolate(&[1]);
-    let read = world.query(1, "SELECT count(*) FROM sqlite_schema", options(Level::None));
+    let read = world.query(1, "SELECT count(*) FROM sqlite_schema", options(Consistency::None));
     assert!(world.wait(read).is_err());
     world.network.heal();
     assert_rows(&mut world, &[1]);

@@ -1,8 +1,8 @@
 //! The locks of hot statements: they prevent conflicts, and delay only those who would conflict.
 
 use super::kit::{Client, cluster, is_conflict, run_clients};
-use crate::command::{Level as FeatureLevel, StepResult};
-use crate::coordinator::{Level, RequestOptions};
+use crate::command::{FeatureLevel, StepResult};
+use crate::coordinator::{Consistency, RequestOptions};
 use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
@@ -45,7 +45,7 @@ impl World {
     fn wait_for_row(&mut self, at: usize) -> (Stream, Reply<Vec<StepResult>>) {
         let stream = self.open_stream(at);
         self.run_all(stream, &[BEGIN]);
-        let read = self.pipeline(stream, &READ[..1], options(Level::Weak));
+        let read = self.pipeline(stream, &READ[..1], options(Consistency::Weak));
         self.run_for(ms(500));
         assert!(!read.is_answered());
         (stream, read)
@@ -70,7 +70,7 @@ fn clients_of_all_nodes_take_turns_on_one_row_and_none_starves() {
         let client = |n: usize| Client::new(world.open_stream(n % 3), 20, &transaction);
         let mut clients: Vec<_> = (0..16).map(client).collect();
         run_clients(&mut world, &mut clients);
-        assert_eq!(world.read(follower, Level::Strong, READ[0]), [16 * 20]);
+        assert_eq!(world.read(follower, Consistency::Strong, READ[0]), [16 * 20]);
         let conflicts: usize = clients.iter().map(|it| it.conflicts).sum();
         let losses_max = clients.iter().map(|it| it.losses_max).max();
         assert!(conflicts < 60 && losses_max <= Some(4), "{level}: {conflicts}, {losses_max:?}");
@@ -106,7 +106,7 @@ fn a_transaction_moves_to_the_commit_that_it_has_waited_for() {
     let [holder, waiter] = [(); 2].map(|()| world.open_stream(node));
     world.run_all(holder, &[BEGIN, reads[0], reads[1], "UPDATE t SET n = 100"]);
     world.run_all(waiter, &[BEGIN, reads[0], "UPDATE log SET n = 1"]);
-    let read = world.pipeline(waiter, &READ[..1], options(Level::Weak));
+    let read = world.pipeline(waiter, &READ[..1], options(Consistency::Weak));
     // That is longer than a transaction may be idle, and than a lease lasts.
     for _ in 0..4 {
         world.run_for(secs(3));
@@ -144,7 +144,7 @@ fn a_reader_stops_waiting_when_its_snapshot_keeps_the_wal_from_restarting() {
     let [holder, waiter] = [(); 2].map(|()| world.open_stream(node));
     world.run_all(holder, &[BEGIN, reads[0], reads[1], BLIND]);
     world.run_all(waiter, &[BEGIN, reads[0]]);
-    let read = world.pipeline(waiter, &READ[..1], options(Level::Weak));
+    let read = world.pipeline(waiter, &READ[..1], options(Consistency::Weak));
     world.run_for(ms(100));
     assert!(!read.is_answered());
     let took = world.time_of(|world| {
@@ -176,7 +176,8 @@ fn a_queue_of_readers_holds_a_writer_up_only_once() {
         let (mut world, _, node) = two_rows(Setup::voters(3));
         (0..losses).for_each(|_| world.conflict(node, &READ[..1]));
         let readers = [(); 12].map(|()| world.open_stream(node));
-        let reads = readers.map(|it| world.pipeline(it, &[BEGIN, READ[0]], options(Level::Weak)));
+        let reads =
+            readers.map(|it| world.pipeline(it, &[BEGIN, READ[0]], options(Consistency::Weak)));
         let took = world.time_of(|world| {
             for (at, read) in reads.into_iter().enumerate() {
                 assert!(world.wait(read).iter().all(Result::is_ok));
@@ -198,7 +199,7 @@ fn further_locks_give_a_reader_no_more_time() {
     (1..=3).for_each(|id| world.conflict(node, &[&read(id)]));
     let [reader, writer] = [(); 2].map(|()| world.open_stream(node));
     world.run_all(reader, &[BEGIN, &read(1)]);
-    let waiting = world.pipeline(writer, &[BEGIN, &read(1)], options(Level::Weak));
+    let waiting = world.pipeline(writer, &[BEGIN, &read(1)], options(Consistency::Weak));
     for id in 2..8 {
         world.run_for(ms(50));
         world.run_all(reader, &[&read(id)]);
@@ -244,7 +245,7 @@ fn a_reader_waits_for_a_silent_leader_no_longer_than_its_timeout() {
     let reader = world.open_stream(follower);
     world.run_all(reader, &[BEGIN, READ[1]]);
     world.pause(leader, secs(60));
-    let options = RequestOptions { timeout: ms(500), ..options(Level::Weak) };
+    let options = RequestOptions { timeout: ms(500), ..options(Consistency::Weak) };
     let read = world.pipeline(reader, &READ[..1], options);
     let took = world.time_of(|world| assert_eq!(world.number(read), 1));
     assert!(took < ms(600), "{took:?}");
@@ -288,7 +289,7 @@ fn clients_that_lock_rows_in_opposite_orders_or_take_the_write_lock_never_wait_f
     let mut clients: Vec<_> = (0..8).map(client).collect();
     let took = world.time_of(|world| run_clients(world, &mut clients));
     assert!(took < secs(3), "{took:?}");
-    assert_eq!(world.read(follower, Level::Strong, "SELECT n FROM t"), [30, 30]);
+    assert_eq!(world.read(follower, Consistency::Strong, "SELECT n FROM t"), [30, 30]);
     world.assert_equal_replicas();
 }
 

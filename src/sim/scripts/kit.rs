@@ -1,7 +1,7 @@
 //! What several scripts share: a cluster with a table, and clients that run transactions.
 
 use crate::command::{Code, SqlError, StatementResult, StepResult};
-use crate::coordinator::{Error, Level, RequestOptions, Written};
+use crate::coordinator::{Consistency, Error, RequestOptions, Written};
 use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::world::{Setup, World};
 use std::collections::VecDeque;
@@ -17,7 +17,7 @@ pub fn cluster(setup: Setup) -> (World, usize, usize) {
     (world, leader, next)
 }
 
-pub fn within(timeout: Duration, level: Level) -> RequestOptions {
+pub fn within(timeout: Duration, level: Consistency) -> RequestOptions {
     RequestOptions { timeout, linearizable_timeout: timeout, ..options(level) }
 }
 
@@ -99,7 +99,7 @@ impl Client {
         }
         self.reply = self.unsent.pop_front().map(|sql| {
             let sql = sql.replace('$', &self.numbers.last().unwrap_or(&0).to_string());
-            world.pipeline(self.stream, &[sql], options(Level::Weak))
+            world.pipeline(self.stream, &[sql], options(Consistency::Weak))
         });
     }
 }

@@ -1,6 +1,6 @@
 //! A leader that is paused or replaced.
 
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use crate::sim::client::options;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
@@ -24,7 +24,7 @@ fn a_leader_that_was_paused_reads_its_inbox_before_it_steps_down() {
             world.set_link(leader, (leader + other) % 3, None, ms(10));
         }
         // The followers answer during the pause, which is longer than the lease.
-        let write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Level::Weak));
+        let write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Consistency::Weak));
         world.run_for(ms(8));
         world.pause(leader, ms(700));
         let is_written = world.wait(write).is_ok();
@@ -46,7 +46,7 @@ fn a_new_leader_serves_no_weak_read_before_it_has_applied_what_the_old_one_ackno
         world.write(old, "INSERT INTO t VALUES(1)");
         world.kill(old);
         let new = world.await_leader();
-        world.read(new, Level::Weak, "SELECT n FROM t")
+        world.read(new, Consistency::Weak, "SELECT n FROM t")
     };
     assert_eq!(rows_after_failover(), [1]);
     CHOSEN.set("weak_read_of_a_new_leader");

@@ -3,7 +3,7 @@
 use super::kit::{cluster, within};
 use crate::command::{Code, StatementId, StatementResult};
 use crate::config::SnapshotConfig;
-use crate::coordinator::{Error, Level, RequestOptions, Written};
+use crate::coordinator::{Consistency, Error, RequestOptions, Written};
 use crate::sim::client::{Reply, options};
 use crate::sim::workload::is_cancelled;
 use crate::sim::world::{Setup, World};
@@ -34,7 +34,7 @@ impl World {
     /// It runs for ten seconds at least.
     fn begin_long_write(&mut self, at: usize) -> Reply<Result<Written, Error>> {
         self.set_statement_time(secs(40));
-        let write = self.execute(at, &[LONG], within(secs(80), Level::Weak));
+        let write = self.execute(at, &[LONG], within(secs(80), Consistency::Weak));
         self.await_long_statement();
         write
     }
@@ -43,7 +43,7 @@ impl World {
     fn assert_rows(&mut self, rows: i64) {
         self.assert_equal_replicas();
         let leader = self.await_leader();
-        assert_eq!(self.read(leader, Level::Strong, COUNT), [rows]);
+        assert_eq!(self.read(leader, Consistency::Strong, COUNT), [rows]);
     }
 }
 
@@ -52,7 +52,8 @@ fn a_cancelled_write_changes_no_replica_and_lets_the_next_one_pass() {
     for voters in [1, 3] {
         let (mut world, leader, next) = cluster(Setup { replicas: 1, ..Setup::voters(voters) });
         let (began, write) = (world.now, world.begin_long_write(next));
-        let behind = world.execute(leader, &["INSERT INTO t VALUES(0)"], options(Level::Weak));
+        let behind =
+            world.execute(leader, &["INSERT INTO t VALUES(0)"], options(Consistency::Weak));
         world.run_for(secs(1));
         assert!(!behind.is_answered() && world.cancel_write(leader));
         assert!(is_cancelled(&world.wait(write).unwrap().results[0]));
@@ -102,8 +103,10 @@ fn a_new_leader_decides_what_the_old_one_has_left_open() {
 fn a_cancelled_write_does_not_run_again_under_its_key() {
     let (mut world, leader, next) = cluster(Setup::voters(3));
     world.set_statement_time(secs(40));
-    let keyed =
-        RequestOptions { idempotency_key: Some(b"key".to_vec().into()), ..options(Level::Weak) };
+    let keyed = RequestOptions {
+        idempotency_key: Some(b"key".to_vec().into()),
+        ..options(Consistency::Weak)
+    };
     let first = world.execute(next, &[LONG], keyed.clone());
     world.await_long_statement();
     let again = world.execute(leader, &[LONG], keyed);
@@ -195,7 +198,7 @@ fn the_commit_of_a_transaction_is_cancelled_as_a_whole() {
     world.set_statement_time(secs(40));
     let stream = world.open_stream(next);
     world.run_all(stream, &["BEGIN", "INSERT INTO t VALUES(0)", LONG]);
-    let commit = world.pipeline(stream, &["COMMIT"], options(Level::Weak));
+    let commit = world.pipeline(stream, &["COMMIT"], options(Consistency::Weak));
     world.await_long_statement();
     assert!(world.cancel_write(leader));
     assert_eq!(world.wait(commit).remove(0).unwrap_err().code, Code::INTERRUPT);

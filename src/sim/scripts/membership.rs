@@ -1,6 +1,6 @@
 //! Nodes that form a cluster, join it, leave it and come back.
 
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use crate::net::call::CallAnswer;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
@@ -28,7 +28,7 @@ pub fn assert_rows(world: &mut World, rows: &[i64]) {
     world.await_complete();
     world.assert_equal_replicas();
     for at in 0..world.hosts.len() {
-        assert_eq!(world.read(at, Level::None, "SELECT x FROM t"), rows, "n{at}");
+        assert_eq!(world.read(at, Consistency::None, "SELECT x FROM t"), rows, "n{at}");
     }
 }
 
@@ -70,7 +70,7 @@ fn a_member_restarts_even_if_its_join_addresses_are_unreachable() {
     world.start(1);
     world.await_replicas();
     world.write(1, "INSERT INTO t VALUES(2)");
-    assert_eq!(world.read(2, Level::Strong, "SELECT x FROM t"), [1, 2]);
+    assert_eq!(world.read(2, Consistency::Strong, "SELECT x FROM t"), [1, 2]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::kit::cluster;
 use crate::coordinator::readiness::READ_PATIENCE;
-use crate::coordinator::{Level, ReportNodes, ReportStatus, RequestOptions};
+use crate::coordinator::{Consistency, ReportNodes, ReportStatus, RequestOptions};
 use crate::sim::client::options;
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
@@ -23,7 +23,7 @@ impl World {
 
     fn serves_default_read(&mut self, at: usize) -> bool {
         let options =
-            RequestOptions { linearizable_timeout: READ_PATIENCE, ..options(Level::Weak) };
+            RequestOptions { linearizable_timeout: READ_PATIENCE, ..options(Consistency::Weak) };
         let read = self.query(at, "SELECT count(*) FROM t", options);
         self.wait(read).is_ok()
     }
@@ -42,7 +42,7 @@ impl World {
 fn all_nodes_stay_ready_while_the_leader_applies_a_long_write() {
     let (mut world, leader, _) = cluster(Setup::voters(3));
     (0..3).for_each(|at| world.hosts[at].apply_time = secs(400));
-    let write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Level::Weak));
+    let write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Consistency::Weak));
     world.run_for(secs(15));
     (0..3).for_each(|at| world.assert_serves(at, true));
     assert!(!write.is_answered());

@@ -2,7 +2,7 @@
 
 use super::kit::{cluster, within};
 use crate::config::RaftTiming;
-use crate::coordinator::{Error, Level, RequestOptions};
+use crate::coordinator::{Consistency, Error, RequestOptions};
 use crate::sim::client::{integers, options};
 use crate::sim::world::Setup;
 use crate::sim::{ms, secs};
@@ -23,8 +23,8 @@ fn a_follower_read_right_after_a_write_does_not_wait_for_a_heartbeat() {
     for round in 1..=20 {
         let min_index = world.write(leader, "INSERT INTO t VALUES(1)").raft_index.0;
         let options = match round % 2 {
-            0 => options(Level::Weak),
-            _ => RequestOptions { min_index, ..options(Level::None) },
+            0 => options(Consistency::Weak),
+            _ => RequestOptions { min_index, ..options(Consistency::None) },
         };
         let (began, read) = (world.now, world.query(follower, COUNT, options));
         assert_eq!(integers(&world.wait(read).unwrap(), 0), [round]);
@@ -44,7 +44,7 @@ fn after_a_transfer_to_a_node_that_is_behind_reads_wait_for_acknowledged_writes(
     assert!(world.wait(transfer).is_ok());
     assert_eq!(world.await_leader(), late);
     assert!(world.node(late).unwrap().applied() < index, "it must still be behind");
-    for read in [late, other].map(|at| world.query(at, COUNT, options(Level::Weak))) {
+    for read in [late, other].map(|at| world.query(at, COUNT, options(Consistency::Weak))) {
         assert_eq!(integers(&world.wait(read).unwrap(), 0), [1]);
     }
 }
@@ -53,7 +53,7 @@ fn after_a_transfer_to_a_node_that_is_behind_reads_wait_for_acknowledged_writes(
 fn reads_that_time_out_leave_nothing_behind() {
     let (mut world, node, _) = cluster(Setup::voters(1));
     let index = 1 << 60;
-    let options = RequestOptions { min_index: index, ..within(ms(10), Level::None) };
+    let options = RequestOptions { min_index: index, ..within(ms(10), Consistency::None) };
     let reads: Vec<_> = (0..100).map(|_| world.query(node, COUNT, options.clone())).collect();
     let state = world.node(node).unwrap().clone();
     let waiting = || state.shared().applier.applied.waiting();
@@ -69,7 +69,8 @@ fn reads_that_time_out_leave_nothing_behind() {
 fn a_read_replica_without_voters_gives_up_a_weak_read_long_before_its_timeout() {
     let (mut world, voter, replica) = cluster(Setup { replicas: 1, ..Setup::voters(1) });
     world.kill(voter);
-    let (began, read) = (world.now, world.query(replica, COUNT, within(secs(3600), Level::Weak)));
+    let (began, read) =
+        (world.now, world.query(replica, COUNT, within(secs(3600), Consistency::Weak)));
     assert_eq!(world.wait(read), Err(Error::LeaderNotFound));
     assert!(world.now - began < secs(12), "{:?}", world.now - began);
 }

@@ -1,7 +1,7 @@
 //! A cluster that has lost its quorum is recovered with `peers.json`.
 
 use super::membership::{assert_rows, joined};
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use crate::node::epoch::Epoch;
 use crate::sim::joining::PEERS_FILE;
 use crate::sim::{ms, secs};
@@ -15,7 +15,7 @@ fn peers_json_recovers_a_cluster_from_one_survivor() {
     world.start(1);
     world.await_leader();
     world.write(1, "INSERT INTO t VALUES(2)");
-    assert_eq!(world.read(1, Level::None, "SELECT x FROM t"), [1, 2]);
+    assert_eq!(world.read(1, Consistency::None, "SELECT x FROM t"), [1, 2]);
     assert!(world.hosts[1].dir.join("raft/peers.info").exists());
     assert!(!world.hosts[1].dir.join(PEERS_FILE).exists());
 }

@@ -1,7 +1,7 @@
 //! Only the leader decides whether a transaction commits, and only what it has read can conflict.
 
 use super::kit::{Client, cluster, is_conflict, run_clients};
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use crate::sim::world::Setup;
 
 #[test]
@@ -17,7 +17,8 @@ fn deferred_transactions_do_not_conflict_over_what_they_write() {
     assert!(clients.iter().all(|client| client.conflicts == 0));
     let mut steps = clients.iter().step_by(2).flat_map(|it| it.numbers.iter().step_by(2));
     assert!(steps.all(|step| *step == 1));
-    let in_order = world.read(follower, Level::Strong, "SELECT count(*) FROM t WHERE n = rowid");
+    let in_order =
+        world.read(follower, Consistency::Strong, "SELECT count(*) FROM t WHERE n = rowid");
     assert_eq!(in_order, [16 * 5]);
     world.assert_equal_replicas();
 }
@@ -34,8 +35,8 @@ fn concurrent_transactions_are_validated_on_each_other() {
     run_clients(&mut world, &mut clients);
     assert!(clients.iter().step_by(2).all(|it| it.conflicts == 0), "they read nothing");
     assert!(clients.iter().any(|it| it.conflicts > 0), "the others must overlap");
-    assert_eq!(world.read(follower, Level::Strong, "SELECT n FROM hot"), [12 * 6]);
-    assert_eq!(world.read(follower, Level::Strong, "SELECT n FROM t"), [6 * 6]);
+    assert_eq!(world.read(follower, Consistency::Strong, "SELECT n FROM hot"), [12 * 6]);
+    assert_eq!(world.read(follower, Consistency::Strong, "SELECT n FROM t"), [6 * 6]);
     world.assert_equal_replicas();
 }
 
@@ -71,5 +72,5 @@ fn a_read_of_the_hidden_column_of_fts5_commits_on_restarted_followers_too() {
         world.run_all(stream, &[begin, read, &format!("INSERT INTO t VALUES({order})"), "COMMIT"]);
     }
     world.assert_equal_replicas();
-    assert_eq!(world.read(leader, Level::None, "SELECT n FROM t"), [1, 2, 3, 4]);
+    assert_eq!(world.read(leader, Consistency::None, "SELECT n FROM t"), [1, 2, 3, 4]);
 }

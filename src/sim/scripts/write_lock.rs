@@ -2,7 +2,7 @@
 
 use super::kit::{Client, cluster, is_conflict, run_clients, within};
 use crate::config::WriteLockTimes;
-use crate::coordinator::Level;
+use crate::coordinator::Consistency;
 use crate::sim::client::{Stream, options};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
@@ -27,7 +27,7 @@ fn hold(world: &mut World, at: usize) -> Stream {
 fn the_lock_outlasts_silences_that_are_longer_than_its_lease() {
     let (mut world, leader, follower) = three(secs(10), secs(25));
     let holder = hold(&mut world, follower);
-    let plain = world.execute(leader, &INSERT, options(Level::Weak));
+    let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
     for sql in ["SELECT 1", "COMMIT"] {
         world.run_for(secs(9));
         assert!(!plain.is_answered());
@@ -41,7 +41,7 @@ fn a_silent_holder_loses_the_lock_after_five_seconds_and_is_validated() {
     let (mut world, leader, follower) = cluster(Setup::voters(3));
     let holder = hold(&mut world, follower);
     let began = world.now;
-    let plain = world.execute(leader, &INSERT, options(Level::Weak));
+    let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
     assert_eq!(world.rowid(plain), 1);
     assert!((ms(4950)..ms(5050)).contains(&(world.now - began)), "{:?}", world.now - began);
     assert!(is_conflict(&world.run(holder, "COMMIT").unwrap_err()));
@@ -54,7 +54,7 @@ fn workers_that_queue_behind_a_long_write_get_different_jobs() {
     world.await_replicas();
     // Each applier needs longer for this write than a lease or a silence may last.
     world.hosts.iter_mut().for_each(|host| host.apply_time = secs(16));
-    let long = world.execute(leader, &["CREATE TABLE slow(n)"], options(Level::Weak));
+    let long = world.execute(leader, &["CREATE TABLE slow(n)"], options(Consistency::Weak));
     world.run_for(ms(200));
     world.hosts.iter_mut().for_each(|host| host.apply_time = Duration::ZERO);
     assert!(!long.is_answered());
@@ -75,7 +75,7 @@ fn the_holder_gives_way_before_a_waiting_write_times_out() {
     let holder = world.open_stream(leader);
     world.run_all(holder, &["BEGIN IMMEDIATE", "UPDATE mine SET n = n + 1"]);
     let began = world.now;
-    let plain = world.execute(follower, &INSERT, within(secs(8), Level::Weak));
+    let plain = world.execute(follower, &INSERT, within(secs(8), Consistency::Weak));
     while !plain.is_answered() {
         world.run_all(holder, &["SELECT n FROM mine"]);
         world.run_for(ms(100));
@@ -83,7 +83,7 @@ fn the_holder_gives_way_before_a_waiting_write_times_out() {
     assert_eq!(world.rowid(plain), 1);
     assert!((secs(6)..secs(8)).contains(&(world.now - began)), "{:?}", world.now - began);
     world.run_all(holder, &["COMMIT"]);
-    assert_eq!(world.read(leader, Level::Strong, "SELECT n FROM mine"), [1]);
+    assert_eq!(world.read(leader, Consistency::Strong, "SELECT n FROM mine"), [1]);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn the_lock_of_a_node_that_has_died_is_freed_when_its_lease_ends() {
         hold(&mut world, follower);
         end(&mut world, follower);
         let began = world.now;
-        let plain = world.execute(leader, &INSERT, within(secs(3600), Level::Weak));
+        let plain = world.execute(leader, &INSERT, within(secs(3600), Consistency::Weak));
         assert_eq!(world.rowid(plain), 1);
         assert!(world.now - began < ms(3100), "{:?}", world.now - began);
     }

@@ -8,8 +8,8 @@ use ferrolite::coordinator::peers::{LeaderDone, NodeDone, NodeReport, NodesDone}
 use ferrolite::coordinator::queue::{QueueDone, QueueWrites};
 use ferrolite::coordinator::status::{DiskStatus, ExtensionsStatus, RaftStatus, StoreStatus};
 use ferrolite::coordinator::{
-    AdminDone, AdminOptions, BackupDone, BackupRequest, BackupStream, BootStart, Done, Error,
-    Level, LoadDone, LoadRequest, LoadSource, PermitDone, ReadPermit, ReportNodes, ReportStatus,
+    AdminDone, AdminOptions, BackupDone, BackupRequest, BackupStream, BootStart, Consistency, Done,
+    Error, LoadDone, LoadRequest, LoadSource, PermitDone, ReadPermit, ReportNodes, ReportStatus,
     RequestOptions, ServeAdmin, ServeBackups, ServeChecks, ServeLoads, ServeReads, ServeWrites,
     VerifyDone, WriteDone, Written,
 };
@@ -345,7 +345,7 @@ impl ServeReads for Fake {
 
     fn permit_read(&self, options: &RequestOptions, done: PermitDone) {
         self.note("permit_read", None, Some(options));
-        let raft_index = (options.level == Level::Strong).then_some(raft::Index(43));
+        let raft_index = (options.level == Consistency::Strong).then_some(raft::Index(43));
         done(Ok(ReadPermit { raft_index, served_by: None }));
     }
 

@@ -9,7 +9,7 @@ mod load;
 mod loopback;
 
 use fake::{Answer, Node};
-use ferrolite::coordinator::Level;
+use ferrolite::coordinator::Consistency;
 use std::time::Duration;
 
 const JSON: Option<&str> = Some("application/json; charset=utf-8");
@@ -188,7 +188,7 @@ fn queries_use_the_requested_read_level() {
     let options = node.backend.last_options();
     assert_eq!(
         (options.level, options.freshness, options.freshness_strict),
-        (Level::None, Duration::from_secs(1), true)
+        (Consistency::None, Duration::from_secs(1), true)
     );
     assert_eq!(node.call("POST", "/db/query?q=SELECT+9", r#"["SELECT 2"]"#).body, expected);
     assert_eq!(node.backend.last_request().statements[0].sql, "SELECT 2", "a POST ignores q");

@@ -9,7 +9,7 @@ use crate::command::{
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::session::claim::Claim;
 use crate::coordinator::session::progress::Mailbox;
-use crate::coordinator::{Error, Level, ReadPermit, RequestOptions, ServeReads, Written};
+use crate::coordinator::{Consistency, Error, ReadPermit, RequestOptions, ServeReads, Written};
 use crate::sys::clock;
 use crate::telemetry::metrics::Ending;
 use raft::Index;
@@ -55,16 +55,17 @@ impl Job {
             Need::Snapshot => {
                 let done = Box::new(move |permit: Result<_, _>| answered(permit.map(|_| None)));
                 let coordinator = &self.session.coordinator;
-                if self.options.level == Level::None {
+                if self.options.level == Consistency::None {
                     return coordinator.permit_read(&self.options, done);
                 }
-                if self.session.level() >= command::Level::FOURTH
+                if self.session.level() >= command::FeatureLevel::FOURTH
                     && self.session.access.is_on()
                     && self.check_permitted(Operation::Query).is_err()
                 {
                     return coordinator.permit_writer(&self.options, done);
                 }
-                let options = RequestOptions { level: Level::Linearizable, ..self.options.clone() };
+                let options =
+                    RequestOptions { level: Consistency::Linearizable, ..self.options.clone() };
                 return coordinator.permit_read(&options, done);
             }
             Need::WriteLock => {
@@ -128,7 +129,8 @@ impl Job {
             statement: statement.clone(),
         };
         let steps = self.steps[self.results.len()..end].iter().map(step).collect();
-        let ignores_rows = self.ignores_rows && self.session.level() >= command::Level::FOURTH;
+        let ignores_rows =
+            self.ignores_rows && self.session.level() >= command::FeatureLevel::FOURTH;
         let state = SessionState { ignores_rows, ..self.session.state };
         Batch { steps, state, vm_steps_max: self.vm_steps_max(), told: None }
     }

@@ -93,7 +93,7 @@ impl Job {
 
     fn check_level(&self) -> Result<(), SqlError> {
         let (level, needed) =
-            (self.session.coordinator.replica.node()?.level(), command::Level::THIRD);
+            (self.session.coordinator.replica.node()?.level(), command::FeatureLevel::THIRD);
         if level >= needed {
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! The keys of clients at feature level 4, through the writer.
 
 use super::*;
-use crate::command::{Action, Command, Level, Repeat, Settings};
+use crate::command::{Action, Command, FeatureLevel, Repeat, Settings};
 use crate::db::apply::request_ids::{CLIENT_IDS_MAX, SERVER_IDS_KEPT_ENTRIES};
 use crate::db::tests::{Node, execute, request};
 use crate::db::{Item, hash};
@@ -24,10 +24,13 @@ fn insert() -> Action {
 }
 
 fn budget(keys_max: u64) -> Command {
-    plain(TIME_US, Action::Configure(Settings { keys_max, ..Settings::new(Level::FOURTH, false) }))
+    plain(
+        TIME_US,
+        Action::Configure(Settings { keys_max, ..Settings::new(FeatureLevel::FOURTH, false) }),
+    )
 }
 
-fn node_at(level: Level) -> Node {
+fn node_at(level: FeatureLevel) -> Node {
     let mut node = Node::new();
     node.one(Action::Configure(Settings::new(level, false)));
     node.execute(&["CREATE TABLE t(x)"]);
@@ -75,7 +78,7 @@ fn bytes_on_disk(node: &Node) -> i64 {
 
 #[test]
 fn a_retry_is_answered_after_more_keys_than_level_3_keeps() {
-    let mut node = node_at(Level::FOURTH);
+    let mut node = node_at(FeatureLevel::FOURTH);
     let first = apply(&mut node, [keyed(0, TIME_US, insert())]).remove(0);
     let keys = CLIENT_IDS_MAX as u64 + 2048;
     add_keys(&mut node, 1..keys, TIME_US + HOUR_US);
@@ -94,7 +97,7 @@ fn a_retry_is_answered_after_more_keys_than_level_3_keeps() {
 
 #[test]
 fn the_budget_removes_the_oldest_keys_and_says_so_until_it_has_capacity() {
-    let mut node = node_at(Level::FOURTH);
+    let mut node = node_at(FeatureLevel::FOURTH);
     apply(&mut node, [budget(1000)]);
     add_keys(&mut node, 0..1000, TIME_US);
     pass(&mut node, 1, TIME_US);
@@ -125,7 +128,7 @@ fn the_budget_removes_the_oldest_keys_and_says_so_until_it_has_capacity() {
 
 #[test]
 fn keys_go_after_a_day_and_leave_nothing_behind() {
-    let mut node = node_at(Level::FOURTH);
+    let mut node = node_at(FeatureLevel::FOURTH);
     add_keys(&mut node, 0..20_000, TIME_US);
     pass(&mut node, 1, TIME_US + CLIENT_IDS_KEPT_US - 1);
     assert_eq!(node.writer.key_retention().keys, 20_000);
@@ -139,7 +142,7 @@ fn keys_go_after_a_day_and_leave_nothing_behind() {
 
 #[test]
 fn a_jump_of_the_clock_removes_no_key() {
-    let mut node = node_at(Level::FOURTH);
+    let mut node = node_at(FeatureLevel::FOURTH);
     add_keys(&mut node, 0..1, TIME_US);
     pass(&mut node, 2, TIME_US + 400 * CLIENT_IDS_KEPT_US);
     assert!(is_known(&mut node, 0));
@@ -149,7 +152,7 @@ fn a_jump_of_the_clock_removes_no_key() {
 
 #[test]
 fn the_keys_of_level_3_survive_the_rise_and_the_ids_of_nodes_stay_as_they_are() {
-    let mut node = node_at(Level::THIRD);
+    let mut node = node_at(FeatureLevel::THIRD);
     add_keys(&mut node, 0..1500, TIME_US);
     let new_rows =
         format!("SELECT count(*) FROM sqlite_ferrolite WHERE id = 11 OR id >= {ROW_FIRST}");
@@ -184,7 +187,7 @@ fn the_stored_keys_do_not_depend_on_batches_rollbacks_and_restarts() {
     }
     log.insert(26_000, budget(1000));
     let run = |sizes: &[usize], restarts: bool| {
-        let (mut node, mut seen) = (node_at(Level::FOURTH), Vec::new());
+        let (mut node, mut seen) = (node_at(FeatureLevel::FOURTH), Vec::new());
         for part in log.chunks(6000) {
             let mut rest = part;
             for size in sizes.iter().cycle() {
@@ -210,7 +213,7 @@ fn the_stored_keys_do_not_depend_on_batches_rollbacks_and_restarts() {
 
 #[test]
 fn a_key_belongs_to_one_request_and_long_outcomes_have_a_limit() {
-    let mut node = node_at(Level::FOURTH);
+    let mut node = node_at(FeatureLevel::FOURTH);
     apply(&mut node, [budget(2000)]);
     let long = |key, time_us| keyed(key, time_us, request(&["SELECT zeroblob(60000)"]));
     for first in (0..1200).step_by(100) {
@@ -235,7 +238,7 @@ fn keys_with_the_same_hash_are_told_apart() {
     let (one, other) = (0..)
         .find_map(|key| Some((seen.insert(hash_of(&digest_of(&id(key))), key)?, key)))
         .unwrap();
-    let mut node = node_at(Level::FOURTH);
+    let mut node = node_at(FeatureLevel::FOURTH);
     for key in [one, other] {
         assert_eq!(repeat(&mut node, keyed(key, TIME_US, insert())), Repeat::First);
     }

@@ -3,7 +3,7 @@
 
 use crate::command::change::Change;
 use crate::command::{
-    Action, Command, Commit, CommitStep, KeepChanges, Level, Observed, Request, RequestId,
+    Action, Command, Commit, CommitStep, FeatureLevel, KeepChanges, Observed, Request, RequestId,
     Settings, Statement,
 };
 use crate::db::changes::{ChangesFound, Cursor, find};
@@ -39,7 +39,7 @@ fn apply_crashing(
     let log: Vec<_> = actions.iter().zip(2..).map(entry).collect();
     let replica = || {
         let mut node = Node::new();
-        node.one(Action::Configure(Settings::new(Level::FIFTH, false)));
+        node.one(Action::Configure(Settings::new(FeatureLevel::FIFTH, false)));
         node
     };
     let mut grouped = replica();

@@ -2,7 +2,7 @@
 
 use super::results::at_level;
 use super::*;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 
 const COPY: [&str; 2] = [
     "CREATE TABLE other(id INTEGER PRIMARY KEY, up REFERENCES p ON DELETE CASCADE)",
@@ -10,7 +10,7 @@ const COPY: [&str; 2] = [
 ];
 const REPLACE: [&str; 2] = ["DROP TABLE p", "ALTER TABLE other RENAME TO p"];
 
-fn family(level: Level) -> Db {
+fn family(level: FeatureLevel) -> Db {
     let mut db = at_level(level, &FAMILY);
     db.run(&[
         "CREATE TABLE strict(p REFERENCES p(id))",
@@ -41,18 +41,18 @@ fn a_transaction_rebuilds_a_table_under_any_name() {
         "INSERT INTO p SELECT * FROM backup",
     ];
     for script in [&[COPY, REPLACE].concat()[..], &through_a_backup] {
-        let mut db = family(Level::FOURTH);
+        let mut db = family(FeatureLevel::FOURTH);
         assert_eq!(commit(&mut db, script), "");
         assert_eq!(db.run(&[MEMBERS, "PRAGMA foreign_key_check"]), ["2 1 2", ""]);
         assert!(db.run(&["INSERT INTO c VALUES (9)"])[0].contains("FOREIGN KEY"));
     }
     let script = [&["BEGIN"][..], &COPY, &["DROP TABLE p", "ROLLBACK"]].concat();
-    assert!(family(Level::THIRD).run(&script)[3].contains("would delete"));
+    assert!(family(FeatureLevel::THIRD).run(&script)[3].contains("would delete"));
 }
 
 #[test]
 fn a_commit_fails_while_rows_lack_their_parent() {
-    let mut db = family(Level::FOURTH);
+    let mut db = family(FeatureLevel::FOURTH);
     let [create, fill] = COPY;
     let [drop, rename] = REPLACE;
     for script in [
@@ -79,7 +79,7 @@ fn a_commit_fails_while_rows_lack_their_parent() {
 
 #[test]
 fn a_transaction_can_make_up_for_its_drop() {
-    let mut db = family(Level::FOURTH);
+    let mut db = family(FeatureLevel::FOURTH);
     assert_eq!(commit(&mut db, &["SAVEPOINT a", "DROP TABLE p", "ROLLBACK TO a"]), "");
     let mut open = db.begin();
     for sql in [&COPY[..], &["DROP TABLE p"]].concat() {
@@ -100,7 +100,7 @@ fn parents_are_found_as_sqlite_finds_them_and_old_orphans_do_not_count() {
     let create =
         |name| format!("CREATE TABLE {name}(a TEXT COLLATE NOCASE, b TEXT, PRIMARY KEY (b, a))");
     let mut db = at_level(
-        Level::FOURTH,
+        FeatureLevel::FOURTH,
         &[
             &create("p"),
             "CREATE TABLE c(x INTEGER, y, z REFERENCES c(missing), FOREIGN KEY (x, y) REFERENCES p)",
@@ -127,11 +127,15 @@ fn single_statements_know_the_copies_of_more_tools_from_level_4_on() {
         ("_knex_temp_alter042", "id, 1 AS of_another_table", false),
         ("other", "id, up", false),
     ] {
-        for level in [Level::THIRD, Level::FOURTH] {
+        for level in [FeatureLevel::THIRD, FeatureLevel::FOURTH] {
             let mut db = family(level);
             db.run(&[&format!("CREATE TABLE {copy} AS SELECT {columns} FROM p")]);
             let answer = db.run(&["DROP TABLE p"]).remove(0);
-            assert_eq!(answer.is_empty(), is_known && level == Level::FOURTH, "{copy}: {answer}");
+            assert_eq!(
+                answer.is_empty(),
+                is_known && level == FeatureLevel::FOURTH,
+                "{copy}: {answer}"
+            );
             assert_eq!(db.run(&["SELECT p FROM c", "SELECT sum(p) FROM n"]), ["1", "2"]);
         }
     }
@@ -139,7 +143,7 @@ fn single_statements_know_the_copies_of_more_tools_from_level_4_on() {
 
 #[test]
 fn a_rebuild_keeps_old_orphans_and_commits_no_new_violation() {
-    let mut db = family(Level::FIFTH);
+    let mut db = family(FeatureLevel::FIFTH);
     db.run(&[
         "PRAGMA foreign_keys = OFF",
         "INSERT INTO strict VALUES (55)",

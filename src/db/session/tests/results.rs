@@ -1,9 +1,9 @@
 //! Counters, temporary objects and reused layers, mostly as feature level 4 has them.
 
 use super::*;
-use crate::command::{Level, Settings};
+use crate::command::{FeatureLevel, Settings};
 
-pub(super) fn at_level(level: Level, schema: &[&str]) -> Db {
+pub(super) fn at_level(level: FeatureLevel, schema: &[&str]) -> Db {
     let mut db = Db::new(schema);
     db.node.one(Action::Configure(Settings::new(level, false)));
     db
@@ -20,7 +20,7 @@ const INDEXED: [&str; 6] = [
 const COUNTERS: &str = "SELECT changes(), last_insert_rowid()";
 
 /// The answer to the last step: in a transaction, and in a batch without one.
-fn last_answers(level: Level, script: &[&str]) -> [String; 2] {
+fn last_answers(level: FeatureLevel, script: &[&str]) -> [String; 2] {
     let mut db = at_level(level, &INDEXED);
     let mut open = db.begin();
     let observed = script.iter().map(|sql| open.ask(sql)).collect();
@@ -38,14 +38,14 @@ fn counters_are_those_of_the_last_write_from_level_4_on() {
         (&[insert, "INSERT OR FAIL INTO t VALUES (7, 'd'), (8, 'a')", COUNTERS], "2 2", "1 7"),
         (&[insert, "INSERT INTO missing VALUES (1)", COUNTERS], "2 2", "2 2"),
     ] {
-        assert_eq!(last_answers(Level::THIRD, script)[0], third, "{script:?}");
-        assert_eq!(last_answers(Level::FOURTH, script), [fourth; 2], "{script:?}");
+        assert_eq!(last_answers(FeatureLevel::THIRD, script)[0], third, "{script:?}");
+        assert_eq!(last_answers(FeatureLevel::FOURTH, script), [fourth; 2], "{script:?}");
     }
 }
 
 #[test]
 fn changes_stays_the_same_for_each_row_of_a_statement_with_triggers() {
-    let mut db = at_level(Level::FOURTH, &INDEXED);
+    let mut db = at_level(FeatureLevel::FOURTH, &INDEXED);
     let trigger =
         "CREATE TRIGGER copy AFTER UPDATE ON log BEGIN DELETE FROM t WHERE id = new.rowid; END";
     let state = db.apply(batch(&[trigger, "INSERT INTO log VALUES (0), (0), (0)"])).state;
@@ -58,8 +58,8 @@ fn changes_stays_the_same_for_each_row_of_a_statement_with_triggers() {
 fn the_error_of_one_savepoint_too_many_keeps_its_text_at_level_4() {
     let script = [&["BEGIN"][..], &["SAVEPOINT s"; 256], &["ROLLBACK"]].concat();
     for (level, text) in [
-        (Level::FOURTH, "more than 256 savepoints are open"),
-        (Level::FIFTH, "too many savepoints: the limit is 256, and BEGIN counts as one"),
+        (FeatureLevel::FOURTH, "more than 256 savepoints are open"),
+        (FeatureLevel::FIFTH, "too many savepoints: the limit is 256, and BEGIN counts as one"),
     ] {
         let answers = at_level(level, &INDEXED).run(&script);
         assert!(!answers[255].contains("savepoints") && answers[256].contains(text), "{answers:?}");
@@ -69,12 +69,12 @@ fn the_error_of_one_savepoint_too_many_keeps_its_text_at_level_4() {
 #[test]
 fn a_statement_that_fails_in_autocommit_leaves_no_rows() {
     let script = ["INSERT OR REPLACE INTO t VALUES (7, 'd'), ('x', 'e')", "SELECT count(*) FROM t"];
-    assert_eq!(at_level(Level::FOURTH, &INDEXED).run(&script)[1], "3");
+    assert_eq!(at_level(FeatureLevel::FOURTH, &INDEXED).run(&script)[1], "3");
 }
 
 #[test]
 fn too_large_a_result_undoes_only_its_statement() {
-    let db = at_level(Level::FOURTH, &INDEXED);
+    let db = at_level(FeatureLevel::FOURTH, &INDEXED);
     let mut open = db.begin();
     open.run("INSERT INTO words VALUES ('kept')").unwrap();
     let large = "INSERT INTO log VALUES (1), (2), (3) RETURNING zeroblob(6000000)";
@@ -117,7 +117,7 @@ fn writes_give_the_same_results_without_the_reads_between_them() {
         "CREATE VIRTUAL TABLE tokens USING fts5(text, tokendata=1)",
     ] {
         let schema = [&INDEXED[..], &[more, "CREATE VIRTUAL TABLE old USING fts4(text)"]].concat();
-        let db = at_level(Level::FOURTH, &schema);
+        let db = at_level(FeatureLevel::FOURTH, &schema);
         let mut random = Random::for_statement(1, 0, 0);
         for _ in 0..30 {
             let (mut with, mut without) = (db.begin(), db.begin());
@@ -141,8 +141,8 @@ fn replicas_agree_on_counters_however_they_apply_the_log() {
     ];
     let choices = [&STATEMENTS[..], &more, &more, &more].concat();
     let mut random = Random::for_statement(4, 0, 0);
-    let mut db = at_level(Level::FOURTH, &SCHEMA);
-    let mut replica = at_level(Level::FOURTH, &SCHEMA).node;
+    let mut db = at_level(FeatureLevel::FOURTH, &SCHEMA);
+    let mut replica = at_level(FeatureLevel::FOURTH, &SCHEMA).node;
     for _ in 0..30 {
         let (mut entries, mut results, mut state) = (Vec::new(), Vec::new(), state());
         for _ in 0..5 {
@@ -163,7 +163,7 @@ fn replicas_agree_on_counters_however_they_apply_the_log() {
 
 #[test]
 fn a_write_that_looks_like_a_read_is_refused() {
-    let db = at_level(Level::FOURTH, &INDEXED);
+    let db = at_level(FeatureLevel::FOURTH, &INDEXED);
     let mut open = db.begin();
     // For SQLite, a parameter's name may end with anything in parentheses.
     let sql = "WITH a AS (SELECT $b(()) DELETE FROM t";
@@ -202,7 +202,7 @@ fn a_reused_layer_sees_virtual_tables_as_they_are_now() {
 
 #[test]
 fn an_option_of_a_full_text_table_ends_with_its_rollback() {
-    let mut db = at_level(Level::FOURTH, &INDEXED);
+    let mut db = at_level(FeatureLevel::FOURTH, &INDEXED);
     let rank = "SELECT rank FROM words('word')";
     let usual = db.run(&["INSERT INTO words VALUES ('word')", rank]).remove(1);
     let set = "INSERT INTO main.words(\"Words\", rank) VALUES ('rank', 'bm25(9)')";
@@ -249,7 +249,7 @@ const SCRATCH: &str = "CREATE TEMP TABLE s(a INTEGER PRIMARY KEY AUTOINCREMENT)"
 
 #[test]
 fn a_batch_that_leaves_a_temporary_object_on_which_others_rely_writes_nothing() {
-    let mut db = at_level(Level::FOURTH, &INDEXED);
+    let mut db = at_level(FeatureLevel::FOURTH, &INDEXED);
     let before = db.node.dump();
     let fails = "INSERT OR ROLLBACK INTO main.t VALUES (1, 1)";
     for (create, cause, drop) in LEFTOVERS {
@@ -269,7 +269,7 @@ fn a_batch_that_leaves_a_temporary_object_on_which_others_rely_writes_nothing() 
             assert_eq!(db.node.dump(), before, "{script:?}");
         }
         assert_eq!(db.run(&["BEGIN", SCRATCH, create, "COMMIT", drop]), [""; 5]);
-        assert_eq!(at_level(Level::THIRD, &INDEXED).run(&[SCRATCH, create]), [""; 2]);
+        assert_eq!(at_level(FeatureLevel::THIRD, &INDEXED).run(&[SCRATCH, create]), [""; 2]);
     }
     let later = db.run(&[SCRATCH, "CREATE TABLE s(a)"]);
     assert!(later[1].contains("table s hides main.s"), "{later:?}");
@@ -277,7 +277,7 @@ fn a_batch_that_leaves_a_temporary_object_on_which_others_rely_writes_nothing() 
 
 #[test]
 fn a_transaction_commits_once_it_has_dropped_such_an_object() {
-    let db = at_level(Level::FOURTH, &INDEXED);
+    let db = at_level(FeatureLevel::FOURTH, &INDEXED);
     for (create, cause, drop) in LEFTOVERS {
         let mut open = db.begin();
         assert_eq!([SCRATCH, create].map(|sql| open.ask(sql)), [""; 2]);
@@ -289,7 +289,7 @@ fn a_transaction_commits_once_it_has_dropped_such_an_object() {
 
 #[test]
 fn temporary_objects_that_nobody_can_miss_silently_may_stay() {
-    let mut db = at_level(Level::FOURTH, &SCHEMA);
+    let mut db = at_level(FeatureLevel::FOURTH, &SCHEMA);
     let own = "CREATE TEMP TRIGGER own AFTER INSERT ON S BEGIN DELETE FROM log; END";
     assert_eq!(db.run(&[SCRATCH, own, "CREATE TEMP VIEW noted AS SELECT 1"]), [""; 3]);
     assert!(db.run(&["DELETE FROM s"])[0].ends_with("no such table: s"));
@@ -300,7 +300,7 @@ fn temporary_objects_that_nobody_can_miss_silently_may_stay() {
 
 #[test]
 fn a_read_of_the_catalogue_is_no_write() {
-    let db = at_level(Level::FIFTH, &["CREATE TABLE t(v)"]);
+    let db = at_level(FeatureLevel::FIFTH, &["CREATE TABLE t(v)"]);
     let mut open = db.begin();
     assert_eq!(open.ask("SELECT name FROM sqlite_master"), "t");
     assert!(!open.layer.has_written);

@@ -1,7 +1,7 @@
 //! Transactions beyond the memory budget spill, and do the same as any other.
 
 use super::*;
-use crate::command::{Commit, CommitStep, Level, Settings};
+use crate::command::{Commit, CommitStep, FeatureLevel, Settings};
 use crate::db::session::steps::KeptSteps;
 use crate::db::session::validation::Validation;
 use crate::db::spill::Spill;
@@ -21,7 +21,7 @@ const TABLE: &str = "CREATE TABLE t(id INTEGER PRIMARY KEY, n DEFAULT 0, v)";
 
 fn with_budget(rows: usize, memory_bytes: usize, disk_min_free: u64) -> (Db, Arc<Spill>) {
     let mut db = Db::new(&[TABLE, &fill("t", rows)]);
-    db.node.one(Action::Configure(Settings::new(Level::FOURTH, false)));
+    db.node.one(Action::Configure(Settings::new(FeatureLevel::FOURTH, false)));
     let spill = Spill::new(memory_bytes, db.node.writer.path().parent().unwrap(), disk_min_free);
     db.readers.layers().use_spill(Arc::clone(&spill));
     (db, spill)
