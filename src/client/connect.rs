@@ -2,7 +2,7 @@
 //! the TLS handshake. `ureq` then speaks HTTP over the connection, and keeps it for more requests.
 
 use super::error::{Error, ErrorKind};
-use super::link::{Link, Patience, cancelled, later};
+use super::link::{Link, Timeouts, cancelled, later};
 use super::proxy::{Proxies, Proxy};
 use super::url::host_and_port;
 use crate::net::Hosts;
@@ -65,8 +65,8 @@ impl Connector {
     }
 
     fn open(&self, uri: &Uri, until: Instant) -> Result<Wire, Error> {
-        let patience =
-            Patience { until, silence_max: self.silence_max, cancel: self.cancel.clone() };
+        let timeouts =
+            Timeouts { until, silence_max: self.silence_max, cancel: self.cancel.clone() };
         let (host, port) = host_and_port(uri);
         let is_https = uri.scheme_str() == Some("https");
         let proxy = self.proxies.choose(uri)?;
@@ -74,7 +74,7 @@ impl Connector {
             proxy.map_or((host, port), |proxy| (proxy.host.as_str(), proxy.port));
         let reach = || {
             let addresses = self.resolve(&format!("{next_host}:{next_port}"), until)?;
-            let mut link = Link::open(&addresses, patience)?;
+            let mut link = Link::open(&addresses, timeouts)?;
             if let Some(proxy) = proxy.filter(|_| is_https) {
                 make_tunnel(&mut link, proxy, &format!("{host}:{port}"))?;
             }
@@ -192,7 +192,7 @@ impl Wire {
         act: impl FnOnce(&mut Wire) -> io::Result<usize>,
     ) -> Result<usize, ureq::Error> {
         let until = later(*timeout.after);
-        self.link.patience.until = until;
+        self.link.timeouts.until = until;
         act(self).map_err(|error| match error.kind() {
             // `ureq` decides by the reason whether this is a failure.
             io::ErrorKind::TimedOut if Instant::now() >= until => {

@@ -18,7 +18,7 @@ const TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// How long a connection may wait.
 #[derive(Clone, Debug)]
-pub struct Patience {
+pub struct Timeouts {
     /// The end of the current step, whatever arrives.
     pub until: Instant,
     /// Most time without a sent or received byte.
@@ -26,20 +26,20 @@ pub struct Patience {
     pub cancel: Cancel,
 }
 
-impl Patience {
+impl Timeouts {
     /// Waits until the socket can be read or written.
     ///
     /// # Errors
     /// The time is over, or the client is cancelled. The other end then learns when the socket is
     /// closed that nobody waits for its answer.
     fn wait(&self, socket: &TcpStream, events: PollFlags) -> Result<(), Error> {
-        self.wait_patiently(socket, events).inspect_err(|_| {
+        self.poll_within_limits(socket, events).inspect_err(|_| {
             // A usual close only says that nothing more will be sent.
             let _ = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
         })
     }
 
-    fn wait_patiently(&self, socket: &TcpStream, events: PollFlags) -> Result<(), Error> {
+    fn poll_within_limits(&self, socket: &TcpStream, events: PollFlags) -> Result<(), Error> {
         let silent_until = later(self.silence_max);
         loop {
             if self.cancel.is_cancelled() {
@@ -80,7 +80,7 @@ enum Stream {
 
 pub struct Link {
     stream: Stream,
-    pub patience: Patience,
+    pub timeouts: Timeouts,
 }
 
 impl Link {
@@ -88,13 +88,13 @@ impl Link {
     ///
     /// # Errors
     /// The error of the last address.
-    pub fn open(addresses: &[SocketAddr], patience: Patience) -> Result<Link, Error> {
+    pub fn open(addresses: &[SocketAddr], timeouts: Timeouts) -> Result<Link, Error> {
         let mut last = Error::new(ErrorKind::Connect, "the name has no address");
         for (done, address) in addresses.iter().enumerate() {
-            let left = patience.until.saturating_duration_since(Instant::now());
+            let left = timeouts.until.saturating_duration_since(Instant::now());
             let share = left / (addresses.len() - done) as u32;
-            match dial(*address, &Patience { until: later(share), ..patience.clone() }) {
-                Ok(socket) => return Ok(Link { stream: Stream::Plain(socket), patience }),
+            match dial(*address, &Timeouts { until: later(share), ..timeouts.clone() }) {
+                Ok(socket) => return Ok(Link { stream: Stream::Plain(socket), timeouts }),
                 Err(error) if error.kind() == ErrorKind::Cancelled => return Err(error),
                 Err(error) => last = Error::new(ErrorKind::Connect, error),
             }
@@ -115,7 +115,7 @@ impl Link {
             match session.handshake() {
                 Ok(()) => break,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.patience.wait(session.socket(), events(&session, PollFlags::IN))?;
+                    self.timeouts.wait(session.socket(), events(&session, PollFlags::IN))?;
                 }
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     return Err(Error::new(ErrorKind::Tls, error));
@@ -123,7 +123,7 @@ impl Link {
                 Err(error) => return Err(Error::new(ErrorKind::Connect, error)),
             }
         }
-        Ok(Link { stream: Stream::Tls(session), patience: self.patience })
+        Ok(Link { stream: Stream::Tls(session), timeouts: self.timeouts })
     }
 
     pub fn is_encrypted(&self) -> bool {
@@ -137,7 +137,7 @@ impl Link {
     }
 
     /// Repeats `act` until it need not wait any more.
-    fn patiently(
+    fn retrying(
         &mut self,
         direction: PollFlags,
         mut act: impl FnMut(&mut Stream) -> io::Result<usize>,
@@ -149,9 +149,9 @@ impl Link {
                 done => return done,
             }
             match &self.stream {
-                Stream::Plain(socket) => self.patience.wait(socket, direction)?,
+                Stream::Plain(socket) => self.timeouts.wait(socket, direction)?,
                 Stream::Tls(session) => {
-                    self.patience.wait(session.socket(), events(session, direction))?;
+                    self.timeouts.wait(session.socket(), events(session, direction))?;
                 }
             }
         }
@@ -163,7 +163,7 @@ fn events(session: &Session, direction: PollFlags) -> PollFlags {
     if session.has_output() { direction | PollFlags::OUT } else { direction }
 }
 
-fn dial(address: SocketAddr, patience: &Patience) -> Result<TcpStream, Error> {
+fn dial(address: SocketAddr, timeouts: &Timeouts) -> Result<TcpStream, Error> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = socket_with(family, SocketType::STREAM, flags, None).map_err(io::Error::from)?;
@@ -171,7 +171,7 @@ fn dial(address: SocketAddr, patience: &Patience) -> Result<TcpStream, Error> {
     match connect(&socket, &address) {
         Ok(()) => {}
         Err(Errno::INPROGRESS | Errno::INTR) => {
-            patience.wait(&socket, PollFlags::OUT)?;
+            timeouts.wait(&socket, PollFlags::OUT)?;
             sockopt::socket_error(&socket).and_then(|result| result).map_err(io::Error::from)?;
         }
         Err(error) => return Err(io::Error::from(error).into()),
@@ -198,13 +198,13 @@ impl Stream {
 
 impl Read for Link {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.patiently(PollFlags::IN, |stream| stream.read(buffer))
+        self.retrying(PollFlags::IN, |stream| stream.read(buffer))
     }
 }
 
 impl Write for Link {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.patiently(PollFlags::OUT, |stream| stream.write(bytes))
+        self.retrying(PollFlags::OUT, |stream| stream.write(bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {

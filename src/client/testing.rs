@@ -179,7 +179,7 @@ enum Stream {
 }
 
 /// Repeats until the connection need not wait.
-fn patiently<T>(mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn retrying<T>(mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match act() {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -194,7 +194,7 @@ impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Stream::Plain(socket) => socket.read(buffer),
-            Stream::Tls(session) => patiently(|| session.read(buffer)),
+            Stream::Tls(session) => retrying(|| session.read(buffer)),
         }
     }
 }
@@ -203,7 +203,7 @@ impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Stream::Plain(socket) => socket.write(bytes),
-            Stream::Tls(session) => patiently(|| session.write(bytes)),
+            Stream::Tls(session) => retrying(|| session.write(bytes)),
         }
     }
 

@@ -25,7 +25,7 @@ const ASK_TIMEOUT: Duration = JOIN_TIMEOUT;
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// A founder that does not answer for this long is given up (`BootstrapState::refuse`). This is
 /// longer than a machine needs to restart.
-const FOUNDER_PATIENCE: Duration = Duration::from_secs(45);
+const FOUNDER_SILENCE_MAX: Duration = Duration::from_secs(45);
 /// The shortest pause after a failed attempt to form a cluster, so that other nodes can try.
 const BACK_OFF: Duration = Duration::from_millis(100);
 
@@ -166,8 +166,8 @@ impl Bootstrap {
             return;
         };
         let silence = cx.now - *self.founder_silent_since.get_or_insert(cx.now);
-        let patience = FOUNDER_PATIENCE.min(cx.settings.flags.bootstrap_timeout / 2);
-        if silence < patience {
+        let wait_max = FOUNDER_SILENCE_MAX.min(cx.settings.flags.bootstrap_timeout / 2);
+        if silence < wait_max {
             return;
         }
         for cluster in cx.with_bootstrap_state(BootstrapState::refuse) {

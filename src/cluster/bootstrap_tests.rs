@@ -99,8 +99,8 @@ struct World {
     calm: bool,
     loss_percent: u64,
     slow_percent: u64,
-    patience_ms_max: u64,
-    founder_patience_ms: u64,
+    timeout_ms_max: u64,
+    founder_silence_ms: u64,
     /// Links that carry no message until the faults are over.
     cut: BTreeSet<(usize, usize)>,
     log: Vec<String>,
@@ -125,9 +125,9 @@ impl World {
         let expect = 1 + random.next(5) as usize;
         let count = expect + random.next(expect as u64) as usize;
         let (loss_percent, slow_percent) = (random.next(60), random.next(60));
-        let patience_ms_max = [300, 2000, 10_000][random.next(3) as usize];
+        let timeout_ms_max = [300, 2000, 10_000][random.next(3) as usize];
         // Sometimes so short that founders are given up although they are only slow.
-        let founder_patience_ms = [0, 1500, 8000][random.next(3) as usize];
+        let founder_silence_ms = [0, 1500, 8000][random.next(3) as usize];
         let nodes = (0..count)
             .map(|_| Node {
                 bootstrap_state: None,
@@ -152,8 +152,8 @@ impl World {
             calm: false,
             loss_percent,
             slow_percent,
-            patience_ms_max,
-            founder_patience_ms,
+            timeout_ms_max,
+            founder_silence_ms,
             cut: BTreeSet::new(),
             log: Vec::new(),
         };
@@ -260,7 +260,7 @@ impl World {
         let now_ms = self.now_ms;
         let is_bound = notification.promise.is_some();
         if let (true, Some(since_ms)) = (is_bound, waits_since_ms)
-            && now_ms - since_ms > self.founder_patience_ms
+            && now_ms - since_ms > self.founder_silence_ms
         {
             for cluster in bootstrap_state.refuse() {
                 self.log.push(format!("{now_ms} n{node} refuses {}", cluster.0));
@@ -297,8 +297,8 @@ impl World {
                     },
                 );
             }
-            let patience_ms = self.random.next(self.patience_ms_max);
-            self.at(patience_ms, Event::GiveUp { node, life, cluster: attempt.cluster });
+            let timeout_ms = self.random.next(self.timeout_ms_max);
+            self.at(timeout_ms, Event::GiveUp { node, life, cluster: attempt.cluster });
             self.nodes[node].attempt = Some((attempt, BTreeSet::new()));
             self.decide_if_all(node);
         }

@@ -71,7 +71,7 @@ impl Survey {
 }
 
 /// When a majority is present, the other nodes are awaited for this long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MINORITY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause between two rounds of calls. Every other node must have had a round before this node
 /// continues.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
@@ -267,7 +267,7 @@ impl Comparison {
         if known.running.is_empty()
             && is_enough
             && self.votes
-            && cx.now - *self.majority_since.get_or_insert(cx.now) >= PATIENCE
+            && cx.now - *self.majority_since.get_or_insert(cx.now) >= MINORITY_WAIT_MAX
         {
             return self.finish(cx);
         }
@@ -394,7 +394,7 @@ mod tests {
             }
             let cluster = cluster_among(doors, "n1", dir.path(), None);
             let members: Vec<Member> = (1..=3).map(member).collect();
-            cluster.cancel_after(3 * PATIENCE);
+            cluster.cancel_after(3 * MINORITY_WAIT_MAX);
             assert!(cluster.run(|cx| cx.survey(&members, EPOCHS, at(2, 5), false)).is_err());
         }
     }

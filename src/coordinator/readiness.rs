@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How long a read waits by default until this node has applied the leader's index.
-pub(crate) const READ_PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const READ_WAIT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Asks what `Call::ReadIndex` asks for a weak read, without a client's permission to read. No
 /// entry has this index, so earlier releases answer with a `Fate` that means nothing.
@@ -44,8 +44,9 @@ impl Lag {
     /// Whether a read that had to wait for that index has failed by now.
     fn is_too_long(&self, node: &NodeHandle) -> bool {
         let oldest = *self.0.lock();
-        oldest
-            .is_some_and(|(index, at)| node.applied() < index && clock::since(at) >= READ_PATIENCE)
+        oldest.is_some_and(|(index, at)| {
+            node.applied() < index && clock::since(at) >= READ_WAIT_DEFAULT
+        })
     }
 }
 
@@ -57,7 +58,7 @@ impl Coordinator {
             && !node.is_quarantined()
             && check_ready(node.shared()).is_ok()
             && !self.is_too_far_behind(node)
-            && !node.readers().is_unavailable(READ_PATIENCE)
+            && !node.readers().is_unavailable(READ_WAIT_DEFAULT)
             // Reads would be served, but the first writes had better wait for these.
             && !node.shared().upgrade.is_founding()
             && !node.shared().applier.extensions_pending.load(Ordering::Acquire)
@@ -152,7 +153,7 @@ pub(super) fn probe_applied(
             && node.applied() == before
             && node.shared().is_applying.load(Ordering::Relaxed)
             && node.shared().raft_status().last_log_index >= index.0
-            && timeout < READ_PATIENCE
+            && timeout < READ_WAIT_DEFAULT
             && !me.is_too_far_behind(&node)
     };
     let waited = Box::new(move |applied| match applied {

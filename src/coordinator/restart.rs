@@ -52,7 +52,7 @@ impl Restart {
 
     pub(super) fn election_wait(&self) -> ElectionWait {
         let mut wait = ElectionWait::new(self.election_wait);
-        wait.is_patient = self.expects_leader();
+        wait.waits_from_start = self.expects_leader();
         wait
     }
 

@@ -435,9 +435,9 @@ impl Applying {
         }
     }
 
-    /// The same, and waits for the result: up to `patience` while one statement stays short, and
+    /// The same, and waits for the result: up to `wait_max` while one statement stays short, and
     /// up to `timeout` in all. After [`Cancellation::Undecided`] the request stands.
-    pub fn cancel(&self, id: StatementId, patience: Duration, timeout: Duration) -> Cancellation {
+    pub fn cancel(&self, id: StatementId, wait_max: Duration, timeout: Duration) -> Cancellation {
         self.ask_to_cancel(id);
         let (began, mut state) = (Instant::now(), self.state.lock());
         let reach = state.reach(id);
@@ -454,7 +454,7 @@ impl Applying {
                 _ if state.last_long.is_some_and(is_open) => {}
                 // Statements before it run again if its entry is applied alone.
                 Some(running) if is_asked && running.id <= *reach.end() => {
-                    if began.max(running.since).elapsed() >= patience {
+                    if began.max(running.since).elapsed() >= wait_max {
                         state.unwanted = None;
                         return Cancellation::TooFewSteps;
                     }
@@ -464,7 +464,7 @@ impl Applying {
             if began.elapsed() >= timeout {
                 return Cancellation::Undecided;
             }
-            self.changed.wait_for(&mut state, patience / 10);
+            self.changed.wait_for(&mut state, wait_max / 10);
         }
     }
 }

@@ -142,7 +142,7 @@ impl Feeder<'_> {
     }
 
     fn wait_for_done(&mut self) -> io::Result<()> {
-        while !patiently(|| self.listen())? {}
+        while !retrying(|| self.listen())? {}
         Ok(())
     }
 
@@ -186,12 +186,12 @@ impl Write for Feeder<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if self.chunk.is_empty() { Ok(()) } else { patiently(|| self.send_chunk()) }
+        if self.chunk.is_empty() { Ok(()) } else { retrying(|| self.send_chunk()) }
     }
 }
 
 /// Repeats what is interrupted.
-fn patiently<T>(mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn retrying<T>(mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match act() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

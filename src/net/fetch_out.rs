@@ -93,15 +93,15 @@ fn read(
     pieces_tx: &Sender<Result<Piece, NetError>>,
 ) {
     reader.stall = FETCH_SILENCE_MAX;
-    let mut patience = if stream.has(PINGS) { FETCH_SILENCE_MAX } else { FETCH_PREPARE_MAX };
+    let mut wait_max = if stream.has(PINGS) { FETCH_SILENCE_MAX } else { FETCH_PREPARE_MAX };
     loop {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + wait_max;
         let frame = receive(&mut reader, stream, deadline, |_| FETCH_CHUNK_BYTES, |_| true);
         if frame.as_ref().is_ok_and(|frame| frame.kind == FrameKind::KeepAlive) {
             continue;
         }
         // From now on this end may be the slow one. `write_to` notices a silent sender.
-        patience = FETCH_PREPARE_MAX;
+        wait_max = FETCH_PREPARE_MAX;
         let piece = frame.map_err(|error| NetError::Lost(error.to_string())).and_then(piece_of);
         let is_last = matches!(piece, Ok(Piece::End) | Err(_));
         // If the channel is full, the sender has ignored the window. Then this thread ends, and

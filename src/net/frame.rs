@@ -5,7 +5,8 @@
 //!
 //! ```text
 //! frame  = header (44 bytes), payload
-//! header = magic 4, version u8 = 1, kind u8, zero u16, length of payload u32, cluster id 16 (zero: of no cluster), tag u64,
+//! header = magic 4, version u8 = 1, kind u8, zero u16, length of payload u32, cluster id 16 (zero:
+//! of no cluster), tag u64,
 //!          CRC32C of payload u32, CRC32C of the 40 bytes before u32
 //! ```
 //!
@@ -295,7 +296,7 @@ impl FrameReader {
         deadline: Instant,
         max: impl Fn(&Header) -> usize,
     ) -> Result<Frame<'_>, FrameError> {
-        self.next_patiently(input, deadline, max, |_| false)
+        self.next_on_slow_link(input, deadline, max, |_| false)
     }
 
     /// Whether the next frame has begun to arrive.
@@ -304,7 +305,7 @@ impl FrameReader {
     }
 
     /// As `next`, but a frame for which `is_member` holds may come over a very narrow link.
-    pub(super) fn next_patiently(
+    pub(super) fn next_on_slow_link(
         &mut self,
         mut input: impl Read,
         deadline: Instant,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// If an older answer is known, a new one is awaited only this long.
-const KNOWN_PATIENCE: Duration = Duration::from_millis(250);
+const KNOWN_WAIT_MAX: Duration = Duration::from_millis(250);
 
 type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
@@ -73,7 +73,7 @@ impl Hosts {
             host.is_asked = true;
         }
         let (answers, is_known) = (host.answers, !host.found.is_empty());
-        let until = if is_known { deadline.min(Instant::now() + KNOWN_PATIENCE) } else { deadline };
+        let until = if is_known { deadline.min(Instant::now() + KNOWN_WAIT_MAX) } else { deadline };
         let waits = |hosts: &HashMap<String, Host>| {
             hosts.get(address).is_some_and(|host| host.answers == answers)
         };

@@ -15,7 +15,7 @@ use super::handshake::{Hello, Lane, Welcome, clone_text};
 use super::limits::{
     BATCH_BYTES_MAX, BULK_FRAME_BYTES_MAX, CALL_CONNECTIONS_MAX, CALL_FRAME_BYTES_MAX,
     CONNECTIONS_MAX, CONNECTIONS_PER_LANE_MAX, CONNECTIONS_SPARE, CONTROL_FRAME_BYTES_MAX,
-    GREETING_PATIENCE, HANDSHAKE_MAX, HELLO_BYTES_MAX, IDLE_IN_MAX, RIVAL_POLL_INTERVAL,
+    GREETING_WAIT_MAX, HANDSHAKE_MAX, HELLO_BYTES_MAX, IDLE_IN_MAX, RIVAL_POLL_INTERVAL,
     STRANGER_CALL_BYTES_MAX, WRITE_STALL_MAX,
 };
 use super::liveness::ping;
@@ -134,7 +134,7 @@ impl Table {
 impl Entry {
     /// Whether the connection has sent no handshake in the time that it had.
     fn is_silent(&self) -> bool {
-        !self.is_leaving && self.from.is_none() && self.since.elapsed() > GREETING_PATIENCE
+        !self.is_leaving && self.from.is_none() && self.since.elapsed() > GREETING_WAIT_MAX
     }
 }
 
@@ -730,7 +730,7 @@ mod tests {
         let stream = accept(&Arc::new(Streams::new(None)), socket.expect("it listens"));
         let stream = stream.expect("it is open");
         let (overdue, young) =
-            (Instant::now() - 2 * GREETING_PATIENCE, Instant::now() + IDLE_IN_MAX);
+            (Instant::now() - 2 * GREETING_WAIT_MAX, Instant::now() + IDLE_IN_MAX);
         // A peer, one that still has time for its handshake, and silent ones.
         let entry = |number| Entry {
             stream: Arc::clone(&stream),

@@ -96,7 +96,7 @@ pub const LINKS_MAX: usize = 256;
 /// Incoming connections. Beyond it a new one is closed at once.
 pub const CONNECTIONS_MAX: usize = 512;
 /// When fewer slots than these are free, each new connection ends one that has sent no handshake
-/// within `GREETING_PATIENCE`.
+/// within `GREETING_WAIT_MAX`.
 pub const CONNECTIONS_SPARE: usize = 16;
 /// Connections of one node for Raft messages or fetches. Beyond it the oldest is closed, because
 /// it is probably dead.
@@ -113,7 +113,7 @@ pub const IDENTITY_WAIT_MAX: Duration = Duration::from_millis(800);
 /// How often that is checked.
 pub(crate) const IDENTITY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// If there are too many connections, one that has sent no handshake within this time is ended.
-pub const GREETING_PATIENCE: Duration = Duration::from_secs(1);
+pub const GREETING_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The longest time for a handshake.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// After a refusal on an encrypted port, the other end has this long to read the reason.

@@ -543,7 +543,8 @@ impl Link {
                 FrameKind::Answer => CALL_FRAME_BYTES_MAX,
                 _ => 0,
             };
-            let next = reader.next_patiently(stream, Instant::now() + IDLE_IN_MAX, max, |_| true);
+            let next =
+                reader.next_on_slow_link(stream, Instant::now() + IDLE_IN_MAX, max, |_| true);
             let frame = match next {
                 Ok(frame) if frame.kind == FrameKind::Answer => frame,
                 Ok(frame) if frame.kind == FrameKind::KeepAlive && frame.tag == RENEW_TAG => {

@@ -21,7 +21,7 @@ const IDENTITY: NetIdentity = NetIdentity { cluster: CLUSTER, incarnation: Incar
 const SOON: Duration = Duration::from_secs(60);
 const ENDLESS: Duration = Duration::from_secs(3600);
 /// No process is replaced because it is slow or silent.
-const PATIENT: RivalTimes = RivalTimes { probe: ENDLESS, silence: ENDLESS, wait: ENDLESS };
+const NO_TIMEOUTS: RivalTimes = RivalTimes { probe: ENDLESS, silence: ENDLESS, wait: ENDLESS };
 
 /// The highest round of the heartbeats that have arrived.
 #[derive(Default)]
@@ -171,8 +171,8 @@ fn until(mut is_so: impl FnMut() -> bool) {
 #[test]
 fn with_two_clones_of_one_directory_only_the_first_process_is_accepted() {
     // Only its answer to the probe protects the original.
-    let b = Process::start("b", RivalTimes { silence: Duration::ZERO, ..PATIENT });
-    let (original, clone) = (Process::start("a", PATIENT), Process::start("a", PATIENT));
+    let b = Process::start("b", RivalTimes { silence: Duration::ZERO, ..NO_TIMEOUTS });
+    let (original, clone) = (Process::start("a", NO_TIMEOUTS), Process::start("a", NO_TIMEOUTS));
     original.is_heard_by(&b, 1);
     clone.is_refused_by(&b, 3);
     let outcome = clone.handle.call_wait(&b.peer.1, Call::Meta, SOON);
@@ -185,7 +185,7 @@ fn with_two_clones_of_one_directory_only_the_first_process_is_accepted() {
 
 #[test]
 fn a_clone_that_connects_first_is_refused_while_the_original_answers_at_its_address() {
-    let [b, original, clone] = ["b", "a", "a"].map(|id| Process::start(id, PATIENT));
+    let [b, original, clone] = ["b", "a", "a"].map(|id| Process::start(id, NO_TIMEOUTS));
     b.handle.set_peers(std::slice::from_ref(&original.peer));
     clone.is_refused_by(&b, 1);
     // Nothing listens at the old address any more: the node has moved.
@@ -195,10 +195,10 @@ fn a_clone_that_connects_first_is_refused_while_the_original_answers_at_its_addr
 
 #[test]
 fn a_clone_cannot_move_its_member_over_a_connection_from_before_it_opened_its_log() {
-    let [b, original] = ["b", "a"].map(|id| Process::start(id, PATIENT));
+    let [b, original] = ["b", "a"].map(|id| Process::start(id, NO_TIMEOUTS));
     b.handle.set_peers(std::slice::from_ref(&original.peer));
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let clone = Process::starting("a", listener, PATIENT);
+    let clone = Process::starting("a", listener, NO_TIMEOUTS);
     let ask = |call: Call| clone.handle.call_wait(&b.peer.1, call, SOON);
     assert_eq!(ask(Call::Meta), Ok(CallAnswer::Done));
     clone.handle.identify(IDENTITY);
@@ -212,10 +212,10 @@ fn a_clone_cannot_move_its_member_over_a_connection_from_before_it_opened_its_lo
 
 #[test]
 fn a_killed_and_restarted_process_is_accepted_without_a_period_of_silence() {
-    let b = Process::start("b", PATIENT);
+    let b = Process::start("b", NO_TIMEOUTS);
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     for round in 1..6 {
-        let a = Process::start_at("a", listener.try_clone().expect("a descriptor"), PATIENT);
+        let a = Process::start_at("a", listener.try_clone().expect("a descriptor"), NO_TIMEOUTS);
         a.is_heard_by(&b, round);
         assert_eq!(a.net.stop(), 0);
     }
@@ -224,7 +224,7 @@ fn a_killed_and_restarted_process_is_accepted_without_a_period_of_silence() {
 /// Nothing listens at its address, and its connection was not closed, as after a power failure.
 #[test]
 fn a_silent_process_is_replaced() {
-    let b = Process::start("b", RivalTimes { silence: Duration::ZERO, ..PATIENT });
+    let b = Process::start("b", RivalTimes { silence: Duration::ZERO, ..NO_TIMEOUTS });
     let mut gone = b.greet("x", 1, 1).expect("it is the first");
     b.greet("x", 1, 2).expect("the first process is silent");
     assert_eq!(gone.read(&mut [0]).expect("its connection is closed"), 0);
@@ -235,7 +235,7 @@ fn an_active_process_is_not_replaced_although_nobody_can_connect_to_it() {
     // Each handshake checks once whether the first process has sent something since the last one.
     let b = Process::start(
         "b",
-        RivalTimes { silence: Duration::ZERO, wait: Duration::ZERO, ..PATIENT },
+        RivalTimes { silence: Duration::ZERO, wait: Duration::ZERO, ..NO_TIMEOUTS },
     );
     let mut active = b.greet("x", 1, 1).expect("it is the first");
     for round in 1..4 {
@@ -250,7 +250,7 @@ fn an_active_process_is_not_replaced_although_nobody_can_connect_to_it() {
 
 #[test]
 fn only_another_process_of_the_same_incarnation_is_a_clone() {
-    let b = Process::start("b", PATIENT);
+    let b = Process::start("b", NO_TIMEOUTS);
     let _first = b.greet("x", 1, 1).expect("it is the first");
     b.greet("x", 1, 1).expect("one process may have many connections");
     b.greet("x", 2, 9).expect("this is another incarnation");

@@ -105,7 +105,7 @@ pub(super) fn receive<'a>(
         input.is_paced.set(is_large && stream.has(PACED));
         max(header)
     };
-    let frame = reader.next_patiently(&input, deadline, seen, is_member)?;
+    let frame = reader.next_on_slow_link(&input, deadline, seen, is_member)?;
     input.confirm();
     Ok(frame)
 }

@@ -40,17 +40,17 @@ pub fn dial(
     Ok((connected, cluster))
 }
 
-/// Reads the payload of the opening frame. It must arrive within `patience`. `what` names the
+/// Reads the payload of the opening frame. It must arrive within `wait_max`. `what` names the
 /// transfer in an error.
 pub fn opening(
     what: &'static str,
     cluster: ClusterId,
     stream: &Arc<Stream>,
     reader: &mut FrameReader,
-    patience: Duration,
+    wait_max: Duration,
 ) -> Result<Vec<u8>, ConnectionError> {
-    let deadline = Instant::now() + patience;
-    match reader.next_patiently(&**stream, deadline, |_| SNAPSHOT_HEADER_BYTES_MAX, |_| true) {
+    let deadline = Instant::now() + wait_max;
+    match reader.next_on_slow_link(&**stream, deadline, |_| SNAPSHOT_HEADER_BYTES_MAX, |_| true) {
         Ok(frame) if frame.kind == FrameKind::SnapshotOpen && frame.cluster == Some(cluster) => {
             Ok(frame.payload.to_vec())
         }

@@ -27,10 +27,10 @@
 //!   leader's log holds everything committed.
 //! - One machine with bad memory cannot make the others skip an entry that they have applied: their
 //!   answers prevent it. A node that has applied the entry may have been out of reach for
-//!   `PATIENCE`. When it comes back and finds the skip in the log, it takes a snapshot of the
+//!   `VOTER_WAIT_MAX`. When it comes back and finds the skip in the log, it takes a snapshot of the
 //!   database (`Writer::has_skipped`).
 //! - An acknowledged write can be lost only in this case: the only node that has applied it was out
-//!   of reach for `PATIENCE`, and the entry has ended each node of a majority twice.
+//!   of reach for `VOTER_WAIT_MAX`, and the entry has ended each node of a majority twice.
 
 use super::crash_note::Suspect;
 use super::handle::NodeHandle;
@@ -48,7 +48,7 @@ use std::time::{Duration, Instant};
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a majority that withholds the entry waits for the other voters.
-const PATIENCE: Duration = Duration::from_secs(30);
+const VOTER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// If the entry has ended the process so often and other nodes have applied it, this node takes a
 /// snapshot.
 const CRASHES_BEFORE_SNAPSHOT: u64 = 3;
@@ -130,7 +130,7 @@ fn verdict(voices: &[Voice], waited: Duration) -> Verdict {
     let voters = voices.iter().filter(|voice| voice.is_voter);
     let withheld = voters.clone().filter(|voice| voice.fate == Some(Fate::Withheld)).count();
     let voters = voters.count();
-    if 2 * withheld > voters && (withheld == voters || waited >= PATIENCE) {
+    if 2 * withheld > voters && (withheld == voters || waited >= VOTER_WAIT_MAX) {
         Verdict::Skip
     } else {
         Verdict::Wait
@@ -176,7 +176,7 @@ mod tests {
             (voter(Some(Fate::Withheld)), voter(Some(Fate::Open)), voter(None));
         let past = voter(Some(Fate::Past));
         let soon = |voices: &[Voice]| verdict(voices, Duration::ZERO);
-        let late = |voices: &[Voice]| verdict(voices, PATIENCE);
+        let late = |voices: &[Voice]| verdict(voices, VOTER_WAIT_MAX);
         assert_eq!(soon(&[withheld]), Verdict::Skip, "a node alone");
         assert_eq!(soon(&[withheld; 3]), Verdict::Skip);
         for other in [open, silent] {

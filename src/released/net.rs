@@ -14,6 +14,8 @@ pub(crate) mod limits {
     use crate::net::limits::{IDENTITY_POLL_INTERVAL, RIVAL_POLL_INTERVAL, RIVAL_PROBE_MAX};
     use std::time::Duration;
 
+    pub use crate::net::limits::GREETING_WAIT_MAX as GREETING_PATIENCE;
+
     pub const IDENTITY_LOOK_INTERVAL: Duration = IDENTITY_POLL_INTERVAL;
     pub const RIVAL_LOOK_INTERVAL: Duration = RIVAL_POLL_INTERVAL;
     pub const RIVAL_LOOK_MAX: Duration = RIVAL_PROBE_MAX;

@@ -18,7 +18,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// Virtual time after which something that must happen has not.
-pub const PATIENCE: Duration = secs(90);
+pub const WAIT_MAX: Duration = secs(90);
 
 /// The cluster of a run, and the flags of its nodes.
 #[derive(Clone, Debug)]
@@ -203,10 +203,10 @@ impl World {
         while self.step(until) {}
     }
 
-    /// Runs until `found` gives something. Fails after [`PATIENCE`].
+    /// Runs until `found` gives something. Fails after [`WAIT_MAX`].
     #[track_caller]
     pub fn until<T>(&mut self, what: &str, mut found: impl FnMut(&mut World) -> Option<T>) -> T {
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + WAIT_MAX;
         loop {
             if let Some(found) = found(self) {
                 return found;

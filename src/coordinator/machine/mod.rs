@@ -27,12 +27,12 @@ pub struct ElectionWait {
     /// Since when no leader is known.
     lost_at: Option<Instant>,
     /// A request waits even if it has had no leader from its start.
-    pub is_patient: bool,
+    pub waits_from_start: bool,
 }
 
 impl ElectionWait {
     pub fn new(time_max: Duration) -> ElectionWait {
-        ElectionWait { time_max, lost_at: None, is_patient: false }
+        ElectionWait { time_max, lost_at: None, waits_from_start: false }
     }
 
     /// No leader is known. Whether the request shall ask again.

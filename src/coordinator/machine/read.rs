@@ -141,7 +141,7 @@ impl Read {
                 Step::Finish(Err(Error::RedirectUnknown))
             }
             // An election is under way. The first attempt usually does not wait for it.
-            Err(error) if self.attempts == 0 && !self.election.is_patient => {
+            Err(error) if self.attempts == 0 && !self.election.waits_from_start => {
                 Step::Finish(Err(error))
             }
             Err(error) if self.election.goes_on(now) => self.later(now, error),
@@ -174,7 +174,7 @@ impl Read {
         match index {
             Ok(index) => self.await_index(index, None, ReadPermit::default()),
             Err(NodeError::NotLeader)
-                if !self.election.is_patient && node.raft.leader.lock().is_none() =>
+                if !self.election.waits_from_start && node.raft.leader.lock().is_none() =>
             {
                 Step::Finish(Err(Error::LeaderNotFound))
             }
@@ -190,7 +190,9 @@ impl Read {
     /// The outcome of [`Step::Barrier`], which a leader refuses while it hands over.
     pub fn barrier_passed(&mut self, now: Instant, permit: Result<ReadPermit, Error>) -> Step {
         match permit {
-            Err(error @ (Error::NotLeader | Error::LeadershipLost)) if self.election.is_patient => {
+            Err(error @ (Error::NotLeader | Error::LeadershipLost))
+                if self.election.waits_from_start =>
+            {
                 self.later(now, error)
             }
             permit => Step::Finish(permit),

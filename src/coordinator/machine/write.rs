@@ -105,7 +105,7 @@ impl Write {
             Err(Error::Quarantined) => self.later(now, Error::Quarantined),
             // An election is under way. The first attempt usually does not wait for it.
             Err(Error::LeaderNotFound)
-                if (!is_first || self.election.is_patient) && self.election.goes_on(now) =>
+                if (!is_first || self.election.waits_from_start) && self.election.goes_on(now) =>
             {
                 self.later(now, Error::LeaderNotFound)
             }

@@ -388,7 +388,7 @@ impl Readers {
     }
 
     fn empty(&self, grace: Duration, shut: impl FnOnce(&mut Pool)) {
-        let patience_ends = Instant::now() + grace;
+        let grace_ends = Instant::now() + grace;
         let mut pool = self.pool.lock();
         shut(&mut pool);
         let idle = pool.take_idle();
@@ -396,10 +396,10 @@ impl Readers {
         self.freed.notify_all();
         while pool.open > 0 || pool.opening_layers > 0 {
             let now = Instant::now();
-            if now >= patience_ends {
+            if now >= grace_ends {
                 pool.interrupters.iter().for_each(|(_, interrupter)| interrupter.interrupt());
             }
-            self.freed.wait_until(&mut pool, patience_ends.max(now + INTERRUPT_INTERVAL));
+            self.freed.wait_until(&mut pool, grace_ends.max(now + INTERRUPT_INTERVAL));
         }
         drop(pool);
         self.layers.close();
@@ -426,10 +426,10 @@ impl Readers {
         self.freed.notify_all();
     }
 
-    /// Whether reads are refused, or have been held for longer than `patience`.
-    pub(crate) fn is_unavailable(&self, patience: Duration) -> bool {
+    /// Whether reads are refused, or have been held for longer than `wait_max`.
+    pub(crate) fn is_unavailable(&self, wait_max: Duration) -> bool {
         let pool = self.pool.lock();
-        pool.is_closed || pool.held_since.is_some_and(|since| clock::since(since) > patience)
+        pool.is_closed || pool.held_since.is_some_and(|since| clock::since(since) > wait_max)
     }
 
     /// Closes one connection that has been idle for too long. Each read that ends does the same. A

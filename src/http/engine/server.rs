@@ -31,7 +31,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const STOP_POLL: Duration = Duration::from_millis(2);
 /// How long the threads may take to end after all connections are closed. After that, a thread in a
 /// handler that still blocks is not waited for.
-const END_PATIENCE: Duration = Duration::from_millis(1_000);
+const END_WAIT_MAX: Duration = Duration::from_millis(1_000);
 
 impl Engine {
     /// Serves `handler` on the listeners until [`Engine::stop`].
@@ -128,18 +128,18 @@ impl Engine {
     }
 
     /// Stops the engine. It accepts no more connections, closes idle ones, and waits up to
-    /// `patience` for requests in progress. Then it closes all connections. Returns the number of
+    /// `wait_max` for requests in progress. Then it closes all connections. Returns the number of
     /// requests that were cut off.
-    pub fn stop(mut self, patience: Duration) -> usize {
-        self.stop_within(patience)
+    pub fn stop(mut self, wait_max: Duration) -> usize {
+        self.stop_within(wait_max)
     }
 
-    fn stop_within(&mut self, patience: Duration) -> usize {
+    fn stop_within(&mut self, wait_max: Duration) -> usize {
         let Some(acceptor) = self.acceptor.take() else {
-            self.end_workers(Instant::now() + END_PATIENCE);
+            self.end_workers(Instant::now() + END_WAIT_MAX);
             return 0;
         };
-        let until = Instant::now() + patience;
+        let until = Instant::now() + wait_max;
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.pool.watcher.wake();
         for (token, slot) in self.shared.slots.each() {
@@ -158,7 +158,7 @@ impl Engine {
                 self.shared.post(WorkerJob::Signal(token, CUT));
             }
         }
-        let until = Instant::now() + END_PATIENCE;
+        let until = Instant::now() + END_WAIT_MAX;
         while self.is_any(|_| true) && Instant::now() < until {
             std::thread::sleep(STOP_POLL);
         }

@@ -172,15 +172,15 @@ impl Engine {
         (self.shared.memory.used(), self.shared.scratch.space.used())
     }
 
-    /// Stops the engine. It waits up to `patience` for requests in progress and returns the number
+    /// Stops the engine. It waits up to `wait_max` for requests in progress and returns the number
     /// of those that are not answered. The crate closes a connection only when the client does so
     /// or the process ends.
-    pub fn stop(mut self, patience: Duration) -> usize {
-        self.stop_within(patience)
+    pub fn stop(mut self, wait_max: Duration) -> usize {
+        self.stop_within(wait_max)
     }
 
-    fn stop_within(&mut self, patience: Duration) -> usize {
-        let until = Instant::now() + patience;
+    fn stop_within(&mut self, wait_max: Duration) -> usize {
+        let until = Instant::now() + wait_max;
         self.shared.stopping.store(true, Ordering::Release);
         for server in &self.servers {
             server.unblock();

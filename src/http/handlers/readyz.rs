@@ -6,7 +6,7 @@
 
 use crate::auth::{Origin, Permission, Verdict};
 use crate::command::{Request, Statement, StatementResult};
-use crate::coordinator::readiness::READ_PATIENCE;
+use crate::coordinator::readiness::READ_WAIT_DEFAULT;
 use crate::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
@@ -101,7 +101,7 @@ impl ReadyCheck {
         }
         let timeout = self.call.params.timeout;
         if !self.call.params.has(Flag::Sync) {
-            return self.wait_like_a_read(commit, timeout.min(READ_PATIENCE), BUSY_TIME);
+            return self.wait_like_a_read(commit, timeout.min(READ_WAIT_DEFAULT), BUSY_TIME);
         }
         self.pass("store ok");
         backend.wait_synced(commit, timeout, Box::new(move |synced| self.synced(synced)));

@@ -21,7 +21,7 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// After a snapshot, the log is kept for the peer. But if the peer makes no progress for this time,
 /// the log is dropped.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(30);
+const CATCH_UP_STALL_MAX: Duration = Duration::from_secs(30);
 /// The log is also dropped if the peer has not caught up after this time: it is slower than the
 /// writes, and the log must not grow for ever.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
@@ -80,7 +80,7 @@ impl CatchUp {
             (self.matched, self.seen) = (matched, now);
         }
         self.matched < kept_anyway_from
-            && now.saturating_duration_since(self.seen) < CATCH_UP_PATIENCE
+            && now.saturating_duration_since(self.seen) < CATCH_UP_STALL_MAX
             && now < self.until
     }
 }

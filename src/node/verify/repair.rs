@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 /// Between two requests for a snapshot, or two transfers of the leadership.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long an outvoted replica waits for a leader that can repair it.
-const PATIENCE: Duration = Duration::from_secs(8);
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(8);
 /// So many searches for a winner must fail before a verdict is void.
 const SEARCHES: u32 = 3;
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,7 +85,7 @@ impl Repair {
             (false, outvoted_at) => self.ask_for_snapshot(cx, outvoted_at, now),
         }
         let was_barred = quarantine.is_barred();
-        quarantine.set_stranded(now >= self.helped_at + PATIENCE);
+        quarantine.set_stranded(now >= self.helped_at + LEADER_WAIT_MAX);
         if quarantine.is_barred() != was_barred {
             let _ = cx.node.raft_tx.try_send(RaftInput::Applied);
         }
@@ -133,7 +133,7 @@ impl Repair {
         }
         self.attempt_at = now + SEARCH_INTERVAL;
         // A later verdict may wait in the log, and a node that reaches no quorum knows nothing.
-        let is_informed = now >= self.helped_at + PATIENCE
+        let is_informed = now >= self.helped_at + LEADER_WAIT_MAX
             && cx.node.applied() >= cx.node.leads_from()
             && 2 * (answers().count() + 1) > search.len() + 1;
         self.failed_searches = if is_informed { self.failed_searches + 1 } else { 0 };

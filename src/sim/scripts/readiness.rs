@@ -1,7 +1,7 @@
 //! A probe says what a default read would find, and states that need a person raise alarms.
 
 use super::kit::cluster;
-use crate::coordinator::readiness::READ_PATIENCE;
+use crate::coordinator::readiness::READ_WAIT_DEFAULT;
 use crate::coordinator::{Consistency, ReportNodes, ReportStatus, RequestOptions};
 use crate::sim::client::options;
 use crate::sim::secs;
@@ -22,8 +22,10 @@ impl World {
     }
 
     fn serves_default_read(&mut self, at: usize) -> bool {
-        let options =
-            RequestOptions { linearizable_timeout: READ_PATIENCE, ..options(Consistency::Weak) };
+        let options = RequestOptions {
+            linearizable_timeout: READ_WAIT_DEFAULT,
+            ..options(Consistency::Weak)
+        };
         let read = self.query(at, "SELECT count(*) FROM t", options);
         self.wait(read).is_ok()
     }
