@@ -358,7 +358,7 @@ impl Applier {
     }
 
     /// Writes the reserved table so that the counters of clients do not show it.
-    pub fn unnoticed(
+    pub fn unobserved(
         &mut self,
         write: impl FnOnce(&mut Applier) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {

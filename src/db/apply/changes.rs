@@ -160,7 +160,7 @@ impl Changes {
         }
         let capacity = ENTRY_BYTES_MAX.saturating_sub(self.entry.listed().bytes);
         context::with(|c| c.captured.replace(Captured::with_limit(capacity)));
-        let copies = info.noticed.creates_table_as_select();
+        let copies = info.facts.creates_table_as_select();
         Ok(Began {
             total_changes: connection.total_changes(),
             schema: if copies { schema_version(connection)? } else { 0 },
@@ -189,18 +189,18 @@ impl Changes {
         if info.ddl {
             list.tables.forget();
             // ANALYZE changes nothing that a client can see.
-            let analyzes = info.noticed.gathers_statistics() && !info.noticed.drops;
-            if has_failed || statement.is_explain() || analyzes || info.noticed.temporary {
+            let analyzes = info.facts.gathers_statistics() && !info.facts.drops;
+            if has_failed || statement.is_explain() || analyzes || info.facts.temporary {
                 return Ok(());
             }
-            if !info.noticed.creates_table_as_select() {
+            if !info.facts.creates_table_as_select() {
                 changed_tables::encode_statement(&mut records, statement.sql(), capacity);
             } else if schema_version(connection)? != began.schema {
                 let unlisted = changed_tables::encode_copied(connection, &mut records, capacity)?;
                 unlisted.iter().for_each(|table| listed.add_unlisted(&mut records, table));
             }
             // DROP TABLE runs the actions of foreign keys, and with them triggers.
-            if rules.knows_effects && info.noticed.drops {
+            if rules.knows_effects && info.facts.drops {
                 let tables = captured.runs.iter().map(|run| &run.table).chain(&captured.unlisted);
                 for table in tables.collect::<BTreeSet<_>>() {
                     if !table_info::columns(connection, table).map_err(failed)?.is_empty() {

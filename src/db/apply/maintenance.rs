@@ -31,7 +31,7 @@ pub(super) fn optimize_for(
     db: &mut Applier,
     meta: &StatementInfo,
 ) -> Result<Option<String>, Fatal> {
-    meta.noticed.optimize.map_or(Ok(None), |mask| optimize(db, mask))
+    meta.facts.optimize.map_or(Ok(None), |mask| optimize(db, mask))
 }
 
 /// Applies such an entry, and undoes all of it after a failure. Leaves a transaction open.

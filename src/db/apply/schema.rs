@@ -7,7 +7,7 @@
 use crate::db::apply::observer::Observer;
 use crate::db::apply::rules::Rules;
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::policy::context::{self, Noticed};
+use crate::db::policy::context::{self, StatementFacts};
 use crate::db::policy::grants::Allowed;
 use crate::db::policy::settings::PragmaSettings;
 use crate::db::policy::shadow::{self, Names};
@@ -30,7 +30,7 @@ pub struct StatementInfo {
     pub ddl: bool,
     /// The statement must not run, for this reason.
     pub refusal: Option<&'static str>,
-    pub noticed: Noticed,
+    pub facts: StatementFacts,
     /// In a request, its rows describe the node: its file, its settings or its query plans.
     pub is_local: bool,
     /// The PRAGMAs under which it was compiled.
@@ -43,12 +43,12 @@ impl StatementInfo {
     /// The schema is reloaded after the transaction, and virtual tables write some of their data
     /// only with its commit. So both would show where a group ends.
     pub fn needs_own_transaction(&self) -> bool {
-        self.changes_schema() || self.noticed.writes_virtual
+        self.changes_schema() || self.facts.writes_virtual
     }
 
     /// It may change what SQLite reads with the schema.
     pub fn changes_schema(&self) -> bool {
-        self.ddl || self.noticed.gathers_statistics()
+        self.ddl || self.facts.gathers_statistics()
     }
 }
 
@@ -145,7 +145,7 @@ impl SchemaMemory {
         &mut self.caches[usize::from(of_sessions)]
     }
 
-    /// With other PRAGMAs a statement may do other things than were noticed when it was compiled.
+    /// With other PRAGMAs a statement may do other things than were found when it was compiled.
     pub fn use_session_settings(&mut self, settings: PragmaSettings) {
         if std::mem::replace(&mut self.session_settings, settings) != settings {
             self.cache(true).clear();

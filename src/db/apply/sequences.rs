@@ -237,7 +237,7 @@ pub(super) fn follow_marked_tables(db: &mut Applier, before: MarkedTables) -> Re
     }
     let now = tables(&db.connection)?;
     for (rowid, old) in before.iter().filter(|(rowid, old)| now.get(rowid) != Some(old)) {
-        db.unnoticed(|Applier { observers, connection, .. }| {
+        db.unobserved(|Applier { observers, connection, .. }| {
             let sequences = &mut observers.sequences;
             let mark = sequences.marks(connection)?.get(old);
             sequences.set_mark(connection, old, None)?;

@@ -24,7 +24,7 @@ pub(super) fn save(db: &mut Applier) -> Result<u32, Fatal> {
         "INSERT OR REPLACE INTO main.{RESERVED_TABLE} VALUES({ROW_ZERO} + ?1,
              (SELECT data FROM sqlite_dbpage('temp') WHERE pgno = ?1))"
     );
-    db.unnoticed(|Applier { connection, .. }| {
+    db.unobserved(|Applier { connection, .. }| {
         let mut copy = own_table::prepare(connection, &copy)?;
         // The first page may be older than the request's first temporary object.
         let is_due = |page: &u32| *page == 1 || connection.is_temporary_page_changed(*page);

@@ -12,7 +12,7 @@ use crate::db::builtins;
 use crate::db::extensions;
 use crate::db::limits;
 use crate::db::policy::authorizer::{self, RESERVED_TABLE, belongs_to_sqlite, is_reserved};
-use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
+use crate::db::policy::context::{self, Authority, AuthorityGuard, StatementFacts};
 use crate::db::policy::functions;
 use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::literal;
@@ -82,7 +82,7 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
         let made = recreate(&wanted, &names, extensions);
         context::with(|c| {
             c.names.replace(before);
-            c.noticed.set(Noticed::NOTHING);
+            c.facts.set(StatementFacts::NOTHING);
             c.refusal.set(None);
         });
         made?

@@ -9,7 +9,7 @@
 
 use crate::db::fatal::Fatal;
 use crate::db::policy::authorizer::RESERVED_TABLE;
-use crate::db::policy::context::{self, Changes, Noticed};
+use crate::db::policy::context::{self, Changes, StatementFacts};
 use crate::db::quote::literal;
 use crate::db::sqlite::Connection;
 
@@ -52,10 +52,14 @@ pub fn settle(connection: &Connection) -> Result<(), Fatal> {
 }
 
 /// Removes the row if the statement could see it.
-pub fn hide(connection: &Connection, noticed: &Noticed, ddl: bool) -> Result<Option<Row>, Fatal> {
+pub fn hide(
+    connection: &Connection,
+    facts: &StatementFacts,
+    ddl: bool,
+) -> Result<Option<Row>, Fatal> {
     // Other statements that change the schema read the catalogue only for SQLite, and may have to
     // read all of it again.
-    if !noticed.reads_catalogue || ddl && !noticed.creates_table_as_select() {
+    if !facts.reads_catalogue || ddl && !facts.creates_table_as_select() {
         return Ok(None);
     }
     let failed = |error| Fatal::sqlite("removing the internal table from the schema", &error);

@@ -83,15 +83,15 @@ fn temporary(c: &Context, request: &AuthRequest<'_>) -> Verdict {
             };
         }
         // Whatever is created gets a row in the catalogue.
-        code::SQLITE_INSERT if belongs_to_sqlite(name) => notice(c, |n| n.temporary = true),
+        code::SQLITE_INSERT if belongs_to_sqlite(name) => note_fact(c, |n| n.temporary = true),
         // `count(*)` reports the schema as it is written, and `temp.dbstat` is `main.dbstat`.
         code::SQLITE_READ => return table(c, request),
         code::SQLITE_INSERT | code::SQLITE_UPDATE | code::SQLITE_DELETE => {}
         code::SQLITE_CREATE_TABLE | code::SQLITE_CREATE_TEMP_TABLE => {
-            notice(c, |n| (n.creates_table, n.temporary) = (true, true));
+            note_fact(c, |n| (n.creates_table, n.temporary) = (true, true));
         }
         // An ordinary table that is dropped takes its temporary triggers along.
-        _ => notice(c, |n| n.temporary |= !n.drops),
+        _ => note_fact(c, |n| n.temporary |= !n.drops),
     }
     Verdict::Allow
 }
@@ -121,7 +121,7 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
                 Verdict::Deny
             }
             Some(name) if is_one_of(name, &FUNCTIONS_OF_TIME) => {
-                notice(c, |n| n.asks_clock = true);
+                note_fact(c, |n| n.asks_clock = true);
                 Verdict::Allow
             }
             _ => Verdict::Allow,
@@ -140,7 +140,7 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
                 (code::SQLITE_SAVEPOINT, Some("ROLLBACK")) => Control::RollbackTo,
                 _ => return refuse_with_later_statements(c, TEXT_TRANSACTION),
             };
-            notice(c, |n| n.control = Some(control));
+            note_fact(c, |n| n.control = Some(control));
             Verdict::Allow
         }
         code::SQLITE_ATTACH | code::SQLITE_DETACH => refuse_with_later_statements(c, TEXT_ATTACH),
@@ -153,7 +153,7 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         | code::SQLITE_DROP_TEMP_TRIGGER
         | code::SQLITE_DROP_TEMP_VIEW => refuse_with_later_statements(c, TEXT_TEMP),
         code::SQLITE_CREATE_VTABLE => {
-            notice(c, |n| n.writes_virtual = true);
+            note_fact(c, |n| n.writes_virtual = true);
             if shows_pages(request.second.unwrap_or("")) {
                 refuse(c, TEXT_PHYSICAL)
             } else {
@@ -161,11 +161,11 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
             }
         }
         code::SQLITE_SELECT => {
-            notice(c, |n| n.selects = true);
+            note_fact(c, |n| n.selects = true);
             Verdict::Allow
         }
         code::SQLITE_CREATE_TABLE => {
-            notice(c, |n| n.creates_table = true);
+            note_fact(c, |n| n.creates_table = true);
             Verdict::Allow
         }
         code::SQLITE_CREATE_INDEX if c.names.borrow().is_shadow(request.second.unwrap_or("")) => {
@@ -174,23 +174,23 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         code::SQLITE_ALTER_TABLE => {
             let name = request.second.unwrap_or("");
             if c.names.borrow().is_virtual(name) {
-                notice(c, |n| n.writes_virtual = true);
+                note_fact(c, |n| n.writes_virtual = true);
             }
             Verdict::Allow
         }
         code::SQLITE_DROP_VTABLE => {
-            notice(c, |n| (n.writes_virtual, n.drops) = (true, true));
+            note_fact(c, |n| (n.writes_virtual, n.drops) = (true, true));
             Verdict::Allow
         }
         code::SQLITE_DROP_INDEX
         | code::SQLITE_DROP_TABLE
         | code::SQLITE_DROP_TRIGGER
         | code::SQLITE_DROP_VIEW => {
-            notice(c, |n| n.drops = true);
+            note_fact(c, |n| n.drops = true);
             Verdict::Allow
         }
         code::SQLITE_ANALYZE => {
-            notice(c, |n| n.statistics = true);
+            note_fact(c, |n| n.statistics = true);
             Verdict::Allow
         }
         _ => Verdict::Allow,
@@ -241,15 +241,15 @@ fn shows_pages(module: &str) -> bool {
 fn table(c: &Context, request: &AuthRequest<'_>) -> Verdict {
     let name = request.first.unwrap_or("");
     if request.action == code::SQLITE_READ {
-        notice(c, |n| n.reads = true);
+        note_fact(c, |n| n.reads = true);
     } else if c.names.borrow().is_virtual(name) {
         let written = c.names.borrow().written_with(name);
-        notice(c, |n| {
+        note_fact(c, |n| {
             n.writes_virtual = true;
             n.writes.add(written);
         });
     } else {
-        notice(c, |n| n.writes.add(TableSet::of(name)));
+        note_fact(c, |n| n.writes.add(TableSet::of(name)));
     }
     // The first letter is enough to exclude nearly all names.
     match name.as_bytes().first().map(u8::to_ascii_lowercase) {
@@ -259,16 +259,16 @@ fn table(c: &Context, request: &AuthRequest<'_>) -> Verdict {
             if request.action == code::SQLITE_READ
                 && is_one_of(name, &["sqlite_master", "sqlite_schema"]) =>
         {
-            notice(c, |n| n.reads_catalogue = true);
+            note_fact(c, |n| n.reads_catalogue = true);
             // Replicas do not agree on page numbers. So they must not get into the data, nor decide
             // whether a transaction commits.
-            let is_of_sqlite = c.authority.get() == Authority::Altering || c.noticed.get().drops;
+            let is_of_sqlite = c.authority.get() == Authority::Altering || c.facts.get().drops;
             let is_page = !is_of_sqlite && request.second == Some("rootpage");
-            notice(c, |n| n.reads_rootpage |= is_page);
+            note_fact(c, |n| n.reads_rootpage |= is_page);
             if is_page && c.hides_rootpage.get() { Verdict::Ignore } else { Verdict::Allow }
         }
         Some(b's') if request.action != code::SQLITE_READ && is_statistics(name) => {
-            notice(c, |n| n.statistics = true);
+            note_fact(c, |n| n.statistics = true);
             Verdict::Allow
         }
         Some(b'p') if name.get(..7).is_some_and(|start| start.eq_ignore_ascii_case("pragma_")) => {
@@ -300,7 +300,7 @@ fn pragma_verdict(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         return Verdict::Ignore;
     }
     if name.eq_ignore_ascii_case("table_list") {
-        notice(c, |n| n.lists_tables = true);
+        note_fact(c, |n| n.lists_tables = true);
     }
     match (pragma::rule(name), request.second) {
         (Rule::Schema | Rule::Report | Rule::Data, _) => Verdict::Allow,
@@ -308,7 +308,7 @@ fn pragma_verdict(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         (Rule::Fixed(_), Some(value)) if pragma::is_usual(name, value) => Verdict::Ignore,
         (Rule::Fixed(why), Some(_)) => refuse_with_later_statements(c, why),
         (Rule::Holds(setting), Some(value)) => {
-            notice(c, |n| n.setting = Some((setting, pragma::value(setting, value))));
+            note_fact(c, |n| n.setting = Some((setting, pragma::value(setting, value))));
             Verdict::Ignore
         }
         // Virtual tables read some of these themselves. If a client's query wants to store one,
@@ -317,7 +317,7 @@ fn pragma_verdict(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         (Rule::Unknown, _) => Verdict::Ignore,
         (Rule::Optimize, _) => {
             let mask = optimize_mask(request.second);
-            notice(c, |n| n.optimize = Some(mask));
+            note_fact(c, |n| n.optimize = Some(mask));
             Verdict::Ignore
         }
         (Rule::Never, _) => refuse_with_later_statements(c, TEXT_PRAGMA),
@@ -343,12 +343,12 @@ fn refuse(c: &Context, text: &'static str) -> Verdict {
 
 /// Refuses a statement on which later statements of the request rely. Those must not run either.
 fn refuse_with_later_statements(c: &Context, text: &'static str) -> Verdict {
-    notice(c, |n| n.affects_later_statements = true);
+    note_fact(c, |n| n.affects_later_statements = true);
     refuse(c, text)
 }
 
-fn notice(c: &Context, change: impl FnOnce(&mut context::Noticed)) {
-    let mut noticed = c.noticed.get();
-    change(&mut noticed);
-    c.noticed.set(noticed);
+fn note_fact(c: &Context, change: impl FnOnce(&mut context::StatementFacts)) {
+    let mut facts = c.facts.get();
+    change(&mut facts);
+    c.facts.set(facts);
 }

@@ -1,5 +1,5 @@
 //! What SQLite's callbacks need to know while a statement runs: the clock and the random numbers of
-//! the entry, for whom SQL is compiled, and what was noticed while it was compiled.
+//! the entry, for whom SQL is compiled, and the facts from its compilation.
 //!
 //! There is one context for each thread, because callbacks run on the thread that steps. The
 //! applier fills it for each statement. On all other threads it keeps its defaults: real time, and
@@ -39,9 +39,9 @@ pub enum Control {
     RollbackTo,
 }
 
-/// What was noticed while a statement was compiled.
+/// What the authorizer finds out while a statement is compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Noticed {
+pub struct StatementFacts {
     /// The statement is `PRAGMA optimize` with this mask.
     pub optimize: Option<u32>,
     /// Planner statistics are written: by ANALYZE, DML on `sqlite_stat*`, or DROP, which removes
@@ -73,8 +73,8 @@ pub struct Noticed {
     pub affects_later_statements: bool,
 }
 
-impl Noticed {
-    pub const NOTHING: Noticed = Noticed {
+impl StatementFacts {
+    pub const NOTHING: StatementFacts = StatementFacts {
         optimize: None,
         statistics: false,
         drops: false,
@@ -138,7 +138,7 @@ pub struct Context {
     pub hides_rootpage: Cell<bool>,
     /// Why the authorizer refused, if SQLite's own text would say too little.
     pub refusal: Cell<Option<&'static str>>,
-    pub noticed: Cell<Noticed>,
+    pub facts: Cell<StatementFacts>,
     /// The connection's `total_changes` when the entry began.
     pub total_changes_base: Cell<i64>,
     pub changes: Cell<Changes>,
@@ -171,7 +171,7 @@ thread_local! {
             allows_temporary: Cell::new(false),
             hides_rootpage: Cell::new(false),
             refusal: Cell::new(None),
-            noticed: Cell::new(Noticed::NOTHING),
+            facts: Cell::new(StatementFacts::NOTHING),
             total_changes_base: Cell::new(0),
             changes: Cell::new(Changes::Counted),
             random: RefCell::new(Random::new([0; 8])),

@@ -28,7 +28,7 @@ const RANDOM_BYTES_PER_STEP: usize = 8;
 thread_local! {
     /// Why the authorizer refused, if SQLite's own text would say too little.
     static REFUSAL: Cell<Option<&'static str>> = const { Cell::new(None) };
-    static NOTICED: Cell<Noticed> = const { Cell::new(Noticed::NOTHING) };
+    static FACTS: Cell<StatementFacts> = const { Cell::new(StatementFacts::NOTHING) };
     /// What the compiled SQL reads, if somebody wants to know.
     static DEPENDENCIES: RefCell<Option<Dependencies>> = const { RefCell::new(None) };
     /// Set while a reader runs internal SQL.
@@ -37,9 +37,9 @@ thread_local! {
     static RANDOM: RefCell<Random> = RefCell::new(Random::new(random_key()));
 }
 
-/// What the authorizer has noticed while SQL was compiled.
+/// What the authorizer has found out while SQL was compiled.
 #[derive(Clone, Copy)]
-pub struct Noticed {
+pub struct StatementFacts {
     /// `PRAGMA journal_mode`. SQLite does not call it read-only, because the same opcode can change
     /// the mode. Without an argument it only reads.
     pub reads_journal_mode: bool,
@@ -53,8 +53,8 @@ pub struct Noticed {
     pub reads_catalogue: bool,
 }
 
-impl Noticed {
-    const NOTHING: Noticed = Noticed {
+impl StatementFacts {
+    const NOTHING: StatementFacts = StatementFacts {
         reads_journal_mode: false,
         acts_if_logged: false,
         is_control: false,
@@ -63,10 +63,10 @@ impl Noticed {
     };
 }
 
-fn notice(change: impl FnOnce(&mut Noticed)) {
-    let mut noticed = NOTICED.get();
-    change(&mut noticed);
-    NOTICED.set(noticed);
+fn note_fact(change: impl FnOnce(&mut StatementFacts)) {
+    let mut facts = FACTS.get();
+    change(&mut facts);
+    FACTS.set(facts);
 }
 
 /// What a statement reads.
@@ -115,10 +115,10 @@ pub fn without_client_policy<T>(f: impl FnOnce() -> T) -> T {
     f()
 }
 
-/// Forgets what was noticed about statements that this thread prepared before.
+/// Forgets the facts about statements that this thread prepared before.
 pub fn forget() {
     REFUSAL.set(None);
-    NOTICED.set(Noticed::NOTHING);
+    FACTS.set(StatementFacts::NOTHING);
 }
 
 /// Why the last statement that was prepared on this thread was refused, if it was. Then forgets it.
@@ -126,9 +126,9 @@ pub fn take_refusal() -> Option<&'static str> {
     REFUSAL.take()
 }
 
-/// What was noticed on this thread since the last call.
-pub fn take_noticed() -> Noticed {
-    NOTICED.replace(Noticed::NOTHING)
+/// The facts found on this thread since the last call.
+pub fn take_facts() -> StatementFacts {
+    FACTS.replace(StatementFacts::NOTHING)
 }
 
 fn refuse(text: &'static str) -> Verdict {
@@ -157,7 +157,7 @@ fn authorize(request: &AuthRequest<'_>) -> Verdict {
             Some(table) if is(table, RAW_PAGES_TABLE) => refuse(TEXT_PHYSICAL),
             Some(table) => {
                 if LISTING_TABLES.iter().any(|listing| is(table, listing)) {
-                    notice(|n| n.reads_catalogue = true);
+                    note_fact(|n| n.reads_catalogue = true);
                 }
                 let (start, pragma) = table.split_at_checked("pragma_".len()).unwrap_or_default();
                 if is(start, "pragma_") {
@@ -173,7 +173,7 @@ fn authorize(request: &AuthRequest<'_>) -> Verdict {
         code::SQLITE_PRAGMA => judge_pragma(request.first.unwrap_or(""), request.second),
         // A client's BEGIN would hold a snapshot on a connection that the next client gets.
         code::SQLITE_TRANSACTION | code::SQLITE_SAVEPOINT => {
-            notice(|n| n.is_control = true);
+            note_fact(|n| n.is_control = true);
             Verdict::Ignore
         }
         code::SQLITE_ATTACH | code::SQLITE_DETACH => refuse(TEXT_ATTACH),
@@ -212,7 +212,7 @@ const ACTING: [&str; 2] = ["optimize", "shrink_memory"];
 
 fn notice_check(pragma: &str) {
     if is(pragma, "integrity_check") || is(pragma, "quick_check") {
-        notice(|n| n.checks_content = true);
+        note_fact(|n| n.checks_content = true);
     }
 }
 
@@ -224,16 +224,16 @@ fn judge_pragma(name: &str, argument: Option<&str>) -> Verdict {
     let has_argument = argument.is_some();
     notice_check(name);
     if is(name, "optimize") {
-        notice(|n| n.acts_if_logged = true);
+        note_fact(|n| n.acts_if_logged = true);
     }
     if argument.is_some_and(is_reserved) {
         return Verdict::Ignore;
     }
     if is(name, "table_list") {
-        notice(|n| n.reads_catalogue = true);
+        note_fact(|n| n.reads_catalogue = true);
     }
     if is(name, "journal_mode") {
-        notice(|n| n.reads_journal_mode = true);
+        note_fact(|n| n.reads_journal_mode = true);
     }
     let is_plain = !has_argument && !among(&ACTING) && rule(name) != Rule::Never;
     if among(&WRITING) || among(&INSPECTING) || is_plain {

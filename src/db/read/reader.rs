@@ -101,7 +101,7 @@ unsafe impl Send for Reader {}
 struct Meta {
     /// EXPLAIN, or SQLite says that it changes nothing.
     is_read: bool,
-    noticed: policy::Noticed,
+    facts: policy::StatementFacts,
     allowed: grants::Allowed,
     columns: Vec<Column>,
     /// The columns with the names of their tables. They are computed when they are first needed.
@@ -367,8 +367,8 @@ impl Reader {
                 let only_reads = is_known
                     && parts.iter().all(|part| {
                         part.meta.is_read
-                            && !part.meta.noticed.acts_if_logged
-                            && !part.meta.noticed.is_control
+                            && !part.meta.facts.acts_if_logged
+                            && !part.meta.facts.is_control
                     });
                 self.put_back(parts);
                 only_reads
@@ -467,14 +467,14 @@ impl Reader {
                 }
             }
             let is_any = |what: fn(&Meta) -> bool| parts.iter().any(|part| what(&part.meta));
-            let checks_content = is_any(|meta| meta.noticed.checks_content);
+            let checks_content = is_any(|meta| meta.facts.checks_content);
             if checks_content && !is_schema_fresh {
                 parts.clear();
                 return Err(Failure::SchemaInUse);
             }
             // A check of the content needs a catalogue that lists all tables.
             if self.lists_own_table
-                && is_any(|meta| meta.noticed.reads_catalogue)
+                && is_any(|meta| meta.facts.reads_catalogue)
                 && !checks_content
                 && !is_any(|meta| !meta.is_read)
             {
@@ -517,7 +517,7 @@ impl Reader {
         parts: &mut Vec<Cached<Meta>>,
         stop_at_write: bool,
     ) -> Result<(), Failure> {
-        // Forgets what was noticed about earlier statements of this thread.
+        // Forgets the facts about earlier statements of this thread.
         policy::forget();
         let mut script = Script::new(sql);
         while let Some(part) = self.cache.next(&self.connection, &mut script, Meta::of)? {
@@ -552,7 +552,7 @@ impl Reader {
         if parts.iter().any(|part| !part.meta.is_read) {
             return Err(Failure::Client(WRITE_REFUSED.to_owned()));
         }
-        if parts.iter().any(|part| part.meta.noticed.is_control) && !HOLDS_TRANSACTIONS.get() {
+        if parts.iter().any(|part| part.meta.facts.is_control) && !HOLDS_TRANSACTIONS.get() {
             return Err(Failure::Client(TEXT_OPEN.to_owned()));
         }
         if let (Form::Session, [part]) = (form, &mut *parts) {
@@ -705,12 +705,11 @@ fn is_damage(error: &SqliteError) -> bool {
 
 impl Meta {
     fn of(statement: &PreparedStatement) -> Meta {
-        let noticed = policy::take_noticed();
-        let is_read =
-            statement.is_explain() || statement.is_readonly() || noticed.reads_journal_mode;
+        let facts = policy::take_facts();
+        let is_read = statement.is_explain() || statement.is_readonly() || facts.reads_journal_mode;
         let columns = if is_read { read_columns(statement, false) } else { Vec::new() };
         let allowed = grants::Allowed::default();
-        Meta { is_read, noticed, allowed, columns, qualified: None, of_session: None }
+        Meta { is_read, facts, allowed, columns, qualified: None, of_session: None }
     }
 
     fn columns(&mut self, form: Form, statement: &PreparedStatement) -> &[Column] {

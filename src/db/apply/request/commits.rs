@@ -28,7 +28,7 @@ impl RequestRun<'_> {
         if self.core().vacuums(&compiled.meta) {
             return self.run_vacuum(compiled);
         }
-        let gathers = || compiled.meta.noticed.gathers_statistics();
+        let gathers = || compiled.meta.facts.gathers_statistics();
         self.db.observers.schema.reload_for_statistics(&self.db.connection, gathers)?;
         // The last statement of a stretch finds the transaction open.
         if self.db.connection.is_autocommit() {

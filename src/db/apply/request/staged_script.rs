@@ -37,7 +37,7 @@ pub(in crate::db::apply) fn run(
 ) -> Result<Applied, Fatal> {
     let applied = run_sections(db, id, command, load)?;
     db.begin()?;
-    db.unnoticed(|db| db.observers.load_parts.forget_load(load.parts.load))?;
+    db.unobserved(|db| db.observers.load_parts.forget_load(load.parts.load))?;
     Ok(applied)
 }
 
@@ -84,7 +84,7 @@ fn run_sections(
         run.script.leave(&request.statements[0].sql);
         if run.has_begun() {
             // The rows that follow can use the pages of these parts.
-            run.db.unnoticed(|db| load_parts::remove_before(&db.connection, part))?;
+            run.db.unobserved(|db| load_parts::remove_before(&db.connection, part))?;
         }
         (whole.scope, whole.client, whole.script) = (run.scope, run.client, run.script);
         (whole.within, whole.has_committed) = (None, run.has_committed);

@@ -125,7 +125,7 @@ impl RequestRun<'_> {
                 Err(error) => self.bind_error(error, &compiled)?,
             };
             let may_give_up = self.scope.policy.is_script()
-                && compiled.meta.noticed.control == Some(Control::Rollback)
+                && compiled.meta.facts.control == Some(Control::Rollback)
                 && self.db.rules.explains_scripts;
             self.core().keep(compiled);
             match ran {
@@ -174,15 +174,15 @@ impl RequestRun<'_> {
         if let Some(refused) = self.core().admit(compiled)? {
             return Ok(refused);
         }
-        let noticed = &compiled.meta.noticed;
-        let ran = match (noticed.control, noticed.setting) {
+        let facts = &compiled.meta.facts;
+        let ran = match (facts.control, facts.setting) {
             (Some(_), _) if !self.scope.is_alone => Ran::NeedsAlone,
             (Some(control), _) => self.control(control, compiled.statement.sql())?,
             _ if matches!(self.client.transaction, ClientTransaction::Failed(_)) => {
                 Ran::failed(TEXT_SKIPPED)
             }
             (None, Some((setting, value))) => self.run_setting(setting, value)?,
-            _ if noticed.temporary && !self.db.observers.schema.has_temporary && self.is_last() => {
+            _ if facts.temporary && !self.db.observers.schema.has_temporary && self.is_last() => {
                 Ran::failed(TEXT_UNUSED)
             }
             (None, None) => return self.run_in_core(compiled),

@@ -28,7 +28,7 @@ use crate::db::apply::statement::{
 };
 use crate::db::apply::step_budget::STEPS_PER_PORTION;
 use crate::db::fatal::Fatal;
-use crate::db::policy::context::{self, Changes, Noticed};
+use crate::db::policy::context::{self, Changes, StatementFacts};
 use crate::db::policy::grants;
 use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::db::session::kind::{self, Kind};
@@ -141,8 +141,8 @@ fn failed(code: Code, text: impl Into<String>) -> Stepped {
 fn as_read(compiled: &Compiled) -> Option<StatementInfo> {
     let read = StatementInfo { readonly: true, ddl: false, ..compiled.meta };
     if compiled.statement.is_explain() {
-        // What was noticed is about the statement that is explained.
-        return Some(StatementInfo { noticed: Noticed::NOTHING, ..read });
+        // The facts are about the statement that is explained.
+        return Some(StatementInfo { facts: StatementFacts::NOTHING, ..read });
     }
     // `PRAGMA journal_mode` is not read-only for SQLite, even without a value.
     (compiled.meta.readonly || compiled.meta.leading == Leading::Pragma).then_some(read)
@@ -365,10 +365,10 @@ impl SessionRun {
             self.core(db).pass_over();
             return Ok(Stepped::Done(Err(error)));
         }
-        if meta.noticed.control.is_some() {
+        if meta.facts.control.is_some() {
             return Ok(failed(Code::ERROR, TEXT_FORM));
         }
-        if let Some((setting, value)) = meta.noticed.setting {
+        if let Some((setting, value)) = meta.facts.setting {
             return self.run_session_setting(db, setting, value);
         }
         if only_reads {

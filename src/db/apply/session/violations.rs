@@ -41,9 +41,9 @@ impl KnownViolations {
     /// Call it before each later write.
     pub fn watch(&mut self, core: &mut Core<'_>, meta: &StatementInfo) -> Result<(), SqliteError> {
         let mut watched = self.watched;
-        watched.add(meta.noticed.writes);
+        watched.add(meta.facts.writes);
         if watched != self.watched {
-            self.search(core, meta.noticed.writes)?;
+            self.search(core, meta.facts.writes)?;
         }
         self.watched = if meta.ddl { TableSet::NONE } else { watched };
         Ok(())

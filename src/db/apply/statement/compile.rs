@@ -5,7 +5,7 @@ use crate::command::Grants;
 use crate::db::apply::result::Ran;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
+use crate::db::policy::context::{self, Authority, AuthorityGuard, StatementFacts};
 use crate::db::policy::{authorizer, grants, shadow};
 use crate::db::session::kind::{self, Agreed};
 use crate::db::sqlite::memory::Budget;
@@ -47,11 +47,11 @@ impl Core<'_> {
         loop {
             let Some(compiled) = self.take(script, shows_pages)? else { return Ok(None) };
             let meta = &compiled.meta;
-            // SQLite would compile it again while it runs, and what was noticed would be stale.
+            // SQLite would compile it again while it runs, and its facts would be stale.
             let is_stale = meta.was_cached
                 && (meta.flags != self.db.connection.flags() || compiled.statement.is_expired());
             // Only a request's read may see page numbers, since nothing is decided by its result.
-            let may_see_pages = meta.noticed.reads_rootpage && meta.readonly && !is_session;
+            let may_see_pages = meta.facts.reads_rootpage && meta.readonly && !is_session;
             if !is_stale && (shows_pages || !may_see_pages) {
                 return Ok(Some(compiled));
             }
@@ -73,7 +73,7 @@ impl Core<'_> {
         let _budget = Budget::begin();
         context::with(|c| {
             c.refusal.set(None);
-            c.noticed.set(Noticed::NOTHING);
+            c.facts.set(StatementFacts::NOTHING);
             c.hides_rootpage.set(!shows_pages);
             c.allows_temporary.set(policy.allows_temporary);
         });
@@ -112,7 +112,7 @@ impl Core<'_> {
         self.scope.statements += 1;
         let meta = &compiled.meta;
         let refusal = self.scope.stop_reason().or(meta.refusal);
-        if refusal.is_some() || !meta.noticed.writes_virtual {
+        if refusal.is_some() || !meta.facts.writes_virtual {
             return Ok(refusal.map(Ran::failed));
         }
         if self.db.observers.schema.is_tampered {
@@ -126,10 +126,10 @@ impl Core<'_> {
     /// Puts a statement that has run into the cache, if it may be used again.
     pub fn keep(&mut self, mut compiled: Compiled) {
         let (policy, schema) = (self.scope.policy, &mut self.db.observers.schema);
-        let noticed = &compiled.meta.noticed;
+        let facts = &compiled.meta.facts;
         // With samples of the data, SQLite evaluates `ts > datetime('now')` to choose a plan. A
         // cached statement would keep the plan of an earlier time, and so perhaps another order.
-        let is_dated = noticed.asks_clock && noticed.reads && schema.has_statistics;
+        let is_dated = facts.asks_clock && facts.reads && schema.has_statistics;
         if !policy.is_script() && !compiled.meta.ddl && !is_dated {
             compiled.meta.was_cached = true;
             schema.cache(policy.is_session()).put(compiled);
@@ -141,11 +141,11 @@ fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> Stat
     let readonly = statement.is_readonly();
     let dml = leading == Leading::Dml || leading == Leading::With && !readonly;
     let ddl = !readonly && !dml;
-    let mut noticed = context::with(|c| c.noticed.get());
+    let mut facts = context::with(|c| c.facts.get());
     if statement.is_explain() {
-        (noticed.control, noticed.setting) = (None, None);
+        (facts.control, facts.setting) = (None, None);
     }
-    let is_local = noticed.reads_rootpage && readonly
+    let is_local = facts.reads_rootpage && readonly
         || matches!(leading, Leading::Pragma | Leading::Other)
             && kind::agreed(statement.sql()) != Agreed::All;
     StatementInfo {
@@ -158,6 +158,6 @@ fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> Stat
         readonly,
         ddl,
         refusal: if ddl { authorizer::ddl_refusal(statement.sql()) } else { None },
-        noticed,
+        facts,
     }
 }

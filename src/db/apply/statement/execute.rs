@@ -54,7 +54,7 @@ impl Core<'_> {
             true => MarkedTables::new(),
             false => self.db.observers.sequences.prepare(&self.db.connection, meta.ddl)?,
         };
-        let own_table = catalogue::hide(&self.db.connection, &meta.noticed, meta.ddl)?;
+        let own_table = catalogue::hide(&self.db.connection, &meta.facts, meta.ddl)?;
         let limit = self.limit_steps(compiled);
         let may_be_long = limit.is_some() && rules.cancels_statements;
         supervision::statement_begins(
@@ -73,7 +73,7 @@ impl Core<'_> {
         executed.is_stopped = self.count_steps(limit);
         let db = &mut *self.db;
         // SQLite may have compiled the statement again while it ran, for other tables.
-        let written = context::with(|c| c.noticed.get().writes);
+        let written = context::with(|c| c.facts.get().writes);
         db.observers.written.add(if meta.ddl { TableSet::ALL } else { written });
         // Virtual tables write rows of their own when they are created.
         if meta.dml || db.connection.total_changes() != total_before {
@@ -125,7 +125,7 @@ impl Core<'_> {
         context::with(|c| {
             c.random.replace(Random::for_statement(scope.index, scope.seed, scope.statements - 1));
             c.refusal.set(None);
-            c.noticed.set(meta.noticed);
+            c.facts.set(meta.facts);
             c.suspect_digest.set(0);
             // Other statements may have been compiled since, and SQLite may compile this one again.
             c.hides_rootpage
@@ -163,13 +163,13 @@ impl Core<'_> {
         let (db, meta, sql) = (&mut *self.db, &compiled.meta, compiled.statement.sql());
         db.observers.schema.follow_changes(&db.connection)?;
         if meta.leading == Leading::Alter {
-            rowids::follow_renames(&db.connection, meta.noticed.temporary)?;
+            rowids::follow_renames(&db.connection, meta.facts.temporary)?;
         }
         // VACUUM may number the catalogue anew, and changes no name.
         if meta.leading != Leading::Vacuum {
             sequences::follow_marked_tables(db, marked)?;
         }
-        let schema = if meta.noticed.temporary && db.rules.has_temporary_in_requests {
+        let schema = if meta.facts.temporary && db.rules.has_temporary_in_requests {
             "temp"
         } else {
             "main"
@@ -223,7 +223,7 @@ fn step_through(
     let mut collected = None;
     while statement.step_watched()? == Step::Row {
         let is_own_table = || statement.column_bytes(1) == authorizer::RESERVED_TABLE.as_bytes();
-        if !scope.policy.answers_rows(meta) || meta.noticed.lists_tables && is_own_table() {
+        if !scope.policy.answers_rows(meta) || meta.facts.lists_tables && is_own_table() {
             continue;
         }
         let columns = statement.column_count();

@@ -26,22 +26,22 @@ struct Legacy<'a, 'b> {
 
 pub(super) fn run(core: &mut Core<'_>, compiled: &mut Compiled) -> Result<Ran, Fatal> {
     let (meta, vacuums) = (compiled.meta, core.vacuums(&compiled.meta));
-    let (noticed, is_alone) = (meta.noticed, core.scope.is_alone);
+    let (facts, is_alone) = (meta.facts, core.scope.is_alone);
     let statistics = core.changes_statistics(&meta);
     let schema = &mut core.db.observers.schema;
     if is_alone {
         if statistics {
             schema.note_new_statistics();
         }
-        if noticed.writes_virtual && core.db.rules.leader_decides {
+        if facts.writes_virtual && core.db.rules.leader_decides {
             schema.has_set_option |= shadow::may_set_option(compiled.statement.sql());
         }
-        schema.has_temporary |= noticed.temporary;
-    } else if noticed.creates_table_as_select() {
+        schema.has_temporary |= facts.temporary;
+    } else if facts.creates_table_as_select() {
         return Ok(Ran::NeedsAlone);
-    } else if vacuums || statistics || noticed.writes_virtual || noticed.temporary {
+    } else if vacuums || statistics || facts.writes_virtual || facts.temporary {
         // ANALYZE visits the tables in an order that depends on what SQLite remembers.
-        schema.wants_reload |= noticed.gathers_statistics();
+        schema.wants_reload |= facts.gathers_statistics();
         return Ok(Ran::NeedsAlone);
     }
     let mut legacy = Legacy { core, compiled, ending: Ending::Done, must_undo: false };
@@ -114,7 +114,7 @@ impl Legacy<'_, '_> {
             assert!(matches!(ran, Ran::Failed { .. }), "only a failure ends a transaction");
             return Ok(ran);
         }
-        let has_copied = meta.noticed.creates_table_as_select() && matches!(ran, Ran::Done(_));
+        let has_copied = meta.facts.creates_table_as_select() && matches!(ran, Ran::Done(_));
         if has_copied && random_names(&self.core.db.connection, meta)? {
             ran = self.refuse(TEXT_SAME_NAMES);
         }
@@ -152,15 +152,15 @@ impl Legacy<'_, '_> {
         match self.core.scope.policy.route {
             _ if !self.core.in_transaction => true,
             Route::Session if db.rules.leader_decides && meta.readonly => {
-                meta.noticed.optimize.is_some()
+                meta.facts.optimize.is_some()
             }
             Route::Session if db.rules.leader_decides => {
-                always || !meta.noticed.writes_virtual && statement.column_count() > 0
+                always || !meta.facts.writes_virtual && statement.column_count() > 0
             }
             // Any error ends the script, and rolls back its transaction. The largest rowid makes a
             // table full.
             Route::StagedScript => always || statement.sql().contains("9223372036854775807"),
-            _ => always || !meta.noticed.writes_virtual,
+            _ => always || !meta.facts.writes_virtual,
         }
     }
 
@@ -207,7 +207,7 @@ impl Legacy<'_, '_> {
 /// unique with numbers: `a`, then `a:1` to `a:4`, then random ones.
 fn random_names(connection: &Connection, meta: StatementInfo) -> Result<bool, Fatal> {
     let failed = |error| Fatal::sqlite("examining a new table", &error);
-    let schema = if meta.noticed.temporary { "temp" } else { "main" };
+    let schema = if meta.facts.temporary { "temp" } else { "main" };
     let last = format!(
         "SELECT name FROM {schema}.sqlite_schema WHERE type = 'table' ORDER BY rowid DESC LIMIT 1"
     );

@@ -58,7 +58,7 @@ const TEXT_CANCELLED: &str = "the statement was cancelled, and has changed nothi
 const TEXT_TIMED_OUT: &str =
     "execute timeout: the statement ran for longer than -db-write-timeout, and has changed nothing";
 
-/// A client's statement, and what was noticed while it was compiled.
+/// A client's statement, and the facts from its compilation.
 pub(crate) type Compiled = Cached<StatementInfo>;
 
 /// The connection as one statement of a client finds it. A front end calls [`Core::compile`], binds
@@ -228,9 +228,7 @@ impl Core<'_> {
         match self.in_transaction {
             false => !self.vacuums(meta),
             true if meta.changes_schema() => true,
-            true => {
-                meta.dml && !meta.noticed.writes_virtual && compiled.statement.column_count() > 0
-            }
+            true => meta.dml && !meta.facts.writes_virtual && compiled.statement.column_count() > 0,
         }
     }
 
@@ -263,7 +261,7 @@ impl Core<'_> {
         if error.primary() == code::SQLITE_AUTH
             && let Some(refusal) = context::with(|c| c.refusal.take())
         {
-            self.scope.was_refused |= context::with(|c| c.noticed.get().affects_later_statements);
+            self.scope.was_refused |= context::with(|c| c.facts.get().affects_later_statements);
             return Ok(refusal.to_owned());
         }
         match blame(&error) {
@@ -294,7 +292,7 @@ impl Core<'_> {
 
     /// SQLite makes its estimates of a changed table from the estimates before, so DDL counts too.
     fn changes_statistics(&self, meta: &StatementInfo) -> bool {
-        meta.noticed.gathers_statistics()
+        meta.facts.gathers_statistics()
             || meta.ddl && self.db.observers.schema.has_statistics && !self.vacuums(meta)
     }
 
@@ -302,7 +300,7 @@ impl Core<'_> {
         if self.changes_statistics(meta) {
             self.db.observers.schema.note_new_statistics();
         }
-        self.db.observers.schema.has_temporary |= meta.noticed.temporary;
+        self.db.observers.schema.has_temporary |= meta.facts.temporary;
         schema::connect_virtual_tables(&self.db.connection)
     }
 }

@@ -7,7 +7,7 @@
 
 use crate::db::apply::rules::Rules;
 use crate::db::fatal::{Blame, blame};
-use crate::db::policy::context::{self, Authority, AuthorityGuard, Noticed};
+use crate::db::policy::context::{self, Authority, AuthorityGuard, StatementFacts};
 use crate::db::quote::identifier;
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Connection, Message, SqliteError, code};
@@ -50,7 +50,7 @@ pub fn check(connection: &Connection, rules: Rules) -> Result<(), SqliteError> {
     for sql in fires {
         context::with(|c| {
             c.refusal.set(None);
-            c.noticed.set(Noticed::NOTHING);
+            c.facts.set(StatementFacts::NOTHING);
         });
         let Err(error) = connection.prepare(&sql) else { continue };
         if error.primary() == code::SQLITE_AUTH
