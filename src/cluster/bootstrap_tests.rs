@@ -23,7 +23,7 @@ impl Random {
 }
 
 #[derive(Clone, Debug)]
-enum Question {
+enum Request {
     Notify(Notification),
     Promise(ClusterPlan),
     Formed(ClusterId, Membership),
@@ -40,13 +40,13 @@ enum Event {
         from: usize,
         life: u32,
         to: usize,
-        question: Question,
+        request: Request,
     },
     Answer {
         to: usize,
         life: u32,
         from: usize,
-        question: Question,
+        request: Request,
         answer: CallAnswer,
     },
     /// The node stops waiting for answers to its promise requests.
@@ -275,12 +275,7 @@ impl World {
         for to in 0..self.nodes.len() {
             self.send(
                 node,
-                Event::Ask {
-                    from: node,
-                    life,
-                    to,
-                    question: Question::Notify(notification.clone()),
-                },
+                Event::Ask { from: node, life, to, request: Request::Notify(notification.clone()) },
             );
         }
         if let Some(attempt) = attempt {
@@ -293,7 +288,7 @@ impl World {
                         from: node,
                         life,
                         to,
-                        question: Question::Promise(attempt.plan().expect("valid")),
+                        request: Request::Promise(attempt.plan().expect("valid")),
                     },
                 );
             }
@@ -338,23 +333,23 @@ impl World {
         self.log.push(format!("{} n{node} belongs to {}", self.now_ms, cluster.0));
     }
 
-    fn asked(&mut self, node: usize, from: usize, question: &Question) -> Option<CallAnswer> {
+    fn asked(&mut self, node: usize, from: usize, request: &Request) -> Option<CallAnswer> {
         let state = &mut self.nodes[node];
         if !state.up {
             return None;
         }
         let now_ms = self.now_ms;
-        Some(match (&mut state.bootstrap_state, question) {
-            (Some(bootstrap_state), Question::Notify(notification)) => {
+        Some(match (&mut state.bootstrap_state, request) {
+            (Some(bootstrap_state), Request::Notify(notification)) => {
                 bootstrap_state.on_notify(notification.me.clone(), now_ms)
             }
-            (Some(bootstrap_state), Question::Promise(plan)) => {
+            (Some(bootstrap_state), Request::Promise(plan)) => {
                 bootstrap_state.on_promise_request(&NodeId(candidate(from).id.into()), plan.clone())
             }
-            (Some(bootstrap_state), Question::Formed(cluster, membership)) => {
+            (Some(bootstrap_state), Request::Formed(cluster, membership)) => {
                 bootstrap_state.on_formed(*cluster, membership)
             }
-            (None, Question::Notify(notification)) => match state.belongs {
+            (None, Request::Notify(notification)) => match state.belongs {
                 Some(cluster) => {
                     let members = self.formed[&cluster.0].members();
                     let id = NodeId(notification.me.id.as_str().into());
@@ -376,15 +371,15 @@ impl World {
             Event::Start { node } => self.start(node),
             Event::Crash { node } if !self.calm => self.crash(node),
             Event::Pass { node, life } if self.is_current(node, life) => self.pass(node),
-            Event::Ask { from, life, to, question } => {
-                if let Some(answer) = self.asked(to, from, &question) {
-                    self.send(to, Event::Answer { to: from, life, from: to, question, answer });
+            Event::Ask { from, life, to, request } => {
+                if let Some(answer) = self.asked(to, from, &request) {
+                    self.send(to, Event::Answer { to: from, life, from: to, request, answer });
                 }
             }
-            Event::Answer { to, life, from, question, answer } if self.is_current(to, life) => {
+            Event::Answer { to, life, from, request, answer } if self.is_current(to, life) => {
                 let state = &mut self.nodes[to];
-                match question {
-                    Question::Notify(notification) => {
+                match request {
+                    Request::Notify(notification) => {
                         if let Some(bootstrap_state) = &mut state.bootstrap_state {
                             bootstrap_state.on_notify_answer(
                                 &notification,
@@ -399,7 +394,7 @@ impl World {
                             }
                         }
                     }
-                    Question::Promise(plan) => {
+                    Request::Promise(plan) => {
                         if let Some((attempt, promised)) = &mut state.attempt
                             && attempt.cluster == plan.cluster
                             && answer == CallAnswer::Done
@@ -408,7 +403,7 @@ impl World {
                             self.decide_if_all(to);
                         }
                     }
-                    Question::Formed(..) => {}
+                    Request::Formed(..) => {}
                 }
             }
             Event::GiveUp { node, life, cluster } if self.is_current(node, life) => {
@@ -431,8 +426,8 @@ impl World {
                 self.nodes[node].bootstrap_state = None;
                 self.belong(node, cluster);
                 for to in 0..self.nodes.len() {
-                    let question = Question::Formed(cluster, membership.clone());
-                    self.send(node, Event::Ask { from: node, life, to, question });
+                    let request = Request::Formed(cluster, membership.clone());
+                    self.send(node, Event::Ask { from: node, life, to, request });
                 }
             }
             _ => {}

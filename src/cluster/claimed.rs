@@ -13,7 +13,7 @@
 //! an operator has recovered or restored it. `watch` raises an alarm then.
 
 use super::control::NodeControl;
-use super::neighbours::{Neighbour, Question};
+use super::neighbours::{HistoryRequest, Neighbour};
 use super::state::ClusterState;
 use super::step::{Context, Step};
 use crate::net::Claimant;
@@ -101,7 +101,8 @@ impl Context<'_> {
         {
             return Step::Done(());
         }
-        let asked = self.inquire(vec![claim.address.clone()], Question::default(), CONFIRM_TIMEOUT);
+        let asked =
+            self.inquire(vec![claim.address.clone()], HistoryRequest::default(), CONFIRM_TIMEOUT);
         asked.map(self, move |cx, answers| {
             let is_confirmed = answers.first().is_some_and(|other| {
                 *other.info.id == *claim.by.0

@@ -93,7 +93,7 @@ impl Neighbour {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Question {
+pub(super) struct HistoryRequest {
     pub entry: Option<Index>,
     /// The caller has found another history there, and wants that node to check it too.
     pub is_conflict: bool,
@@ -106,15 +106,15 @@ impl Context<'_> {
     pub(super) fn inquire(
         &self,
         addresses: Vec<String>,
-        question: Question,
+        request: HistoryRequest,
         timeout: Duration,
     ) -> Step<Vec<Neighbour>> {
         if addresses.is_empty() {
             return Step::Done(Vec::new());
         }
-        let conflict = question.is_conflict.then_some(&self.settings.address);
-        let clone = question.is_clone.then_some([&*self.settings.node.0, &self.settings.address]);
-        let entry = question.entry.map(|index| index.0);
+        let conflict = request.is_conflict.then_some(&self.settings.address);
+        let clone = request.is_clone.then_some([&*self.settings.node.0, &self.settings.address]);
+        let entry = request.entry.map(|index| index.0);
         let text = json!({"entry": entry, "conflict": conflict, "clone": clone});
         let calls = addresses.iter().flat_map(|address| {
             [Call::Meta, Call::History(text.to_string())].map(|call| (address.clone(), call))
@@ -140,12 +140,13 @@ impl Context<'_> {
     ) -> Step<Vec<Neighbour>> {
         let mut asked = BTreeSet::from_iter(addresses);
         asked.remove(&self.settings.address);
-        let first = self.inquire(asked.iter().cloned().collect(), Question::default(), timeout);
+        let first =
+            self.inquire(asked.iter().cloned().collect(), HistoryRequest::default(), timeout);
         first.then(self, move |cx, first| {
             let mut leaders: BTreeSet<_> =
                 first.iter().filter_map(|it| it.leader.clone()).collect();
             leaders.retain(|it| !asked.contains(it) && *it != cx.settings.address);
-            let more = cx.inquire(Vec::from_iter(leaders), Question::default(), timeout);
+            let more = cx.inquire(Vec::from_iter(leaders), HistoryRequest::default(), timeout);
             more.map(cx, move |cx, mut all| {
                 all.splice(..0, first);
                 // This node may be among the targets, under another name of its address.
@@ -155,9 +156,9 @@ impl Context<'_> {
         })
     }
 
-    pub(super) fn on_history(&self, question: &str) -> Step<CallAnswer> {
-        let question: Value = serde_json::from_str(question).unwrap_or_default();
-        if let Some(address) = question["conflict"].as_str() {
+    pub(super) fn on_history(&self, request: &str) -> Step<CallAnswer> {
+        let request: Value = serde_json::from_str(request).unwrap_or_default();
+        if let Some(address) = request["conflict"].as_str() {
             self.suspect(printable(address));
         }
         let epoch = Epoch::read_any(&self.settings.data_dir).map(|epoch| epoch.to_json());
@@ -165,8 +166,8 @@ impl Context<'_> {
         let Some(own) = self.own_history() else {
             return Step::Done(CallAnswer::History(answer.to_string()));
         };
-        let original = own.members.iter().find(|it| question["clone"][0] == *it.id.0);
-        if let Some((original, address)) = original.zip(question["clone"][1].as_str()) {
+        let original = own.members.iter().find(|it| request["clone"][0] == *it.id.0);
+        if let Some((original, address)) = original.zip(request["clone"][1].as_str()) {
             let text = clone_text(&original.id, address, &original.address);
             let node = &self.watched.get().expect("the node runs").node;
             if node.shared().alarms.raise(Alarm::TwoProcesses, "", &text) {
@@ -183,7 +184,7 @@ impl Context<'_> {
         answer["blank"] = json!(!self.holds_writes());
         let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
         answer["outlived_by"] = ancestors.map(ToString::to_string).collect();
-        let entry = question["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));
+        let entry = request["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));
         entry.map(self, move |_, entry| {
             answer["entry"] = json!(entry.map(|entry| entry.to_string()));
             CallAnswer::History(answer.to_string())

@@ -5,7 +5,7 @@
 use super::form::{FormError, Formation, Formed};
 use super::histories::{Own, Verdict, decide};
 use super::identity::IdentityError;
-use super::neighbours::{Neighbour, Question};
+use super::neighbours::{HistoryRequest, Neighbour};
 use super::peers_json::{Peers, PeersError};
 use super::step::{Context, FOR_EVER, Step, check, look_up, sleep};
 use super::superseded::Superseded;
@@ -201,7 +201,7 @@ impl Opener {
                 let why = clone_text(&settings.node, &settings.address, &other.address)
                     + ". To move the node instead, stop the first process and start this one again. To make a separate cluster of it, \
                        run ferrolite recover on its directory";
-                let notice = Question { is_clone: true, ..Question::default() };
+                let notice = HistoryRequest { is_clone: true, ..HistoryRequest::default() };
                 let told = cx.inquire(own.addresses(cx), notice, ASK_TIMEOUT);
                 return told.then(cx, |cx, _| self.bar(cx, why));
             }
@@ -415,8 +415,8 @@ impl Own {
 /// rightly have been replaced in a later term.
 fn contradicts(cx: &Context, leader: String, mut marks: Vec<(Mark, bool)>) -> Step<bool> {
     let Some((own, is_applied)) = marks.pop() else { return Step::Done(false) };
-    let question = Question { entry: Some(own.id.index), ..Question::default() };
-    cx.inquire(vec![leader.clone()], question, ASK_TIMEOUT).then(cx, move |cx, answers| {
+    let request = HistoryRequest { entry: Some(own.id.index), ..HistoryRequest::default() };
+    cx.inquire(vec![leader.clone()], request, ASK_TIMEOUT).then(cx, move |cx, answers| {
         let theirs = answers.first().and_then(|leader| leader.entry);
         match theirs.is_some_and(|it| it.contradicts(own) && (is_applied || it.id == own.id)) {
             true => Step::Done(true),

@@ -80,7 +80,7 @@ fn latest(mut records: Vec<Record>) -> Vec<Record> {
 }
 
 /// A question about the list: `{"reaped": {"id": only this node, "news": ask your leader}}`.
-pub(super) fn question_in(text: &str) -> Option<Value> {
+pub(super) fn request_in(text: &str) -> Option<Value> {
     serde_json::from_str::<Value>(text).ok()?.get_mut("reaped").map(Value::take)
 }
 

@@ -18,9 +18,9 @@ impl Context<'_> {
     /// Answers a call from another node, or from this node's own API if it leads.
     pub(crate) fn answer(&self, call: Call) -> Step<CallAnswer> {
         match call {
-            Call::History(question) => match reaped::question_in(&question) {
-                Some(question) => self.on_reaped(&question),
-                None => self.on_history(&question),
+            Call::History(request) => match reaped::request_in(&request) {
+                Some(request) => self.on_reaped(&request),
+                None => self.on_history(&request),
             },
             Call::Notify(candidate) => self.on_notify(candidate),
             Call::Promise { founder, cluster, membership } => {
@@ -34,7 +34,7 @@ impl Context<'_> {
             }),
             Call::Join(_) if !self.is_leader() => Step::Done(self.not_leader()),
             Call::Join(request) => self.admit(request, self.now + JOIN_TIME_MAX),
-            Call::Readmit(question) => Step::Done(self.on_readmission(&question)),
+            Call::Readmit(request) => Step::Done(self.on_readmission(&request)),
             Call::Remove { id } => self.remove(NodeId(id.into()), self.now + REMOVE_TIME_MAX),
             Call::StepDown { target, wait } => {
                 self.step_down(target.map(|id| NodeId(id.into())), wait)

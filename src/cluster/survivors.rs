@@ -22,7 +22,7 @@
 //! A read replica takes no part. It waits for a leader, and joins.
 
 use super::form::FormError;
-use super::neighbours::{Neighbour, Question};
+use super::neighbours::{HistoryRequest, Neighbour};
 use super::step::{Context, Step, sleep};
 use crate::node::epoch::Epoch;
 use raft::{ClusterId, LogId, Member, NodeId, Suffrage};
@@ -154,14 +154,17 @@ impl Context<'_> {
     /// What those of `others` that answer say about themselves.
     fn hear_from(&self, others: Vec<Member>) -> Step<Vec<Neighbour>> {
         let addresses = others.iter().map(|it| it.address.to_string()).collect();
-        self.inquire(addresses, Question::default(), ASK_TIMEOUT).map(self, move |_, mut heard| {
-            heard.retain(|it| {
-                others
-                    .iter()
-                    .any(|other| *other.id.0 == *it.info.id && *other.address == *it.address)
-            });
-            heard
-        })
+        self.inquire(addresses, HistoryRequest::default(), ASK_TIMEOUT).map(
+            self,
+            move |_, mut heard| {
+                heard.retain(|it| {
+                    others
+                        .iter()
+                        .any(|other| *other.id.0 == *it.info.id && *other.address == *it.address)
+                });
+                heard
+            },
+        )
     }
 
     /// Waits for this many rounds. Fails if the process stops.

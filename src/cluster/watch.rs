@@ -6,7 +6,7 @@
 
 use super::conflicts::{self, Conflict, Conflicts};
 use super::histories::{Own, Verdict, decide};
-use super::neighbours::{Neighbour, Question};
+use super::neighbours::{HistoryRequest, Neighbour};
 use super::state::ClusterState;
 use super::step::{Context, Step, look_up, read_entry};
 use super::superseded::Superseded;
@@ -143,8 +143,9 @@ impl Watch {
     /// Raft trusts that an index and a term name one entry. That is wrong if the leader or this
     /// node was started from a clone or an old copy.
     fn compare(mut self, cx: &Context, leader: String, index: Index) -> Step<()> {
-        let (question, term) = (Question { entry: Some(index), ..Question::default() }, self.term);
-        cx.inquire(vec![leader], question, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
+        let (request, term) =
+            (HistoryRequest { entry: Some(index), ..HistoryRequest::default() }, self.term);
+        cx.inquire(vec![leader], request, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
             let is_leader = |it: &Neighbour| {
                 it.info.is_leader
                     && it.info.cluster == Some(cx.node().cluster())
@@ -250,7 +251,7 @@ impl Watch {
             _ => Step::Done(()),
         };
         let unaware = self.note_conflicts(cx, &own, found);
-        let notice = Question { is_conflict: true, ..Question::default() };
+        let notice = HistoryRequest { is_conflict: true, ..HistoryRequest::default() };
         removal
             .then(cx, move |cx, ()| cx.inquire(unaware, notice, ASK_TIMEOUT))
             .then(cx, |cx, _| self.wait(cx))

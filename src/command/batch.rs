@@ -186,11 +186,11 @@ pub struct Batch {
 
 impl Batch {
     /// Commits nothing. Its answer is that of the COMMIT with the same idempotency key.
-    pub(crate) fn question() -> Batch {
+    pub(crate) fn outcome_query() -> Batch {
         Batch { told: Some(Observed::default()), ..Batch::default() }
     }
 
-    pub(crate) fn is_question(&self) -> bool {
+    pub(crate) fn is_outcome_query(&self) -> bool {
         self.steps.is_empty() && self.told.is_some()
     }
 }

@@ -186,7 +186,7 @@ fn fingerprint(action: &Action) -> u64 {
             let parts = LoadCommit { load: 0, ..script.parts.clone() };
             codec::action_bytes(&Action::LoadScript(LoadScript { parts, vm_steps_max: 0 }))
         }
-        Action::Batch(batch) if batch.is_question() => return RequestId::ASKS,
+        Action::Batch(batch) if batch.is_outcome_query() => return RequestId::ASKS,
         Action::Batch(batch) => {
             let state = SessionState::default();
             codec::action_bytes(&Action::Batch(Batch { vm_steps_max: 0, state, ..batch.clone() }))

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Travels as `Call::Activity`. Nodes trust each other with it, and an earlier release refuses it.
-pub(super) const FLEET_QUESTION: &str = r#"["edges",""]"#;
+pub(super) const FLEET_REQUEST: &str = r#"["edges",""]"#;
 
 /// Lists the edge replicas that follow this node.
 pub(crate) type ListFleet = Box<dyn Fn() -> Vec<Value> + Send + Sync>;
@@ -40,8 +40,8 @@ impl Coordinator {
                     None => gathering.lock().unreachable.push(id),
                 }
             });
-            let question = Call::Activity(FLEET_QUESTION.to_owned());
-            calls.call(&member.address, question.into(), ANSWER_TIME, answered);
+            let request = Call::Activity(FLEET_REQUEST.to_owned());
+            calls.call(&member.address, request.into(), ANSWER_TIME, answered);
         }
     }
 }

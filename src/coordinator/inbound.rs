@@ -108,12 +108,12 @@ impl Service for Inbound {
             }
             Call::Write(write) => self.write(write, &call.callers, reply),
             Call::Read(read) => delegated_read::serve(&self.coordinator, read, call.callers, reply),
-            Call::Activity(question) if question == fleet::FLEET_QUESTION => {
+            Call::Activity(request) if request == fleet::FLEET_REQUEST => {
                 let fleet = serde_json::Value::from(fleet::own(&self.coordinator));
                 reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
             }
-            Call::Activity(question) => {
-                activity::serve(&self.coordinator, &self.access, &call.callers, &question, reply)
+            Call::Activity(request) => {
+                activity::serve(&self.coordinator, &self.access, &call.callers, &request, reply)
             }
             Call::ReadIndex { level, purpose: _ } => self.read_index(level, reply),
             Call::Turn { id, step } => self.write_lock(id, step, reply),

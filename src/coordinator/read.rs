@@ -211,12 +211,12 @@ impl Coordinator {
             return done;
         }
         let coordinator = self.shared_self();
-        let question = Call::ReadIndex { level: ReadLevel::Weak, purpose: options.purpose };
-        let question = question.in_name_of(options.callers.clone());
+        let request = Call::ReadIndex { level: ReadLevel::Weak, purpose: options.purpose };
+        let request = request.in_name_of(options.callers.clone());
         Box::new(move |permit| match permit {
             Ok(permit) if permit.raft_index >= Some(min_index) => done(Ok(permit)),
             Ok(permit) => {
-                coordinator.ask_commit_index(min_index, timeout, question);
+                coordinator.ask_commit_index(min_index, timeout, request);
                 coordinator.replica.when_applied(
                     min_index,
                     timeout,
@@ -229,7 +229,7 @@ impl Coordinator {
 
     /// A follower that has not applied `wanted` asks the leader how much is committed. Nobody waits
     /// for the answer.
-    fn ask_commit_index(&self, wanted: Index, timeout: Duration, question: CallWithCredentials) {
+    fn ask_commit_index(&self, wanted: Index, timeout: Duration, request: CallWithCredentials) {
         let (Ok(node), Ok(Route::Leader(leader))) = (self.replica.node(), self.route()) else {
             return;
         };
@@ -242,7 +242,7 @@ impl Coordinator {
                 node.hear_commit(term, index);
             }
         });
-        leader.call(question, timeout, answered);
+        leader.call(request, timeout, answered);
     }
 
     /// The next step of a read that must know who leads, and the leader if that is another node.

@@ -6,7 +6,7 @@
 //! after a restart.
 
 use super::NodeHandle;
-use super::verify::{Peers, Question};
+use super::verify::{Peers, PendingCall};
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use parking_lot::Mutex;
 use raft::Index;
@@ -67,7 +67,7 @@ pub(super) struct Comparison {
     subject: (Index, Index),
     /// `None`: the hash is compared, or never can be.
     ask_at: Option<Instant>,
-    question: Question,
+    pending: PendingCall,
 }
 
 impl Comparison {
@@ -82,9 +82,9 @@ impl Comparison {
         let is_open = index > difference.0.lock().settled && !node.is_leader();
         let Some((leader, address)) = node.known_leader().filter(|_| is_open) else { return };
         if self.ask_at.take_if(|at| now >= *at).is_some() {
-            self.question = Question::ask(peers, &address, Call::Hash { index });
+            self.pending = PendingCall::ask(peers, &address, Call::Hash { index });
         }
-        match self.question.take() {
+        match self.pending.take() {
             None => {}
             Some(Ok(CallAnswer::Hash(Some(hash)))) if hash == own => difference.settle(index),
             Some(Ok(CallAnswer::Hash(Some(_)))) => {

@@ -5,7 +5,7 @@
 //! for its hash at that entry, which no check has covered yet.
 
 use super::NodeHandle;
-use super::verify::{Peers, Question};
+use super::verify::{Peers, PendingCall};
 use crate::net::call::Call;
 use crate::sys::clock;
 use parking_lot::Mutex;
@@ -78,7 +78,7 @@ impl FollowUp {
             return false;
         }
         if let Some((_, leader)) = node.known_leader().filter(|_| !node.is_leader()) {
-            Question::ask(peers, &leader, Call::Hash { index });
+            PendingCall::ask(peers, &leader, Call::Hash { index });
         }
         node.is_leader() && self.may_check(now)
     }

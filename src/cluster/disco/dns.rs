@@ -24,7 +24,7 @@ const DEFAULT_NAME: &str = "rqlite";
 
 /// What is looked up.
 #[derive(Clone)]
-enum Question {
+enum Query {
     Listed(Vec<String>),
     Addresses { name: String, port: u16 },
     Services { name: String, service: String },
@@ -32,7 +32,7 @@ enum Question {
 
 /// Discovers nodes by the address or SRV records of a name.
 pub struct Dns {
-    question: Question,
+    query: Query,
     lookup_thread: LookupThread,
     last: Mutex<Last>,
 }
@@ -67,26 +67,25 @@ impl Dns {
         let or_default = |text: Text| text.0.unwrap_or_else(|| DEFAULT_NAME.to_owned());
         let Keys { name, port } = settings.keys()?;
         let name = or_default(name);
-        let question = match mode {
-            DiscoMode::DnsSrv => Question::Services {
-                name,
-                service: or_default(settings.keys::<SrvKeys>()?.service),
-            },
+        let query = match mode {
+            DiscoMode::DnsSrv => {
+                Query::Services { name, service: or_default(settings.keys::<SrvKeys>()?.service) }
+            }
             _ => {
                 let own = split_host_port(own).and_then(|(_, port)| port.parse().ok());
                 let port = port.map_or(own, |port| u16::deserialize(&port).ok());
                 let wrong = || SettingsError::invalid("\"port\" must be a port number");
-                Question::Addresses { name, port: port.filter(|port| *port > 0).ok_or_else(wrong)? }
+                Query::Addresses { name, port: port.filter(|port| *port > 0).ok_or_else(wrong)? }
             }
         };
         let lookup_thread =
             LookupThread::start().map_err(|it| SettingsError::invalid(it.to_string()))?;
-        Ok(Dns { question, lookup_thread, last: Mutex::default() })
+        Ok(Dns { query, lookup_thread, last: Mutex::default() })
     }
 
     fn log_target(&self) -> &'static str {
-        match self.question {
-            Question::Services { .. } => "disco-dnssrv",
+        match self.query {
+            Query::Services { .. } => "disco-dnssrv",
             _ => "disco-dns",
         }
     }
@@ -95,15 +94,15 @@ impl Dns {
 impl Discovery for Dns {
     fn targets(&self, cancel: &Cancel) -> Result<Vec<String>, String> {
         let listed = std::env::var(HOSTS_VARIABLE).ok().filter(|hosts| !hosts.is_empty());
-        let question = match (&self.question, listed) {
-            (Question::Addresses { .. }, Some(hosts)) => {
-                Question::Listed(hosts.split(',').map(str::to_owned).collect())
+        let query = match (&self.query, listed) {
+            (Query::Addresses { .. }, Some(hosts)) => {
+                Query::Listed(hosts.split(',').map(str::to_owned).collect())
             }
-            (question, _) => question.clone(),
+            (query, _) => query.clone(),
         };
         let found = self
             .lookup_thread
-            .run(cancel, LOOKUP_TIME_MAX, move || question.look_up().map_err(String::from))
+            .run(cancel, LOOKUP_TIME_MAX, move || query.look_up().map_err(String::from))
             .unwrap_or_else(|| Err("no answer from the name servers".to_owned()));
         let mut last = self.last.lock();
         match &found {
@@ -129,20 +128,20 @@ impl Discovery for Dns {
         if let Some(error) = &last.error {
             put("last_error", json!(error));
         }
-        let asked = match &self.question {
-            Question::Services { name, service } => {
+        let asked = match &self.query {
+            Query::Services { name, service } => {
                 put("mode", json!("dns-srv"));
                 put("name", json!(name));
                 put("service", json!(service));
                 service_name(name, service)
             }
-            Question::Addresses { name, port } => {
+            Query::Addresses { name, port } => {
                 put("mode", json!("dns"));
                 put("name", json!(name));
                 put("port", json!(port));
                 name.clone()
             }
-            Question::Listed(_) => return None,
+            Query::Listed(_) => return None,
         };
         put("dns_name", json!(asked));
         // rqlite's key has this colon, and scripts may read it.
@@ -163,14 +162,14 @@ fn service_name(name: &str, service: &str) -> String {
     format!("_{service}._tcp.{name}")
 }
 
-impl Question {
+impl Query {
     /// Returns host:port texts, sorted and without repetitions. Blocks as long as the name servers
     /// take.
     fn look_up(&self) -> Result<Vec<String>, DiscoveryError> {
         let mut found = match self {
-            Question::Listed(hosts) => hosts.clone(),
-            Question::Addresses { name, port } => addresses(name, *port)?,
-            Question::Services { name, service } => {
+            Query::Listed(hosts) => hosts.clone(),
+            Query::Addresses { name, port } => addresses(name, *port)?,
+            Query::Services { name, service } => {
                 let resolver = Resolver::read(RESOLV_CONF)
                     .map_err(|cause| DiscoveryError::File { path: RESOLV_CONF.into(), cause })?;
                 addresses_of(&resolver.services(&service_name(name, service))?)?

@@ -3,7 +3,7 @@
 //!
 //! Each cancellation has a short-lived thread (`cancel`), because all HTTP workers may be busy.
 
-use super::{APPLYING, Question, applying_id, ask_node, id_prefix, node_prefix, refs_of};
+use super::{APPLYING, ActivityRequest, applying_id, ask_node, id_prefix, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};
 use crate::auth::Callers;
 use crate::command::{FeatureLevel, StatementId};
@@ -270,11 +270,12 @@ impl Attempt<'_> {
             Wanted::OwnKey(_) => true,
             Wanted::KeyOnThisNode(_) => false,
         });
-        let (question, (tx, answers)) = (Question::Cancel(wanted.clone()), bounded(others.len()));
+        let (request, (tx, answers)) =
+            (ActivityRequest::Cancel(wanted.clone()), bounded(others.len()));
         for member in &others {
             let (tx, name) = (tx.clone(), format!("node {}", member.id));
             let done = move |answer| drop(tx.send(Verdict::of_answer(&name, answer)));
-            ask_node(coordinator, &member.address, (&question, callers), CANCEL_TIME, done);
+            ask_node(coordinator, &member.address, (&request, callers), CANCEL_TIME, done);
         }
         drop(tx);
         for answer in answers {
@@ -294,9 +295,9 @@ impl Attempt<'_> {
             Ok(Route::Leader(leader)) => leader.address,
             Err(error) => return Verdict::Unavailable(error.to_string()),
         };
-        let question = Question::CancelWrite(name.to_owned());
+        let request = ActivityRequest::CancelWrite(name.to_owned());
         let (done, answer) = oneshot::channel();
-        ask_node(coordinator, &address, (&question, callers), COMMIT_TIME, done);
+        ask_node(coordinator, &address, (&request, callers), COMMIT_TIME, done);
         let answer = answer.recv().unwrap_or(Err(super::NoReport::Stopping));
         Verdict::of_answer("the leader", answer)
     }

@@ -3,7 +3,7 @@
 //! A node reports JSON. `rows` are as clients see them, with two more keys that only the merge
 //! reads: `write` and `lock`. `applying` has `writes`, and the leader names its `lock_holder`.
 
-use super::{NoReport, Question, applying_id, ask_node, id_prefix, refs_of};
+use super::{ActivityRequest, NoReport, applying_id, ask_node, id_prefix, refs_of};
 use crate::activity::{Kind, Listed, WriteRef, append_sql};
 use crate::auth::Callers;
 use crate::coordinator::{Coordinator, Done};
@@ -50,8 +50,8 @@ impl Coordinator {
         let late = Arc::clone(&gathering);
         self.timer().after(timeout, move || Gathering::finish(&late));
         for (at, member) in others.iter().enumerate() {
-            let (gathering, question) = (Arc::clone(&gathering), (&Question::List, callers));
-            ask_node(self, &member.address, question, timeout, move |report| {
+            let (gathering, request) = (Arc::clone(&gathering), (&ActivityRequest::List, callers));
+            ask_node(self, &member.address, request, timeout, move |report| {
                 let mut state = gathering.lock();
                 if let Some((_, kept)) = state.reports.get_mut(at) {
                     *kept = report;

@@ -26,57 +26,61 @@ pub(crate) const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// Begins the id of a statement that is being applied. No other id begins with it.
 const APPLYING: char = 'w';
 
-/// A question to another node. It travels as JSON, with a third element if it is vouched: the
+/// A request to another node. It travels as JSON, with a third element if it is vouched: the
 /// asking node has checked the password, and sends only the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Question {
+enum ActivityRequest {
     List,
     Cancel(Wanted),
     /// For the leader: cancel the statement that is being applied, if it has this name.
     CancelWrite(String),
 }
 
-impl Question {
+impl ActivityRequest {
     fn encode(&self, is_vouched: bool) -> String {
-        let mut question = match self {
-            Question::List => json!(["list", ""]),
-            Question::Cancel(Wanted::Id(id)) => json!(["cancel", id]),
-            Question::Cancel(Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key)) => {
+        let mut request = match self {
+            ActivityRequest::List => json!(["list", ""]),
+            ActivityRequest::Cancel(Wanted::Id(id)) => json!(["cancel", id]),
+            ActivityRequest::Cancel(Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key)) => {
                 json!(["cancel key", hex::encode(key)])
             }
-            Question::CancelWrite(name) => json!(["cancel write", name]),
+            ActivityRequest::CancelWrite(name) => json!(["cancel write", name]),
         };
-        if let Some(parts) = question.as_array_mut().filter(|_| is_vouched) {
+        if let Some(parts) = request.as_array_mut().filter(|_| is_vouched) {
             parts.push(true.into());
         }
-        question.to_string()
+        request.to_string()
     }
 
-    fn decode(text: &str) -> Option<(Question, bool)> {
-        let question: Value = serde_json::from_str(text).ok()?;
-        let argument = question[1].as_str()?.to_owned();
-        let is_vouched = question[2] == true;
-        let question = match question[0].as_str()? {
-            "list" => Question::List,
-            "cancel" => Question::Cancel(Wanted::Id(argument)),
-            "cancel key" => Question::Cancel(Wanted::OwnKey(hex::decode(argument).ok()?.into())),
-            "cancel write" => Question::CancelWrite(argument),
+    fn decode(text: &str) -> Option<(ActivityRequest, bool)> {
+        let request: Value = serde_json::from_str(text).ok()?;
+        let argument = request[1].as_str()?.to_owned();
+        let is_vouched = request[2] == true;
+        let request = match request[0].as_str()? {
+            "list" => ActivityRequest::List,
+            "cancel" => ActivityRequest::Cancel(Wanted::Id(argument)),
+            "cancel key" => {
+                ActivityRequest::Cancel(Wanted::OwnKey(hex::decode(argument).ok()?.into()))
+            }
+            "cancel write" => ActivityRequest::CancelWrite(argument),
             _ => return None,
         };
-        Some((question, is_vouched))
+        Some((request, is_vouched))
     }
 
     fn is_permitted(&self, access: &AccessControl, callers: &Callers, is_vouched: bool) -> bool {
         let name = callers.as_slice().first().map_or("", Credentials::username);
         match self {
-            Question::List | Question::Cancel(Wanted::Id(_)) if is_vouched => {
+            ActivityRequest::List | ActivityRequest::Cancel(Wanted::Id(_)) if is_vouched => {
                 access.permits_activity_by_name(name)
             }
-            Question::List | Question::Cancel(Wanted::Id(_)) => access.permits_activity(callers),
+            ActivityRequest::List | ActivityRequest::Cancel(Wanted::Id(_)) => {
+                access.permits_activity(callers)
+            }
             // It finds only what was sent with the same credentials.
-            Question::Cancel(_) => true,
+            ActivityRequest::Cancel(_) => true,
             // The asking node has found the write among those of the caller.
-            Question::CancelWrite(_) => {
+            ActivityRequest::CancelWrite(_) => {
                 access.permits_activity(callers) || access.permits_all(callers, Operation::Execute)
             }
         }
@@ -153,7 +157,7 @@ fn id_prefix(coordinator: &Coordinator, node: &NodeHandle) -> String {
 fn ask_node(
     coordinator: &Coordinator,
     address: &str,
-    (question, callers): (&Question, &Callers),
+    (request, callers): (&ActivityRequest, &Callers),
     timeout: Duration,
     done: impl FnOnce(Result<Value, NoReport>) + Send + 'static,
 ) {
@@ -171,13 +175,13 @@ fn ask_node(
             Err(error) => Err(NoReport::Failed(CallError::into_text(error))),
         });
     });
-    let is_for_leader = matches!(question, Question::CancelWrite(_));
+    let is_for_leader = matches!(request, ActivityRequest::CancelWrite(_));
     let is_vouched = !is_for_leader && coordinator.replica.withholds_passwords();
     let callers = match callers.as_slice().first() {
         Some(caller) if is_vouched => caller.without_password().into(),
         _ => callers.clone(),
     };
-    let call = Call::Activity(question.encode(is_vouched)).in_name_of(callers);
+    let call = Call::Activity(request.encode(is_vouched)).in_name_of(callers);
     calls.call(address, call, timeout, answered);
 }
 
@@ -186,27 +190,27 @@ pub(super) fn serve(
     coordinator: &Coordinator,
     access: &AccessControl,
     callers: &Callers,
-    question: &str,
+    request: &str,
     reply: AnswerSender,
 ) {
     let answer = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
-    let Some((question, is_vouched)) = Question::decode(question) else {
+    let Some((request, is_vouched)) = ActivityRequest::decode(request) else {
         return reply.send(refused("unknown question"));
     };
-    if !question.is_permitted(access, callers, is_vouched) {
+    if !request.is_permitted(access, callers, is_vouched) {
         return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
     }
     let node = match coordinator.replica.node() {
         Ok(node) => node,
         Err(error) => return reply.send(not_ready(&error.to_string())),
     };
-    match question {
-        Question::List => reply.send(answer(list::own(coordinator, node))),
-        Question::Cancel(wanted) => {
+    match request {
+        ActivityRequest::List => reply.send(answer(list::own(coordinator, node))),
+        ActivityRequest::Cancel(wanted) => {
             let attempt = cancel::Attempt { coordinator, node, wanted: &wanted, callers };
             reply.send(answer(attempt.here(is_vouched).encode()));
         }
-        Question::CancelWrite(name) => coordinator.cancellers.run(
+        ActivityRequest::CancelWrite(name) => coordinator.cancellers.run(
             move |node| cancel::cancel_applying(node, &name),
             move |verdict| reply.send(answer(verdict.encode())),
         ),

@@ -495,9 +495,9 @@ fn the_outcome_of_a_commit_can_be_asked_for_under_its_key() {
         let command = Command { unix_time_us: 1, seed: 0, action, request };
         db.node.writer.apply_batch(&[(id, Item::Command(command))]).unwrap().remove(0)
     };
-    assert!(result_of(send(b"late", Batch::question())).steps[0].as_ref().unwrap().is_err());
+    assert!(result_of(send(b"late", Batch::outcome_query())).steps[0].as_ref().unwrap().is_err());
     assert!(send(b"late", open.entry.clone()).request_error.is_some());
-    for batch in [open.entry.clone(), open.entry, Batch::question()] {
+    for batch in [open.entry.clone(), open.entry, Batch::outcome_query()] {
         assert!(result_of(send(b"key", batch)).steps[0].as_ref().unwrap().is_ok());
     }
     assert_eq!(db.run(&["SELECT count(*) FROM log"]), ["1"]);

@@ -5,7 +5,7 @@ use super::checker::Context;
 use super::report::{Report, majority};
 use super::votes::{self, Ballot};
 use super::watch::Evidence;
-use super::{ASK_TIMEOUT, CheckError, Question};
+use super::{ASK_TIMEOUT, CheckError, PendingCall};
 use crate::command::Action;
 use crate::db::digest::Mark;
 use crate::net::call::{Call, CallAnswer, FailureKind};
@@ -191,7 +191,7 @@ struct Witness {
     /// It has no hash before both answers are there.
     ballot: Ballot,
     hash: Option<Hash>,
-    question: Question,
+    pending: PendingCall,
     ask_at: Instant,
     /// The check gives it up at this time, unless it answers before.
     silent_until: Instant,
@@ -205,7 +205,7 @@ impl Witness {
             address: member.address,
             ballot: Ballot { id: member.id.to_string(), is_voter, ..Ballot::default() },
             hash: None,
-            question: Question::default(),
+            pending: PendingCall::default(),
             ask_at: now,
             silent_until: now + SILENCE_MAX,
             is_over: false,
@@ -216,7 +216,7 @@ impl Witness {
         // The digest begins anew with the entry of the check. Below feature level 5 there is none.
         let before = Index(index.0 - 1);
         let own = cx.node.shared().digests.at(before).map(|digest| Mark { index: before, digest });
-        match self.question.take() {
+        match self.pending.take() {
             None => {}
             Some(Ok(CallAnswer::Hash(Some(hash)))) => {
                 (self.hash, self.ask_at) = (Some(hash), now);
@@ -238,12 +238,12 @@ impl Witness {
             },
             Some(Err(_)) => self.is_over = now >= self.silent_until,
         }
-        if !self.is_over && !self.question.is_open() && now >= self.ask_at {
+        if !self.is_over && !self.pending.is_open() && now >= self.ask_at {
             let call = match self.hash {
                 None => Call::Hash { index },
                 Some(_) => Call::Digests { since: cx.node.leads_from(), index: before },
             };
-            self.question = Question::ask(&*cx.peers, &self.address, call);
+            self.pending = PendingCall::ask(&*cx.peers, &self.address, call);
             self.ask_at = now + ASK_INTERVAL;
         }
     }

@@ -5,7 +5,7 @@ use super::check::{Check, SILENCE_MAX};
 use super::repair::Repair;
 use super::report::log_report;
 use super::watch::Watch;
-use super::{CheckDone, CheckError, Peers, Question, Report};
+use super::{CheckDone, CheckError, Peers, PendingCall, Report};
 use crate::command::FeatureLevel;
 use crate::db::transfer::swap::dir_of;
 use crate::net::call::{Call, CallAnswer, FailureKind};
@@ -90,7 +90,7 @@ pub(crate) struct Checker {
     comparison: Comparison,
     follow_up: FollowUp,
     /// To a leader of release 0.1.0, and when it was asked.
-    prompt: (Question, Instant),
+    prompt: (PendingCall, Instant),
 }
 
 impl Checker {
@@ -111,7 +111,7 @@ impl Checker {
             repair: None,
             comparison: Comparison::default(),
             follow_up: FollowUp::default(),
-            prompt: (Question::default(), now),
+            prompt: (PendingCall::default(), now),
             cx: Context { node, peers, own_id, transition, watch },
         }
     }
@@ -231,8 +231,8 @@ impl Checker {
     /// A leader of release 0.1.0 does not know that this node has another SQLite.
     fn prompt_old_leader(&mut self, roster: &Roster, now: Instant) {
         let Context { node, peers, transition, .. } = &mut self.cx;
-        let (question, asked_at) = &mut self.prompt;
-        if let Some(answer) = question.take() {
+        let (pending, asked_at) = &mut self.prompt;
+        if let Some(answer) = pending.take() {
             transition.pause(now - *asked_at);
             if let Some(text) = answer.ok().as_ref().and_then(alarm_of_old_leader) {
                 node.shared().alarms.raise(Alarm::UpgradeCheck, "", text);
@@ -241,13 +241,13 @@ impl Checker {
         let Some((id, address)) = node.known_leader() else { return };
         let leader = roster.seats.iter().find(|seat| *seat.member.id.0 == *id && !seat.is_own);
         let profile = leader.and_then(|seat| seat.profile.as_ref());
-        if !question.is_open()
+        if !pending.is_open()
             && roster.has_mixed_engines()
             && profile.is_some_and(|profile| profile.level_newest == FeatureLevel::FIRST)
             && transition.is_due(roster, |_| false)
         {
             let call = Call::Verify { timeout: CHECK_TIMEOUT };
-            self.prompt = (Question::ask_within(&**peers, &address, call, CHECK_TIMEOUT), now);
+            self.prompt = (PendingCall::ask_within(&**peers, &address, call, CHECK_TIMEOUT), now);
         }
     }
 }

@@ -65,17 +65,17 @@ impl Peers for NetHandle {
 
 /// A call that may be under way.
 #[derive(Default)]
-pub(super) struct Question(Option<Receiver<Result<CallAnswer, CallError>>>);
+pub(super) struct PendingCall(Option<Receiver<Result<CallAnswer, CallError>>>);
 
-impl Question {
-    pub fn ask(peers: &dyn Peers, address: &str, call: Call) -> Question {
-        Question::ask_within(peers, address, call, ASK_TIMEOUT)
+impl PendingCall {
+    pub fn ask(peers: &dyn Peers, address: &str, call: Call) -> PendingCall {
+        PendingCall::ask_within(peers, address, call, ASK_TIMEOUT)
     }
 
-    fn ask_within(peers: &dyn Peers, address: &str, call: Call, timeout: Duration) -> Question {
+    fn ask_within(peers: &dyn Peers, address: &str, call: Call, timeout: Duration) -> PendingCall {
         let (done, answer) = oneshot::channel();
         peers.call(address, call.into(), timeout, done);
-        Question(Some(answer))
+        PendingCall(Some(answer))
     }
 
     pub fn is_open(&self) -> bool {

@@ -6,7 +6,7 @@
 //! reaches no voter that has won, it voids the verdict with one for its own hash.
 
 use super::checker::Context;
-use super::{NO_VOTE, Question};
+use super::{NO_VOTE, PendingCall};
 use crate::command::{Action, FeatureLevel};
 use crate::net::call::{Call, CallAnswer};
 use crate::node::consensus::RaftInput;
@@ -46,9 +46,9 @@ pub(super) struct Repair {
     attempt_at: Instant,
     /// When a leader last offered a snapshot, or a winner was last seen.
     helped_at: Instant,
-    request: Question,
+    request: PendingCall,
     /// The other voters, while this node leads and asks them.
-    search: Vec<(NodeId, Question, Option<CallAnswer>)>,
+    search: Vec<(NodeId, PendingCall, Option<CallAnswer>)>,
     failed_searches: u32,
     transfers: usize,
 }
@@ -58,7 +58,7 @@ impl Repair {
         Repair {
             attempt_at: now,
             helped_at: now,
-            request: Question::default(),
+            request: PendingCall::default(),
             search: Vec::new(),
             failed_searches: 0,
             transfers: 0,
@@ -100,9 +100,10 @@ impl Repair {
         };
         self.attempt_at = now + ATTEMPT_INTERVAL;
         if let Some(index) = outvoted_at.filter(|_| cx.node.level() >= FeatureLevel::FIFTH) {
-            Question::ask(&*cx.peers, &leader, Call::Outvoted { index });
+            PendingCall::ask(&*cx.peers, &leader, Call::Outvoted { index });
         }
-        self.request = Question::ask(&*cx.peers, &leader, Call::SendCopy { id: cx.own_id.clone() });
+        self.request =
+            PendingCall::ask(&*cx.peers, &leader, Call::SendCopy { id: cx.own_id.clone() });
     }
 
     fn find_winner(&mut self, cx: &Context, index: Index, now: Instant) {
@@ -111,14 +112,14 @@ impl Repair {
                 return;
             }
             for voter in cx.others().into_iter().filter(|it| it.suffrage == Suffrage::Voter) {
-                let question = Question::ask(&*cx.peers, &voter.address, Call::Hash { index });
-                self.search.push((voter.id, question, None));
+                let pending = PendingCall::ask(&*cx.peers, &voter.address, Call::Hash { index });
+                self.search.push((voter.id, pending, None));
             }
         }
-        for (_, question, answer) in &mut self.search {
-            *answer = answer.take().or_else(|| question.take()?.ok());
+        for (_, pending, answer) in &mut self.search {
+            *answer = answer.take().or_else(|| pending.take()?.ok());
         }
-        if self.search.iter().any(|(_, question, _)| question.is_open()) {
+        if self.search.iter().any(|(_, pending, _)| pending.is_open()) {
             return;
         }
         let (search, own) =

@@ -1,7 +1,7 @@
 //! The leader compares the result digests of all members with its own, each second in which
 //! something was written. A mismatch only raises an alarm and calls for a check.
 
-use super::{Peers, Question};
+use super::{Peers, PendingCall};
 use crate::db::digest::{Digest, Mark};
 use crate::net::call::{Call, CallAnswer};
 use crate::node::NodeHandle;
@@ -98,7 +98,7 @@ pub(super) struct Watch(BTreeMap<String, Watched>);
 
 #[derive(Default)]
 struct Watched {
-    question: Question,
+    pending: PendingCall,
     /// The leader's mark that the question is about.
     asked: Option<Mark>,
     asked_at: Option<Instant>,
@@ -137,9 +137,9 @@ impl Watch {
                 _ => Duration::ZERO,
             };
             let is_due = watched.asked_at.is_none_or(|at| now >= at + pause);
-            if is_due && !watched.question.is_open() && watched.compared != Some(own.digest) {
+            if is_due && !watched.pending.is_open() && watched.compared != Some(own.digest) {
                 let call = Call::Digests { since, index: own.index };
-                watched.question = Question::ask(peers, &member.address, call);
+                watched.pending = PendingCall::ask(peers, &member.address, call);
                 (watched.asked, watched.asked_at) = (Some(own), Some(now));
             }
         }
@@ -148,7 +148,7 @@ impl Watch {
     /// Takes the answers. True: some are still to come.
     pub fn listen(&mut self, node: &NodeHandle) -> bool {
         for (id, watched) in &mut self.0 {
-            let evidence = watched.question.take().and_then(|it| Evidence::decode(&it.ok()?));
+            let evidence = watched.pending.take().and_then(|it| Evidence::decode(&it.ok()?));
             if let Some((evidence, own)) = evidence.zip(watched.asked) {
                 watched.compare(node, id, own, &evidence);
                 // The digests began anew at a check that one of the two has missed.
@@ -160,7 +160,7 @@ impl Watch {
                     && has_hashes.is_some_and(|(theirs, ours)| theirs != ours);
             }
         }
-        self.0.values().any(|watched| watched.question.is_open())
+        self.0.values().any(|watched| watched.pending.is_open())
     }
 
     /// Takes an answer about the leader's mark `own`. True: the member has computed other results

@@ -69,7 +69,7 @@ enum Need {
     Rowids,
     Commit,
     /// The outcome of an earlier COMMIT.
-    Question,
+    CommitOutcome,
 }
 
 /// What a job has waited for.
@@ -205,7 +205,7 @@ impl Job {
 
     fn stopped(&self) -> Error {
         match self.need {
-            Need::Entry { .. } | Need::Vacuum | Need::Commit | Need::Question => {
+            Need::Entry { .. } | Need::Vacuum | Need::Commit | Need::CommitOutcome => {
                 Error::OutcomeUnknown { why: "the node is stopping".to_owned(), key: None }
             }
             _ => Error::StoreNotOpen,

@@ -102,14 +102,14 @@ impl Job {
                     Err(error) => return answered(Err(Error::Request(error.message))),
                 }
             }
-            Need::Question => Action::Batch(Batch::question()),
+            Need::CommitOutcome => Action::Batch(Batch::outcome_query()),
         };
         let done = Box::new(move |written: Result<_, _>| answered(written.map(Some)));
         let (coordinator, options) =
             (&self.session.coordinator, extended.as_ref().unwrap_or(&self.options));
         let once = options.once || self.need == Need::Commit;
         match &options.idempotency_key {
-            Some(key) if self.need == Need::Question => {
+            Some(key) if self.need == Need::CommitOutcome => {
                 // With index 0, a key that has expired would count as one that was never used.
                 let since = self.session.asks_since.unwrap_or_default().max(Index(1));
                 let id = RequestId::from_client(key, since, &action);
@@ -182,16 +182,16 @@ impl Job {
                 }
                 Err(error) => self.fail_until(end, &error),
             },
-            (Need::Question, Err(error)) if error.is_expired() => {
+            (Need::CommitOutcome, Err(error)) if error.is_expired() => {
                 let text = "outcome unknown: the cluster no longer remembers whether this \
                             transaction was committed. Read its data to find out";
                 self.push(Some(Err(SqlError::new(Code::FORGOTTEN, text))));
             }
             // That the question has failed says nothing about the COMMIT before it.
-            (Need::Question, Err(error)) if !matches!(error, Error::Unauthorized(_)) => {
+            (Need::CommitOutcome, Err(error)) if !matches!(error, Error::Unauthorized(_)) => {
                 self.push(Some(Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.to_string()))));
             }
-            (Need::Question, answer) => {
+            (Need::CommitOutcome, answer) => {
                 let result = self.only_result(answer).and_then(|_| self.earlier_commit());
                 self.push(Some(result));
             }

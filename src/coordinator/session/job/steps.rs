@@ -235,7 +235,7 @@ impl Job {
             {
                 self.check_permitted(Operation::Execute)?;
                 self.require_level()?;
-                Err(Stop::Needs(Need::Question))
+                Err(Stop::Needs(Need::CommitOutcome))
             }
             Kind::Control(control) => Err(no_transaction(&control).into()),
             Kind::Read if !depends_on_pragmas(&statement.sql, &self.session.state) => {

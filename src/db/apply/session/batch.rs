@@ -48,7 +48,7 @@ impl SessionRun {
         batch: &Batch,
         observed: &Observed,
     ) -> Result<Option<StepResult>, Fatal> {
-        if batch.is_question() {
+        if batch.is_outcome_query() {
             return Ok(Some(Err(SqlError::new(Code::ERROR, TEXT_NOT_COMMITTED))));
         }
         if db.rules.leader_decides && !mutant!("replica_decides_a_commit") {
