@@ -6,7 +6,7 @@
 //! | `apply` | applies log entries; its `mod.rs` explains the flow |
 //! | `applying` | the statement that is being applied, and whether a long one may commit |
 //! | `read` | the pool of read-only connections for clients' reads |
-//! | `session` | the private layers on which open transactions run |
+//! | `session` | the private overlays on which open transactions run |
 //! | `spill` | the memory budget of those transactions, and the file to which they spill |
 //! | [`changes`] | reads the list of what has changed |
 //! | `policy` | what clients' SQL may do, and what keeps its results equal on all nodes |

@@ -3,7 +3,7 @@
 use super::checksums::damaged_pages;
 use super::checksums_tests::{OUTSIDE, below, change, filled, found, outside, rows, seeds};
 use super::read::pool::{ReaderOptions, Readers};
-use super::session::layers::{OpenLayer, Start};
+use super::session::overlays::{OpenOverlay, Start};
 use super::sqlite::pages::open_cached;
 use super::sqlite::{Connection, code, sums};
 use super::tests::Node;
@@ -128,8 +128,9 @@ fn a_check_in_a_transaction_reads_the_file() {
     rot(&node, "key010");
     let start =
         Start { state: Default::default(), seed: 0, vm_steps_max: 0, time_us: 0, is_new: true };
-    let mut layer = OpenLayer::begin(&readers, "", start).unwrap();
-    let mut run = |sql: &str| layer.run(&Statement { sql: sql.to_owned(), parameters: Vec::new() });
+    let mut overlay = OpenOverlay::begin(&readers, "", start).unwrap();
+    let mut run =
+        |sql: &str| overlay.run(&Statement { sql: sql.to_owned(), parameters: Vec::new() });
     run("SELECT v FROM t WHERE id = 200").unwrap().unwrap();
     drop(run("PRAGMA quick_check"));
     assert_eq!(damaged_pages(readers.path()).len(), 1);

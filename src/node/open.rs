@@ -313,7 +313,7 @@ pub(super) fn open_readers(writer: &mut Writer, options: &NodeOptions) -> Arc<Re
     let memory_bytes = crate::sys::budget::get().transaction_bytes;
     let spill =
         crate::db::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
-    readers.layers().use_spill(spill);
+    readers.overlays().use_spill(spill);
     writer.attach_readers(Arc::clone(&readers));
     readers
 }

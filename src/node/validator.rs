@@ -10,7 +10,7 @@ use crate::auth::Callers;
 use crate::command::{Code, Commit, Rejection, RequestId, SqlError};
 use crate::db::Readers;
 use crate::db::Restriction;
-use crate::db::session::layers::{SPARE_TIME, cancelled, timed_out};
+use crate::db::session::overlays::{SPARE_TIME, cancelled, timed_out};
 use crate::db::session::validation::Validation;
 use crate::sys::{cancel, clock};
 use crossbeam_channel::Receiver;
@@ -52,7 +52,7 @@ pub(super) fn run(
     while let Some(group) = next {
         let _ = raft_tx.send(RaftInput::Validated(validate(&state, readers, group)));
         next = groups.recv_timeout(SPARE_TIME).ok().or_else(|| {
-            readers.layers().close_spares(clock::now());
+            readers.overlays().close_spares(clock::now());
             groups.recv().ok()
         });
     }
@@ -82,7 +82,7 @@ pub(crate) fn validate(
         let _restriction = Restriction::to(grants.as_ref());
         let verdict = validation.judge(&commit);
         if !activity.commits() {
-            // The layer may hold its effects, so the others need a new one.
+            // The overlay may hold its effects, so the others need a new one.
             verdicts.push(Err(cancelled().into()));
             break;
         }

@@ -76,7 +76,7 @@ impl Shares {
 
     /// The SQLite connections of open transactions. They come on top of the shares, because a node
     /// with so many transactions hardly has the largest requests at the same time.
-    pub(crate) fn layer_bytes(&self) -> usize {
+    pub(crate) fn overlay_bytes(&self) -> usize {
         self.total_bytes / 2
     }
 

@@ -2,7 +2,7 @@
 //!
 //! - Outside of a transaction, a read is a read like any other, and steps that write are one log
 //!   entry together, with their conditions (`job`).
-//! - A transaction that stays open runs on a private layer over a snapshot. Its COMMIT sends all
+//! - A transaction that stays open runs on a private overlay over a snapshot. Its COMMIT sends all
 //!   its steps and the digests of their results to the leader, which decides (`transaction`).
 //! - A transaction that writes takes the write lock, so that it does not conflict (`claim`). A
 //!   concurrent one reserves the rowids of its new rows instead (`rowids`), and takes a lock only
@@ -120,9 +120,9 @@ impl Session {
     pub(crate) fn keep_alive(&mut self) {
         if let Stage::Open(transaction) = &mut self.stage {
             if transaction.activity.is_cancelled() {
-                transaction.leave_layer();
+                transaction.leave_overlay();
             }
-            transaction.layer().into_iter().for_each(|layer| layer.keep_alive());
+            transaction.overlay().into_iter().for_each(|overlay| overlay.keep_alive());
         }
     }
 

@@ -1,11 +1,11 @@
-//! An open transaction: its steps so far, what its client has observed, and the layer that they run
-//! on.
+//! An open transaction: its steps so far, what its client has observed, and the overlay that they
+//! run on.
 //!
-//! It gets its layer only at the first statement after BEGIN. If it takes the write lock later than
-//! that, it moves to a new snapshot, and runs its reads again if anything was written in between.
-//! So what it writes cannot conflict. A concurrent transaction moves in the same way before its
-//! first write, so that a conflict shows early, and when the lock of a hot statement has had
-//! another holder since its snapshot.
+//! It gets its overlay only at the first statement after BEGIN. If it takes the write lock later
+//! than that, it moves to a new snapshot, and runs its reads again if anything was written in
+//! between. So what it writes cannot conflict. A concurrent transaction moves in the same way
+//! before its first write, so that a conflict shows early, and when the lock of a hot statement has
+//! had another holder since its snapshot.
 
 use super::claim::{Claim, Locks};
 use super::hot::{HotLocks, Wanted};
@@ -21,7 +21,7 @@ use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::timer::TimerHandle;
 use crate::db;
 use crate::db::session::kind::{Kind, Mode};
-use crate::db::session::layers::{Base, OpenLayer, Start, cancelled, timed_out};
+use crate::db::session::overlays::{Base, OpenOverlay, Start, cancelled, timed_out};
 use crate::db::session::statement::conflict;
 use crate::db::session::steps::KeptSteps;
 use crate::db::tokens::{self, Leading};
@@ -68,8 +68,8 @@ pub struct Transaction {
     base: Base,
     /// The key of the next step's random numbers.
     number: u32,
-    /// Without a layer, the transaction counts itself as open.
-    layer: Result<OpenLayer, OpenTransaction>,
+    /// Without an overlay, the transaction counts itself as open.
+    overlay: Result<OpenOverlay, OpenTransaction>,
     /// It is dropped before the write lock, whose next holder must see what it has noted.
     pub hot: HotLocks,
     pub write_lock: Option<Claim>,
@@ -86,7 +86,7 @@ fn changes_only_rows(sql: &str) -> bool {
     matches!(tokens::leading(sql), Leading::Dml | Leading::With)
 }
 
-/// How a session's work on a layer begins.
+/// How a session's work on an overlay begins.
 pub fn start(state: SessionState, vm_steps_max: u64) -> Result<Start, SqlError> {
     let no_seed = |error| {
         SqlError::new(Code::UNAVAILABLE, format!("cannot generate random numbers: {error}"))
@@ -122,7 +122,7 @@ impl Transaction {
             has_tried_write: false,
             base: Base::default(),
             number: 0,
-            layer: Err(OpenTransaction::new()),
+            overlay: Err(OpenTransaction::new()),
             write_lock: None,
             hot: HotLocks::new(),
             is_outdated: false,
@@ -137,21 +137,21 @@ impl Transaction {
         self.steps.has_only_opener()
     }
 
-    pub fn layer(&mut self) -> Option<&mut OpenLayer> {
-        if self.layer.as_mut().is_ok_and(|layer| !layer.claim_snapshot()) {
-            self.layer = Err(OpenTransaction::new());
+    pub fn overlay(&mut self) -> Option<&mut OpenOverlay> {
+        if self.overlay.as_mut().is_ok_and(|overlay| !overlay.claim_snapshot()) {
+            self.overlay = Err(OpenTransaction::new());
         }
-        self.layer.as_mut().ok()
+        self.overlay.as_mut().ok()
     }
 
     /// Call it when the transaction waits for its client, or for the cluster for up to `timeout`.
     pub fn pause(&mut self, timeout: Option<Duration>) {
         // One that only reads must never conflict, so it keeps its snapshot.
         let is_movable = self.has_tried_write && self.is_movable();
-        if let Ok(layer) = &mut self.layer {
-            timeout.into_iter().for_each(|timeout| layer.wait_for(timeout));
+        if let Ok(overlay) = &mut self.overlay {
+            timeout.into_iter().for_each(|timeout| overlay.wait_for(timeout));
             if is_movable {
-                layer.offer_snapshot();
+                overlay.offer_snapshot();
             }
         }
     }
@@ -165,13 +165,13 @@ impl Transaction {
     pub fn ended(&self) -> Option<SqlError> {
         match self.activity.is_cancelled() {
             true => Some(cancelled()),
-            false => self.layer.as_ref().ok()?.ended(),
+            false => self.overlay.as_ref().ok()?.ended(),
         }
     }
 
     /// Gives the snapshot up, before the transaction waits.
-    pub fn leave_layer(&mut self) {
-        self.layer = Err(OpenTransaction::new());
+    pub fn leave_overlay(&mut self) {
+        self.overlay = Err(OpenTransaction::new());
         self.is_fresh = false;
     }
 
@@ -229,7 +229,7 @@ impl Transaction {
         }
         self.is_outdated = true;
         if !self.is_reader() || kind.writes() {
-            self.leave_layer();
+            self.leave_overlay();
         }
         let write_lock = Claim::new(Locks::Write, Arc::clone(coordinator), id, callers.clone());
         self.activity.locks(id, write_lock.releaser());
@@ -241,9 +241,9 @@ impl Transaction {
     /// Call it when the transaction has asked for the lock of a statement.
     pub fn give_way_to_checkpoints(&mut self) {
         if self.is_reader()
-            && let (Ok(layer), Some(give_way)) = (&mut self.layer, self.hot.giving_way())
+            && let (Ok(overlay), Some(give_way)) = (&mut self.overlay, self.hot.giving_way())
         {
-            layer.when_snapshot_is_wanted(give_way);
+            overlay.when_snapshot_is_wanted(give_way);
         }
     }
 
@@ -277,23 +277,23 @@ impl Transaction {
         kind: &Kind,
         ignores_rows: bool,
         steps_left: usize,
-    ) -> Result<Option<(StepResult, &OpenLayer)>, SqlError> {
+    ) -> Result<Option<(StepResult, &OpenOverlay)>, SqlError> {
         let time_left = self.time_left.filter(|_| !self.is_reader() || kind.writes());
         let deadline = time_left.and_then(|left| clock::now().checked_add(left));
         let _watching = self.activity.watch().until(deadline);
         let ran =
-            self.run_on_layer(coordinator, callers, statement, kind, ignores_rows, steps_left);
+            self.run_on_overlay(coordinator, callers, statement, kind, ignores_rows, steps_left);
         if let Some(deadline) = deadline {
             self.time_left = Some(deadline.saturating_duration_since(clock::now()));
         }
         if cancel::is_late() {
-            self.leave_layer();
+            self.leave_overlay();
             return Err(timed_out());
         }
-        Ok(ran?.zip(self.layer.as_ref().ok()))
+        Ok(ran?.zip(self.overlay.as_ref().ok()))
     }
 
-    fn run_on_layer(
+    fn run_on_overlay(
         &mut self,
         coordinator: &Coordinator,
         callers: &Callers,
@@ -308,15 +308,15 @@ impl Transaction {
             self.has_tried_write = true;
             self.hot.note_write();
         }
-        if is_outdated && self.is_reader() && self.layer().is_some() {
+        if is_outdated && self.is_reader() && self.overlay().is_some() {
             match self.catch_up(coordinator, callers) {
-                Ok(layer) => self.layer = Ok(layer),
+                Ok(overlay) => self.overlay = Ok(overlay),
                 // It can go on reading its old snapshot, but no lock would let it commit a write.
                 Err(_) => self.claims().for_each(Claim::give_back),
             }
-        } else if is_outdated || self.layer().is_none() {
-            self.layer = Err(OpenTransaction::new());
-            self.layer = Ok(self.catch_up(coordinator, callers)?);
+        } else if is_outdated || self.overlay().is_none() {
+            self.overlay = Err(OpenTransaction::new());
+            self.overlay = Ok(self.catch_up(coordinator, callers)?);
         }
         let needs_supply = *kind == Kind::Write && self.reserves_rowids();
         if needs_supply
@@ -326,17 +326,17 @@ impl Transaction {
             return Ok(None);
         }
         let supply = needs_supply.then(|| self.rowids.supply());
-        let Ok(layer) = &mut self.layer else { unreachable!("it was just opened") };
-        (layer.supply, layer.ignores_rows) = (supply, ignores_rows);
+        let Ok(overlay) = &mut self.overlay else { unreachable!("it was just opened") };
+        (overlay.supply, overlay.ignores_rows) = (supply, ignores_rows);
         let began = clock::now();
         let (result, mut step) = match self.write_lock.as_ref().filter(|_| kind.writes()) {
             Some(write_lock) => {
-                write_lock.timing(layer.has_changed_schema, || layer.record(statement))?
+                write_lock.timing(overlay.has_changed_schema, || overlay.record(statement))?
             }
-            None => layer.record(statement)?,
+            None => overlay.record(statement)?,
         };
-        match layer.supply.take() {
-            Some(supply) if !supply.missing.is_empty() && !layer.is_autocommit => {
+        match overlay.supply.take() {
+            Some(supply) if !supply.missing.is_empty() && !overlay.is_autocommit => {
                 self.rowids.want(supply, steps_left);
                 return Ok(None);
             }
@@ -348,11 +348,11 @@ impl Transaction {
         if !*VALIDATES {
             step.digest = Observed::ANY;
         }
-        self.number = layer.number;
+        self.number = overlay.number;
         self.work += clock::since(began);
         // A refused statement has not run, and must not run under the grants of a later time.
         if !result.as_ref().is_err_and(db::is_refusal) {
-            self.steps.push(step, layer.spill())?;
+            self.steps.push(step, overlay.spill())?;
         }
         Ok(Some(result))
     }
@@ -389,24 +389,24 @@ impl Transaction {
         }
     }
 
-    /// Opens a layer, and brings it to where the transaction is.
+    /// Opens an overlay, and brings it to where the transaction is.
     fn catch_up(
         &mut self,
         coordinator: &Coordinator,
         callers: &Callers,
-    ) -> Result<OpenLayer, SqlError> {
+    ) -> Result<OpenOverlay, SqlError> {
         if self.start.is_new {
             self.start.time_us = now_us();
         }
-        let mut layer = open_layer(coordinator, callers, self.start)?;
-        (self.start.time_us, self.start.is_new) = (layer.time_us, false);
-        let reads_hold = layer.base.reads_like(&self.base);
+        let mut overlay = open_overlay(coordinator, callers, self.start)?;
+        (self.start.time_us, self.start.is_new) = (overlay.time_us, false);
+        let reads_hold = overlay.base.reads_like(&self.base);
         self.steps.try_for_each(|step| {
             // A short statement ends before it looks at these.
             if cancel::is_cancelled() || cancel::is_late() {
                 return Err(cancelled());
             }
-            if step.is_read && reads_hold || layer.repeat(step)? && !layer.is_autocommit {
+            if step.is_read && reads_hold || overlay.repeat(step)? && !overlay.is_autocommit {
                 return Ok(());
             }
             if self.has_tried_write {
@@ -414,8 +414,8 @@ impl Transaction {
             }
             Err(conflict())
         })?;
-        (self.base, layer.number) = (layer.base, self.number);
-        Ok(layer)
+        (self.base, overlay.number) = (overlay.base, self.number);
+        Ok(overlay)
     }
 
     /// False: the commit must wait for memory that other commits have. Those may be waiting for
@@ -432,7 +432,7 @@ impl Transaction {
         self.work * COMMIT_TIME_PER_WORK
     }
 
-    /// What is sent to the leader, after the COMMIT has run on the layer.
+    /// What is sent to the leader, after the COMMIT has run on the overlay.
     pub fn commit(&self, level: FeatureLevel) -> Result<Action, SqlError> {
         let steps = self.steps.load()?;
         let Start { state, seed, vm_steps_max, time_us, .. } = self.start;
@@ -463,25 +463,25 @@ impl Drop for Transaction {
     }
 }
 
-pub fn open_layer(
+pub fn open_overlay(
     coordinator: &Coordinator,
     callers: &Callers,
     start: Start,
-) -> Result<OpenLayer, SqlError> {
+) -> Result<OpenOverlay, SqlError> {
     let node = coordinator.replica.readable_node()?;
     let user = callers.as_slice().first().map_or("", |caller| caller.username());
-    let layer = OpenLayer::begin(node.shared_readers(), user, start)?;
-    if node.readers().layers().needs_watching() {
-        watch_layers(coordinator.timer(), node.clone());
+    let overlay = OpenOverlay::begin(node.shared_readers(), user, start)?;
+    if node.readers().overlays().needs_watching() {
+        watch_overlays(coordinator.timer(), node.clone());
     }
-    Ok(layer)
+    Ok(overlay)
 }
 
-fn watch_layers(timer: &TimerHandle, node: NodeHandle) {
+fn watch_overlays(timer: &TimerHandle, node: NodeHandle) {
     let later = timer.clone();
     timer.after(WATCH_INTERVAL, move || {
-        if node.readers().layers().enforce_limits(clock::now()) {
-            watch_layers(&later, node);
+        if node.readers().overlays().enforce_limits(clock::now()) {
+            watch_overlays(&later, node);
         }
     });
 }

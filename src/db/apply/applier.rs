@@ -210,7 +210,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Prepares the connection of a layer. It runs statements, but applies no entries and never
+    /// Prepares the connection of an overlay. It runs statements, but applies no entries and never
     /// commits.
     pub fn open_private(
         connection: Connection,
@@ -237,7 +237,9 @@ impl Applier {
         let statements = TransactionStatements::prepare(&connection)?;
         let (request_ids, changes) = match applies_entries {
             true => (RequestIds::open(&connection)?, ChangeList::open(&connection)?),
-            false => (RequestIds::unread(&connection)?, ChangeList::of_layer(&connection, rules)?),
+            false => {
+                (RequestIds::unread(&connection)?, ChangeList::of_overlay(&connection, rules)?)
+            }
         };
         let partial_results = PartialResults::prepare(&connection)?;
         let load_parts = LoadParts::open(&connection)?;
@@ -270,7 +272,7 @@ impl Applier {
                 full_tables: match applies_entries {
                     _ if rules.is_reproducible => FullTables::default(),
                     true => FullTables::open(&connection)?,
-                    false => FullTables::of_layer(&connection)?,
+                    false => FullTables::of_overlay(&connection)?,
                 },
                 partial_results,
                 request_ids,

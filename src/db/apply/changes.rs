@@ -92,7 +92,7 @@ impl Changes {
 
     /// An overlay keeps no list. But SQLite runs some statements differently if there is a hook, so
     /// it has one whenever the applier has.
-    pub(crate) fn of_layer(connection: &Connection, rules: Rules) -> Result<Changes, Fatal> {
+    pub(crate) fn of_overlay(connection: &Connection, rules: Rules) -> Result<Changes, Fatal> {
         if rules.is_reproducible && Setting::read(connection).map_err(failed)?.is_some() {
             connection.set_row_hook(Some(|_| ()));
         }

@@ -234,7 +234,7 @@ impl Checkpoints {
             }
         };
         let (done, is_outside) = match &readers {
-            Some(readers) => readers.layers().releasing_snapshots(restart)?,
+            Some(readers) => readers.overlays().releasing_snapshots(restart)?,
             None => restart()?,
         };
         drop(held);

@@ -55,8 +55,9 @@ impl FullTables {
         Ok(full)
     }
 
-    /// For a layer. The applier has opened its database before, so only the suspects need a seek.
-    pub(crate) fn of_layer(connection: &Connection) -> Result<FullTables, Fatal> {
+    /// For an overlay. The applier has opened its database before, so only the suspects need a
+    /// seek.
+    pub(crate) fn of_overlay(connection: &Connection) -> Result<FullTables, Fatal> {
         let suspects = *SUSPECTS.lock();
         FullTables::among(connection, suspects)
     }

@@ -197,7 +197,7 @@ impl Observer for Sequences {
         Ok(())
     }
 
-    /// This is also how a layer leaves its snapshot.
+    /// This is also how an overlay leaves its snapshot.
     fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
         self.is_changed = false;
         self.forget();

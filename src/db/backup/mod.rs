@@ -8,7 +8,7 @@
 //! No format contains our own table. That table tells to which cluster a database belongs, up to
 //! which entry it is applied, and which requests it has seen. All of this would be wrong in any
 //! other database into which the backup is loaded, and clients have written none of it. The text
-//! format leaves it out. For the binary formats, SQLite drops it in a layer over the snapshot
+//! format leaves it out. For the binary formats, SQLite drops it in an overlay over the snapshot
 //! (`pages`), so the result is a database that only SQLite has written.
 
 #[cfg(test)]

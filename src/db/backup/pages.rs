@@ -1,6 +1,6 @@
 //! The binary formats: the pages of a snapshot, without our own table.
 //!
-//! SQLite drops the table in a layer of memory over the snapshot (`sqlite::overlay`). Only a few
+//! SQLite drops the table in an overlay in memory over the snapshot (`sqlite::overlay`). Only a few
 //! pages change, and the pages of the table become free and empty. All other pages are sent as they
 //! are, so rowids and the positions of rows stay the same. Editing the B-trees ourselves would be
 //! faster, but it could easily go wrong.
@@ -99,7 +99,7 @@ impl Stripped {
         let mut page = vec![0; self.page_bytes];
         let mut out = io::BufWriter::with_capacity(BUFFER_BYTES, out);
         for number in 1..=self.overlay.pages() {
-            // The source also calls this, but not for pages of the layer.
+            // The source also calls this, but not for pages of the overlay.
             (self.may_go_on)()?;
             let read = self.overlay.read_page(number, &mut page);
             read.map_err(|error| io::Error::other(format!("reading page {number}: {error}")))?;

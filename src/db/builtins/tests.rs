@@ -4,7 +4,7 @@ use super::vector::{Component, cosine, euclidean};
 use crate::command::{Action, FeatureLevel, Request, SessionState, Settings, Statement};
 use crate::db::policy::callable::BUILT_IN;
 use crate::db::policy::random::Random;
-use crate::db::session::layers::{OpenLayer, Start};
+use crate::db::session::overlays::{OpenOverlay, Start};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, execute, request, request_of, show};
 use crate::db::{ReaderOptions, Readers, extensions};
@@ -115,9 +115,9 @@ fn a_connection_that_is_kept_for_transactions_follows_the_level() {
     let try_it = || {
         let state = SessionState::new(None);
         let start = Start { state, seed: 1, vm_steps_max: 0, time_us: 1, is_new: true };
-        let mut layer = OpenLayer::begin(&readers, "", start).unwrap();
+        let mut overlay = OpenOverlay::begin(&readers, "", start).unwrap();
         let mut run =
-            |sql: &str| layer.run(&Statement { sql: sql.to_owned(), parameters: Vec::new() });
+            |sql: &str| overlay.run(&Statement { sql: sql.to_owned(), parameters: Vec::new() });
         run("BEGIN").unwrap().unwrap();
         run("SELECT uuid4()").unwrap().map(drop).map_err(|error| error.message)
     };

@@ -1,7 +1,7 @@
 //! Checks a database that a client has sent, before any of it reaches the log.
 //!
 //! Runs on the thread that serves the client, which may block. The bytes are in memory or in a
-//! temporary file and are never changed. SQLite sees them through a layer of memory
+//! temporary file and are never changed. SQLite sees them through an overlay in memory
 //! (`sqlite::overlay`), only on connections of this module. The bytes may be an attack: whatever is
 //! wrong with them must end in an error text for the client.
 

@@ -2,8 +2,8 @@
 //! catalogue.
 //!
 //! Runs on the thread that holds the reader, while a transaction is open. SQLite itself deletes the
-//! row, in a layer of memory over the snapshot (`sqlite::overlay`). So every SQL statement sees a
-//! database without that table. Few statements need this. All others run on the reader's own
+//! row, in an overlay in memory over the snapshot (`sqlite::overlay`). So every SQL statement sees
+//! a database without that table. Few statements need this. All others run on the reader's own
 //! connection and cost nothing more.
 
 use crate::command::ValueRef;
@@ -13,24 +13,24 @@ use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::sqlite::overlay::Overlay;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 
-/// The most that the layer's page cache may use, in KiB: the connection below caches the pages as
+/// The most that the overlay's page cache may use, in KiB: the connection below caches the pages as
 /// well.
 const CACHE_KIB_MAX: u32 = 256;
 
 pub struct CatalogueOverlay {
-    /// A reader on the layer.
+    /// A reader on the overlay.
     pub reader: Reader,
     overlay: Overlay,
-    /// The data version of the snapshot below the layer. Another number means that something was
+    /// The data version of the snapshot below the overlay. Another number means that something was
     /// committed since.
     data_version: Option<i64>,
-    /// The schema that the layer's connection has read: its version, and the number of the
+    /// The schema that the overlay's connection has read: its version, and the number of the
     /// statistics.
     schema: Option<(i64, u64)>,
 }
 
 impl CatalogueOverlay {
-    /// Makes a layer over the snapshots that the connection will hold.
+    /// Makes an overlay over the snapshots that the connection will hold.
     pub fn new(
         connection: &Connection,
         options: &ConnectionOptions,
@@ -47,18 +47,18 @@ impl CatalogueOverlay {
             ..options.clone()
         };
         let open = || {
-            let layer = overlay.connect()?;
-            connection.interrupt_also(&layer);
-            layer.execute("PRAGMA journal_mode = OFF")?;
-            Reader::on(layer, &options)
+            let private = overlay.connect()?;
+            connection.interrupt_also(&private);
+            private.execute("PRAGMA journal_mode = OFF")?;
+            Reader::on(private, &options)
         };
         let mut reader = open().map_err(|error| overlay.failure().unwrap_or(error))?;
         reader.lists_own_table = false;
         Ok(CatalogueOverlay { reader, overlay, data_version: None, schema: None })
     }
 
-    /// Moves the layer to the snapshot that the connection holds now. `statistics` is the number of
-    /// the statistics that its schema came with.
+    /// Moves the overlay to the snapshot that the connection holds now. `statistics` is the number
+    /// of the statistics that its schema came with.
     pub fn follow(&mut self, connection: &Connection, statistics: u64) -> Result<(), SqliteError> {
         let data_version = ask(connection, "PRAGMA data_version")?;
         let schema = ask(connection, "PRAGMA schema_version")?.map(|version| (version, statistics));
@@ -67,12 +67,12 @@ impl CatalogueOverlay {
             return Ok(());
         }
         self.overlay.reset(pages(connection)?)?;
-        self.reader.ask(|layer| {
+        self.reader.ask(|private| {
             if !is_known {
-                layer.execute("PRAGMA query_only = 0")?;
-                layer.allow_catalogue_writes(true)?;
+                private.execute("PRAGMA query_only = 0")?;
+                private.allow_catalogue_writes(true)?;
             }
-            layer.execute(&format!(
+            private.execute(&format!(
                 "DELETE FROM sqlite_schema
                  WHERE rowid = (SELECT rowid FROM sqlite_schema WHERE name = '{RESERVED_TABLE}' LIMIT 1)"
             ))?;
@@ -80,14 +80,14 @@ impl CatalogueOverlay {
             if is_known {
                 return Ok(());
             }
-            layer.forget_schema()?;
-            layer.allow_catalogue_writes(true)
+            private.forget_schema()?;
+            private.allow_catalogue_writes(true)
         })?;
         (self.data_version, self.schema) = (data_version, schema);
         Ok(())
     }
 
-    /// The actual reason for an error of the layer.
+    /// The actual reason for an error of the overlay.
     pub fn cause(&self, error: SqliteError) -> SqliteError {
         self.overlay.failure().unwrap_or(error)
     }

@@ -15,7 +15,7 @@ use crate::command::{
 };
 use crate::db::policy::pragma::is_disallowed_pragma;
 use crate::db::read::reader::{ConnectionOptions, Reader};
-use crate::db::session::layers::Layers;
+use crate::db::session::overlays::Overlays;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError, read_files};
 use crate::db::tables::{TableClock, TableSet};
 use crate::sys::descriptors::{self, Descriptors};
@@ -125,7 +125,7 @@ pub struct Readers {
     written: TableClock,
     is_wal_large: AtomicBool,
     is_wal_held_outside: AtomicBool,
-    layers: Layers,
+    overlays: Overlays,
 }
 
 #[derive(Default)]
@@ -146,7 +146,7 @@ struct Pool {
     /// Long reads that have connections of their own.
     long_reads: Vec<Arc<LongReadState>>,
     /// See [`Readers::as_read`].
-    opening_layers: usize,
+    opening_overlays: usize,
     /// New reads wait for a moment; see [`Readers::hold_off`].
     is_held_off: bool,
     last_id: u64,
@@ -182,7 +182,7 @@ impl Readers {
             written: TableClock::default(),
             is_wal_large: AtomicBool::new(false),
             is_wal_held_outside: AtomicBool::new(false),
-            layers: Layers::default(),
+            overlays: Overlays::default(),
         }
     }
 
@@ -263,9 +263,9 @@ impl Readers {
         Ok(self.lend(self.deadline(None))?.reader().describe(sql))
     }
 
-    /// The layers of open transactions, which hold snapshots as reads do.
-    pub(crate) fn layers(&self) -> &Layers {
-        &self.layers
+    /// The overlays of open transactions, which hold snapshots as reads do.
+    pub(crate) fn overlays(&self) -> &Overlays {
+        &self.overlays
     }
 
     /// Runs `open` when a read could begin, but without a connection. The database is not replaced
@@ -276,7 +276,7 @@ impl Readers {
         impl Drop for Counted<'_> {
             fn drop(&mut self) {
                 let mut pool = self.0.pool.lock();
-                pool.opening_layers -= 1;
+                pool.opening_overlays -= 1;
                 if pool.is_shut() {
                     self.0.freed.notify_all();
                 }
@@ -285,7 +285,7 @@ impl Readers {
         let deadline = self.deadline(None);
         let mut pool = self.pool.lock();
         self.await_admission(&mut pool, deadline)?;
-        pool.opening_layers += 1;
+        pool.opening_overlays += 1;
         drop(pool);
         let _counted = Counted(self);
         Ok(open(self.foreign_keys.load(Ordering::Acquire)))
@@ -334,7 +334,7 @@ impl Readers {
     /// New statistics for SQLite's planner are committed: reads that begin from now on use them.
     pub fn note_new_statistics(&self) {
         self.statistics.fetch_add(1, Ordering::Release);
-        self.layers.renew();
+        self.overlays.renew();
     }
 
     /// From now on, reads use these extensions of SQLite. Those under way end with the ones before.
@@ -353,7 +353,7 @@ impl Readers {
     }
 
     fn renew_connections(&self) {
-        self.layers.renew();
+        self.overlays.renew();
         let mut pool = self.pool.lock();
         pool.outdated = pool.last_id;
         let idle = pool.take_idle();
@@ -394,7 +394,7 @@ impl Readers {
         let idle = pool.take_idle();
         MutexGuard::unlocked(&mut pool, || drop(idle));
         self.freed.notify_all();
-        while pool.open > 0 || pool.opening_layers > 0 {
+        while pool.open > 0 || pool.opening_overlays > 0 {
             let now = Instant::now();
             if now >= grace_ends {
                 pool.interrupters.iter().for_each(|(_, interrupter)| interrupter.interrupt());
@@ -402,7 +402,7 @@ impl Readers {
             self.freed.wait_until(&mut pool, grace_ends.max(now + INTERRUPT_INTERVAL));
         }
         drop(pool);
-        self.layers.close();
+        self.overlays.close();
     }
 
     /// As [`Readers::close`], but new reads wait, each until its deadline, and are not refused.

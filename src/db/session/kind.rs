@@ -69,9 +69,9 @@ impl Kind {
         }
     }
 
-    /// Whether only a layer can describe the statement: readers know neither the session nor
+    /// Whether only an overlay can describe the statement: readers know neither the session nor
     /// libSQL's ALTER COLUMN.
-    pub fn is_described_on_layer(sql: &str) -> bool {
+    pub fn is_described_on_overlay(sql: &str) -> bool {
         Kind::of(sql) == Kind::OfSession || is(verb(sql).as_ref(), &["alter"])
     }
 
@@ -84,8 +84,8 @@ impl Kind {
     }
 }
 
-/// Whether the PRAGMAs of a session may change what this read answers. Then it needs a layer, where
-/// the limits and refusals of writes apply.
+/// Whether the PRAGMAs of a session may change what this read answers. Then it needs an overlay,
+/// where the limits and refusals of writes apply.
 pub(crate) fn depends_on_pragmas(sql: &str, state: &SessionState) -> bool {
     let PragmaSettings { unusual, analysis_limit, .. } = PragmaSettings::decode(state.pragmas);
     let flags = (0..FLAGS.len()).filter(|number| unusual >> number & 1 != 0);

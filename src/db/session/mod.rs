@@ -4,19 +4,19 @@
 //! |---|---|
 //! | `kind` | tells from its text how a step must be served |
 //! | `statement` | parameters, descriptions and digests of steps |
-//! | `layer` | a private, writable view of a snapshot, on which an open transaction runs |
-//! | `layers` | the layers of a node, and their limits |
+//! | `overlay` | a private, writable view of a snapshot, on which an open transaction runs |
+//! | `overlays` | the overlays of a node, and their limits |
 //! | `steps` | the steps that a transaction keeps for its commit |
-//! | `prefetch` | tries waiting writes on layers, so that their pages are read side by side |
+//! | `prefetch` | tries waiting writes on overlays, so that their pages are read side by side |
 //! | `validation` | runs transactions again on the leader, to decide whether they commit |
 //!
-//! `apply::session` runs the steps, on a layer and in the applier alike.
+//! `apply::session` runs the steps, on an overlay and in the applier alike.
 
 pub(crate) use super::apply::reserved_rowids::RowidPool;
 
 pub mod kind;
-mod layer;
-pub mod layers;
+mod overlay;
+pub mod overlays;
 pub(crate) mod prefetch;
 pub mod statement;
 pub mod steps;

@@ -1,11 +1,11 @@
 //! Reads the pages of waiting writes side by side, when the database is larger than the memory.
 //!
 //! The applier would wait for the disk once for each page. Only SQLite knows which pages a
-//! statement needs, so other threads try the small writes of a batch on layers and discard the
+//! statement needs, so other threads try the small writes of a batch on overlays and discard the
 //! results. That leaves the pages in the kernel's cache. Nothing here changes a result, and no
 //! thread exists while the pages are in memory anyway.
 
-use super::layers::{OpenLayer, SPARE_TIME, Start};
+use super::overlays::{OpenOverlay, SPARE_TIME, Start};
 use crate::command::{Action, Command, SessionState, Statement};
 use crate::db::read::pool::Readers;
 use crate::db::sqlite::memory::WRITE_BYTES_MAX;
@@ -25,10 +25,10 @@ use std::thread::{Builder, JoinHandle};
 const THREADS: usize = 8;
 /// SQLite compiles deep expressions on the stack. Pages are touched only when used.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
-/// Waking a thread and beginning a layer cost more than trying an entry.
+/// Waking a thread and beginning an overlay cost more than trying an entry.
 const ENTRIES_PER_THREAD: usize = 4;
-/// It bounds the changed pages of a layer, and the age of its snapshot.
-const ENTRIES_PER_LAYER: usize = 16;
+/// It bounds the changed pages of an overlay, and the age of its snapshot.
+const ENTRIES_PER_OVERLAY: usize = 16;
 
 /// Larger writes are left to the applier: trying them would cost more than their reads.
 const ENTRY_BYTES_MAX: usize = 16 * 1024;
@@ -121,7 +121,7 @@ impl Prefetch {
     }
 }
 
-/// The layers must be closed before the database is.
+/// The overlays must be closed before the database is.
 impl Drop for Prefetch {
     fn drop(&mut self) {
         self.end();
@@ -135,24 +135,24 @@ fn work(readers: &Arc<Readers>, calls: &Receiver<()>, waiting: &Waiting, read_by
     slow::IS_MUTED.set(true);
     let (mut counted, next) = (0, || waiting.lock().pop_front());
     while calls.recv_timeout(SPARE_TIME).is_ok() {
-        while try_entries(readers, std::iter::from_fn(next).take(ENTRIES_PER_LAYER)).is_some() {}
+        while try_entries(readers, std::iter::from_fn(next).take(ENTRIES_PER_OVERLAY)).is_some() {}
         let before = std::mem::replace(&mut counted, disk_read_bytes());
         read_bytes.fetch_add(counted - before, Ordering::Relaxed);
     }
-    readers.layers().close_spares(clock::now());
+    readers.overlays().close_spares(clock::now());
 }
 
-/// They share a layer, and so the upper pages of the B-trees. Gives the number of statements that
-/// have run without an error, or nothing if there was no entry.
+/// They share an overlay, and so the upper pages of the B-trees. Gives the number of statements
+/// that have run without an error, or nothing if there was no entry.
 fn try_entries(readers: &Arc<Readers>, payloads: impl Iterator<Item = Payload>) -> Option<usize> {
-    let (mut layer, mut count) = (None, None);
+    let (mut overlay, mut count) = (None, None);
     for payload in payloads {
-        *count.get_or_insert(0) += try_entry(readers, &mut layer, &payload);
+        *count.get_or_insert(0) += try_entry(readers, &mut overlay, &payload);
     }
     count
 }
 
-fn try_entry(readers: &Arc<Readers>, layer: &mut Option<OpenLayer>, payload: &[u8]) -> usize {
+fn try_entry(readers: &Arc<Readers>, overlay: &mut Option<OpenOverlay>, payload: &[u8]) -> usize {
     let Ok(Command { action, seed, unix_time_us, .. }) = Command::decode(payload) else { return 0 };
     let statements: Vec<Statement> = match action {
         Action::Execute(request) | Action::Request(request) => request.statements,
@@ -163,12 +163,12 @@ fn try_entry(readers: &Arc<Readers>, layer: &mut Option<OpenLayer>, payload: &[u
     let state = SessionState { is_native: true, ..SessionState::default() };
     let start =
         Start { state, seed, vm_steps_max: STEPS_MAX, time_us: unix_time_us, is_new: false };
-    if !layer.as_mut().is_some_and(|layer| layer.begin_next(start)) {
-        *layer = OpenLayer::begin_validation(readers, start).ok();
+    if !overlay.as_mut().is_some_and(|overlay| overlay.begin_next(start)) {
+        *overlay = OpenOverlay::begin_validation(readers, start).ok();
     }
-    let Some(layer) = layer else { return 0 };
+    let Some(overlay) = overlay else { return 0 };
     let writes = statements.iter().filter(|it| tokens::leading(&it.sql) == Leading::Dml);
-    writes.map_while(|statement| layer.run(statement).ok()).filter(Result::is_ok).count()
+    writes.map_while(|statement| overlay.run(statement).ok()).filter(Result::is_ok).count()
 }
 
 #[cfg(test)]
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_share_a_layer_also_after_a_failure() {
+    fn entries_share_an_overlay_also_after_a_failure() {
         let (node, readers) = node();
         let sql = ["(1, 1)", "(1, 2)", "(2, 3)"].map(|row| format!("INSERT INTO t VALUES{row}"));
         assert_eq!(try_entries(&readers, sql.iter().map(|sql| payload(&[sql]))), Some(2));

@@ -2,7 +2,7 @@
 //!
 //! The last few are kept as they are. Earlier ones are encoded, and spill as changed pages do.
 
-use super::layers::rolled_back;
+use super::overlays::rolled_back;
 use crate::command::{Action, Command, Commit, CommitStep, SqlError, Statement};
 use crate::db::spill::{Charge, Spill, SpillError, SpillFile};
 use std::sync::Arc;

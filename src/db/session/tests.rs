@@ -1,12 +1,12 @@
-//! Steps mean the same on a layer, in the applier and in SQLite itself, and a transaction commits
-//! only if its results still hold.
+//! Steps mean the same on an overlay, in the applier and in SQLite itself, and a transaction
+//! commits only if its results still hold.
 
 mod capacity;
 mod rebuilds;
 mod results;
 mod spilling;
 
-use super::layers::{OpenLayer, Start};
+use super::overlays::{OpenOverlay, Start};
 use super::statement::{bind, digest};
 use crate::command::change::Change;
 use crate::command::{
@@ -65,13 +65,13 @@ struct Db {
 
 /// An open transaction, and the entry that would commit it.
 struct Open {
-    layer: OpenLayer,
+    overlay: OpenOverlay,
     entry: Batch,
 }
 
 impl Open {
     fn run(&mut self, sql: &str) -> StepResult {
-        let result = self.layer.run(&statement(sql)).unwrap();
+        let result = self.overlay.run(&statement(sql)).unwrap();
         self.entry.steps.push(Step::new(statement(sql)));
         self.entry.told.as_mut().unwrap().digests.push(digest(sql, &result));
         result
@@ -106,9 +106,9 @@ impl Db {
     fn try_begin(&self, user: &str) -> Result<Open, Code> {
         let (seed, time_us) = (77, 1_800_000_000_000_000);
         let start = Start { state: state(), seed, vm_steps_max: STEPS_MAX, time_us, is_new: true };
-        let layer = OpenLayer::begin(&self.readers, user, start).map_err(|error| error.code)?;
-        let told = Some(Observed { time_us: layer.time_us, seed, digests: Vec::new() });
-        let mut open = Open { layer, entry: Batch { told, ..batch(&[]) } };
+        let overlay = OpenOverlay::begin(&self.readers, user, start).map_err(|error| error.code)?;
+        let told = Some(Observed { time_us: overlay.time_us, seed, digests: Vec::new() });
+        let mut open = Open { overlay, entry: Batch { told, ..batch(&[]) } };
         open.run("BEGIN").unwrap();
         Ok(open)
     }
@@ -119,7 +119,7 @@ impl Db {
 
     fn commit(&mut self, mut open: Open) -> Result<(), Code> {
         open.run("COMMIT").unwrap();
-        drop(open.layer);
+        drop(open.overlay);
         let result = self.apply(open.entry).steps.remove(0).unwrap();
         result.map(drop).map_err(|error| error.code)
     }
@@ -201,7 +201,7 @@ fn converse(open: &mut Open, script: &[String]) -> (Vec<(String, StepResult)>, b
         let result = open.run(sql);
         let commits = sql == "COMMIT" && result.is_ok();
         told.push((sql.to_owned(), result));
-        if open.layer.is_autocommit {
+        if open.overlay.is_autocommit {
             return (told, commits);
         }
     }
@@ -507,8 +507,8 @@ fn the_outcome_of_a_commit_can_be_asked_for_under_its_key() {
 fn a_transaction_that_exceeds_a_limit_is_rolled_back() {
     let db = Db::new(&SCHEMA);
     let end_of = |open: &mut Open, step: &Statement| {
-        let error = (0..200).find_map(|_| open.layer.run(step).err()).expect("it has ended");
-        assert_eq!(open.layer.run(&statement("COMMIT")), Err(error.clone()));
+        let error = (0..200).find_map(|_| open.overlay.run(step).err()).expect("it has ended");
+        assert_eq!(open.overlay.run(&statement("COMMIT")), Err(error.clone()));
         format!("{error}")
     };
     let parameters = vec![Parameter { name: None, value: Value::Blob(vec![0; 1 << 20]) }];
@@ -516,9 +516,9 @@ fn a_transaction_that_exceeds_a_limit_is_rolled_back() {
     assert!(end_of(&mut db.begin(), &long).ends_with("or 12 MiB of them"));
 
     let (mut idle, select) = (db.begin(), statement("SELECT 1"));
-    assert!(db.readers.layers().enforce_limits(Instant::now()));
+    assert!(db.readers.overlays().enforce_limits(Instant::now()));
     assert_eq!(idle.ask("SELECT 1"), "1");
-    assert!(!db.readers.layers().enforce_limits(Instant::now() + Duration::from_secs(11)));
+    assert!(!db.readers.overlays().enforce_limits(Instant::now() + Duration::from_secs(11)));
     assert!(end_of(&mut idle, &select).starts_with("TRANSACTION_TIMEOUT"));
     assert_eq!(db.readers.oldest_read(), None);
 

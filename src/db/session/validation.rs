@@ -1,7 +1,7 @@
-//! Validates transactions on the leader: runs them in turn on one layer over the newest snapshot,
+//! Validates transactions on the leader: runs them in turn on one overlay over the newest snapshot,
 //! each on the effects of the winners before it. Nothing of it is stored. One thread at a time.
 
-use super::layers::{OpenLayer, Start};
+use super::overlays::{OpenOverlay, Start};
 use super::statement::conflict;
 use crate::command::{Code, Commit, Rejection, SqlError, Statement};
 use crate::db::read::pool::Readers;
@@ -16,8 +16,8 @@ pub struct Validation<'a> {
 
 enum Stage {
     New,
-    Open(Box<OpenLayer>),
-    /// The layer does not hold what the next transaction would find in the log.
+    Open(Box<OpenOverlay>),
+    /// The overlay does not hold what the next transaction would find in the log.
     Closed,
 }
 
@@ -31,36 +31,36 @@ impl<'a> Validation<'a> {
     pub fn judge(&mut self, commit: &Commit) -> Option<Result<(), Rejection>> {
         let Commit { state, seed, time_us, vm_steps_max, .. } = *commit;
         let start = Start { state, seed, vm_steps_max, time_us, is_new: false };
-        let (mut layer, is_first) = match std::mem::replace(&mut self.stage, Stage::Closed) {
-            Stage::New => match OpenLayer::begin_validation(self.readers, start) {
-                Ok(layer) => (Box::new(layer), true),
+        let (mut overlay, is_first) = match std::mem::replace(&mut self.stage, Stage::Closed) {
+            Stage::New => match OpenOverlay::begin_validation(self.readers, start) {
+                Ok(overlay) => (Box::new(overlay), true),
                 Err(error) => return Some(Err(error.into())),
             },
-            Stage::Open(mut layer) => (layer.begin_next(start).then_some(layer)?, false),
+            Stage::Open(mut overlay) => (overlay.begin_next(start).then_some(overlay)?, false),
             Stage::Closed => return None,
         };
-        let (verdict, is_sound) = match first_difference(&mut layer, commit) {
+        let (verdict, is_sound) = match first_difference(&mut overlay, commit) {
             // If it turns out to be in the log already, it has no effects at this index.
             Ok(None) => (Ok(()), !commit.is_resent),
-            Ok(Some(step)) => (Err(Rejection { error: conflict(), step }), undo(&mut layer)),
-            // The winners share the disk space of the layer.
+            Ok(Some(step)) => (Err(Rejection { error: conflict(), step }), undo(&mut overlay)),
+            // The winners share the disk space of the overlay.
             Err(error) if !is_first && error.code != Code::INTERRUPT => return None,
             Err(error) => (Err(error.into()), false),
         };
         if is_sound {
-            self.stage = Stage::Open(layer);
+            self.stage = Stage::Open(overlay);
         }
         Some(verdict)
     }
 }
 
 /// The first step that does not give the result that the client has got.
-fn first_difference(layer: &mut OpenLayer, commit: &Commit) -> Result<Option<usize>, SqlError> {
+fn first_difference(overlay: &mut OpenOverlay, commit: &Commit) -> Result<Option<usize>, SqlError> {
     for (at, step) in commit.steps.iter().enumerate() {
         if cancel::is_work_unwanted() {
             return Err(SqlError::new(Code::INTERRUPT, "the validation was stopped"));
         }
-        if !layer.repeat(step)? || layer.is_autocommit != (at + 1 == commit.steps.len()) {
+        if !overlay.repeat(step)? || overlay.is_autocommit != (at + 1 == commit.steps.len()) {
             return Ok(Some(at));
         }
     }
@@ -69,7 +69,7 @@ fn first_difference(layer: &mut OpenLayer, commit: &Commit) -> Result<Option<usi
 
 /// Rolls a loser back. False: it has ended by itself, so its effects or those of the winners are in
 /// doubt.
-fn undo(layer: &mut OpenLayer) -> bool {
+fn undo(overlay: &mut OpenOverlay) -> bool {
     let rollback = Statement { sql: "ROLLBACK".to_owned(), parameters: Vec::new() };
-    !layer.is_autocommit && matches!(layer.run(&rollback), Ok(Ok(_)))
+    !overlay.is_autocommit && matches!(overlay.run(&rollback), Ok(Ok(_)))
 }

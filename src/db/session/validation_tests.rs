@@ -2,7 +2,7 @@
 
 use super::RowidPool;
 use super::kind::Kind;
-use super::layers::{OpenLayer, Start};
+use super::overlays::{OpenOverlay, Start};
 use super::validation::Validation;
 use crate::command::{
     Action, Batch, Code, Command, Commit, CommitStep, FeatureLevel, Observed, Outcome, RequestId,
@@ -106,16 +106,16 @@ impl Leader {
         self.seed += 1;
         let (state, seed, time_us) = (SessionState::new(Some(true)), self.seed, 1 << 50);
         let start = Start { state, seed, vm_steps_max: 0, time_us, is_new: false };
-        let mut layer = OpenLayer::begin(&self.readers, "", start).unwrap();
+        let mut overlay = OpenOverlay::begin(&self.readers, "", start).unwrap();
         let mut commit =
-            Commit { seed, time_us, state, base: layer.base.index, ..Commit::default() };
+            Commit { seed, time_us, state, base: overlay.base.index, ..Commit::default() };
         let mut results = Vec::new();
         for sql in ["BEGIN"].iter().chain(script).chain(&["COMMIT"]) {
             let statement = Statement { sql: (*sql).to_owned(), parameters: Vec::new() };
-            let (result, step) = self.record(&mut layer, &statement);
+            let (result, step) = self.record(&mut overlay, &statement);
             commit.steps.push(step);
             results.push(result);
-            if layer.is_autocommit {
+            if overlay.is_autocommit {
                 break;
             }
         }
@@ -123,14 +123,18 @@ impl Leader {
         has_committed.then_some((commit, results))
     }
 
-    fn record(&mut self, layer: &mut OpenLayer, statement: &Statement) -> (StepResult, CommitStep) {
+    fn record(
+        &mut self,
+        overlay: &mut OpenOverlay,
+        statement: &Statement,
+    ) -> (StepResult, CommitStep) {
         let reserves = self.reservations.is_some() && Kind::of(&statement.sql) == Kind::Write;
         let mut reserved = Vec::new();
         loop {
-            layer.supply = reserves.then(|| RowidPool::new(reserved.clone()));
-            let (result, step) = layer.record(statement.clone()).unwrap();
-            let wanted = match layer.supply.take() {
-                Some(supply) if !supply.missing.is_empty() && !layer.is_autocommit => {
+            overlay.supply = reserves.then(|| RowidPool::new(reserved.clone()));
+            let (result, step) = overlay.record(statement.clone()).unwrap();
+            let wanted = match overlay.supply.take() {
+                Some(supply) if !supply.missing.is_empty() && !overlay.is_autocommit => {
                     supply.missing
                 }
                 supply => return (result, CommitStep { rowids: supply.map(|it| it.used), ..step }),
@@ -329,7 +333,7 @@ fn a_commit_in_the_form_of_level_3_is_a_conflict_at_level_4() {
 }
 
 #[test]
-fn a_reused_layer_knows_of_a_table_that_has_got_the_largest_rowid() {
+fn a_reused_overlay_knows_of_a_table_that_has_got_the_largest_rowid() {
     let mut leader = Leader::new();
     leader.commit(&["SELECT 1"]);
     leader.node.execute(&["INSERT INTO log(rowid) VALUES (9223372036854775807)"]);
@@ -366,7 +370,7 @@ fn reads_do_not_hold_across_a_commit_that_has_effects_and_an_unknown_outcome() {
     let entry = leader.commit(&script).without_reads(None);
     leader.node.execute(&["UPDATE account SET name = 'd' WHERE id = 1"]);
     let start = Start { state: entry.state, seed: 0, vm_steps_max: 0, time_us: 0, is_new: true };
-    let base = || OpenLayer::begin(&leader.readers, "", start).unwrap().base;
+    let base = || OpenOverlay::begin(&leader.readers, "", start).unwrap().base;
     let before = base();
     assert!(base().reads_like(&before));
     assert_eq!(verdict(&leader.node.one(Action::Commit(entry))), Err(Code::OUTCOME_UNKNOWN));

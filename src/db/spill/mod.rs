@@ -36,8 +36,8 @@ pub(crate) struct Spill {
     pub(crate) running: Arc<Account>,
     /// The steps of commits that are on their way to the log.
     pub(crate) committing: Arc<Account>,
-    /// What cannot spill: the connections of layers, with their schemas and prepared statements.
-    pub(crate) layers: Arc<Account>,
+    /// What cannot spill: the connections of overlays, with their schemas and prepared statements.
+    pub(crate) overlays: Arc<Account>,
     file_bytes_max: usize,
     extents: Option<Extents>,
 }
@@ -52,7 +52,7 @@ impl Spill {
     #[cfg(test)]
     pub(crate) fn of(shares: budget::Shares, dir: &Path) -> Arc<Spill> {
         let spill = Spill::with(shares.transaction_bytes, Some(Extents::new(dir, 0)));
-        Arc::new(Spill { layers: Account::new(shares.layer_bytes()), ..spill })
+        Arc::new(Spill { overlays: Account::new(shares.overlay_bytes()), ..spill })
     }
 
     /// Without a disk: a write fails where a file would spill.
@@ -65,7 +65,7 @@ impl Spill {
             held: Account::new(memory_bytes / 2),
             running: Account::new(memory_bytes / 4),
             committing: Account::new(memory_bytes / 4),
-            layers: Account::new(budget::get().layer_bytes()),
+            overlays: Account::new(budget::get().overlay_bytes()),
             file_bytes_max: FILE_BYTES_MAX,
             extents,
         }

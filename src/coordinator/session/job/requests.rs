@@ -175,7 +175,7 @@ impl Job {
                     {
                         self.abort(error);
                     }
-                    // Without results, a transaction was left open: it needs a layer.
+                    // Without results, a transaction was left open: it needs an overlay.
                     self.unlogged_until = self.results.len() + 1;
                     self.session.state = SessionState { ignores_rows: false, ..state };
                     steps.into_iter().for_each(|result| self.push(result));

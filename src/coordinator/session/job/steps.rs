@@ -12,7 +12,7 @@ use crate::coordinator::session::{Answer, Session, Stage};
 use crate::coordinator::{Error, access};
 use crate::db::Restriction;
 use crate::db::session::kind::{Control, Kind, depends_on_pragmas};
-use crate::db::session::layers::rolled_back;
+use crate::db::session::overlays::rolled_back;
 use crate::db::session::statement::no_transaction;
 use crate::telemetry::metrics::Ending;
 use raft::Index;
@@ -129,16 +129,16 @@ impl Job {
             return Ok(Description { is_readonly: true, ..Description::default() });
         }
         if let Stage::Open(transaction) = &mut self.session.stage
-            && let Some(layer) = transaction.layer()
+            && let Some(overlay) = transaction.overlay()
         {
-            return Ok(layer.describe(sql).inspect_err(|error| self.abort(error.clone()))??);
+            return Ok(overlay.describe(sql).inspect_err(|error| self.abort(error.clone()))??);
         }
         self.require_permit()?;
-        if Kind::is_described_on_layer(sql) {
+        if Kind::is_described_on_overlay(sql) {
             let start = transaction::start(self.session.state, 0)?;
-            let mut layer =
-                transaction::open_layer(&self.session.coordinator, &self.options.callers, start)?;
-            return Ok(layer.describe(sql)??);
+            let mut overlay =
+                transaction::open_overlay(&self.session.coordinator, &self.options.callers, start)?;
+            return Ok(overlay.describe(sql)??);
         }
         Ok(self.session.coordinator.replica.readable_node()?.readers().describe(sql)??)
     }
@@ -201,7 +201,7 @@ impl Job {
         }
         let coordinator = &self.session.coordinator;
         let statement = &self.steps[at].statement;
-        // The write of a user who may only read is refused on a layer, with its table and right.
+        // The write of a user who may only read is refused on an overlay, with its table and right.
         let kind = if kind.writes() && !self.may_write(Operation::Execute) {
             Kind::OfSession
         } else {
@@ -257,18 +257,19 @@ impl Job {
             Kind::Read | Kind::OfSession => {
                 self.require_permit()?;
                 let start = transaction::start(self.session.state, self.vm_steps_max())?;
-                let mut layer = transaction::open_layer(coordinator, &self.options.callers, start)?;
+                let mut overlay =
+                    transaction::open_overlay(coordinator, &self.options.callers, start)?;
                 let registry = &coordinator.replica.node()?.shared().activity;
                 let activity =
                     registry.begin(ActivityKind::Read, self.options.client(), [&*statement.sql]);
                 let _watching = activity.watch();
-                layer.ignores_rows = self.ignores_rows;
-                let result = layer.run(statement)?;
-                if layer.has_written {
+                overlay.ignores_rows = self.ignores_rows;
+                let result = overlay.run(statement)?;
+                if overlay.has_written {
                     let text = "this form of the statement is not supported";
                     return Err(SqlError::new(Code::ERROR, text).into());
                 }
-                self.session.state = layer.state;
+                self.session.state = overlay.state;
                 Ok(result?)
             }
         }
@@ -299,7 +300,7 @@ impl Job {
             return Err(Stop::Needs(need));
         }
         let (statement, left) = (self.steps[at].statement.clone(), self.steps.len() - at);
-        let (result, layer) = match transaction.run(
+        let (result, overlay) = match transaction.run(
             coordinator,
             &self.options.callers,
             statement,
@@ -316,19 +317,19 @@ impl Job {
                 return self.step(at);
             }
         };
-        *state = layer.state;
-        match (layer.is_autocommit, &result) {
+        *state = overlay.state;
+        match (overlay.is_autocommit, &result) {
             (false, _) => {}
-            (true, Ok(_)) if layer.has_written && !may_write => {
+            (true, Ok(_)) if overlay.has_written && !may_write => {
                 self.end(Ending::Aborted);
                 self.check_permitted(Operation::Execute)?;
                 return Err(SqlError::from(Error::Unauthorized(Operation::Execute)).into());
             }
-            (true, Ok(_)) if layer.has_written => {
+            (true, Ok(_)) if overlay.has_written => {
                 if !transaction.activity.commits() {
                     return self.step(at);
                 }
-                transaction.leave_layer();
+                transaction.leave_overlay();
                 return Err(Stop::Needs(Need::Commit));
             }
             (true, Ok(_)) => self.end(Ending::Committed),

@@ -1,5 +1,6 @@
 //! The front end for sessions. It runs their steps as one connection of SQLite would: in the
-//! applier for a `batch` or a `commit`, and on a layer for an open transaction, with equal results.
+//! applier for a `batch` or a `commit`, and on an overlay for an open transaction, with equal
+//! results.
 //!
 //! All steps run inside one transaction of ours, so a crash leaves nothing of an entry. The
 //! client's transaction is a savepoint in it.

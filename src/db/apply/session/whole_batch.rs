@@ -11,7 +11,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::temporary_objects::{self, Ending, refuse_leftovers};
 use crate::db::fatal::Fatal;
 use crate::db::session::kind::{Control, Kind};
-use crate::db::session::layers::rolled_back;
+use crate::db::session::overlays::rolled_back;
 
 /// Without a limit the work would be quadratic, and other writes wait for it.
 const REPEATS_MAX: usize = 8;

@@ -1,4 +1,4 @@
-//! How many transactions a node can hold, and which layers it keeps for the next ones.
+//! How many transactions a node can hold, and which overlays it keeps for the next ones.
 
 use super::*;
 use crate::db::spill::Spill;
@@ -14,7 +14,7 @@ fn machine(memory_bytes: u64, tables: usize) -> (Db, Arc<Spill>) {
     schema.extend(tables.iter().map(String::as_str));
     let db = Db::new(&schema);
     let spill = Spill::of(Shares::for_memory(memory_bytes), db.readers.path().parent().unwrap());
-    db.readers.layers().use_spill(Arc::clone(&spill));
+    db.readers.overlays().use_spill(Arc::clone(&spill));
     (db, spill)
 }
 
@@ -30,7 +30,7 @@ fn fill(db: &Db, user: &str) -> Vec<Open> {
 
 fn refusal(db: &Db, user: &str) -> String {
     let start = Start { state: state(), seed: 1, vm_steps_max: 0, time_us: 1, is_new: true };
-    let error = OpenLayer::begin(&db.readers, user, start).err().expect("it is refused");
+    let error = OpenOverlay::begin(&db.readers, user, start).err().expect("it is refused");
     assert_eq!(error.code, Code::LIMIT);
     error.message
 }
@@ -39,7 +39,7 @@ fn refusal(db: &Db, user: &str) -> String {
 fn one_user_can_have_a_thousand_transactions_on_a_machine_with_1_gb() {
     let (db, spill) = machine(1_000_000_000, 20);
     let mut all = fill(&db, "a");
-    assert!(all.len() >= 1000 && !spill.layers.is_full(), "{}", all.len());
+    assert!(all.len() >= 1000 && !spill.overlays.is_full(), "{}", all.len());
     for (number, open) in all.iter_mut().enumerate() {
         assert_eq!(open.ask("SELECT a FROM t"), number.to_string());
     }
@@ -59,17 +59,17 @@ fn the_least_budget_allows_256_transactions_and_one_user_192() {
 
 #[test]
 fn schemas_and_prepared_statements_count_and_statements_give_way() {
-    let bytes_of_one = |(db, spill): (Db, Arc<Spill>)| (db.begin(), spill.layers.used()).1;
+    let bytes_of_one = |(db, spill): (Db, Arc<Spill>)| (db.begin(), spill.overlays.used()).1;
     let small = bytes_of_one(machine(80 * MIB, 0));
     assert!(bytes_of_one(machine(80 * MIB, 200)) > small + 100_000);
 
     let (db, spill) = machine(80 * MIB, 0);
     let growth = || {
         let mut open = db.begin();
-        let before = spill.layers.used();
+        let before = spill.overlays.used();
         (0..100).for_each(|number| drop(open.ask(&format!("SELECT a + {number} FROM t"))));
         drop(open);
-        spill.layers.used().saturating_sub(before)
+        spill.overlays.used().saturating_sub(before)
     };
     assert!(growth() > 100_000);
     let _many: Vec<_> = (0..100).map(|_| db.begin()).collect();
@@ -77,13 +77,13 @@ fn schemas_and_prepared_statements_count_and_statements_give_way() {
 }
 
 #[test]
-fn a_layer_that_has_spilled_serves_the_next_transaction_with_its_snapshot() {
+fn an_overlay_that_has_spilled_serves_the_next_transaction_with_its_snapshot() {
     let (mut db, spill) = machine(80 * MIB, 0);
     let mut open = db.begin();
     open.run("INSERT INTO t VALUES(zeroblob(3000000))").unwrap();
     open.run("UPDATE t SET a = 5 WHERE a = 0").unwrap();
     drop(open);
-    assert!(spill.layers.used() > 0 && spill.held.used() == 0, "it is spare, without its pages");
+    assert!(spill.overlays.used() > 0 && spill.held.used() == 0, "it is spare, without its pages");
     db.run(&["INSERT INTO t VALUES(zeroblob(10000))"]);
     let mut open = db.begin();
     assert_eq!(open.ask("SELECT length(a) FROM t"), "1 10000");
@@ -92,20 +92,20 @@ fn a_layer_that_has_spilled_serves_the_next_transaction_with_its_snapshot() {
 }
 
 #[test]
-fn the_last_spare_layer_stays_for_minutes() {
+fn the_last_spare_overlay_stays_for_minutes() {
     let (db, spill) = machine(80 * MIB, 0);
-    let layers = db.readers.layers();
+    let overlays = db.readers.overlays();
     drop([db.begin(), db.begin(), db.begin()]);
-    let (three, ended) = (spill.layers.used(), Instant::now());
-    assert!(layers.needs_watching());
-    assert!(layers.enforce_limits(ended + Duration::from_secs(6)));
-    assert_eq!(spill.layers.used(), three / 3);
-    assert!(!layers.enforce_limits(ended + Duration::from_secs(301)));
-    assert_eq!(spill.layers.used(), 0);
+    let (three, ended) = (spill.overlays.used(), Instant::now());
+    assert!(overlays.needs_watching());
+    assert!(overlays.enforce_limits(ended + Duration::from_secs(6)));
+    assert_eq!(spill.overlays.used(), three / 3);
+    assert!(!overlays.enforce_limits(ended + Duration::from_secs(301)));
+    assert_eq!(spill.overlays.used(), 0);
 }
 
 #[test]
-fn a_layer_knows_a_table_with_the_largest_rowid_under_its_new_name() {
+fn an_overlay_knows_a_table_with_the_largest_rowid_under_its_new_name() {
     let (mut db, _) = machine(80 * MIB, 0);
     drop(db.begin());
     db.run(&["INSERT INTO t(rowid) VALUES(9223372036854775807)"]);

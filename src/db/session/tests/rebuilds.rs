@@ -21,7 +21,8 @@ fn family(level: FeatureLevel) -> Db {
     db
 }
 
-/// The answer to the COMMIT after statements that all succeed. A layer and the applier must agree.
+/// The answer to the COMMIT after statements that all succeed. An overlay and the applier must
+/// agree.
 fn commit(db: &mut Db, script: &[&str]) -> String {
     let mut open = db.begin();
     script.iter().for_each(|sql| assert_eq!(open.ask(sql), "", "{sql}"));

@@ -1,4 +1,4 @@
-//! Counters, temporary objects and reused layers, mostly as feature level 4 has them.
+//! Counters, temporary objects and reused overlays, mostly as feature level 4 has them.
 
 use super::*;
 use crate::command::{FeatureLevel, Settings};
@@ -168,13 +168,13 @@ fn a_write_that_looks_like_a_read_is_refused() {
     // For SQLite, a parameter's name may end with anything in parentheses.
     let sql = "WITH a AS (SELECT $b(()) DELETE FROM t";
     let parameters = vec![Parameter { name: None, value: Value::Null }];
-    let result = open.layer.run(&Statement { parameters, ..statement(sql) }).unwrap();
+    let result = open.overlay.run(&Statement { parameters, ..statement(sql) }).unwrap();
     assert!(show(&result).ends_with("is not supported"), "{result:?}");
     assert_eq!(open.ask("SELECT count(*) FROM t"), "3");
 }
 
 #[test]
-fn a_reused_layer_sees_virtual_tables_as_they_are_now() {
+fn a_reused_overlay_sees_virtual_tables_as_they_are_now() {
     let mut db = Db::new(&[
         "CREATE VIRTUAL TABLE words USING fts5(text)",
         "CREATE VIRTUAL TABLE bare USING fts5(text, content='', columnsize=0)",
@@ -220,7 +220,7 @@ fn an_option_of_a_full_text_table_ends_with_its_rollback() {
 }
 
 #[test]
-fn a_reused_layer_knows_that_the_largest_rowid_is_taken() {
+fn a_reused_overlay_knows_that_the_largest_rowid_is_taken() {
     let mut db = Db::new(&INDEXED);
     drop(db.begin());
     db.run(&["INSERT INTO log(rowid) VALUES (9223372036854775807)"]);
@@ -282,7 +282,7 @@ fn a_transaction_commits_once_it_has_dropped_such_an_object() {
         let mut open = db.begin();
         assert_eq!([SCRATCH, create].map(|sql| open.ask(sql)), [""; 2]);
         let observed = open.ask("COMMIT");
-        assert!(observed.contains(cause) && !open.layer.is_autocommit, "{observed}");
+        assert!(observed.contains(cause) && !open.overlay.is_autocommit, "{observed}");
         assert_eq!([drop, "COMMIT"].map(|sql| open.ask(sql)), [""; 2]);
     }
 }
@@ -303,5 +303,5 @@ fn a_read_of_the_catalogue_is_no_write() {
     let db = at_level(FeatureLevel::FIFTH, &["CREATE TABLE t(v)"]);
     let mut open = db.begin();
     assert_eq!(open.ask("SELECT name FROM sqlite_master"), "t");
-    assert!(!open.layer.has_written);
+    assert!(!open.overlay.has_written);
 }

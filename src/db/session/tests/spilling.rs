@@ -23,17 +23,17 @@ fn with_budget(rows: usize, memory_bytes: usize, disk_min_free: u64) -> (Db, Arc
     let mut db = Db::new(&[TABLE, &fill("t", rows)]);
     db.node.one(Action::Configure(Settings::new(FeatureLevel::FOURTH, false)));
     let spill = Spill::new(memory_bytes, db.node.writer.path().parent().unwrap(), disk_min_free);
-    db.readers.layers().use_spill(Arc::clone(&spill));
+    db.readers.overlays().use_spill(Arc::clone(&spill));
     (db, spill)
 }
 
-/// Runs the statements on a layer, and gives their commit.
+/// Runs the statements on an overlay, and gives their commit.
 fn commit_of(db: &Db, script: &[&str]) -> Commit {
     let (seed, time_us, vm_steps_max) = (1, 1 << 50, 100_000_000);
     let start = Start { state: state(), seed, vm_steps_max, time_us, is_new: false };
-    let mut layer = OpenLayer::begin(&db.readers, "", start).unwrap();
+    let mut overlay = OpenOverlay::begin(&db.readers, "", start).unwrap();
     let record = |sql: &&str| {
-        let (result, step) = layer.record(statement(sql)).unwrap();
+        let (result, step) = overlay.record(statement(sql)).unwrap();
         assert!(result.is_ok(), "{sql}: {result:?}");
         step
     };
@@ -139,9 +139,9 @@ fn a_full_disk_ends_only_the_transaction_that_needs_it() {
         "SELECT count(*) FROM (SELECT v FROM t GROUP BY v, n)",
     ] {
         let mut open = db.begin();
-        let error = open.layer.run(&statement(sql)).unwrap_err();
+        let error = open.overlay.run(&statement(sql)).unwrap_err();
         assert!(error.code == Code::FULL && error.message.contains("-disk-min-free"), "{error}");
-        assert_eq!(open.layer.run(&statement("COMMIT")), Err(error));
+        assert_eq!(open.overlay.run(&statement("COMMIT")), Err(error));
         assert_eq!(spill.disk_bytes(), None);
     }
     assert_eq!(small.ask("SELECT sum(n) FROM t"), "5");
@@ -153,7 +153,7 @@ fn a_commit_that_the_disk_cannot_take_is_refused_before_it_is_sent() {
     let (db, _) = with_budget(1, 256 * MIB, u64::MAX);
     let mut open = db.begin();
     open.run(&fill("t", 7000)).unwrap();
-    let error = open.layer.run(&statement("COMMIT")).unwrap_err();
+    let error = open.overlay.run(&statement("COMMIT")).unwrap_err();
     assert!(error.code == Code::FULL && error.message.contains("-disk-min-free"), "{error}");
 }
 
@@ -193,8 +193,8 @@ fn kept_steps_spill_and_large_commits_run_one_at_a_time() {
 fn the_error_at_the_limit_of_steps_names_its_flag() {
     let db = Db::new(&[TABLE]);
     let start = Start { state: state(), seed: 1, vm_steps_max: 5000, time_us: 1, is_new: true };
-    let mut layer = OpenLayer::begin(&db.readers, "", start).unwrap();
-    let error = layer.run(&statement(&fill("t", 5000))).unwrap_err();
+    let mut overlay = OpenOverlay::begin(&db.readers, "", start).unwrap();
+    let error = overlay.run(&statement(&fill("t", 5000))).unwrap_err();
     assert!(error.code == Code::INTERRUPT && error.message.contains("-write-steps-max"), "{error}");
 }
 
@@ -202,11 +202,11 @@ fn the_error_at_the_limit_of_steps_names_its_flag() {
 fn only_the_time_between_statements_counts_towards_the_duration() {
     let db = Db::new(&[TABLE]);
     let (mut open, later) = (db.begin(), || Instant::now() + Duration::from_secs(3600));
-    open.layer.while_running(|| assert!(db.readers.layers().enforce_limits(later())));
+    open.overlay.while_running(|| assert!(db.readers.overlays().enforce_limits(later())));
     assert_eq!(open.ask("SELECT 1"), "1");
-    open.layer.while_running(|| {
+    open.overlay.while_running(|| {
         db.readers.interrupt_older_than(Duration::ZERO);
-        db.readers.layers().enforce_limits(later());
+        db.readers.overlays().enforce_limits(later());
     });
-    assert!(open.layer.ended().unwrap().message.contains("-wal file"));
+    assert!(open.overlay.ended().unwrap().message.contains("-wal file"));
 }

@@ -1,7 +1,7 @@
 //! A private, writable view of a snapshot of the database.
 //!
-//! It is an applier of its own, on an overlay (`sqlite::overlay`). So statements run by the same
-//! code and the same policy as when their transaction is applied. One thread at a time.
+//! It is an applier of its own, on a copy-on-write file (`sqlite::overlay`). So statements run by
+//! the same code and the same policy as when their transaction is applied. One thread at a time.
 
 use super::kind;
 use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, time};
@@ -22,16 +22,16 @@ use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The page cache while a statement runs. What is changed beyond it goes into the overlay.
+/// The page cache while a statement runs. What is changed beyond it goes into the file.
 const CACHE_BYTES: usize = 1024 * 1024;
 /// The page cache if the budget is used up. SQLite allocates so much for any connection.
 const CACHE_BYTES_MIN: usize = 88 * 1024;
-/// What a layer takes besides the schema, the client's statements and what it can spill: two
+/// What an overlay takes besides the schema, the client's statements and what it can spill: two
 /// connections with their least page caches, and its transaction's session. Measured as resident.
 const OWN_BYTES: usize = 208 * 1024;
-/// A layer keeps no more prepared statements than this if the memory for layers is scarce.
+/// An overlay keeps no more prepared statements than this if the memory for overlays is scarce.
 const SCARCE_STATEMENT_BYTES: usize = 48 * 1024;
-/// A layer that has spilled is closed rather than play a longer journal back.
+/// An overlay that has spilled is closed rather than play a longer journal back.
 const ROLLBACK_BYTES_MAX: u64 = 1024 * 1024;
 /// `-disk-min-free` leaves the space for a smaller commit.
 const LARGE_COMMIT_BYTES: u64 = 8 * 1024 * 1024;
@@ -50,12 +50,12 @@ pub struct Start {
 
 /// A copy-on-write view of the database for one transaction. Between two transactions it holds no
 /// snapshot, but it keeps the schema and its prepared statements.
-pub struct Layer {
+pub struct SessionOverlay {
     /// The first field: statements must be closed before their connection.
     read_record: PreparedStatement,
     applier: Applier,
-    overlay: Overlay,
-    /// The overlay reads from it.
+    file: Overlay,
+    /// The file reads from it.
     source: Arc<Mutex<PageReader>>,
     schema_version: i32,
     /// Its memory without the client's prepared statements.
@@ -71,24 +71,24 @@ pub struct Layer {
     pub time_us: i64,
 }
 
-impl Layer {
-    /// Begins a transaction on a new layer. `foreign_keys` is the setting of this node.
+impl SessionOverlay {
+    /// Begins a transaction on a new overlay. `foreign_keys` is the setting of this node.
     pub fn open(
         path: &Path,
         spill: &Arc<Spill>,
         foreign_keys: bool,
         start: Start,
-    ) -> Result<Layer, Fatal> {
+    ) -> Result<SessionOverlay, Fatal> {
         fatal::forget_failures();
         let (source, snapshot) = PageReader::open(path).map_err(failed)?;
         source.use_cache();
         let source = Arc::new(Mutex::new(source));
         let shared = Arc::clone(&source);
         let read = Box::new(move |page, out: &mut [u8]| shared.lock().read(page, out));
-        let overlay = Overlay::spilling(spill, snapshot.page_bytes as usize, snapshot.pages, read);
-        // From now on the overlay counts its own changes.
-        overlay.reset(snapshot.pages).map_err(failed)?;
-        let connection = overlay.connect().map_err(failed)?;
+        let file = Overlay::spilling(spill, snapshot.page_bytes as usize, snapshot.pages, read);
+        // From now on the file counts its own changes.
+        file.reset(snapshot.pages).map_err(failed)?;
+        let connection = file.connect().map_err(failed)?;
         limits::set_all(&connection, 1);
         // Not a journal in memory, which would keep those of savepoints there too.
         let settings = format!("PRAGMA synchronous = OFF; {}", cache_size(CACHE_BYTES));
@@ -101,36 +101,36 @@ impl Layer {
         applier.observers.counters.uses_changes = true;
         // The pages of the schema are not read again.
         applier.connection.release_memory();
-        let mut layer = Layer {
+        let mut overlay = SessionOverlay {
             read_record,
             applier,
-            overlay,
+            file,
             source,
             schema_version: snapshot.schema_version,
             fixed_bytes,
-            resident: spill.layers.charge(),
+            resident: spill.overlays.charge(),
             spill: Arc::clone(spill),
             cache_bytes_max: CACHE_BYTES,
             cached: spill.held.charge(),
             session: session_of(start),
             time_us: 0,
         };
-        layer.count_memory();
-        layer.begin(start)?;
-        Ok(layer)
+        overlay.count_memory();
+        overlay.begin(start)?;
+        Ok(overlay)
     }
 
     /// Begins another transaction. `None`: the schema or the feature level has changed, and a new
-    /// layer is needed.
-    pub fn reuse(mut self, start: Start) -> Result<Option<Layer>, Fatal> {
+    /// overlay is needed.
+    pub fn reuse(mut self, start: Start) -> Result<Option<SessionOverlay>, Fatal> {
         fatal::forget_failures();
         let snapshot = self.source.lock().hold().map_err(failed)?;
         if snapshot.schema_version != self.schema_version {
             return Ok(None);
         }
-        self.overlay.reset(snapshot.pages).map_err(failed)?;
+        self.file.reset(snapshot.pages).map_err(failed)?;
         if !self.applier.rules.is_reproducible {
-            self.applier.observers.full_tables = FullTables::of_layer(&self.applier.connection)?;
+            self.applier.observers.full_tables = FullTables::of_overlay(&self.applier.connection)?;
         }
         self.session = session_of(start);
         // The level decides which functions the connection has.
@@ -153,16 +153,16 @@ impl Layer {
         Ok(())
     }
 
-    /// No step may run afterwards. If it fails, so does [`Layer::end`].
+    /// No step may run afterwards. If it fails, so does [`SessionOverlay::end`].
     pub fn release_snapshot(&self) {
         let _ = self.source.lock().release();
     }
 
-    /// Ends the transaction and gives the snapshot up. `None`: the layer is not worth keeping.
-    pub fn end(mut self) -> Option<Layer> {
+    /// Ends the transaction and gives the snapshot up. `None`: the overlay is not worth keeping.
+    pub fn end(mut self) -> Option<SessionOverlay> {
         let is_plain = !self.applier.observers.schema.is_changed()
             && !self.applier.connection.is_autocommit()
-            && (!self.overlay.is_changed() || self.overlay.journal_bytes() <= ROLLBACK_BYTES_MAX);
+            && (!self.file.is_changed() || self.file.journal_bytes() <= ROLLBACK_BYTES_MAX);
         if !is_plain {
             return None;
         }
@@ -172,11 +172,11 @@ impl Layer {
             applier.roll_back()
         });
         // SQLite does not report it if the journal could not be played back.
-        if self.overlay.spill_failure().is_some() {
+        if self.file.spill_failure().is_some() {
             return None;
         }
-        if self.overlay.is_changed() {
-            self.overlay.reset(self.overlay.pages()).ok()?;
+        if self.file.is_changed() {
+            self.file.reset(self.file.pages()).ok()?;
         }
         self.source.lock().release().ok()?;
         self.count_memory();
@@ -204,14 +204,14 @@ impl Layer {
             shadow::refresh_full_text(&applier.connection)?;
             sums::without_cache(|| session.run_step(applier, step))
         };
-        let stepped = self.overlay.with_temporary_files(|| self.applier.in_context(run));
-        if let Some(error) = self.overlay.spill_failure() {
+        let stepped = self.file.with_temporary_files(|| self.applier.in_context(run));
+        if let Some(error) = self.file.spill_failure() {
             return Err(error.into());
         }
         let result = match stepped.map_err(|fatal| self.unavailable(fatal))? {
             Stepped::Done(result) => result,
             Stepped::Lost(error) => Err(error),
-            Stepped::NeedsAlone => unreachable!("a layer serves one transaction"),
+            Stepped::NeedsAlone => unreachable!("an overlay serves one transaction"),
         };
         match result {
             // The applier would not reach these limits at the same step.
@@ -237,7 +237,7 @@ impl Layer {
     fn count_memory(&mut self) {
         let statements = self.applier.observers.schema.cache(true);
         let mut bytes = statements.bytes();
-        if bytes > SCARCE_STATEMENT_BYTES && self.spill.layers.is_half_full() {
+        if bytes > SCARCE_STATEMENT_BYTES && self.spill.overlays.is_half_full() {
             statements.clear();
             bytes = 0;
         }
@@ -258,25 +258,24 @@ impl Layer {
         }
         if cached > 0 {
             let connection = &self.applier.connection;
-            let flushed = self.overlay.with_temporary_files(|| connection.flush_cache());
-            flushed.map_err(|error| {
-                self.overlay.spill_failure().map_or(error.into(), SqlError::from)
-            })?;
+            let flushed = self.file.with_temporary_files(|| connection.flush_cache());
+            flushed
+                .map_err(|error| self.file.spill_failure().map_or(error.into(), SqlError::from))?;
             connection.release_memory();
             self.cached.set(self.cached_bytes());
         }
         if self.spill.held.is_full() {
-            self.overlay.spill()?;
+            self.file.spill()?;
         }
         Ok(())
     }
 
-    /// Fails if this node's disk cannot take the commit. The applier needs what the overlay has,
+    /// Fails if this node's disk cannot take the commit. The applier needs what the file has,
     /// for its WAL and its journals, and the new pages once more in the database file. A commit
     /// that adds no page is not refused: deletes are the way out of a full disk.
     pub fn check_space_for_commit(&self) -> Result<(), SqlError> {
-        let growth = self.overlay.growth_bytes();
-        let more = self.overlay.memory_bytes() as u64 + growth;
+        let growth = self.file.growth_bytes();
+        let more = self.file.memory_bytes() as u64 + growth;
         if more >= LARGE_COMMIT_BYTES && growth > 0 {
             self.spill.check_free(more)?;
         }
@@ -295,7 +294,7 @@ impl Layer {
 
     /// Only the applier ends the process when the machine fails.
     fn unavailable(&self, fatal: Fatal) -> SqlError {
-        let text = self.overlay.failure().map_or(fatal.text, |cause| cause.text);
+        let text = self.file.failure().map_or(fatal.text, |cause| cause.text);
         SqlError::new(Code::UNAVAILABLE, text)
     }
 
@@ -313,7 +312,7 @@ impl Layer {
             last.leave(applier)?;
             next.enter(applier)
         };
-        self.overlay.with_temporary_files(|| self.applier.in_context(switch)).is_ok()
+        self.file.with_temporary_files(|| self.applier.in_context(switch)).is_ok()
     }
 
     /// What the snapshot holds.
@@ -330,9 +329,9 @@ impl Layer {
     }
 }
 
-impl Drop for Layer {
+impl Drop for SessionOverlay {
     fn drop(&mut self) {
-        self.overlay.discard();
+        self.file.discard();
     }
 }
 

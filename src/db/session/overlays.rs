@@ -1,12 +1,12 @@
-//! The layers of a node: one for each open transaction, and idle ones for the next. Any thread.
+//! The overlays of a node: one for each open transaction, and idle ones for the next. Any thread.
 //!
-//! A client may never come back, so its layer can be taken away at any time: when a limit is
+//! A client may never come back, so its overlay can be taken away at any time: when a limit is
 //! reached, or before the database is replaced.
 
 use super::RowidPool;
 use super::kind::{Control, Kind};
-use super::layer::Layer;
-pub use super::layer::Start;
+use super::overlay::SessionOverlay;
+pub use super::overlay::Start;
 use super::statement::{digest, digest_of_data, has_digest};
 use super::steps::entry_bytes;
 use crate::command::{
@@ -41,17 +41,17 @@ const STATEMENT_BYTES_MAX: usize = 12 * 1024 * 1024;
 /// time in all. Its statements may take longer: their steps are limited.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 const IDLE_TOTAL_MAX: Duration = Duration::from_secs(300);
-/// A layer that nobody has used for this time is closed.
+/// An overlay that nobody has used for this time is closed.
 pub const SPARE_TIME: Duration = Duration::from_secs(5);
 /// The last one stays longer, so that a quiet application does not parse the schema each time.
 const LAST_SPARE_TIME: Duration = Duration::from_secs(300);
-/// The timer closes no more layers at a time: with a large schema, each takes a millisecond.
+/// The timer closes no more overlays at a time: with a large schema, each takes a millisecond.
 const CLOSED_AT_ONCE_MAX: usize = 128;
 /// An interrupt ends only one statement, so it is repeated.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
-pub struct Layers {
+pub struct Overlays {
     pool: Mutex<Pool>,
     spill: OnceLock<Arc<Spill>>,
     /// The applier waits for the end of all snapshots.
@@ -61,9 +61,9 @@ pub struct Layers {
 #[derive(Default)]
 struct Pool {
     /// The one that was used last is at the end.
-    spare: VecDeque<(Layer, Instant)>,
+    spare: VecDeque<(SessionOverlay, Instant)>,
     lent: Vec<Arc<Slot>>,
-    /// Rises when the layers that exist must not be used again.
+    /// Rises when the overlays that exist must not be used again.
     generation: u64,
     is_watched: bool,
     /// A transaction has begun since free memory was last given back to the system.
@@ -71,7 +71,7 @@ struct Pool {
 }
 
 impl Pool {
-    /// How many layers fit into their account, at the average size of those that exist.
+    /// How many overlays fit into their account, at the average size of those that exist.
     fn open_max(&self, account: &Account) -> usize {
         let each = account.used() / (self.lent.len() + self.spare.len()).max(1);
         (account.max() / each.max(1)).clamp(*OPEN_LIMITS.start(), *OPEN_LIMITS.end())
@@ -92,7 +92,7 @@ impl Pool {
         Err(rolled_back(Code::LIMIT, &(why + flag)))
     }
 
-    /// Closes the layer that has been spare longest, if that is too long.
+    /// Closes the overlay that has been spare longest, if that is too long.
     fn close_spare(&mut self, now: Instant) -> bool {
         // Without the timer, nobody would come back for the last one.
         let is_kept = self.spare.len() == 1 && self.is_watched;
@@ -101,7 +101,7 @@ impl Pool {
     }
 }
 
-/// The slot of a layer while a transaction has it. It is locked while a statement runs.
+/// The slot of an overlay while a transaction has it. It is locked while a statement runs.
 struct Slot {
     held: Mutex<Option<Held>>,
     user: String,
@@ -114,12 +114,12 @@ struct Slot {
 }
 
 struct Held {
-    layer: Layer,
+    overlay: SessionOverlay,
     /// `None`: its snapshot is released.
     long_read: Option<Arc<LongRead>>,
-    /// See [`OpenLayer::offer_snapshot`].
+    /// See [`OpenOverlay::offer_snapshot`].
     is_offered: bool,
-    /// See [`OpenLayer::when_snapshot_is_wanted`].
+    /// See [`OpenOverlay::when_snapshot_is_wanted`].
     when_wanted: Option<Box<dyn FnOnce() + Send>>,
     used_at: Instant,
     /// How long its statements have run. `None` for a validation, which waits for no client.
@@ -133,7 +133,7 @@ impl Held {
     fn release_if_offered(&mut self) {
         self.when_wanted.take().into_iter().for_each(|hurry| hurry());
         if self.is_offered && self.long_read.take().is_some() {
-            self.layer.release_snapshot();
+            self.overlay.release_snapshot();
         }
     }
 }
@@ -150,7 +150,7 @@ pub(crate) fn timed_out() -> SqlError {
     rolled_back(Code::INTERRUPT, "it held up other writes for longer than -db-write-timeout")
 }
 
-impl Layers {
+impl Overlays {
     /// Sets the budget of the transactions and where they spill. Call it before the first one.
     pub fn use_spill(&self, spill: Arc<Spill>) {
         assert!(self.spill.set(spill).is_ok(), "no transaction has begun yet");
@@ -183,14 +183,14 @@ impl Layers {
         result
     }
 
-    /// New transactions get new layers: the extensions, settings or statistics have changed.
+    /// New transactions get new overlays: the extensions, settings or statistics have changed.
     pub(in crate::db) fn renew(&self) {
         let mut pool = self.pool.lock();
         pool.generation += 1;
         pool.spare.clear();
     }
 
-    /// Rolls all transactions back, and returns when no layer has the database open.
+    /// Rolls all transactions back, and returns when no overlay has the database open.
     pub(in crate::db) fn close(&self) {
         self.renew();
         let lent = self.pool.lock().lent.clone();
@@ -200,12 +200,12 @@ impl Layers {
         }
     }
 
-    /// True: from now on the caller must call [`Layers::enforce_limits`] every second.
+    /// True: from now on the caller must call [`Overlays::enforce_limits`] every second.
     pub fn needs_watching(&self) -> bool {
         !std::mem::replace(&mut self.pool.lock().is_watched, true)
     }
 
-    /// Ends transactions that take too long, and closes spare layers. It does not wait. False:
+    /// Ends transactions that take too long, and closes spare overlays. It does not wait. False:
     /// nothing is left to watch.
     pub fn enforce_limits(&self, now: Instant) -> bool {
         let lent = self.pool.lock().lent.clone();
@@ -248,21 +248,21 @@ impl Layers {
         is_watched
     }
 
-    /// Closes the layers that have been spare for too long.
+    /// Closes the overlays that have been spare for too long.
     pub fn close_spares(&self, now: Instant) {
         // The lock is free in between, for transactions that begin.
         while self.pool.lock().close_spare(now) {}
     }
 
-    /// Counts a new transaction, and gives it a spare layer if there is one. A validation has no
+    /// Counts a new transaction, and gives it a spare overlay if there is one. A validation has no
     /// user, and is always admitted.
     fn admit(
         &self,
         user: Option<&str>,
         spill: &Spill,
-    ) -> Result<(Arc<Slot>, Option<Layer>), SqlError> {
+    ) -> Result<(Arc<Slot>, Option<SessionOverlay>), SqlError> {
         let mut pool = self.pool.lock();
-        user.map_or(Ok(()), |user| pool.check_limits(user, &spill.layers))?;
+        user.map_or(Ok(()), |user| pool.check_limits(user, &spill.overlays))?;
         pool.is_untrimmed = true;
         let slot = Arc::new(Slot {
             held: Mutex::new(None),
@@ -274,7 +274,7 @@ impl Layers {
             ended: OnceLock::new(),
         });
         pool.lent.push(Arc::clone(&slot));
-        Ok((slot, pool.spare.pop_back().map(|(layer, _)| layer)))
+        Ok((slot, pool.spare.pop_back().map(|(overlay, _)| overlay)))
     }
 }
 
@@ -284,13 +284,13 @@ impl Slot {
     }
 }
 
-/// The state of the database below a layer.
+/// The state of the database below an overlay.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Base {
     /// The last entry that it holds in whole.
     pub index: Index,
     pub level: FeatureLevel,
-    /// The last change, and the generation of the layers. `None`: an entry is applied in part.
+    /// The last change, and the generation of the overlays. `None`: an entry is applied in part.
     version: Option<(Index, u64)>,
 }
 
@@ -301,8 +301,8 @@ impl Base {
     }
 }
 
-/// The layer of an open transaction. Dropping it rolls the transaction back.
-pub struct OpenLayer {
+/// The overlay of an open transaction. Dropping it rolls the transaction back.
+pub struct OpenOverlay {
     readers: Arc<Readers>,
     slot: Arc<Slot>,
     /// The time that its SQL sees.
@@ -323,28 +323,32 @@ pub struct OpenLayer {
     pub has_changed_schema: bool,
 }
 
-impl OpenLayer {
+impl OpenOverlay {
     /// Begins a transaction on the newest state of the database. `user` is empty if there is none.
-    pub fn begin(readers: &Arc<Readers>, user: &str, start: Start) -> Result<OpenLayer, SqlError> {
-        OpenLayer::begin_for(readers, Some(user), start)
+    pub fn begin(
+        readers: &Arc<Readers>,
+        user: &str,
+        start: Start,
+    ) -> Result<OpenOverlay, SqlError> {
+        OpenOverlay::begin_for(readers, Some(user), start)
     }
 
     /// The same for transactions that are validated.
-    pub fn begin_validation(readers: &Arc<Readers>, start: Start) -> Result<OpenLayer, SqlError> {
-        OpenLayer::begin_for(readers, None, start)
+    pub fn begin_validation(readers: &Arc<Readers>, start: Start) -> Result<OpenOverlay, SqlError> {
+        OpenOverlay::begin_for(readers, None, start)
     }
 
     fn begin_for(
         readers: &Arc<Readers>,
         user: Option<&str>,
         start: Start,
-    ) -> Result<OpenLayer, SqlError> {
+    ) -> Result<OpenOverlay, SqlError> {
         let unavailable = |why: &str| rolled_back(Code::UNAVAILABLE, why);
         let opened = readers.as_read(|foreign_keys| {
-            let layers = readers.layers();
-            let (slot, spare) = layers.admit(user, layers.spill(readers.path()))?;
+            let overlays = readers.overlays();
+            let (slot, spare) = overlays.admit(user, overlays.spill(readers.path()))?;
             let long_read = Arc::new(readers.register_long_read());
-            let mut open = OpenLayer {
+            let mut open = OpenOverlay {
                 readers: Arc::clone(readers),
                 slot,
                 time_us: 0,
@@ -358,14 +362,15 @@ impl OpenLayer {
                 has_written: false,
                 has_changed_schema: false,
             };
-            let begin = || -> Result<Layer, Fatal> {
-                let reused = spare.map(|layer| layer.reuse(start)).transpose()?.flatten();
-                let new = || Layer::open(readers.path(), open.spill(), foreign_keys, start);
+            let begin = || -> Result<SessionOverlay, Fatal> {
+                let reused = spare.map(|overlay| overlay.reuse(start)).transpose()?.flatten();
+                let new =
+                    || SessionOverlay::open(readers.path(), open.spill(), foreign_keys, start);
                 reused.map_or_else(new, Ok)
             };
-            let layer = begin().map_err(|fatal| unavailable(&fatal.text))?;
-            open.time_us = layer.time_us;
-            let record = layer.record();
+            let overlay = begin().map_err(|fatal| unavailable(&fatal.text))?;
+            open.time_us = overlay.time_us;
+            let record = overlay.record();
             // At level 4, a commit whose outcome is unknown can have effects that `changed` omits.
             let changed = if record.level == FeatureLevel::FOURTH {
                 record.applied.index
@@ -375,10 +380,10 @@ impl OpenLayer {
             let version = (changed, open.slot.generation);
             let version = (record.progress.statements == 0).then_some(version);
             open.base = Base { index: record.applied.index, level: record.level, version };
-            let _ = open.slot.interrupter.set(layer.interrupter());
+            let _ = open.slot.interrupter.set(overlay.interrupter());
             let _ = open.slot.long_read.set(Arc::downgrade(&long_read));
             *open.slot.held.lock() = Some(Held {
-                layer,
+                overlay,
                 long_read: Some(long_read),
                 is_offered: false,
                 when_wanted: None,
@@ -395,14 +400,14 @@ impl OpenLayer {
 
     /// The budget of the node's transactions.
     pub fn spill(&self) -> &Arc<Spill> {
-        self.readers.layers().spill(self.readers.path())
+        self.readers.overlays().spill(self.readers.path())
     }
 
-    /// See [`Layer::begin_next`].
+    /// See [`SessionOverlay::begin_next`].
     pub fn begin_next(&mut self, start: Start) -> bool {
         let begun = self.with(|held| {
             (held.statements, held.statement_bytes) = (0, 0);
-            Ok(held.layer.begin_next(start))
+            Ok(held.overlay.begin_next(start))
         });
         begun == Ok(true)
     }
@@ -447,23 +452,23 @@ impl OpenLayer {
                 );
                 return Err(SqlError::new(Code::FULL, why));
             }
-            let session = &mut held.layer.session;
+            let session = &mut held.overlay.session;
             (session.scope.statements, session.has_written) = (self.number.into(), false);
             (session.supply, session.state.ignores_rows) = (supply.take(), self.discards_rows());
-            let result = held.layer.run(step)?;
-            held.layer.session.state.ignores_rows = false;
-            supply = held.layer.session.supply.take();
+            let result = held.overlay.run(step)?;
+            held.overlay.session.state.ignores_rows = false;
+            supply = held.overlay.session.supply.take();
             if supply.as_ref().is_some_and(|supply| !supply.missing.is_empty()) {
                 held.statements -= 1;
                 held.statement_bytes -= entry_bytes(step);
             }
-            let session = &held.layer.session;
+            let session = &held.overlay.session;
             if self.has_written && result.is_ok() && session.is_autocommit() && commits(&step.sql) {
-                held.layer.check_space_for_commit()?;
+                held.overlay.check_space_for_commit()?;
             }
             let number = u32::try_from(session.scope.statements).expect("their number is limited");
             let after = (session.state, session.is_autocommit(), session.has_written, number);
-            Ok((result, after, held.layer.has_changed_schema()))
+            Ok((result, after, held.overlay.has_changed_schema()))
         })?;
         (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
         self.has_written |= self.has_just_written;
@@ -474,7 +479,7 @@ impl OpenLayer {
     /// Prepares a statement without running it. After the outer error the transaction is rolled
     /// back.
     pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
-        self.with(|held| held.layer.describe(sql))
+        self.with(|held| held.overlay.describe(sql))
     }
 
     /// The transaction waits for the cluster up to this time, which is no silence of its client.
@@ -484,28 +489,28 @@ impl OpenLayer {
         }
     }
 
-    /// Until [`OpenLayer::claim_snapshot`], the applier may release the snapshot to restart the
+    /// Until [`OpenOverlay::claim_snapshot`], the applier may release the snapshot to restart the
     /// WAL. Transactions that overlap would prevent that for ever.
     pub fn offer_snapshot(&mut self) {
         let with_held = |work: fn(&mut Held)| self.slot.held.lock().iter_mut().for_each(work);
         with_held(|held| held.is_offered = true);
-        if self.readers.layers().wants_snapshots.load(Ordering::SeqCst) {
+        if self.readers.overlays().wants_snapshots.load(Ordering::SeqCst) {
             with_held(Held::release_if_offered);
         }
     }
 
-    /// For a transaction that must keep its snapshot: until [`OpenLayer::claim_snapshot`], `hurry`
-    /// runs if the applier waits for that snapshot. It must not block or use the layer.
+    /// For a transaction that must keep its snapshot: until [`OpenOverlay::claim_snapshot`],
+    /// `hurry` runs if the applier waits for that snapshot. It must not block or use the overlay.
     pub fn when_snapshot_is_wanted(&mut self, hurry: Box<dyn FnOnce() + Send>) {
         if let Some(held) = self.slot.held.lock().as_mut() {
             held.when_wanted = Some(hurry);
         }
-        if self.readers.layers().wants_snapshots.load(Ordering::SeqCst) {
+        if self.readers.overlays().wants_snapshots.load(Ordering::SeqCst) {
             self.slot.held.lock().iter_mut().for_each(Held::release_if_offered);
         }
     }
 
-    /// False: the snapshot is gone, and the transaction must move to another layer.
+    /// False: the snapshot is gone, and the transaction must move to another overlay.
     pub fn claim_snapshot(&mut self) -> bool {
         self.slot.held.lock().as_mut().is_none_or(|held| {
             (held.is_offered, held.when_wanted) = (false, None);
@@ -536,20 +541,22 @@ impl OpenLayer {
             }
         }
         *guard = None;
-        Err(self.ended().expect("a layer is only taken away for a reason"))
+        Err(self.ended().expect("an overlay is only taken away for a reason"))
     }
 }
 
-impl Drop for OpenLayer {
+impl Drop for OpenOverlay {
     fn drop(&mut self) {
-        let layers = self.readers.layers();
-        // The slot stays locked and listed until the layer is spare or closed: see `Layers::close`.
+        let overlays = self.readers.overlays();
+        // The slot stays locked and listed until the overlay is spare or closed: see
+        // `Overlays::close`.
         let mut held = self.slot.held.lock();
         let is_sound = self.slot.ended.get().is_none() && !std::thread::panicking();
-        let layer = held.take().map(|held| held.layer).filter(|_| is_sound).and_then(Layer::end);
-        let mut pool = layers.pool.lock();
-        if let Some(layer) = layer.filter(|_| pool.generation == self.slot.generation) {
-            pool.spare.push_back((layer, clock::now()));
+        let overlay =
+            held.take().map(|held| held.overlay).filter(|_| is_sound).and_then(SessionOverlay::end);
+        let mut pool = overlays.pool.lock();
+        if let Some(overlay) = overlay.filter(|_| pool.generation == self.slot.generation) {
+            pool.spare.push_back((overlay, clock::now()));
         }
         if let Some(at) = pool.lent.iter().rposition(|slot| Arc::ptr_eq(slot, &self.slot)) {
             pool.lent.swap_remove(at);
@@ -571,7 +578,7 @@ fn commits(sql: &str) -> bool {
 }
 
 #[cfg(test)]
-impl OpenLayer {
+impl OpenOverlay {
     /// Runs `work` as if a statement were running meanwhile.
     pub(super) fn while_running(&self, work: impl FnOnce()) {
         let _held = self.slot.held.lock();
