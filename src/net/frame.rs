@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! frame  = header (44 bytes), payload
-//! header = magic 4, version u8 = 1, kind u8, zero u16, length of payload u32, cluster id 16 (zero:
-//! of no cluster), tag u64,
+//! header = magic 4, version u8 = 1, kind u8, zero u16, length of payload u32,
+//!          cluster id 16 (zero: of no cluster), tag u64,
 //!          CRC32C of payload u32, CRC32C of the 40 bytes before u32
 //! ```
 //!
