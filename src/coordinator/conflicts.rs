@@ -474,11 +474,7 @@ mod tests {
     fn a_statement_starves_although_its_context_differs_in_each_retry() {
         let (node, statement) = (Node::new(), read(1));
         for context in 0..9 {
-            let heat = node
-                .contention
-                .conflicts
-                .heat(&statement, context, node.now)
-                .and_then(|it| it.grace);
+            let heat = node.conflicts.heat(&statement, context, node.now).and_then(|it| it.grace);
             assert_eq!(heat.is_some(), context >= 3);
             let asked = &heat.map(|_| (Keys::of(&statement, 0).lock, false)).into_iter().collect();
             let attempt = Attempt { context, asked, duration: Duration::ZERO, now: node.now };
