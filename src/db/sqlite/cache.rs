@@ -160,7 +160,7 @@ impl<M> StatementCache<M> {
         self.slots.clear();
     }
 
-    /// Removes an eighth at once, so that SQL with literals does not cost a scan for each statement.
+    /// Removes an eighth at once, so that SQL with literals does not cost a scan per statement.
     fn evict_oldest(&mut self) {
         let mut times: Vec<u64> = self.slots.values().map(|slot| slot.used_at).collect();
         times.sort_unstable();
