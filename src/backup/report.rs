@@ -43,7 +43,7 @@ impl<S: Default + 'static> Report<S> {
     {
         age::watch_clock();
         self.access.watch(destination.clone(), probed.to_owned())?;
-        coordinator.show(Arc::clone(self) as _, alarm);
+        coordinator.services.show(Arc::clone(self) as _, alarm);
         Ok(())
     }
 

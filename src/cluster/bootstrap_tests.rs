@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 #[derive(Clone, Debug)]
-enum Question {
+enum Request {
     Notify(Notification),
     Promise(ClusterPlan),
     Formed(ClusterId, Membership),
@@ -28,13 +28,13 @@ enum Event {
         from: usize,
         life: u32,
         to: usize,
-        question: Question,
+        request: Request,
     },
     Answer {
         to: usize,
         life: u32,
         from: usize,
-        question: Question,
+        request: Request,
         answer: CallAnswer,
     },
     /// The node stops waiting for answers to its promise requests.
@@ -87,8 +87,8 @@ struct World {
     calm: bool,
     loss_percent: u64,
     slow_percent: u64,
-    patience_ms_max: u64,
-    founder_patience_ms: u64,
+    timeout_ms_max: u64,
+    founder_silence_ms: u64,
     /// Links that carry no message until the faults are over.
     cut: BTreeSet<(usize, usize)>,
     log: Vec<String>,
@@ -113,9 +113,9 @@ impl World {
         let expect = 1 + random.below(5) as usize;
         let count = expect + random.below(expect as u64) as usize;
         let (loss_percent, slow_percent) = (random.below(60), random.below(60));
-        let patience_ms_max = [300, 2000, 10_000][random.below(3) as usize];
+        let timeout_ms_max = [300, 2000, 10_000][random.below(3) as usize];
         // Sometimes so short that founders are given up although they are only slow.
-        let founder_patience_ms = [0, 1500, 8000][random.below(3) as usize];
+        let founder_silence_ms = [0, 1500, 8000][random.below(3) as usize];
         let nodes = (0..count)
             .map(|_| Node {
                 bootstrap_state: None,
@@ -140,8 +140,8 @@ impl World {
             calm: false,
             loss_percent,
             slow_percent,
-            patience_ms_max,
-            founder_patience_ms,
+            timeout_ms_max,
+            founder_silence_ms,
             cut: BTreeSet::new(),
             log: Vec::new(),
         };
@@ -248,7 +248,7 @@ impl World {
         let now_ms = self.now_ms;
         let is_bound = notification.promise.is_some();
         if let (true, Some(since_ms)) = (is_bound, waits_since_ms)
-            && now_ms - since_ms > self.founder_patience_ms
+            && now_ms - since_ms > self.founder_silence_ms
         {
             for cluster in bootstrap_state.refuse() {
                 self.log.push(format!("{now_ms} n{node} refuses {}", cluster.0));
@@ -263,12 +263,7 @@ impl World {
         for to in 0..self.nodes.len() {
             self.send(
                 node,
-                Event::Ask {
-                    from: node,
-                    life,
-                    to,
-                    question: Question::Notify(notification.clone()),
-                },
+                Event::Ask { from: node, life, to, request: Request::Notify(notification.clone()) },
             );
         }
         if let Some(attempt) = attempt {
@@ -281,12 +276,12 @@ impl World {
                         from: node,
                         life,
                         to,
-                        question: Question::Promise(attempt.plan().expect("valid")),
+                        request: Request::Promise(attempt.plan().expect("valid")),
                     },
                 );
             }
-            let patience_ms = self.random.below(self.patience_ms_max);
-            self.at(patience_ms, Event::GiveUp { node, life, cluster: attempt.cluster });
+            let timeout_ms = self.random.below(self.timeout_ms_max);
+            self.at(timeout_ms, Event::GiveUp { node, life, cluster: attempt.cluster });
             self.nodes[node].attempt = Some((attempt, BTreeSet::new()));
             self.decide_if_all(node);
         }
@@ -326,23 +321,23 @@ impl World {
         self.log.push(format!("{} n{node} belongs to {}", self.now_ms, cluster.0));
     }
 
-    fn asked(&mut self, node: usize, from: usize, question: &Question) -> Option<CallAnswer> {
+    fn asked(&mut self, node: usize, from: usize, request: &Request) -> Option<CallAnswer> {
         let state = &mut self.nodes[node];
         if !state.up {
             return None;
         }
         let now_ms = self.now_ms;
-        Some(match (&mut state.bootstrap_state, question) {
-            (Some(bootstrap_state), Question::Notify(notification)) => {
+        Some(match (&mut state.bootstrap_state, request) {
+            (Some(bootstrap_state), Request::Notify(notification)) => {
                 bootstrap_state.on_notify(notification.me.clone(), now_ms)
             }
-            (Some(bootstrap_state), Question::Promise(plan)) => {
+            (Some(bootstrap_state), Request::Promise(plan)) => {
                 bootstrap_state.on_promise_request(&NodeId(candidate(from).id.into()), plan.clone())
             }
-            (Some(bootstrap_state), Question::Formed(cluster, membership)) => {
+            (Some(bootstrap_state), Request::Formed(cluster, membership)) => {
                 bootstrap_state.on_formed(*cluster, membership)
             }
-            (None, Question::Notify(notification)) => match state.belongs {
+            (None, Request::Notify(notification)) => match state.belongs {
                 Some(cluster) => {
                     let members = self.formed[&cluster.0].members();
                     let id = NodeId(notification.me.id.as_str().into());
@@ -364,15 +359,15 @@ impl World {
             Event::Start { node } => self.start(node),
             Event::Crash { node } if !self.calm => self.crash(node),
             Event::Pass { node, life } if self.is_current(node, life) => self.pass(node),
-            Event::Ask { from, life, to, question } => {
-                if let Some(answer) = self.asked(to, from, &question) {
-                    self.send(to, Event::Answer { to: from, life, from: to, question, answer });
+            Event::Ask { from, life, to, request } => {
+                if let Some(answer) = self.asked(to, from, &request) {
+                    self.send(to, Event::Answer { to: from, life, from: to, request, answer });
                 }
             }
-            Event::Answer { to, life, from, question, answer } if self.is_current(to, life) => {
+            Event::Answer { to, life, from, request, answer } if self.is_current(to, life) => {
                 let state = &mut self.nodes[to];
-                match question {
-                    Question::Notify(notification) => {
+                match request {
+                    Request::Notify(notification) => {
                         if let Some(bootstrap_state) = &mut state.bootstrap_state {
                             bootstrap_state.on_notify_answer(
                                 &notification,
@@ -387,7 +382,7 @@ impl World {
                             }
                         }
                     }
-                    Question::Promise(plan) => {
+                    Request::Promise(plan) => {
                         if let Some((attempt, promised)) = &mut state.attempt
                             && attempt.cluster == plan.cluster
                             && answer == CallAnswer::Done
@@ -396,7 +391,7 @@ impl World {
                             self.decide_if_all(to);
                         }
                     }
-                    Question::Formed(..) => {}
+                    Request::Formed(..) => {}
                 }
             }
             Event::GiveUp { node, life, cluster } if self.is_current(node, life) => {
@@ -419,8 +414,8 @@ impl World {
                 self.nodes[node].bootstrap_state = None;
                 self.belong(node, cluster);
                 for to in 0..self.nodes.len() {
-                    let question = Question::Formed(cluster, membership.clone());
-                    self.send(node, Event::Ask { from: node, life, to, question });
+                    let request = Request::Formed(cluster, membership.clone());
+                    self.send(node, Event::Ask { from: node, life, to, request });
                 }
             }
             _ => {}

@@ -22,7 +22,7 @@
 //! A read replica takes no part. It waits for a leader, and joins.
 
 use super::form::FormError;
-use super::neighbours::{Neighbour, Question};
+use super::neighbours::{HistoryRequest, Neighbour};
 use super::step::{Context, Step, sleep};
 use crate::node::epoch::Epoch;
 use raft::{ClusterId, LogId, Member, NodeId, Suffrage};
@@ -71,7 +71,7 @@ impl Survey {
 }
 
 /// When a majority is present, the other nodes are awaited for this long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MINORITY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause between two rounds of calls. Every other node must have had a round before this node
 /// continues.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
@@ -154,14 +154,17 @@ impl Context<'_> {
     /// What those of `others` that answer say about themselves.
     fn hear_from(&self, others: Vec<Member>) -> Step<Vec<Neighbour>> {
         let addresses = others.iter().map(|it| it.address.to_string()).collect();
-        self.inquire(addresses, Question::default(), ASK_TIMEOUT).map(self, move |_, mut heard| {
-            heard.retain(|it| {
-                others
-                    .iter()
-                    .any(|other| *other.id.0 == *it.info.id && *other.address == *it.address)
-            });
-            heard
-        })
+        self.inquire(addresses, HistoryRequest::default(), ASK_TIMEOUT).map(
+            self,
+            move |_, mut heard| {
+                heard.retain(|it| {
+                    others
+                        .iter()
+                        .any(|other| *other.id.0 == *it.info.id && *other.address == *it.address)
+                });
+                heard
+            },
+        )
     }
 
     /// Waits for this many rounds. Fails if the process stops.
@@ -267,7 +270,7 @@ impl Comparison {
         if known.running.is_empty()
             && is_enough
             && self.votes
-            && cx.now - *self.majority_since.get_or_insert(cx.now) >= PATIENCE
+            && cx.now - *self.majority_since.get_or_insert(cx.now) >= MINORITY_WAIT_MAX
         {
             return self.finish(cx);
         }
@@ -394,7 +397,7 @@ mod tests {
             }
             let cluster = cluster_among(doors, "n1", dir.path(), None);
             let members: Vec<Member> = (1..=3).map(member).collect();
-            cluster.cancel_after(3 * PATIENCE);
+            cluster.cancel_after(3 * MINORITY_WAIT_MAX);
             assert!(cluster.run(|cx| cx.survey(&members, EPOCHS, at(2, 5), false)).is_err());
         }
     }

@@ -4,34 +4,18 @@
 //!
 //! Answers of other nodes arrive on the network's threads.
 
-use super::machine::{Destination, ElectionWait};
-use super::timer::TimerKey;
+use super::machine::Destination;
+use super::pending::Pending;
 use super::{Coordinator, Done, Error, ReportStatus};
 use crate::net::call::{Call, CallAnswer, CallWithCredentials};
-use crate::net::{CallError, NetHandle};
+use crate::net::{CallError, Calls, Continuation};
 use crate::node::NodeHandle;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// While an answer is awaited, this node checks so often whether the leader still leads. The time
 /// is a small part of an election, because it is added to every request that waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Called exactly once with the answer of another node, or with the reason why there is none.
-pub(crate) type Answered = Box<dyn FnOnce(Result<CallAnswer, CallError>) + Send>;
-
-/// Calls to other nodes: the transport, or the simulator's network.
-pub(crate) trait Calls: Send + Sync {
-    /// See [`NetHandle::call`].
-    fn call(&self, address: &str, call: CallWithCredentials, timeout: Duration, done: Answered);
-}
-
-impl Calls for NetHandle {
-    fn call(&self, address: &str, call: CallWithCredentials, timeout: Duration, done: Answered) {
-        NetHandle::call(self, address, call, timeout, done);
-    }
-}
 
 /// Who serves a request that needs the leader.
 pub(super) enum Route<'a> {
@@ -60,25 +44,19 @@ pub(super) struct Leader<'a> {
 impl Coordinator {
     /// Finds out who serves a request that needs the leader.
     pub(super) fn route(&self) -> Result<Route<'_>, Error> {
-        let node = self.node()?;
-        if self.term.get().is_some_and(|term| !node.is_leader() || node.term() != *term) {
+        let node = self.replica.node()?;
+        if self.replica.is_fenced_off(node) {
             return Err(Error::NotLeader);
         }
         if node.is_leader() {
             return Ok(Route::Here(node));
         }
-        match (self.leader(), self.calls.get()) {
+        match (self.leader(), self.parts.calls.get()) {
             (Some((_, address)), Some(calls)) => {
                 Ok(Route::Leader(Leader { address, calls: &**calls, coordinator: self }))
             }
-            _ => Err(self.edge_refusal(false).unwrap_or(Error::LeaderNotFound)),
+            _ => Err(self.replica.edge_refusal(false).unwrap_or(Error::LeaderNotFound)),
         }
-    }
-
-    pub(super) fn election_wait(&self) -> ElectionWait {
-        let mut wait = ElectionWait::new(self.settings.election_wait);
-        wait.is_patient = self.expects_leader();
-        wait
     }
 
     /// As [`Coordinator::route`], for a client. `redirect` is set when the client wants to go to
@@ -94,7 +72,9 @@ impl Coordinator {
             (Ok(Route::Leader(leader)), Some(timeout)) => leader.redirect(timeout, done),
             (Ok(route), _) => return Some((route, done)),
             (Err(Error::LeaderNotFound), Some(_)) => done(Err(Error::RedirectUnknown)),
-            (Err(error), _) => done(Err(self.edge_refusal(redirect.is_some()).unwrap_or(error))),
+            (Err(error), _) => {
+                done(Err(self.replica.edge_refusal(redirect.is_some()).unwrap_or(error)))
+            }
         }
         None
     }
@@ -106,7 +86,7 @@ impl Leader<'_> {
         &self,
         call: impl Into<CallWithCredentials>,
         timeout: Duration,
-        answered: Answered,
+        answered: Continuation,
     ) {
         self.calls.call(&self.address, call.into(), timeout, answered);
     }
@@ -118,28 +98,12 @@ impl Leader<'_> {
         self,
         call: CallWithCredentials,
         timeout: Duration,
-        answered: Answered,
+        answered: Continuation,
     ) {
-        let waiting = Arc::new(Mutex::new(Waiting { answered: Some(answered), poll: None }));
-        let (at_answer, timer) = (Arc::clone(&waiting), self.coordinator.timer().clone());
-        self.call(
-            call,
-            timeout,
-            Box::new(move |answer| {
-                let (answered, poll) = {
-                    let mut waiting = at_answer.lock();
-                    (waiting.answered.take(), waiting.poll.take())
-                };
-                if let Some(poll) = poll {
-                    timer.cancel(poll);
-                }
-                // `None`: this node did not wait for the answer any more.
-                if let Some(answered) = answered {
-                    answered(answer);
-                }
-            }),
-        );
-        poll_later(self.coordinator.shared_self(), waiting, self.address);
+        let pending = Pending::new(self.coordinator.timer(), answered);
+        let at_answer = Arc::clone(&pending);
+        self.call(call, timeout, Box::new(move |answer| at_answer.finish(answer)));
+        poll_later(self.coordinator.shared_self(), &pending, self.address);
     }
 
     /// Asks the leader for the URL of its API, and sends the client there.
@@ -156,34 +120,17 @@ impl Leader<'_> {
     }
 }
 
-/// A call to the leader that is not answered yet.
-struct Waiting {
-    answered: Option<Answered>,
-    poll: Option<TimerKey>,
-}
-
-fn poll_later(coordinator: Arc<Coordinator>, waiting: Arc<Mutex<Waiting>>, address: String) {
-    if waiting.lock().answered.is_none() {
-        return;
-    }
-    let timer = coordinator.timer().clone();
-    let later = Arc::clone(&waiting);
-    let key = timer.after(POLL_INTERVAL, move || {
+/// Ends a call that is not answered yet when another node than the one at `address` leads.
+fn poll_later(
+    coordinator: Arc<Coordinator>,
+    pending: &Arc<Pending<Result<CallAnswer, CallError>>>,
+    address: String,
+) {
+    pending.after(POLL_INTERVAL, move |pending| {
         let other_leads = coordinator.leader().is_some_and(|(_, leader)| leader != address);
         if !other_leads {
-            return poll_later(coordinator, later, address);
+            return poll_later(coordinator, &pending, address);
         }
-        let answered = later.lock().answered.take();
-        if let Some(answered) = answered {
-            answered(Err(CallError::Unknown(format!("{address} is no longer the leader"))));
-        }
+        pending.finish(Err(CallError::Unknown(format!("{address} is no longer the leader"))));
     });
-    let mut state = waiting.lock();
-    match state.answered.is_some() {
-        true => state.poll = Some(key),
-        false => {
-            drop(state);
-            timer.cancel(key);
-        }
-    }
 }

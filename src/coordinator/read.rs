@@ -3,10 +3,10 @@
 //!
 //! `machine::read` decides what a read waits for.
 
+use super::delegated_read::Delegation;
 use super::leader::{Leader, Route};
 use super::machine::read::{Read, Step, check_fresh, leader_level};
-use super::timer::TimerKey;
-use super::{Coordinator, Done, Error, ReadOptions, ReadPurpose, Written};
+use super::{Coordinator, CoordinatorSettings, Done, Error, ReadPurpose, RequestOptions, Written};
 use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
@@ -15,11 +15,9 @@ use crate::command::{
 use crate::db::ReadError;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
-use crate::node::applied::WaitKey;
 use crate::node::shared::SharedState;
 use crate::sys::{clock, oneshot};
 use crate::telemetry::alarms::Alarm;
-use parking_lot::Mutex;
 use raft::Index;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -53,7 +51,7 @@ pub trait ServeReads {
     ///
     /// A strong read takes a position in the log, and runs when that position is applied here. So
     /// it sees every write before it, but its SQL never runs on the applier.
-    fn permit_read(&self, options: &ReadOptions, done: PermitDone);
+    fn permit_read(&self, options: &RequestOptions, done: PermitDone);
 
     /// Runs a read on this node's replica, all statements on one snapshot. Blocks the calling
     /// thread until the deadline at most.
@@ -64,7 +62,7 @@ pub trait ServeReads {
         &self,
         permit: &ReadPermit,
         request: &Request,
-        options: &ReadOptions,
+        options: &RequestOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error>;
 }
@@ -72,13 +70,15 @@ pub trait ServeReads {
 impl ServeReads for Coordinator {
     fn only_reads(&self, request: &Request) -> Result<bool, Error> {
         Self::check_statements(&request.statements)?;
-        self.node()?.readers().only_reads(request, None).map_err(Error::from)
+        self.replica.node()?.readers().only_reads(request, None).map_err(Error::from)
     }
 
-    fn permit_read(&self, options: &ReadOptions, done: PermitDone) {
+    fn permit_read(&self, options: &RequestOptions, done: PermitDone) {
         let done = self.behind_min_index(options, done);
-        let node = match self.readable_node() {
-            Err(_) if self.is_under_repair() && self.may_delegate() => self.reading_node(),
+        let node = match self.replica.readable_node() {
+            Err(_) if self.replica.is_under_repair() && self.may_delegate() => {
+                self.replica.reading_node()
+            }
             Ok(node) => node,
             Err(error) => return done(Err(error)),
         };
@@ -87,15 +87,15 @@ impl ServeReads for Coordinator {
             if node.is_quarantined() {
                 return done(Err(Error::Quarantined));
             }
-            if let Some(net) = self.net() {
+            if let Some(net) = self.parts.net.get() {
                 net.note_freshness(options.freshness);
             }
             return done(check_fresh(now, node.shared(), options).map(|()| ReadPermit::default()));
         };
-        if let Some(refusal) = self.edge_refusal(options.redirect) {
+        if let Some(refusal) = self.replica.edge_refusal(options.redirect) {
             return done(Err(refusal));
         }
-        let mut read = Read::new(now, level, options, self.election_wait());
+        let mut read = Read::new(now, level, options, self.restart.election_wait());
         // Most reads end here, and need no memory of their own.
         match self.route_read(&mut read, now) {
             (Step::Finish(permit), _) => done(permit),
@@ -115,17 +115,18 @@ impl ServeReads for Coordinator {
         &self,
         permit: &ReadPermit,
         request: &Request,
-        options: &ReadOptions,
+        options: &RequestOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
-        if let Some(index) = self.leaves_to_leader(permit) {
-            if let Some(result) = self.delegate_read(index, request, options, sink) {
+        if let Some(index) = self.replica.leaves_to_leader(permit) {
+            let delegation = Delegation { coordinator: self, index, options };
+            if let Some(result) = delegation.read(request, sink) {
                 return result;
             }
             let (done, applied) = oneshot::channel();
-            self.when_applied(index, options.linearizable_timeout, done);
+            self.replica.when_applied(index, options.linearizable_timeout, done);
             applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
-            self.readable_node()?;
+            self.replica.readable_node()?;
         }
         self.read_here(request, options, sink)
     }
@@ -135,12 +136,12 @@ impl Coordinator {
     pub(super) fn read_here(
         &self,
         request: &Request,
-        options: &ReadOptions,
+        options: &RequestOptions,
         sink: &mut dyn ResultSink,
     ) -> Result<(), Error> {
-        let deadline = self.read_deadline(options);
-        let node = self.node()?;
-        let _restriction = self.restrict_reads(&options.callers);
+        let deadline = self.settings.read_deadline(options);
+        let node = self.replica.node()?;
+        let _restriction = self.permissions.restrict_reads(&options.callers);
         let sql = request.statements.iter().map(|statement| statement.sql.as_str());
         let activity = node.shared().activity.begin(Kind::Read, options.client(), sql);
         let _watching = activity.watch();
@@ -164,13 +165,14 @@ impl Coordinator {
         &self,
         step: &Statement,
         response_bytes_max: Option<usize>,
-        options: &ReadOptions,
+        options: &RequestOptions,
     ) -> StepResult {
-        let node = self.readable_node()?;
-        let _restriction = self.restrict_reads(&options.callers);
+        let node = self.replica.readable_node()?;
+        let _restriction = self.permissions.restrict_reads(&options.callers);
         let activity = node.shared().activity.begin(Kind::Read, options.client(), [&*step.sql]);
         let _watching = activity.watch();
-        let read = node.readers().step(step, response_bytes_max, self.read_deadline(options));
+        let read =
+            node.readers().step(step, response_bytes_max, self.settings.read_deadline(options));
         if let Err(ReadError::Broken(_)) = read {
             match damage_report(node) {
                 Some(report) => return Err(SqlError::new(Code::UNAVAILABLE, report)),
@@ -182,13 +184,13 @@ impl Coordinator {
 
     /// A linearizable permit for the snapshot of a client who may write, but not read. The leader
     /// would refuse it a read index. It answers an empty reservation with the same index.
-    pub(super) fn permit_writer(&self, options: &ReadOptions, done: PermitDone) {
+    pub(super) fn permit_writer(&self, options: &RequestOptions, done: PermitDone) {
         let (me, timeout) = (self.shared_self(), options.linearizable_timeout);
         let reserved = Box::new(move |written: Result<Written, Error>| match written {
             Ok(Written { raft_index, .. }) => {
                 let permitted =
                     |applied: Result<_, _>| done(applied.map(|()| ReadPermit::default()));
-                me.when_applied(raft_index, timeout, Box::new(permitted));
+                me.replica.when_applied(raft_index, timeout, Box::new(permitted));
             }
             // Whatever has become of it, it changes nothing.
             Err(Error::OutcomeUnknown { .. } | Error::LeadershipLost) => {
@@ -196,35 +198,26 @@ impl Coordinator {
             }
             Err(error) => done(Err(error)),
         });
-        let options = ReadOptions { idempotency_key: None, ..options.clone() };
+        let options = RequestOptions { idempotency_key: None, ..options.clone() };
         self.write_action(Action::Reserve(Reservation::default()), &options, false, reserved);
-    }
-
-    /// The end of a read that begins now.
-    pub(super) fn read_deadline(&self, options: &ReadOptions) -> Instant {
-        let limit = match options.db_timeout.is_zero() {
-            true => self.settings.read_timeout,
-            false => options.db_timeout.min(self.settings.read_timeout),
-        };
-        clock::now() + limit
     }
 
     /// With `min_index`, a read of any level also waits until this node has applied so much. The
     /// leader is asked for its commit index, because it announces commits only a little later.
-    fn behind_min_index(&self, options: &ReadOptions, done: PermitDone) -> PermitDone {
+    fn behind_min_index(&self, options: &RequestOptions, done: PermitDone) -> PermitDone {
         let (min_index, timeout) =
             (Index(options.min_index), options.timeout.min(MIN_INDEX_WAIT_MAX));
         if min_index == Index(0) {
             return done;
         }
         let coordinator = self.shared_self();
-        let question = Call::ReadIndex { level: ReadLevel::Weak, purpose: options.purpose };
-        let question = question.in_name_of(options.callers.clone());
+        let request = Call::ReadIndex { level: ReadLevel::Weak, purpose: options.purpose };
+        let request = request.in_name_of(options.callers.clone());
         Box::new(move |permit| match permit {
             Ok(permit) if permit.raft_index >= Some(min_index) => done(Ok(permit)),
             Ok(permit) => {
-                coordinator.ask_commit_index(min_index, timeout, question);
-                coordinator.when_applied(
+                coordinator.ask_commit_index(min_index, timeout, request);
+                coordinator.replica.when_applied(
                     min_index,
                     timeout,
                     Box::new(move |applied| done(applied.map(|()| permit))),
@@ -236,8 +229,10 @@ impl Coordinator {
 
     /// A follower that has not applied `wanted` asks the leader how much is committed. Nobody waits
     /// for the answer.
-    fn ask_commit_index(&self, wanted: Index, timeout: Duration, question: CallWithCredentials) {
-        let (Ok(node), Ok(Route::Leader(leader))) = (self.node(), self.route()) else { return };
+    fn ask_commit_index(&self, wanted: Index, timeout: Duration, request: CallWithCredentials) {
+        let (Ok(node), Ok(Route::Leader(leader))) = (self.replica.node(), self.route()) else {
+            return;
+        };
         if node.applied() >= wanted {
             return;
         }
@@ -247,86 +242,27 @@ impl Coordinator {
                 node.hear_commit(term, index);
             }
         });
-        leader.call(question, timeout, answered);
-    }
-
-    /// Runs `done` when this node has applied `index`, or with `Error::FsmTimeout` when `timeout`
-    /// is over. On any thread.
-    pub(super) fn when_applied(&self, index: Index, timeout: Duration, done: Done<()>) {
-        let node = match self.node() {
-            Ok(node) => node,
-            Err(error) => return done(Err(error)),
-        };
-        if node.applied() >= index {
-            return done(Ok(()));
-        }
-        let wait = Arc::new(Mutex::new(Wait { done: Some(done), timer: None, key: None }));
-        // The one that comes first cancels the other, so that nothing is left behind.
-        let (reached, late) = (Arc::clone(&wait), Arc::clone(&wait));
-        let (timer, waiting_node) = (self.timer().clone(), node.clone());
-        let key = node.shared().applier.applied.when(
-            index,
-            Box::new(move || {
-                let (done, timer_key) = {
-                    let mut wait = reached.lock();
-                    (wait.done.take(), wait.timer.take())
-                };
-                if let Some(timer_key) = timer_key {
-                    timer.cancel(timer_key);
-                }
-                if let Some(done) = done {
-                    done(Ok(()));
-                }
-            }),
-        );
-        // `None`: `done` has run already.
-        let Some(key) = key else { return };
-        wait.lock().key = Some(key);
-        let timer_key = self.timer().after(timeout, move || {
-            let (done, key) = {
-                let mut wait = late.lock();
-                (wait.done.take(), wait.key.take())
-            };
-            if let Some(key) = key {
-                waiting_node.shared().applier.applied.forget(key);
-            }
-            if let Some(done) = done {
-                done(Err(Error::FsmTimeout { index: index.0 }));
-            }
-        });
-        let mut wait = wait.lock();
-        match wait.done.is_some() {
-            true => wait.timer = Some(timer_key),
-            false => {
-                drop(wait);
-                self.timer().cancel(timer_key);
-            }
-        }
+        leader.call(request, timeout, answered);
     }
 
     /// The next step of a read that must know who leads, and the leader if that is another node.
     fn route_read(&self, read: &mut Read, now: Instant) -> (Step, Option<Leader<'_>>) {
         let route = self.route();
         let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
-        let step = read.routed(now, destination, self.reading_node().shared());
+        let step = read.routed(now, destination, self.replica.reading_node().shared());
         (step, if let Ok(Route::Leader(leader)) = route { Some(leader) } else { None })
-    }
-
-    pub(super) fn readable_node(&self) -> Result<&NodeHandle, Error> {
-        let node = self.node()?;
-        if node.is_quarantined() { Err(Error::Quarantined) } else { Ok(node) }
-    }
-
-    pub(super) fn reading_node(&self) -> &NodeHandle {
-        self.node.get().expect("a read begins only when the store is open")
     }
 }
 
-/// Somebody waits for an index. The keys are needed to cancel what is left.
-struct Wait {
-    done: Option<Done<()>>,
-    timer: Option<TimerKey>,
-    key: Option<WaitKey>,
+impl CoordinatorSettings {
+    /// The end of a read that begins now.
+    pub(super) fn read_deadline(&self, options: &RequestOptions) -> Instant {
+        let limit = match options.db_timeout.is_zero() {
+            true => self.read_timeout,
+            false => options.db_timeout.min(self.read_timeout),
+        };
+        clock::now() + limit
+    }
 }
 
 /// Drives a [`Read`] that has to wait.
@@ -347,13 +283,13 @@ impl Reading {
 
     /// Gives the read an event.
     fn take(mut self: Box<Self>, event: impl FnOnce(&mut Read, &SharedState) -> Step) {
-        let step = event(&mut self.read, self.coordinator.reading_node().shared());
+        let step = event(&mut self.read, self.coordinator.replica.reading_node().shared());
         self.carry_out(step, None);
     }
 
     fn carry_out(self: Box<Self>, step: Step, leader: Option<Leader<'_>>) {
         let coordinator = Arc::clone(&self.coordinator);
-        let node = coordinator.reading_node();
+        let node = coordinator.replica.reading_node();
         let leader = || leader.expect("only a read that was routed to the leader goes there");
         match step {
             Step::Route => self.route(),
@@ -388,7 +324,7 @@ impl Reading {
                 let applied = Box::new(|applied| {
                     self.take(|read, node| read.applied(clock::now(), applied, node))
                 });
-                coordinator.when_applied(index, timeout, applied);
+                coordinator.replica.when_applied(index, timeout, applied);
             }
             Step::Finish(permit) => (self.done)(permit),
         }

@@ -11,7 +11,7 @@ use super::upstream::{Trouble, Upstream};
 use super::{LOG_PATH, Report, SNAPSHOT_PATH, Source};
 use crate::backup::continuous::Segment;
 use crate::client::Answer;
-use crate::command::Level;
+use crate::command::FeatureLevel;
 use crate::config::build_info;
 use crate::coordinator::Coordinator;
 use crate::db::{Incoming, SnapshotHeader};
@@ -55,7 +55,7 @@ impl Follower {
     /// The directory cannot be used.
     pub fn start(
         upstream: Upstream,
-        (options, level_max, is_metered): (NodeOptions, Level, bool),
+        (options, level_max, is_metered): (NodeOptions, FeatureLevel, bool),
         coordinator: &Coordinator,
         source: Arc<Source>,
         serve: Box<dyn Fn(NodeHandle) + Send>,
@@ -63,8 +63,8 @@ impl Follower {
         let marker = Marker::open(&options.data_dir).map_err(|error| error.to_string())?;
         let (progress, cancel) = (Arc::new(Progress::default()), upstream.cancel.clone());
         upstream.url().clone_into(&mut progress.0.lock().source);
-        coordinator.attach_edge(Arc::clone(&progress) as _);
-        coordinator.show(Arc::clone(&progress) as _, Alarm::EdgeStopped);
+        coordinator.replica.attach_edge(Arc::clone(&progress) as _);
+        coordinator.services.show(Arc::clone(&progress) as _, Alarm::EdgeStopped);
         let (replica, hash, heartbeats) = (None, None, VecDeque::new());
         let mut thread = Following {
             upstream,
@@ -97,7 +97,7 @@ impl Follower {
 struct Following {
     upstream: Upstream,
     options: NodeOptions,
-    level_max: Level,
+    level_max: FeatureLevel,
     is_metered: bool,
     marker: Marker,
     source: Arc<Source>,
@@ -271,7 +271,7 @@ impl Following {
                 return Ok(());
             }
         }
-        let age = self.replica().handle().shared().leader_heard().map(Duration::from_millis);
+        let age = self.replica().handle().shared().leader_silence();
         let is_fresh = age.is_some_and(|age| age < SOURCE_AGE_MAX + pace(self.is_metered).0);
         let is_stuck = !is_fresh && self.replica().applied().index == began_at;
         match asked.elapsed() {
@@ -410,7 +410,7 @@ impl Following {
             )));
         }
         // Below it, `-fk` is not in the log. A new cluster is there for a moment.
-        if found.level < Level::SECOND {
+        if found.level < FeatureLevel::SECOND {
             return Err(broken("edge replicas need a cluster at feature level 2 or higher"));
         }
         edge::check_level(found.level, self.level_max).map_err(Trouble::Stopped)?;

@@ -4,9 +4,11 @@ use crate::coordinator::{Coordinator, Service};
 use crate::telemetry::alarms::Alarm;
 use std::sync::Arc;
 
+pub use crate::coordinator::options::{Consistency as Level, RequestOptions as ReadOptions};
+
 impl Coordinator {
     /// From now on `/status` and the alarms show a service of a program that embeds this crate.
     pub fn attach_service(&self, service: Arc<dyn Service>) {
-        self.show(service, Alarm::Embedded);
+        self.services.show(service, Alarm::Embedded);
     }
 }

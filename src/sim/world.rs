@@ -4,7 +4,7 @@ use super::files::Root;
 use super::host::Host;
 use super::network::Network;
 use super::{ms, secs, us};
-use crate::command::{Action, Level, Settings, StepResult};
+use crate::command::{Action, FeatureLevel, Settings, StepResult};
 use crate::config::{RaftTiming, SnapshotConfig, WriteLockTimes};
 use crate::db::HashSource;
 use crate::node::NodeHandle;
@@ -18,7 +18,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// Virtual time after which something that must happen has not.
-pub const PATIENCE: Duration = secs(90);
+pub const WAIT_MAX: Duration = secs(90);
 
 /// The cluster of a run, and the flags of its nodes.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub struct Setup {
     pub voters: usize,
     /// Read replicas. They are the hosts after the voters.
     pub replicas: usize,
-    pub level: Level,
+    pub level: FeatureLevel,
     pub timing: RaftTiming,
     pub snapshot: SnapshotConfig,
     pub write_lock: WriteLockTimes,
@@ -42,7 +42,7 @@ impl Setup {
         Setup {
             voters,
             replicas: 0,
-            level: Level::NEWEST,
+            level: FeatureLevel::NEWEST,
             timing: RaftTiming {
                 heartbeat_timeout: secs(1),
                 election_timeout: secs(1),
@@ -203,10 +203,10 @@ impl World {
         while self.step(until) {}
     }
 
-    /// Runs until `found` gives something. Fails after [`PATIENCE`].
+    /// Runs until `found` gives something. Fails after [`WAIT_MAX`].
     #[track_caller]
     pub fn until<T>(&mut self, what: &str, mut found: impl FnMut(&mut World) -> Option<T>) -> T {
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + WAIT_MAX;
         loop {
             if let Some(found) = found(self) {
                 return found;

@@ -5,7 +5,7 @@
 //! soon, the permit of a `weak` read names that index, and the leader runs the read.
 
 use super::{Destination, ElectionWait, retry_at};
-use crate::coordinator::options::{Level, ReadOptions, ReadPurpose};
+use crate::coordinator::options::{Consistency, ReadPurpose, RequestOptions};
 use crate::coordinator::{Error, ReadPermit, access};
 use crate::net::CallError;
 use crate::net::call::{CallAnswer, FailureKind, ReadLevel};
@@ -70,13 +70,13 @@ pub struct Read {
 }
 
 /// The level of a read that needs the leader; `None`: it needs nobody.
-pub fn leader_level(level: Level, node: &SharedState) -> Option<ReadLevel> {
+pub fn leader_level(level: Consistency, node: &SharedState) -> Option<ReadLevel> {
     match level {
-        Level::Auto if node.raft.status.lock().voter => Some(ReadLevel::Weak),
-        Level::None | Level::Auto => None,
-        Level::Weak => Some(ReadLevel::Weak),
-        Level::Linearizable => Some(ReadLevel::Linearizable),
-        Level::Strong => Some(ReadLevel::Strong),
+        Consistency::Auto if node.raft.status.lock().voter => Some(ReadLevel::Weak),
+        Consistency::None | Consistency::Auto => None,
+        Consistency::Weak => Some(ReadLevel::Weak),
+        Consistency::Linearizable => Some(ReadLevel::Linearizable),
+        Consistency::Strong => Some(ReadLevel::Strong),
     }
 }
 
@@ -85,7 +85,7 @@ impl Read {
     pub fn new(
         now: Instant,
         level: ReadLevel,
-        options: &ReadOptions,
+        options: &RequestOptions,
         election: ElectionWait,
     ) -> Read {
         let timeout = options.timeout.min(TIMEOUT_MAX);
@@ -141,7 +141,7 @@ impl Read {
                 Step::Finish(Err(Error::RedirectUnknown))
             }
             // An election is under way. The first attempt usually does not wait for it.
-            Err(error) if self.attempts == 0 && !self.election.is_patient => {
+            Err(error) if self.attempts == 0 && !self.election.waits_from_start => {
                 Step::Finish(Err(error))
             }
             Err(error) if self.election.goes_on(now) => self.later(now, error),
@@ -174,7 +174,7 @@ impl Read {
         match index {
             Ok(index) => self.await_index(index, None, ReadPermit::default()),
             Err(NodeError::NotLeader)
-                if !self.election.is_patient && node.raft.leader.lock().is_none() =>
+                if !self.election.waits_from_start && node.raft.leader.lock().is_none() =>
             {
                 Step::Finish(Err(Error::LeaderNotFound))
             }
@@ -190,7 +190,9 @@ impl Read {
     /// The outcome of [`Step::Barrier`], which a leader refuses while it hands over.
     pub fn barrier_passed(&mut self, now: Instant, permit: Result<ReadPermit, Error>) -> Step {
         match permit {
-            Err(error @ (Error::NotLeader | Error::LeadershipLost)) if self.election.is_patient => {
+            Err(error @ (Error::NotLeader | Error::LeadershipLost))
+                if self.election.waits_from_start =>
+            {
                 self.later(now, error)
             }
             permit => Step::Finish(permit),
@@ -282,7 +284,11 @@ pub fn check_ready(node: &SharedState) -> Result<(), Error> {
 }
 
 /// A read of level none may set a limit to the age of the replica.
-pub fn check_fresh(now: Instant, node: &SharedState, options: &ReadOptions) -> Result<(), Error> {
+pub fn check_fresh(
+    now: Instant,
+    node: &SharedState,
+    options: &RequestOptions,
+) -> Result<(), Error> {
     if node.is_set_back.load(Ordering::Relaxed) {
         check_ready(node)?;
     }
@@ -316,8 +322,11 @@ mod tests {
     fn read(now: Instant, level: ReadLevel) -> (Read, SharedState) {
         let node = SharedState::default();
         node.applier.caught_up.store(true, Ordering::Release);
-        let options =
-            ReadOptions { timeout: 5 * SECOND, linearizable_timeout: SECOND, ..Default::default() };
+        let options = RequestOptions {
+            timeout: 5 * SECOND,
+            linearizable_timeout: SECOND,
+            ..Default::default()
+        };
         (Read::new(now, level, &options, ElectionWait::new(10 * SECOND)), node)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! - Outside of a transaction, a read is a read like any other, and steps that write are one log
 //!   entry together, with their conditions (`job`).
-//! - A transaction that stays open runs on a private layer over a snapshot. Its COMMIT sends all
+//! - A transaction that stays open runs on a private overlay over a snapshot. Its COMMIT sends all
 //!   its steps and the digests of their results to the leader, which decides (`transaction`).
 //! - A transaction that writes takes the write lock, so that it does not conflict (`claim`). A
 //!   concurrent one reserves the rowids of its new rows instead (`rowids`), and takes a lock only
@@ -21,10 +21,10 @@ mod transaction;
 pub use progress::{Answer, Progress, Ready, Waiting};
 pub(super) use rowids::SingleInserts;
 
-use super::{Coordinator, ReadOptions};
+use super::{Coordinator, RequestOptions};
 use crate::auth::AccessControl;
 use crate::command::outcome::VALUES_BYTES_MAX;
-use crate::command::{Condition, Level, SessionState, SqlError, Statement, Step};
+use crate::command::{Condition, FeatureLevel, SessionState, SqlError, Statement, Step};
 use crate::db::split;
 use job::Job;
 use raft::Index;
@@ -96,12 +96,12 @@ impl Session {
 
     /// Runs the steps in order, as far as `options.callers` may. Ends with [`Answer::Steps`].
     /// Without steps, it only keeps an open transaction from being idle.
-    pub fn run(self, steps: Vec<Step>, options: ReadOptions) -> Progress {
+    pub fn run(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
         Job::new(self, steps, None, options).advance(None)
     }
 
     /// As [`Session::run`], but the results have no rows, so that no limit of their size applies.
-    pub(crate) fn run_script(self, steps: Vec<Step>, options: ReadOptions) -> Progress {
+    pub(crate) fn run_script(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
         Job::new(self, steps, None, options).ignoring_rows().advance(None)
     }
 
@@ -112,7 +112,7 @@ impl Session {
     }
 
     /// Prepares a statement without running it. Ends with [`Answer::Described`].
-    pub fn describe(self, sql: String, options: ReadOptions) -> Progress {
+    pub fn describe(self, sql: String, options: RequestOptions) -> Progress {
         Job::new(self, Vec::new(), Some(sql), options).advance(None)
     }
 
@@ -120,9 +120,9 @@ impl Session {
     pub(crate) fn keep_alive(&mut self) {
         if let Stage::Open(transaction) = &mut self.stage {
             if transaction.activity.is_cancelled() {
-                transaction.leave_layer();
+                transaction.leave_overlay();
             }
-            transaction.layer().into_iter().for_each(|layer| layer.keep_alive());
+            transaction.overlay().into_iter().for_each(|overlay| overlay.keep_alive());
         }
     }
 
@@ -132,8 +132,8 @@ impl Session {
     }
 
     /// The feature level, as far as this node knows it.
-    pub(crate) fn level(&self) -> Level {
-        self.coordinator.node().map(|node| node.level()).unwrap_or_default()
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.coordinator.replica.node().map(|node| node.level()).unwrap_or_default()
     }
 
     pub fn state(&self) -> SessionState {

@@ -1,23 +1,23 @@
 //! The built-in functions in the log. `tests/outside/vectors` compares them with libSQL.
 
 use super::vector::{Component, cosine, euclidean};
-use crate::command::{Action, Level, Request, SessionState, Settings, Statement};
+use crate::command::{Action, FeatureLevel, Request, SessionState, Settings, Statement};
 use crate::db::policy::callable::BUILT_IN;
 use crate::db::policy::random::Random;
-use crate::db::session::layers::{OpenLayer, Start};
+use crate::db::session::overlays::{OpenOverlay, Start};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, execute, request, request_of, show};
 use crate::db::{ReaderOptions, Readers, extensions};
 use std::path::Path;
 use std::sync::Arc;
 
-fn at_level(level: Level) -> Action {
+fn at_level(level: FeatureLevel) -> Action {
     Action::Configure(Settings::new(level, false))
 }
 
 fn node(statements: &[&str]) -> Node {
     let mut node = Node::new();
-    node.one(at_level(Level::FOURTH));
+    node.one(at_level(FeatureLevel::FOURTH));
     let results = node.execute(statements);
     assert!(!results.iter().any(|result| result.starts_with("error")), "{results:?}");
     node
@@ -86,7 +86,13 @@ fn writes_get_the_functions_at_the_entry_that_raises_the_level() {
         "CREATE TABLE defaults(x DEFAULT (uuid4()))",
     ];
     let all = execute(&uses.map(|(sql, _)| sql));
-    let log = [at_level(Level::THIRD), execute(&schema), all.clone(), at_level(Level::FOURTH), all];
+    let log = [
+        at_level(FeatureLevel::THIRD),
+        execute(&schema),
+        all.clone(),
+        at_level(FeatureLevel::FOURTH),
+        all,
+    ];
     let mut together = Node::new();
     let outcomes: Vec<_> = together.apply(log.to_vec()).iter().map(show).collect();
     assert_eq!(outcomes[2], uses.map(|(_, error)| format!("error: {error}")));
@@ -103,20 +109,20 @@ fn writes_get_the_functions_at_the_entry_that_raises_the_level() {
 #[test]
 fn a_connection_that_is_kept_for_transactions_follows_the_level() {
     let mut node = Node::new();
-    node.one(at_level(Level::THIRD));
+    node.one(at_level(FeatureLevel::THIRD));
     let readers = Arc::new(Readers::open(node.writer.path(), ReaderOptions::default()));
     node.writer.attach_readers(Arc::clone(&readers));
     let try_it = || {
         let state = SessionState::new(None);
         let start = Start { state, seed: 1, vm_steps_max: 0, time_us: 1, is_new: true };
-        let mut layer = OpenLayer::begin(&readers, "", start).unwrap();
+        let mut overlay = OpenOverlay::begin(&readers, "", start).unwrap();
         let mut run =
-            |sql: &str| layer.run(&Statement { sql: sql.to_owned(), parameters: Vec::new() });
+            |sql: &str| overlay.run(&Statement { sql: sql.to_owned(), parameters: Vec::new() });
         run("BEGIN").unwrap().unwrap();
         run("SELECT uuid4()").unwrap().map(drop).map_err(|error| error.message)
     };
     assert_eq!(try_it(), Err("no such function: uuid4".to_owned()));
-    node.one(at_level(Level::FOURTH));
+    node.one(at_level(FeatureLevel::FOURTH));
     assert_eq!(try_it(), Ok(()));
 }
 

@@ -6,8 +6,8 @@
 
 use crate::auth::{Origin, Permission, Verdict};
 use crate::command::{Request, Statement, StatementResult};
-use crate::coordinator::readiness::READ_PATIENCE;
-use crate::coordinator::{Coordinator, Error, Level, ReadOptions, ReadPermit};
+use crate::coordinator::readiness::READ_WAIT_DEFAULT;
+use crate::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::headers;
@@ -42,11 +42,12 @@ pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordin
     if check.call.params.has(Flag::Alarms) {
         return check.alarms(coordinator);
     }
-    if coordinator.is_some_and(Coordinator::is_draining) {
+    if coordinator.is_some_and(|it| it.restart.is_draining()) {
         return check.fail("node is stopping".to_owned());
     }
     let (backend, timeout) = (check.call.api.backend.clone(), check.call.params.timeout);
-    if check.call.params.has(Flag::Sync) && coordinator.is_some_and(|it| it.is_stale_edge(timeout))
+    if check.call.params.has(Flag::Sync)
+        && coordinator.is_some_and(|it| it.replica.is_stale_edge(timeout))
     {
         return check
             .fail("sync this edge replica has not been up to date within the timeout".into());
@@ -100,7 +101,7 @@ impl ReadyCheck {
         }
         let timeout = self.call.params.timeout;
         if !self.call.params.has(Flag::Sync) {
-            return self.wait_like_a_read(commit, timeout.min(READ_PATIENCE), BUSY_TIME);
+            return self.wait_like_a_read(commit, timeout.min(READ_WAIT_DEFAULT), BUSY_TIME);
         }
         self.pass("store ok");
         backend.wait_synced(commit, timeout, Box::new(move |synced| self.synced(synced)));
@@ -137,7 +138,7 @@ impl ReadyCheck {
 
     fn read(self) {
         let ReadyCheck { call, reply, lines } = self;
-        let options = ReadOptions { level: Level::None, ..ReadOptions::default() };
+        let options = RequestOptions { level: Consistency::None, ..RequestOptions::default() };
         let backend = call.api.backend.clone();
         let done =
             Box::new(move |permit| reply.send_with(move || check_database(&call, permit, lines)));
@@ -152,8 +153,11 @@ fn check_database(
 ) -> Response {
     let statement = Statement { sql: "SELECT 1".to_owned(), parameters: Vec::new() };
     let request = Request { statements: vec![statement], ..Request::default() };
-    let options =
-        ReadOptions { level: Level::None, db_timeout: CONNECTION_WAIT, ..ReadOptions::default() };
+    let options = RequestOptions {
+        level: Consistency::None,
+        db_timeout: CONNECTION_WAIT,
+        ..RequestOptions::default()
+    };
     let mut results: Vec<StatementResult> = Vec::new();
     let read =
         permit.and_then(|permit| call.api.backend.read(&permit, &request, &options, &mut results));

@@ -11,9 +11,10 @@ use super::ticket::{Kind, Ticket};
 use super::{Asked, Back, Streams, relay, when_done};
 use crate::command::request_id::commit_key;
 use crate::command::{
-    Code, Condition, Level, SessionState, SqlError, Statement, StatementResult, Step, StepResult,
+    Code, Condition, FeatureLevel, SessionState, SqlError, Statement, StatementResult, Step,
+    StepResult,
 };
-use crate::coordinator::{Answer, ReadOptions, Session, split_statements};
+use crate::coordinator::{Answer, RequestOptions, Session, split_statements};
 use crate::db::policy::pragma;
 use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::http::engine::Response;
@@ -99,7 +100,7 @@ fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> 
     if rest.is_empty() {
         let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
         let (kind, holder, state) = (Kind::Transaction, streams.own, initial_state(&asked.query)?);
-        let (began_after, has_own_verdict) = (streams.coordinator.applied_index(), false);
+        let (began_after, has_own_verdict) = (streams.coordinator.replica.applied_index(), false);
         let ticket = Ticket { kind, holder, id, sequence: 0, state, began_after, has_own_verdict };
         return Ok((Verb::Begin, ticket));
     }
@@ -140,7 +141,7 @@ impl Exchange {
     }
 
     /// Every commit has a key, so that every commit can be repeated.
-    fn options(&self) -> ReadOptions {
+    fn options(&self) -> RequestOptions {
         let mut options = self.asked.options();
         if self.ticket.has_own_verdict {
             let of_client = options.idempotency_key.unwrap_or_default();
@@ -202,7 +203,7 @@ impl Exchange {
         if is_open {
             // Only now: a node that has just started learns the level while it serves the request.
             self.ticket.has_own_verdict |=
-                self.verb == Verb::Begin && session.level() >= Level::FIFTH;
+                self.verb == Verb::Begin && session.level() >= FeatureLevel::FIFTH;
             let stream = Stream { session, texts: Texts::new(&self.streams.texts) };
             let held = self.streams.registry.hold(&self.ticket, &self.asked.caller, stream, lease);
             if let Err(full) = held {

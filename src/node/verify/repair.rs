@@ -6,8 +6,8 @@
 //! reaches no voter that has won, it voids the verdict with one for its own hash.
 
 use super::checker::Context;
-use super::{NO_VOTE, Question};
-use crate::command::{Action, Level};
+use super::{NO_VOTE, PendingCall};
+use crate::command::{Action, FeatureLevel};
 use crate::net::call::{Call, CallAnswer};
 use crate::node::consensus::RaftInput;
 use crate::node::quarantine::Hash;
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 /// Between two requests for a snapshot, or two transfers of the leadership.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long an outvoted replica waits for a leader that can repair it.
-const PATIENCE: Duration = Duration::from_secs(8);
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(8);
 /// So many searches for a winner must fail before a verdict is void.
 const SEARCHES: u32 = 3;
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,9 +46,9 @@ pub(super) struct Repair {
     attempt_at: Instant,
     /// When a leader last offered a snapshot, or a winner was last seen.
     helped_at: Instant,
-    request: Question,
+    request: PendingCall,
     /// The other voters, while this node leads and asks them.
-    search: Vec<(NodeId, Question, Option<CallAnswer>)>,
+    search: Vec<(NodeId, PendingCall, Option<CallAnswer>)>,
     failed_searches: u32,
     transfers: usize,
 }
@@ -58,7 +58,7 @@ impl Repair {
         Repair {
             attempt_at: now,
             helped_at: now,
-            request: Question::default(),
+            request: PendingCall::default(),
             search: Vec::new(),
             failed_searches: 0,
             transfers: 0,
@@ -85,7 +85,7 @@ impl Repair {
             (false, outvoted_at) => self.ask_for_snapshot(cx, outvoted_at, now),
         }
         let was_barred = quarantine.is_barred();
-        quarantine.set_stranded(now >= self.helped_at + PATIENCE);
+        quarantine.set_stranded(now >= self.helped_at + LEADER_WAIT_MAX);
         if quarantine.is_barred() != was_barred {
             let _ = cx.node.raft_tx.try_send(RaftInput::Applied);
         }
@@ -99,10 +99,11 @@ impl Repair {
             return;
         };
         self.attempt_at = now + ATTEMPT_INTERVAL;
-        if let Some(index) = outvoted_at.filter(|_| cx.node.level() >= Level::FIFTH) {
-            Question::ask(&*cx.peers, &leader, Call::Outvoted { index });
+        if let Some(index) = outvoted_at.filter(|_| cx.node.level() >= FeatureLevel::FIFTH) {
+            PendingCall::ask(&*cx.peers, &leader, Call::Outvoted { index });
         }
-        self.request = Question::ask(&*cx.peers, &leader, Call::SendCopy { id: cx.own_id.clone() });
+        self.request =
+            PendingCall::ask(&*cx.peers, &leader, Call::SendCopy { id: cx.own_id.clone() });
     }
 
     fn find_winner(&mut self, cx: &Context, index: Index, now: Instant) {
@@ -111,14 +112,14 @@ impl Repair {
                 return;
             }
             for voter in cx.others().into_iter().filter(|it| it.suffrage == Suffrage::Voter) {
-                let question = Question::ask(&*cx.peers, &voter.address, Call::Hash { index });
-                self.search.push((voter.id, question, None));
+                let pending = PendingCall::ask(&*cx.peers, &voter.address, Call::Hash { index });
+                self.search.push((voter.id, pending, None));
             }
         }
-        for (_, question, answer) in &mut self.search {
-            *answer = answer.take().or_else(|| question.take()?.ok());
+        for (_, pending, answer) in &mut self.search {
+            *answer = answer.take().or_else(|| pending.take()?.ok());
         }
-        if self.search.iter().any(|(_, question, _)| question.is_open()) {
+        if self.search.iter().any(|(_, pending, _)| pending.is_open()) {
             return;
         }
         let (search, own) =
@@ -133,7 +134,7 @@ impl Repair {
         }
         self.attempt_at = now + SEARCH_INTERVAL;
         // A later verdict may wait in the log, and a node that reaches no quorum knows nothing.
-        let is_informed = now >= self.helped_at + PATIENCE
+        let is_informed = now >= self.helped_at + LEADER_WAIT_MAX
             && cx.node.applied() >= cx.node.leads_from()
             && 2 * (answers().count() + 1) > search.len() + 1;
         self.failed_searches = if is_informed { self.failed_searches + 1 } else { 0 };

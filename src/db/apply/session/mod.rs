@@ -1,5 +1,6 @@
 //! The front end for sessions. It runs their steps as one connection of SQLite would: in the
-//! applier for a `batch` or a `commit`, and on a layer for an open transaction, with equal results.
+//! applier for a `batch` or a `commit`, and on an overlay for an open transaction, with equal
+//! results.
 //!
 //! All steps run inside one transaction of ours, so a crash leaves nothing of an entry. The
 //! client's transaction is a savepoint in it.
@@ -28,7 +29,7 @@ use crate::db::apply::statement::{
 };
 use crate::db::apply::step_budget::STEPS_PER_PORTION;
 use crate::db::fatal::Fatal;
-use crate::db::policy::context::{self, Changes, Noticed};
+use crate::db::policy::context::{self, Changes, StatementFacts};
 use crate::db::policy::grants;
 use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::db::session::kind::{self, Kind};
@@ -141,8 +142,8 @@ fn failed(code: Code, text: impl Into<String>) -> Stepped {
 fn as_read(compiled: &Compiled) -> Option<StatementInfo> {
     let read = StatementInfo { readonly: true, ddl: false, ..compiled.meta };
     if compiled.statement.is_explain() {
-        // What was noticed is about the statement that is explained.
-        return Some(StatementInfo { noticed: Noticed::NOTHING, ..read });
+        // The facts are about the statement that is explained.
+        return Some(StatementInfo { facts: StatementFacts::NOTHING, ..read });
     }
     // `PRAGMA journal_mode` is not read-only for SQLite, even without a value.
     (compiled.meta.readonly || compiled.meta.leading == Leading::Pragma).then_some(read)
@@ -365,10 +366,10 @@ impl SessionRun {
             self.core(db).pass_over();
             return Ok(Stepped::Done(Err(error)));
         }
-        if meta.noticed.control.is_some() {
+        if meta.facts.control.is_some() {
             return Ok(failed(Code::ERROR, TEXT_FORM));
         }
-        if let Some((setting, value)) = meta.noticed.setting {
+        if let Some((setting, value)) = meta.facts.setting {
             return self.run_session_setting(db, setting, value);
         }
         if only_reads {
