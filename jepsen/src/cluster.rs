@@ -1,4 +1,4 @@
-//! Several [`Machine`]s on loopback whose nodes form one cluster, and waits for its states.
+//! Several `Machine`s on loopback whose nodes form one cluster, and waits for its states.
 //!
 //! A cluster belongs to one thread. Dropping it kills all its processes.
 
