@@ -25,7 +25,7 @@ describe() {
 if [ ! -e "$old/raft.json" ]; then
     mkdir -p "$old"
     git archive "$1" | tar -x -C "$old"
-    # Without its build script and with our profile, it shares the libraries that are already built.
+    # Without its build script and with our profile, it shares most libraries that are already built.
     rm "$old/build.rs"
     FERROLITE_COMMIT=$1 FERROLITE_BUILD_TIME=0 FERROLITE_TOOLCHAIN=rustc describe "$old" \
         --manifest-path "$old/Cargo.toml" --config profile.dev.package.libsqlite3-sys.opt-level=0
