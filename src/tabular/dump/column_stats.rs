@@ -111,13 +111,18 @@ impl Evidence {
             Some(Type::Text | Type::Padded) if literal == Literal::Number && !is_plain(bytes) => {
                 sight(&mut self.unconverted, line, bytes);
             }
+            Some(Type::Year) if bytes.len() != 4 => sight(&mut self.unconverted, line, bytes),
             Some(Type::Choice) if literal == Literal::Number => {
                 sight(&mut self.unconverted, line, bytes);
             }
             Some(of) if of.is_time() => {
                 let iso = of.respelled_time(bytes);
-                if !is_readable_time(iso.as_ref().map_or(bytes, String::as_bytes)) {
+                let time = iso.as_ref().map_or(bytes, String::as_bytes);
+                if !is_readable_time(time) {
                     sight(&mut self.bad_times, line, bytes);
+                } else if of == Type::Instant && zoned(time).is_none() {
+                    // PostgreSQL takes the time zone of the session.
+                    sight(&mut self.unconverted, line, bytes);
                 }
             }
             Some(_) => {}

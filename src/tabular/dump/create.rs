@@ -5,7 +5,6 @@ use super::destination::{Destination, Target, free_name};
 use super::engine::Engine;
 use super::schema::{ForeignKey, Index, Table};
 use super::tokens::Name;
-use super::value::Type;
 use crate::db::quote::{identifier, literal};
 use crate::tabular::layout;
 use crate::tabular::message::Message;
@@ -112,7 +111,7 @@ impl Creator<'_> {
         for (column, target) in table.columns.iter().zip(&destination.columns) {
             let Some(target) = target else { continue };
             let is_key = key.iter().any(|part| part.name == target.name);
-            let is_rowid = is_key && key.len() == 1 && target.conversion == Type::Integer;
+            let is_rowid = is_key && key.len() == 1 && target.conversion.is_integer();
             let mut item = format!("{} {}", identifier(&target.name), target.type_name);
             item.truncate(item.trim_end().len());
             // A column that was computed gets no value in new rows.

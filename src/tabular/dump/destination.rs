@@ -150,7 +150,7 @@ impl Matcher<'_> {
     /// Finds the NULLs that a new table would refuse.
     fn check_nulls(&mut self, table: &Table, column: &Column, path: &str, conversion: Type) {
         let is_key = table.primary_key.iter().any(|it| it.eq_ignore_ascii_case(&column.name));
-        let is_rowid = is_key && table.primary_key.len() == 1 && conversion == Type::Integer;
+        let is_rowid = is_key && table.primary_key.len() == 1 && conversion.is_integer();
         let is_required = is_key || column.is_required && !column.is_generated;
         let has_default = column.default.as_ref().and_then(|it| it.sql(self.engine, conversion));
         let omitted = table.rows.saturating_sub(column.seen.fields);

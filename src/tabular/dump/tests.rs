@@ -68,6 +68,32 @@ fn a_dump_that_ends_within_its_rows_is_refused() {
 }
 
 #[test]
+fn values_that_only_the_server_could_complete_are_counted_for_a_note() {
+    for (engine, declared, values, expected) in [
+        (Engine::Mysql, "year", "(1999), ('2024'), (0000)", 0),
+        (Engine::Mysql, "year", "(99), ('0'), (1999)", 2),
+        (Engine::Postgres, "timestamptz", "('2024-01-05 10:00:00+00'), ('2024-01-05T10:00Z')", 0),
+        (Engine::Postgres, "timestamptz", "('2024-01-05 10:00:00'), ('2024-01-05')", 2),
+        (Engine::Postgres, "timestamp", "('2024-01-05 10:00:00')", 0),
+    ] {
+        let dump = format!("CREATE TABLE t (a {declared});\nINSERT INTO t VALUES {values};\n");
+        let mut reader = Reader::new(Box::new(dump.as_bytes()), engine, None).unwrap();
+        let found = survey(engine, &mut reader, &mut || Ok(())).unwrap();
+        assert_eq!(found.schema.tables[0].columns[0].seen.unconverted.count, expected, "{dump}");
+    }
+}
+
+#[test]
+fn sql_behind_a_command_of_psql_is_not_passed_over_in_silence() {
+    let is_reported = |dump: &str| {
+        let mut reader = Reader::new(Box::new(dump.as_bytes()), Engine::Postgres, None).unwrap();
+        reader.item().unwrap().is_some()
+    };
+    assert!(is_reported("\\echo a \\\\ INSERT INTO t VALUES (1);\n"));
+    assert!(!is_reported("\\echo a\n"));
+}
+
+#[test]
 fn a_comment_ends_with_its_line() {
     let dump = "-- a\rINSERT INTO t VALUES (1); -- b\rINSERT INTO t VALUES (2);\n";
     assert_eq!(rows(Engine::Postgres, dump.as_bytes()), Ok(2));

@@ -16,6 +16,8 @@ pub const SERIALS: [&str; 6] =
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Type {
     Integer,
+    /// MySQL's YEAR, which adds a century to a shorter number.
+    Year,
     Float,
     /// A decimal number with a fixed count of digits behind the point, such as money.
     Fixed,
@@ -86,7 +88,8 @@ impl Type {
         let has = |word: &str| modifiers.contains(&word);
         Some(match name.as_str() {
             "smallint" | "integer" | "bigint" | "int" | "int1" | "int2" | "int3" | "int4"
-            | "int8" | "oid" | "tinyint" | "mediumint" | "middleint" | "year" => Type::Integer,
+            | "int8" | "oid" | "tinyint" | "mediumint" | "middleint" => Type::Integer,
+            "year" => Type::Year,
             name if SERIALS.contains(&name) => Type::Integer,
             "real" | "double" | "float" | "float4" | "float8" => Type::Float,
             "numeric" | "decimal" | "dec" | "fixed" if scale > Some(0) => Type::Fixed,
@@ -121,7 +124,7 @@ impl Type {
     /// The type of a new column.
     pub fn sql(self) -> &'static str {
         match self {
-            Type::Integer | Type::Boolean | Type::Bits => "INTEGER",
+            Type::Integer | Type::Year | Type::Boolean | Type::Bits => "INTEGER",
             Type::Float | Type::Fixed => "REAL",
             Type::Decimal => "NUMERIC",
             Type::Bytes | Type::Opaque => "BLOB",
@@ -132,7 +135,11 @@ impl Type {
     }
 
     pub fn is_number(self) -> bool {
-        matches!(self, Type::Integer | Type::Float | Type::Fixed | Type::Decimal)
+        self.is_integer() || matches!(self, Type::Float | Type::Fixed | Type::Decimal)
+    }
+
+    pub fn is_integer(self) -> bool {
+        matches!(self, Type::Integer | Type::Year)
     }
 
     pub fn is_time(self) -> bool {
