@@ -33,7 +33,6 @@ pub mod load;
 mod lock_queue;
 mod log_fetch;
 mod machine;
-pub mod options;
 mod parts;
 mod peer_users;
 pub mod peers;
@@ -43,6 +42,7 @@ pub mod read;
 pub(crate) mod readiness;
 pub(crate) mod relay;
 mod replica;
+pub(crate) mod request_options;
 mod restart;
 mod services;
 mod session;
@@ -64,16 +64,17 @@ pub use crate::db::load::{
 pub(crate) use crate::db::load::{file_bytes_max, is_dump, is_encrypted, is_packed};
 pub use crate::db::split::statements as split_statements;
 pub use crate::db::syntax::SyntaxChecker;
+pub use crate::net::call::ReadPurpose;
 pub use admin::{AdminDone, AdminOptions, ServeAdmin};
 pub use backup::{
     BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
 };
 pub use error::Error;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
-pub use options::{Consistency, ReadPurpose, RequestOptions};
 pub use peers::ReportNodes;
 pub use read::{PermitDone, ReadPermit, ServeReads};
 pub(crate) use replica::EdgeView;
+pub(crate) use request_options::{Consistency, RequestOptions};
 pub use session::{Answer, Progress, Ready, Session, Waiting, script_steps};
 pub use status::{ReportStatus, Service, StoreStatus};
 pub use verify::{ServeChecks, VerifyDone};

@@ -113,7 +113,7 @@ pub const IDENTITY_WAIT_MAX: Duration = Duration::from_millis(800);
 /// How often that is checked.
 pub(crate) const IDENTITY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// If there are too many connections, one that has sent no handshake within this time is ended.
-pub const GREETING_WAIT_MAX: Duration = Duration::from_secs(1);
+pub(crate) const GREETING_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The longest time for a handshake.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// After a refusal on an encrypted port, the other end has this long to read the reason.

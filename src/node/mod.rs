@@ -17,6 +17,7 @@ pub(crate) mod consensus;
 pub mod crash_note;
 pub(crate) mod damage;
 pub mod database;
+pub(crate) mod disk_state;
 pub(crate) mod diverged_database;
 mod early_apply;
 pub(crate) mod edge;

@@ -34,6 +34,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+pub(crate) use super::disk_state::DiskState;
+
 #[doc(hidden)]
 pub use crate::released::node::space::*;
 
@@ -52,31 +54,6 @@ const SCRATCH_PAUSE: Duration = Duration::from_secs(10);
 
 /// The disk of this process, for [`is_used_up`].
 static DISK: OnceLock<Disk> = OnceLock::new();
-
-/// How much space there is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DiskState {
-    #[default]
-    Ample,
-    Tight,
-    Low,
-    Full,
-}
-
-impl DiskState {
-    const ALL: [DiskState; 4] =
-        [DiskState::Ample, DiskState::Tight, DiskState::Low, DiskState::Full];
-
-    /// The name in `/status`.
-    pub fn name(self) -> &'static str {
-        match self {
-            DiskState::Ample => "ok",
-            DiskState::Tight => "tight",
-            DiskState::Low => "low",
-            DiskState::Full => "full",
-        }
-    }
-}
 
 /// The disk of a data directory.
 #[derive(Clone, Debug, Default)]

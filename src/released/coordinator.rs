@@ -4,7 +4,14 @@ use crate::coordinator::{Coordinator, Service};
 use crate::telemetry::alarms::Alarm;
 use std::sync::Arc;
 
-pub use crate::coordinator::options::{Consistency as Level, RequestOptions as ReadOptions};
+pub use options::{Level, ReadOptions};
+
+pub mod options {
+    pub use crate::coordinator::request_options::{
+        Consistency as Level, RequestOptions as ReadOptions,
+    };
+    pub use crate::net::call::ReadPurpose;
+}
 
 impl Coordinator {
     /// From now on `/status` and the alarms show a service of a program that embeds this crate.

@@ -11,11 +11,12 @@ pub(crate) mod handshake {
 }
 
 pub(crate) mod limits {
-    use crate::net::limits::{IDENTITY_POLL_INTERVAL, RIVAL_POLL_INTERVAL, RIVAL_PROBE_MAX};
+    use crate::net::limits::{
+        GREETING_WAIT_MAX, IDENTITY_POLL_INTERVAL, RIVAL_POLL_INTERVAL, RIVAL_PROBE_MAX,
+    };
     use std::time::Duration;
 
-    pub use crate::net::limits::GREETING_WAIT_MAX as GREETING_PATIENCE;
-
+    pub const GREETING_PATIENCE: Duration = GREETING_WAIT_MAX;
     pub const IDENTITY_LOOK_INTERVAL: Duration = IDENTITY_POLL_INTERVAL;
     pub const RIVAL_LOOK_INTERVAL: Duration = RIVAL_POLL_INTERVAL;
     pub const RIVAL_LOOK_MAX: Duration = RIVAL_PROBE_MAX;

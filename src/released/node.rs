@@ -29,7 +29,7 @@ pub(crate) mod raft_peers {
 }
 
 pub(crate) mod space {
-    pub use crate::node::space::DiskState as Level;
+    pub use crate::node::disk_state::DiskState as Level;
 
     pub fn lacks_room() -> bool {
         crate::node::space::lacks_space()

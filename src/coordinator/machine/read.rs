@@ -5,7 +5,7 @@
 //! soon, the permit of a `weak` read names that index, and the leader runs the read.
 
 use super::{Destination, ElectionWait, retry_at};
-use crate::coordinator::options::{Consistency, ReadPurpose, RequestOptions};
+use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
 use crate::coordinator::{Error, ReadPermit, access};
 use crate::net::CallError;
 use crate::net::call::{CallAnswer, FailureKind, ReadLevel};

@@ -8,10 +8,10 @@ use ferrolite::coordinator::peers::{LeaderDone, NodeDone, NodeReport, NodesDone}
 use ferrolite::coordinator::queue::{QueueDone, QueueWrites};
 use ferrolite::coordinator::status::{DiskStatus, ExtensionsStatus, RaftStatus, StoreStatus};
 use ferrolite::coordinator::{
-    AdminDone, AdminOptions, BackupDone, BackupRequest, BackupStream, BootStart, Consistency, Done,
-    Error, LoadDone, LoadRequest, LoadSource, PermitDone, ReadPermit, ReportNodes, ReportStatus,
-    RequestOptions, ServeAdmin, ServeBackups, ServeChecks, ServeLoads, ServeReads, ServeWrites,
-    VerifyDone, WriteDone, Written,
+    AdminDone, AdminOptions, BackupDone, BackupRequest, BackupStream, BootStart, Done, Error,
+    Level as Consistency, LoadDone, LoadRequest, LoadSource, PermitDone,
+    ReadOptions as RequestOptions, ReadPermit, ReportNodes, ReportStatus, ServeAdmin, ServeBackups,
+    ServeChecks, ServeLoads, ServeReads, ServeWrites, VerifyDone, WriteDone, Written,
 };
 use ferrolite::db::DbStatus;
 use ferrolite::http::Front;

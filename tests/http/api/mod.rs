@@ -9,7 +9,7 @@ mod load;
 mod loopback;
 
 use fake::{Answer, Node};
-use ferrolite::coordinator::Consistency;
+use ferrolite::coordinator::Level as Consistency;
 use std::time::Duration;
 
 const JSON: Option<&str> = Some("application/json; charset=utf-8");

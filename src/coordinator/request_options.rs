@@ -1,11 +1,8 @@
 //! The options of a client's request.
 
 use crate::auth::Callers;
-pub use crate::net::call::ReadPurpose;
+use crate::net::call::ReadPurpose;
 use std::time::Duration;
-
-#[doc(hidden)]
-pub use crate::released::coordinator::*;
 
 /// Read consistency (spec: `level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
