@@ -36,12 +36,6 @@ impl RestoreError {
         RestoreError::Bad { name: name.to_owned(), text: why.to_string() }
     }
 
-    /// An error of a local file that was made of the object `name`. Only damage speaks against the
-    /// object: a bad one is passed over, or deleted.
-    pub(super) fn of_file(name: &str, error: Fatal) -> RestoreError {
-        if error.is_damage() { RestoreError::bad(name, error) } else { fatal(error) }
-    }
-
     /// An error while the content of the object `name` was decrypted or decompressed.
     pub(super) fn unreadable(name: &str, error: io::Error) -> RestoreError {
         match KeyError::of(&error) {

@@ -3,14 +3,6 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-/// `None`: there is no such file.
-pub fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 /// Whether the directory holds nothing but files with these names.
 pub fn holds_only(dir: &Path, names: &[&str]) -> io::Result<bool> {
     for file in std::fs::read_dir(dir)? {

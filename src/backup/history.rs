@@ -5,8 +5,9 @@
 //!
 //! Both kinds sort their objects into histories in one way: from the newest to the oldest, each
 //! object joins the histories that it fits ([`joined_by`]), and a fork is a history with objects of
-//! its own ([`forks_among`]). Only the test whether an object fits is theirs, because a periodic
-//! backup has metadata, and a segment has the entries themselves.
+//! its own ([`forks_among`]). A leader finds those that are not its own with [`rivals`]. Only the
+//! test whether an object fits differs, because a periodic backup has metadata, and a segment has
+//! the entries themselves.
 
 use super::error::BackupError;
 use super::lineage::AMBIGUOUS;
@@ -190,6 +191,15 @@ pub fn forks_among<L>(
     lines.into_iter().map(with_own).collect()
 }
 
+/// The histories that are not this node's. `owns` tells whether one is, if the node can tell. Its own
+/// is the one that it confirms, or else the longest that it does not refute.
+pub fn rivals<B>(forks: &[Fork<B>], owns: impl Fn(&Fork<B>) -> Option<bool>) -> Vec<&Fork<B>> {
+    let judged = forks.iter().map(|fork| (owns(fork), fork));
+    let possible = judged.filter(|(verdict, _)| *verdict != Some(false));
+    let own = possible.max_by_key(|(verdict, fork)| (*verdict, fork.summary.index));
+    forks.iter().filter(|fork| own.is_none_or(|(_, own)| own.tip != fork.tip)).collect()
+}
+
 /// What tells a history from its rivals, for the operator.
 #[derive(Clone, Debug)]
 pub struct Summary {
@@ -234,12 +244,12 @@ impl Forked {
 }
 
 /// The alarm of a leader. `rivals`: the histories that are not its own, if they can be listed yet.
-pub fn alarm<'a>(rivals: impl IntoIterator<Item = &'a Summary>) -> String {
+pub fn alarm<B>(rivals: &[&Fork<B>]) -> String {
     let rival = |it: &Summary| match &it.writer {
         Some(writer) => format!(" ({}, by {writer})", it.id),
         None => format!(" ({})", it.id),
     };
-    let rivals: String = rivals.into_iter().map(rival).collect();
+    let rivals: String = rivals.iter().map(|fork| rival(&fork.summary)).collect();
     format!(
         "the destination holds another history of this cluster{rivals}, because {CAUSE}. A restore needs -history, and retention is \
          suspended. Stop the clone or give it another destination, list the histories with ferrolite backups, and move the \

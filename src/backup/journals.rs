@@ -6,13 +6,13 @@
 use super::encryption::Keys;
 use super::error::BackupError::{self, Failed};
 use super::error::Context;
-use super::files::if_found;
 use super::storage::{Storage, TRANSFER_TIME_MAX};
 use super::wal_file::{End, WalFile};
 use super::work_dir::WorkDir;
 use crate::db::load::unpacked_stream;
 use crate::db::sqlite::{Access, Connection};
 use crate::db::transfer::swap::{NEXT_SUFFIX, filled_wal, is_interrupted, with_suffix};
+use crate::sys::files::if_found;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;

@@ -4,6 +4,8 @@
 //! - [`continuous`]: base backups and the log, for point-in-time recovery
 //! - `lineage`: the order of backups of both kinds, which chooses the backup that a restore takes
 //! - `history`: tells the backups of a clone from those of its original
+//! - `audit`: whether the destination still has a backup as it was stored
+//! - `restore_test`: whether a backup gives the database that it was made of
 //! - `schedule`: which node makes the next backup of either kind, and when
 //! - `destination`: a storage with its keys
 //! - `report`: what `/status` and the alarms show of either kind
@@ -19,6 +21,7 @@
 
 pub(crate) mod access;
 pub(crate) mod age;
+mod audit;
 pub(crate) mod check;
 pub mod continuous;
 pub(crate) mod destination;
@@ -31,6 +34,7 @@ pub(crate) mod journals;
 pub(crate) mod lineage;
 pub mod periodic;
 mod report;
+pub(crate) mod restore_test;
 pub mod rqlite;
 pub(crate) mod schedule;
 pub mod storage;

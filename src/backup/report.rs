@@ -9,11 +9,9 @@ use super::destination::Destination;
 use crate::coordinator::{Coordinator, Service};
 use crate::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
-use raft::Index;
-use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 #[derive(Default)]
 pub struct Report<S> {
@@ -59,25 +57,5 @@ impl<S: Default + 'static> Report<S> {
     pub fn silence_s(&self, usual: Duration) -> Option<u64> {
         let silence = self.waiting.lock().map(|since| since.elapsed())?;
         (silence > usual).then_some(silence.as_secs())
-    }
-}
-
-/// How the last restore test has ended.
-#[derive(Clone)]
-pub struct RestoreTest {
-    pub time: SystemTime,
-    pub index: Index,
-    pub problem: Option<String>,
-}
-
-impl RestoreTest {
-    /// `tested`: the word for this kind of backup.
-    pub fn alarm(&self, tested: &str) -> Option<String> {
-        Some(format!("the last {tested} did not pass its restore test: {}", self.problem.as_ref()?))
-    }
-
-    /// The two kinds write times and indexes differently.
-    pub fn status(&self, time: String, index: impl Into<Value>) -> Value {
-        json!({"time": time, "index": index.into(), "ok": self.problem.is_none()})
     }
 }

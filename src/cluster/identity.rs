@@ -14,6 +14,7 @@
 //! does not stand in for a file that was deleted.
 
 use crate::node::epoch::{Cause, Epoch};
+use crate::sys::files::if_found;
 use crate::sys::{durable, random};
 use raft::{ClusterId, Incarnation, Membership, NodeId};
 use std::io;
@@ -127,13 +128,9 @@ fn read_any(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
 fn read_file(data_dir: &Path, name: &str) -> Result<Option<Identity>, IdentityError> {
     let path = data_dir.join(name);
     let io_error = |error| IdentityError::Io { path: path.clone(), error };
-    let size = match std::fs::metadata(&path) {
-        Ok(meta) => meta.len(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error(error)),
-    };
+    let Some(meta) = if_found(std::fs::metadata(&path)).map_err(io_error)? else { return Ok(None) };
     let unreadable = |why| IdentityError::Unreadable { path: path.clone(), why };
-    if size > FILE_BYTES_MAX {
+    if meta.len() > FILE_BYTES_MAX {
         return Err(unreadable("the file is too large"));
     }
     let bytes = std::fs::read(&path).map_err(io_error)?;

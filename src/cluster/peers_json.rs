@@ -6,6 +6,7 @@
 
 use crate::config::address::split_host_port;
 use crate::sys::durable;
+use crate::sys::files::if_found;
 use crate::text::file::read_text;
 use crate::text::json_config::{Case, SettingsError, from_value};
 use raft::{Incarnation, Member, Membership, NodeId, Suffrage};
@@ -57,14 +58,11 @@ pub fn find(data_dir: &Path) -> Result<Option<Peers>, PeersError> {
     fs::create_dir_all(&dir).map_err(|error| PeersError::Io(dir.clone(), error))?;
     let path = dir.join(PEERS_FILE);
     let unreadable = |error| PeersError::Read(format!("{}: {error}", path.display()));
-    let text = match fs::metadata(&path) {
-        Ok(meta) if meta.len() > FILE_BYTES_MAX => {
-            return Err(PeersError::Read("the file is too large".into()));
-        }
-        Ok(_) => read_text(&path).map_err(unreadable)?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(unreadable(error)),
-    };
+    let Some(meta) = if_found(fs::metadata(&path)).map_err(unreadable)? else { return Ok(None) };
+    if meta.len() > FILE_BYTES_MAX {
+        return Err(PeersError::Read("the file is too large".into()));
+    }
+    let text = read_text(&path).map_err(unreadable)?;
     let members = parse(&text).map_err(|error| PeersError::Read(error.into()))?;
     check(&members)?;
     Ok(Some(Peers { path, members }))

@@ -4,8 +4,8 @@
 use super::open::{DATABASE_FILE, WAL_DIR};
 use super::quarantine::HASH_FILE;
 use super::{crash_note, diverged_database, epoch, quarantine};
-use crate::db::transfer::swap::remove_if_there;
 use crate::sys::durable;
+use crate::sys::files::{if_found, remove_if_there};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
@@ -135,10 +135,8 @@ fn move_files(source: &Path, target: &Path, more: &[&str], data_dir: &Path) -> i
         }
     };
     for file in files {
-        match fs::rename(source.join(&file), target.join(&file)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => hand_over(&target.join(file)),
-        }
+        if_found(fs::rename(source.join(&file), target.join(&file)))?;
+        hand_over(&target.join(file));
     }
     for dir in [&log, &moved_log, target, source] {
         hand_over(dir);

@@ -125,7 +125,7 @@ pub(crate) mod continuous_replay {
 
 pub(crate) mod periodic {
     pub mod trial {
-        use crate::backup::periodic::restore_test;
+        use crate::backup::restore_test::{self, Restored};
         use crate::backup::storage::{Error, Storage};
         use crate::db::LogicalHash;
         use std::path::Path;
@@ -139,7 +139,7 @@ pub(crate) mod periodic {
             dir: &Path,
             timeout: Duration,
         ) -> Result<Fetched, Error> {
-            restore_test::fetch(storage, &Default::default(), name, dir, timeout)
+            crate::backup::periodic::fetch(storage, &Default::default(), name, dir, timeout)
         }
 
         pub fn try_out(
@@ -151,7 +151,7 @@ pub(crate) mod periodic {
         ) -> Result<(), Failure> {
             let fetched =
                 fetch(storage, name, dir, timeout).map_err(|error| Failure::of(&error))?;
-            restore_test::test(fetched, expected)
+            Restored::Load(fetched).test(expected)
         }
     }
 }

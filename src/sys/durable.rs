@@ -5,6 +5,7 @@
 //! and JSON parsers skip that as white space.
 
 use super::access::naming;
+use super::files::if_found;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Write};
@@ -83,11 +84,8 @@ fn sync(dir: &Path) -> io::Result<()> {
 /// Any I/O error. The file may then still exist.
 pub fn remove(dir: &Path, name: &str) -> io::Result<()> {
     let path = dir.join(name);
-    match std::fs::remove_file(&path).map_err(naming(&path)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-        Ok(()) => sync(dir),
-    }
+    let removed = if_found(std::fs::remove_file(&path)).map_err(naming(&path))?;
+    removed.map_or(Ok(()), |()| sync(dir))
 }
 
 /// The content of the file `name` in `dir`; `None` if there is no such file.

@@ -7,6 +7,7 @@
 //! - `budget`: the memory budget, and its shares
 //! - `descriptors`: the budget of file descriptors
 //! - [`durable`]: small files that survive a crash
+//! - `files`: calls on files that may be missing
 //! - [`reload`]: files that are read again when they change
 //! - `busy_poll`: a busy thread polls for work for a moment before it sleeps
 //! - [`cancel`], [`random`]: the end of waiting, random numbers
@@ -22,6 +23,7 @@ pub(crate) mod capacity;
 pub(crate) mod clock;
 pub(crate) mod descriptors;
 pub mod durable;
+pub(crate) mod files;
 pub mod machine;
 pub(crate) mod mutant;
 pub(crate) mod oneshot;

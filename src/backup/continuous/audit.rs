@@ -7,6 +7,7 @@ use super::fork_detection::ForkDetector;
 use super::name::{BaseName, SegmentName};
 use super::segment::{OBJECT_BYTES_MAX, Stored};
 use super::timeline;
+use crate::backup::audit::Finding;
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::lineage;
 use crate::backup::storage::{Entry, Error};
@@ -99,21 +100,16 @@ impl Audit {
         }
         let mut good = BTreeMap::new();
         // Gives the object unless it is known to be good.
-        let mut check_object =
-            |name: &str, bytes: Option<u64>| -> Result<Option<&Entry>, RestoreError> {
-                match listed.get(name) {
-                    Some(entry) if bytes.is_some_and(|bytes| bytes != entry.bytes) => {
-                        Err(RestoreError::bad(name, RESIZED))
-                    }
-                    Some(entry) => {
-                        good.insert(name.to_owned(), entry.clone());
-                        Ok(Some(entry).filter(|it| self.good.get(name) != Some(it)))
-                    }
-                    // Some lists lag behind.
-                    None if calls.has(name).map_err(failed)? => Ok(None),
-                    None => Err(RestoreError::bad(name, "it is missing")),
-                }
-            };
+        let mut check_object = |name: &str, bytes: Option<u64>| {
+            let (entry, exists) = (listed.get(name), || calls.has(name));
+            good.extend(entry.map(|entry| (name.to_owned(), entry.clone())));
+            match Finding::of(entry, self.good.get(name), bytes, exists).map_err(failed)? {
+                Finding::Missing => Err(RestoreError::bad(name, "it is missing")),
+                Finding::Resized => Err(RestoreError::bad(name, RESIZED)),
+                Finding::Unlisted | Finding::Unchanged => Ok(None),
+                Finding::New | Finding::Rewritten => Ok(entry),
+            }
+        };
         let name = base.text();
         check_object(&name, None)?;
         let completed = listed.get(&name).map(|entry| entry.modified);

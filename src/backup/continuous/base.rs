@@ -15,12 +15,16 @@ use crate::backup::destination::{Destination, RestoreError, on_disk};
 use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::files::read_chunks;
+use crate::backup::restore_test::{Failure, Restored};
+use crate::backup::work_dir::WorkDir;
 use crate::db::{Incoming, LogicalHash, SnapshotHeader, SnapshotWriter, hash};
 use crate::node::local_snapshot::LocalSnapshot;
+use crate::sys::machine::disk;
 use crate::sys::machine::threads::give_way;
-use crate::sys::machine::unnamed::UnnamedFile;
+use crate::sys::machine::unnamed::{FREE_BYTES_MIN, UnnamedFile};
 use crate::sys::machine::writeback::free;
 use crate::sys::random;
+use crate::text::size::friendly;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -285,7 +289,7 @@ pub fn restore(
         Ok(())
     })?;
     let restored = target.finish_with_cause(description.checksum);
-    restored.map_err(|error| RestoreError::of_file(&name.text(), error))
+    restored.map_err(|error| Failure::of_file(error).of_object(&name.text()))
 }
 
 /// All parts as one stream. A part is checked as a whole before any of it is used.
@@ -324,4 +328,32 @@ impl Read for Parts<'_> {
             self.now = Some(io::Cursor::new(self.load(*part).map_err(io::Error::other)?));
         }
     }
+}
+
+/// Restores the base backup into a file in `dir`. Each page must be the one that was copied, SQLite
+/// must find no fault in the whole, and the content must be that of the leader at this entry. Needs
+/// free space for the database. Returns the size of the objects that were read.
+///
+/// # Errors
+/// [`RestoreError::Bad`]: this base backup must not be used. Otherwise it could not be tested now.
+pub fn test_restore(
+    destination: &Destination,
+    name: &BaseName,
+    dir: &Path,
+    pace: Pace,
+) -> Result<u64, RestoreError> {
+    let description = Description::fetch(destination, name)?;
+    let needed = description.meta.bytes() + FREE_BYTES_MIN;
+    if disk::free_bytes(dir).map_err(on_disk)? < needed {
+        let (dir, needed) = (dir.display(), friendly(needed));
+        let text =
+            format!("{dir} lacks the free space to restore {}: it needs {needed}", name.text());
+        return Err(RestoreError::Failed(text));
+    }
+    let work = WorkDir::create(dir).map_err(on_disk)?;
+    let restored = restore(destination, name, &description, &work.path, pace, |_| {})?;
+    let (index, pauses) = (name.applied.index, pace != Pace::Full);
+    let database = Restored::Snapshot { path: &restored.path, index, pauses };
+    database.test(Some(&description.content)).map_err(|it| it.of_object(&name.text()))?;
+    Ok(description.bytes())
 }

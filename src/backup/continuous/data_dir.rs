@@ -6,7 +6,7 @@
 use crate::backup::destination::fatal;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
-use crate::backup::files::{holds_only, if_found};
+use crate::backup::files::holds_only;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
 use crate::command::Command;
 use crate::db::load::{LoadSource, Staging, Upload};
@@ -15,6 +15,7 @@ use crate::node::applier_thread::now_us;
 use crate::node::database::Database;
 use crate::node::epoch::{Cause, Epoch, Forks};
 use crate::node::open::{DATABASE_FILE, WAL_DIR, create_durably};
+use crate::sys::files::{if_found, remove_if_there};
 use crate::sys::random;
 use raft::disk::FsDisk;
 use raft::wal::{Batch, Wal, WalOptions};
@@ -71,8 +72,8 @@ impl Target {
         if !self.work_dir().exists() {
             return Ok(());
         }
-        if_found(std::fs::remove_file(self.dir.join(ORIGIN_FILE)))?;
-        if_found(std::fs::remove_file(self.dir.join(DATABASE_FILE)))?;
+        remove_if_there(&self.dir.join(ORIGIN_FILE))?;
+        remove_if_there(&self.dir.join(DATABASE_FILE))?;
         if_found(std::fs::remove_dir_all(self.dir.join(WAL_DIR)))?;
         if_found(std::fs::remove_dir_all(self.work_dir())).map(drop)
     }

@@ -2,7 +2,7 @@
 
 use super::calls::Calls;
 use super::catalog::Backups;
-use super::forks::{self, Fork};
+use super::forks;
 use super::name::{BaseName, SegmentName};
 use crate::backup::destination::Destination;
 use crate::backup::history::{self, Mark};
@@ -29,12 +29,11 @@ pub fn examine(
     let cluster = node.shared().facts.cluster;
     let backups = Backups::read(&*destination.storage, cluster)?;
     let forks = forks::find(destination, cluster, &backups)?;
-    if forks.is_empty() {
-        let is_foreign = backups.tip().is_some_and(|tip| history::owns(node, tip) == Some(false));
-        return Ok(is_foreign.then(|| DetectedFork { alarm: history::alarm([]), tips: Vec::new() }));
+    let is_foreign = |tip| history::owns(node, tip) == Some(false);
+    if forks.is_empty() && !backups.tip().is_some_and(is_foreign) {
+        return Ok(None);
     }
-    let is_rival = |fork: &&Fork| history::owns(node, fork.last) != Some(true);
-    let alarm = history::alarm(forks.iter().filter(is_rival).map(|fork| &fork.summary));
+    let alarm = history::alarm(&history::rivals(&forks, |fork| history::owns(node, fork.last)));
     Ok(Some(DetectedFork { alarm, tips: forks.into_iter().map(|fork| fork.tip).collect() }))
 }
 

@@ -37,7 +37,6 @@ mod recovery;
 pub mod replay;
 mod report;
 mod restore;
-pub(crate) mod restore_test;
 mod retention;
 mod segment;
 mod settings;

@@ -5,9 +5,9 @@ use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::journals;
 use crate::backup::lineage::Timeline;
-use crate::backup::periodic::restore_test::Fetched;
 use crate::backup::periodic::survey::{PeriodicBackup, Survey};
-use crate::backup::periodic::{objects, restore_test};
+use crate::backup::periodic::{self, objects};
+use crate::backup::restore_test::{Fetched, Restored};
 use crate::backup::storage::{Entry, Error, Kind, Location, Storage, TRANSFER_TIME_MAX};
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::cancel::Cancel;
@@ -134,11 +134,10 @@ impl PeriodicBackups {
         let verify = |backup @ PeriodicBackup { entry, metadata, .. }: &PeriodicBackup| {
             let content = objects::content(metadata);
             let (dir, limit) = (std::env::temp_dir(), TRANSFER_TIME_MAX);
-            let fetch =
-                || restore_test::fetch(&*self.storage, &self.keys, &entry.name, &dir, limit);
+            let fetch = || periodic::fetch(&*self.storage, &self.keys, &entry.name, &dir, limit);
             let tested = match self.merged(backup, &dir, &|_| {})? {
-                Some(merged) => restore_test::test(merged, None),
-                None => restore_test::test(fetch()?, content.as_ref()),
+                Some(merged) => Restored::Load(merged).test(None),
+                None => Restored::Load(fetch()?).test(content.as_ref()),
             };
             tested.map_err(|failure| BackupError::Failed(failure.text))?;
             Ok(if content.is_some() { Verdict::Good } else { Verdict::Readable })

@@ -1,7 +1,8 @@
 //! What `/status` and the alarms tell of continuous backups.
 
 use crate::backup::age::unix_us;
-use crate::backup::report::{self, RestoreTest};
+use crate::backup::report;
+use crate::backup::restore_test::RestoreTest;
 use crate::coordinator::Service;
 use crate::text::time::utc_us;
 use raft::Index;

@@ -4,13 +4,12 @@
 #[path = "../../../tests/support/script.rs"]
 mod script;
 
-use super::base::{BaseSnapshot, DESCRIPTION_BYTES_MAX, Description, Pace};
+use super::base::{self, BaseSnapshot, DESCRIPTION_BYTES_MAX, Description, Pace};
 use super::catalog::{BadObjects, Catalog, Moment, Point, Reason};
 use super::fingerprint::Fingerprint;
 use super::forks;
 use super::name::{EntryHash, SegmentName};
 use super::replay::{self, Replay};
-use super::restore_test;
 use super::segment::{Builder, Head, encrypted, time_after};
 use super::testing::{Scratch, command, entry, id, storage};
 use crate::backup::destination::{Destination, RestoreError};
@@ -521,7 +520,7 @@ fn only_a_whole_base_passes_its_restore_test() {
     let (scratch, dir) = (Scratch::new(), Scratch::new());
     let destination = destination(scratch.dir());
     let base = send_base(&destination, &replica);
-    let test = || restore_test::run(&destination, &base, dir.dir(), Pace::Background).map(drop);
+    let test = || base::test_restore(&destination, &base, dir.dir(), Pace::Background).map(drop);
     assert_eq!(test(), Ok(()));
     for name in [base.page(1), base.text()] {
         let path = scratch.dir().join(&name);
@@ -551,7 +550,7 @@ fn a_failure_of_the_local_disk_is_no_verdict_on_a_base() {
     let (scratch, dir) = (Scratch::new(), Scratch::new());
     let destination = destination(scratch.dir());
     let base = send_base(&destination, &replica);
-    let test = || restore_test::run(&destination, &base, dir.dir(), Pace::Background).map(drop);
+    let test = || base::test_restore(&destination, &base, dir.dir(), Pace::Background).map(drop);
     let steps = crate::db::transfer::tests::left_at_steps(|| assert_eq!(test(), Ok(()))).len();
     assert!(steps >= 3, "{steps}");
     for failing in 0..steps {
@@ -583,7 +582,7 @@ fn a_base_that_was_changed_before_it_was_sent_is_found() {
         (name, description)
     };
     let ((_, right), (changed, description)) = (sent(1), sent(2));
-    let test = || restore_test::run(&destination, &changed, dir.dir(), Pace::Full);
+    let test = || base::test_restore(&destination, &changed, dir.dir(), Pace::Full);
     assert_eq!(test(), Ok(description.bytes()));
     let description = Description { content: right.content, ..description };
     put(&destination.storage, &changed.text(), &description.encode());

@@ -1,6 +1,6 @@
 //! Reads every object of the backups, for `ferrolite verify`.
 
-use super::base::Pace;
+use super::base::{Pace, test_restore};
 use super::catalog::{Backups, Catalog, Moment, Segment};
 use super::inventory::{Inventory, Wanted};
 use super::name::SegmentName;
@@ -9,7 +9,6 @@ use super::periodic_backups::{PeriodicBackups, Verdict};
 use super::progress::Meter;
 use super::recovery;
 use super::restore::{RestoreOptions, find_with, load_extensions};
-use super::restore_test;
 use super::segment;
 use super::table::Damage;
 use crate::backup::destination::{Destination, RestoreError};
@@ -74,7 +73,7 @@ fn verify_continuous(
         let damage = |first, last| Damage { cluster: *cluster, first, last };
         for base in &backups.bases {
             let index = base.name.applied.index;
-            let tested = restore_test::run(destination, &base.name, &temporary, Pace::Full);
+            let tested = test_restore(destination, &base.name, &temporary, Pace::Full);
             let checked = tested.map(|bytes| meter.add(bytes));
             note(checked, base.name.text(), damage(index, index));
         }

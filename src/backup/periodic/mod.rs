@@ -6,20 +6,21 @@
 //! - `objects`: the names and metadata of backups, and which are too old
 //! - `survey`: the backups at a destination, in their order
 //! - `forks`: the histories among them, if a clone has used the destination
-//! - `restore_test`: fetches a backup and tests it, because only a restored backup is one
+//! - `fetch`: makes a database file of a backup
 //! - `restore`: gives a new cluster its data, before anybody can use it
 //!
 //! Nobody waits for these threads: not Raft, not the applier, and no client.
 
+mod fetch;
 pub(crate) mod forks;
 pub mod objects;
 mod pipe;
 mod restore;
-pub(crate) mod restore_test;
 mod service;
 pub mod settings;
 pub(crate) mod survey;
 
+pub(crate) use fetch::fetch;
 pub use restore::Restore;
 pub(crate) use restore::download;
 pub use service::{Backups, Plan};

@@ -5,7 +5,6 @@
 //! never looks healthy. The leader loads the backup through the log, and the others wait for it.
 //! After a crash, the next start begins again, unless the load was applied.
 
-use super::restore_test::{self, Fetched};
 use super::settings::{IfMissing, RestoreSettings, read_keys};
 use crate::auth::Callers;
 use crate::backup::empty_start;
@@ -14,6 +13,7 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::history::apply_committed;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
+use crate::backup::restore_test::Fetched;
 use crate::backup::schedule::retry;
 use crate::backup::storage::{Location, Storage};
 use crate::backup::task;
@@ -265,7 +265,7 @@ pub(crate) fn download(
     name: &str,
     dir: &Path,
 ) -> Result<Fetched, BackupError> {
-    let fetch = || restore_test::fetch(storage, keys, name, dir, DOWNLOAD_TIME_MAX);
+    let fetch = || super::fetch(storage, keys, name, dir, DOWNLOAD_TIME_MAX);
     retry(DOWNLOADS_MAX, fetch, |error| error.may_pass()).context(name)
 }
 

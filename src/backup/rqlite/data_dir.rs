@@ -10,11 +10,12 @@
 
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
-use crate::backup::files::{if_found, read_chunks};
+use crate::backup::files::read_chunks;
 use crate::backup::journals;
 use crate::backup::wal_file::{End, WalFile};
 use crate::db::sqlite::overlay::JOURNAL_BYTES;
 use crate::db::transfer::swap::with_suffix;
+use crate::sys::files::if_found;
 use crate::text::time;
 use flate2::read::GzDecoder;
 use rustix::fs::FlockOperation;

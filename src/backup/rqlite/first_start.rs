@@ -7,7 +7,6 @@
 //! meanwhile.
 
 use crate::auth::Callers;
-use crate::backup::files::if_found;
 use crate::backup::task;
 use crate::config::Config;
 use crate::coordinator::{Coordinator, LoadSource, ServeLoads};
@@ -15,6 +14,7 @@ use crate::node::NodeHandle;
 use crate::node::crash_note::blame_machine;
 use crate::sys::cancel::Cancel;
 use crate::sys::durable;
+use crate::sys::files::if_found;
 use std::fs::File;
 use std::io;
 use std::path::Path;

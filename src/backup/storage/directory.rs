@@ -8,8 +8,9 @@
 //! rqlite read.
 
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
-use crate::backup::files::{if_found, read_chunks};
+use crate::backup::files::read_chunks;
 use crate::sys::cancel::Cancel;
+use crate::sys::files::{if_found, remove_if_there};
 use crate::sys::machine::threads::give_way;
 use crate::sys::machine::writeback::{PORTION_BYTES, Writeback, next_portion};
 use crate::sys::random;
@@ -111,7 +112,7 @@ impl Storage for Directory {
             std::fs::rename(&temporary.0, &next).map_err(|error| failure(&next, &error))?;
         }
         let publish = || {
-            remove(&beside)?;
+            remove_if_there(&beside)?;
             std::fs::rename(&temporary.0, &path)?;
             sync_directory(dir)
         };
@@ -176,9 +177,9 @@ impl Storage for Directory {
 
     fn delete(&self, name: &str, _timeout: Duration) -> Result<(), Error> {
         let path = self.path(name)?;
-        remove(&path)
-            .and_then(|()| remove(&metadata_path(&path, "meta")))
-            .and_then(|()| remove(&metadata_path(&path, "next")))
+        remove_if_there(&path)
+            .and_then(|()| remove_if_there(&metadata_path(&path, "meta")))
+            .and_then(|()| remove_if_there(&metadata_path(&path, "next")))
             .map_err(|error| failure(&path, &error))
     }
 
@@ -214,7 +215,7 @@ impl Temporary {
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        let _ = remove(&self.0);
+        let _ = remove_if_there(&self.0);
     }
 }
 
@@ -227,7 +228,7 @@ fn remove_abandoned(dir: &Path) {
             SystemTime::now().duration_since(modified).is_ok_and(|age| age > TEMPORARY_AGE_MAX)
         });
         if is_temporary && is_old {
-            let _ = remove(&found.path());
+            let _ = remove_if_there(&found.path());
         }
     }
 }
@@ -274,10 +275,6 @@ fn read_json(path: &Path) -> Option<Value> {
     let mut text = String::new();
     File::open(path).ok()?.take(METADATA_BYTES_MAX).read_to_string(&mut text).ok()?;
     serde_json::from_str(&text).ok()
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    if_found(std::fs::remove_file(path)).map(drop)
 }
 
 /// Makes a rename durable. Some network file systems cannot sync a directory, and need not.

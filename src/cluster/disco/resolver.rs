@@ -2,6 +2,7 @@
 //! domains and time limits are those of `/etc/resolv.conf`, which is read anew each time.
 
 use super::DiscoveryError;
+use crate::sys::files::if_found;
 use crate::sys::random;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, TYPE};
@@ -40,11 +41,7 @@ impl Resolver {
     /// # Errors
     /// The file cannot be read. It may be missing: then a server on this machine is asked.
     pub fn read(path: &str) -> io::Result<Resolver> {
-        match std::fs::read_to_string(path) {
-            Ok(text) => Ok(Resolver::parse(&text)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Resolver::parse("")),
-            Err(error) => Err(error),
-        }
+        Ok(Resolver::parse(&if_found(std::fs::read_to_string(path))?.unwrap_or_default()))
     }
 
     fn parse(text: &str) -> Resolver {

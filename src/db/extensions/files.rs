@@ -6,6 +6,7 @@
 
 use crate::command::Extension;
 use crate::sys::durable;
+use crate::sys::files::if_found;
 use flate2::bufread::DeflateDecoder;
 use flate2::read::GzDecoder;
 use rawzip::{CompressionMethod, ZipArchive};
@@ -73,10 +74,7 @@ pub fn gather(
         within(format!("failed to create extension store: {}", dir.display()), error)
     };
     check_paths(data_dir, paths)?;
-    match fs::remove_dir_all(&dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-        _ => {}
-    }
+    if_found(fs::remove_dir_all(&dir)).map_err(failed)?;
     if paths.is_empty() {
         return Ok(Default::default());
     }

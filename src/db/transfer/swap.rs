@@ -14,6 +14,7 @@ use crate::db::policy::context;
 use crate::db::sqlite::sums::wal_file::HEADER_BYTES;
 use crate::db::transfer::writer::Incoming;
 use crate::db::writer::{Writer, WriterOptions};
+use crate::sys::files::remove_if_there;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -174,13 +175,6 @@ pub fn settle(path: &Path) -> io::Result<()> {
     checksums::compute(path)?;
     File::open(path)?.sync_all()?;
     sync_dir(dir_of(path))
-}
-
-pub fn remove_if_there(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 pub fn sync_dir(dir: &Path) -> io::Result<()> {

@@ -10,9 +10,8 @@ use crate::db::own_table::record;
 use crate::db::sqlite::{Access, Connection};
 use crate::db::transfer::progress::{PROGRESS_FILE, TransferProgress};
 use crate::db::transfer::reader::{PIECE_BYTES, SnapshotChecksum, SnapshotHeader};
-use crate::db::transfer::swap::{
-    remove_companions, remove_database, remove_if_there, settle, step,
-};
+use crate::db::transfer::swap::{remove_companions, remove_database, settle, step};
+use crate::sys::files::remove_if_there;
 use crate::sys::machine::writeback::{PORTION_BYTES, Writeback};
 use raft::LogId;
 use rustix::fs::{FallocateFlags, fallocate};

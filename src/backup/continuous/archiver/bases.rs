@@ -5,22 +5,21 @@
 use super::segments::Small;
 use super::{Archiver, Known, Position, RETRY_MIN};
 use crate::backup::age;
-use crate::backup::continuous::base::{BaseSnapshot, Pace, Sending};
+use crate::backup::continuous::base::{self, BaseSnapshot, Pace, Sending};
 use crate::backup::continuous::name::{BaseName, SegmentName};
-use crate::backup::continuous::restore_test;
 use crate::backup::continuous::timeline;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use crate::backup::lineage::Origin;
-use crate::backup::report::RestoreTest;
+use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff};
 use crate::backup::task;
 use crate::node::applier_thread::now_us;
 use crate::telemetry::vars::archive as counters;
 use crossbeam_channel::{Receiver, TryRecvError};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// The first and the longest pause after a base backup could not be made or tested.
 const BASE_RETRY_MIN: Duration = Duration::from_secs(5);
@@ -114,7 +113,7 @@ impl Archiver {
         if let Some(name) = restore_test {
             let (destination, dir) = (self.archive.destination.clone(), self.dir.clone());
             let test =
-                move || restore_test::run(&destination, &name, &dir, Pace::Background).map(drop);
+                move || base::test_restore(&destination, &name, &dir, Pace::Background).map(drop);
             known.work = BaseWork::Testing(task::spawn_in_background("archive-test", test)?);
         }
         Ok(false)
@@ -228,21 +227,21 @@ impl Archiver {
         let Some(name) = known.untested.take() else { return };
         let index = name.applied.index;
         let problem = tested.as_ref().err().map(RestoreError::to_string);
-        match &problem {
-            None => {
+        let backup = format!("the base backup up to entry {index}");
+        self.restore_test = Some(RestoreTest::ended("archive", &backup, index, problem));
+        match tested {
+            Ok(()) => {
                 counters::NUM_VERIFIES_OK.add(1);
                 known.base_failures = 0;
                 // If this fails, the next leader tests it once more.
                 let _ = self.calls.put(&name.passed(), b"");
-                log::info!(target: "archive", "the base backup up to entry {index} passed its restore test");
                 // Older ones stay as long as no newer one is known to be good.
                 known.old.is_search_due = true;
             }
-            Some(problem) => {
+            Err(error) => {
                 counters::NUM_VERIFIES_FAIL.add(1);
-                log::error!(target: "archive", "the base backup up to entry {index} did not pass its restore test: {problem}");
                 let next = Instant::now() + known.base_retry();
-                if matches!(tested, Err(RestoreError::Bad { .. })) {
+                if matches!(error, RestoreError::Bad { .. }) {
                     // A destination that spoils everything must not be flooded with base backups.
                     known.next_base = next;
                     known.bases.retain(|base| *base != name);
@@ -255,7 +254,6 @@ impl Archiver {
                 }
             }
         }
-        self.restore_test = Some(RestoreTest { time: SystemTime::now(), index, problem });
     }
 }
 

@@ -36,7 +36,7 @@ use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::history::Mark;
-use crate::backup::report::RestoreTest;
+use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
 use crate::backup::{task, work_dir};
 use crate::coordinator::Coordinator;

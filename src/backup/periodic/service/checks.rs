@@ -1,14 +1,12 @@
 //! Makes sure that a restore would give the newest backup. Only then are older ones deleted.
-//!
-//! Unlike `continuous::audit`, it needs only the listing, because a backup is one object.
 
 use super::{Known, Plan, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
+use crate::backup::audit::Finding;
 use crate::backup::destination::Destination;
-use crate::backup::periodic::objects;
-use crate::backup::periodic::restore_test::{self, Failure};
 use crate::backup::periodic::survey::PeriodicBackup;
-use crate::backup::report::RestoreTest;
+use crate::backup::periodic::{fetch, objects};
+use crate::backup::restore_test::{Failure, RestoreTest, Restored};
 use crate::backup::storage::{ASK_TIME_MAX, Error, ErrorKind, TRANSFER_TIME_MAX};
 use crate::backup::{empty_start, lineage};
 use crate::telemetry::vars;
@@ -74,22 +72,28 @@ impl Uploader {
         let cluster = self.cluster();
         let Known { current: Some(current), survey, .. } = &mut self.known else { return Ok(()) };
         let storage = &self.plan.destination.storage;
-        let what = match survey.named(&current.name) {
-            // Some lists lag behind.
-            None if storage.head(&current.name, ASK_TIME_MAX)?.is_some() => return Ok(()),
-            None => "is missing",
-            // Two idle clusters would overwrite each other for ever. `rivalry` tells of it.
-            Some(found) if found.id.is_some() && !found.is_of(&cluster) => return Ok(()),
-            Some(found) => {
-                let before = current.stored.replace(found.entry.modified);
-                let is_same = found.entry.bytes == current.bytes
-                    && found.id.as_ref().is_none_or(|id| id.index == current.index)
-                    && before.is_none_or(|before| before == found.entry.modified);
-                if is_same {
-                    self.report.state.lock().loss.take_if(|_| before.is_some());
-                    return Ok(());
-                }
-                "was changed"
+        let found = survey.named(&current.name);
+        // Two idle clusters would overwrite each other for ever. `rivalry` tells of it.
+        if found.is_some_and(|it| it.id.is_some() && !it.is_of(&cluster)) {
+            return Ok(());
+        }
+        let has_other_index =
+            found.and_then(|it| it.id.as_ref()).is_some_and(|id| id.index != current.index);
+        let listed = found.map(|it| &it.entry);
+        let exists = || Ok(storage.head(&current.name, ASK_TIME_MAX)?.is_some());
+        let what = match Finding::of(listed, current.listed.as_ref(), Some(current.bytes), exists)?
+        {
+            Finding::Unlisted => return Ok(()),
+            Finding::Missing => "is missing",
+            Finding::Resized | Finding::Rewritten => "was changed",
+            _ if has_other_index => "was changed",
+            Finding::New => {
+                current.listed = listed.cloned();
+                return Ok(());
+            }
+            Finding::Unchanged => {
+                self.report.state.lock().loss = None;
+                return Ok(());
             }
         };
         let loss = format!("the backup {} {what} at the destination", current.name);
@@ -168,34 +172,28 @@ impl Uploader {
         let Some(hash) = current.untested else { return };
         let (name, index) = (&current.name, Index(current.index));
         let Destination { storage, keys, cancel } = &self.plan.destination;
-        let fetched = restore_test::fetch(&**storage, keys, name, &self.dir, TRANSFER_TIME_MAX);
+        let fetched = fetch(&**storage, keys, name, &self.dir, TRANSFER_TIME_MAX);
         let failed = |error: Error| match error.is_key() && keys.check().is_ok() {
             // It was made for the recipients of this node, so its header must have changed.
             true => Failure { is_final: true, ..Failure::of(&error) },
             false => Failure::of(&error),
         };
-        let tested = fetched.map_err(failed).and_then(|it| restore_test::test(it, Some(&hash)));
+        let tested = fetched.map_err(failed).and_then(|it| Restored::Load(it).test(Some(&hash)));
         if cancel.is_cancelled() {
             return;
         }
         let problem = tested.as_ref().err().map(|failure| failure.text.clone());
-        self.report.state.lock().restore_test =
-            Some(RestoreTest { time: SystemTime::now(), index, problem });
+        let test = RestoreTest::ended("uploader", &format!("the backup {name}"), index, problem);
+        self.report.state.lock().restore_test = Some(test);
         match tested {
             Ok(()) => {
                 vars::uploader::NUM_VERIFIES_OK.add(1);
-                log::info!(target: "uploader", "the backup {name} passed its restore test");
                 current.untested = None;
             }
             Err(failure) => {
                 vars::uploader::NUM_VERIFIES_FAIL.add(1);
-                log::error!(
-                    target: "uploader", "the backup {name} cannot be restored: {}", failure.text
-                );
-                if failure.is_final {
-                    // A new backup is made, even if nothing is written meanwhile.
-                    self.known.current = None;
-                }
+                // A new backup is made, even if nothing is written meanwhile.
+                self.known.current.take_if(|_| failure.is_final);
             }
         }
     }
@@ -211,7 +209,7 @@ impl Uploader {
         let Known { current, survey, .. } = &mut self.known;
         let good = current
             .as_mut()
-            .filter(|it| it.has_older && it.untested.is_none() && it.stored.is_some());
+            .filter(|it| it.has_older && it.untested.is_none() && it.listed.is_some());
         let Some((current, keep)) = good.zip(self.plan.settings.keep) else { return };
         let (storage, now) = (&*self.plan.destination.storage, SystemTime::now());
         let deleted = objects::delete_expired(survey, storage, &current.name, &cluster, keep, now);

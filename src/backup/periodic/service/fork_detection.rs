@@ -5,7 +5,6 @@
 
 use super::Uploader;
 use crate::backup::history::{self, Mark};
-use crate::backup::periodic::forks::Fork;
 use crate::backup::periodic::survey::PeriodicBackup;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -66,10 +65,10 @@ impl Uploader {
         let verdict = |backup: &PeriodicBackup| *detector.verdicts.get(&backup.identity()?)?;
         let of_name = |name: &str| verdict(survey.named(name)?);
         let forks = survey.forks_of(&cluster);
-        let may_be_own = |it: &&Fork| !it.own.iter().any(|name| of_name(name) == Some(false));
-        let own = forks.iter().filter(may_be_own);
-        let own = own.max_by_key(|it| (of_name(&it.tip), it.summary.index)).map(|it| &it.tip);
-        let rivals: Vec<_> = forks.iter().filter(|it| Some(&it.tip) != own).collect();
+        let rivals = history::rivals(forks, |fork| {
+            let is_refuted = fork.own.iter().any(|name| of_name(name) == Some(false));
+            if is_refuted { Some(false) } else { of_name(&fork.tip) }
+        });
         let is_foreign = |it: &&PeriodicBackup| it.is_of(&cluster) && verdict(it) == Some(false);
         let judged: Vec<_> = survey.backups.iter().filter(is_foreign).collect();
 
@@ -90,7 +89,6 @@ impl Uploader {
             (known.current, known.is_urgent) = (None, true);
         }
         (detector.foreign, detector.excluded) = (foreign, excluded);
-        let rivals = rivals.iter().map(|it| &it.summary);
-        detector.has_fork().then(|| history::alarm(rivals))
+        detector.has_fork().then(|| history::alarm(&rivals))
     }
 }

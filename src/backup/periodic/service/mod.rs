@@ -22,7 +22,7 @@ use crate::backup::destination::Destination;
 use crate::backup::error::Context;
 use crate::backup::lineage::{Origin, Replaced};
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
-use crate::backup::storage::Kind;
+use crate::backup::storage::{Entry, Kind};
 use crate::backup::task;
 use crate::coordinator::Coordinator;
 use crate::db::LogicalHash;
@@ -139,8 +139,8 @@ struct Current {
     name: String,
     index: u64,
     bytes: u64,
-    /// When the destination says that it was stored. `None`: it has not been asked yet.
-    stored: Option<SystemTime>,
+    /// As the destination lists it. `None`: it has not been asked yet.
+    listed: Option<Entry>,
     /// The hash of its content, while its restore test is still to be done.
     untested: Option<LogicalHash>,
     /// Retention has not yet deleted what this backup makes needless.
@@ -276,7 +276,7 @@ impl Uploader {
             name: newest.entry.name.clone(),
             index: id.index,
             bytes: newest.entry.bytes,
-            stored: None,
+            listed: None,
             // The process that has made it may have ended before its restore test.
             untested: objects::content(&newest.metadata).filter(|_| settings.verify),
             has_older: true,
@@ -316,7 +316,7 @@ impl Uploader {
     }
 }
 
-/// What is left of the interval after this backup, by the less patient of its times.
+/// What is left of the interval after this backup, by the earlier of its times.
 fn rest_after(backup: &PeriodicBackup, interval: Duration, now_us: i64) -> Duration {
     let rest = |since_us| rest_of(interval, since_us, now_us);
     rest(backup.stored_us()).min(backup.stamp_us.map_or(interval, rest))

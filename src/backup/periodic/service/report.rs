@@ -1,6 +1,7 @@
 //! What `/status` and the alarms show of periodic backups.
 
-use crate::backup::report::{self, RestoreTest};
+use crate::backup::report;
+use crate::backup::restore_test::RestoreTest;
 use crate::coordinator::Service;
 use crate::text::duration;
 use crate::text::time::{Digits, ZERO, rfc3339_local};

@@ -96,7 +96,7 @@ impl Uploader {
         self.report.access.prove();
         self.report.state.lock().last = Some(Upload { time, took, index });
         self.known.current =
-            Some(Current { name, index, bytes, stored: None, untested: hash, has_older: true });
+            Some(Current { name, index, bytes, listed: None, untested: hash, has_older: true });
         Ok(())
     }
 

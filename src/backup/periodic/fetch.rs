@@ -1,0 +1,54 @@
+//! Makes a database file of a periodic backup, for a restore or a restore test.
+
+use crate::backup::encryption::{Damaged, KeyError, Keys};
+use crate::backup::files::read_chunks;
+use crate::backup::restore_test::Fetched;
+use crate::backup::storage::{Error, ErrorKind, Storage};
+use crate::db::load::unpacked_stream;
+use crate::sys::machine::unnamed::UnnamedFile;
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+
+const CHUNK_BYTES: usize = 256 * 1024;
+
+/// Fetches the object `name` into a file without a name in the directory `dir`, decrypted and
+/// decompressed as far as it needs that.
+///
+/// # Errors
+/// It cannot be fetched, it is damaged, the keys do not open it, or the disk is full.
+pub(crate) fn fetch(
+    storage: &dyn Storage,
+    keys: &Keys,
+    name: &str,
+    dir: &Path,
+    timeout: Duration,
+) -> Result<Fetched, Error> {
+    let local = |error: io::Error| Error::new(ErrorKind::Temporary, error);
+    let whole = keys.decrypt(storage.get(name, timeout)?).and_then(unpacked_stream);
+    let whole = whole.map_err(remote)?;
+    let mut output = UnnamedFile::new(dir).map_err(local)?;
+    read_chunks(whole, CHUNK_BYTES, remote, |chunk| output.write_all(chunk).map_err(local))?;
+    Ok(Fetched { file: output.file, bytes: output.bytes })
+}
+
+/// The stream has broken, or its content cannot be read.
+fn remote(error: io::Error) -> Error {
+    if let Some(error) = KeyError::of(&error) {
+        return Error::key(error);
+    }
+    if error.get_ref().is_some_and(|cause| cause.is::<Damaged>()) {
+        return Error::new(ErrorKind::Refused, error);
+    }
+    let is_damage = matches!(
+        error.kind(),
+        io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+    );
+    match error.downcast::<Error>() {
+        Ok(error) => error,
+        Err(error) if is_damage => {
+            Error::new(ErrorKind::Refused, format_args!("the compressed data are damaged: {error}"))
+        }
+        Err(error) => Error::new(ErrorKind::Temporary, error),
+    }
+}

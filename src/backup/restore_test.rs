@@ -1,0 +1,206 @@
+//! Tests a backup of either kind that was fetched again, because only a restored backup is one.
+
+use super::destination::{RestoreError, fatal};
+use super::storage::Error;
+use crate::db::load::{LoadSource, Upload};
+use crate::db::{Fatal, HashSource, LogicalHash, check_integrity};
+use crate::sys::machine::writeback::free;
+use raft::Index;
+use serde_json::{Value, json};
+use std::fs::File;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::time::SystemTime;
+
+/// Why a backup did not pass.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub text: String,
+    /// The backup itself is bad. Otherwise it could not be tested now.
+    pub is_final: bool,
+}
+
+impl Failure {
+    fn bad(text: impl ToString) -> Failure {
+        Failure { text: text.to_string(), is_final: true }
+    }
+
+    /// The backup could not be fetched.
+    pub(crate) fn of(error: &Error) -> Failure {
+        Failure { is_final: !error.may_pass() && !error.is_key(), text: error.to_string() }
+    }
+
+    /// An error of a local file that was made of the backup. Only damage speaks against the backup:
+    /// a bad one is passed over, or deleted.
+    pub(crate) fn of_file(error: Fatal) -> Failure {
+        match error.is_damage() {
+            true => Failure::bad(error),
+            false => Failure { text: fatal(error).to_string(), is_final: false },
+        }
+    }
+
+    /// As an error of the object `name`.
+    pub(crate) fn of_object(self, name: &str) -> RestoreError {
+        match self.is_final {
+            true => RestoreError::bad(name, self.text),
+            false => RestoreError::Failed(self.text),
+        }
+    }
+}
+
+/// A database file that disappears when it is closed.
+pub struct Fetched {
+    pub file: File,
+    pub bytes: u64,
+}
+
+/// The database of a backup. It is checked in the way in which a restore would take it.
+pub(crate) enum Restored<'a> {
+    /// A periodic backup.
+    Load(Fetched),
+    /// A base backup. With `pauses`, its hash leaves the processor to other work.
+    Snapshot { path: &'a Path, index: Index, pauses: bool },
+}
+
+impl Restored<'_> {
+    /// Checks every page, and compares the content with `expected`, if that is known.
+    pub fn test(self, expected: Option<&LogicalHash>) -> Result<(), Failure> {
+        let (content, mismatch) = match self {
+            Restored::Load(fetched) => (
+                check_load(fetched, expected.is_some())?,
+                "its content is not that of the database".to_owned(),
+            ),
+            Restored::Snapshot { path, index, pauses } => (
+                check_snapshot(path, pauses).map_err(Failure::of_file)?,
+                format!(
+                    "it can be restored, but its content is not that of the database at entry \
+                     {index}: it was changed before it was sent"
+                ),
+            ),
+        };
+        match expected.is_none() || content.as_ref() == expected {
+            true => Ok(()),
+            false => Err(Failure::bad(mismatch)),
+        }
+    }
+}
+
+fn check_load(
+    Fetched { file, bytes }: Fetched,
+    hashes: bool,
+) -> Result<Option<LogicalHash>, Failure> {
+    let space = file.try_clone();
+    let upload = Upload::check(LoadSource::File { file, bytes });
+    let content = upload.and_then(|upload| hashes.then(|| upload.hash()).transpose());
+    if let Ok(file) = space {
+        free(&file, 0, bytes);
+    }
+    content.map_err(Failure::bad)
+}
+
+fn check_snapshot(path: &Path, pauses: bool) -> Result<Option<LogicalHash>, Fatal> {
+    check_integrity(path)?;
+    let source = HashSource::pin(path)?;
+    if pauses { source } else { source.without_pauses() }.hash(&AtomicBool::new(false))
+}
+
+/// How the last restore test has ended.
+#[derive(Clone)]
+pub struct RestoreTest {
+    pub time: SystemTime,
+    pub index: Index,
+    pub problem: Option<String>,
+}
+
+impl RestoreTest {
+    /// Writes the outcome to the log of `target`. `backup` names what was tested.
+    pub fn ended(target: &str, backup: &str, index: Index, problem: Option<String>) -> RestoreTest {
+        match &problem {
+            None => log::info!(target: target, "{backup} passed its restore test"),
+            Some(why) => {
+                log::error!(target: target, "{backup} did not pass its restore test: {why}")
+            }
+        }
+        RestoreTest { time: SystemTime::now(), index, problem }
+    }
+
+    /// `tested`: the word for this kind of backup.
+    pub fn alarm(&self, tested: &str) -> Option<String> {
+        Some(format!("the last {tested} did not pass its restore test: {}", self.problem.as_ref()?))
+    }
+
+    /// The two kinds write times and indexes differently.
+    pub fn status(&self, time: String, index: impl Into<Value>) -> Value {
+        json!({"time": time, "index": index.into(), "ok": self.problem.is_none()})
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::continuous::testing::{Scratch, storage};
+    use crate::backup::storage::Metadata;
+    use crate::db::sqlite::{Access, Connection};
+    use crate::released::backup::periodic::trial::try_out as run;
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+    use std::io::Write;
+    use std::time::Duration;
+
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    fn database(dir: &Path, sql: &str) -> Vec<u8> {
+        let path = dir.join("made");
+        let connection = Connection::open(&path, Access::ReadWrite, None).expect("a file");
+        connection.execute(sql).expect(sql);
+        drop(connection);
+        let bytes = std::fs::read(&path).expect("the file");
+        std::fs::remove_file(&path).expect("it can go");
+        bytes
+    }
+
+    fn compressed(bytes: &[u8]) -> Vec<u8> {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(bytes).expect("memory");
+        encoder.finish().expect("memory")
+    }
+
+    #[test]
+    fn only_a_whole_backup_with_the_right_content_passes() {
+        let scratch = Scratch::new();
+        let (dir, storage) = (scratch.dir(), storage(scratch.dir()));
+        let sql = "CREATE TABLE t(x); INSERT INTO t VALUES('some text')";
+        let good = database(dir, sql);
+        let hash = |bytes: &[u8]| {
+            let upload = Upload::check(LoadSource::Memory(bytes.to_vec())).expect("it is sound");
+            upload.hash().expect("a hash")
+        };
+        let expected = hash(&good);
+        let test = |bytes: &[u8]| {
+            let (mut content, none) = (bytes, Metadata::new());
+            storage.put("b", &mut content, None, &none, LIMIT).expect("it is stored");
+            run(&*storage, "b", dir, Some(&expected), LIMIT)
+        };
+        assert_eq!(test(&good), Ok(()));
+        assert_eq!(test(&compressed(&good)), Ok(()));
+        let other = database(dir, &sql.replace("some", "same"));
+        let packed = compressed(&good);
+        let mut damaged = packed.clone();
+        let middle = damaged.len() / 2;
+        // One bit may only change a distance within a run of zeros, which unpacks the same.
+        damaged[middle..middle + 8].iter_mut().for_each(|byte| *byte = !*byte);
+        for (what, bytes) in [
+            ("other content", &other[..]),
+            ("a missing end", &good[..good.len() / 2]),
+            ("a missing end of the stream", &packed[..packed.len() - 1]),
+            ("a damaged stream", &damaged),
+            ("nothing", b""),
+        ] {
+            let failure = test(bytes).expect_err(what);
+            assert!(failure.is_final, "{what}: {failure:?}");
+        }
+        storage.delete("b", LIMIT).expect("it can go");
+        let missing = run(&*storage, "b", dir, None, LIMIT);
+        assert!(missing.expect_err("there is none").is_final);
+    }
+}
