@@ -150,6 +150,11 @@ pub(crate) fn statement_tokens(sql: &str) -> impl Iterator<Item = Token<'_>> {
     Tokens::new(sql).skip_while(|token| *token == Token::Symbol(';'))
 }
 
+/// Whether the first statement begins with one of these keywords.
+pub(crate) fn begins_with(sql: &str, keywords: &[&str]) -> bool {
+    statement_tokens(sql).next().is_some_and(|first| keywords.iter().any(|it| first.is(it)))
+}
+
 /// The word that says what the first statement does: its first, or the one behind WITH and its
 /// tables. The applier uses it, so what it says is part of feature level 3.
 pub(crate) fn verb(sql: &str) -> Option<Token<'_>> {

@@ -18,7 +18,7 @@ use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::db::policy::settings::PragmaSetting;
 use crate::db::session::kind::Kind;
 use crate::db::split;
-use crate::db::tokens::{self, Tokens};
+use crate::db::tokens::{self, Tokens, begins_with};
 use crate::sys::cancel::Cancel;
 use anyhow::{Result, anyhow, bail};
 use std::fmt;
@@ -238,7 +238,7 @@ impl Session {
         if !self.is_in_transaction() {
             self.lost.end_transaction();
             self.later_pragmas.drain(..).for_each(|(it, value)| self.pragmas.set(it, value));
-            if first_word(sql) != "pragma" {
+            if !begins_with(sql, &["pragma"]) {
                 self.pragmas.set(PragmaSetting::DeferForeignKeys, 0);
             }
         }
@@ -291,15 +291,14 @@ impl Session {
 
     fn dispatch(&mut self, sql: &str, line: u64) -> Result<()> {
         let statement = (sql.to_owned(), line);
-        let word = first_word(sql);
         self.schema_is_old |=
-            matches!(word.as_str(), "create" | "drop" | "alter" | "commit" | "end" | "rollback");
+            begins_with(sql, &["create", "drop", "alter", "commit", "end", "rollback"]);
         if self.flavor == Flavor::Rqlite {
             return self.send(&[statement], false);
         }
         // `ROLLBACK TO` a savepoint does not end the transaction.
-        let is_rollback = word == "rollback" && !has_word(sql, "to");
-        let is_commit = matches!(word.as_str(), "commit" | "end");
+        let is_rollback = begins_with(sql, &["rollback"]) && !has_word(sql, "to");
+        let is_commit = begins_with(sql, &["commit", "end"]);
         if let Some(open) = self.open.take_if(|_| is_commit || is_rollback) {
             if is_commit {
                 return open.commit(&mut self.nodes).map_err(|error| match self.is_interrupted() {
@@ -315,9 +314,9 @@ impl Session {
             let answer = open.send(&mut self.nodes, &options, json(&[sql]));
             return self.show(answer, &[statement], false, "");
         }
-        match (word.as_str(), self.transaction.take()) {
-            ("begin", None) => self.begin(sql),
-            ("commit" | "end", Some(statements)) => match statements.len() {
+        match self.transaction.take() {
+            None if begins_with(sql, &["begin"]) => self.begin(sql),
+            Some(statements) if is_commit => match statements.len() {
                 0 => Ok(()),
                 1..=STATEMENTS_MAX => self.send(&statements, true),
                 count => bail!(self.explain(
@@ -328,16 +327,16 @@ impl Session {
                     statements.first(),
                 )),
             },
-            (_, Some(mut statements)) if is_rollback => {
+            Some(mut statements) if is_rollback => {
                 statements.push(statement);
                 self.run_and_roll_back(&statements)
             }
-            (_, Some(mut statements)) => {
+            Some(mut statements) => {
                 statements.push(statement);
                 self.transaction = Some(statements);
                 Ok(())
             }
-            _ => self.send(&[statement], false),
+            None => self.send(&[statement], false),
         }
     }
 
@@ -594,7 +593,7 @@ fn json<T: Into<serde_json::Value> + Clone>(items: &[T]) -> String {
 }
 
 fn is_read(sql: &str) -> bool {
-    ["select", "with", "values", "explain", "pragma"].contains(&&*first_word(sql))
+    begins_with(sql, &["select", "with", "values", "explain", "pragma"])
 }
 
 fn may_write(sql: &str) -> bool {
@@ -603,13 +602,6 @@ fn may_write(sql: &str) -> bool {
 
 pub fn has_word(sql: &str, wanted: &str) -> bool {
     Tokens::new(sql).any(|token| token.is(wanted))
-}
-
-/// The first word behind comments, in small letters.
-fn first_word(sql: &str) -> String {
-    let rest = without_comments(sql);
-    let end = rest.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(rest.len());
-    rest[..end].to_ascii_lowercase()
 }
 
 /// A statement from its first word on.
@@ -650,10 +642,7 @@ impl Printer<'_> {
         let changes = ["insert", "update", "delete", "replace", "with"];
         self.flavor == Flavor::Rqlite
             || (self.is_watched
-                && self
-                    .statements
-                    .get(self.at)
-                    .is_some_and(|sql| changes.contains(&&*first_word(sql))))
+                && self.statements.get(self.at).is_some_and(|sql| begins_with(sql, &changes)))
     }
 }
 
