@@ -290,11 +290,11 @@ impl<'a> Reader<'a> {
     fn follow_command(&mut self, command: &str, line: u64) -> Result<bool, Message> {
         let (verb, rest) = command.split_once(' ').unwrap_or((command, ""));
         let rest = rest.trim();
+        // In psql, SQL may follow a command behind two backslashes.
+        if verb.starts_with('\\') && rest.contains("\\\\") {
+            return Ok(false);
+        }
         match verb.to_ascii_lowercase().as_str() {
-            // In psql, SQL may follow a command behind two backslashes.
-            "\\echo" | "\\set" | "\\pset" | "\\timing" if rest.contains("\\\\") => {
-                return Ok(false);
-            }
             "delimiter" if (1..=16).contains(&rest.len()) => self.lexer.delimiter = rest.into(),
             "\\connect" | "\\c" => {
                 let name = rest.rsplit_once("dbname=").map_or(rest, |(_, name)| name);
