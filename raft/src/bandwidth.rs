@@ -29,7 +29,7 @@ pub(crate) struct BandwidthOptions {
     /// The pause that this node asks of its leader.
     pub(crate) pause_ms: u64,
     /// Until then, a silent leader is only pausing.
-    pub(crate) patient_until_ms: u64,
+    pub(crate) leader_due_ms: u64,
 }
 
 /// The leader's notes on one peer.
@@ -109,7 +109,7 @@ impl Replica {
         let own = self.memberships.current().and_then(|m| m.get(&self.config.id));
         own.is_some_and(|member| member.suffrage == Suffrage::NonVoter)
             && self.leader().is_some()
-            && self.clock.now_ms < self.bandwidth.patient_until_ms
+            && self.clock.now_ms < self.bandwidth.leader_due_ms
     }
 
     fn progress_of(&mut self, peer: &NodeId) -> Option<&mut PeerProgress> {

@@ -50,7 +50,7 @@ impl Replica {
         }
         if self.leader_is_pausing() {
             self.clock.election_due_ms =
-                self.clock.election_due_ms.min(self.bandwidth.patient_until_ms);
+                self.clock.election_due_ms.min(self.bandwidth.leader_due_ms);
             return;
         }
         if let Role::Follower(following) = &mut self.role {
@@ -208,7 +208,7 @@ impl Replica {
             .leader_heard_ms
             .min(self.clock.now_ms.saturating_sub(timing.election_timeout_ms));
         self.clock.hasten_election(timing);
-        self.bandwidth.patient_until_ms = 0;
+        self.bandwidth.leader_due_ms = 0;
     }
 
     /// Whether this node has a live leader other than the `candidate`, and so refuses to vote

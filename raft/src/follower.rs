@@ -20,9 +20,9 @@ impl Replica {
         }
         self.become_follower(self.hard.term, Some(sender));
         self.clock.heard_leader(&self.config.timing);
-        let patience_ms =
+        let silence_max_ms =
             self.bandwidth.pause_ms.saturating_add(self.config.timing.election_timeout_ms);
-        self.bandwidth.patient_until_ms = self.clock.now_ms.saturating_add(patience_ms);
+        self.bandwidth.leader_due_ms = self.clock.now_ms.saturating_add(silence_max_ms);
         Ok(())
     }
 

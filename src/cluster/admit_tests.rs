@@ -153,7 +153,7 @@ fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_answers() {
         assert_eq!(refusal(&same_address), text);
     }
     assert!(scene.node.changes().is_empty());
-    // A machine that was replaced needs no patience, and another one only a little.
+    // A machine that was replaced is admitted at once, and another one after a short wait.
     assert!(matches!(scene.admit(&request("b", "127.0.0.1:2", 3)), CallAnswer::Joined { .. }));
     scene.node.set_silent(Duration::from_secs(3));
     assert!(matches!(scene.admit(&request("b", "127.0.0.1:9", 9)), CallAnswer::Joined { .. }));

@@ -25,13 +25,13 @@ impl Events {
         Events(BufReader::new(socket))
     }
 
-    fn next(&mut self, patience: Duration) -> Option<Json> {
-        self.0.get_ref().set_read_timeout(Some(patience)).expect("a socket");
+    fn next(&mut self, wait_max: Duration) -> Option<Json> {
+        self.0.get_ref().set_read_timeout(Some(wait_max)).expect("a socket");
         let began = Instant::now();
         for line in (&mut self.0).lines() {
             match line.ok()?.strip_prefix("data: ") {
                 Some(data) => return Some(serde_json::from_str(data).expect("JSON")),
-                None if began.elapsed() > patience => break,
+                None if began.elapsed() > wait_max => break,
                 None => {}
             }
         }
@@ -53,10 +53,10 @@ impl<'a> LiveQuery<'a> {
         LiveQuery { sql, node, events, shown }
     }
 
-    pub fn check(mut self, cluster: &mut Cluster, patience: Duration) -> Result<(), Finding> {
+    pub fn check(mut self, cluster: &mut Cluster, wait_max: Duration) -> Result<(), Finding> {
         let read = cluster.post(self.node, "/db/query", &json!([self.sql]))?;
         while self.shown != read {
-            self.shown = self.events.next(patience).ok_or_else(|| {
+            self.shown = self.events.next(wait_max).ok_or_else(|| {
                 let detail = format!("it shows {}\na read gives {read}", self.shown);
                 Finding::new(Check::LiveQuery, "it is stale", detail)
             })?;

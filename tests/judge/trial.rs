@@ -70,7 +70,7 @@ pub fn run(
     tally: &mut Tally,
 ) -> Result<(), Finding> {
     cluster.reset()?;
-    let patience = Duration::from_millis(if effort == Effort::Quick { 500 } else { 30_000 });
+    let wait_max = Duration::from_millis(if effort == Effort::Quick { 500 } else { 30_000 });
     let has = |check| checks.contains(&check);
     let base = has(Check::Replays).then(|| Base::take(cluster));
     let follows_changes = has(Check::ChangeStream) && cluster.settings.has_changes;
@@ -99,7 +99,7 @@ pub fn run(
             trial.compare_content(&sent.answers)?;
         }
         if let Some(live) = live {
-            live.check(trial.cluster, patience)?;
+            live.check(trial.cluster, wait_max)?;
         }
         if follows_changes {
             states.push(trial.state());

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub struct Client {
     reader: BufReader<TcpStream>,
@@ -16,7 +16,7 @@ pub struct Client {
 impl Client {
     pub fn connect(engine: &Engine) -> Client {
         let stream = TcpStream::connect(engine.addresses()[0]).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a valid timeout");
+        stream.set_read_timeout(Some(WAIT_MAX)).expect("a valid timeout");
         Client { reader: BufReader::new(stream) }
     }
 
@@ -90,7 +90,7 @@ fn one_connection_serves_many_requests() {
     assert!(head.starts_with("http/1.1 204 ") && !head.contains("\ncontent-length:"), "{head}");
     let (_, body) = client.call("GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n");
     assert_eq!(body, "[+]node ok\n[+]leader ok\n[+]store ok\n[+]db ok");
-    assert_eq!(engine.stop(PATIENCE), 0);
+    assert_eq!(engine.stop(WAIT_MAX), 0);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn writes_that_wait_for_the_log_occupy_no_worker() {
         client
             .send("POST /db/execute HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n[\"INSERT\"]");
     }
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_MAX;
     while backend.held_len() < waiting {
         assert!(Instant::now() < until, "{} of {waiting} requests arrived", backend.held_len());
         std::thread::yield_now();
@@ -121,5 +121,5 @@ fn writes_that_wait_for_the_log_occupy_no_worker() {
             r#"{"results":[{"last_insert_id":7,"rows_affected":1}]}"#
         );
     }
-    assert_eq!(engine.stop(PATIENCE), 0);
+    assert_eq!(engine.stop(WAIT_MAX), 0);
 }

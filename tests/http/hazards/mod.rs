@@ -8,7 +8,7 @@
 mod kit;
 
 use crate::support::poll;
-use kit::{Client, Honest, NEVER_MS, PATIENCE, Server, random_bytes, serve_if_asked};
+use kit::{Client, Honest, NEVER_MS, Server, WAIT_MAX, random_bytes, serve_if_asked};
 use std::io::Write;
 use std::time::Duration;
 
@@ -285,7 +285,7 @@ fn crowd<T: AsRef<[u8]>>(server: &Server, count: usize, text: impl Fn(usize) -> 
 
 /// The clients send single bytes slowly, until the server has counted `late` missed deadlines.
 fn trickle(server: &mut Server, clients: &mut [Client], late: u64) {
-    poll("the deadlines", PATIENCE, || {
+    poll("the deadlines", WAIT_MAX, || {
         clients.iter_mut().for_each(|client| client.say("b"));
         std::thread::sleep(Duration::from_millis(100));
         (server.counter("late") == late).then_some(())
@@ -620,7 +620,7 @@ fn idle_connections_are_closed_after_a_timeout() {
     let mut server = Server::start("idle_ms=300");
     let mut fresh = Client::connect(server.address);
     // On a slow machine, a connection may time out before its first request.
-    let mut used = poll("an answer", PATIENCE, || {
+    let mut used = poll("an answer", WAIT_MAX, || {
         let mut client = Client::connect(server.address);
         client.say("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
         assert_eq!(client.try_answer(true).ok()?.status, 200);

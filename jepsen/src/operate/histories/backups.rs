@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Waits until one of the nodes reports an index as backed up. Returns false if they have an
-    /// alarm about a disputed destination instead.
+    /// alarm about a rival at the destination instead.
     pub(super) fn wait_stored(&self, nodes: &[usize], index: u64) -> Result<bool, Failure> {
         let machines = || nodes.iter().map(|at| &self.machines[*at]);
         let is_stored = || machines().any(|machine| machine.backed_up(true) >= Some(index));
@@ -60,7 +60,7 @@ impl World {
             }
             let alarms: String = machines().filter_map(View::of).map(|view| view.alarms).collect();
             let has_stopped = nodes == [CLONE] && !alarms.is_empty();
-            match has_stopped || self.is_disputed && alarms.contains("backup") {
+            match has_stopped || self.has_rival && alarms.contains("backup") {
                 true => Ok(is_stored()),
                 false => failure("no backup is made", format!("index {index}; {alarms}")),
             }
@@ -71,7 +71,7 @@ impl World {
         let nodes = self.model.running(self.model.production);
         match nodes.iter().any(|at| self.views[at].alarms.contains("backup")) {
             true => Ok(()),
-            false => failure("a disputed destination raises no alarm", "production has none"),
+            false => failure("a destination with a rival raises no alarm", "production has none"),
         }
     }
 
@@ -114,7 +114,7 @@ impl World {
             if let Err(text) = self.run_restore(&self.backup_configuration(), &[]) {
                 let is_empty = !self.restored().join("db.sqlite").exists();
                 let lists = text.contains("-cluster") || text.contains("-history");
-                return Ok(match self.is_disputed && is_empty && lists {
+                return Ok(match self.has_rival && is_empty && lists {
                     true => Ok(None),
                     false => failure("a restore fails", text),
                 });
@@ -171,10 +171,10 @@ impl World {
             let file = self.site.dir.join("backup.sqlite");
             self.run_restore(&file, &[]).map_err(because("a restore fails"))?;
             // A plain SQLite file need not say where it comes from.
-            self.is_disputed = true;
+            self.has_rival = true;
             (rows, self.replaced_by_id(at))
         } else if let Some(voter) =
-            self.archiving_voter().filter(|_| step.has(Word::Earlier) && !self.is_disputed)
+            self.archiving_voter().filter(|_| step.has(Word::Earlier) && !self.has_rival)
         {
             (self.restore_earlier(voter)?, self.model.lineage(old))
         } else {

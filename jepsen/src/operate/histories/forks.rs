@@ -28,7 +28,7 @@ impl World {
         self.settle()?;
         if writes {
             self.insert(at)?;
-            self.is_disputed |= history != self.model.production;
+            self.has_rival |= history != self.model.production;
             self.settle()?;
         }
         self.stop(at).map(|()| history)
@@ -49,7 +49,7 @@ impl World {
             }
             if written || shares_id {
                 self.model.begin(&[at], self.model.current().rows.clone(), Vec::new());
-                self.is_disputed = true;
+                self.has_rival = true;
             } else {
                 self.model.admit(at, self.model.production);
             }
@@ -213,7 +213,7 @@ impl World {
         let node = &mut self.model.nodes[at];
         (node.history, node.rows, node.ever) = (history, rows.clone(), ever);
         if now.voters.iter().eq([&at]) {
-            self.is_disputed = true;
+            self.has_rival = true;
             self.untouched.clear();
             for other in now.members {
                 let node = &mut self.model.nodes[other];
@@ -265,7 +265,7 @@ impl World {
         self.model.histories.push(History { has_met: true, ..History::default() });
         let history = Some(self.model.histories.len() - 1);
         self.model.nodes[CLONE] = Node { history, id_flag: copied.node.id_flag, ..Node::default() };
-        self.is_disputed |= leads;
+        self.has_rival |= leads;
         self.start(CLONE, &[]);
         self.settle_until(|world| match world.views.get(&CLONE) {
             Some(view) if leads && !view.serves && view.alarms.is_empty() => {

@@ -224,8 +224,8 @@ impl World {
             entries(&machine.dir).filter(|dir| is_diverged(dir)).for_each(|dir| remove(&dir));
         }
         self.settle_until(|world| {
-            // Only the operator can end a dispute about the backups.
-            let stays = |line: &&str| world.is_disputed && line.contains("backup");
+            // Only the operator can remove a rival from the destination.
+            let stays = |line: &&str| world.has_rival && line.contains("backup");
             let mut lines = world.views.values().flat_map(|view| view.alarms.lines());
             match lines.find(|line| line.contains(ANOTHER_HISTORY) && !stays(line)) {
                 Some(line) => failure("an alarm outlasts its cause", line),

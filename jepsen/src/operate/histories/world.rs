@@ -31,7 +31,7 @@ pub(crate) struct World {
     /// Whether all nodes make continuous backups to one destination.
     pub(super) has_backups: bool,
     /// Whether two histories may have used that destination.
-    pub(super) is_disputed: bool,
+    pub(super) has_rival: bool,
     /// The history and the rows of the downloaded backup.
     pub(super) download: Option<(usize, Rows)>,
     pub(super) trial: Option<Trial>,
@@ -65,7 +65,7 @@ impl operate::World<Step> for World {
             views: Views::new(),
             copies: BTreeMap::new(),
             has_backups: false,
-            is_disputed: false,
+            has_rival: false,
             download: None,
             trial: None,
             untouched: BTreeMap::new(),
@@ -178,7 +178,7 @@ impl World {
         self.model.note_meetings();
         let model = &self.model;
         let stores = !is_trial && !model.histories[history].rows.is_empty();
-        self.is_disputed |= history != model.production && stores && model.has_quorum(history);
+        self.has_rival |= history != model.production && stores && model.has_quorum(history);
     }
 
     pub(super) fn stop(&mut self, at: usize) -> Result<(), Failure> {
@@ -199,7 +199,7 @@ impl World {
         self.site.note("# all nodes within reach are killed");
         for at in 0..NODES {
             match self.model.nodes[at].is_cut {
-                true => self.is_disputed = true,
+                true => self.has_rival = true,
                 false => self.kill(at),
             }
         }

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// The longest time for an answer before a test fails.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub struct Client {
     pub stream: TcpStream,
@@ -45,8 +45,8 @@ impl Client {
 
     pub fn try_connect(address: SocketAddr) -> std::io::Result<Client> {
         let stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_MAX))?;
+        stream.set_write_timeout(Some(WAIT_MAX))?;
         stream.set_nodelay(true)?;
         Ok(Client { stream, received: Vec::new() })
     }
@@ -153,7 +153,7 @@ impl Client {
     pub fn is_kept_waiting(&mut self) -> bool {
         self.stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
         let is_silent = self.receive().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        self.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        self.stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         is_silent
     }
 
@@ -226,7 +226,7 @@ impl Honest {
     pub fn check_but_for_lost(self, what: &str, answers: usize) -> usize {
         let served = || self.served.load(Ordering::Relaxed);
         let goal = served() + answers;
-        poll(what, PATIENCE, || (served() >= goal || self.thread.is_finished()).then_some(()));
+        poll(what, WAIT_MAX, || (served() >= goal || self.thread.is_finished()).then_some(()));
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the normal client was served")
     }

@@ -5,5 +5,5 @@
 mod client;
 mod server;
 
-pub use client::{Client, Honest, PATIENCE, random_bytes};
+pub use client::{Client, Honest, WAIT_MAX, random_bytes};
 pub use server::{NEVER_MS, Server, serve_if_asked};

@@ -1,7 +1,7 @@
 //! The server under test: the HTTP engine with a handler that answers at once, later, slowly, with
 //! a huge body, or not at all.
 
-use super::client::PATIENCE;
+use super::client::WAIT_MAX;
 use crate::support::poll;
 use ferrolite::http::engine::{
     Body, Deadlines, Engine, EngineConfig, Handler, HeadView, HttpRequest, Responder, Response,
@@ -240,7 +240,7 @@ impl Server {
         let mut server =
             Server { child, input, output, address, threads_at_start: 0, descriptors_at_start: 0 };
         // A new thread gets its name only after a moment.
-        poll("the threads", PATIENCE, || (server.threads() >= THREADS_AT_REST).then_some(()));
+        poll("the threads", WAIT_MAX, || (server.threads() >= THREADS_AT_REST).then_some(()));
         server.threads_at_start = server.threads();
         assert_eq!(server.threads_at_start, THREADS_AT_REST);
         server.descriptors_at_start = server.descriptors();
@@ -310,7 +310,7 @@ impl Server {
 
     /// Waits until a counter satisfies `is_right`.
     pub fn wait_for(&mut self, name: &str, is_right: impl Fn(u64) -> bool) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_MAX;
         loop {
             let value = self.counter(name);
             if is_right(value) {
@@ -327,7 +327,7 @@ impl Server {
         self.wait_for("memory", |bytes| bytes == 0);
         self.wait_for("scratch", |bytes| bytes == 0);
         // Workers that are not needed any more end after some seconds, and later on a busy machine.
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_MAX;
         loop {
             let (threads, descriptors) = (self.threads(), self.descriptors());
             if threads <= self.threads_at_start && descriptors <= self.descriptors_at_start {
