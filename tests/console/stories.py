@@ -11,6 +11,7 @@ import json
 import math
 import os
 import re
+import statistics
 import sys
 import tempfile
 import threading
@@ -28,8 +29,8 @@ from pycluster import Cluster, electing  # noqa: E402
 from pynode import Node, free_port, login  # noqa: E402
 
 WAIT_MS = 20000
-# About half of it on a quiet machine. Other work on the same processor makes the same steps slower.
-LOAD_WORK_MAX_MS = 150
+# The work of a load, relative to a page without scripts that only lists the tables. It is about 0.8.
+LOAD_WORK_MAX = 1.25
 LOAD_BYTES_MAX = 150000
 TABLES, ROWS = 1000, 1000000
 STORIES = []
@@ -666,6 +667,17 @@ def everything_fits_a_telephone_and_a_screen_reader(page, node):
             assert found.violations_count == 0, (address, scheme, found.generate_report())
 
 
+def reload_work_ms(page):
+    """The time of the page's own thread until it is ready. Waiting for a busy machine does not count."""
+    session = page.context.new_cdp_session(page)
+    session.send("Performance.enable", {"timeDomain": "threadTicks"})
+    page.reload()
+    wait_for(page, "performance.getEntriesByName('ready').length > 0")
+    metrics = {metric["name"]: metric["value"] for metric in session.send("Performance.getMetrics")["metrics"]}
+    session.detach()
+    return metrics["TaskDuration"] * 1000
+
+
 @story
 def it_stays_quick_with_a_thousand_tables_and_a_million_rows(page, node):
     client = node.client()
@@ -673,16 +685,17 @@ def it_stays_quick_with_a_thousand_tables_and_a_million_rows(page, node):
     client.execute(["CREATE TABLE million (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)", """WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL
         SELECT i + 1 FROM n WHERE i < %d) INSERT INTO million SELECT i, i * 7919 %% 1000003, 'text ' || i FROM n""" % ROWS,
                     "CREATE INDEX million_a ON million (a)"])
-    # The time of the page's own thread says how much work it is, also while the machine is busy with other things.
-    session, times = page.context.new_cdp_session(page), []
-    session.send("Performance.enable", {"timeDomain": "threadTicks"})
-    for _ in range(5):
-        page.reload()
-        wait_for(page, "performance.getEntriesByName('ready').length > 0")
-        metrics = {metric["name"]: metric["value"] for metric in session.send("Performance.getMetrics")["metrics"]}
-        times.append((metrics["TaskDuration"] * 1000, page.evaluate("performance.getEntriesByName('ready')[0].startTime")))
-    print("    loads in %s ms of work (%s ms in all)" % tuple(", ".join("%.0f" % t for t in part) for part in zip(*times)))
-    assert min(times)[0] < LOAD_WORK_MAX_MS, times
+    # The two pages take turns, so that the speed of the machine cancels out.
+    plain = page.context.new_page()
+    links = "".join("<li><a href=#%d>t%d</a>" % (i, i) for i in range(TABLES))
+    when_drawn = "<script>requestAnimationFrame(() => setTimeout(() => performance.mark('ready')))</script>"
+    plain.route("**/plain", lambda route: route.fulfill(content_type="text/html", body="<ul>%s</ul>%s" % (links, when_drawn)))
+    plain.goto("http://127.0.0.1:%d/plain" % node.port)
+    times = [(reload_work_ms(page), reload_work_ms(plain)) for _ in range(7)]
+    plain.close()
+    own, reference = (statistics.median(part) for part in zip(*times))
+    print("    loads in %.0f ms of work, and a plain list of the tables in %.0f ms" % (own, reference))
+    assert own < LOAD_WORK_MAX * reference, times
     expect(page.locator("#tables li")).to_have_count(TABLES + len(node.client().query(
         "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 't[0-9]*' AND name NOT GLOB 'sqlite_*'")))
     began = time.monotonic()
