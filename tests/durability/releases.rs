@@ -22,7 +22,9 @@ use std::time::{Duration, UNIX_EPOCH};
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
 /// The releases that have automatic backups and a change stream.
-const WITH_SERVICES: [&str; 4] = ["3bd25ad", "5a7f6da", "level-4", "05fca375"];
+const WITH_SERVICES: [&str; 5] = ["3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5"];
+/// Only `level-5` has these.
+const ENCRYPTED_BACKUPS: [&str; 2] = ["encrypted-backup.json", "encrypted-continuous.json"];
 
 /// An unpacked archive.
 struct Frozen {
@@ -155,10 +157,52 @@ fn data_directories_of_05fca375_open() {
     assert_directories_open("05fca375");
 }
 
+#[test]
+fn data_directories_of_level_5_open() {
+    assert_directories_open("level-5");
+}
+
+#[test]
+fn page_checksums_of_level_5_still_find_damage() {
+    let frozen = Frozen::unpack("level-5");
+    let check = ["check", "-node-id=n1", "stopped"];
+    frozen.succeed(&check);
+    let path = frozen.path("stopped/db.sqlite");
+    let mut bytes = fs::read(&path).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&path, bytes).unwrap();
+    let output = frozen.run(&check);
+    let report = [output.stdout, output.stderr].concat();
+    let report = String::from_utf8_lossy(&report);
+    assert!(!output.status.success() && report.contains("fails its checksum"), "{report}");
+}
+
+#[test]
+fn keys_of_level_5_keep_their_users_and_transactions() {
+    let frozen = Frozen::unpack("level-5");
+    let auth = frozen.flag("-auth", "roles.json");
+    let mut node = frozen.launch("roles", &[auth.as_str()]).start();
+    for request in list(&frozen.expected["roles"]["repeated"]) {
+        let headers = request["headers"].as_object().unwrap();
+        let headers: Vec<(&str, &str)> =
+            headers.iter().map(|(name, value)| (name.as_str(), text(value))).collect();
+        let body = text(&request["body"]).as_bytes();
+        let reply = node.client().call("POST", text(&request["path"]), &headers, body).unwrap();
+        assert_eq!(json!(reply.status), request["status"], "{request}: {}", reply.text());
+        // An answer is recorded only with status 200.
+        if !request["answer"].is_null() {
+            assert_eq!(reply.json(), request["answer"], "{request}");
+        }
+    }
+    node.kill9();
+    frozen.assert_content(&frozen.launch("roles", &[]).start(), "roles");
+}
+
 /// Each kind of backup of each release that has them.
 fn backups() -> impl Iterator<Item = (Frozen, &'static str)> {
     let of = |release| BACKUPS.into_iter().map(move |backup| (Frozen::unpack(release), backup));
-    WITH_SERVICES.into_iter().flat_map(of)
+    let encrypted = ENCRYPTED_BACKUPS.into_iter().map(|backup| (Frozen::unpack("level-5"), backup));
+    WITH_SERVICES.into_iter().flat_map(of).chain(encrypted)
 }
 
 #[test]
@@ -269,11 +313,27 @@ fn level_4_repeats_its_recorded_defects() {
     assert_log_gives_its_hashes("05fca375");
 }
 
+#[test]
+fn level_5_applies_its_recorded_log_unchanged() {
+    assert_log_gives_its_hashes("level-5");
+}
+
+/// A restore fails if its result digests differ from those in the segments.
+#[test]
+fn level_5_computes_its_recorded_result_digests() {
+    let frozen = Frozen::unpack("level-5");
+    let hashes = list(&frozen.expected["continuous.json"]["hashes"]);
+    // The load of a file comes next, and starts another base.
+    let last = hashes.iter().find(|recorded| recorded["after"] == "repeated requests").unwrap();
+    let moment = format!("-to-index={}", last["index"]);
+    frozen.succeed(&["restore", moment.as_str(), "continuous.json", "restored"]);
+}
+
 /// If this fails for a new kind of entry, that kind needs a new level with a recorded log.
 #[test]
 fn the_log_of_the_newest_level_has_every_kind_of_entry() {
     const COMMAND: u8 = 1;
-    let frozen = Frozen::unpack("level-4");
+    let frozen = Frozen::unpack("level-5");
     let place = place(&frozen.path("continuous"));
     let (_, backups) = Catalog::read(&*place.storage).unwrap().clusters.pop_first().unwrap();
     let mut kinds = BTreeMap::new();
