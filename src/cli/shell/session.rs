@@ -10,13 +10,14 @@ use super::output::Output;
 use super::pragmas::{self, Pragmas};
 use super::results::{self, Done, Failure, Results, SqlError, Value};
 use super::sanitize::harmless;
+use super::savepoints::Savepoints;
 use super::script::Input;
 use super::suggest::closest;
 use super::transaction::{self, Transaction};
 use crate::client::Answer;
 use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::db::policy::settings::PragmaSetting;
-use crate::db::session::kind::Kind;
+use crate::db::session::kind::{Control, Kind};
 use crate::db::split;
 use crate::db::tokens::{self, Tokens, begins_with};
 use crate::sys::cancel::Cancel;
@@ -87,6 +88,7 @@ pub struct Session {
     transaction: Option<Vec<(String, u64)>>,
     /// The transaction that was begun at the prompt. Each of its statements runs at once.
     open: Option<Transaction>,
+    savepoints: Savepoints,
     pub pragmas: Pragmas,
     /// Those that the current transaction has set.
     later_pragmas: Vec<(PragmaSetting, i64)>,
@@ -129,6 +131,7 @@ impl Session {
             script: None,
             transaction: None,
             open: None,
+            savepoints: Savepoints::default(),
             pragmas: Pragmas::default(),
             later_pragmas: Vec::new(),
             lost: LostState::default(),
@@ -296,9 +299,20 @@ impl Session {
         if self.flavor == Flavor::Rqlite {
             return self.send(&[statement], false);
         }
-        // `ROLLBACK TO` a savepoint does not end the transaction.
-        let is_rollback = begins_with(sql, &["rollback"]) && !has_word(sql, "to");
-        let is_commit = begins_with(sql, &["commit", "end"]);
+        // The shell acts only on valid statements. The node reports the errors of the others.
+        let control = if let Kind::Control(control) = Kind::of(sql) { Some(control) } else { None };
+        let mut is_commit = control == Some(Control::Commit);
+        let is_rollback = control == Some(Control::Rollback);
+        match &control {
+            Some(control) if self.is_in_transaction() => {
+                is_commit |= self.savepoints.commits(control)
+            }
+            Some(Control::Begin(_)) => return self.begin(sql, Savepoints::default()),
+            Some(Control::Savepoint(name)) => {
+                self.begin("BEGIN", Savepoints::beginning_with(name))?
+            }
+            _ => {}
+        }
         if let Some(open) = self.open.take_if(|_| is_commit || is_rollback) {
             if is_commit {
                 return open.commit(&mut self.nodes).map_err(|error| match self.is_interrupted() {
@@ -315,7 +329,6 @@ impl Session {
             return self.show(answer, &[statement], false, "");
         }
         match self.transaction.take() {
-            None if begins_with(sql, &["begin"]) => self.begin(sql),
             Some(statements) if is_commit => match statements.len() {
                 0 => Ok(()),
                 1..=STATEMENTS_MAX => self.send(&statements, true),
@@ -340,7 +353,8 @@ impl Session {
         }
     }
 
-    fn begin(&mut self, sql: &str) -> Result<()> {
+    fn begin(&mut self, sql: &str, savepoints: Savepoints) -> Result<()> {
+        self.savepoints = savepoints;
         if self.is_interactive && self.script.is_none() {
             match Transaction::begin(&mut self.nodes, sql, &self.pragmas) {
                 Ok(Some(open)) => {
@@ -520,7 +534,8 @@ impl Session {
     fn explain(&self, text: &str, statement: Option<&(String, u64)>) -> StatementError {
         let script = self.script.as_ref().filter(|_| self.flavor == Flavor::Ferrolite);
         let location = script.zip(statement).map(|(script, (sql, line))| {
-            let comments = &sql[..sql.len() - without_comments(sql).len()];
+            let comments = tokens::pieces(sql).next().filter(|(token, _)| token.is_none());
+            let comments = comments.map_or("", |(_, text)| text);
             format!(" near {script}{}", line + comments.matches('\n').count() as u64)
         });
         let location = location.unwrap_or_default();
@@ -602,19 +617,6 @@ fn may_write(sql: &str) -> bool {
 
 pub fn has_word(sql: &str, wanted: &str) -> bool {
     Tokens::new(sql).any(|token| token.is(wanted))
-}
-
-/// A statement from its first word on.
-fn without_comments(sql: &str) -> &str {
-    let mut rest = sql.trim_start();
-    loop {
-        let behind = match (rest.strip_prefix("--"), rest.strip_prefix("/*")) {
-            (Some(comment), _) => comment.split_once('\n'),
-            (_, Some(comment)) => comment.split_once("*/"),
-            _ => return rest,
-        };
-        rest = behind.map_or("", |(_, behind)| behind.trim_start());
-    }
 }
 
 /// Prints results while they arrive.

@@ -253,6 +253,26 @@ fn the_shell_goes_to_another_node_when_its_own_has_gone() {
 }
 
 #[test]
+fn a_savepoint_at_the_prompt_holds_until_its_release() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t(a)"], "");
+    let committed = || place.print(&["-csv", "SELECT count(*) AS n FROM t"], "");
+    let mut terminal = place.talk(80);
+    for (keys, result) in [
+        ("SAVEPOINT s; INSERT INTO t VALUES(1);\r", "1 row affected"),
+        ("COMMIT now;\r", "syntax error"),
+    ] {
+        terminal.keys(keys);
+        terminal.see(result);
+        terminal.see("leader*> ");
+        assert_eq!(committed(), "n\n0\n");
+    }
+    terminal.keys("RELEASE s;\r");
+    terminal.see("leader> ");
+    assert_eq!(committed(), "n\n1\n");
+}
+
+#[test]
 fn begin_at_the_prompt_holds_until_commit() {
     let place = Place::new();
     place.print(&["CREATE TABLE t(a)"], "");

@@ -71,6 +71,44 @@ fn a_transaction_runs_whole_or_not_at_all() {
 }
 
 #[test]
+fn a_statement_that_only_begins_like_one_about_the_transaction_is_an_error() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t(a)"], "");
+    for script in [
+        "BEGIN TRANSACTION\nINSERT INTO t VALUES(1);\nCOMMIT;",
+        "BEGIN IMMEDIAT; COMMIT;",
+        "BEGIN; INSERT INTO t VALUES(1); COMMIT\nINSERT INTO t VALUES(2);",
+        "BEGIN; INSERT INTO t VALUES(1); END IF;",
+        "BEGIN; SAVEPOINT s; INSERT INTO t VALUES(1); ROLLBACK s; INSERT INTO t VALUES(2); COMMIT;",
+    ] {
+        assert_eq!(place.shell(&[], script).status, 1, "{script}");
+        assert_eq!(place.print(&["-csv", "SELECT count(*) AS n FROM t"], ""), "n\n0\n", "{script}");
+    }
+}
+
+#[test]
+fn a_savepoint_begins_a_transaction_and_its_release_commits() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t(a)"], "");
+    let stock = rusqlite::Connection::open_in_memory().expect("memory");
+    stock.execute_batch("CREATE TABLE t(a)").expect("a table");
+    for script in [
+        "SAVEPOINT s; INSERT INTO t VALUES(1); RELEASE S;",
+        "SAVEPOINT s; DELETE FROM t; ROLLBACK;",
+        "SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; INSERT INTO t VALUES(2); RELEASE s;",
+        "SAVEPOINT s; SAVEPOINT s; DELETE FROM t; RELEASE s; ROLLBACK TO s; RELEASE s;",
+        "SAVEPOINT a; SAVEPOINT b; SAVEPOINT a; ROLLBACK TO b; INSERT INTO t VALUES(4); RELEASE a;",
+        "SAVEPOINT s; INSERT INTO t VALUES(8); COMMIT; BEGIN; SAVEPOINT s; DELETE FROM t; RELEASE s; ROLLBACK;",
+    ] {
+        place.print(&[], script);
+        stock.execute_batch(script).expect(script);
+        let sum = "SELECT sum(a) AS n FROM t";
+        let expected: i64 = stock.query_row(sum, [], |row| row.get(0)).expect("a sum");
+        assert_eq!(place.print(&["-csv", sum], ""), format!("n\n{expected}\n"), "{script}");
+    }
+}
+
+#[test]
 fn a_transaction_that_is_rolled_back_shows_what_it_has_read() {
     let place = Place::new();
     let script = "CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES(7); SELECT a FROM t; ROLLBACK;\
