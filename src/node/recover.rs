@@ -11,7 +11,7 @@ use super::epoch::{Cause, Epoch, Mark};
 use super::inventory::{self, Inventory};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::space::Disk;
-use crate::command::{Command, FeatureLevel};
+use crate::command::{Command, FeatureLevel, codec};
 use crate::db::Supervised;
 use crate::db::applying::Applying;
 use crate::db::changes::Wanted;
@@ -84,8 +84,8 @@ impl Unapplied {
         if !item.as_ref().is_ok_and(|item| !item.has_sql() && !item.may_exchange()) {
             self.last_write = Some(entry.id.index);
         }
-        if let Ok(Item::Command(command)) = item {
-            self.last_time_us = Some(command.unix_time_us);
+        if entry.kind == EntryKind::Command {
+            self.last_time_us = codec::unix_time_us(&entry.payload).or(self.last_time_us);
         }
     }
 

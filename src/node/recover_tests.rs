@@ -80,6 +80,17 @@ fn what_the_log_lets_fail_fails_also_when_an_operator_recovers_the_node() {
 }
 
 #[test]
+fn the_time_of_the_last_write_is_known_before_it_is_applied() {
+    let statement = Statement { sql: "CREATE TABLE t(x)".to_owned(), parameters: Vec::new() };
+    let action = Action::Execute(Request { statements: vec![statement], ..Request::default() });
+    let payload = Command { unix_time_us: 77, seed: 0, action, request: None }.encode().into();
+    let id = LogId { term: Term(1), index: Index(1) };
+    let mut unapplied = Unapplied::default();
+    unapplied.scan(&Entry { id, kind: EntryKind::Command, payload });
+    assert_eq!((unapplied.last_write, unapplied.last_time_us), (Some(id.index), Some(77)));
+}
+
+#[test]
 fn a_start_finishes_the_epoch_that_a_crash_has_interrupted() {
     for steps in 0..3 {
         let scratch = Scratch::new();
