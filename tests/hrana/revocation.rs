@@ -170,6 +170,8 @@ fn a_lost_permission_ends_only_what_needs_it_and_a_new_password_ends_the_rest() 
 
     // Running into the rate limit does not keep anything open.
     cluster.replace_ann(&ann("new", &["query"]));
+    // Names may share a limit by chance, and it spares only those who have logged in before.
+    assert_eq!(cluster.call("bob", "GET", "/db/activity", "").status, 200);
     for guess in 0..20 {
         cluster.call(&format!("ann:{guess}"), "GET", "/db/query?q=SELECT+1", "");
     }
