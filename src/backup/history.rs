@@ -191,8 +191,8 @@ pub fn forks_among<L>(
     lines.into_iter().map(with_own).collect()
 }
 
-/// The histories that are not this node's. `owns` tells whether one is, if the node can tell. Its own
-/// is the one that it confirms, or else the longest that it does not refute.
+/// The histories that are not this node's. `owns` tells whether one is, if the node can tell. Its
+/// own is the one that it confirms, or else the longest that it does not refute.
 pub fn rivals<B>(forks: &[Fork<B>], owns: impl Fn(&Fork<B>) -> Option<bool>) -> Vec<&Fork<B>> {
     let judged = forks.iter().map(|fork| (owns(fork), fork));
     let possible = judged.filter(|(verdict, _)| *verdict != Some(false));
