@@ -8,7 +8,6 @@
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `transaction` | a transaction that is begun at the prompt |
-//! | `savepoints` | a transaction that is begun with SAVEPOINT |
 //! | `nodes` | the node that is asked, and others if it goes away |
 //! | `results`, `format`, `sanitize` | results: how they arrive, and how they are printed |
 //! | `interrupt` | Ctrl-C |
@@ -27,7 +26,6 @@ mod output;
 mod pragmas;
 mod results;
 mod sanitize;
-mod savepoints;
 mod script;
 mod session;
 mod transaction;

@@ -10,7 +10,6 @@ use super::output::Output;
 use super::pragmas::{self, Pragmas};
 use super::results::{self, Done, Failure, Results, SqlError, Value};
 use super::sanitize::harmless;
-use super::savepoints::Savepoints;
 use super::script::Input;
 use super::suggest::closest;
 use super::transaction::{self, Transaction};
@@ -18,6 +17,7 @@ use crate::client::Answer;
 use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::db::policy::settings::PragmaSetting;
 use crate::db::session::kind::{Control, Kind};
+use crate::db::session::nesting::Nesting;
 use crate::db::split;
 use crate::db::tokens::{self, Tokens, begins_with};
 use crate::sys::cancel::Cancel;
@@ -88,7 +88,7 @@ pub struct Session {
     transaction: Option<Vec<(String, u64)>>,
     /// The transaction that was begun at the prompt. Each of its statements runs at once.
     open: Option<Transaction>,
-    savepoints: Savepoints,
+    nesting: Nesting,
     pub pragmas: Pragmas,
     /// Those that the current transaction has set.
     later_pragmas: Vec<(PragmaSetting, i64)>,
@@ -131,7 +131,7 @@ impl Session {
             script: None,
             transaction: None,
             open: None,
-            savepoints: Savepoints::default(),
+            nesting: Nesting::default(),
             pragmas: Pragmas::default(),
             later_pragmas: Vec::new(),
             lost: LostState::default(),
@@ -305,12 +305,11 @@ impl Session {
         let is_rollback = control == Some(Control::Rollback);
         match &control {
             Some(control) if self.is_in_transaction() => {
-                is_commit |= self.savepoints.commits(control)
+                is_commit |= self.nesting.is_last_release(control);
+                self.nesting.note(control);
             }
-            Some(Control::Begin(_)) => return self.begin(sql, Savepoints::default()),
-            Some(Control::Savepoint(name)) => {
-                self.begin("BEGIN", Savepoints::beginning_with(name))?
-            }
+            Some(first @ Control::Begin(_)) => return self.begin(sql, first),
+            Some(first @ Control::Savepoint(_)) => self.begin("BEGIN", first)?,
             _ => {}
         }
         if let Some(open) = self.open.take_if(|_| is_commit || is_rollback) {
@@ -353,8 +352,9 @@ impl Session {
         }
     }
 
-    fn begin(&mut self, sql: &str, savepoints: Savepoints) -> Result<()> {
-        self.savepoints = savepoints;
+    fn begin(&mut self, sql: &str, first: &Control) -> Result<()> {
+        self.nesting = Nesting::default();
+        self.nesting.note(first);
         if self.is_interactive && self.script.is_none() {
             match Transaction::begin(&mut self.nodes, sql, &self.pragmas) {
                 Ok(Some(open)) => {

@@ -98,37 +98,6 @@ pub fn any_reads(steps: &[Step]) -> bool {
     steps.iter().any(|step| Kind::of(&step.statement.sql).reads())
 }
 
-/// Whether a transaction is open after these statements, if all succeed.
-pub(crate) fn leaves_transaction_open<'a>(statements: impl Iterator<Item = &'a str>) -> bool {
-    // One without a name stands for BEGIN.
-    let mut savepoints: Vec<Option<String>> = Vec::new();
-    for sql in statements {
-        let Kind::Control(control) = Kind::of(sql) else { continue };
-        let find = |name: &str| {
-            let is_it =
-                |it: &Option<String>| it.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name));
-            savepoints.iter().rposition(is_it)
-        };
-        let open = match control {
-            Control::Begin(_) => {
-                savepoints.push(None);
-                continue;
-            }
-            Control::Savepoint(name) => {
-                savepoints.push(Some(name));
-                continue;
-            }
-            Control::Commit | Control::Rollback => Some(0),
-            Control::Release(name) => find(&name),
-            Control::RollbackTo(name) => find(&name).map(|at| at + 1),
-        };
-        // Nothing runs after a statement that names a missing savepoint.
-        let Some(open) = open else { return false };
-        savepoints.truncate(open);
-    }
-    !savepoints.is_empty()
-}
-
 pub fn inserts(sql: &str) -> bool {
     is(verb(sql).as_ref(), &["insert", "replace"])
 }
@@ -140,7 +109,7 @@ pub(crate) fn optimizes_full_text(sql: &str) -> bool {
 
 /// Whether it is `PRAGMA integrity_check` or `quick_check`.
 pub(crate) fn checks_integrity(sql: &str) -> bool {
-    is(statement_tokens(sql).next().as_ref(), &["pragma"])
+    tokens::begins_with(sql, &["pragma"])
         && ["integrity_check", "quick_check"].contains(&pragma_name(sql).0.as_str())
 }
 

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `kind` | tells from its text how a step must be served |
+//! | `nesting` | tells from their text whether statements leave a transaction open |
 //! | `statement` | parameters, descriptions and digests of steps |
 //! | `overlay` | a private, writable view of a snapshot, on which an open transaction runs |
 //! | `overlays` | the overlays of a node, and their limits |
@@ -15,6 +16,7 @@
 pub(crate) use super::apply::reserved_rowids::RowidPool;
 
 pub mod kind;
+pub(crate) mod nesting;
 mod overlay;
 pub mod overlays;
 pub(crate) mod prefetch;

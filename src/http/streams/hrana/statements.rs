@@ -9,7 +9,7 @@
 use super::decode::{Batch, Read, Reader, blob, fault, needed};
 use super::encode::{Encoder, Fault, write_base64, write_real};
 use crate::command::{Condition, Parameter, Statement, Step, StepResult, StepRows, Value};
-use crate::db::session::kind::leaves_transaction_open;
+use crate::db::session::nesting::leaves_transaction_open;
 use crate::json::{write_array, write_i64, write_string};
 use std::time::Duration;
 
