@@ -110,15 +110,11 @@ fn read_with(
     read: impl FnOnce(&Path) -> io::Result<String>,
 ) -> io::Result<Option<String>> {
     let path = dir.join(name);
-    match std::fs::metadata(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-        Ok(meta) if meta.len() > bytes_max => {
-            Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large"))
-        }
-        Ok(_) => read(&path).map(Some),
+    let Some(meta) = if_found(std::fs::metadata(&path))? else { return Ok(None) };
+    if meta.len() > bytes_max {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large"));
     }
-    .map_err(naming(&path))
+    read(&path).map(Some)
 }
 
 #[cfg(test)]
