@@ -149,7 +149,8 @@ pub struct RoleChange {
 pub enum Alarm {
     /// This leader's disk did not finish a write in `Timing::disk_stall_ms`. The node steps down.
     DiskStalled,
-    /// A peer no longer has entries that it had acknowledged: its data was rolled back.
+    /// A peer no longer has entries that it had acknowledged: its data was rolled back, or the end
+    /// of its log was damaged. The leader sends them again.
     PeerLostEntries {
         /// The peer.
         peer: NodeId,

@@ -25,7 +25,8 @@ pub(crate) enum PeerState {
     Snapshot,
 }
 
-/// Invariants: `matched < next`. `matched` never falls during a term (paper, figure 2).
+/// Invariants: `matched < next`. `matched` never falls during a term (paper, figure 2), unless the
+/// peer has lost entries.
 #[derive(Debug)]
 pub(crate) struct PeerProgress {
     pub(crate) id: NodeId,
@@ -152,6 +153,14 @@ impl PeerProgress {
             self.bandwidth.failures = 0;
             self.answers.moved_ms = now_ms;
         }
+    }
+
+    /// For a peer that has lost entries. It counts for no entry until it has acknowledged it again.
+    pub(crate) fn forget_acknowledgements(&mut self) {
+        self.matched = Index(0);
+        self.commit_sent = Index(0);
+        self.answers.accepted = Index(0);
+        self.answers.denials = 0;
     }
 
     /// Sends again from `next` on, but never entries that were acknowledged.

@@ -238,25 +238,21 @@ impl Replica {
         if prev.index == peer.matched && prev.index.0 > 0 {
             // The peer had acknowledged exactly this entry. For a moment, reordered messages can
             // look like that. So ask again when the next heartbeat is answered. If the peer keeps
-            // denying, its data was rolled back. No retry can repair that: it must join again as a
-            // new member.
+            // denying, it has lost the entry, and is treated as by a leader of a new term.
             let counts = peer.answers.denials == 0 || now_ms - peer.answers.denied_ms >= denial_ms;
             if counts {
                 peer.answers.denials += 1;
                 peer.answers.denied_ms = now_ms;
             }
-            let denied = peer.answers.denials;
             let acknowledged = peer.matched;
-            peer.probe_from(acknowledged.next());
-            peer.state = PeerState::Probe { sent: Some(acknowledged) };
-            if counts && denied == DENIALS_ALARM {
-                self.alarm(Alarm::PeerLostEntries {
-                    peer: sender.id.clone(),
-                    acknowledged,
-                    has: hint.index,
-                });
+            if peer.answers.denials < DENIALS_ALARM {
+                peer.probe_from(acknowledged.next());
+                peer.state = PeerState::Probe { sent: Some(acknowledged) };
+                return Ok(());
             }
-            return Ok(());
+            peer.forget_acknowledgements();
+            let (peer, has) = (sender.id.clone(), hint.index);
+            self.out.effects.alarms.push(Alarm::PeerLostEntries { peer, acknowledged, has });
         }
         // The last entry at or before the hint that can agree, judged by this log. It is always
         // before `prev`.

@@ -442,48 +442,6 @@ fn a_non_voter_without_a_leader_announces_itself_but_starts_no_election() {
     }
 }
 
-#[test]
-fn many_late_rejections_are_not_taken_for_lost_entries() {
-    let mut n = Solo::new(&[1], 1);
-    n.lead();
-    n.acknowledge(1, 2);
-    n.replica.propose(payload("x")).unwrap();
-    n.drive();
-    let term = n.replica.term();
-    let denial = Message::AppendReject { term, prev: id(term.0, 2), hint: id(1, 1) };
-    for _ in 0..9 {
-        n.hear(1, denial.clone());
-    }
-    assert_eq!(n.alarms, []);
-    // A node whose data was rolled back keeps denying the entry, and does not find it when a
-    // heartbeat names it.
-    let lost = Message::HeartbeatReply { term, round: 0, accepted: Index(1), matched: Index(1) };
-    for now_ms in [1070, 1140, 1210, 1280] {
-        n.tick_to(now_ms);
-        n.hear(1, lost.clone());
-        n.hear(1, denial.clone());
-    }
-    let alarm = Alarm::PeerLostEntries { peer: node_id(1), acknowledged: Index(2), has: Index(1) };
-    assert_eq!(n.alarms, [alarm]);
-}
-
-#[test]
-fn a_denied_entry_that_is_found_again_raises_no_alarm() {
-    let mut n = Solo::new(&[1], 1);
-    n.lead();
-    n.acknowledge(1, 2);
-    n.replica.propose(payload("x")).unwrap();
-    n.drive();
-    let term = n.replica.term();
-    let found = Message::HeartbeatReply { term, round: 0, accepted: Index(2), matched: Index(2) };
-    for now_ms in [1070, 1140, 1210, 1280, 1350, 1420] {
-        n.tick_to(now_ms);
-        n.hear(1, Message::AppendReject { term, prev: id(term.0, 2), hint: id(1, 1) });
-        n.hear(1, found.clone());
-    }
-    assert_eq!(n.alarms, []);
-}
-
 // Thesis 6.2, and disks that hang.
 
 #[test]

@@ -139,10 +139,10 @@ impl Consensus {
         };
     }
 
-    /// Ends the alarms of peers that have advanced again, or are no longer among `peers`.
+    /// Ends the alarms of peers that have their lost entries again, or are no longer among `peers`.
     fn forget_set_back(&mut self, peers: impl Fn(&NodeId) -> Option<Index>) {
         self.peers.set_back.retain(|id, acknowledged| {
-            let lasts = peers(id).is_some_and(|matched| matched <= *acknowledged);
+            let lasts = peers(id).is_some_and(|matched| matched < *acknowledged);
             if !lasts {
                 self.state.alarms.clear(Alarm::PeerSetBack, &id.0);
             }
@@ -264,8 +264,8 @@ fn alarm_text(alarm: &raft::Alarm) -> String {
         }
         Alarm::PeerLostEntries { peer, acknowledged, has } => format!(
             "node {peer} had acknowledged the log up to {acknowledged} and now holds it only up to \
-             {has}: its data was rolled back. Restart this node, the leader, or transfer the \
-             leadership: in a new term the entries are sent again"
+             {has}: its data was rolled back, or its disk has lost or damaged a write. The entries \
+             are sent again"
         ),
         Alarm::TwoLeaders { term, other } => format!(
             "node {other} claims to lead term {term}, which this node leads: the files of one of \

@@ -35,22 +35,37 @@ fn disk_stalled_lasts_until_the_sync_returns() {
 }
 
 #[test]
-fn peer_set_back_lasts_until_another_node_leads() {
-    let (mut world, leader, victim) = cluster(Setup::voters(3));
-    world.stop(victim);
-    let old = world.hosts[victim].image();
-    world.start(victim);
-    world.write(leader, "INSERT INTO t VALUES(1)");
-    world.await_replicas();
-    world.run_for(secs(1));
-    world.stop(victim);
-    world.hosts[victim].put_image(&old);
-    world.start(victim);
-    world.write(leader, "INSERT INTO t VALUES(2)");
-    world.until_alarm_is(leader, "peer_set_back", true);
-    world.pause(leader, secs(10));
-    world.until_alarm_is(leader, "peer_set_back", false);
-    world.assert_equal_replicas();
+fn peer_set_back_lasts_until_the_same_leader_has_sent_the_entries_again() {
+    let with_replica = || Setup { replicas: 1, ..Setup::voters(1) };
+    for is_idle in [false, true] {
+        for setup in [Setup::voters(3), Setup::voters(2), with_replica()] {
+            let (mut world, _, victim) = cluster(setup);
+            world.stop(victim);
+            let old = world.hosts[victim].image();
+            world.start(victim);
+            world.run_for(secs(5));
+            let leader = world.await_leader();
+            world.write(leader, "INSERT INTO t VALUES(1)");
+            world.await_replicas();
+            world.run_for(secs(5));
+            assert!(!world.has_alarm(leader, "peer_set_back"));
+            let term = |world: &World| world.node(leader).unwrap().shared().raft_status().term;
+            let before = term(&world);
+            world.kill(victim);
+            world.hosts[victim].put_image(&old);
+            world.start(victim);
+            let insert = ["INSERT INTO t VALUES(2)"];
+            let write =
+                (!is_idle).then(|| world.execute(leader, &insert, options(Consistency::Weak)));
+            world.until_alarm_is(leader, "peer_set_back", true);
+            world.until_alarm_is(leader, "peer_set_back", false);
+            if let Some(write) = write {
+                world.wait(write).unwrap();
+            }
+            world.assert_equal_replicas();
+            assert_eq!(term(&world), before);
+        }
+    }
 }
 
 #[test]

@@ -136,9 +136,10 @@ alarms! {
          later one is refused."
         => "Stop one. Move its directory away, and start it with `-join` and its own `-node-id`.";
     PeerSetBack("peer_set_back", "links", None)
-        "A member has lost entries that it had acknowledged. The leader raises this."
-        => "Restart the leader, or transfer the leadership. In a new term the entries are sent \
-            again.";
+        "A member has lost entries that it had acknowledged. The leader raises this, and sends the \
+         entries again. It ends when the member has them."
+        => "Check the member's disk, and that nobody has [put an older directory \
+            back](operations.md#when-something-fails).";
     PeerUnreachable("peer_unreachable", "links", None)
         "A voter has not answered for a minute, so the cluster tolerates one failure less. The \
          leader raises this."

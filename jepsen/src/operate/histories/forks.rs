@@ -221,19 +221,9 @@ impl World {
             }
             let production = &mut self.model.histories[self.model.production];
             (production.rows, production.is_rolled_back) = (rows, true);
-        } else if self.model.is_in_production(at) {
-            self.model.set_back = Some(at);
         }
         self.start(at, &[]);
-        self.settle()?;
-        let leader = self.leader_that_refuses_set_back();
-        self.model.set_back = None;
-        // As its alarm advises: in a new term the member is sent what it has lost.
-        if let Some(leader) = leader {
-            self.stop(leader)?;
-            self.start(leader, &[]);
-        }
-        Ok(())
+        self.settle()
     }
 
     /// Waits for the nodes. If the only voter has stopped as an old copy, follows its advice.

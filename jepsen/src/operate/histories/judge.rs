@@ -132,15 +132,6 @@ impl World {
             })
     }
 
-    /// The node with an alarm about a member that was put back, if that member is not ready.
-    pub(super) fn leader_that_refuses_set_back(&self) -> Option<usize> {
-        let at = self.model.set_back?;
-        self.views.get(&at).filter(|view| !view.is_ready && !view.serves)?;
-        let mut alarmed =
-            self.views.iter().filter(|(_, view)| view.alarms.contains("data was rolled back"));
-        alarmed.find(|(other, _)| **other != at).map(|(other, _)| *other)
-    }
-
     fn check(&self) -> Result<(), Failure> {
         let model = &self.model;
         for at in (0..=CLONE).filter(|at| model.nodes[*at].is_up) {
@@ -151,7 +142,7 @@ impl World {
             }
         }
         self.check_untouched_quorum()?;
-        if self.is_stopped_by_rollback() || self.leader_that_refuses_set_back().is_some() {
+        if self.is_stopped_by_rollback() {
             return Ok(());
         }
         for history in (0..model.histories.len()).rev().filter(|h| model.must_serve(*h)) {

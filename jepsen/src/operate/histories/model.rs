@@ -57,8 +57,6 @@ pub(super) struct Model {
     pub(super) nodes: [Node; NODES + 1],
     pub(super) histories: Vec<History>,
     pub(super) production: usize,
-    /// The member that was just put back to an old copy, unless it is the only voter.
-    pub(super) set_back: Option<usize>,
     /// For each acknowledged row, all rows right after its write.
     pub(super) ledger: BTreeMap<u64, Rows>,
 }
