@@ -19,8 +19,6 @@ const CONTACTS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Peers {
     advances: BTreeMap<NodeId, Advance>,
-    /// Peers that have lost entries, and the index that each had acknowledged.
-    set_back: BTreeMap<NodeId, Index>,
     pub(super) backlog: Backlog,
     contacts_next: Instant,
     log_ages: LogAges,
@@ -34,7 +32,6 @@ impl Peers {
     pub(super) fn new(now: Instant, retires_when_removed: bool) -> Peers {
         Peers {
             advances: BTreeMap::new(),
-            set_back: BTreeMap::new(),
             backlog: Backlog::default(),
             contacts_next: now,
             log_ages: LogAges::default(),
@@ -132,22 +129,10 @@ impl Consensus {
         match alarm {
             raft::Alarm::DiskStalled => board.raise(Alarm::DiskStalled, "", text),
             raft::Alarm::TwoLeaders { .. } => board.raise(Alarm::TwoLeaders, "", text),
-            raft::Alarm::PeerLostEntries { peer, acknowledged, .. } => {
-                self.peers.set_back.insert(peer.clone(), acknowledged);
+            raft::Alarm::PeerLostEntries { peer, .. } => {
                 board.raise(Alarm::PeerSetBack, &peer.0, text)
             }
         };
-    }
-
-    /// Ends the alarms of peers that have their lost entries again, or are no longer among `peers`.
-    fn forget_set_back(&mut self, peers: impl Fn(&NodeId) -> Option<Index>) {
-        self.peers.set_back.retain(|id, acknowledged| {
-            let lasts = peers(id).is_some_and(|matched| matched < *acknowledged);
-            if !lasts {
-                self.state.alarms.clear(Alarm::PeerSetBack, &id.0);
-            }
-            lasts
-        });
     }
 
     fn show_members(&mut self) {
@@ -206,7 +191,6 @@ impl Consensus {
         if !self.replica.is_leader() {
             self.peers.log_ages = LogAges::default();
             self.peers.advances.clear();
-            self.forget_set_back(|_| None);
             self.state.stalled.lock().clear();
             return self.state.raft.peers.lock().clear();
         }
@@ -214,7 +198,6 @@ impl Consensus {
         let last = self.replica.last().index;
         let status = self.replica.status();
         self.check_lag(&status, now_ms, links);
-        self.forget_set_back(|id| Some(status.peers.iter().find(|it| it.id == *id)?.matched));
         let ages = &mut self.peers.log_ages;
         ages.note(now_ms, last);
         let membership = status.membership;
@@ -263,7 +246,7 @@ fn alarm_text(alarm: &raft::Alarm) -> String {
             "the disk of the log made no progress for too long: stepping down as leader".to_owned()
         }
         Alarm::PeerLostEntries { peer, acknowledged, has } => format!(
-            "node {peer} had acknowledged the log up to {acknowledged} and now holds it only up to \
+            "node {peer} had acknowledged the log up to {acknowledged} and then held it only up to \
              {has}: its data was rolled back, or its disk has lost or damaged a write. The entries \
              are sent again"
         ),

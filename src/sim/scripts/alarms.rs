@@ -35,7 +35,7 @@ fn disk_stalled_lasts_until_the_sync_returns() {
 }
 
 #[test]
-fn peer_set_back_lasts_until_the_same_leader_has_sent_the_entries_again() {
+fn peer_set_back_outlasts_the_repair_which_needs_no_election() {
     let with_replica = || Setup { replicas: 1, ..Setup::voters(1) };
     for is_idle in [false, true] {
         for setup in [Setup::voters(3), Setup::voters(2), with_replica()] {
@@ -58,12 +58,13 @@ fn peer_set_back_lasts_until_the_same_leader_has_sent_the_entries_again() {
             let write =
                 (!is_idle).then(|| world.execute(leader, &insert, options(Consistency::Weak)));
             world.until_alarm_is(leader, "peer_set_back", true);
-            world.until_alarm_is(leader, "peer_set_back", false);
             if let Some(write) = write {
                 world.wait(write).unwrap();
             }
             world.assert_equal_replicas();
             assert_eq!(term(&world), before);
+            world.run_for(secs(90));
+            assert!(world.has_alarm(leader, "peer_set_back"));
         }
     }
 }
@@ -94,13 +95,14 @@ fn two_leaders_lasts_a_day() {
 #[test]
 fn alarms_about_events_end_after_their_time() {
     use Alarm::{
-        ChangesLost, Deviation, EntrySkipped, QueueDropped, TwoLeaders, TwoProcesses, UpgradeCheck,
-        VerdictVoided, WriteLockQueue,
+        ChangesLost, Deviation, EntrySkipped, PeerSetBack, QueueDropped, TwoLeaders, TwoProcesses,
+        UpgradeCheck, VerdictVoided, WriteLockQueue,
     };
     let all = [
         ChangesLost,
         Deviation,
         EntrySkipped,
+        PeerSetBack,
         QueueDropped,
         TwoLeaders,
         TwoProcesses,

@@ -135,9 +135,9 @@ alarms! {
         "Two processes have connected as the same node, from clones of one data directory. The \
          later one is refused."
         => "Stop one. Move its directory away, and start it with `-join` and its own `-node-id`.";
-    PeerSetBack("peer_set_back", "links", None)
+    PeerSetBack("peer_set_back", "links", DAY)
         "A member has lost entries that it had acknowledged. The leader raises this, and sends the \
-         entries again. It ends when the member has them."
+         entries again."
         => "Check the member's disk, and that nobody has [put an older directory \
             back](operations.md#when-something-fails).";
     PeerUnreachable("peer_unreachable", "links", None)

@@ -42,7 +42,10 @@ impl View {
         view.rows = read(client, "/db/query?level=none&timeout=2s").ok();
         let alarms = client.get("/readyz?alarms").ok()?;
         if alarms.status != 200 {
-            view.alarms = alarms.text();
+            // `peer_set_back` lasts a day, and may not pass for an alarm that is owed later.
+            let counts =
+                |line: &&str| line.starts_with("[-]") && !line.contains("had acknowledged");
+            view.alarms = alarms.text().lines().filter(counts).collect::<Vec<_>>().join("\n");
         }
         view.members = machine.members().unwrap_or_default();
         Some(view)
