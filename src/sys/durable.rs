@@ -110,11 +110,14 @@ fn read_with(
     read: impl FnOnce(&Path) -> io::Result<String>,
 ) -> io::Result<Option<String>> {
     let path = dir.join(name);
-    let Some(meta) = if_found(std::fs::metadata(&path))? else { return Ok(None) };
-    if meta.len() > bytes_max {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large"));
+    match if_found(std::fs::metadata(&path)).map_err(naming(&path))? {
+        None => Ok(None),
+        Some(meta) if meta.len() > bytes_max => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large"))
+        }
+        Some(_) => read(&path).map(Some),
     }
-    read(&path).map(Some)
+    .map_err(naming(&path))
 }
 
 #[cfg(test)]
@@ -134,6 +137,19 @@ mod tests {
             let read = unsealed(&flipped).and_then(json);
             assert!(read.is_none() || read == json(text), "bit {bit}: {read:?}");
         }
+    }
+
+    #[test]
+    fn each_error_of_a_read_names_the_file() {
+        let scratch = crate::db::tests::Scratch::new();
+        let dir = scratch.dir();
+        replace(dir, "f", b"\xff\xff").unwrap();
+        // Too large, not UTF-8, and below something that is no directory.
+        for (name, bytes_max) in [("f", 1), ("f", 9), ("f/g", 9)] {
+            let error = read(dir, name, bytes_max).unwrap_err().to_string();
+            assert!(error.contains(&dir.join(name).display().to_string()), "{error}");
+        }
+        assert_eq!(read(dir, "missing", 9).unwrap(), None);
     }
 
     #[test]
