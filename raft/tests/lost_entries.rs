@@ -5,13 +5,19 @@ mod solo;
 use raft::*;
 use solo::{Solo, id, member, node_id, only, payload};
 
-#[test]
-fn many_late_rejections_are_not_taken_for_lost_entries() {
+/// n1 has acknowledged entry 2, and entry 3 is on its way.
+fn leader_awaiting_the_next_entry() -> Solo {
     let mut n = Solo::new(&[1], 1);
     n.lead();
     n.acknowledge(1, 2);
     n.replica.propose(payload("x")).unwrap();
     n.drive();
+    n
+}
+
+#[test]
+fn many_late_rejections_are_not_taken_for_lost_entries() {
+    let mut n = leader_awaiting_the_next_entry();
     let term = n.replica.term();
     let denial = Message::AppendReject { term, prev: id(term.0, 2), hint: id(1, 1) };
     for _ in 0..9 {
@@ -68,11 +74,7 @@ fn a_peer_that_has_lost_entries_is_sent_them_again_and_does_not_count_for_them_m
 
 #[test]
 fn a_denied_entry_that_is_found_again_raises_no_alarm() {
-    let mut n = Solo::new(&[1], 1);
-    n.lead();
-    n.acknowledge(1, 2);
-    n.replica.propose(payload("x")).unwrap();
-    n.drive();
+    let mut n = leader_awaiting_the_next_entry();
     let term = n.replica.term();
     let found = Message::HeartbeatReply { term, round: 0, accepted: Index(2), matched: Index(2) };
     for now_ms in [1070, 1140, 1210, 1280, 1350, 1420] {
