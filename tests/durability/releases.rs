@@ -22,8 +22,10 @@ use std::time::{Duration, UNIX_EPOCH};
 const LIMIT: Duration = Duration::from_secs(60);
 const BACKUPS: [&str; 2] = ["backup.json", "continuous.json"];
 /// The releases that have automatic backups and a change stream.
-const WITH_SERVICES: [&str; 5] = ["3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5"];
-/// Only `level-5` has these.
+const WITH_SERVICES: [&str; 6] =
+    ["3bd25ad", "5a7f6da", "level-4", "05fca375", "level-5", "ed90ac11"];
+const AT_LEVEL_5: [&str; 2] = ["level-5", "ed90ac11"];
+/// Only the archives at level 5 have these.
 const ENCRYPTED_BACKUPS: [&str; 2] = ["encrypted-backup.json", "encrypted-continuous.json"];
 
 /// An unpacked archive.
@@ -163,8 +165,52 @@ fn data_directories_of_level_5_open() {
 }
 
 #[test]
+fn data_directories_of_ed90ac11_open() {
+    assert_directories_open("ed90ac11");
+}
+
+#[test]
+fn edge_replicas_of_ed90ac11_serve_offline_and_resume_from_the_log() {
+    let frozen = Frozen::unpack("ed90ac11");
+    let assert_content = |edge: &Node, name: &str| {
+        for (sql, rows) in frozen.expected[name]["content"].as_object().unwrap() {
+            let answer = edge.client().post("/db/query", &json!([sql]).to_string()).unwrap().json();
+            let result = &answer["results"][0];
+            assert!(result["columns"].is_array(), "{sql}: {answer}");
+            assert_eq!(result.get("values").unwrap_or(&json!([])), rows, "{name}: {sql}");
+        }
+    };
+    let flags: Vec<&str> = list(&frozen.expected["hub"]["flags"]).iter().map(text).collect();
+    let hub = frozen.launch("hub", &flags);
+    let follow = format!("-follow=http://127.0.0.1:{}", hub.http_port);
+    let names = ["edge-stopped", "edge-killed"];
+    let markers = || names.map(|name| fs::read(frozen.path(name).join("edge-replica")).unwrap());
+    let recorded = markers();
+    let edges = names.map(|name| frozen.launch(name, &[&follow]).start());
+    edges.iter().for_each(|edge| assert_content(edge, "edge"));
+
+    let hub = hub.start();
+    frozen.assert_content(&hub, "hub");
+    let goal = hub.client().get("/status?key=store.raft.applied_index").unwrap().json();
+    for edge in &edges {
+        let status = poll("the write that it has missed", LIMIT, || {
+            let status = edge.client().get("/status?key=edge").unwrap().json();
+            (status["applied_index"].as_u64()? >= goal.as_u64().unwrap()).then_some(status)
+        });
+        assert_eq!(status["snapshots"], 0, "{status}");
+        assert_content(edge, "hub");
+    }
+    // A replica that cannot read its marker writes one with a new identity.
+    assert_eq!(markers(), recorded);
+}
+
+#[test]
 fn page_checksums_of_level_5_still_find_damage() {
-    let frozen = Frozen::unpack("level-5");
+    AT_LEVEL_5.into_iter().for_each(assert_checksums_find_damage);
+}
+
+fn assert_checksums_find_damage(archive: &str) {
+    let frozen = Frozen::unpack(archive);
     let check = ["check", "-node-id=n1", "stopped"];
     frozen.succeed(&check);
     let path = frozen.path("stopped/db.sqlite");
@@ -179,7 +225,11 @@ fn page_checksums_of_level_5_still_find_damage() {
 
 #[test]
 fn keys_of_level_5_keep_their_users_and_transactions() {
-    let frozen = Frozen::unpack("level-5");
+    AT_LEVEL_5.into_iter().for_each(assert_keys_keep_their_owners);
+}
+
+fn assert_keys_keep_their_owners(archive: &str) {
+    let frozen = Frozen::unpack(archive);
     let auth = frozen.flag("-auth", "roles.json");
     let mut node = frozen.launch("roles", &[auth.as_str()]).start();
     for request in list(&frozen.expected["roles"]["repeated"]) {
@@ -201,8 +251,8 @@ fn keys_of_level_5_keep_their_users_and_transactions() {
 /// Each kind of backup of each release that has them.
 fn backups() -> impl Iterator<Item = (Frozen, &'static str)> {
     let of = |release| BACKUPS.into_iter().map(move |backup| (Frozen::unpack(release), backup));
-    let encrypted = ENCRYPTED_BACKUPS.into_iter().map(|backup| (Frozen::unpack("level-5"), backup));
-    WITH_SERVICES.into_iter().flat_map(of).chain(encrypted)
+    let encrypted = |release| ENCRYPTED_BACKUPS.map(|backup| (Frozen::unpack(release), backup));
+    WITH_SERVICES.into_iter().flat_map(of).chain(AT_LEVEL_5.into_iter().flat_map(encrypted))
 }
 
 #[test]
@@ -321,7 +371,11 @@ fn level_5_applies_its_recorded_log_unchanged() {
 /// A restore fails if its result digests differ from those in the segments.
 #[test]
 fn level_5_computes_its_recorded_result_digests() {
-    let frozen = Frozen::unpack("level-5");
+    AT_LEVEL_5.into_iter().for_each(assert_log_gives_its_digests);
+}
+
+fn assert_log_gives_its_digests(archive: &str) {
+    let frozen = Frozen::unpack(archive);
     let hashes = list(&frozen.expected["continuous.json"]["hashes"]);
     // The load of a file comes next, and starts another base.
     let last = hashes.iter().find(|recorded| recorded["after"] == "repeated requests").unwrap();
