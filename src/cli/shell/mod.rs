@@ -8,6 +8,7 @@
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `transaction` | a transaction that is begun at the prompt |
+//! | `spelling` | `BEGIN WORK` and the like |
 //! | `nodes` | the node that is asked, and others if it goes away |
 //! | `results`, `format`, `sanitize` | results: how they arrive, and how they are printed |
 //! | `interrupt` | Ctrl-C |
@@ -28,6 +29,7 @@ mod results;
 mod sanitize;
 mod script;
 mod session;
+mod spelling;
 mod transaction;
 mod watch;
 

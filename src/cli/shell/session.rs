@@ -11,6 +11,7 @@ use super::pragmas::{self, Pragmas};
 use super::results::{self, Done, Failure, Results, SqlError, Value};
 use super::sanitize::harmless;
 use super::script::Input;
+use super::spelling;
 use super::suggest::closest;
 use super::transaction::{self, Transaction};
 use crate::client::Answer;
@@ -88,6 +89,8 @@ pub struct Session {
     transaction: Option<Vec<(String, u64)>>,
     /// The transaction that was begun at the prompt. Each of its statements runs at once.
     open: Option<Transaction>,
+    /// The BEGIN of the current transaction has failed, so none of its statements may run.
+    has_failed_begin: bool,
     nesting: Nesting,
     pub pragmas: Pragmas,
     /// Those that the current transaction has set.
@@ -131,6 +134,7 @@ impl Session {
             script: None,
             transaction: None,
             open: None,
+            has_failed_begin: false,
             nesting: Nesting::default(),
             pragmas: Pragmas::default(),
             later_pragmas: Vec::new(),
@@ -212,7 +216,7 @@ impl Session {
     }
 
     pub fn is_in_transaction(&self) -> bool {
-        self.transaction.is_some() || self.open.is_some()
+        self.transaction.is_some() || self.open.is_some() || self.has_failed_begin
     }
 
     fn warn(&mut self, text: &str) {
@@ -220,8 +224,37 @@ impl Session {
         let _ = writeln!(io::stderr(), "Warning: {}", harmless(text));
     }
 
-    /// Runs a statement, and keeps track of what it would leave on a connection.
+    /// Runs a statement, unless the BEGIN of its transaction has failed.
     fn sql(&mut self, sql: &str, line: u64) -> Result<()> {
+        if self.flavor == Flavor::Rqlite {
+            return self.statement(sql, line);
+        }
+        let respelled = spelling::for_sqlite(sql);
+        let sql = respelled.as_deref().unwrap_or(sql);
+        if self.has_failed_begin {
+            match Kind::of(sql) {
+                Kind::Control(Control::Begin(_)) => self.has_failed_begin = false,
+                Kind::Control(Control::Rollback) => {
+                    self.has_failed_begin = false;
+                    return Ok(());
+                }
+                kind => {
+                    self.has_failed_begin = kind != Kind::Control(Control::Commit);
+                    let advice =
+                        if self.has_failed_begin { ". Leave it with ROLLBACK" } else { "" };
+                    let text = format!("not run, because the transaction failed to begin{advice}");
+                    bail!(self.explain(&text, Some(&(sql.to_owned(), line))))
+                }
+            }
+        }
+        let was_in_transaction = self.is_in_transaction();
+        self.statement(sql, line).inspect_err(|_| {
+            self.has_failed_begin = !was_in_transaction && spelling::is_invalid_begin(sql);
+        })
+    }
+
+    /// Runs a statement, and keeps track of what it would leave on a connection.
+    fn statement(&mut self, sql: &str, line: u64) -> Result<()> {
         match pragmas::assignment(sql) {
             Some((setting, value)) if !self.is_in_transaction() => {
                 return self.set_pragma(setting, value, (sql.to_owned(), line));

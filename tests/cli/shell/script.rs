@@ -87,6 +87,68 @@ fn a_statement_that_only_begins_like_one_about_the_transaction_is_an_error() {
 }
 
 #[test]
+fn a_transaction_may_be_spelled_as_in_other_databases() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t AS SELECT 0 AS a"], "");
+    for (begin, end) in [
+        ("BEGIN WORK", "WORK"),
+        ("-- first\nbegin /* the */ work", "work and no chain no release"),
+        ("BEGIN TRAN", "TRAN"),
+        ("BEGIN TRAN mine", "TRAN mine"),
+        ("BEGIN ISOLATION LEVEL REPEATABLE READ", ""),
+        ("BEGIN TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ WRITE, NOT DEFERRABLE", ""),
+        ("\u{a0}BEGIN\u{a0}IMMEDIATE", ""),
+    ] {
+        let script = format!(
+            "UPDATE t SET a = 0;\n{begin};\nDELETE FROM t;\nROLLBACK {end};\n\
+             {begin};\nUPDATE t SET a = 1;\nCOMMIT {end};\n\
+             {begin};\nUPDATE t SET a = a + 2;\nSELECT a FROM t;\nROLLBACK {end};\nSELECT a FROM t;"
+        );
+        place.write("s.sql", &script);
+        assert_eq!(place.print(&["-list"], &script), "3\n1\n", "{begin}");
+        assert_eq!(place.print(&["-list", &script, ".read s.sql"], ""), "3\n1\n3\n1\n", "{begin}");
+    }
+}
+
+#[test]
+fn nothing_of_a_transaction_runs_after_its_begin_has_failed() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t AS SELECT 7 AS a"], "");
+    for begin in [
+        "BEGIN IMMEDIAT",
+        "BEGIN\nDELETE FROM t",
+        "BEGIN\nSELECT changes()",
+        "START TRANSACTION",
+        "SAVEPOINT my-point",
+        "# a comment of MySQL\nBEGIN",
+    ] {
+        for end in ["COMMIT", "ROLLBACK WORK", "BEGIN; END"] {
+            // The PRAGMA marks it as a script for SQLite, which is not refused as a whole.
+            let script = format!(
+                "PRAGMA user_version = 1; UPDATE t SET a = 7;\n{begin};\nDELETE FROM t;\n\
+                 SAVEPOINT s; DELETE FROM t; RELEASE s;\n{end};\nSELECT a FROM t;"
+            );
+            place.write("s.sql", &script);
+            for words in [&["-list"][..], &["-list", &script], &["-list", ".read s.sql"]] {
+                let outcome = place.shell(words, &script);
+                assert_eq!((outcome.status, outcome.out.as_str()), (1, "7\n"), "{script}");
+                assert!(outcome.errors.contains("failed to begin"), "{}", outcome.errors);
+            }
+        }
+    }
+    let mut terminal = place.talk(120);
+    for (begin, result) in [("BEGIN IMMEDIAT", "failed to begin"), ("BEGIN WORK", "1 row affected")]
+    {
+        terminal.keys(&format!("{begin}; DELETE FROM t;\r"));
+        terminal.see(result);
+        terminal.see("leader*> ");
+        terminal.keys("ROLLBACK WORK;\r");
+        terminal.see("leader> ");
+        assert_eq!(place.node.number("SELECT count(*) FROM t"), 1);
+    }
+}
+
+#[test]
 fn a_savepoint_begins_a_transaction_and_its_release_commits() {
     let place = Place::new();
     place.print(&["CREATE TABLE t(a)"], "");
