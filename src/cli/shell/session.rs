@@ -298,11 +298,20 @@ impl Session {
         }
         let rows = transaction::accepted(answer).and_then(|answer| results::rows(answer, false));
         let why = match rows {
-            Ok(rows) if rows == [[Value::Number(value.to_string())]] => return Ok(()),
+            Ok(rows) if rows == [[Value::Number(value.to_string())]] => return self.acknowledge(),
             Ok(_) => "the node runs an older release".to_owned(),
             Err(error) => format!("{error:#}"),
         };
         self.warn(&format!("{read} may not hold for reads and interactive transactions: {why}"));
+        self.acknowledge()
+    }
+
+    /// rqlite's shell prints a line for every statement, so also for one that this shell handles.
+    fn acknowledge(&mut self) -> Result<()> {
+        if self.flavor == Flavor::Rqlite {
+            let done = Done { time: self.settings.timer.then_some(0.0), ..Done::default() };
+            print_count(&mut self.out, self.flavor, &self.settings, &done)?;
+        }
         Ok(())
     }
 
@@ -652,6 +661,23 @@ pub fn has_word(sql: &str, wanted: &str) -> bool {
     Tokens::new(sql).any(|token| token.is(wanted))
 }
 
+fn print_count(
+    out: &mut Output,
+    flavor: Flavor,
+    settings: &Settings,
+    done: &Done,
+) -> io::Result<()> {
+    let count = done.rows_affected;
+    let is_one = count == 1 || (count == 0 && flavor == Flavor::Rqlite);
+    let s = if is_one { "" } else { "s" };
+    let time = done.time.map(|time| format!(" ({time:.6} sec)")).unwrap_or_default();
+    writeln!(out, "{count} row{s} affected{time}")?;
+    if settings.changes {
+        writeln!(out, "last insert ID: {}", done.last_insert_id)?;
+    }
+    Ok(())
+}
+
 /// Prints results while they arrive.
 struct Printer<'a> {
     style: &'a Style,
@@ -715,14 +741,7 @@ impl Results for Printer<'_> {
                 writeln!(self.out, "Run Time: {time:.6} seconds")?;
             }
         } else if self.counts() {
-            let count = done.rows_affected;
-            let is_one = count == 1 || (count == 0 && self.flavor == Flavor::Rqlite);
-            let s = if is_one { "" } else { "s" };
-            let time = done.time.map(|time| format!(" ({time:.6} sec)")).unwrap_or_default();
-            writeln!(self.out, "{count} row{s} affected{time}")?;
-            if self.settings.changes {
-                writeln!(self.out, "last insert ID: {}", done.last_insert_id)?;
-            }
+            print_count(self.out, self.flavor, self.settings, &done)?;
         }
         self.at += 1;
         Ok(())

@@ -83,6 +83,8 @@ fn every_command_prints_what_scripts_expect() {
         ("DELETE FROM foo WHERE id = 9", "0 row affected\n"),
         (".changes on\nINSERT INTO foo(name) VALUES('a')", "1 row affected\nlast insert ID: 3\n"),
         (".timer on\nINSERT INTO foo(name) VALUES('b')", "1 row affected (0...."),
+        ("PRAGMA foreign_keys=ON\nPRAGMA analysis_limit(9);", "0 row affected\n0 row affected\n"),
+        (".changes on\nPRAGMA foreign_keys=OFF", "0 row affected\nlast insert ID: 0\n"),
         (".timer on\nSELECT 1", "...Run Time: 0...."),
         (".forcewrites on\nDELETE FROM foo WHERE id > 2", "2 rows affected\n"),
         ("SELECT * FROM nope", "Error: no such table: nope\n"),
