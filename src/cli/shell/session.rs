@@ -18,7 +18,7 @@ use crate::client::Answer;
 use crate::db::limits::{SQL_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::db::policy::settings::PragmaSetting;
 use crate::db::session::kind::{Control, Kind};
-use crate::db::session::nesting::Nesting;
+use crate::db::session::nesting::{Nesting, leaves_transaction_open};
 use crate::db::split;
 use crate::db::tokens::{self, Tokens, begins_with};
 use crate::sys::cancel::Cancel;
@@ -226,8 +226,17 @@ impl Session {
 
     /// Runs a statement, unless the BEGIN of its transaction has failed.
     fn sql(&mut self, sql: &str, line: u64) -> Result<()> {
-        if self.flavor == Flavor::Rqlite {
-            return self.statement(sql, line);
+        // A line of rqlite's shell is one request, unless a transaction reaches beyond it.
+        if self.flavor == Flavor::Rqlite && split::statements(sql).len() > 1 {
+            let parts = split::statements(sql).into_iter();
+            if !self.is_in_transaction()
+                && !leaves_transaction_open(parts.clone())
+                && !parts.clone().any(spelling::is_invalid_begin)
+            {
+                return self.statement(sql, line);
+            }
+            self.run(parts.map(|part| Input::Sql(part.to_owned(), line)));
+            return Ok(());
         }
         let respelled = spelling::for_sqlite(sql);
         let sql = respelled.as_deref().unwrap_or(sql);
@@ -236,7 +245,7 @@ impl Session {
                 Kind::Control(Control::Begin(_)) => self.has_failed_begin = false,
                 Kind::Control(Control::Rollback) => {
                     self.has_failed_begin = false;
-                    return Ok(());
+                    return self.acknowledge();
                 }
                 kind => {
                     self.has_failed_begin = kind != Kind::Control(Control::Commit);
@@ -250,7 +259,12 @@ impl Session {
         let was_in_transaction = self.is_in_transaction();
         self.statement(sql, line).inspect_err(|_| {
             self.has_failed_begin = !was_in_transaction && spelling::is_invalid_begin(sql);
-        })
+        })?;
+        // A first SAVEPOINT goes to the node, and has a result of its own.
+        if self.is_in_transaction() != was_in_transaction && !begins_with(sql, &["savepoint"]) {
+            self.acknowledge()?;
+        }
+        Ok(())
     }
 
     /// Runs a statement, and keeps track of what it would leave on a connection.
@@ -265,7 +279,7 @@ impl Session {
                 if self.open.is_some() || self.pragmas.has(it) =>
             {
                 self.warn("PRAGMA foreign_keys has no effect within a transaction");
-                return Ok(());
+                return self.acknowledge();
             }
             _ => {}
         }
@@ -338,7 +352,9 @@ impl Session {
         let statement = (sql.to_owned(), line);
         self.schema_is_old |=
             begins_with(sql, &["create", "drop", "alter", "commit", "end", "rollback"]);
-        if self.flavor == Flavor::Rqlite {
+        // A node of rqlite accepts a BEGIN that has no COMMIT in its request.
+        if self.flavor == Flavor::Rqlite && !self.nodes.is_ferrolite() && !self.is_in_transaction()
+        {
             return self.send(&[statement], false);
         }
         // The shell acts only on valid statements. The node reports the errors of the others.
@@ -381,10 +397,7 @@ impl Session {
                     statements.first(),
                 )),
             },
-            Some(mut statements) if is_rollback => {
-                statements.push(statement);
-                self.run_and_roll_back(&statements)
-            }
+            Some(statements) if is_rollback => self.run_and_roll_back(&statements),
             Some(mut statements) => {
                 statements.push(statement);
                 self.transaction = Some(statements);
@@ -417,10 +430,12 @@ impl Session {
 
     /// Runs a script's transaction that ends with ROLLBACK, if it has something to show.
     fn run_and_roll_back(&mut self, statements: &[(String, u64)]) -> Result<()> {
-        let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
-        if !texts.iter().any(|sql| is_read(sql) || has_word(sql, "returning")) {
+        let mut texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
+        let shows_all = self.flavor == Flavor::Rqlite;
+        if !texts.iter().any(|sql| shows_all || is_read(sql) || has_word(sql, "returning")) {
             return Ok(());
         }
+        texts.push("ROLLBACK");
         match self.ask_in_transaction(&texts, &self.options()) {
             // An older node cannot.
             Ok(answer) if answer.status() == 404 => Ok(()),

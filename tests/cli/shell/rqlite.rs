@@ -143,3 +143,24 @@ fn flags_and_variables_name_the_node() {
     // Nobody listens there.
     assert_eq!(place.rqlite(&["-p", "1"], "SELECT 1").status, 1);
 }
+
+#[test]
+fn a_transaction_over_several_lines_runs_whole_or_not_at_all() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t AS SELECT 0 AS a"], "");
+    for (script, results, errors, value) in [
+        ("BEGIN\nDELETE FROM t\nROLLBACK", 3, 0, 0),
+        ("BEGIN WORK;\nDELETE FROM t;\nROLLBACK WORK;", 3, 0, 0),
+        ("BEGIN; DELETE FROM t\nDELETE FROM t; ROLLBACK", 4, 0, 0),
+        ("BEGIN IMMEDIAT\nDELETE FROM t\nCOMMIT", 0, 3, 0),
+        ("BEGIN; UPDATE t SET a = 1; COMMIT;", 1, 0, 1),
+        ("BEGIN; DELETE FROM nope; COMMIT\nUPDATE t SET a = 2", 1, 1, 2),
+        ("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nUPDATE t SET a = 3;\nCOMMIT;", 4, 0, 3),
+        ("SAVEPOINT s\nUPDATE t SET a = 4\nRELEASE s", 3, 0, 4),
+    ] {
+        let out = place.answer(script);
+        let found = ["affected", "Error"].map(|word| out.matches(word).count());
+        assert_eq!(found, [results, errors], "{script}: {out}");
+        assert_eq!(place.node.number("SELECT a FROM t"), value, "{script}");
+    }
+}
