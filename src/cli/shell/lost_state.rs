@@ -31,7 +31,7 @@ impl LostState {
     /// Explains why a function in the statement would not return what it returns in SQLite.
     pub fn lost_counter(&self, sql: &str) -> Option<String> {
         let mut lost = COUNTERS.iter().zip(self.is_lost);
-        let (name, _) = lost.find(|(name, is_lost)| *is_lost && calls(sql, name))?;
+        let (name, _) = lost.find(|(name, is_lost)| *is_lost && reads_earlier(sql, name))?;
         let begins_with = |word| Tokens::new(sql).take(3).any(|token| token.is(word));
         let is_copy = begins_with("table") && Tokens::new(sql).any(|token| token.is("select"));
         let is_called_now = is_copy || !["create", "alter", "explain"].into_iter().any(begins_with);
@@ -86,10 +86,14 @@ pub fn reword(error: &str) -> &str {
     }
 }
 
-/// With nothing between the parentheses, it cannot be a table of that name.
-fn calls(sql: &str, function: &str) -> bool {
+/// Whether it calls the function for a value from before the statement. With nothing between the
+/// parentheses, it cannot be a table of that name.
+fn reads_earlier(sql: &str, function: &str) -> bool {
     let mut tokens = Tokens::new(sql);
-    while tokens.any(|token| token.is(function)) {
+    // The RETURNING clause of an INSERT sees the rowid of its own row.
+    let sets_it = function == "last_insert_rowid" && kind::inserts(sql);
+    let is_end = |token: &Token<'_>| sets_it && token.is("returning");
+    while tokens.by_ref().take_while(|token| !is_end(token)).any(|token| token.is(function)) {
         if Tokens::new(tokens.rest()).take(2).eq(['(', ')'].map(Token::Symbol)) {
             return true;
         }

@@ -109,3 +109,24 @@ fn a_table_may_have_the_name_of_a_counter() {
     );
     assert_eq!(place.node.number("SELECT a FROM changes"), 7);
 }
+
+#[test]
+fn an_insert_may_return_its_own_rowid() {
+    let place = family(&[]);
+    let own = "RETURNING last_insert_rowid();";
+    let script = format!(
+        "INSERT INTO p VALUES(1); INSERT INTO p VALUES(2) {own} REPLACE INTO p VALUES(3) {own}
+         WITH n AS (SELECT 4) INSERT INTO p SELECT * FROM n {own}
+         BEGIN; INSERT INTO p VALUES(5) {own} COMMIT;"
+    );
+    let outcome = place.shell(&["-list"], &script);
+    assert_eq!((&*outcome.out, &*outcome.errors), ("2\n3\n4\n5\n", ""));
+    for earlier in [
+        "INSERT INTO c VALUES(last_insert_rowid()) RETURNING p",
+        "INSERT INTO c VALUES(1) RETURNING changes()",
+        "DELETE FROM p RETURNING last_insert_rowid()",
+    ] {
+        let errors = place.shell(&["INSERT INTO p VALUES(NULL)", earlier], "").errors;
+        assert!(errors.contains("sees only"), "{earlier}: {errors}");
+    }
+}
