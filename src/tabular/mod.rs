@@ -46,7 +46,7 @@ mod target;
 mod tests;
 
 pub(crate) use batches::Outcome;
-pub(crate) use dump::{Dump, DumpPlan, refusal as dump_refusal};
+pub(crate) use dump::{Dump, DumpPlan, refusal as dump_refusal, script_refusal};
 pub use fuzz::fuzz_file;
 pub(crate) use layout::TableColumn;
 pub(crate) use literal::is_blob;

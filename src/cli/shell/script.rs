@@ -87,6 +87,11 @@ impl Script {
     }
 }
 
+/// Whether the line is a dot command, or stands for one.
+pub(super) fn is_command(line: &str) -> bool {
+    matches!(command(line.trim()), Some(Input::Command(name)) if name.starts_with('.'))
+}
+
 /// Recognises a dot command, and what people type in other shells to leave, to get help, or to list
 /// tables. No SQL begins with a backslash.
 fn command(line: &str) -> Option<Input> {

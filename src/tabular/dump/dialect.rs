@@ -6,7 +6,7 @@
 //! `CREATE TABLE` that SQLite cannot parse needs no mark.
 
 use super::shape::{has, has_any, shape};
-use super::statements::Statements;
+use super::statements::{IsCommand, Statements};
 use crate::db::syntax::SyntaxChecker;
 use std::collections::HashSet;
 use std::io::{self, BufRead};
@@ -88,9 +88,9 @@ pub struct Findings {
 }
 
 impl Findings {
-    pub fn of(script: impl BufRead) -> io::Result<Findings> {
+    pub fn of(script: impl BufRead, is_command: IsCommand) -> io::Result<Findings> {
         let (mut found, checker) = (Findings::default(), SyntaxChecker::new());
-        let (mut statements, mut left) = (Statements::new(script), STATEMENTS_MAX);
+        let (mut statements, mut left) = (Statements::new(script, is_command), STATEMENTS_MAX);
         let (mut has_dropped, mut head) = (false, None::<Vec<u8>>);
         while let Some(statement) = statements.next()? {
             // Most of a large script repeats the head of an INSERT, and adds nothing but values.

@@ -2,6 +2,7 @@
 
 use super::dialect::{Dialect, Findings};
 use super::sql_or_table::is_sql;
+use super::statements::IsCommand;
 use crate::coordinator::{is_encrypted, is_packed};
 use crate::tabular::read::UNPACKED_BYTES_MAX;
 use crate::text::file::utf16;
@@ -82,8 +83,16 @@ pub fn is_trailer(comment: &str) -> bool {
 /// decided. A script that SQLite can run may be read to its end. `is_named_table`: the file is
 /// called `.csv` or `.tsv`.
 pub fn recognise(
+    content: impl Read,
+    is_named_table: bool,
+) -> io::Result<Option<(Recognised, Option<String>)>> {
+    recognise_script(content, is_named_table, |_| false)
+}
+
+fn recognise_script(
     mut content: impl Read,
     is_named_table: bool,
+    is_command: IsCommand,
 ) -> io::Result<Option<(Recognised, Option<String>)>> {
     let mut start = Vec::new();
     content.by_ref().take(START_BYTES).read_to_end(&mut start)?;
@@ -111,7 +120,7 @@ pub fn recognise(
         (None, _) => start.as_slice().chain(content.take(u64::MAX)),
     };
     let mut escape = FirstEscape { content, next: Escape::None };
-    let found = Findings::of(BufReader::new(&mut escape))?;
+    let found = Findings::of(BufReader::new(&mut escape), is_command)?;
     let recognised = match (found.foreign_line, found.dialect(comments)) {
         (Some(_), Dialect::Postgres) => Recognised::Dump(Engine::Postgres),
         (Some(_), Dialect::Mysql) => Recognised::Dump(Engine::Mysql),
@@ -193,13 +202,22 @@ pub fn unsupported(database: &str) -> String {
 /// Why SQLite must not run this file, which may be gzipped: it is the dump of another database, or
 /// it is encrypted.
 pub fn refusal(content: impl Read) -> Option<String> {
+    script_refusal(content, |_| false)
+}
+
+/// The same for a client that runs some lines itself, which therefore show no dialect.
+pub(crate) fn script_refusal(content: impl Read, is_command: IsCommand) -> Option<String> {
     let mut content = BufReader::new(content);
     if is_encrypted(content.fill_buf().ok()?) {
         return Some("this file is encrypted with age, and was not loaded: decrypt it first, with age -d -i KEY FILE".to_owned());
     }
     let recognised = match is_packed(content.fill_buf().ok()?) {
-        true => recognise(MultiGzDecoder::new(content).take(UNPACKED_BYTES_MAX), false),
-        false => recognise(content, false),
+        true => recognise_script(
+            MultiGzDecoder::new(content).take(UNPACKED_BYTES_MAX),
+            false,
+            is_command,
+        ),
+        false => recognise_script(content, false, is_command),
     };
     // The caller reads the file next, and reports why that fails.
     let (recognised, reason) = recognised.ok()??;

@@ -41,6 +41,7 @@ mod time;
 mod tokens;
 mod value;
 
+pub(crate) use engine::script_refusal;
 pub use engine::{Engine, refusal};
 pub use plan::DumpPlan;
 

@@ -94,7 +94,7 @@ fn begins_with_statement(sql: &str) -> bool {
 /// Whether SQLite's parser accepts the first statement and most of the next ones.
 fn is_parsed(sql: &str) -> bool {
     let Some(checker) = SyntaxChecker::new() else { return false };
-    let mut statements = Statements::new(sql.as_bytes());
+    let mut statements = Statements::new(sql.as_bytes(), |_| false);
     let sample = std::iter::from_fn(|| statements.next().ok().flatten()).take(SAMPLE);
     let mut verdicts = sample.map(|statement| {
         let text = String::from_utf8_lossy(&statement.text);

@@ -43,14 +43,19 @@ impl Statement {
     }
 }
 
+/// Whether a line is a command of the client that runs the script. It gets the line up to its first
+/// quote, semicolon, dash or slash.
+pub(super) type IsCommand = fn(&str) -> bool;
+
 pub struct Statements<R> {
     script: R,
     line: u64,
+    is_command: IsCommand,
 }
 
 impl<R: BufRead> Statements<R> {
-    pub fn new(script: R) -> Statements<R> {
-        Statements { script, line: 1 }
+    pub fn new(script: R, is_command: IsCommand) -> Statements<R> {
+        Statements { script, line: 1, is_command }
     }
 
     fn peek(&mut self) -> io::Result<Option<u8>> {
@@ -98,7 +103,9 @@ impl<R: BufRead> Statements<R> {
     pub fn next(&mut self) -> io::Result<Option<Statement>> {
         let (mut text, mut hash_line) = (Vec::new(), None);
         let is_start = |byte: &u8| byte.is_ascii_graphic() && *byte != b';';
-        let first = loop {
+        let is_special = |byte: &u8| b";'\"`[-/".contains(byte);
+        let ends_head = |byte: &u8| is_special(byte) || *byte == b'\n';
+        let (line, mut next) = loop {
             match self.pass(&mut text, |rest| rest.iter().position(is_start))? {
                 None => return Ok(None),
                 // A command of the shell.
@@ -107,14 +114,24 @@ impl<R: BufRead> Statements<R> {
                     hash_line.get_or_insert(self.line);
                     self.pass_byte(&mut text, b'\n')?;
                 }
-                Some(first) if !self.pass_comment(&mut text, first)? => break first,
+                Some(first) if !self.pass_comment(&mut text, first)? => {
+                    let line = self.line;
+                    text = vec![first];
+                    let end = self.pass(&mut text, |rest| rest.iter().position(ends_head))?;
+                    if !str::from_utf8(&text).is_ok_and(self.is_command) {
+                        break (line, end);
+                    }
+                    if end != Some(b'\n') {
+                        self.pass_byte(&mut text, b'\n')?;
+                    }
+                }
                 Some(_) => {}
             }
         };
-        let (line, mut text, mut last_end) = (self.line, vec![first], 0);
-        let is_special = |byte: &u8| b";'\"`[-/".contains(byte);
-        while let Some(byte) = self.pass(&mut text, |rest| rest.iter().position(is_special))? {
+        let mut last_end = 0;
+        while let Some(byte) = next {
             match byte {
+                b'\n' => {}
                 b';' if is_in_trigger(&text, last_end) => last_end = text.len(),
                 b';' => {
                     let is_whole = text.len() < STATEMENT_BYTES_MAX;
@@ -123,6 +140,7 @@ impl<R: BufRead> Statements<R> {
                 b'-' | b'/' => drop(self.pass_comment(&mut text, byte)?),
                 quote => drop(self.pass_byte(&mut text, if quote == b'[' { b']' } else { quote })?),
             }
+            next = self.pass(&mut text, |rest| rest.iter().position(is_special))?;
         }
         Ok(Some(Statement { line, text, is_whole: false, hash_line }))
     }

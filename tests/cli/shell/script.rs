@@ -42,6 +42,34 @@ fn an_error_names_the_line_of_its_statement() {
 }
 
 #[test]
+fn the_commands_of_other_shells_do_not_make_a_script_foreign() {
+    let place = Place::new();
+    place.print(&["CREATE TABLE t AS SELECT 7001 AS a"], "");
+    place.write("a-b.sql", "SELECT 1;");
+    for command in
+        ["\\x", "\\x off;", " \\d t\r", "\\dt\n\\timing", "\\i './a-b.sql'", "describe t"]
+    {
+        let script = format!(
+            "{command}\nUPDATE t SET a = a;\n{command}\n\
+             CREATE TABLE IF NOT EXISTS u(a INT UNSIGNED);\nSELECT a FROM t;\n\\q"
+        );
+        place.write("s.sql", &script);
+        for words in [&[][..], &[".read s.sql"]] {
+            assert!(place.print(words, &script).contains("7001"), "{command}");
+        }
+    }
+    place.write("s.sql", "DELETE FROM t;\n\\x\nSELECT 1;");
+    for script in [
+        "DELETE FROM t;\n\\connect shop\nSELECT 1;",
+        "DELETE FROM t;\n\\x\nCREATE TABLE public.t (a int);",
+        ".restore s.sql",
+    ] {
+        assert!(place.shell(&[], script).errors.contains("dump of PostgreSQL"), "{script}");
+    }
+    assert_eq!(place.node.number("SELECT a FROM t"), 7001);
+}
+
+#[test]
 fn a_script_from_windows_runs() {
     let place = Place::new();
     let script = "\u{feff}SELECT 'Müller' AS a;\r\n";

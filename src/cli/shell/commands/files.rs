@@ -3,10 +3,10 @@
 use crate::backup::journals::{self, Merged};
 use crate::cli::shell::nodes::Call;
 use crate::cli::shell::results::Value as Cell;
-use crate::cli::shell::script::Script;
+use crate::cli::shell::script::{Script, is_command};
 use crate::cli::shell::session::{Flavor, Session};
 use crate::coordinator::{is_dump, is_packed};
-use crate::tabular::dump_refusal;
+use crate::tabular::{dump_refusal, script_refusal};
 use crate::text::file::{not_utf8, utf16};
 use crate::text::quote;
 use crate::text::script::{decode, has_cr_lines};
@@ -103,14 +103,14 @@ fn download(session: &mut Session, path: &str, name: &str) -> Result<()> {
 }
 
 /// Fails for the dump of another database. A pipe is not read, because it can be read only once.
-fn refuse_foreign_dump(name: &str) -> Result<()> {
+fn refuse_foreign_dump(name: &str, refusal: fn(File) -> Option<String>) -> Result<()> {
     let file = Path::new(name).is_file().then(|| File::open(name).ok()).flatten();
-    file.and_then(dump_refusal).map_or(Ok(()), |text| bail!("{name}: {text}"))
+    file.and_then(refusal).map_or(Ok(()), |text| bail!("{name}: {text}"))
 }
 
 /// The first bytes of a file that is to be loaded.
 fn start(name: &str) -> Result<Vec<u8>> {
-    refuse_foreign_dump(name)?;
+    refuse_foreign_dump(name, dump_refusal)?;
     let mut begin = Vec::new();
     File::open(name)
         .and_then(|file| file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut begin))
@@ -177,7 +177,7 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn read(session: &mut Session, arguments: &[String]) -> Result<()> {
     let name = arguments.first().context("please specify an input file to read from")?;
-    refuse_foreign_dump(name)?;
+    refuse_foreign_dump(name, |file| script_refusal(file, is_command))?;
     let file = File::open(name).context(name.to_owned())?;
     ensure!(session.depth != DEPTH_MAX, "{} reads itself recursively", quote(name));
     session.depth += 1;
@@ -197,7 +197,7 @@ pub fn run_lines(session: &mut Session, mut lines: impl BufRead) -> io::Result<(
     if first.is_empty() {
         return Ok(());
     }
-    if let Some(text) = dump_refusal(first) {
+    if let Some(text) = script_refusal(first, is_command) {
         return Err(io::Error::other(text));
     }
     let mut start = Vec::new();
