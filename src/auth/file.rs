@@ -24,7 +24,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-const KEYS: [&str; 6] = ["username", "password", "perms", "roles", "expires", "transaction_mode"];
+const KEYS: [&str; 6] = ["username", "password", "perms", "expires", "transaction_mode", "roles"];
 
 const DAY_US: i64 = 24 * 60 * 60 * 1_000_000;
 const NOT_EXPANDED: &str = "environment variables are not expanded in this file";
@@ -172,9 +172,13 @@ struct Name {
 struct User {
     password: Option<String>,
     perms: Vec<String>,
-    roles: Vec<String>,
     expires: Option<String>,
     transaction_mode: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+struct Membership {
+    roles: Vec<String>,
 }
 
 fn read_roles(items: &[Value]) -> Result<HashMap<&str, Role>, FileError> {
@@ -196,7 +200,8 @@ fn read_roles(items: &[Value]) -> Result<HashMap<&str, Role>, FileError> {
 fn read_expiry(text: &str) -> Result<i64, String> {
     let day = || time::parse_us(&format!("{text}T00:00:00Z"));
     time::parse_us(text).or_else(|| Some(day()? + DAY_US)).ok_or_else(|| {
-        format!(r#""expires" must be a date such as 2027-06-30, or an RFC 3339 time, not {text:?}"#)
+        let forms = r#"a date such as 2027-06-30, an RFC 3339 time or "never""#;
+        format!(r#""expires" must be {forms}, not {text:?}"#)
     })
 }
 
@@ -210,7 +215,7 @@ fn read_entry(
     let name: Name = read_keys(item, &KEYS[..1]).map_err(|cause| error(cause.into()))?;
     let username = name.username.0.ok_or(error(r#""username" is missing or empty"#.into()))?;
     let error = |problem| FileError::Entry { number, username: Some(username.clone()), problem };
-    let user: User = read_keys(item, &KEYS[1..]).map_err(|cause| error(cause.into()))?;
+    let user: User = read_keys(item, &KEYS[1..5]).map_err(|cause| error(cause.into()))?;
     let transaction_mode = user.transaction_mode.map(|name| {
         let names = TransactionMode::NAMES;
         let unknown = || error(format!(r#""transaction_mode" must be {names}, not {name:?}"#));
@@ -227,7 +232,16 @@ fn read_entry(
     }
     let mistakes = [lint_name(&username), lint_password(&username, user.password.as_deref())];
     mistakes.into_iter().flatten().for_each(&mut warn);
-    if user.perms.is_empty() && user.roles.is_empty() && user.password.is_some() {
+    let member = match read_keys::<Membership>(item, &KEYS[5..]) {
+        Ok(member) if member.roles.is_empty() => member,
+        // A file from before there were roles may use the key for notes of its own.
+        _ if roles.is_empty() => {
+            warn(r#""roles" is ignored, because the file defines no role"#);
+            Membership::default()
+        }
+        read => read.map_err(|cause| error(cause.into()))?,
+    };
+    if user.perms.is_empty() && member.roles.is_empty() && user.password.is_some() {
         warn(r#"no "perms", so that this user may do no more than everybody"#);
     }
     let password = user.password.map(Password::parse).transpose();
@@ -239,13 +253,14 @@ fn read_entry(
             None => warn(&Permissions::unknown(&name)),
         }
     }
-    for name in user.roles {
+    for name in member.roles {
         role.add(roles.get(&*name).ok_or_else(|| error(format!("there is no role {name:?}")))?);
     }
     if role.tables.is_some() && role.grants().is_none() {
         warn("its grants on tables limit nothing, because it may query and execute");
     }
-    let expires_us = user.expires.as_deref().map(read_expiry).transpose().map_err(error)?;
+    let expires = user.expires.filter(|text| !text.eq_ignore_ascii_case("never"));
+    let expires_us = expires.as_deref().map(read_expiry).transpose().map_err(error)?;
     if expires_us.is_some() && username == EVERYBODY {
         return Err(error("the entry for everybody cannot expire".to_owned()));
     }
@@ -364,6 +379,8 @@ mod tests {
         for (members, expected) in [
             (entry("a", "s3cret") + r#","permissions":["all"]"#, r#""permissions" is ignored"#),
             (entry("a", "s3cret") + r#","perms":["all"]"#, r#""perms" twice"#),
+            (entry("a", "s3cret") + r#","roles":["admin"]"#, r#""roles" is ignored"#),
+            (entry("a", "s3cret") + r#","Roles":"admin""#, r#""roles" is ignored"#),
             (entry("a ", "s3cret"), "the name begins or ends with white space"),
             (entry("\u{a0}a", "s3cret"), "the name begins or ends with white space"),
             (entry("a:b", "s3cret"), "colon"),
@@ -381,6 +398,15 @@ mod tests {
         }
         let file = CredentialFile::parse(format!("[{{{}}}]", entry("a", "1")).as_bytes());
         assert!(file.expect("valid").warnings[0].contains(r#"no "perms""#));
+    }
+
+    #[test]
+    fn a_user_may_expire_never() {
+        let text = r#"[{"username": "a", "password": "1", "perms": ["all"], "expires": "never"},
+                       {"username": "*", "roles": [], "Expires": "Never"}]"#;
+        let file = CredentialFile::parse(text.as_bytes()).expect("valid");
+        assert!(file.entries.iter().all(|entry| entry.expires_us.is_none()));
+        assert!(file.warnings.is_empty(), "{:?}", file.warnings);
     }
 
     #[test]

@@ -439,7 +439,7 @@ def a_user_expires(cluster: Realm) -> None:
 @scenario
 def a_wrong_file_is_refused(cluster: Realm) -> None:
     good = user("ann", "open:read")
-    wrong = {"nobody": [{"username": "ann", "password": "secret", "roles": ["nobody"]}],
+    wrong = {"nobody": [{"role": "somebody"}, {"username": "ann", "password": "secret", "roles": ["nobody"]}],
              "select": [{"role": "reader", "tables": {"open": ["select"]}}],
              "tomorrow": user("ann", "open:read", expires="tomorrow")}
     for word, users in (wrong | {"": good}).items():
