@@ -81,7 +81,7 @@ pub fn is_trailer(comment: &str) -> bool {
 
 /// `None`: it is no SQL. Also names the first statement that SQLite cannot run, if that has
 /// decided. A script that SQLite can run may be read to its end. `is_named_table`: the file is
-/// called `.csv` or `.tsv`.
+/// called `.csv` or `.tsv`, or names its columns.
 pub fn recognise(
     content: impl Read,
     is_named_table: bool,

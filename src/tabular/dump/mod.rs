@@ -89,7 +89,13 @@ impl Dump {
             return Ok(None);
         };
         let mut notes: Vec<Message> = choices.iter().filter_map(Choice::note).collect();
-        let is_named_table = matches!(&*read::ending(name, &choices), "csv" | "tsv");
+        let start = content.start()?;
+        let utf16 = utf16(&start);
+        let is_named_table = match &*read::ending(name, &choices) {
+            "csv" | "tsv" => true,
+            "sql" => false,
+            _ => sql_or_table::has_header(&utf16.unwrap_or(UTF_8).decode(&start).0),
+        };
         let recognised = recognise(content.open()?, is_named_table)?;
         let is_guessed = named.is_none() && recognised.as_ref().is_some_and(|it| it.1.is_some());
         let engine = match (recognised.map(|it| it.0), named) {
@@ -109,7 +115,6 @@ impl Dump {
             (Some(Recognised::Sqlite), _) => return Err(read::sql_error()),
             (None, _) => return Ok(None),
         };
-        let utf16 = utf16(&content.start()?);
         if let Some(encoding) =
             options.encoding.filter(|it| utf16.is_none() && !charset::is_readable(it))
         {

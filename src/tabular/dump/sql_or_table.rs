@@ -1,7 +1,7 @@
 //! Tells SQL of any dialect from a table that has words of SQL.
 
 use super::shape::{OPENING_BYTES_MAX, has, has_any, is_word, shape, start};
-use super::statements::Statements;
+use super::statements::{NEXT, Statements};
 use crate::db::syntax::SyntaxChecker;
 use crate::db::tokens::{Tokens, pieces};
 use crate::text::script::after_comments;
@@ -50,6 +50,19 @@ fn is_table(text: &str) -> bool {
         };
         2 * rows.iter().filter(|row| is_row(row)).count() > rows.len()
     })
+}
+
+/// Whether the first line holds only names of columns. A single one must be one word or in quotes,
+/// since a line of prose may stand above a script.
+pub(super) fn has_header(text: &str) -> bool {
+    let line = text.trim_start().split(['\r', '\n']).next().unwrap_or_default().trim_end();
+    let names: Vec<&str> = line.split([',', ';', '\t', '|']).collect();
+    let is_name = |name: &&str| {
+        let is_quoted = name.starts_with('"') && name.ends_with('"');
+        let is_part = |c: char| c.is_alphanumeric() || c == '_' || c == ' ' && names.len() > 1;
+        is_quoted || !name.is_empty() && name.chars().all(is_part)
+    };
+    names.iter().all(is_name) && ![CODE, NEXT, VERBS].iter().any(|it| has_any(&start(line), it))
 }
 
 /// Counts those outside of double quotes and parentheses.
@@ -122,7 +135,8 @@ fn is_value(text: &str, at: usize) -> bool {
 }
 
 /// Whether this start of a file, behind its comments, is SQL. A few lines that no database knows
-/// may come first, such as the commands of a client, unless the file has the name of a table.
+/// may come first, such as the commands of a client, unless the file has the name or the
+/// header of a table.
 pub fn is_sql(mut sql: &str, is_named_table: bool) -> bool {
     let is_command = |sql: &str| matches!(sql.as_bytes(), [b'\\' | b'.', b'a'..=b'z', ..]);
     while is_command(sql) {

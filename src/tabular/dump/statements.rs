@@ -9,9 +9,9 @@ use std::io::{self, BufRead};
 const STATEMENT_BYTES_MAX: usize = 256 * 1024;
 const ERROR_CHARS_MAX: usize = 100;
 /// The starts of all statements of SQLite, and of the commands of its shell.
-const NEXT: &str = "^ CREATE|^ DROP|^ ALTER|^ INSERT|^ REPLACE|^ UPDATE|^ DELETE|^ SELECT|^ WITH|\
-                    ^ VALUES|^ PRAGMA|^ BEGIN|^ COMMIT|^ END|^ ROLLBACK|^ SAVEPOINT|^ RELEASE|\
-                    ^ ANALYZE|^ VACUUM|^ REINDEX|^ EXPLAIN|^ ATTACH|^ DETACH|^ .";
+pub(super) const NEXT: &str = "^ CREATE|^ DROP|^ ALTER|^ INSERT|^ REPLACE|^ UPDATE|^ DELETE|\
+     ^ SELECT|^ WITH|^ VALUES|^ PRAGMA|^ BEGIN|^ COMMIT|^ END|^ ROLLBACK|^ SAVEPOINT|^ RELEASE|\
+     ^ ANALYZE|^ VACUUM|^ REINDEX|^ EXPLAIN|^ ATTACH|^ DETACH|^ .";
 
 pub struct Statement {
     pub line: u64,

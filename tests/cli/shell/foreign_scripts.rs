@@ -232,6 +232,28 @@ fn a_table_keeps_its_rows_and_each_guess_is_noted() {
 }
 
 #[test]
+fn sql_below_a_header_is_the_text_of_cells() {
+    let place = Place::new();
+    let insert = "INSERT INTO t VALUES (1);";
+    let (mysql, long) = ("CREATE TABLE t (a int) ENGINE=InnoDB;", format!("-\n'\n{insert}\nEND;"));
+    for (file, cells) in [
+        (format!("query\n{insert}\n"), &[insert][..]),
+        (format!("\u{feff}\"query\"\r\n{insert}\r\n{insert}\r\n"), &[insert, insert]),
+        (format!("query\n{mysql}\n{insert}\n"), &[mysql, insert]),
+        (format!("sent by,query\nO'Neil,\"{long}\"\n"), &[&long]),
+    ] {
+        place.import_dump("table=log", file.as_bytes());
+        assert_eq!(place.node.rows("SELECT query FROM log").concat(), cells, "{file}");
+        place.print(&["DROP TABLE log"], "");
+    }
+    for first in ["BEGIN", "Made by hand", "// generated, do not edit"] {
+        let script = format!("{first}\n{insert}\n{insert}\n");
+        let (status, text) = place.send("/db/import?table=log", script.as_bytes());
+        assert!(status == 400 && text.contains("this is SQL"), "{first}: {text}");
+    }
+}
+
+#[test]
 fn a_dry_run_refuses_what_the_import_would() {
     let place = Place::new();
     let copy = |of: &str, value: &str| {
