@@ -1,12 +1,12 @@
 //! Recognises SQL, and the database that it is written for.
 
 use super::dialect::{Dialect, Findings};
-use super::sql_or_table::is_sql;
+use super::sql_or_table::{has_cr_lines, is_sql};
 use super::statements::IsCommand;
 use crate::coordinator::{is_encrypted, is_packed};
 use crate::tabular::read::UNPACKED_BYTES_MAX;
 use crate::text::file::utf16;
-use crate::text::script::{after_comments, has_cr_lines};
+use crate::text::script::after_comments;
 use flate2::read::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -101,7 +101,7 @@ fn recognise_script(
     }
     let encoding = utf16(&start);
     let decoded = encoding.unwrap_or(encoding_rs::UTF_8).decode(&start).0;
-    let has_cr_lines = has_cr_lines(decoded.as_bytes());
+    let has_cr_lines = has_cr_lines(&decoded);
     let lines = decoded.split(|c| c == '\n' || c == '\r' && has_cr_lines);
     let lines = lines.map(|line| line.trim_end_matches('\r')).filter(|it| !has_start(it, &CHATTER));
     let text = lines.collect::<Vec<_>>().join("\n").replace('\u{a0}', " ");

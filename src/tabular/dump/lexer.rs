@@ -2,10 +2,10 @@
 //! mysqldump also hold BLOBs.
 
 use super::engine::{CHATTER, Engine, is_header, is_trailer};
+use super::sql_or_table::has_cr_lines;
 use crate::tabular::escape::unescape;
 use crate::tabular::message::Message;
 use crate::tabular::record::{RECORD_BYTES_MAX, too_large};
-use crate::text::script::has_cr_lines;
 use encoding_rs::{Encoding, UTF_8};
 use std::io::{self, Read};
 
@@ -68,7 +68,8 @@ impl<'a> Lexer<'a> {
             lacks_trailer: false,
         };
         lexer.eat(b"\xef\xbb\xbf")?;
-        lexer.ends_at_cr = engine == Engine::Postgres || has_cr_lines(&lexer.buffer);
+        lexer.ends_at_cr =
+            engine == Engine::Postgres || has_cr_lines(&String::from_utf8_lossy(&lexer.buffer));
         Ok(lexer)
     }
 

@@ -4,7 +4,7 @@ use super::shape::{OPENING_BYTES_MAX, has, has_any, is_word, shape, start};
 use super::statements::{NEXT, Statements};
 use crate::db::syntax::SyntaxChecker;
 use crate::db::tokens::{Tokens, pieces};
-use crate::text::script::after_comments;
+use crate::text::script::{self, after_comments};
 
 /// So many lines show whether a text is a table, and so many statements whether it is SQL.
 const SAMPLE: usize = 20;
@@ -102,6 +102,22 @@ fn begins_with_statement(sql: &str) -> bool {
         || adds_rows(&shape)
         || has_any(&shape, OPENINGS)
         || has_any(&shape, VERBS) && (ends_in_line || is_query)
+}
+
+/// Whether lines end with CR alone. A CR within a first line of comment shows that only if a
+/// statement follows it before the next LF.
+pub(super) fn has_cr_lines(text: &str) -> bool {
+    let first = text.split_once('\n').map(|(line, _)| line.trim_start_matches('\u{feff}'));
+    let comment = first.filter(|line| line.starts_with("--") || line.starts_with('#'));
+    script::has_cr_lines(text.as_bytes())
+        && comment.is_none_or(|comment| {
+            let lines = comment.replace('\r', "\n");
+            let sql = after_comments(&lines);
+            sql.contains(';')
+                || lines.contains("\n/*")
+                || has_any(&start(sql), NEXT)
+                || has_any(&start(sql), VERBS)
+        })
 }
 
 /// Whether SQLite's parser accepts the first statement and most of the next ones.

@@ -254,6 +254,19 @@ fn sql_below_a_header_is_the_text_of_cells() {
 }
 
 #[test]
+fn a_cr_in_the_first_comment_of_mysql_ends_it_only_before_a_statement() {
+    let place = Place::new();
+    for start in ["-- WHERE: b='x\ry'\n", "-- MySQL dump 10.13\rof shop\r\n", "# a\rb\n", "-- a\r"]
+    {
+        let dump =
+            format!("{start}CREATE TABLE t (\na int) ENGINE=InnoDB;\nINSERT INTO t VALUES (1);");
+        place.import_dump("", dump.as_bytes());
+        assert_eq!(place.list("SELECT a FROM t"), "1\n", "{start:?}");
+        place.print(&["DROP TABLE t"], "");
+    }
+}
+
+#[test]
 fn a_dry_run_refuses_what_the_import_would() {
     let place = Place::new();
     let copy = |of: &str, value: &str| {
