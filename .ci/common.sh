@@ -77,10 +77,6 @@ install_packages() {
     python3 --version
 }
 
-with_system_openssl() {
-    OPENSSL_NO_VENDOR=1 "$@"
-}
-
 conformance() {
     python3 tests/conformance/conformance.py --server "$@"
 }
