@@ -1,17 +1,20 @@
 """Checks that code which compiles against a release still compiles.
 
-Usage: compare.py OLD NEW, two directories with rustdoc's JSON of the same crates, private and hidden
+Usage: compare.py OLD NEW [--exact], two directories with rustdoc's JSON of the same crates, private and hidden
 items included. `run.sh` makes them. cargo-semver-checks cannot do this job: it counts a
 hidden re-export as removed.
 
 Every public path of OLD must lead to an item of the same kind and signature in NEW, with the same
 fields, variants, methods and traits. A struct that could be built must not gain a field, an enum
-no variant, and a trait no required member.
+no variant, and a trait no required member. Re-exports are followed into all described crates.
+
+With --exact, NEW must not offer more than OLD either. A hidden method or field of an inner crate
+is no offer: it is public only because another of our crates uses it.
 """
 
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -33,24 +36,76 @@ RENAMED = {"RulesDigest": "FingerprintDigest"}
 UNSTABLE = {"Freeze", "StructuralPartialEq", "UnsafeUnpin", "TrivialClone"}
 # Stands for the implementation of a trait, of which only the presence is compared.
 IMPLEMENTED: Json = {}
+# The keys under which rustdoc refers to items by their numbers.
+REFERENCES = {"id", "root", "items", "impls", "implementations", "variants", "fields", "tuple"}
+OFFERED = ("raft", "ferrolite")
 
 
 def kind(item: Json) -> str:
     return str(next(iter(item["inner"])))
 
 
+def renumber(value: Any, new_id: Callable[[int], str], key: str = "") -> Any:
+    if isinstance(value, dict):
+        return {name: renumber(part, new_id, name) for name, part in value.items()}
+    if isinstance(value, list):
+        return [renumber(part, new_id, key) for part in value]
+    return new_id(value) if key in REFERENCES and isinstance(value, int) else value
+
+
+def is_internal(member: Json) -> bool:
+    is_hidden = {"other": "#[doc(hidden)]"} in member["attrs"]
+    return is_hidden and member["id"].split(":")[0] not in OFFERED
+
+
+class Workspace:
+    """All crates of a directory in one index, in which an item has the same id wherever it is named."""
+
+    def __init__(self, directory: Path) -> None:
+        crates = {file.stem: json.loads(file.read_text()) for file in directory.glob("*.json")}
+        self.index: Json = {}
+        self.paths: Json = {}
+        self.roots = {name: f"{name}:{data['root']}" for name, data in crates.items()}
+        self.defined = {
+            (it["kind"], *it["path"]): f"{name}:{number}"
+            for name, data in crates.items()
+            for number, it in data["paths"].items()
+            if it["crate_id"] == 0
+        }
+        for name, data in crates.items():
+            self.add(name, data)
+        for item in self.index.values():
+            if kind(item) == "impl":
+                self.attach(item)
+
+    def add(self, name: str, data: Json) -> None:
+        def new_id(number: int) -> str:
+            it, own = data["paths"].get(str(number)), f"{name}:{number}"
+            return self.defined.get((it["kind"], *it["path"]), own) if it and it["crate_id"] else own
+
+        self.paths |= {new_id(int(number)): it for number, it in data["paths"].items()}
+        self.index |= {f"{name}:{number}": renumber(it, new_id) for number, it in data["index"].items()}
+
+    def attach(self, block: Json) -> None:
+        """Lists an implementation under the types that it names, which may be those of a lower crate."""
+        impl = block["inner"]["impl"]
+        arguments = ((impl["trait"] or {}).get("args") or {}).get("angle_bracketed", {}).get("args", [])
+        for named in [impl["for"], *(it.get("type", {}) for it in arguments)]:
+            named = named.get("borrowed_ref", {}).get("type", named)
+            if item := self.index.get(named.get("resolved_path", {}).get("id")):
+                item["inner"][kind(item)].get("impls", []).append(block["id"])
+
+
 class Crate:
-    def __init__(self, file: Path) -> None:
-        data = json.loads(file.read_text())
-        self.index: Json = data["index"]
-        self.foreign: Json = data["paths"]
+    def __init__(self, workspace: Workspace, name: str) -> None:
+        self.index, self.foreign = workspace.index, workspace.paths
         self.items: dict[Key, Json] = {}
         # The path by which signatures name an item.
-        self.names: dict[int, str] = {}
-        self.walk(file.stem, self.index[str(data["root"])], ())
+        self.names: dict[str, str] = {}
+        self.walk(name, self.index[workspace.roots[name]], ())
 
-    def get(self, ids: list[int]) -> list[Json]:
-        return [self.index[str(number)] for number in ids]
+    def get(self, ids: list[str]) -> list[Json]:
+        return [self.index[it] for it in ids]
 
     def exports(self, module: Json) -> dict[Key, Json]:
         named: dict[Key, Json] = {}
@@ -60,14 +115,14 @@ class Crate:
                 continue
             name, use = item["name"], item["inner"].get("use")
             if use:
-                name, item = use["name"], self.index.get(str(use["id"]), item)
+                name, item = use["name"], self.index.get(use["id"], item)
             if use and use["is_glob"] and kind(item) == "module":
                 globs |= self.exports(item)
             else:
                 named[name, kind(item) in VALUES] = item
         return globs | named
 
-    def walk(self, path: str, module: Json, above: tuple[int, ...]) -> None:
+    def walk(self, path: str, module: Json, above: tuple[str, ...]) -> None:
         for (name, is_value), item in self.exports(module).items():
             self.items[f"{path}::{name}", is_value] = item
             if kind(item) == "module" and item["id"] not in above:
@@ -80,7 +135,7 @@ class Crate:
         if not isinstance(value, dict):
             return value
         if "id" in value and "path" in value:
-            last = self.foreign.get(str(value["id"]), {}).get("path", [value["path"]])[-1]
+            last = self.foreign.get(value["id"], {}).get("path", [value["path"]])[-1]
             return [self.names.get(value["id"], RENAMED.get(last, last)), self.shape(value["args"])]
         if str(value.get("name")).startswith("impl "):
             # The name of such a parameter is its source text. Its bounds are compared.
@@ -92,7 +147,7 @@ class Crate:
     def declaration(self, item: Json) -> Any:
         inner = item["inner"][kind(item)]
         if kind(item) in ("use", "macro"):
-            # Of another crate's item, and of a macro, only the name is known.
+            # Of a library's item, and of a macro, only the name is known.
             return kind(item)
         return kind(item), self.shape({key: inner[key] for key in inner.keys() - IGNORED})
 
@@ -145,9 +200,10 @@ def breaks(path: str, old: Crate, was: Json, new: Crate, now: Json | None) -> It
         before = {name: member for name, member, _ in old.members(was)}
         after = {name: member for name, member, _ in new.members(now)}
         for name, member in before.items():
-            if member is not None:
+            if member is IMPLEMENTED or (member and not is_internal(member)):
                 yield from breaks(path + name, old, member, new, after.get(name))
-        may_grow = None in before.values() or "non_exhaustive" in was["attrs"]
+        is_closed = any(it is None or (name[0] == "." and is_internal(it)) for name, it in before.items())
+        may_grow = is_closed or "non_exhaustive" in was["attrs"]
         if not may_grow and not (kind(was) == "enum" and was["name"] in GROWING):
             needed = [name for name, _, is_needed in new.members(now) if is_needed]
             yield from (f"{path}{name} is new" for name in needed if name not in before)
@@ -162,15 +218,29 @@ def compare(old: Crate, new: Crate) -> Iterator[str]:
         yield from breaks(key[0], old, item, new, new.items.get(key))
 
 
-def main(old_dir: Path, new_dir: Path) -> int:
+def additions(old: Crate, new: Crate) -> Iterator[str]:
+    for key, item in new.items.items():
+        if key not in old.items:
+            yield f"{key[0]} is new"
+            continue
+        before = {name for name, member, _ in old.members(old.items[key]) if member}
+        for name, member, _ in new.members(item):
+            if member and name not in before and kind(member) != "variant" and not is_internal(member):
+                yield f"{key[0]}{name} is new"
+
+
+def main(old_dir: Path, new_dir: Path, is_exact: bool) -> int:
     found: list[str] = []
-    for name in ("raft", "ferrolite"):
-        old, new = Crate(old_dir / f"{name}.json"), Crate(new_dir / f"{name}.json")
-        print(f"{name}: {len(old.items)} public paths")
+    workspaces = Workspace(old_dir), Workspace(new_dir)
+    for name in OFFERED:
+        old, new = (Crate(workspace, name) for workspace in workspaces)
+        print(f"{name}: {len(old.items)} public paths then, {len(new.items)} now")
         found += compare(old, new)
-    print("\n".join(found) or "all are kept")
+        if is_exact:
+            found += additions(old, new)
+    print("\n".join(dict.fromkeys(found)) or "all are kept")
     return 1 if found else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1]), Path(sys.argv[2])))
+    sys.exit(main(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3:] == ["--exact"]))

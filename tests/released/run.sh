@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# tests/released/run.sh COMMIT: checks that both crates keep the public Rust items of that release.
+# tests/released/run.sh COMMIT [--exact]: checks that `ferrolite` and `raft` keep the public Rust items of that release.
 # It links nothing: rustdoc describes both versions, and compare.py compares the descriptions.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -7,19 +7,11 @@ work=$PWD/target/api
 old=$work/$1
 mkdir -p "$work/new"
 
-# JSON is an unstable output. If cargo itself saw RUSTC_BOOTSTRAP, it would rebuild libraries.
-cat >"$work/rustdoc" <<'END'
-#!/bin/sh
-RUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Z unstable-options --output-format json --cap-lints allow \
-    --document-private-items --document-hidden-items
-END
-chmod +x "$work/rustdoc"
-
 # describe DIRECTORY [FLAG...]
 describe() {
-    RUSTDOC=$work/rustdoc cargo doc --locked --workspace --lib --no-deps --features ferrolite-raft/sim \
+    RUSTDOC=$PWD/tests/released/rustdoc.sh cargo doc --locked --workspace --lib --no-deps --features ferrolite-raft/sim \
         --target-dir target "${@:2}"
-    mv target/doc/{ferrolite,raft}.json "$1"
+    mv target/doc/{ferrolite*,raft}.json "$1"
 }
 
 if [ ! -e "$old/raft.json" ]; then
@@ -31,4 +23,4 @@ if [ ! -e "$old/raft.json" ]; then
         --manifest-path "$old/Cargo.toml" --config profile.dev.package.libsqlite3-sys.opt-level=0
 fi
 describe "$work/new"
-python3 tests/released/compare.py "$old" "$work/new"
+python3 tests/released/compare.py "$old" "$work/new" "${@:2}"

@@ -1,0 +1,56 @@
+"""compare.py must see what changes behind a facade. Usage: python3 tests/released/test_compare.py"""
+
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+HERE = Path(__file__).parent
+METHOD = "pub fn size(&self) -> u32 { self.0 }"
+RELEASED = f"pub mod db {{ #[derive(Clone)] pub struct Page(u32); impl Page {{ {METHOD} }} }}"
+FACADE = "pub mod db { pub use ferrolite_sql::db::Page; }"
+
+
+def describe(directory, **crates):
+    directory.mkdir()
+    flags = ["-", "--edition=2024", "--crate-type=lib", "--out-dir", directory]
+    for name, source in crates.items():
+        for tool in ["rustc", "--emit=metadata", "-Awarnings"], [HERE / "rustdoc.sh"]:
+            subprocess.run([*tool, *flags, "--crate-name", name], input=source, text=True, check=True)
+        flags.append(f"--extern={name}={directory}/lib{name}.rmeta")
+    return directory
+
+
+class Facade(unittest.TestCase):
+    def check(self, inner, expected, facade=FACADE):
+        with tempfile.TemporaryDirectory() as scratch:
+            old = describe(Path(scratch, "old"), raft="", ferrolite=RELEASED)
+            new = describe(Path(scratch, "new"), raft="", ferrolite_sql=inner, ferrolite=facade)
+            command = [sys.executable, HERE / "compare.py", old, new, "--exact"]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+        self.assertEqual(done.stdout.splitlines()[2:], [expected or "all are kept"], done.stderr)
+        self.assertEqual(done.returncode, 1 if expected else 0)
+
+    def test_a_moved_type_is_kept(self):
+        self.check(RELEASED, None)
+
+    def test_a_removed_method_is_found(self):
+        self.check(RELEASED.replace(METHOD, ""), "ferrolite::db::Page::size is gone")
+
+    def test_a_removed_trait_is_found(self):
+        self.check(RELEASED.replace("#[derive(Clone)]", ""), "ferrolite::db::Page: Clone  is gone")
+
+    def test_a_changed_signature_is_found(self):
+        self.check(RELEASED.replace("u32", "u64"), "ferrolite::db::Page::size has another declaration")
+
+    def test_a_new_method_must_be_hidden(self):
+        self.check(RELEASED + "impl db::Page { pub fn more() {} }", "ferrolite::db::Page::more is new")
+        self.check(RELEASED + "impl db::Page { #[doc(hidden)] pub fn more() {} }", None)
+
+    def test_a_leaked_item_is_found(self):
+        self.check(RELEASED + "pub fn more() {}", "ferrolite::more is new", "pub use ferrolite_sql::*;")
+
+
+if __name__ == "__main__":
+    unittest.main()
