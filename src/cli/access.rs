@@ -2,9 +2,9 @@
 //! share the flags, and `status` and the shell share the variables.
 
 use super::command::{Flag, Given, flag, switch};
-use crate::client::{Target, TlsSettings};
-use crate::tls::CertificateFiles;
 use anyhow::{Context, Result, bail};
+use ferrolite_base::tls::CertificateFiles;
+use ferrolite_transport::client::{Target, TlsSettings};
 
 pub(super) const USER: Flag =
     flag("user", "NAME:PASSWORD", "Credentials for basic authentication.")

@@ -2,8 +2,8 @@
 
 use super::command::{Command, Given, flag, switch};
 use super::restore::{SOURCE, options};
-use crate::backup::continuous::{Output, list, set_aside};
 use anyhow::ensure;
+use ferrolite_services::backup::continuous::{Output, list, set_aside};
 
 pub(crate) const COMMAND: Command = Command {
     summary: "list what can be restored",

@@ -3,13 +3,13 @@
 
 use super::command::{Command, Given, failed, help, switch};
 use super::serve;
-use crate::config::command_line::{FAILED, MISUSED, Syntax, print, say};
-use crate::config::sources::{self, Source};
-use crate::config::{Config, ParseError, RawFlags, ServerConfig};
 use crate::server;
-use crate::sys::machine::prepare_process;
-use crate::telemetry::logging::complain;
-use crate::text::escape_controls;
+use ferrolite_base::config::command_line::{FAILED, MISUSED, Syntax, print, say};
+use ferrolite_base::config::sources::{self, Source};
+use ferrolite_base::config::{Config, ParseError, RawFlags, ServerConfig};
+use ferrolite_base::sys::machine::prepare_process;
+use ferrolite_base::telemetry::logging::complain;
+use ferrolite_base::text::escape_controls;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};

@@ -2,10 +2,10 @@
 //! main thread.
 
 use super::command::{Command, Given, failed};
-use crate::auth::password::{Password, hash};
-use crate::auth::{CREDENTIAL_BYTES_MAX, Credentials};
-use crate::config::command_line::print;
 use anyhow::{Context, Result, bail, ensure};
+use ferrolite_base::auth::password::{Password, hash};
+use ferrolite_base::auth::{CREDENTIAL_BYTES_MAX, Credentials};
+use ferrolite_base::config::command_line::print;
 use rustix::termios::{LocalModes, OptionalActions, Termios, isatty, tcgetattr, tcsetattr};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;

@@ -2,11 +2,12 @@
 
 use super::command::{Command, Given, completions, help, manual, switch};
 use super::{COMMANDS, find, serve};
-use crate::config::command_line::print;
-use crate::config::{self, build_info};
-use crate::db::version::sqlite_version;
-use crate::telemetry::logging::complain;
-use crate::text::suggest;
+use crate::build_info;
+use ferrolite_base::config;
+use ferrolite_base::config::command_line::print;
+use ferrolite_base::telemetry::logging::complain;
+use ferrolite_base::text::suggest;
+use ferrolite_sql::db::version::sqlite_version;
 
 pub(super) const HELP: Command = Command {
     summary: "print this list, or the help of a command",

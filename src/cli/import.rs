@@ -2,9 +2,9 @@
 
 use super::command::{Command, Given, flag};
 use super::restore::{EXTENSIONS_TRUST, advise_on_owner};
-use crate::backup::rqlite::import::{Choice, ImportOptions, import};
-use crate::config::command_line::Syntax;
 use anyhow::{Result, anyhow, bail};
+use ferrolite_base::config::command_line::Syntax;
+use ferrolite_services::backup::rqlite::import::{Choice, ImportOptions, import};
 
 pub(super) const COMMAND: Command = Command {
     summary: "migrate the data of a stopped rqlite node",

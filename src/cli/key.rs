@@ -1,8 +1,8 @@
 //! `ferrolite key`: prints a new cluster key as a key file.
 
 use super::command::{Command, Given, failed};
-use crate::config::command_line::print;
-use crate::tls::ClusterKey;
+use ferrolite_base::config::command_line::print;
+use ferrolite_base::tls::ClusterKey;
 
 pub(super) const COMMAND: Command = Command {
     summary: "generate a key that encrypts the traffic between nodes",

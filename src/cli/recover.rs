@@ -3,18 +3,18 @@
 //! It also lists the data that the node has set aside, and puts that back.
 
 use super::command::{Command, Given, flag, switch};
-use crate::cluster::identity::{self, FormingRecord, Identity};
-use crate::cluster::{open, peers_json, rejoin};
-use crate::config::command_line::print;
-use crate::db;
-use crate::node::Node;
-use crate::node::epoch::Cause;
-use crate::node::inventory::{self, Inventory};
-use crate::node::open::DATABASE_FILE;
-use crate::node::retire::{self, Aside};
-use crate::sys::random;
-use crate::text::{size, time};
 use anyhow::{Context, Result, bail, ensure};
+use ferrolite_base::config::command_line::print;
+use ferrolite_base::sys::random;
+use ferrolite_base::text::{size, time};
+use ferrolite_replica::cluster::identity::{self, FormingRecord, Identity};
+use ferrolite_replica::cluster::{open, peers_json, rejoin};
+use ferrolite_replica::node::Node;
+use ferrolite_replica::node::epoch::Cause;
+use ferrolite_replica::node::inventory::{self, Inventory};
+use ferrolite_replica::node::open::DATABASE_FILE;
+use ferrolite_replica::node::retire::{self, Aside};
+use ferrolite_sql::db;
 use raft::{Incarnation, Index, Member, NodeId, Suffrage};
 use std::path::{Path, PathBuf};
 
@@ -72,7 +72,7 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
     let is_used = has_database() || !retire::list(dir).is_empty();
     ensure!(is_used, "there is no {DATABASE_FILE} in {}", dir.display());
     ensure!(
-        !crate::edge::is_directory(dir),
+        !ferrolite_services::edge::is_directory(dir),
         "this is the directory of an edge replica: `ferrolite restore` makes a new cluster of its {DATABASE_FILE}"
     );
     let lock = Node::lock(dir)?;

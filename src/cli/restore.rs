@@ -1,12 +1,12 @@
 //! `ferrolite restore`: its help, and its flags, of which `backups` and `verify` take a part.
 
 use super::command::{Command, Flag, Given, flag};
-use crate::backup::continuous::catalog::Moment;
-use crate::backup::continuous::{RestoreOptions, Wanted, parse_cluster, restore};
-use crate::config::command_line::say;
-use crate::sys::access;
-use crate::text::time;
 use anyhow::{Context, Result, bail, ensure};
+use ferrolite_base::config::command_line::say;
+use ferrolite_base::sys::access;
+use ferrolite_base::text::time;
+use ferrolite_services::backup::continuous::catalog::Moment;
+use ferrolite_services::backup::continuous::{RestoreOptions, Wanted, parse_cluster, restore};
 use raft::Index;
 use std::path::Path;
 

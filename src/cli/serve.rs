@@ -1,16 +1,17 @@
 //! `ferrolite serve`: from the command line to a running node.
 
 use super::command::{self, Command, Given, failed};
-use crate::config::command_line::{FAILED, MISUSED, Syntax, print};
-use crate::config::sources::{self, Source, SourceError};
-use crate::config::{
-    Config, ConfigError, Launch, ParseError, RawFlags, ServerConfig, build_info, help, parse,
-    validate, warnings,
-};
-use crate::db::version::sqlite_version;
+use crate::build_info;
 use crate::server;
-use crate::sys::machine::prepare_process;
-use crate::telemetry::logging::{self, complain};
+use ferrolite_base::config::command_line::{FAILED, MISUSED, Syntax, print};
+use ferrolite_base::config::sources::{self, Source, SourceError};
+use ferrolite_base::config::{
+    Config, ConfigError, Launch, ParseError, RawFlags, ServerConfig, help, parse, validate,
+    warnings,
+};
+use ferrolite_base::sys::machine::prepare_process;
+use ferrolite_base::telemetry::logging::{self, complain};
+use ferrolite_sql::db::version::sqlite_version;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(super) const COMMAND: Command = Command {

@@ -4,7 +4,7 @@ use super::command::{Command, Given, switch};
 use super::restore::{
     BACKUP, CLUSTER, EXTENSIONS_PATH, EXTENSIONS_TRUST, HISTORY, IDENTITY, SOURCE, options,
 };
-use crate::backup::continuous::{Output, verify};
+use ferrolite_services::backup::continuous::{Output, verify};
 
 pub(crate) const COMMAND: Command = Command {
     summary: "run a restore test on each backup",

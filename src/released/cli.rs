@@ -1,8 +1,8 @@
 //! Released functions and texts that the commands no longer use.
 
-use crate::config::command_line::{FAILED, MISUSED, print};
-use crate::sys::machine::prepare_process;
-use crate::telemetry::logging::complain;
+use ferrolite_base::config::command_line::{FAILED, MISUSED, print};
+use ferrolite_base::sys::machine::prepare_process;
+use ferrolite_base::telemetry::logging::complain;
 
 /// Runs the command `name` and gives its exit status. `options` is what its command line asks for;
 /// `None`: the help, which is `usage`. Errors are texts for people.

@@ -1,6 +1,6 @@
 //! `server` as released: it takes a [`Config`], and the flags that this lacks have their defaults.
 
-use crate::config::{Config, Launch, RawFlags, ServerConfig};
+use ferrolite_base::config::{Config, Launch, RawFlags, ServerConfig};
 
 pub fn run(config: Config, launch: Launch) -> i32 {
     crate::server::serve(&ServerConfig::new(config, &RawFlags::default()), &launch)
@@ -8,14 +8,14 @@ pub fn run(config: Config, launch: Launch) -> i32 {
 
 pub mod opening {
     use super::{Config, RawFlags, ServerConfig};
-    use crate::backup::periodic::Restore;
-    use crate::cluster::Cluster;
-    use crate::coordinator::Coordinator;
-    use crate::net::Net;
-    use crate::node::Node;
-    use crate::node::open::Lock;
     pub use crate::server::startup::READ_TIMEOUT_NONE;
     use crate::server::startup::Startup;
+    use ferrolite_replica::cluster::Cluster;
+    use ferrolite_replica::coordinator::Coordinator;
+    use ferrolite_replica::node::Node;
+    use ferrolite_replica::node::open::Lock;
+    use ferrolite_services::backup::periodic::Restore;
+    use ferrolite_transport::net::Net;
     use std::sync::Arc;
 
     pub struct Opening<'a> {

@@ -2,21 +2,22 @@
 //! API with its threads. Runs on the main thread.
 
 use super::startup::READ_TIMEOUT_NONE;
-use crate::auth::AccessControl;
-use crate::changes::Following;
-use crate::cluster::disco::Discovery;
-use crate::config::{Config, Launch, ServerConfig, build_info};
-use crate::coordinator::queue::{QueueHandle, QueueOptions};
-use crate::coordinator::timer::Timer;
-use crate::coordinator::{Coordinator, CoordinatorSettings};
-use crate::edge::Source;
-use crate::http::Streams;
-use crate::http::engine::{Engine, EngineConfig};
-use crate::http::front::{Api, Front, is_urgent};
-use crate::http::https::Https;
-use crate::sys::reload::Reloader;
-use crate::telemetry::alarms::Alarm;
+use crate::build_info;
 use anyhow::{Context, Result};
+use ferrolite_api::http::Streams;
+use ferrolite_api::http::engine::{Engine, EngineConfig};
+use ferrolite_api::http::front::{Api, Front, is_urgent};
+use ferrolite_api::http::https::Https;
+use ferrolite_base::auth::AccessControl;
+use ferrolite_base::config::{Config, Launch, ServerConfig};
+use ferrolite_base::sys::reload::Reloader;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_replica::cluster::disco::Discovery;
+use ferrolite_replica::coordinator::queue::{QueueHandle, QueueOptions};
+use ferrolite_replica::coordinator::timer::Timer;
+use ferrolite_replica::coordinator::{Coordinator, CoordinatorSettings};
+use ferrolite_services::changes::Following;
+use ferrolite_services::edge::Source;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -76,7 +77,7 @@ impl HttpApi {
             QueueHandle::start(Arc::clone(coordinator), queue_options(config))
                 .context("failed to start the write queue")?;
         let streams = Streams::new(Arc::clone(coordinator), Arc::clone(&access), config);
-        let front = Front::new(Api {
+        let api = Api {
             backend: Arc::clone(coordinator) as _,
             queue: Arc::new(queue.clone()),
             config: Arc::new(config.base.clone()),
@@ -86,13 +87,14 @@ impl HttpApi {
             source: discovery,
             reloader: reloader.clone(),
             https: https.clone(),
-        });
-        let front = front.with_streams(Arc::clone(&streams), source);
+        };
+        let front =
+            Front::new(api, &build_info::PROGRAM).with_streams(Arc::clone(&streams), source);
         let engine = Engine::start(listeners, engine_config(config, https), Arc::new(front))
             .context("failed to start HTTP server")?;
         engine.prioritize(is_urgent);
         streams.attach(engine.executor());
-        crate::http::revocation::start(access, coordinator, engine.executor())
+        ferrolite_api::http::revocation::start(access, coordinator, engine.executor())
             .context("failed to start the thread for removed users")?;
         log::info!(target: "http", "service listening on {}", config.http.addr);
         Ok(HttpApi { engine, streams, queue, queue_thread, following })

@@ -1,18 +1,18 @@
 //! `ferrolite check`: the steps of a start that only read, and what the others would need.
 
 use super::{directory, warnings};
-use crate::backup::work_dir::WorkDir;
-use crate::client::{Client, ClientSettings};
-use crate::cluster::{disco, identity, peers_json};
-use crate::config::{Config, ServerConfig};
-use crate::db::transfer::swap::is_interrupted;
-use crate::db::{checksums, extensions};
-use crate::edge::{self, Upstream};
-use crate::node::Node;
-use crate::node::open::{DATABASE_FILE, WAL_DIR};
-use crate::sys::machine::in_use;
-use crate::sys::reload::Reloader;
 use anyhow::{Context, Error, Result, bail};
+use ferrolite_base::config::{Config, ServerConfig};
+use ferrolite_base::sys::machine::in_use;
+use ferrolite_base::sys::reload::Reloader;
+use ferrolite_replica::cluster::{disco, identity, peers_json};
+use ferrolite_replica::node::Node;
+use ferrolite_replica::node::open::{DATABASE_FILE, WAL_DIR};
+use ferrolite_services::backup::work_dir::WorkDir;
+use ferrolite_services::edge::{self, Upstream};
+use ferrolite_sql::db::transfer::swap::is_interrupted;
+use ferrolite_sql::db::{checksums, extensions};
+use ferrolite_transport::client::{Client, ClientSettings};
 use raft::NodeId;
 use std::net::{IpAddr, SocketAddr};
 
@@ -58,7 +58,7 @@ pub(crate) fn run(config: &ServerConfig) {
     }
     report(load_extensions(config));
     report(scan(config));
-    let backups = crate::backup::check::check(config);
+    let backups = ferrolite_services::backup::check::check(config);
     backups.warnings.iter().for_each(|warning| log::warn!("{warning}"));
     backups.errors.iter().for_each(|error| log::error!("{error}"));
 }

@@ -1,13 +1,13 @@
 //! Whether a node can start on its data directory. Only reads.
 
-use crate::backup::continuous;
-use crate::backup::rqlite::first_start;
-use crate::cluster::identity::IDENTITY_FILE;
-use crate::cluster::peers_json::RECOVERY_DIR;
-use crate::config::Config;
-use crate::node::open::{DATABASE_FILE, WAL_DIR};
-use crate::node::{crash_note, foreign, upgrade};
-use crate::sys::access;
+use ferrolite_base::config::Config;
+use ferrolite_base::sys::access;
+use ferrolite_replica::cluster::identity::IDENTITY_FILE;
+use ferrolite_replica::cluster::peers_json::RECOVERY_DIR;
+use ferrolite_replica::node::open::{DATABASE_FILE, WAL_DIR};
+use ferrolite_replica::node::{crash_note, foreign, upgrade};
+use ferrolite_services::backup::continuous;
+use ferrolite_services::backup::rqlite::first_start;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 

@@ -2,10 +2,10 @@
 //! (`-http-shutdown-delay`). Runs on the main thread.
 
 use super::{Server, hands_over};
-use crate::config::Config;
-use crate::sys::cancel::Cancel;
-use crate::sys::random;
 use crossbeam_channel::{TryRecvError, bounded};
+use ferrolite_base::config::Config;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::random;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

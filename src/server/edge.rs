@@ -3,17 +3,17 @@
 use super::api::{self, HttpApi};
 use super::startup::node_options;
 use super::{announce, directory, warnings};
-use crate::cluster::disco;
-use crate::command::FeatureLevel;
-use crate::config::{Follow, Launch, ServerConfig};
-use crate::coordinator::timer::Timer;
-use crate::db::extensions;
-use crate::edge::{self, Follower, Source, Upstream};
-use crate::node::open::Lock;
-use crate::node::slow_log::SlowLog;
-use crate::node::{Node, NodeHandle, NodeOptions};
-use crate::sys::reload::Reloader;
 use anyhow::{Context, Error, Result, bail};
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::config::{Follow, Launch, ServerConfig};
+use ferrolite_base::sys::reload::Reloader;
+use ferrolite_replica::cluster::disco;
+use ferrolite_replica::coordinator::timer::Timer;
+use ferrolite_replica::node::open::Lock;
+use ferrolite_replica::node::slow_log::SlowLog;
+use ferrolite_replica::node::{Node, NodeHandle, NodeOptions};
+use ferrolite_services::edge::{self, Follower, Source, Upstream};
+use ferrolite_sql::db::extensions;
 use parking_lot::Mutex;
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! Starts a service that the database can do without. Its certificate may be missing after a power
 //! cut, for example, and that must not keep a node with data from serving.
 
-use crate::coordinator::Coordinator;
-use crate::sys::cancel::Cancel;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_replica::coordinator::Coordinator;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};

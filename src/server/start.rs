@@ -6,29 +6,32 @@ use super::api::{self, HttpApi};
 use super::optional::Optional;
 use super::startup::Startup;
 use super::{Event, Events, Server, directory, listen, otlp_tls, read_cdc, warnings};
-use crate::auth::{AccessControl, OwnUser};
-use crate::backup::continuous::{self, Archive, Archiving, History};
-use crate::backup::periodic::{Backups, Plan, Restore};
-use crate::changes::cdc::{Cdc, Sending};
-use crate::cluster::disco::{self, Discovery};
-use crate::cluster::{Cluster, ClusterSettings, NetAsk};
-use crate::config::{CDC_OFF, Config, Launch, OtlpConfig, ServerConfig, build_info};
-use crate::coordinator::Coordinator;
-use crate::coordinator::inbound::Inbound;
-use crate::coordinator::space::SpaceWatch;
-use crate::coordinator::timer::Timer;
-use crate::db::{build, extensions};
-use crate::edge::Source;
-use crate::http::https::Https;
-use crate::net::{Net, NetOptions};
-use crate::node::slow_log::SlowLog;
-use crate::node::verify::Verifier;
-use crate::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges, change_list};
-use crate::otlp::{Otlp, OtlpSettings};
-use crate::sys::reload::Reloader;
-use crate::telemetry::alarms::Alarm;
-use crate::tls::NodeTls;
+use crate::build_info;
 use anyhow::{Context, Error, Result, bail};
+use ferrolite_api::http::https::Https;
+use ferrolite_base::auth::{AccessControl, OwnUser};
+use ferrolite_base::config::{CDC_OFF, Config, Launch, OtlpConfig, ServerConfig};
+use ferrolite_base::sys::reload::Reloader;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::tls::NodeTls;
+use ferrolite_replica::cluster::disco::{self, Discovery};
+use ferrolite_replica::cluster::{Cluster, ClusterSettings, NetAsk};
+use ferrolite_replica::coordinator::Coordinator;
+use ferrolite_replica::coordinator::inbound::Inbound;
+use ferrolite_replica::coordinator::space::SpaceWatch;
+use ferrolite_replica::coordinator::timer::Timer;
+use ferrolite_replica::node::slow_log::SlowLog;
+use ferrolite_replica::node::verify::Verifier;
+use ferrolite_replica::node::{
+    Maintenance, MaintenanceOptions, Node, ReceiverOfChanges, change_list,
+};
+use ferrolite_services::backup::continuous::{self, Archive, Archiving, History};
+use ferrolite_services::backup::periodic::{Backups, Plan, Restore};
+use ferrolite_services::changes::cdc::{Cdc, Sending};
+use ferrolite_services::edge::Source;
+use ferrolite_sql::db::{build, extensions};
+use ferrolite_transport::net::{Net, NetOptions};
+use ferrolite_transport::otlp::{Otlp, OtlpSettings};
 use std::sync::Arc;
 
 const BACKUPS_FAILED: &str = "failed to start auto-backups";
@@ -109,8 +112,8 @@ impl Inputs {
         warnings::warn(config);
         let (access, user) = super::credentials(config, reloader)?;
         let https = super::https(config, reloader)?;
-        if let Some(text) =
-            crate::edge::refusal(&config.data_dir, false).or_else(|| directory::refusal(config))
+        if let Some(text) = ferrolite_services::edge::refusal(&config.data_dir, false)
+            .or_else(|| directory::refusal(config))
         {
             bail!(text);
         }
@@ -138,7 +141,7 @@ struct Plans {
 impl Plans {
     fn read(config: &ServerConfig) -> Result<Plans> {
         let is_new = !Node::exists(&config.data_dir).unwrap_or(false);
-        for warning in crate::backup::check::warnings(config) {
+        for warning in ferrolite_services::backup::check::warnings(config) {
             log::warn!(target: "uploader", "{warning}");
         }
         let file = config.services.auto_backup.as_deref();

@@ -1,23 +1,24 @@
 //! Makes a running node from a data directory: lets `cluster::open` find its cluster and open its
 //! store, then starts the node and attaches it. Runs on the main thread at every start.
 
-use crate::backup::periodic::Restore;
-use crate::backup::rqlite::first_start;
-use crate::backup::{continuous, empty_start, lineage};
-use crate::cluster::open::{Files, Opener, StartError, is_unused, settle};
-use crate::cluster::{Cluster, Watched, identity, peers_json};
-use crate::config::ServerConfig;
-use crate::coordinator::idempotency::IdempotencyReport;
-use crate::coordinator::upgrade::UpgradeReport;
-use crate::coordinator::{Coordinator, clock_skew};
-use crate::db::sqlite::keep_temporary_files_in;
-use crate::net::Net;
-use crate::node::open::Lock;
-use crate::node::upgrade::Upgrade;
-use crate::node::{Node, NodeOptions, OpenError, Origin, Store, set_aside};
-use crate::node::{change_list, extensions};
-use crate::telemetry::alarms::Alarm;
+use crate::build_info::COMMIT;
 use anyhow::{Context, Error, Result, bail};
+use ferrolite_base::config::ServerConfig;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_replica::cluster::open::{Files, Opener, StartError, is_unused, settle};
+use ferrolite_replica::cluster::{Cluster, Watched, identity, peers_json};
+use ferrolite_replica::coordinator::idempotency::IdempotencyReport;
+use ferrolite_replica::coordinator::upgrade::UpgradeReport;
+use ferrolite_replica::coordinator::{Coordinator, clock_skew};
+use ferrolite_replica::node::open::Lock;
+use ferrolite_replica::node::upgrade::Upgrade;
+use ferrolite_replica::node::{Node, NodeOptions, OpenError, Origin, Store, set_aside};
+use ferrolite_replica::node::{change_list, extensions};
+use ferrolite_services::backup::periodic::Restore;
+use ferrolite_services::backup::rqlite::first_start;
+use ferrolite_services::backup::{continuous, empty_start, lineage};
+use ferrolite_sql::db::sqlite::keep_temporary_files_in;
+use ferrolite_transport::net::Net;
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use std::io;
 use std::path::PathBuf;
@@ -108,7 +109,8 @@ impl Startup<'_> {
         if self.restore.is_none() {
             self.share_empty_start(store.cluster());
         }
-        let upgrade = Upgrade::introduce(&store, self.net.handle(), self.config).context(FAILED)?;
+        let upgrade =
+            Upgrade::introduce(&store, self.net.handle(), self.config, COMMIT).context(FAILED)?;
         let last_write_us = store.last_write_us();
         let was_unused = is_unused(&mut store, &formation)?;
         let node = Node::start(store, recovered, incarnation, self.net.handle()).context(FAILED)?;

@@ -1,14 +1,14 @@
 //! Collects the warnings about a configuration, for a start and for `ferrolite check`.
 
 use super::directory;
-use crate::changes::cdc;
-use crate::cluster::open::StartError;
-use crate::cluster::{FormError, disco, peers_json};
-use crate::config::address::split_host_port;
-use crate::config::warnings::of_join_address;
-use crate::config::{Config, NodeProtection};
-use crate::node::Node;
-use crate::tls::warnings as certificates;
+use ferrolite_base::config::address::split_host_port;
+use ferrolite_base::config::warnings::of_join_address;
+use ferrolite_base::config::{Config, NodeProtection};
+use ferrolite_base::tls::warnings as certificates;
+use ferrolite_replica::cluster::open::StartError;
+use ferrolite_replica::cluster::{FormError, disco, peers_json};
+use ferrolite_replica::node::Node;
+use ferrolite_services::changes::cdc;
 
 /// Logs what is accepted, but probably wrong. Flags, users and backups have their own warnings.
 pub(super) fn warn(config: &Config) {

@@ -1,5 +1,5 @@
 //! Alarms from their cause to their end. Most are tested with their features, and the end of those
-//! that last a day in `src/sim/scripts/alarms.rs`.
+//! that last a day in `src/replica/sim/scripts/alarms.rs`.
 
 use crate::support::group::{Group, LIMIT, status};
 use crate::support::pki::{EC, Pki};

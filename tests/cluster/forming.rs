@@ -1,5 +1,5 @@
 //! Membership of a cluster: bootstrap, join, removal and return of nodes.
-//! `src/sim/scripts/membership.rs` has more cases.
+//! `src/replica/sim/scripts/membership.rs` has more cases.
 
 use crate::support::fault::Fault;
 use crate::support::group::{Group, LIMIT, query, status};

@@ -1,4 +1,4 @@
-//! Two histories meet, with real commands and processes. `src/sim/scripts/histories.rs` has more
+//! Two histories meet, with real commands and processes. `src/replica/sim/scripts/histories.rs` has more
 //! cases, and `docs/recovery.md` plays the failover of two machines.
 
 use crate::any_moment::{applied, configure, wait_until_sent};

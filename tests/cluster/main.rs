@@ -1,7 +1,7 @@
 //! Tests of a cluster of several real processes, from the view of its users.
 //!
 //! Faults under load, network partitions and long runs are tested in `jepsen/`. What depends on
-//! timing or on the order of events is tested in the simulator, `src/sim`.
+//! timing or on the order of events is tested in the simulator, `src/replica/sim`.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,4 +1,4 @@
-//! `peers.json` on all nodes, of which some have lost their volumes. `src/sim/scripts/recovery.rs`
+//! `peers.json` on all nodes, of which some have lost their volumes. `src/replica/sim/scripts/recovery.rs`
 //! has more cases.
 
 use crate::support::group::{Group, local_rows};

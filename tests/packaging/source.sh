@@ -16,13 +16,17 @@ install_as() {
 }
 
 from_crate() {
-    local crate flags
+    local crate flags patches=()
     rm -f target/package/*.crate
     cargo package --workspace --locked
-    for crate in target/package/*.crate; do tar -C "$outside" -xmf "$crate"; done
+    for crate in target/package/*.crate; do
+        tar -C "$outside" -xmf "$crate"
+        crate=$(basename "$crate" "-$version.crate")
+        [[ $crate =~ ^ferrolite(-jepsen)?$ ]] || patches+=(--config "patch.crates-io.$crate.path='$outside/$crate-$version'")
+    done
     flags="$(dpkg-buildflags --get CFLAGS) $(dpkg-buildflags --get CPPFLAGS) -g0"
     CFLAGS="$flags -ffast-math -march=native -DSQLITE_SECURE_DELETE" install_as crate --path "ferrolite-$version" \
-        --config "patch.crates-io.ferrolite-raft.path='$(echo "$outside"/ferrolite-raft-*)'"
+        "${patches[@]}"
 }
 
 # Some dependencies state no minimum version, so only the compiler can tell.

@@ -33,10 +33,11 @@ fn is_allowed(expression: &str) -> bool {
     })
 }
 
-/// Name and licence of every package that `cargo tree` prints with these arguments.
-fn packages(arguments: &[&str]) -> BTreeSet<(String, String)> {
+/// The name of every package that `cargo tree` prints with these arguments, and one `detail` of
+/// it: `{l}` is its licence, and `{f}` its features.
+fn packages(detail: &str, arguments: &[&str]) -> BTreeSet<(String, String)> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--offline", "--prefix", "none", "--format", "{p}|{l}|"])
+        .args(["tree", "--offline", "--prefix", "none", "--format", &format!("{{p}}|{detail}|")])
         .args(arguments)
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
@@ -55,7 +56,7 @@ fn packages(arguments: &[&str]) -> BTreeSet<(String, String)> {
 
 #[test]
 fn every_dependency_has_an_allowed_licence() {
-    let refused: Vec<_> = packages(&["--workspace", "--edges", "all"])
+    let refused: Vec<_> = packages("{l}", &["--workspace", "--edges", "all"])
         .iter()
         .filter(|(_, licence)| !is_allowed(licence))
         .map(|(package, licence)| format!("{package}: `{licence}`"))
@@ -70,16 +71,23 @@ fn every_dependency_has_an_allowed_licence() {
 /// Licences ask that a program which contains the code names its authors.
 #[test]
 fn every_package_in_the_program_is_named_under_licenses() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/licenses.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/http/licenses.txt");
     let text = std::fs::read_to_string(path).expect("the file is part of the project");
     let is_part = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
     let named: BTreeSet<&str> = text.split(|c| !is_part(c)).collect();
-    let missing: Vec<_> = packages(&["--package", "ferrolite", "--edges", "normal"])
+    let missing: Vec<_> = packages("{l}", &["--package", "ferrolite", "--edges", "normal"])
         .into_iter()
         .map(|(name, _)| name)
         .filter(|name| !name.starts_with("ferrolite") && !named.contains(name.as_str()))
         .collect();
-    assert!(missing.is_empty(), "src/http/licenses.txt lacks {missing:?}");
+    assert!(missing.is_empty(), "src/api/http/licenses.txt lacks {missing:?}");
+}
+
+#[test]
+fn the_program_is_built_without_the_hooks_for_tests() {
+    for (name, features) in packages("{f}", &["--workspace", "--edges", "normal"]) {
+        assert!(!features.split(',').any(|it| it == "testing"), "{name} has {features}");
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-#[path = "../../src/telemetry/alarms/table.rs"]
+#[path = "../../src/base/telemetry/alarms/table.rs"]
 #[allow(dead_code, reason = "the page needs only the rows")]
 mod alarms;
 
@@ -216,7 +216,7 @@ fn metrics(scraped: &str) -> BTreeMap<&str, Metric<'_>> {
 fn the_metrics_page_is_current() {
     // Some metrics exist only on a leader, on a follower, or while the feature level is held.
     let group = Group::start("metrics-page", 2, &["-feature-level-max=1"]);
-    let source = read("src/http/handlers/metrics.rs");
+    let source = read("src/api/http/handlers/metrics.rs");
     let is_name = |word: &&str| word.starts_with("ferrolite_") || word.starts_with("process_");
     let names: Vec<&str> = source.split('"').filter(is_name).collect();
     let scrape = |at| group.node(at).client().get("/metrics").expect("an answer").text();

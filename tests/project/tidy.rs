@@ -40,32 +40,32 @@ const BANNED_IN_RAFT: &[(&str, &str)] = &[
 /// The state machines of the server. The simulator can run them because they use none of
 /// `BANNED_IN_MACHINES`.
 const MACHINES: &[&str] = &[
-    "src/node/consensus",
-    "src/node/applier",
-    "src/coordinator/machine",
-    "src/cluster/admit",
-    "src/cluster/announce",
-    "src/cluster/bootstrap",
-    "src/cluster/bootstrap_state",
-    "src/cluster/claimed",
-    "src/cluster/conflicts",
-    "src/cluster/form",
-    "src/cluster/histories",
-    "src/cluster/join",
-    "src/cluster/leave",
-    "src/cluster/neighbours",
-    "src/cluster/open",
-    "src/cluster/readmit",
-    "src/cluster/reaped",
-    "src/cluster/reaper",
-    "src/cluster/recovery",
-    "src/cluster/register",
-    "src/cluster/service",
-    "src/cluster/state",
-    "src/cluster/step",
-    "src/cluster/superseded",
-    "src/cluster/survivors",
-    "src/cluster/watch",
+    "src/replica/node/consensus",
+    "src/replica/node/applier",
+    "src/replica/coordinator/machine",
+    "src/replica/cluster/admit",
+    "src/replica/cluster/announce",
+    "src/replica/cluster/bootstrap",
+    "src/replica/cluster/bootstrap_state",
+    "src/replica/cluster/claimed",
+    "src/replica/cluster/conflicts",
+    "src/replica/cluster/form",
+    "src/replica/cluster/histories",
+    "src/replica/cluster/join",
+    "src/replica/cluster/leave",
+    "src/replica/cluster/neighbours",
+    "src/replica/cluster/open",
+    "src/replica/cluster/readmit",
+    "src/replica/cluster/reaped",
+    "src/replica/cluster/reaper",
+    "src/replica/cluster/recovery",
+    "src/replica/cluster/register",
+    "src/replica/cluster/service",
+    "src/replica/cluster/state",
+    "src/replica/cluster/step",
+    "src/replica/cluster/superseded",
+    "src/replica/cluster/survivors",
+    "src/replica/cluster/watch",
 ];
 
 const BANNED_IN_MACHINES: &[(&str, &str)] = &[
@@ -85,54 +85,42 @@ const BANNED_IN_MACHINES: &[(&str, &str)] = &[
 
 /// Words that only these parts of the server may name, so that the library can be replaced.
 const CONFINED: &[(&str, &[&str], &str)] = &[
-    ("rusqlite", &["src/db"], "go through the types of src/db"),
-    ("libsqlite3_sys", &["src/db"], "go through the types of src/db"),
-    ("httparse", &["src/http/engine"], "go through the interface of src/http/engine"),
-    ("tungstenite", &["src/http/engine"], "go through the interface of src/http/engine"),
-    ("epoll", &["src/http/engine"], "go through the interface of src/http/engine"),
-    ("polling::", &["src/http/engine"], "go through the interface of src/http/engine"),
-    ("ureq::", &["src/client"], "go through the interface of src/client"),
-    ("tiny_http", &["src/http/engine"], "go through the interface of src/http/engine"),
-    ("simple_dns", &["src/cluster/disco"], "go through the interface of src/cluster/disco"),
-    ("mdns_sd", &["src/cluster/disco"], "go through the interface of src/cluster/disco"),
+    ("httparse", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
+    ("tungstenite", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
+    ("epoll", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
+    ("polling::", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
+    ("ureq::", &["src/transport/client"], "go through the interface of src/transport/client"),
+    ("tiny_http", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
+    (
+        "simple_dns",
+        &["src/replica/cluster/disco"],
+        "go through the interface of src/replica/cluster/disco",
+    ),
+    (
+        "mdns_sd",
+        &["src/replica/cluster/disco"],
+        "go through the interface of src/replica/cluster/disco",
+    ),
     ("rustyline", &["src/cli/shell/editor"], "go through the types of src/cli/shell/editor"),
     ("comfy_table", &["src/cli/shell/format"], "go through the interface of src/cli/shell/format"),
-    ("openssl::", &["src/tls"], "go through the types of src/tls"),
+    ("openssl::", &["src/base/tls"], "go through the types of src/base/tls"),
 ];
 
-/// The modules directly below `src/`, from the lowest to the highest. A module may name only those
-/// before it, so that a reader can understand it without the ones behind it.
-const LAYERS: &[&str] = &[
-    "sys",
-    "text",
-    "telemetry",
-    "tls",
-    "config",
-    "command",
-    "auth",
-    "net",
-    "client",
-    "otlp",
-    "db",
-    "json",
-    "activity",
-    "node",
-    "coordinator",
-    "backup",
-    "changes",
-    "tabular",
-    "edge",
-    "cluster",
-    "http",
-    "server",
-    "cli",
-    "sim",
+/// The modules of a crate, from the lowest to the highest. A module may name only those before it.
+/// The compiler keeps the order between crates.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("src/base", &["sys", "text", "telemetry", "tls", "config", "command", "auth"]),
+    ("src/sql", &["db", "json"]),
+    ("src/transport", &["net", "client", "otlp"]),
+    ("src/replica", &["activity", "node", "coordinator", "cluster"]),
+    ("src/services", &["backup", "changes", "edge"]),
+    ("src", &["server", "cli"]),
 ];
 
 /// The same order between the parts of a group. `*` stands for the rest of the group.
 const PARTS: &[(&str, &[&str])] = &[
     (
-        "sys",
+        "src/base/sys",
         &[
             "clock",
             "mutant",
@@ -149,16 +137,16 @@ const PARTS: &[(&str, &[&str])] = &[
             "admission",
         ],
     ),
-    ("telemetry", &["vars", "metrics", "logging"]),
-    ("coordinator", &["*", "queue"]),
+    ("src/base/telemetry", &["vars", "metrics", "logging"]),
+    ("src/replica/coordinator", &["*", "queue"]),
     (
-        "backup",
+        "src/services/backup",
         &["files", "task", "storage", "*", "periodic", "warnings", "continuous", "check", "rqlite"],
     ),
-    ("changes", &["*", "cdc"]),
-    ("cluster", &["disco", "*"]),
-    ("cli", &["command", "access", "shell", "bench", "*"]),
-    ("server", &["startup", "*"]),
+    ("src/services/changes", &["*", "cdc"]),
+    ("src/replica/cluster", &["disco", "*"]),
+    ("src/cli", &["command", "access", "shell", "bench", "*"]),
+    ("src/server", &["startup", "*"]),
 ];
 
 /// How a module offers again what a release had there. Nothing else may name `released`.
@@ -211,13 +199,14 @@ fn collect(dir: &Path, paths: &mut Vec<PathBuf>) {
     }
 }
 
-/// A file that is compiled for tests only: `tests.rs`, `foo_tests.rs`, or anything in a directory
-/// `tests` or in the simulator of nodes.
+/// A file that is compiled for tests only: `tests.rs`, `foo_tests.rs`, `testing.rs`, or anything in
+/// a directory `tests` or in the simulator of nodes.
 fn is_test_file(path: &str) -> bool {
     path.ends_with("/tests.rs")
         || path.ends_with("_tests.rs")
+        || path.ends_with("/testing.rs")
         || path.contains("/tests/")
-        || path.starts_with("src/sim/")
+        || path.starts_with("src/replica/sim/")
 }
 
 /// Leaves out comment lines and every item behind `#[cfg(test)]` or `#[test]`. It relies on
@@ -229,6 +218,7 @@ fn without_tests(text: &str) -> Vec<(usize, &str)> {
         let bare = line.trim_start();
         if bare.starts_with("#[cfg(test)]")
             || bare.starts_with("#[cfg(all(test")
+            || bare.starts_with("#[cfg(any(test")
             || bare.starts_with("#[test]")
         {
             let indent = &line[..line.len() - bare.len()];
@@ -309,7 +299,7 @@ fn banned_words_do_not_occur() {
     for source in sources(&["src", "raft/src"]) {
         for (number, line) in source.code() {
             for (word, instead) in BANNED {
-                if names(line, word) {
+                if names(line, word) && !line.contains("println!(\"cargo:") {
                     breaches.push(format!("{}:{number}: `{word}`: {instead}", source.path));
                 }
             }
@@ -362,9 +352,7 @@ fn the_raft_core_uses_no_clock_randomness_socket_or_thread() {
 fn the_state_machines_of_a_node_use_no_clock_socket_thread_or_channel() {
     let (sources, mut breaches) = (sources(&["src"]), Vec::new());
     for home in MACHINES {
-        let files: Vec<_> = sources.iter().filter(|source| lives_in(&source.path, home)).collect();
-        assert!(!files.is_empty(), "{home} has moved: correct MACHINES in tests/project/tidy.rs");
-        for source in files {
+        for source in files_of(&sources, home) {
             for (number, line) in source.code() {
                 for (word, instead) in
                     BANNED_IN_MACHINES.iter().filter(|(word, _)| names(line, word))
@@ -398,28 +386,34 @@ fn each_library_is_used_in_one_place_only() {
 
 #[test]
 fn no_module_uses_a_module_of_a_higher_layer() {
-    let rank = |module: &str| LAYERS.iter().position(|layer| *layer == module);
+    let (sources, mut breaches) = (sources(&["src"]), Vec::new());
+    for (dir, layers) in LAYERS {
+        for (at, module) in layers.iter().enumerate() {
+            for source in files_of(&sources, &format!("{dir}/{module}")) {
+                for (number, named) in modules_named(&source.code()) {
+                    if layers[at + 1..].contains(&named) {
+                        breaches.push(format!(
+                            "{}:{number}: `{module}` names `{named}`, which is above it. Move what both need to `{module}` or below; \
+                             or let `{named}` hand it over as a value, a closure, or a trait that `{module}` declares",
+                            source.path
+                        ));
+                    }
+                }
+            }
+        }
+    }
+    report(&breaches);
+}
+
+#[test]
+fn new_code_does_not_use_old_names() {
     let mut breaches = Vec::new();
     for source in sources(&["src"]) {
-        let module = top_module(&source.path);
-        if ["lib", "main", "released"].contains(&module) {
-            continue;
-        }
-        let Some(own) = rank(module) else {
-            breaches.push(format!(
-                "{}: add `{module}` to LAYERS in tests/project/tidy.rs, after every module that it names",
-                source.path
-            ));
-            continue;
-        };
-        for (number, named) in modules_named(&source.code()) {
-            let is_old_path = named == "released" && source.text.contains(OLD_PATHS);
-            if !is_old_path && rank(named).is_none_or(|other| other > own) {
-                breaches.push(format!(
-                    "{}:{number}: `{module}` names `{named}`, which is above it. Move what both need to `{module}` or below; \
-                     or let `{named}` hand it over as a value, a closure, or a trait that `{module}` declares",
-                    source.path
-                ));
+        if !source.text.contains(OLD_PATHS) && !lives_in(&source.path, "src/facade") {
+            for (number, named) in modules_named(&source.code()) {
+                if named == "released" {
+                    breaches.push(format!("{}:{number}: use the current name", source.path));
+                }
             }
         }
     }
@@ -428,15 +422,16 @@ fn no_module_uses_a_module_of_a_higher_layer() {
 
 #[test]
 fn no_part_of_a_group_uses_a_higher_part() {
-    let mut breaches = Vec::new();
-    for (group, parts) in PARTS {
+    let (sources, mut breaches) = (sources(&["src"]), Vec::new());
+    for (home, parts) in PARTS {
+        let (_, group) = home.rsplit_once('/').expect("a group lies below src");
         let rank = |part: &str| {
             let position = |part: &str| parts.iter().position(|listed| *listed == part);
             position(part).or(position("*"))
         };
-        for source in sources(&[&format!("src/{group}")]) {
+        for source in files_of(&sources, home) {
             let module = source.path.trim_end_matches(".rs").trim_end_matches("/mod");
-            let below: Vec<&str> = module.split('/').skip(2).collect();
+            let below: Vec<&str> = module[home.len()..].split('/').skip(1).collect();
             let own = below.first().unwrap_or(&"*");
             // Turns the paths that lead to the group into paths from the root.
             let prefixes = [format!("crate::{group}::"), "super::".repeat(below.len())];
@@ -460,10 +455,10 @@ fn no_part_of_a_group_uses_a_higher_part() {
     report(&breaches);
 }
 
-/// `node` for `src/node/open.rs` and for `src/node.rs`.
-fn top_module(path: &str) -> &str {
-    let below = path.strip_prefix("src/").unwrap_or(path);
-    below.split(['/', '.']).next().unwrap_or(below)
+fn files_of<'a>(sources: &'a [Source], home: &str) -> Vec<&'a Source> {
+    let files: Vec<_> = sources.iter().filter(|source| lives_in(&source.path, home)).collect();
+    assert!(!files.is_empty(), "{home} has moved: correct tests/project/tidy.rs");
+    files
 }
 
 /// The modules directly below the root that the code names, with the line: `a` and `c` for
@@ -579,9 +574,9 @@ fn words_are_matched_as_words() {
     ] {
         assert_eq!(names(line, word), expected, "{line}");
     }
-    assert!(lives_in("src/db/mod.rs", "src/db") && lives_in("src/db.rs", "src/db"));
-    assert!(!lives_in("src/dbx/mod.rs", "src/db"));
-    assert!(is_test_file("raft/src/wal/tests.rs") && is_test_file("src/http/tests/a.rs"));
+    assert!(lives_in("src/sql/db/mod.rs", "src/sql/db") && lives_in("src/sql/db.rs", "src/sql/db"));
+    assert!(!lives_in("src/dbx/mod.rs", "src/sql/db"));
+    assert!(is_test_file("raft/src/wal/tests.rs") && is_test_file("src/api/http/tests/a.rs"));
     assert!(!is_test_file("src/latests.rs"));
 }
 
@@ -608,5 +603,4 @@ fn modules_are_found_in_paths_and_in_groups() {
         (7, "random"),
     ];
     assert_eq!(found, expected);
-    assert_eq!((top_module("src/node/open.rs"), top_module("src/node.rs")), ("node", "node"));
 }

@@ -1,6 +1,6 @@
 //! Finds the end of an HTTP answer that arrives in pieces, and what it reports. Pure.
 
-use crate::http::engine::{Chunked, Piece};
+use ferrolite_api::http::engine::{Chunked, Piece};
 use memchr::memmem;
 use std::io;
 

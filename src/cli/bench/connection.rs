@@ -3,7 +3,7 @@
 use super::answer::{Answer, AnswerReader};
 use super::server::Server;
 use super::stream::Stream;
-use crate::http::engine::Poller;
+use ferrolite_api::http::engine::Poller;
 use std::fmt::Display;
 use std::io;
 use std::time::Instant;

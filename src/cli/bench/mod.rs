@@ -33,9 +33,9 @@ pub(super) use options::COMMAND;
 pub use crate::released::cli::BENCH_USAGE as USAGE;
 
 use super::command::Given;
-use crate::config::command_line;
 use anyhow::{Context, Result, bail};
 use chart::Line;
+use ferrolite_base::config::command_line;
 use load::{Load, Tally};
 use options::Options;
 use report::{Measured, Ratio};

@@ -4,8 +4,8 @@
 use super::connection::{Connection, Job, Outcome};
 use super::load::{Load, Tally};
 use super::workload::{READ, WRITE};
-use crate::http::engine::Poller;
 use anyhow::{Result, bail};
+use ferrolite_api::http::engine::Poller;
 use parking_lot::Mutex;
 use rustix::thread::set_current_timer_slack;
 use rustix::time::{ClockId, clock_gettime};

@@ -2,9 +2,9 @@
 
 use super::stream::Stream;
 use crate::cli::access::{Access, advice};
-use crate::client::{Client, ClientSettings, Proxies, Target, basic, host_and_port};
-use crate::tls::Connector;
 use anyhow::{Context, Result, anyhow, bail};
+use ferrolite_base::tls::Connector;
+use ferrolite_transport::client::{Client, ClientSettings, Proxies, Target, basic, host_and_port};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
 use serde_json::Value;
 use std::io;

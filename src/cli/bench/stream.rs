@@ -1,6 +1,6 @@
 //! A connection to the server that never waits.
 
-use crate::tls::Session;
+use ferrolite_base::tls::Session;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 

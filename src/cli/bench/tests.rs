@@ -1,9 +1,9 @@
 //! Measures small servers that are fast, slow, silent or wrong on purpose.
 
 use super::*;
-use crate::client::testing::{Reply, Seen, Server as Fake, dead_port, reply};
-use crate::tls::testing::Pki;
-use crate::tls::{ClientSettings, HttpsServer};
+use ferrolite_base::tls::testing::Pki;
+use ferrolite_base::tls::{ClientSettings, HttpsServer};
+use ferrolite_transport::client::testing::{Reply, Seen, Server as Fake, dead_port, reply};
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::BTreeSet;

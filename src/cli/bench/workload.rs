@@ -1,8 +1,8 @@
 //! What is sent: the requests, and the table that they use.
 
 use super::server::{Server, StatementError};
-use crate::sys::random;
 use anyhow::{Result, anyhow};
+use ferrolite_base::sys::random;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 
 use super::help::node_flag;
 use super::{Command, Flag};
-use crate::config::flags::ROWS;
+use ferrolite_base::config::flags::ROWS;
 
 fn flags(command: &Command) -> impl Iterator<Item = Flag> {
     let of_node = ROWS.iter().filter(|_| command.takes_node_flags).map(node_flag);

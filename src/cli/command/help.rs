@@ -1,8 +1,8 @@
 //! The help on a terminal, and the sections of flags that the other forms share. Pure functions.
 
 use super::{Command, Flag, flag};
-use crate::config::flags::{Group, ROWS, Row};
-use crate::config::help::{default, note};
+use ferrolite_base::config::flags::{Group, ROWS, Row};
+use ferrolite_base::config::help::{default, note};
 
 pub(super) const ABOUT: &str =
     "Ferrolite keeps one SQLite database on several machines and serves it over HTTP.";

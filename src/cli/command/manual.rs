@@ -2,8 +2,9 @@
 
 use super::Command;
 use super::help::{ABOUT, OTHER_NAMES};
-use crate::config::{self, build_info};
-use crate::text::time;
+use crate::build_info;
+use ferrolite_base::config;
+use ferrolite_base::text::time;
 
 const MAN_END: &str = "\
 .SH EXIT STATUS

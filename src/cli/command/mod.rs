@@ -5,13 +5,13 @@ pub(super) mod completions;
 pub(super) mod help;
 pub(super) mod manual;
 
-use crate::config::command_line::{self, FAILED, Line, MISUSED, Syntax, print};
-use crate::config::flags::{self, FLAGS, ROWS};
-use crate::config::{ExtensionsConfig, ParseError, parse};
-use crate::sys::machine::prepare_process;
-use crate::telemetry::logging::complain;
-use crate::text::{escape_controls, quote, suggest};
 use anyhow::{Result, bail};
+use ferrolite_base::config::command_line::{self, FAILED, Line, MISUSED, Syntax, print};
+use ferrolite_base::config::flags::{self, FLAGS, ROWS};
+use ferrolite_base::config::{ExtensionsConfig, ParseError, parse};
+use ferrolite_base::sys::machine::prepare_process;
+use ferrolite_base::telemetry::logging::complain;
+use ferrolite_base::text::{escape_controls, quote, suggest};
 use std::fmt;
 
 /// One row of `cli::COMMANDS`. Texts are wrapped when they are printed.

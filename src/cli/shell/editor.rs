@@ -202,7 +202,7 @@ impl Editor {
         let rows = session.query(&sql, &[]).unwrap_or_default();
         let name = |value| match value {
             // Completion would write the name to the terminal as it is.
-            Value::Text(name) if !name.contains(crate::text::is_control) => Some(name),
+            Value::Text(name) if !name.contains(ferrolite_base::text::is_control) => Some(name),
             _ => None,
         };
         let mut names: Vec<String> = rows.into_iter().flatten().filter_map(name).collect();
@@ -285,7 +285,7 @@ fn files(word: &str) -> Vec<String> {
             let is_shown =
                 name.starts_with(begin) && (!name.starts_with('.') || begin.starts_with('.'));
             let end = if entry.path().is_dir() { "/" } else { "" };
-            (is_shown && !name.contains(crate::text::is_control))
+            (is_shown && !name.contains(ferrolite_base::text::is_control))
                 .then(|| format!("{dir}{name}{end}"))
         })
         .collect();

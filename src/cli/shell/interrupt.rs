@@ -1,7 +1,7 @@
 //! Ctrl-C ends what is running, and not the shell. It ends a script too, but only after the node
 //! has been asked to cancel the statement.
 
-use crate::sys::cancel::Cancel;
+use ferrolite_base::sys::cancel::Cancel;
 use parking_lot::Mutex;
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;

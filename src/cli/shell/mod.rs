@@ -34,12 +34,12 @@ mod transaction;
 mod watch;
 
 use super::command::failed;
-use crate::config::build_info;
-use crate::config::command_line::{FAILED, MISUSED, print};
-use crate::telemetry::logging::complain;
-use crate::text::suggest;
+use crate::build_info;
 use anyhow::Result;
 use editor::{Editor, Typed};
+use ferrolite_base::config::command_line::{FAILED, MISUSED, print};
+use ferrolite_base::telemetry::logging::complain;
+use ferrolite_base::text::suggest;
 use flags::{Action, Flags};
 use interrupt::Interrupt;
 use nodes::{Call, Nodes};

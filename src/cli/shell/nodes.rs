@@ -2,10 +2,10 @@
 
 use super::flags::Flags;
 use super::interrupt::Interrupt;
-use crate::client::{Answer, Client, ClientSettings, Error, ErrorKind, TlsSettings};
-use crate::sys::cancel::Cancel;
-use crate::sys::random;
 use anyhow::{Context, Result, bail, ensure};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::random;
+use ferrolite_transport::client::{Answer, Client, ClientSettings, Error, ErrorKind, TlsSettings};
 use serde_json::Value;
 use std::fs::File;
 use std::io::Read;

@@ -1,6 +1,6 @@
 //! Keeps data from commanding the terminal. Files and pipes get the exact bytes.
 
-use crate::text::escape_controls;
+use ferrolite_base::text::escape_controls;
 use std::borrow::Cow;
 use std::io::{self, Write};
 

@@ -1,7 +1,7 @@
 //! Cuts what is typed, pasted or read from a file into statements and dot commands.
 
-use crate::db::split;
-use crate::db::tokens::Tokens;
+use ferrolite_sql::db::split;
+use ferrolite_sql::db::tokens::Tokens;
 
 /// Something to do.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Statements about a transaction that SQLite's grammar does not have.
 
-use crate::db::session::kind::Kind;
-use crate::db::tokens::pieces;
-use crate::text::script::after_comments;
+use ferrolite_base::text::script::after_comments;
+use ferrolite_sql::db::session::kind::Kind;
+use ferrolite_sql::db::tokens::pieces;
 
 /// Clauses of other databases that the shell ignores. Every transaction is serializable.
 const IGNORED: &str = "WORK|ISOLATION LEVEL|SERIALIZABLE|REPEATABLE READ|READ COMMITTED|\

@@ -4,9 +4,9 @@
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::pragmas::Pragmas;
 use super::session::has_word;
-use crate::client::Answer;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use ferrolite_transport::client::Answer;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::sync::Arc;

@@ -5,9 +5,9 @@ mod survey;
 
 use super::access::{self, Access, CA_CERT, CERT, Defaults, INSECURE, KEY, USER};
 use super::command::{Command, Given, flag, switch};
-use crate::config::command_line::{FAILED, print, say};
-use crate::text::duration;
 use anyhow::{Context, Result, bail};
+use ferrolite_base::config::command_line::{FAILED, print, say};
+use ferrolite_base::text::duration;
 use report::Report;
 use serde_json::json;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! What `ferrolite status` concludes from the answers, as JSON and as text. It asks nothing.
 
 use super::survey::{Member, Survey};
-use crate::text::time::parse_us;
-use crate::text::{columns, duration, escape_controls};
+use ferrolite_base::text::time::parse_us;
+use ferrolite_base::text::{columns, duration, escape_controls};
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::{self, Write};
@@ -203,7 +203,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::time::ZERO;
+    use ferrolite_base::text::time::ZERO;
     use serde_json::json;
 
     fn member(id: &str, is_voter: bool, status: Option<Result<Value, String>>) -> Member {

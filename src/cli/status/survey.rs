@@ -1,8 +1,8 @@
 //! Asks a node, and then the other members, for the state of their cluster.
 
 use crate::cli::access::{Access, advice};
-use crate::client::{Client, ClientSettings, ErrorKind, Target};
 use anyhow::{Context, Result, anyhow, ensure};
+use ferrolite_transport::client::{Client, ClientSettings, ErrorKind, Target};
 use serde_json::Value;
 use std::time::Duration;
 

@@ -1,16 +1,16 @@
 //! The commands that back up and restore the database, and `.read`.
 
-use crate::backup::journals::{self, Merged};
 use crate::cli::shell::nodes::Call;
 use crate::cli::shell::results::Value as Cell;
 use crate::cli::shell::script::{Script, is_command};
 use crate::cli::shell::session::{Flavor, Session};
-use crate::coordinator::{is_dump, is_packed};
-use crate::tabular::{dump_refusal, script_refusal};
-use crate::text::file::{not_utf8, utf16};
-use crate::text::quote;
-use crate::text::script::{decode, has_cr_lines};
 use anyhow::{Context, Result, bail, ensure};
+use ferrolite_base::text::file::{not_utf8, utf16};
+use ferrolite_base::text::quote;
+use ferrolite_base::text::script::{decode, has_cr_lines};
+use ferrolite_import::tabular::{dump_refusal, script_refusal};
+use ferrolite_replica::coordinator::{is_dump, is_packed};
+use ferrolite_services::backup::journals::{self, Merged};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -89,7 +89,7 @@ fn find_table(session: &mut Session, name: &str) -> Result<Option<String>> {
 
 /// Percent-encodes everything that could have a meaning in a URL.
 pub fn encode(text: &str) -> String {
-    crate::text::percent::encode(text, ",")
+    ferrolite_base::text::percent::encode(text, ",")
 }
 
 /// Writes an answer into a file. An older file stays until the new one is whole.

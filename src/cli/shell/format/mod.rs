@@ -8,7 +8,7 @@ mod tests;
 
 use super::results::Value;
 use super::sanitize::harmless;
-use crate::db::quote;
+use ferrolite_sql::db::quote;
 use std::borrow::Cow;
 use std::io::{self, Write};
 

@@ -2,8 +2,8 @@
 
 use super::{finish, finish_dry_run, located, progress};
 use crate::cli::shell::session::Session;
-use crate::tabular::{Dump, DumpPlan};
 use anyhow::{Result, anyhow};
+use ferrolite_import::tabular::{Dump, DumpPlan};
 use std::time::Instant;
 
 /// `only` names the one table to import.

@@ -6,12 +6,12 @@ mod target;
 
 use super::results::Value as Cell;
 use super::session::Session;
-use crate::command::Value;
-use crate::sys::machine::disk::unnamed_file;
-use crate::tabular::{
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use ferrolite_base::command::Value;
+use ferrolite_base::sys::machine::disk::unnamed_file;
+use ferrolite_import::tabular::{
     self, Dump, Input, Message, Options, Outcome, Plan, Spelling, TableColumn, TableReader,
 };
-use anyhow::{Context, Result, anyhow, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::fs::File;
 use std::io;

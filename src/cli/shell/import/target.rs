@@ -4,8 +4,8 @@ use crate::cli::shell::format::hexadecimal;
 use crate::cli::shell::nodes::{Call, Nodes, Unauthorized};
 use crate::cli::shell::pragmas::Pragmas;
 use crate::cli::shell::results::{self, Done, Failure, Results};
-use crate::command::Value;
-use crate::tabular::{Database, Message, Sql, Target, WriteError, WriteResult};
+use ferrolite_base::command::Value;
+use ferrolite_import::tabular::{Database, Message, Sql, Target, WriteError, WriteResult};
 use std::io;
 
 impl Target for Nodes {

@@ -1,0 +1,114 @@
+//! Ends what a user has open after a reload or an expiry has taken the right to it away. The thread
+//! `revoke` checks once a second, from the first change of the users on.
+
+use super::engine::{Executor, Pass};
+use super::params::Params;
+use super::router::Route;
+use crate::auth::{AccessControl, Credentials, Permission, Verdict};
+use crate::coordinator::Coordinator;
+use crate::telemetry::audit;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the thread, if there are users. It ends with the engine.
+///
+/// # Errors
+/// The system has no more threads.
+pub fn start(
+    access: Arc<AccessControl>,
+    coordinator: &Arc<Coordinator>,
+    engine: Executor,
+) -> io::Result<()> {
+    if !access.is_on() {
+        return Ok(());
+    }
+    let (coordinator, mut seen) = (Arc::downgrade(coordinator), 0);
+    let run = move || {
+        while let Some(coordinator) = coordinator.upgrade().filter(|_| !engine.has_stopped()) {
+            audit::report_omitted();
+            let version = access.version();
+            // Not only after a change: what was let in just before it may begin later.
+            if version > 0 {
+                coordinator.cancel_revoked();
+                engine.check_passes(std::mem::replace(&mut seen, version) != version);
+            }
+            drop(coordinator);
+            std::thread::sleep(INTERVAL);
+        }
+    };
+    std::thread::Builder::new().name("revoke".into()).spawn(run).map(drop)
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Needs {
+    All(&'static [Permission]),
+    /// To read or to write.
+    Session,
+    Replicate,
+}
+
+impl Needs {
+    /// `None`: nothing, or the request ends within seconds anyway.
+    pub fn of(route: &Route, params: &Params) -> Option<Needs> {
+        match route.permissions {
+            [] if route.is_for_edges() => Some(Needs::Replicate),
+            [] => route.has_sessions().then_some(Needs::Session),
+            [Permission::Changes] if params.q.is_some() => {
+                Some(Needs::All(&[Permission::Changes, Permission::Query]))
+            }
+            permissions => Some(Needs::All(permissions)),
+        }
+    }
+}
+
+/// What a client was let in for.
+pub(super) struct Admission {
+    access: Arc<AccessControl>,
+    caller: Credentials,
+    needs: Needs,
+    /// Of the users that last permitted it.
+    version: AtomicU64,
+    is_revoked: AtomicBool,
+}
+
+impl Admission {
+    /// `version` must have been read before the caller was checked.
+    pub fn new(
+        access: &Arc<AccessControl>,
+        version: u64,
+        caller: &Credentials,
+        needs: Needs,
+    ) -> Arc<Admission> {
+        let (access, caller) = (Arc::clone(access), caller.clone());
+        let (version, is_revoked) = (version.into(), false.into());
+        Arc::new(Admission { access, caller, needs, version, is_revoked })
+    }
+
+    /// What [`Pass::is_valid`] has found. It never blocks.
+    pub fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::Acquire)
+    }
+}
+
+impl Pass for Admission {
+    fn is_valid(&self) -> bool {
+        let version = self.access.version();
+        if !self.is_revoked() && self.version.swap(version, Ordering::Relaxed) != version {
+            // Without an origin, or a removed user could stay by running into the rate limit.
+            let has = |needed| self.access.check(&self.caller, None, needed) == Verdict::Permitted;
+            let is_permitted = match self.needs {
+                Needs::All(needed) => has(needed),
+                Needs::Session => has(&[Permission::Query]) || has(&[Permission::Execute]),
+                Needs::Replicate => {
+                    self.access.check_replicate(&self.caller, None) == Verdict::Permitted
+                }
+            };
+            self.is_revoked.store(!is_permitted, Ordering::Release);
+        }
+        !self.is_revoked()
+    }
+}

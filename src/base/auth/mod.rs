@@ -1,0 +1,896 @@
+//! Access control: the users of the credentials file (`-auth`), their passwords and permissions.
+//!
+//! Reading order: `caller` (a client's credentials), `operation` (what nodes ask of each other),
+//! `password`, `file` and `roles` (what the file holds), `memory` (what was checked lately),
+//! `attempts` (who guesses too much), this file (decides), `names` (audit lines), `recheck`. All
+//! threads share it. When the file changes, all users are replaced at once.
+//!
+//! Access is checked in two places: `http::front` checks a client's request, and
+//! `coordinator::inbound` checks what another node forwards. No password may reach the log, so that
+//! every type that holds one hides it in `Debug`.
+
+mod attempts;
+mod caller;
+mod file;
+mod memory;
+mod names;
+mod operation;
+pub mod password;
+mod recheck;
+mod roles;
+
+pub use attempts::Origin;
+pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials};
+pub use file::{CredentialFile, FileError};
+pub use operation::Operation;
+
+use crate::command::Grants;
+use crate::config::TransactionMode;
+use crate::sys::{clock, random};
+use attempts::Attempts;
+use memory::{Finding, Memory};
+use names::Refusal;
+use parking_lot::{Mutex, RwLock};
+use password::{Password, PasswordHash};
+use roles::Role;
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+/// The name of the entry whose permissions everybody has, with or without credentials.
+const EVERYBODY: &str = "*";
+
+/// What a user may be permitted to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    /// Everything.
+    All,
+    /// Bring a voting node into the cluster.
+    Join,
+    /// Bring a read replica into the cluster.
+    JoinReadOnly,
+    Remove,
+    Execute,
+    Query,
+    Status,
+    Ready,
+    Backup,
+    Load,
+    Snapshot,
+    LeaderOps,
+    Ui,
+    /// Follow the changes of all tables.
+    Changes,
+}
+
+/// The names in the file. One permission has two names.
+const NAMES: [(&str, Permission); 15] = [
+    ("all", Permission::All),
+    ("join", Permission::Join),
+    ("join-read-only", Permission::JoinReadOnly),
+    ("join-read-replica", Permission::JoinReadOnly),
+    ("remove", Permission::Remove),
+    ("execute", Permission::Execute),
+    ("query", Permission::Query),
+    ("status", Permission::Status),
+    ("ready", Permission::Ready),
+    ("backup", Permission::Backup),
+    ("load", Permission::Load),
+    ("snapshot", Permission::Snapshot),
+    ("leader-ops", Permission::LeaderOps),
+    ("ui", Permission::Ui),
+    ("changes", Permission::Changes),
+];
+
+/// The permission to list and cancel what all users run. It is no [`Permission`], because that enum
+/// is released and cannot grow.
+pub const ACTIVITY: &str = "activity";
+/// The same for the permission to follow as an edge replica.
+pub const REPLICATE: &str = "replicate";
+
+impl Permission {
+    #[doc(hidden)]
+    pub fn from_name(name: &str) -> Option<Permission> {
+        NAMES.iter().find(|(known, _)| *known == name).map(|(_, permission)| *permission)
+    }
+
+    fn bit(self) -> u32 {
+        1 << self as u16
+    }
+}
+
+/// A set of permissions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Permissions(u32);
+
+impl Permissions {
+    const ACTIVITY: Permissions = Permissions(1 << 15);
+    const REPLICATE: Permissions = Permissions(1 << 14);
+    /// The user has grants on tables.
+    const GRANTED: Permissions = Permissions(1 << 16);
+    /// The user expires at some time.
+    const EXPIRING: Permissions = Permissions(1 << 17);
+
+    fn of(list: &[Permission]) -> Permissions {
+        Permissions(list.iter().fold(0, |bits, permission| bits | permission.bit()))
+    }
+
+    fn from_name(name: &str) -> Option<Permissions> {
+        match name {
+            ACTIVITY => Some(Permissions::ACTIVITY),
+            REPLICATE => Some(Permissions::REPLICATE),
+            _ => Permission::from_name(name).map(|it| Permissions(it.bit())),
+        }
+    }
+
+    fn unknown(name: &str) -> String {
+        let known = NAMES.map(|(name, _)| name).join(", ");
+        format!("there is no permission {name:?}; there are {known}, {ACTIVITY}, {REPLICATE}")
+    }
+
+    fn has(self, mark: Permissions) -> bool {
+        self.0 & mark.0 != 0
+    }
+
+    /// Grants admit to all routes with SQL, where each statement is judged.
+    fn admit(self, needed: Permissions) -> bool {
+        let sql = Permissions::of(&[Permission::Query, Permission::Execute]);
+        self.include(needed) || self.has(Permissions::GRANTED) && self.with(sql).include(needed)
+    }
+
+    fn with(self, more: Permissions) -> Permissions {
+        Permissions(self.0 | more.0)
+    }
+
+    fn include(self, needed: Permissions) -> bool {
+        self.0 & Permission::All.bit() != 0 || self.0 & needed.0 == needed.0
+    }
+}
+
+/// Most clients whose passwords wait to be checked against a slow hash. Each blocks a worker of the
+/// HTTP engine, which has 64 unless `-http-workers` says otherwise.
+const WAITING_MAX: usize = 48;
+/// When a client should retry if the queue is full.
+const BUSY_WAIT: Duration = Duration::from_secs(1);
+
+/// Whether a caller may do something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Permitted,
+    Refused,
+    /// The password was not checked: too many wrong ones came from there, or too many are being
+    /// checked. The caller may ask again after this time.
+    Later(Duration),
+}
+
+struct User {
+    /// `None` if nobody can log in as this user.
+    password: Option<Secret>,
+    /// A fast hash of the password, once the slow one has accepted it.
+    proven: OnceLock<blake3::Hash>,
+    permissions: Permissions,
+    /// With those of everybody.
+    grants: Option<Arc<Grants>>,
+    /// Its own entry has the permission `changes`, and no grants.
+    sees_all_changes: bool,
+    /// Microseconds since the Unix epoch.
+    expires_us: Option<i64>,
+    transaction_mode: Option<TransactionMode>,
+}
+
+/// A password as it is kept in memory.
+enum Secret {
+    Plain(blake3::Hash),
+    Hashed(PasswordHash),
+}
+
+/// The users of one version of the file.
+struct Users {
+    everybody: Permissions,
+    everybodys_grants: Option<Arc<Grants>>,
+    /// The names that have had grants in any version since the start. Requests that were admitted
+    /// by grants may outlast them; those of all other users need no second check.
+    ever_restricted: HashSet<String>,
+    was_everybody_restricted: bool,
+    /// When users expire, in order.
+    expiries_us: Vec<i64>,
+    /// That of the entry for everybody.
+    transaction_mode: Option<TransactionMode>,
+    named: HashMap<String, User>,
+    /// The names that only the version before had.
+    removed: HashSet<String>,
+    /// The slow hashes of all users.
+    hashes: Vec<PasswordHash>,
+    memory: Memory,
+    /// The wrong guesses through other nodes. They end with the file, because a node that was given
+    /// a new file earlier sends passwords that only seem wrong.
+    node_attempts: Attempts,
+    key: [u8; blake3::KEY_LEN],
+}
+
+/// Decides whether a caller may do something.
+pub struct AccessControl {
+    /// `None` without a credentials file: everybody may do everything.
+    guard: Option<Guard>,
+}
+
+struct Guard {
+    users: RwLock<Arc<Users>>,
+    /// How often the users were replaced.
+    version: AtomicU64,
+    attempts: Attempts,
+    /// For [`User::proven`].
+    key: [u8; blake3::KEY_LEN],
+    /// Only one slow hash is computed for clients at a time, and one for other nodes. So they need
+    /// little memory, and no flood of passwords takes all processors.
+    client_permit: Mutex<()>,
+    node_permit: Mutex<()>,
+    waiting: AtomicUsize,
+}
+
+impl fmt::Debug for AccessControl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_on() { "AccessControl(on)" } else { "AccessControl(off)" })
+    }
+}
+
+impl AccessControl {
+    /// Access control without a credentials file: everybody may do everything.
+    pub fn off() -> AccessControl {
+        AccessControl { guard: None }
+    }
+
+    /// Access control that permits only what the file permits.
+    ///
+    /// # Errors
+    /// The operating system gives no random numbers.
+    pub fn of(file: &CredentialFile) -> io::Result<AccessControl> {
+        let guard = Guard {
+            users: RwLock::new(Arc::new(Users::of(file)?)),
+            version: AtomicU64::new(0),
+            attempts: Attempts::new(random::bytes()?, Instant::now()),
+            key: random::bytes()?,
+            client_permit: Mutex::new(()),
+            node_permit: Mutex::new(()),
+            waiting: AtomicUsize::new(0),
+        };
+        Ok(AccessControl { guard: Some(guard) })
+    }
+
+    /// Replaces all users by those of a new file, and forgets whose password was right. Without
+    /// access control it does nothing.
+    ///
+    /// # Errors
+    /// The operating system gives no random numbers. Nothing has changed then.
+    pub fn replace(&self, file: &CredentialFile) -> io::Result<()> {
+        if let Some(guard) = &self.guard {
+            let mut users = Users::of(file)?;
+            let mut current = guard.users.write();
+            users.inherit(&current);
+            users.ever_restricted.extend(current.ever_restricted.iter().cloned());
+            users.was_everybody_restricted |= current.was_everybody_restricted;
+            guard.version.fetch_add(1 + current.expiries_us.len() as u64, Ordering::Release);
+            *current = Arc::new(users);
+        }
+        Ok(())
+    }
+
+    /// Rises whenever the users are replaced, or one expires. Whoever lets a client in for long
+    /// must check it again then.
+    pub fn version(&self) -> u64 {
+        let Some(guard) = &self.guard else { return 0 };
+        let users = guard.users.read();
+        let expired = users.expiries_us.partition_point(|at| *at <= clock::wall_us());
+        guard.version.load(Ordering::Acquire) + expired as u64
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.guard.is_some()
+    }
+
+    /// Whether `caller` has all `needed` permissions. A caller with a wrong password still has the
+    /// permissions of everybody. `origin` is where the password comes from; `None` if it has
+    /// passed the rate limit before. Grants on tables stand for `query` and `execute` here; the
+    /// coordinator enforces them.
+    ///
+    /// It may block for the time of some slow hashes, but only the first time for each caller.
+    pub fn check(
+        &self,
+        caller: &Credentials,
+        origin: Option<Origin>,
+        needed: &[Permission],
+    ) -> Verdict {
+        self.check_all(caller, origin, Permissions::of(needed))
+    }
+
+    /// The same for the permission [`ACTIVITY`].
+    #[doc(hidden)]
+    pub fn check_activity(&self, caller: &Credentials, origin: Option<Origin>) -> Verdict {
+        self.check_all(caller, origin, Permissions::ACTIVITY)
+    }
+
+    /// The same for the permission [`REPLICATE`].
+    #[doc(hidden)]
+    pub fn check_replicate(&self, caller: &Credentials, origin: Option<Origin>) -> Verdict {
+        self.check_all(caller, origin, Permissions::REPLICATE)
+    }
+
+    /// Whether the caller for whom another node asks has the permission [`ACTIVITY`].
+    #[doc(hidden)]
+    pub fn permits_activity(&self, callers: &Callers) -> bool {
+        let caller = callers.as_slice().first().cloned().unwrap_or_default();
+        self.check_activity(&caller, None) == Verdict::Permitted
+    }
+
+    fn check_all(
+        &self,
+        caller: &Credentials,
+        origin: Option<Origin>,
+        needed: Permissions,
+    ) -> Verdict {
+        let Some(guard) = &self.guard else { return Verdict::Permitted };
+        let everybody = guard.users.read().everybody;
+        if everybody.include(needed) {
+            return Verdict::Permitted;
+        }
+        // The grants of everybody are not for a wrong password: they would hide it from its client.
+        let own = match caller.is_anonymous() {
+            true => Ok(Some(Permissions::default())),
+            false => guard.authenticate(caller, origin),
+        };
+        match own {
+            Err(wait) => Verdict::Later(wait),
+            Ok(Some(own)) if everybody.with(own).admit(needed) => Verdict::Permitted,
+            Ok(_) => Verdict::Refused,
+        }
+    }
+
+    /// For a request that everybody may make, but whose answer shows whether its password is right:
+    /// counts a wrong one as a guess.
+    #[doc(hidden)]
+    pub fn count_guess(&self, caller: &Credentials, origin: Origin) -> Verdict {
+        let guard = self.guard.as_ref().filter(|_| !caller.is_anonymous());
+        let wait = guard.and_then(|guard| guard.authenticate(caller, Some(origin)).err());
+        wait.map_or(Verdict::Permitted, Verdict::Later)
+    }
+
+    /// Whether a client has the name and password of a user. Costs as much as `check`.
+    pub fn knows(&self, caller: &Credentials, origin: Origin) -> bool {
+        let Some(guard) = &self.guard else { return false };
+        !caller.is_anonymous() && matches!(guard.authenticate(caller, Some(origin)), Ok(Some(_)))
+    }
+
+    /// The mode that the file sets for the caller. It grants no right, so the name is enough: to
+    /// check the password here would let a client test passwords past the rate limit.
+    #[doc(hidden)]
+    pub fn transaction_mode(&self, callers: &Callers) -> Option<TransactionMode> {
+        let users = self.guard.as_ref()?.users.read();
+        let user = callers.as_slice().first().and_then(|it| users.named.get(it.username()));
+        user.and_then(|user| user.transaction_mode).or(users.transaction_mode)
+    }
+
+    /// Whether every one of `callers`, for whom another node asks, may request `operation`.
+    pub fn permits_all(&self, callers: &Callers, operation: Operation) -> bool {
+        let permits = |caller: &Credentials| {
+            self.check(caller, None, operation.permissions()) == Verdict::Permitted
+        };
+        match callers.as_slice() {
+            [] => permits(&Credentials::anonymous()),
+            callers => callers.iter().all(permits),
+        }
+    }
+}
+
+impl Guard {
+    /// Whether a caller who has been admitted is a user.
+    fn is_known(&self, caller: &Credentials) -> bool {
+        !caller.is_anonymous() && matches!(self.authenticate(caller, None), Ok(Some(_)))
+    }
+
+    /// The permissions of the user whose name and password the caller has, unless it has expired.
+    ///
+    /// # Errors
+    /// The password was not checked. The caller must wait for this time.
+    fn authenticate(
+        &self,
+        caller: &Credentials,
+        origin: Option<Origin>,
+    ) -> Result<Finding, Duration> {
+        let has_expired = || {
+            let users = self.users.read();
+            let expires_us = users.named.get(caller.username()).and_then(|user| user.expires_us);
+            expires_us.is_some_and(|at| at <= clock::wall_us())
+        };
+        let finding = self.check_password(caller, origin)?;
+        if finding.is_some_and(|own| own.has(Permissions::EXPIRING)) && has_expired() {
+            self.audit(caller, origin, Refusal::Expired);
+            return Ok(None);
+        }
+        Ok(finding)
+    }
+
+    fn check_password(
+        &self,
+        caller: &Credentials,
+        origin: Option<Origin>,
+    ) -> Result<Finding, Duration> {
+        let (users, fingerprint) = {
+            let users = self.users.read();
+            let fingerprint = users.memory.fingerprint(caller, origin);
+            if let Some(finding) = users.memory.recall(&fingerprint, Instant::now()) {
+                return Ok(finding);
+            }
+            // The lock must be free during a slow hash.
+            (Arc::clone(&users), fingerprint)
+        };
+        if origin.is_none()
+            && let Some(finding) = users.recheck(caller, &self.key)
+        {
+            users.memory.remember(fingerprint, finding, Instant::now());
+            return Ok(finding);
+        }
+        let attempts = match origin.is_some_and(Origin::is_node) {
+            true => &users.node_attempts,
+            false => &self.attempts,
+        };
+        let is_client = origin.is_some_and(|origin| !origin.is_node());
+        self.may_guess(attempts, caller, origin)?;
+        let finding = match users.compare_plain(caller) {
+            Some(permissions) => Some(permissions),
+            None => match users.slow_hash_for(caller) {
+                None => None,
+                Some(hash) => {
+                    let _slot = self.waiting_slot(is_client)?;
+                    let permit = if is_client { &self.client_permit } else { &self.node_permit };
+                    let _permit = permit.lock();
+                    // The same client may have sent several requests at the same time.
+                    let now = Instant::now();
+                    if let Some(finding) = users.memory.recall(&fingerprint, now) {
+                        return Ok(finding);
+                    }
+                    self.may_guess(attempts, caller, origin)?;
+                    let fits = hash.fits(caller.password());
+                    users
+                        .named
+                        .get(caller.username())
+                        .filter(|user| fits && user.is_hashed())
+                        .inspect(|_| users.prove(caller, &self.key))
+                        .map(|user| user.permissions)
+                }
+            },
+        };
+        let now = Instant::now();
+        if finding.is_none()
+            && let Some(origin) = origin
+        {
+            attempts.failed(origin, caller.username(), now);
+            self.audit(caller, Some(origin), Refusal::Credentials);
+        }
+        users.memory.remember(fingerprint, finding, now);
+        Ok(finding)
+    }
+
+    fn may_guess(
+        &self,
+        attempts: &Attempts,
+        caller: &Credentials,
+        origin: Option<Origin>,
+    ) -> Result<(), Duration> {
+        let wait =
+            origin.and_then(|origin| attempts.wait(origin, caller.username(), Instant::now()));
+        let wait = wait.inspect(|_| self.audit(caller, origin, Refusal::RateLimit));
+        wait.map_or(Ok(()), Err)
+    }
+
+    /// Other nodes always get a slot: they have one connection each.
+    fn waiting_slot(&self, is_client: bool) -> Result<WaitingSlot<'_>, Duration> {
+        let slot = WaitingSlot(&self.waiting);
+        let before = self.waiting.fetch_add(1, Ordering::Relaxed);
+        if is_client && before >= WAITING_MAX { Err(BUSY_WAIT) } else { Ok(slot) }
+    }
+}
+
+struct WaitingSlot<'a>(&'a AtomicUsize);
+
+impl Drop for WaitingSlot<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl User {
+    fn is_hashed(&self) -> bool {
+        matches!(self.password, Some(Secret::Hashed(_)))
+    }
+}
+
+impl Users {
+    fn of(file: &CredentialFile) -> io::Result<Users> {
+        // If two entries have the same name, the later one is valid.
+        let everybody = file.entries.iter().rfind(|entry| entry.username == EVERYBODY);
+        let common = everybody.map(|entry| entry.role.clone()).unwrap_or_default();
+        let mut distinct = HashSet::new();
+        let mut resolve = |own: &Role| {
+            let mut role = common.clone();
+            role.add(own);
+            let Some(grants) = role.grants().map(Arc::new) else { return (own.permissions, None) };
+            // Thousands of devices may have the same role.
+            distinct.insert(Arc::clone(&grants));
+            (own.permissions.with(Permissions::GRANTED), distinct.get(&grants).cloned())
+        };
+        let (permissions, everybodys_grants) = resolve(&common);
+        let mut users = Users {
+            everybody: permissions,
+            ever_restricted: HashSet::new(),
+            was_everybody_restricted: everybodys_grants.is_some(),
+            everybodys_grants,
+            expiries_us: file.entries.iter().filter_map(|entry| entry.expires_us).collect(),
+            transaction_mode: everybody.and_then(|entry| entry.transaction_mode),
+            named: HashMap::new(),
+            removed: HashSet::new(),
+            hashes: Vec::new(),
+            memory: Memory::new(random::bytes()?),
+            node_attempts: Attempts::new(random::bytes()?, Instant::now()),
+            key: random::bytes()?,
+        };
+        users.expiries_us.sort_unstable();
+        for entry in file.entries.iter().filter(|entry| entry.username != EVERYBODY) {
+            let password = entry.password.as_ref().map(|password| match password {
+                Password::Plain(text) => Secret::Plain(blake3::hash(text.as_bytes())),
+                Password::Hashed(hash) => Secret::Hashed(hash.clone()),
+            });
+            let (mut permissions, grants) = resolve(&entry.role);
+            let (expires_us, transaction_mode) = (entry.expires_us, entry.transaction_mode);
+            if expires_us.is_some() {
+                permissions = permissions.with(Permissions::EXPIRING);
+            }
+            users.ever_restricted.extend(grants.iter().map(|_| entry.username.clone()));
+            let sees_all_changes = entry.role.tables.is_none()
+                && permissions.include(Permissions::of(&[Permission::Changes]));
+            let user = User {
+                sees_all_changes,
+                password,
+                proven: OnceLock::new(),
+                permissions,
+                grants,
+                expires_us,
+                transaction_mode,
+            };
+            users.named.insert(entry.username.clone(), user);
+        }
+        let hashes = users.named.values().filter_map(|user| match &user.password {
+            Some(Secret::Hashed(hash)) => Some(hash.clone()),
+            _ => None,
+        });
+        users.hashes = hashes.collect();
+        Ok(users)
+    }
+
+    /// The permissions of the user, if its password is plain text and the caller has it.
+    fn compare_plain(&self, caller: &Credentials) -> Option<Permissions> {
+        // Compared if the name is unknown, so that an unknown name takes as long as a wrong
+        // password. No password has this hash.
+        const NO_HASH: blake3::Hash = blake3::Hash::from_bytes([0; blake3::OUT_LEN]);
+        let user = self.named.get(caller.username());
+        let expected = match user.and_then(|user| user.password.as_ref()) {
+            Some(Secret::Plain(hash)) => *hash,
+            _ => NO_HASH,
+        };
+        // Comparing two hashes always takes the same time, so that the time says nothing about the
+        // right password.
+        let is_right = blake3::hash(caller.password().as_bytes()) == expected;
+        user.filter(|_| is_right).map(|user| user.permissions)
+    }
+
+    /// The slow hash that must be computed before the caller is refused: that of its user, or one
+    /// of another user if it has none. So the time does not tell which names exist.
+    fn slow_hash_for(&self, caller: &Credentials) -> Option<&PasswordHash> {
+        if let Some(User { password: Some(Secret::Hashed(hash)), .. }) =
+            self.named.get(caller.username())
+        {
+            return Some(hash);
+        }
+        // Always the same one for a name, as if it was its own.
+        let chosen = blake3::keyed_hash(&self.key, caller.username().as_bytes()).as_bytes()[0];
+        self.hashes.get(usize::from(chosen) % self.hashes.len().max(1))
+    }
+}
+
+/// The user in whose name this node asks other nodes (`-join-as`). Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct OwnUser(Arc<RwLock<Credentials>>);
+
+impl OwnUser {
+    pub fn new(credentials: Credentials) -> OwnUser {
+        OwnUser(Arc::new(RwLock::new(credentials)))
+    }
+
+    pub fn get(&self) -> Credentials {
+        self.0.read().clone()
+    }
+
+    pub fn set(&self, credentials: Credentials) {
+        *self.0.write() = credentials;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn access(file: &str) -> AccessControl {
+        let file = CredentialFile::parse(file.as_bytes()).expect("a valid file");
+        AccessControl::of(&file).expect("random numbers")
+    }
+
+    fn caller(username: &str, password: &str) -> Credentials {
+        Credentials::new(username.to_owned(), password.to_owned()).expect("short")
+    }
+
+    fn permits(access: &AccessControl, caller: &Credentials, needed: &[Permission]) -> bool {
+        access.check(caller, None, needed) == Verdict::Permitted
+    }
+
+    const FILE: &str = r#"[
+        {"username": "*", "password": "star", "perms": ["ready"]},
+        {"username": "root", "password": "r", "perms": ["all"]},
+        {"username": "reader", "password": "p", "perms": ["query", "no-such-permission"]},
+        {"username": "bare"},
+        {"username": "open", "password": "", "perms": ["query"]},
+        {"username": "twice", "password": "old", "perms": ["all"]},
+        {"username": "twice", "password": "new", "perms": ["query"]}
+    ]"#;
+
+    #[test]
+    fn without_a_file_everybody_may_do_everything() {
+        let access = AccessControl::off();
+        assert!(
+            !access.is_on() && permits(&access, &Credentials::anonymous(), &[Permission::Remove])
+        );
+        assert!(access.permits_all(&Callers::default(), Operation::Load));
+    }
+
+    #[test]
+    fn a_caller_has_the_permissions_of_its_user_and_of_everybody() {
+        use Permission::{Execute, Query, Ready, Remove};
+        let access = access(FILE);
+        assert!(access.is_on());
+        for (username, password, needed, expected) in [
+            // The permissions of everybody need no password, and a wrong one does not matter.
+            ("", "", &[Ready][..], true),
+            ("reader", "wrong", &[Ready], true),
+            ("stranger", "x", &[Ready], true),
+            ("", "", &[Query], false),
+            // Nobody can log in as `*`, even with its password.
+            ("*", "star", &[Query], false),
+            ("reader", "p", &[Query], true),
+            ("reader", "p", &[Execute], false),
+            ("reader", "p", &[Query, Execute], false),
+            ("reader", "p", &[Query, Ready], true),
+            ("root", "r", &[Query, Execute, Remove], true),
+            // Name and password must match exactly.
+            ("reader", "P", &[Query], false),
+            ("reader", "", &[Query], false),
+            ("reader", "p ", &[Query], false),
+            ("Reader", "p", &[Query], false),
+            ("stranger", "p", &[Query], false),
+            // An entry inherits neither the password nor the permissions of the entry before.
+            ("bare", "p", &[Query], false),
+            ("bare", "", &[Query], false),
+            ("open", "", &[Query], true),
+            ("open", "p", &[Query], false),
+            // The later of two entries with the same name is valid.
+            ("twice", "old", &[Query], false),
+            ("twice", "new", &[Query], true),
+            ("twice", "new", &[Execute], false),
+        ] {
+            assert_eq!(
+                permits(&access, &caller(username, password), needed),
+                expected,
+                "{username}:{password} {needed:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_permission_includes_no_other_permission() {
+        let all = NAMES.map(|(_, permission)| permission);
+        for (name, own) in NAMES {
+            let access =
+                access(&format!(r#"[{{"username": "u", "password": "p", "perms": ["{name}"]}}]"#));
+            for permission in all {
+                let expected = own == Permission::All || own == permission;
+                assert_eq!(
+                    permits(&access, &caller("u", "p"), &[permission]),
+                    expected,
+                    "{name} {permission:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_request_for_several_users_needs_the_permission_of_each() {
+        let access = access(FILE);
+        let callers = |list: &[(&str, &str)]| {
+            let mut callers = Callers::default();
+            assert!(
+                list.iter().all(|(username, password)| callers.add(&caller(username, password), 9))
+            );
+            callers
+        };
+        for (list, expected) in [
+            (&[][..], false),
+            (&[("", "")], false),
+            (&[("reader", "p")], true),
+            (&[("reader", "p"), ("root", "r")], true),
+            (&[("reader", "p"), ("", "")], false),
+            (&[("root", "r"), ("reader", "wrong")], false),
+        ] {
+            assert_eq!(access.permits_all(&callers(list), Operation::Query), expected, "{list:?}");
+        }
+    }
+
+    #[test]
+    fn debug_output_never_shows_a_password() {
+        let file =
+            CredentialFile::parse(br#"[{"username": "u", "password": "s3cret", "perms": []}]"#)
+                .expect("valid");
+        let callers = Callers::from(caller("u", "s3cret"));
+        let shown = format!(
+            "{file:?} {callers:?} {:?} {:#?}",
+            AccessControl::of(&file).expect("random numbers"),
+            caller("u", "s3cret")
+        );
+        assert!(!shown.contains("s3cret"), "{shown}");
+    }
+
+    /// A file with hashed and plain passwords. Each password is the name, and the hashes are cheap.
+    fn mixed() -> CredentialFile {
+        let hash = |name| password::hash_at_cost(name, 64, 1).expect("random numbers");
+        let text = format!(
+            r#"[{{"username": "ann", "password": "{}", "perms": ["query"]}},
+                {{"username": "bob", "password": "{}", "perms": ["all"]}},
+                {{"username": "plain", "password": "plain", "perms": ["query"]}},
+                {{"username": "bare"}}]"#,
+            hash("ann"),
+            hash("bob")
+        );
+        CredentialFile::parse(text.as_bytes()).expect("valid")
+    }
+
+    fn client(address: &str) -> Option<Origin> {
+        Some(Origin::new(address.parse().expect("an address")))
+    }
+
+    #[test]
+    fn a_hashed_password_permits_but_the_hash_itself_does_not() {
+        let file = mixed();
+        let access = AccessControl::of(&file).expect("random numbers");
+        let users = Arc::clone(&access.guard.as_ref().expect("on").users.read());
+        let here = client("10.0.0.1");
+        for name in ["ann", "bob", "plain"] {
+            // The second time it is remembered.
+            for _ in 0..2 {
+                let right = access.check(&caller(name, name), here, &[Permission::Query]);
+                assert_eq!(right, Verdict::Permitted, "{name}");
+                let wrong = access.check(&caller(name, "x"), here, &[Permission::Query]);
+                assert_eq!(wrong, Verdict::Refused, "{name}");
+            }
+        }
+        assert_eq!(
+            access.check(&caller("ann", "ann"), here, &[Permission::Load]),
+            Verdict::Refused
+        );
+        assert!(file.credentials_of("plain").is_ok());
+        assert!(file.credentials_of("ann").is_err_and(|lacks| lacks.contains("not its hash")));
+        // Whatever the name, a refusal costs one slow hash.
+        for name in ["ann", "plain", "bare", "nobody", ""] {
+            assert!(users.slow_hash_for(&caller(name, "x")).is_some(), "{name}");
+        }
+        let text = r#"[{"username": "ann", "password": "$argon2id$v=19$x"}]"#;
+        let error = CredentialFile::parse(text.as_bytes()).expect_err("a damaged hash").to_string();
+        assert!(error.starts_with("entry 1 (user \"ann\"): the hash of its password is damaged"));
+    }
+
+    #[test]
+    fn guessing_becomes_slow_but_does_not_lock_out_others() {
+        let access = AccessControl::of(&mixed()).expect("random numbers");
+        let (here, there) = (client("10.0.0.1"), client("10.0.0.2"));
+        let check = |name: &str, password: &str, from| {
+            access.check(&caller(name, password), from, &[Permission::Query])
+        };
+        assert_eq!(check("ann", "ann", here), Verdict::Permitted);
+        // The same wrong password is not a new guess.
+        for _ in 0..100 {
+            assert_eq!(check("ann", "old", here), Verdict::Refused);
+        }
+        let refused = (0..100).filter(|n| check("ann", &n.to_string(), here) == Verdict::Refused);
+        assert!((5..20).contains(&refused.count()));
+        assert!(matches!(check("ann", "more", here), Verdict::Later(wait) if !wait.is_zero()));
+        assert_eq!(check("ann", "ann", here), Verdict::Permitted, "it is known from there");
+        assert_eq!(check("ann", "ann", there), Verdict::Permitted);
+        // Other nodes forward what they have checked themselves.
+        for n in 0..100 {
+            assert_eq!(check("ann", &n.to_string(), None), Verdict::Refused);
+        }
+    }
+
+    #[test]
+    fn a_new_file_is_valid_at_once() {
+        let access = AccessControl::of(&mixed()).expect("random numbers");
+        let here = client("10.0.0.1");
+        let check = |name| access.check(&caller(name, name), here, &[Permission::Query]);
+        assert_eq!((check("ann"), check("new")), (Verdict::Permitted, Verdict::Refused));
+        let text = r#"[{"username": "new", "password": "new", "perms": ["query"]}]"#;
+        let file = CredentialFile::parse(text.as_bytes()).expect("valid");
+        access.replace(&file).expect("random numbers");
+        assert_eq!((check("ann"), check("new")), (Verdict::Refused, Verdict::Permitted));
+        AccessControl::off().replace(&file).expect("nothing happens");
+    }
+
+    #[test]
+    fn who_was_let_in_is_checked_again_without_a_slow_hash() {
+        let mut file = mixed();
+        let access = AccessControl::of(&file).expect("random numbers");
+        let check = |name, origin| access.check(&caller(name, name), origin, &[Permission::Query]);
+        for name in ["ann", "bob"] {
+            assert_eq!(check(name, client("10.0.0.1")), Verdict::Permitted);
+        }
+        file.entries.retain(|entry| entry.username != "bob");
+        access.replace(&file).expect("random numbers");
+        let guard = access.guard.as_ref().expect("on");
+        let recheck =
+            |name, password| guard.users.read().recheck(&caller(name, password), &guard.key);
+        assert!(matches!(recheck("ann", "ann"), Some(Some(_))));
+        assert_eq!((recheck("bob", "bob"), recheck("ann", "x")), (Some(None), None));
+        assert_eq!(
+            (check("ann", None), check("bob", None)),
+            (Verdict::Permitted, Verdict::Refused)
+        );
+
+        // With another hash, the old password proves nothing.
+        let other = mixed().entries.into_iter().find(|entry| entry.username == "bob");
+        let ann = file.entries.iter_mut().find(|entry| entry.username == "ann").expect("listed");
+        ann.password = other.expect("listed").password;
+        access.replace(&file).expect("random numbers");
+        assert_eq!(check("ann", None), Verdict::Refused);
+    }
+
+    #[test]
+    fn guesses_through_a_node_have_an_account_of_their_own_until_the_file_changes() {
+        let file = r#"[{"username": "ann", "password": "a", "perms": ["query"]}]"#;
+        let (access, address) = (access(file), "10.0.0.1".parse().expect("valid"));
+        let check = |password: &str, origin| {
+            access.check(&caller("ann", password), Some(origin), &[Permission::Query])
+        };
+        let mut guesses =
+            (0..1000).map(|guess| check(&guess.to_string(), Origin::of_node(address)));
+        assert!(guesses.any(|verdict| matches!(verdict, Verdict::Later(_))));
+        assert_eq!(check("a", Origin::new(address)), Verdict::Permitted);
+        access
+            .replace(&CredentialFile::parse(file.as_bytes()).expect("valid"))
+            .expect("random numbers");
+        assert_eq!(check("a", Origin::of_node(address)), Verdict::Permitted);
+    }
+
+    #[test]
+    fn many_first_requests_of_one_client_compute_one_hash() {
+        let access = AccessControl::of(&mixed()).expect("random numbers");
+        let here = client("10.0.0.1");
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = (0..WAITING_MAX)
+                .map(|_| {
+                    scope.spawn(|| access.check(&caller("ann", "ann"), here, &[Permission::Query]))
+                })
+                .collect();
+            for thread in threads {
+                assert_eq!(thread.join().expect("no panic"), Verdict::Permitted);
+            }
+        });
+        let guard = access.guard.as_ref().expect("on");
+        assert_eq!(guard.waiting.load(Ordering::Relaxed), 0);
+    }
+}

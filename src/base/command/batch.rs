@@ -1,0 +1,239 @@
+//! The steps of a session, their results, and the log entry that holds them (feature level 3).
+
+use super::{Column, SqlError, Statement, VALUE_BYTES, Value};
+
+/// One SQL statement of a session.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Step {
+    /// The step is skipped unless this holds.
+    pub condition: Option<Condition>,
+    pub statement: Statement,
+}
+
+impl Step {
+    pub fn new(statement: Statement) -> Step {
+        Step { condition: None, statement }
+    }
+
+    /// Whether the step is to run after steps with these results.
+    #[doc(hidden)]
+    pub fn is_due(&self, results: &[Option<StepResult>], is_autocommit: bool) -> bool {
+        self.condition.as_ref().is_none_or(|condition| condition.holds(results, is_autocommit))
+    }
+}
+
+/// Steps are counted from 0. One that has not run yet counts as skipped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// This step has succeeded.
+    Ok(u32),
+    /// This step has run and failed.
+    Error(u32),
+    Not(Box<Condition>),
+    And(Vec<Condition>),
+    Or(Vec<Condition>),
+    /// No transaction is open.
+    IsAutocommit,
+}
+
+impl Condition {
+    /// How deep conditions may be nested.
+    pub const DEPTH_MAX: usize = 32;
+
+    fn holds(&self, results: &[Option<StepResult>], is_autocommit: bool) -> bool {
+        let holds = |inner: &Condition| inner.holds(results, is_autocommit);
+        match self {
+            Condition::Ok(step) => matches!(results.get(*step as usize), Some(Some(Ok(_)))),
+            Condition::Error(step) => matches!(results.get(*step as usize), Some(Some(Err(_)))),
+            Condition::Not(inner) => !holds(inner),
+            Condition::And(all) => all.iter().all(holds),
+            Condition::Or(any) => any.iter().any(holds),
+            Condition::IsAutocommit => is_autocommit,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn is_within(&self, depth: usize) -> bool {
+        depth > 0
+            && match self {
+                Condition::Not(inner) => inner.is_within(depth - 1),
+                Condition::And(inner) | Condition::Or(inner) => {
+                    inner.iter().all(|inner| inner.is_within(depth - 1))
+                }
+                _ => true,
+            }
+    }
+
+    /// The same condition for a batch that begins after the steps with these results.
+    #[doc(hidden)]
+    pub fn after(&self, done: &[Option<StepResult>]) -> Condition {
+        let all = |inner: &[Condition]| inner.iter().map(|inner| inner.after(done)).collect();
+        let first = u32::try_from(done.len()).unwrap_or(u32::MAX);
+        match self {
+            Condition::Ok(step) if *step >= first => Condition::Ok(step - first),
+            Condition::Error(step) if *step >= first => Condition::Error(step - first),
+            Condition::Ok(_) | Condition::Error(_) => match self.holds(done, true) {
+                true => Condition::And(Vec::new()),
+                false => Condition::Or(Vec::new()),
+            },
+            Condition::Not(inner) => Condition::Not(Box::new(inner.after(done))),
+            Condition::And(inner) => Condition::And(all(inner)),
+            Condition::Or(inner) => Condition::Or(all(inner)),
+            Condition::IsAutocommit => Condition::IsAutocommit,
+        }
+    }
+}
+
+/// What a step answers if it succeeds.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StepRows {
+    /// The declared types are as they are written in the schema.
+    pub columns: Vec<Column>,
+    pub rows: Vec<Vec<Value>>,
+    /// Only of INSERT, UPDATE and DELETE.
+    pub rows_affected: Option<u64>,
+    /// Only of INSERT.
+    pub last_insert_rowid: Option<i64>,
+}
+
+impl StepRows {
+    /// About the memory that the rows take.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
+        self.rows.iter().flatten().map(|value| VALUE_BYTES + value.bytes()).sum()
+    }
+}
+
+pub type StepResult = Result<StepRows, SqlError>;
+
+/// What is known of a statement before it runs.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Description {
+    /// The names with their prefix; `None` for a plain `?`.
+    pub parameters: Vec<Option<String>>,
+    pub columns: Vec<Column>,
+    pub is_explain: bool,
+    pub is_readonly: bool,
+}
+
+/// All that a session has outside of a transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SessionState {
+    #[doc(hidden)]
+    pub last_insert_rowid: i64,
+    #[doc(hidden)]
+    pub changes: i64,
+    /// The encoded `db::policy::settings::PragmaSettings`.
+    #[doc(hidden)]
+    pub pragmas: [u8; 4],
+    /// `PRAGMA defer_foreign_keys` is on, until the next transaction ends.
+    #[doc(hidden)]
+    pub defers_foreign_keys: bool,
+    /// The last step was a COMMIT that failed and left no transaction.
+    #[doc(hidden)]
+    pub has_failed_commit: bool,
+    /// The session serves our own API, and binds parameters as `/db/request` does.
+    #[doc(hidden)]
+    pub is_native: bool,
+    /// The steps are a script, whose rows nobody gets (feature level 4). Only a log entry has it
+    /// set, and a session while it runs such steps.
+    #[doc(hidden)]
+    pub ignores_rows: bool,
+}
+
+impl SessionState {
+    pub const BYTES: usize = 21;
+
+    /// The state of a new session. `None`: it enforces foreign keys if the cluster does (`-fk`).
+    pub fn new(foreign_keys: Option<bool>) -> SessionState {
+        let foreign_keys = foreign_keys.map_or(0, |on| 1 + u8::from(on));
+        SessionState { pragmas: [foreign_keys, 0, 0, 0], ..SessionState::default() }
+    }
+
+    /// The state of a new session of our own API.
+    #[doc(hidden)]
+    pub fn native() -> SessionState {
+        SessionState { is_native: true, ..SessionState::new(None) }
+    }
+
+    pub fn encode(self) -> [u8; SessionState::BYTES] {
+        let mut bytes = [0; SessionState::BYTES];
+        bytes[..8].copy_from_slice(&self.last_insert_rowid.to_le_bytes());
+        bytes[8..16].copy_from_slice(&self.changes.to_le_bytes());
+        bytes[16..20].copy_from_slice(&self.pragmas);
+        bytes[20] = u8::from(self.defers_foreign_keys)
+            | (u8::from(self.has_failed_commit) << 1)
+            | (u8::from(self.is_native) << 2)
+            | (u8::from(self.ignores_rows) << 3);
+        bytes
+    }
+
+    /// Any bytes give a state that a client could also reach with SQL through one of the APIs.
+    pub fn decode(bytes: [u8; SessionState::BYTES]) -> SessionState {
+        let number = |at: usize| i64::from_le_bytes(std::array::from_fn(|n| bytes[at + n]));
+        SessionState {
+            last_insert_rowid: number(0),
+            changes: number(8),
+            pragmas: std::array::from_fn(|n| bytes[16 + n]),
+            defers_foreign_keys: bytes[20] & 1 != 0,
+            has_failed_commit: bytes[20] & 2 != 0,
+            is_native: bytes[20] & 4 != 0,
+            ignores_rows: false,
+        }
+    }
+}
+
+/// Steps that the applier runs as one connection of SQLite would. They begin and end outside of a
+/// transaction.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Batch {
+    pub steps: Vec<Step>,
+    /// Before the first step.
+    pub state: SessionState,
+    /// As in [`super::Request`].
+    pub vm_steps_max: u64,
+    /// Set if the steps are an interactive transaction of feature level 3, from BEGIN to COMMIT.
+    pub told: Option<Observed>,
+}
+
+impl Batch {
+    /// Commits nothing. Its answer is that of the COMMIT with the same idempotency key.
+    #[doc(hidden)]
+    pub fn outcome_query() -> Batch {
+        Batch { told: Some(Observed::default()), ..Batch::default() }
+    }
+
+    #[doc(hidden)]
+    pub fn is_outcome_query(&self) -> bool {
+        self.steps.is_empty() && self.told.is_some()
+    }
+}
+
+/// What the client of an interactive transaction has observed. The transaction commits only if its
+/// steps give the same results again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Observed {
+    /// The time that its SQL sees, in microseconds since the Unix epoch.
+    pub time_us: i64,
+    /// The seed of its random numbers. It also names the transaction's write lock.
+    pub seed: u64,
+    /// One for each step, or [`Observed::ANY`].
+    pub digests: Vec<u128>,
+}
+
+impl Observed {
+    /// Instead of a digest: every result is accepted.
+    pub const ANY: u128 = 0;
+}
+
+/// The outcome of a [`Batch`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct BatchResult {
+    /// `None`: the step was skipped. If there are fewer results than steps, nothing remains of the
+    /// other steps, and the session must run them again. If there is one more, it is the error with
+    /// which the session's open transaction was aborted. An interactive transaction has one result:
+    /// that of its COMMIT.
+    pub steps: Vec<Option<StepResult>>,
+    /// After the last of them.
+    pub state: SessionState,
+}

@@ -1,0 +1,183 @@
+//! The commit of an interactive transaction (feature level 4), and its bytes. Pure functions.
+//!
+//! The node that holds the transaction sends all its steps to the leader. The leader decides
+//! whether it commits, and logs it without its reads.
+//!
+//! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `batch_codec`):
+//! seed u64, time i64, base u64, follows u64 (0: nothing), flags u8 (1 resent, 2 asked for the
+//! lock, 4 concurrent), state 21 bytes, vm_steps_max u64, steps len, each: flags u8 (1 read, 2
+//! failed, 4 rowids follow, 8 rows ignored), number u32, digest u128, statement, rowids as in
+//! `reservation`.
+
+use super::batch_codec::decode_state;
+use super::bytes::{Input, encode_length};
+use super::codec::{decode_statement, encode_statement};
+use super::{
+    BatchResult, DecodeError, Outcome, RowidRange, SessionState, SqlError, Statement,
+    StatementResult, StepResult, StepRows,
+};
+use raft::Index;
+
+const STEP_BYTES_MIN: usize = 29;
+const BYTES_BEFORE_FLAGS: usize = 32;
+
+/// An interactive transaction from its BEGIN to its COMMIT. Without steps, it records under its
+/// request id that the transaction was not committed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Commit {
+    /// The seed of its random numbers. It also names the transaction at the write lock.
+    pub seed: u64,
+    /// The time that its SQL sees, in microseconds since the Unix epoch.
+    pub time_us: i64,
+    /// The log index against which its results are known to hold.
+    pub base: Index,
+    /// It was validated on the effects of this entry, and fails if that entry has none.
+    pub follows: Option<Index>,
+    /// An earlier attempt may be in the log.
+    pub is_resent: bool,
+    /// It has asked for the write lock, so it cannot be asked to do that.
+    pub has_asked_for_lock: bool,
+    /// All its writes have reserved rowids, so other reservations do not concern it.
+    pub is_concurrent: bool,
+    /// Before the first step.
+    pub state: SessionState,
+    /// As in [`super::Request`].
+    pub vm_steps_max: u64,
+    pub steps: Vec<CommitStep>,
+}
+
+/// A statement of a transaction, and what its client has observed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CommitStep {
+    pub statement: Statement,
+    /// With the seed, the key of its random numbers. It stays when reads are left out.
+    pub number: u32,
+    /// Of its result, or [`super::Observed::ANY`].
+    pub digest: u128,
+    /// No later step depends on whether it runs.
+    pub is_read: bool,
+    pub has_failed: bool,
+    /// It is part of a script, so its result has no rows.
+    pub ignores_rows: bool,
+    /// The reserved rowids that it has used. `None`: it gets its rowids as a plain write does.
+    pub rowids: Option<Vec<RowidRange>>,
+}
+
+/// Why the leader does not commit a transaction.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Rejection {
+    pub error: SqlError,
+    /// The step that has another result now. 0: it is not known.
+    pub step: usize,
+}
+
+impl From<SqlError> for Rejection {
+    fn from(error: SqlError) -> Rejection {
+        Rejection { error, step: 0 }
+    }
+}
+
+impl Rejection {
+    /// The outcome of its commit, in which the error has the position of the step.
+    pub fn outcome(self) -> Outcome {
+        let mut steps = vec![None; self.step];
+        steps.push(Some(Err(self.error)));
+        outcome_of(steps)
+    }
+}
+
+fn outcome_of(steps: Vec<Option<StepResult>>) -> Outcome {
+    let result = BatchResult { steps, state: SessionState::default() };
+    Outcome { results: vec![StatementResult::Batch(Box::new(result))], ..Outcome::default() }
+}
+
+impl Commit {
+    /// The log entry of a transaction that commits.
+    pub fn without_reads(&self, follows: Option<Index>) -> Commit {
+        let steps = self.steps.iter().filter(|step| !step.is_read).cloned().collect();
+        Commit { follows, steps, ..*self }
+    }
+
+    /// The outcome of a commit: the result of its last step.
+    pub fn outcome(verdict: Result<(), SqlError>) -> Outcome {
+        outcome_of(vec![Some(verdict.map(|()| StepRows::default()))])
+    }
+
+    /// Whether this outcome says that the transaction has taken effect.
+    pub fn has_succeeded(outcome: &Outcome) -> bool {
+        matches!(&outcome.results[..], [StatementResult::Batch(result)]
+            if matches!(result.steps[..], [Some(Ok(_))]))
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.seed.to_le_bytes());
+        out.extend_from_slice(&self.time_us.to_le_bytes());
+        out.extend_from_slice(&self.base.0.to_le_bytes());
+        out.extend_from_slice(&self.follows.unwrap_or_default().0.to_le_bytes());
+        out.push(encode_flags([self.is_resent, self.has_asked_for_lock, self.is_concurrent]));
+        out.extend_from_slice(&self.state.encode());
+        out.extend_from_slice(&self.vm_steps_max.to_le_bytes());
+        encode_length(out, self.steps.len());
+        for step in &self.steps {
+            let has_rowids = step.rowids.is_some();
+            out.push(encode_flags([step.is_read, step.has_failed, has_rowids, step.ignores_rows]));
+            out.extend_from_slice(&step.number.to_le_bytes());
+            out.extend_from_slice(&step.digest.to_le_bytes());
+            encode_statement(out, &step.statement);
+            step.rowids.iter().for_each(|rowids| RowidRange::encode_all(rowids, out));
+        }
+    }
+
+    pub(super) fn begins_as_concurrent(mut input: Input<'_>) -> bool {
+        matches!(
+            input.take(BYTES_BEFORE_FLAGS).map(drop).and_then(|()| decode_flags(&mut input)),
+            Ok([_, _, true])
+        )
+    }
+
+    pub(super) fn decode(input: &mut Input<'_>) -> Result<Commit, DecodeError> {
+        let (seed, time_us, base) = (input.u64()?, input.i64()?, Index(input.u64()?));
+        let follows = Some(Index(input.u64()?)).filter(|index| *index > Index(0));
+        let [is_resent, has_asked_for_lock, is_concurrent] = decode_flags(input)?;
+        let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
+        let mut steps = Vec::new();
+        for _ in 0..input.count(STEP_BYTES_MIN)? {
+            let [is_read, has_failed, has_rowids, ignores_rows] = decode_flags(input)?;
+            let (number, digest) = (input.u32()?, u128::from_le_bytes(input.array()?));
+            let statement = decode_statement(input)?;
+            let rowids = has_rowids.then(|| RowidRange::decode_all(input)).transpose()?;
+            steps.push(CommitStep {
+                statement,
+                number,
+                digest,
+                is_read,
+                has_failed,
+                ignores_rows,
+                rowids,
+            });
+        }
+        Ok(Commit {
+            seed,
+            time_us,
+            base,
+            follows,
+            is_resent,
+            has_asked_for_lock,
+            is_concurrent,
+            state,
+            vm_steps_max,
+            steps,
+        })
+    }
+}
+
+fn encode_flags<const N: usize>(flags: [bool; N]) -> u8 {
+    flags.into_iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(flag))
+}
+
+fn decode_flags<const N: usize>(input: &mut Input<'_>) -> Result<[bool; N], DecodeError> {
+    match input.u8()? {
+        flags if flags >> N == 0 => Ok(std::array::from_fn(|bit| flags >> bit & 1 != 0)),
+        flags => Err(DecodeError::Tag(flags)),
+    }
+}

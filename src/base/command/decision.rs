@@ -1,0 +1,54 @@
+//! The leader's decision about a long statement (feature level 4), and its bytes. Pure functions.
+//!
+//! Layout (integers little-endian): entry u64, statement u32, ending u8 (0 done, 1 cancelled,
+//! 2 timed out).
+
+use super::DecodeError;
+use super::bytes::Input;
+use raft::Index;
+
+/// A statement of a log entry. Ids rise in the order in which statements are applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StatementId {
+    pub entry: Index,
+    pub number: u32,
+}
+
+/// How a long statement ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// It keeps the result that it has by itself, which may be an error.
+    Done = 0,
+    /// Somebody has asked for that.
+    Cancelled = 1,
+    /// It has run for longer than `-db-write-timeout`.
+    TimedOut = 2,
+}
+
+impl Ending {
+    pub fn from_code(code: u8) -> Option<Ending> {
+        [Ending::Done, Ending::Cancelled, Ending::TimedOut].into_iter().find(|it| *it as u8 == code)
+    }
+}
+
+/// How a long statement of an earlier entry ends. All statements before it that have no decision
+/// of their own are done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Decision {
+    pub statement: StatementId,
+    pub ending: Ending,
+}
+
+impl Decision {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.statement.entry.0.to_le_bytes());
+        out.extend_from_slice(&self.statement.number.to_le_bytes());
+        out.push(self.ending as u8);
+    }
+
+    pub(super) fn decode(input: &mut Input<'_>) -> Result<Decision, DecodeError> {
+        let statement = StatementId { entry: Index(input.u64()?), number: input.u32()? };
+        let code = input.u8()?;
+        Ok(Decision { statement, ending: Ending::from_code(code).ok_or(DecodeError::Tag(code))? })
+    }
+}

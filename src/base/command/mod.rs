@@ -1,0 +1,53 @@
+//! The content of log entries and their results. This is plain data: every other module may use it,
+//! and it uses only the types of the `raft` crate.
+//!
+//! Reading order: [`Value`] and [`Statement`] (what a client sends), [`Request`] and [`Command`]
+//! (the content of an entry; `codec` has its bytes), [`RequestId`] (recognises a repeated request),
+//! [`StatementResult`], [`Outcome`] and [`ResultSink`] (the results), [`Step`] and [`Batch`] (the
+//! same for sessions), `Commit` (an interactive transaction).
+
+pub(crate) mod batch;
+mod batch_codec;
+mod bytes;
+pub mod change;
+pub mod codec;
+mod commit;
+mod decision;
+pub mod extensions;
+mod grants;
+pub mod outcome;
+pub mod request_id;
+mod reservation;
+pub mod result;
+mod script;
+mod settings;
+mod sql_error;
+pub mod statement;
+mod tag;
+pub mod time;
+pub mod value;
+
+#[doc(hidden)]
+pub use crate::released::command::*;
+pub use batch::{
+    Batch, BatchResult, Condition, Description, Observed, SessionState, Step, StepResult, StepRows,
+};
+pub use codec::DecodeError;
+pub use commit::{Commit, CommitStep, Rejection};
+pub use decision::{Decision, Ending, StatementId};
+pub use extensions::{Extension, Extensions};
+pub(crate) use grants::TableRights;
+pub use grants::{Grants, Right};
+pub use outcome::{Outcome, Repeat};
+pub use request_id::{KeyError, RequestId, Sender};
+pub use reservation::{Reservation, RowidRange};
+pub use result::{Column, ResultSink, SinkFull, StatementResult};
+pub use script::{LoadScript, ScriptPart};
+pub use settings::{FeatureLevel, Settings};
+pub use sql_error::{Code, SqlError};
+pub use statement::{
+    Action, Command, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Parameter, Request,
+    Statement,
+};
+pub use tag::Tag;
+pub use value::{VALUE_BYTES, Value, ValueRef};

@@ -1,0 +1,452 @@
+//! The table of all flags of `ferrolite serve`.
+//!
+//! The parser, the environment, the configuration file, the help, the man page, the completions and
+//! `docs/flags.md` all follow it. It holds data only: it must never read the environment, the disk
+//! or the clock.
+
+/// The type of a flag's value, with the default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FlagKind {
+    /// `-name` or `-name=<bool>`; never `-name <bool>`.
+    Bool(bool),
+    /// A signed integer. A prefix such as `0x` gives the base.
+    Int(i64),
+    /// An unsigned integer. A prefix such as `0x` gives the base.
+    Uint(u64),
+    /// A duration such as `1h30m` or `7d`; the default is in nanoseconds.
+    Duration(i64),
+    /// Any text.
+    Text(&'static str),
+    /// Texts separated by commas; spaces are kept. An empty text is an empty list.
+    List,
+}
+
+/// Whether this build supports a flag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Status {
+    /// The flag does what its help says.
+    Active,
+    /// The flag is checked and then ignored. For flags that an operator can safely miss. The text
+    /// says why.
+    NoEffect(&'static str),
+    /// Any value other than the default is an error, because the operator relies on what the flag
+    /// does. The text says what is missing.
+    Refused(&'static str),
+}
+
+/// The section of the Markdown reference that lists a flag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Group {
+    General,
+    Http,
+    NodeTls,
+    Cluster,
+    Discovery,
+    Sqlite,
+    Raft,
+    Queue,
+    Services,
+}
+
+impl Group {
+    /// All groups, in the order of the reference.
+    pub const ALL: [Group; 9] = [
+        Group::General,
+        Group::Http,
+        Group::NodeTls,
+        Group::Cluster,
+        Group::Discovery,
+        Group::Sqlite,
+        Group::Raft,
+        Group::Queue,
+        Group::Services,
+    ];
+
+    /// The heading of the section.
+    pub fn title(self) -> &'static str {
+        match self {
+            Group::General => "General",
+            Group::Http => "HTTP API",
+            Group::NodeTls => "TLS between nodes",
+            Group::Cluster => "Addresses and joining",
+            Group::Discovery => "Discovery",
+            Group::Sqlite => "SQLite",
+            Group::Raft => "Raft and its log",
+            Group::Queue => "Queued writes",
+            Group::Services => "Backup, change data capture, metrics",
+        }
+    }
+}
+
+/// One row of the table.
+#[derive(Debug, Clone, Copy)]
+pub struct Flag {
+    /// The name without dashes.
+    pub name: &'static str,
+    pub kind: FlagKind,
+    pub group: Group,
+    pub status: Status,
+    /// True for flags that rqlite does not know.
+    pub ours: bool,
+    /// One or two sentences for `-h` and the reference.
+    pub help: &'static str,
+}
+
+const MS: i64 = 1_000_000;
+const SECOND: i64 = 1_000 * MS;
+const MINUTE: i64 = 60 * SECOND;
+const HOUR: i64 = 60 * MINUTE;
+const MIB: u64 = 1 << 20;
+
+/// Flags that the HTTP engine of the feature `tiny-http` cannot obey.
+const HTTPS: Status = if cfg!(feature = "tiny-http") {
+    Status::Refused("this build has the HTTP engine tiny-http, which cannot encrypt")
+} else {
+    Status::Active
+};
+const GO_PROFILE: Status = Status::NoEffect("there is no Go runtime to profile; use perf");
+
+/// A [`Flag`] with what its released fields cannot say.
+#[derive(Clone, Copy)]
+pub struct Row {
+    pub flag: Flag,
+    /// What the help calls the value. Empty for a switch; choices are separated by `|`.
+    pub value: &'static str,
+    /// The help begins with it.
+    pub is_common: bool,
+}
+
+/// A number of bytes, which may have a unit.
+pub(crate) const SIZE: &str = "SIZE";
+/// A number of milliseconds, or a duration with a unit.
+pub(crate) const MILLISECONDS: &str = "MS";
+pub(crate) const FILE: &str = "FILE";
+const ADDRESS: &str = "HOST:PORT";
+
+impl Row {
+    const fn takes(self, value: &'static str) -> Row {
+        Row { value, ..self }
+    }
+
+    const fn common(self) -> Row {
+        Row { is_common: true, ..self }
+    }
+}
+
+const fn row(
+    name: &'static str,
+    kind: FlagKind,
+    group: Group,
+    status: Status,
+    help: &'static str,
+) -> Row {
+    let value = match kind {
+        Bool(_) => "",
+        Int(_) | Uint(_) => "N",
+        Duration(_) => "DURATION",
+        Text(_) => "TEXT",
+        List => "LIST",
+    };
+    Row { flag: Flag { name, kind, group, status, ours: false, help }, value, is_common: false }
+}
+
+const fn ours(name: &'static str, kind: FlagKind, group: Group, help: &'static str) -> Row {
+    let mut row = row(name, kind, group, Active, help);
+    row.flag.ours = true;
+    row
+}
+
+use FlagKind::{Bool, Duration, Int, List, Text, Uint};
+use Group::{Cluster, Discovery, General, Http, NodeTls, Queue, Raft, Services, Sqlite};
+use Status::Active;
+
+/// The flags of the table, in the order of their names.
+pub const FLAGS: &[Flag] = &{
+    let mut flags = [ROWS[0].flag; ROWS.len()];
+    let mut at = 0;
+    while at < ROWS.len() {
+        flags[at] = ROWS[at].flag;
+        at += 1;
+    }
+    flags
+};
+
+/// The table. It is sorted by name, because [`find`] searches it by bisection.
+#[rustfmt::skip]
+pub const ROWS: &[Row] = &[
+    row("auth", Text(""), Http, Active,
+        "Path of the JSON file that names users, passwords or their hashes (see ferrolite hash-password), and permissions. \
+        It is reloaded when it changes. Empty: no authentication.").takes(FILE).common(),
+    row("auto-backup", Text(""), Services, Active,
+        "Path of the JSON file that configures periodic or continuous backups (point-in-time recovery): destination, interval, retention.")
+        .takes(FILE).common(),
+    row("auto-optimize-int", Duration(24 * HOUR), Sqlite, Active,
+        "Time between automatic runs of PRAGMA optimize; 0 turns them off."),
+    row("auto-restore", Text(""), Services, Active,
+        "Path of the JSON file that names the backup with which a new cluster begins. Nodes that have data ignore it.").takes(FILE),
+    row("auto-vacuum-int", Duration(0), Sqlite, Active,
+        "Time between automatic runs of VACUUM; 0 turns them off."),
+    row("bootstrap-expect", Int(0), Cluster, Active,
+        "Number of voters that must have announced themselves before the cluster is bootstrapped.").common(),
+    row("bootstrap-expect-timeout", Duration(120 * SECOND), Cluster, Active,
+        "How long the bootstrap may take before the process gives up."),
+    ours("busy-poll", Duration(MS / 2), General,
+        "As long as requests arrive at most this far apart, threads poll instead of sleeping. This trades CPU time for latency; 0 \
+        turns it off."),
+    row("cdc-config", Text(""), Services, Active,
+        "Change data capture: a webhook URL, stdout, or the path of a JSON file. Give it to all nodes. The value off ends the \
+        delivery. While the leader lacks the flag, changes are kept until a leader has it.").takes("URL_OR_FILE"),
+    ours("changes-age", Duration(0), Sqlite,
+        "Retention of the change stream (see -changes-size) by age; 0 means no limit."),
+    ours("changes-size", Text(""), Sqlite,
+        "Turn on the change stream of GET /db/changes, with this retention by size on each node, for example 256MB. \
+        All nodes follow the leader's flag. 0 drops the stream; empty leaves it as it is.").takes(SIZE),
+    row("cluster-connect-timeout", Duration(30 * SECOND), Cluster, Active,
+        "Timeout of a connection attempt to another node."),
+    ours("cluster-key", Text(""), NodeTls,
+        "Path of the pre-shared key, made with ferrolite key, that encrypts and authenticates traffic between nodes. Every node needs it.")
+        .takes(FILE).common(),
+    row("compress-snap-transport", Bool(false), Cluster, Active,
+        "Compress snapshots on their way to other nodes. Must be the same on every node."),
+    ours("config", Text(""), General,
+        "Path of a TOML file with the names of these flags as keys. The command line and FERROLITE_* variables override it.").takes(FILE).common(),
+    row("cpu-profile", Text(""), General, GO_PROFILE, "Path of a CPU profile to write.").takes(FILE),
+    ours("db-max-result-size", Uint(16 * MIB), Sqlite,
+        "Largest response in bytes. A larger one becomes an error. Large ones are built within -memory-budget.").takes(SIZE),
+    row("db-max-ro-conns", Int(256), Sqlite, Active,
+        "Largest number of read-only database connections; 0 means no limit."),
+    ours("db-read-timeout", Duration(5 * MINUTE), Sqlite,
+        "Statement timeout of reads, also when the client sets none; 0 means no limit."),
+    ours("db-write-timeout", Duration(0), Sqlite,
+        "Longest time for which a write or transaction may run SQL while it holds up other writes; 0 means no limit. Loads are exempt."),
+    row("disco-config", Text(""), Discovery, Active,
+        "Configuration of the discovery service: JSON text, or the path of a file that holds it.").takes("JSON_OR_FILE"),
+    row("disco-key", Text("rqlite"), Discovery, Active,
+        "Key prefix under which the cluster is found in a key-value discovery service.").takes("PREFIX"),
+    row("disco-mode", Text(""), Discovery, Active,
+        "How nodes find each other: consul-kv, etcd-kv, dns, dns-srv, or lan (the local network, with -cluster-key). Empty: only with -join.")
+        .takes("consul-kv|etcd-kv|dns|dns-srv|lan"),
+    ours("disk-min-free", Uint(64 * MIB), General,
+        "Free bytes on the disk of the data directory below which the cluster takes only reads and deletes; 0 means no limit.").takes(SIZE),
+    row("extensions-path", List, Sqlite, Active,
+        "Comma-separated SQLite extensions to load: files, directories, zip or tar.gz archives. Give the same to all nodes.").takes("FILE,..."),
+    ours("extensions-trust", List, Sqlite,
+        "Comma-separated functions, or whole extension files, that writes may use although not marked deterministic. Give the same to all nodes.")
+        .takes("NAME,..."),
+    ours("feature-level-max", Uint(0), Cluster,
+        "Keep the cluster's feature level from rising above this, so that nodes can return to the previous release; 0 means no limit."),
+    row("fk", Bool(false), Sqlite, Active,
+        "Enforce foreign keys on every connection. A setting of the cluster: it changes when all nodes run with the new value."),
+    ours("follow", List, Cluster,
+        "Run as an edge replica of the nodes at these URLs, such as https://db1.example.com,https://db2.example.com. It only dials out, \
+        and serves reads.").takes("URL,..."),
+    ours("follow-ca-cert", Text(""), Cluster,
+        "Path of the PEM CA bundle that verifies the nodes of -follow. Empty: the system's.").takes(FILE),
+    ours("follow-cert", Text(""), Cluster,
+        "Path of the PEM client certificate that an edge replica presents. Needs -follow-key.").takes(FILE),
+    ours("follow-credentials", Text(""), Cluster,
+        "Path of a file with one line, USER:PASSWORD, of a user with the permission replicate. Empty: the variable \
+        FERROLITE_FOLLOW_CREDENTIALS, if it is set.").takes(FILE),
+    ours("follow-key", Text(""), Cluster, "Path of the PEM private key of -follow-cert.").takes(FILE),
+    row("http-addr", Text("localhost:4001"), Http, Active, "Address on which the HTTP API listens, as host:port.").takes(ADDRESS).common(),
+    row("http-adv-addr", Text(""), Http, Active,
+        "HTTP address advertised to clients and other nodes, as host:port. Empty: the same as -http-addr.").takes(ADDRESS).common(),
+    row("http-allow-origin", Text(""), Http, Active,
+        "CORS: value of the Access-Control-Allow-Origin header. Empty: no such header.").takes("ORIGIN"),
+    row("http-ca-cert", Text(""), Http, HTTPS,
+        "Path of the PEM CA bundle that verifies client certificates, for -http-verify-client. Empty: the system's.").takes(FILE),
+    row("http-cert", Text(""), Http, HTTPS,
+        "Path of the PEM certificate for HTTPS. Intermediate certificates may follow it. Needs -http-key.").takes(FILE).common(),
+    row("http-key", Text(""), Http, HTTPS, "Path of the PEM private key for HTTPS. Needs -http-cert.").takes(FILE).common(),
+    ours("http-max-body-size", Uint(256 * MIB), Http, "Largest request body in bytes. A larger one is answered 413. \
+        Unless this flag is given, statements are also limited to a third of -memory-budget.").takes(SIZE),
+    ours("http-max-conns", Int(8192), Http, "Largest number of open client connections."),
+    ours("http-shutdown-delay", Duration(0), Http,
+        "How long a stopping node keeps serving while /readyz fails. It then lets open transactions end. 0 skips both."),
+    ours("http-shutdown-timeout", Duration(10 * SECOND), Http,
+        "How long a graceful stop waits for requests in progress, and with -http-shutdown-delay for transactions."),
+    row("http-verify-client", Bool(false), Http, HTTPS, "Require a valid certificate from HTTPS clients (mTLS)."),
+    row("http-verify-common-name", Text(""), Http, HTTPS,
+        "Common name that an HTTPS client's certificate must carry. Needs -http-verify-client.").takes("NAME"),
+    ours("http-workers", Int(64), Http, "Largest number of threads that handle requests."),
+    ours("idempotency-keys-max", Uint(10_000_000), Sqlite,
+        "Largest number of idempotency keys that the cluster keeps; beyond it, the oldest are evicted before they are 24 hours old. \
+        It changes when all nodes run with the new value."),
+    row("join", List, Cluster, Active,
+        "Comma-separated Raft addresses (host:port) of nodes through which to join a cluster.").takes("HOST:PORT,...").common(),
+    row("join-as", Text(""), Cluster, Active,
+        "User of the -auth file as whom this node joins and leaves its cluster.").takes("USER"),
+    row("join-attempts", Int(5), Cluster, Active, "How many times the whole -join list is tried."),
+    row("join-interval", Duration(3 * SECOND), Cluster, Active, "Pause between two rounds of join attempts."),
+    ours("log-format", Text("text"), General,
+        "Format of the log on stderr: text, or json for one object a line. The variable RUST_LOG filters it.").takes("text|json"),
+    row("mem-profile", Text(""), General, GO_PROFILE, "Path of a memory profile to write.").takes(FILE),
+    ours("memory-budget", Text(""), General,
+        "Memory for caches, transactions, requests, reads and responses, for example 2GB. Beyond it, work spills to disk or waits. \
+        Empty: three quarters of the cgroup's limit or of the machine's memory, or half of it from 2 GiB on.").takes(SIZE),
+    ours("metered-link", Bool(false), Cluster,
+        "For a read replica or an edge replica that pays for every byte: while nothing is written, it gets about one heartbeat a minute."),
+    row("node-ca-cert", Text(""), NodeTls, Active,
+        "Path of the PEM CA bundle that verifies other nodes. Empty: the system's.").takes(FILE),
+    row("node-cert", Text(""), NodeTls, Active,
+        "Path of the PEM certificate that this node presents to other nodes. Turns on TLS between nodes. Needs -node-key.").takes(FILE),
+    row("node-id", Text(""), General, Active,
+        "Name of this node, unique in the cluster and never to change. Empty: the advertised Raft address.").takes("ID").common(),
+    row("node-key", Text(""), NodeTls, Active, "Path of the PEM private key of -node-cert.").takes(FILE),
+    row("node-no-verify", Bool(false), NodeTls, Active, "Accept any certificate from the nodes that this one calls."),
+    row("node-verify-client", Bool(false), NodeTls, Active,
+        "Require a valid certificate from nodes that call this one (mTLS)."),
+    row("node-verify-common-name", Text(""), NodeTls, Active,
+        "Common name that a calling node's certificate must carry. Needs -node-verify-client.").takes("NAME"),
+    row("node-verify-server-name", Text(""), NodeTls, Active,
+        "Host name expected in the certificate of every node that this one calls.").takes("NAME"),
+    row("otlp-ca-cert", Text(""), Services, Active, "Path of the PEM CA bundle that verifies the collector.").takes(FILE),
+    row("otlp-cert", Text(""), Services, Active, "Path of this node's PEM certificate for the collector.").takes(FILE),
+    row("otlp-endpoint", Text(""), Services, Active,
+        "OpenTelemetry collector that takes OTLP over HTTP, as host:port; the port is usually 4318. Empty: no metrics are pushed.").takes(ADDRESS),
+    row("otlp-insecure", Bool(false), Services, Active, "Talk to the collector without TLS."),
+    row("otlp-interval", Duration(30 * SECOND), Services, Active,
+        "Time between two reports to the collector."),
+    row("otlp-key", Text(""), Services, Active, "Path of this node's PEM private key for the collector.").takes(FILE),
+    row("otlp-no-verify", Bool(false), Services, Active, "Accept any certificate from the collector."),
+    row("raft-addr", Text("localhost:4002"), Cluster, Active,
+        "Address on which this node listens for other nodes, as host:port.").takes(ADDRESS).common(),
+    row("raft-adv-addr", Text(""), Cluster, Active,
+        "Raft address advertised to other nodes, as host:port. Empty: the same as -raft-addr.").takes(ADDRESS).common(),
+    row("raft-apply-timeout", Duration(10 * SECOND), Raft, Active,
+        "How long a write may wait to be proposed to Raft."),
+    row("raft-cluster-remove-shutdown", Bool(false), Raft, Active,
+        "Remove this node from the cluster on a graceful stop. It joins again if it is started with -join or -disco-mode. The last \
+        voter stays a member."),
+    row("raft-commit-timeout", Duration(50 * MS), Raft, Active,
+        "How soon an idle leader tells followers of a new commit index; 0 means the default."),
+    row("raft-election-timeout", Duration(SECOND), Raft, Active,
+        "How long a candidate waits before it tries again; 0 means the default. At least -raft-heartbeat-timeout."),
+    row("raft-heartbeat-timeout", Duration(SECOND), Raft, Active,
+        "How long a follower waits for its leader before an election; 0 means the default."),
+    row("raft-leader-lease-timeout", Duration(0), Raft, Active,
+        "How long a leader without a quorum stays leader; 0 means 500ms. At most -raft-heartbeat-timeout."),
+    row("raft-log-level", Text("WARN"), Raft, Active,
+        "Lowest level of the log lines about Raft: TRACE, DEBUG, INFO, WARN, ERROR or OFF.").takes("TRACE|DEBUG|INFO|WARN|ERROR|OFF"),
+    row("raft-non-voter", Bool(false), Cluster, Active, "Join as a read replica that has no vote."),
+    row("raft-reap-node-timeout", Duration(0), Raft, Active,
+        "Remove voters that were unreachable for this long; 0 means never."),
+    row("raft-reap-read-only-node-timeout", Duration(0), Raft, Active,
+        "Remove read replicas that were unreachable for this long; 0 means never."),
+    row("raft-remove-shutdown", Bool(false), Raft, Active, "Stop Raft on this node when it sees itself removed."),
+    row("raft-shutdown-stepdown", Bool(true), Raft, Active, "Transfer leadership before a graceful stop."),
+    row("raft-snap", Uint(8192), Raft, Active,
+        "Number of log entries after which the log is compacted; 0 means the default."),
+    row("raft-snap-int", Duration(10 * SECOND), Raft, Active,
+        "How often the node checks whether to compact the log; 0 means every 120s, and only by the number of entries."),
+    row("raft-snap-wal-size", Uint(4 * MIB), Raft, Active,
+        "Bytes of log entries after which the log is compacted; 0 turns this trigger off.").takes(SIZE),
+    ours("raft-wal-segment-size", Uint(4 * MIB), Raft, "Size of a segment of the Raft log in bytes.").takes(SIZE),
+    ours("rejoin", Bool(false), Cluster,
+        "If the data of this node is corrupt, or -join or -disco-mode leads to another epoch of its cluster, set the data aside and join the leader there."),
+    ours("skip-entry", Uint(0), Raft,
+        "Index of a log entry that crashes every node that applies it. The entry then fails instead. Give this flag to every node of the cluster.")
+        .takes("INDEX"),
+    ours("slow-ms", Uint(0), Sqlite,
+        "Slow query log: statements that run at least this many milliseconds on this node, with plan and without values; 0 turns this off.")
+        .takes(MILLISECONDS),
+    row("trace-profile", Text(""), General, GO_PROFILE, "Path of an execution trace to write.").takes(FILE),
+    ours("transaction-mode", Text("standard"), Sqlite,
+        "How transactions begin. standard: as in SQLite. concurrent: BEGIN and BEGIN IMMEDIATE run as BEGIN CONCURRENT, without the write lock. \
+        exclusive: BEGIN runs as BEGIN IMMEDIATE. A user's transaction_mode in the -auth file overrides it.").takes("standard|concurrent|exclusive"),
+    ours("verify-int", Duration(24 * HOUR), Services,
+        "Time between divergence checks, in which the leader compares all replicas; 0 turns them off."),
+    row("version", Bool(false), General, Active, "Print the version and exit."),
+    ours("write-lock-idle", Duration(5 * SECOND), Sqlite,
+        "How long a transaction keeps the write lock while its client is silent; at most 10s. The value on the node that runs the \
+        transaction applies."),
+    ours("write-lock-wait", Duration(25 * SECOND), Sqlite,
+        "Longest wait of a write for the write lock. After that, the transaction that holds the lock loses it and continues without \
+        it. The leader's value applies."),
+    row("write-queue-batch-size", Int(128), Queue, Active, "Number of queued writes in one batch."),
+    row("write-queue-capacity", Int(1024), Queue, Active, "Number of queued writes that may wait; further ones block."),
+    row("write-queue-timeout", Duration(50 * MS), Queue, Active,
+        "How long a queued write may wait for others; 0 means until the batch is full."),
+    row("write-queue-tx", Bool(false), Queue, Active, "Write each batch of queued writes as one transaction."),
+    ours("write-steps-max", Uint(10_000_000_000), Sqlite,
+        "Largest number of steps of SQLite's virtual machine for one write, also when the client sets no db_timeout; 0 means no \
+        limit."),
+];
+
+/// Finds a flag by its name without dashes. Returns its position in [`FLAGS`].
+pub fn find(name: &str) -> Option<usize> {
+    FLAGS.binary_search_by(|flag| flag.name.cmp(name)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_is_sorted_and_has_every_name_once() {
+        for pair in FLAGS.windows(2) {
+            assert!(
+                pair[0].name < pair[1].name,
+                "-{} must stand before -{}",
+                pair[1].name,
+                pair[0].name
+            );
+        }
+    }
+
+    #[test]
+    fn every_flag_is_found_and_has_help() {
+        for (position, flag) in FLAGS.iter().enumerate() {
+            assert_eq!(find(flag.name), Some(position));
+            assert!(flag.help.ends_with('.'), "-{}: help is made of sentences", flag.name);
+            assert!(!flag.name.starts_with('-') && !flag.name.contains('='), "-{}", flag.name);
+        }
+        assert_eq!(find("xyz"), None);
+        assert_eq!(find(""), None);
+    }
+
+    #[test]
+    fn exactly_the_flags_that_rqlite_does_not_know_are_marked_as_ours() {
+        let ours: Vec<_> = FLAGS.iter().filter(|flag| flag.ours).map(|flag| flag.name).collect();
+        assert_eq!(
+            ours,
+            [
+                "busy-poll",
+                "changes-age",
+                "changes-size",
+                "cluster-key",
+                "config",
+                "db-max-result-size",
+                "db-read-timeout",
+                "db-write-timeout",
+                "disk-min-free",
+                "extensions-trust",
+                "feature-level-max",
+                "follow",
+                "follow-ca-cert",
+                "follow-cert",
+                "follow-credentials",
+                "follow-key",
+                "http-max-body-size",
+                "http-max-conns",
+                "http-shutdown-delay",
+                "http-shutdown-timeout",
+                "http-workers",
+                "idempotency-keys-max",
+                "log-format",
+                "memory-budget",
+                "metered-link",
+                "raft-wal-segment-size",
+                "rejoin",
+                "skip-entry",
+                "slow-ms",
+                "transaction-mode",
+                "verify-int",
+                "write-lock-idle",
+                "write-lock-wait",
+                "write-steps-max"
+            ]
+        );
+        assert_eq!(FLAGS.len() - ours.len(), 68);
+    }
+}

@@ -1,0 +1,84 @@
+//! The flags of an edge replica.
+
+use super::flags::FLAGS;
+use super::{CertificateFiles, RawFlags, certificate_files, path};
+use std::path::PathBuf;
+
+/// Flags that begin like this ask for something that only a member does.
+const OF_MEMBERS: [&str; 14] = [
+    "auto-backup",
+    "auto-restore",
+    "bootstrap-expect",
+    "cdc-config",
+    "cluster-key",
+    "disco-",
+    "http-shutdown-delay",
+    "join",
+    "node-ca-cert",
+    "node-cert",
+    "otlp-",
+    "raft-non-voter",
+    "rejoin",
+    "skip-entry",
+];
+
+#[derive(Debug, Clone)]
+pub struct Follow {
+    /// URLs without a slash at the end. At least one.
+    pub sources: Vec<String>,
+    pub credentials: Option<PathBuf>,
+    pub authorities: Option<PathBuf>,
+    pub certificate: Option<CertificateFiles>,
+    /// `-node-id`, if it is given.
+    pub name: Option<String>,
+}
+
+impl Follow {
+    /// `None`: the node is a member.
+    pub(super) fn from_flags(raw: &RawFlags) -> Option<Follow> {
+        let sources =
+            raw.list("follow").iter().map(|url| url.trim().trim_end_matches('/').to_owned());
+        (!raw.list("follow").is_empty()).then(|| Follow {
+            sources: sources.collect(),
+            credentials: path(raw, "follow-credentials"),
+            authorities: path(raw, "follow-ca-cert"),
+            certificate: certificate_files(raw, "follow-cert", "follow-key"),
+            name: Some(raw.text("node-id").to_owned()).filter(|name| !name.is_empty()),
+        })
+    }
+
+    /// What is wrong with the flags.
+    pub(super) fn mistake(raw: &RawFlags) -> Option<String> {
+        let changed = |starts: &[&str]| {
+            let mut given = FLAGS.iter().filter(|flag| raw.is_changed(flag));
+            given
+                .find(|flag| starts.iter().any(|start| flag.name.starts_with(start)))
+                .map(|it| it.name)
+        };
+        let Some(follow) = Follow::from_flags(raw) else {
+            return changed(&["follow-"]).map(|flag| format!("-{flag} needs -follow"));
+        };
+        if let Some(flag) = changed(&OF_MEMBERS) {
+            return Some(format!(
+                "-{flag} is for members of a cluster, and cannot be used with -follow"
+            ));
+        }
+        if follow.certificate.is_none() && changed(&["follow-cert", "follow-key"]).is_some() {
+            return Some("-follow-cert and -follow-key need each other".to_owned());
+        }
+        follow.sources.iter().find_map(|url| {
+            let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
+            // Clients are told the URL.
+            if url.contains('@') {
+                return Some(
+                    "-follow takes no user or password: use -follow-credentials".to_owned(),
+                );
+            }
+            let is_valid =
+                rest.is_some_and(|rest| !rest.is_empty() && !rest.contains(['?', '#', ' ']));
+            (!is_valid).then(|| {
+                format!("-follow takes URLs such as https://db1.example.com:4001, not {url:?}")
+            })
+        })
+    }
+}

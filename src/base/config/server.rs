@@ -1,0 +1,83 @@
+//! The whole configuration of a server process. New flags go here.
+
+use super::{Config, Follow, RawFlags, TransactionMode, duration, interval, unless_zero};
+use crate::text::size;
+use std::ops::Deref;
+use std::time::Duration;
+
+/// It dereferences to the [`Config`], which has the addresses, the cluster and the services.
+#[derive(Debug, Clone)]
+pub struct ServerConfig {
+    pub base: Config,
+    /// `None`: the node is a member, and no edge replica.
+    pub follow: Option<Follow>,
+    /// `-metered-link`.
+    pub metered_link: bool,
+    /// `-feature-level-max`. `None`: the level is not held.
+    pub level_max: Option<u64>,
+    /// `-busy-poll`.
+    pub busy_poll: Duration,
+    /// `-idempotency-keys-max`.
+    pub idempotency_keys_max: u64,
+    pub write_lock_times: WriteLockTimes,
+    pub transaction_mode: TransactionMode,
+    /// `-db-write-timeout`.
+    pub write_timeout: Option<Duration>,
+    /// `-memory-budget`. `None`: it follows the machine.
+    pub memory_budget: Option<u64>,
+    /// `-http-max-body-size` is given.
+    pub has_body_limit: bool,
+    /// `-http-shutdown-delay`. `None`: the node stops without a drain.
+    pub shutdown_delay: Option<Duration>,
+}
+
+impl ServerConfig {
+    /// [`Config::from_flags`] has checked the flags, and made `base` of them.
+    pub fn new(base: Config, raw: &RawFlags) -> ServerConfig {
+        ServerConfig {
+            base,
+            follow: Follow::from_flags(raw),
+            metered_link: raw.bool("metered-link"),
+            level_max: unless_zero(raw.uint("feature-level-max")),
+            busy_poll: duration(raw.duration_ns("busy-poll")),
+            idempotency_keys_max: raw.uint("idempotency-keys-max"),
+            write_lock_times: WriteLockTimes::from_flags(raw),
+            transaction_mode: TransactionMode::from_name(raw.text("transaction-mode"))
+                .unwrap_or_default(),
+            write_timeout: interval(raw, "db-write-timeout"),
+            memory_budget: size::parse(raw.text("memory-budget")),
+            has_body_limit: raw.is_given("http-max-body-size"),
+            shutdown_delay: interval(raw, "http-shutdown-delay"),
+        }
+    }
+}
+
+impl Deref for ServerConfig {
+    type Target = Config;
+
+    fn deref(&self) -> &Config {
+        &self.base
+    }
+}
+
+/// How long a transaction may keep the write lock from others.
+#[derive(Debug, Clone, Copy)]
+pub struct WriteLockTimes {
+    /// `-write-lock-idle`.
+    pub idle: Duration,
+    /// `-write-lock-wait`.
+    pub wait: Duration,
+}
+
+impl WriteLockTimes {
+    fn from_flags(raw: &RawFlags) -> WriteLockTimes {
+        let time = |name| duration(raw.duration_ns(name));
+        WriteLockTimes { idle: time("write-lock-idle"), wait: time("write-lock-wait") }
+    }
+}
+
+impl Default for WriteLockTimes {
+    fn default() -> WriteLockTimes {
+        WriteLockTimes::from_flags(&RawFlags::default())
+    }
+}

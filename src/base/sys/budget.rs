@@ -1,0 +1,204 @@
+//! The memory budget of the process (`-memory-budget`), divided into shares. Any thread.
+//!
+//! A share says when work spills to disk or waits. It differs between nodes, so it must never
+//! decide the result of a write. Nothing is allocated in advance.
+
+use super::machine::memory_limit::{self, Bound};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+const MIB: usize = 1024 * 1024;
+
+/// The least budget.
+pub(crate) const BYTES_MIN: u64 = 64_000_000;
+/// From this budget on, one request alone may be as large as the manual's tables say.
+const STANDARD_BYTES: usize = 192 * MIB;
+/// Code, stacks, the buffers of the log, and connections.
+const PROGRAM_BYTES: usize = 24 * MIB;
+/// The rest is divided into this many units, 8 MiB each for the standard budget.
+const UNITS: usize = 21;
+/// With this unit every single request fits, so more memory goes mainly to caches.
+const UNIT_BYTES_MAX: usize = 48 * MIB;
+/// A process of 32 bits has no addresses for more.
+const BYTES_MAX: usize = usize::MAX / 3;
+
+/// The shares of the memory budget, and the limits that follow from them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shares {
+    pub total_bytes: usize,
+    /// Where the total comes from: `flag`, `cgroup`, `machine` or `default`.
+    pub source: &'static str,
+    /// The page cache of the connection that applies the log.
+    pub writer_cache_bytes: usize,
+    /// The private page caches of all read connections.
+    pub read_cache_bytes: usize,
+    /// The page cache behind them, which reads and transactions share.
+    pub page_cache_bytes: usize,
+    /// All open transactions together: changed pages, journals and page caches.
+    pub transaction_bytes: usize,
+    /// Queued writes.
+    pub queue_bytes: usize,
+    /// Buffers, requests in progress, small reads and cursors; see [`take_common`].
+    pub common_bytes: usize,
+    /// Large requests, reads and responses; see `admission`.
+    pub large_bytes: usize,
+    /// Most memory of one read with short SQL. It is a part of `large_bytes`.
+    pub read_bytes_max: usize,
+    /// The largest body that is handled in memory.
+    pub body_bytes_max: u64,
+}
+
+impl Shares {
+    const fn of(total_bytes: usize, source: &'static str) -> Shares {
+        let rest = total_bytes - PROGRAM_BYTES;
+        let unit = lesser(rest / UNITS, UNIT_BYTES_MAX);
+        let eighth = (rest - UNITS * unit) / 8;
+        Shares {
+            total_bytes,
+            source,
+            writer_cache_bytes: unit + 2 * eighth,
+            read_cache_bytes: unit / 2 + eighth / 8,
+            page_cache_bytes: unit / 2 + eighth / 8 * 7,
+            transaction_bytes: 2 * unit + 2 * eighth,
+            // A batch of the queue must fit into a log entry.
+            queue_bytes: lesser(unit, 16 * MIB),
+            common_bytes: 6 * unit + eighth,
+            large_bytes: 10 * unit + 2 * eighth,
+            read_bytes_max: 8 * unit,
+            body_bytes_max: (total_bytes / BODY_COPIES) as u64,
+        }
+    }
+
+    /// What one request may take if it runs alone.
+    pub fn work_bytes(&self) -> usize {
+        self.total_bytes - PROGRAM_BYTES
+    }
+
+    /// The SQLite connections of open transactions. They come on top of the shares, because a node
+    /// with so many transactions hardly has the largest requests at the same time.
+    pub fn overlay_bytes(&self) -> usize {
+        self.total_bytes / 2
+    }
+
+    /// The default shares of a machine with so much memory.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn for_memory(bytes: u64) -> Shares {
+        Shares::of(default_for(bytes) as usize, "machine")
+    }
+
+    /// The shares by name, and their use where it is counted.
+    pub fn list(&self, large_used: usize) -> [(&'static str, usize, Option<usize>); 8] {
+        [
+            ("program", PROGRAM_BYTES, None),
+            ("writer_cache", self.writer_cache_bytes, None),
+            ("read_caches", self.read_cache_bytes, None),
+            ("page_cache", self.page_cache_bytes, Some(PAGE_CACHE_USED.load(Ordering::Relaxed))),
+            ("transactions", self.transaction_bytes, None),
+            ("queue", self.queue_bytes, None),
+            ("common", self.common_bytes, Some(COMMON_USED.load(Ordering::Relaxed))),
+            ("large", self.large_bytes, Some(large_used)),
+        ]
+    }
+}
+
+/// A body is in memory as statements, as a log entry, and as SQLite's copy.
+pub const BODY_COPIES: usize = 3;
+
+/// What a statement or a parameter takes in addition, however short it is.
+pub const ITEM_BYTES: usize = 100;
+
+const fn lesser(a: usize, b: usize) -> usize {
+    if a < b { a } else { b }
+}
+
+static SHARES: OnceLock<Shares> = OnceLock::new();
+static COMMON_USED: AtomicUsize = AtomicUsize::new(0);
+/// The shared page cache counts its bytes here.
+pub static PAGE_CACHE_USED: AtomicUsize = AtomicUsize::new(0);
+
+/// The shares of this process. Those of the standard budget, unless a server has set another.
+#[inline]
+pub fn get() -> Shares {
+    static STANDARD: Shares = Shares::of(STANDARD_BYTES, "default");
+    *SHARES.get().unwrap_or(&STANDARD)
+}
+
+/// Sets the budget, before anything uses it. Without `bytes`, it follows the memory that the
+/// process may use. `limits_bodies`: no flag has decided how large a body may be.
+pub fn set(bytes: Option<u64>, limits_bodies: bool) {
+    let (bytes, source) = match (bytes, memory_limit::memory()) {
+        (Some(bytes), _) => (bytes, "flag"),
+        (None, Some((memory, Bound::Cgroup))) => (default_for(memory), "cgroup"),
+        (None, Some((memory, Bound::Machine))) => (default_for(memory), "machine"),
+        (None, None) => (STANDARD_BYTES as u64, "default"),
+    };
+    let mut shares = Shares::of(bytes.clamp(BYTES_MIN, BYTES_MAX as u64) as usize, source);
+    if !limits_bodies {
+        shares.body_bytes_max = u64::MAX;
+    }
+    // Of several servers in one process, the first decides.
+    let _ = SHARES.set(shares);
+}
+
+/// The kernel needs the rest for its page cache and for sockets.
+fn default_for(memory: u64) -> u64 {
+    // A machine of 256 MiB reports less than that, and must still get the standard budget.
+    let of_tiny = (memory / 8 * 7).min(STANDARD_BYTES as u64);
+    let of_small = (memory / 4 * 3).min(1 << 30);
+    of_tiny.max(of_small).max(memory / 2)
+}
+
+/// Takes `bytes` of the common share for a consumer that has `used` of it and may have `bytes_max`.
+/// The consumers' limits add up to more than the share. So that none of them starves, each always
+/// gets a sixteenth of its limit.
+#[must_use]
+pub fn take_common(used: &AtomicUsize, bytes: usize, bytes_max: usize) -> bool {
+    let own = used.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+    let all = COMMON_USED.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+    let fits = own <= bytes_max / 16 || own <= bytes_max && all <= get().common_bytes;
+    if !fits {
+        return_common(used, bytes);
+    }
+    fits
+}
+
+/// Returns what [`take_common`] has granted.
+pub fn return_common(used: &AtomicUsize, bytes: usize) {
+    used.fetch_sub(bytes, Ordering::Relaxed);
+    COMMON_USED.fetch_sub(bytes, Ordering::Relaxed);
+}
+
+/// Whether half of the common share is in use, so that input which can wait should.
+pub fn is_common_scarce() -> bool {
+    COMMON_USED.load(Ordering::Relaxed) > get().common_bytes / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shares_fit_into_the_budget_and_grow_with_it() {
+        let mut before = Shares::of(BYTES_MIN as usize, "flag").list(0);
+        for total in (64..1300).step_by(7).map(|mib| mib * MIB).chain([BYTES_MAX]) {
+            let shares = Shares::of(total, "flag");
+            let list = shares.list(0);
+            assert!(list.iter().map(|share| share.1).sum::<usize>() <= total, "{shares:?}");
+            assert!(shares.read_bytes_max <= shares.large_bytes);
+            // Rounding may take a few bytes.
+            assert!(list.iter().zip(before).all(|(now, was)| now.1 + 64 >= was.1), "{shares:?}");
+            before = list;
+        }
+    }
+
+    #[test]
+    fn a_machine_of_256_mib_keeps_the_limit_of_a_read_and_a_server_gets_large_caches() {
+        let budget = |mib: u64| default_for(mib << 20) >> 20;
+        assert_eq!(
+            [128, 228, 256, 512, 2048, 65536].map(budget),
+            [112, 192, 192, 384, 1024, 32768]
+        );
+        assert_eq!(Shares::of(STANDARD_BYTES, "flag").read_bytes_max, 64 * MIB);
+        assert!(Shares::of(2000 * MIB, "flag").writer_cache_bytes > 256 * MIB);
+    }
+}

@@ -1,0 +1,67 @@
+//! The two clocks of this machine. State machines take the time as a value; their drivers read it
+//! here, where the simulator can replace it.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// The monotonic clock.
+pub fn now() -> Instant {
+    #[cfg(any(test, feature = "testing"))]
+    if let Some(now) = simulated::now() {
+        return now;
+    }
+    Instant::now()
+}
+
+pub fn since(earlier: Instant) -> Duration {
+    now().saturating_duration_since(earlier)
+}
+
+/// The simulator runs this thread, and allows no other.
+pub fn is_simulated() -> bool {
+    #[cfg(any(test, feature = "testing"))]
+    return simulated::get().is_some();
+    #[cfg(not(any(test, feature = "testing")))]
+    false
+}
+
+/// The wall clock, in microseconds since the Unix epoch.
+pub fn wall_us() -> i64 {
+    #[cfg(any(test, feature = "testing"))]
+    if let Some(time) = simulated::get() {
+        return time.wall_us;
+    }
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as i64)
+}
+
+/// The time that the simulator shows to its own thread.
+#[cfg(any(test, feature = "testing"))]
+pub mod simulated {
+    use std::cell::Cell;
+    use std::time::{Duration, Instant};
+
+    #[derive(Clone, Copy)]
+    pub struct Time {
+        pub now: Instant,
+        pub wall_us: i64,
+        /// Each reading of the monotonic clock advances it so far, as if the work took time.
+        pub step: Duration,
+    }
+
+    thread_local! {
+        static TIME: Cell<Option<Time>> = const { Cell::new(None) };
+    }
+
+    pub fn set(time: Option<Time>) {
+        TIME.set(time);
+    }
+
+    pub fn get() -> Option<Time> {
+        TIME.get()
+    }
+
+    pub(super) fn now() -> Option<Instant> {
+        let time = get()?;
+        set(Some(Time { now: time.now + time.step, ..time }));
+        Some(time.now)
+    }
+}

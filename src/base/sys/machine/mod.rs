@@ -1,0 +1,24 @@
+//! What the process asks of the machine it runs on: memory, disk, priority of threads. Any thread.
+//!
+//! This module names no other module of this crate, so that every module can use it.
+
+pub mod disk;
+pub mod in_use;
+pub mod memory;
+pub(crate) mod memory_limit;
+pub mod process;
+pub mod systemd;
+pub mod threads;
+pub mod unnamed;
+pub mod writeback;
+
+/// Sets up the allocator and the limit on file descriptors. Call it once, before other threads
+/// exist.
+pub fn prepare_process() {
+    memory::configure_allocator();
+    // Shells set the limit on descriptors to 1,024, for programs that still use `select`.
+    let mut limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    limit.current = limit.maximum;
+    // If this fails, the HTTP engine works with the descriptors that there are.
+    let _ = rustix::process::setrlimit(rustix::process::Resource::Nofile, limit);
+}

@@ -1,0 +1,35 @@
+//! What the process needs from the operating system. Names no other module of this crate.
+//!
+//! - [`machine`]: memory, disk and thread priority
+//! - `access`: owners and permissions of files
+//! - [`admission`]: bounds the memory for large work, with `semaphore`, `reservations` and
+//!   `capacity`
+//! - `budget`: the memory budget, and its shares
+//! - `descriptors`: the budget of file descriptors
+//! - [`durable`]: small files that survive a crash
+//! - `files`: calls on files that may be missing
+//! - [`reload`]: files that are read again when they change
+//! - `busy_poll`: a busy thread polls for work for a moment before it sleeps
+//! - [`cancel`], [`random`]: the end of waiting, random numbers
+//! - `oneshot`: a thread waits for a callback
+//! - `clock`, `mutant`: the time and deliberate faults, which the simulator controls
+
+pub mod access;
+pub mod admission;
+pub mod budget;
+pub mod busy_poll;
+pub mod cancel;
+pub(crate) mod capacity;
+pub mod clock;
+pub mod descriptors;
+pub mod durable;
+pub mod files;
+pub mod machine;
+pub mod mutant;
+pub mod oneshot;
+pub mod random;
+pub mod reload;
+mod reservations;
+pub(crate) mod semaphore;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;

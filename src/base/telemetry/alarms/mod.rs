@@ -1,0 +1,125 @@
+//! The alarms of one node. Only a row of `table` can be raised.
+//!
+//! The coordinator has a [`Board`] from the first second, and the open store has another one in its
+//! state. `/readyz?alarms`, `/status` and `/metrics` show both. Clone a board to hand it to a
+//! module of any layer.
+
+mod table;
+
+pub use table::{Alarm, TABLE};
+
+use crate::sys::clock;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+impl Alarm {
+    pub fn row(self) -> &'static table::Row {
+        &TABLE[self as usize]
+    }
+
+    pub fn with(self, detail: String) -> Raised {
+        Raised { alarm: self, part: self.row().part, detail }
+    }
+}
+
+/// An alarm that is on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Raised {
+    pub alarm: Alarm,
+    pub part: &'static str,
+    pub detail: String,
+}
+
+impl Raised {
+    /// As in `/readyz?alarms`.
+    pub fn line(&self) -> String {
+        format!("{}: {}", self.part, self.detail)
+    }
+
+    pub fn line_without_detail(&self) -> String {
+        format!(
+            "{}: alarm {}; details need the permission status",
+            self.part,
+            self.alarm.row().name
+        )
+    }
+}
+
+type Provider = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+
+/// Clones share their alarms. Nothing here writes to the log.
+#[derive(Clone, Default)]
+pub struct Board(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    /// By alarm and subject: the detail, and when it was last raised.
+    raised: BTreeMap<(Alarm, String), (String, Instant)>,
+    watched: Vec<(Alarm, Provider)>,
+}
+
+impl Board {
+    /// Raises the alarm, or replaces its detail. `subject` tells several of a kind apart, such as
+    /// one for each peer; it may be empty. Returns whether the detail is new, and so worth a line
+    /// in the log.
+    pub fn raise(&self, alarm: Alarm, subject: &str, detail: impl Into<String>) -> bool {
+        let detail = detail.into();
+        let entry = (detail.clone(), clock::now());
+        let before = self.0.lock().raised.insert((alarm, subject.to_owned()), entry);
+        before.is_none_or(|(before, _)| before != detail)
+    }
+
+    pub fn clear(&self, alarm: Alarm, subject: &str) {
+        self.0.lock().raised.remove(&(alarm, subject.to_owned()));
+    }
+
+    /// For a state that is kept elsewhere: the alarm is on for each detail that `details` returns.
+    /// It must not block.
+    pub fn watch<I: IntoIterator<Item = String>>(
+        &self,
+        alarm: Alarm,
+        details: impl Fn() -> I + Send + Sync + 'static,
+    ) {
+        self.0.lock().watched.push((alarm, Arc::new(move || details().into_iter().collect())));
+    }
+
+    /// The alarms that are on.
+    pub fn raised(&self) -> Vec<Raised> {
+        let mut state = self.0.lock();
+        state.raised.retain(|(alarm, _), (_, at)| {
+            alarm.row().lasts.is_none_or(|lasts| clock::since(*at) < lasts)
+        });
+        let raised =
+            state.raised.iter().map(|((alarm, _), (detail, _))| alarm.with(detail.clone()));
+        let mut all: Vec<_> = raised.collect();
+        let watched = state.watched.clone();
+        // A source takes locks of its own, whose holders may raise alarms.
+        drop(state);
+        for (alarm, details) in watched {
+            all.extend(details().into_iter().map(|detail| alarm.with(detail)));
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_is_on_for_each_subject_until_it_is_cleared() {
+        let board = Board::default();
+        let lines = || board.raised().iter().map(Raised::line).collect::<Vec<_>>();
+        assert!(board.raise(Alarm::PeerStalled, "a", "a is slow"));
+        assert!(!board.raise(Alarm::PeerStalled, "a", "a is slow"));
+        assert!(board.clone().raise(Alarm::PeerStalled, "a", "a is gone"));
+        assert!(board.raise(Alarm::PeerStalled, "b", "b is gone"));
+        board.watch(Alarm::Clock, || Some("not set".to_owned()));
+        assert_eq!(lines(), ["links: a is gone", "links: b is gone", "clock: not set"]);
+        board.clear(Alarm::PeerStalled, "a");
+        assert_eq!(lines(), ["links: b is gone", "clock: not set"]);
+        assert_eq!(Board::default().raised(), []);
+    }
+}

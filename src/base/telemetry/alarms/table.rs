@@ -1,0 +1,209 @@
+//! Every alarm that a node can raise. `docs/alarms.md` is generated from this table:
+//! `FERROLITE_REGENERATE=1 cargo test --test project reference`. That test includes this file, so
+//! it names nothing else of the crate.
+
+use std::time::Duration;
+
+const DAY: Option<Duration> = Some(Duration::from_secs(24 * 3600));
+
+/// One row of the table. The texts are Markdown; links are relative to `docs/`.
+pub struct Row {
+    /// In `/status` and `/metrics`. Released names stay.
+    pub name: &'static str,
+    /// Begins the alarm's line in `/readyz?alarms`.
+    pub part: &'static str,
+    /// For events that leave no state behind: the alarm ends this long after it was last raised.
+    pub lasts: Option<Duration>,
+    #[allow(dead_code, reason = "only the generator of the page reads it")]
+    pub meaning: &'static str,
+    #[allow(dead_code, reason = "only the generator of the page reads it")]
+    pub remedy: &'static str,
+}
+
+macro_rules! alarms {
+    ($($alarm:ident($name:literal, $part:literal, $lasts:expr) $meaning:literal => $remedy:literal;)*) => {
+        /// A state that needs a person.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Alarm {
+            $($alarm,)*
+        }
+
+        /// In the order of [`Alarm`].
+        pub const TABLE: &[Row] = &[$(
+            Row { name: $name, part: $part, lasts: $lasts, meaning: $meaning, remedy: $remedy },
+        )*];
+    };
+}
+
+// Variant(name, part, lasts) meaning => remedy;
+alarms! {
+    Barred("barred", "store", None)
+        "The node refuses all requests until an operator decides what happens to its data."
+        => "Follow the advice in the alarm, then start the node again.";
+    OtherHistory("other_history", "cluster", None)
+        "A node that this one is configured to join, or that lists this one as a member, has a \
+         different history of the database. Clients may be reading and writing both."
+        => "[Decide which history to keep](recovery.md#two-histories), and let the nodes of the \
+            other one join it.";
+    EdgeStopped("edge_stopped", "edge", None)
+        "This [edge replica](edge-replicas.md) cannot follow its source: its credentials are \
+         refused, the source has another history, or it lacks a feature level, an extension or \
+         disk space. It goes on serving the data that it has."
+        => "Do what the alarm says. The replica tries again by itself.";
+    Quarantine("quarantine", "store", None)
+        "This replica differs from the others or is damaged. It serves nothing until it has a \
+         snapshot from the leader."
+        => "The node repairs itself if it reaches a healthy leader. Otherwise [restore a \
+            backup](backups.md).";
+    Repaired("repaired", "store", None)
+        "A repair has replaced this node's database, or another damaged file."
+        => "[Examine the old database](cluster.md#after-a-repair), then remove what the alarm \
+            names.";
+    ReplicasDiffer("replicas_differ", "store", None)
+        "Replicas have computed different results, or the divergence check has found that they \
+         differ and no majority to repair them from, as with two nodes."
+        => "The leader checks and repairs by itself. If the alarm stays, compare the databases, \
+            move the directory of the wrong node away, start it with `-join`, and run `POST \
+            /verify`.";
+    VerdictVoided("verdict_voided", "store", DAY)
+        "This node was outvoted in a divergence check, and the winners were lost before they had \
+         repaired it. Its content now counts."
+        => "Check the writes before the index in the alarm. A winner that returns [keeps its old \
+            database](cluster.md#after-a-repair).";
+    Damaged("damaged", "store", None)
+        "The database file is damaged or cannot be read. Its disk may be failing."
+        => "Replace the disk. A member [repairs itself](integrity.md#in-a-cluster). A single node \
+            [needs a backup](integrity.md#on-a-single-node).";
+    ApplierStopped("applier_stopped", "store", None)
+        "A write needs more space than the disk, or that of SQLite's temporary files, has. The \
+         node applies nothing."
+        => "[Free space](operations.md#a-full-disk). The node then restarts itself.";
+    EntryWithheld("entry_withheld", "store", None)
+        "A [log entry has crashed this node](operations.md#a-log-entry-that-crashes-the-node) \
+         repeatedly. It applies nothing until the nodes have decided about the entry."
+        => "Start the other voters. If that is impossible, use `-skip-entry`.";
+    EntrySkipped("entry_skipped", "store", DAY)
+        "A write that crashed the nodes was made to fail."
+        => "Find the client that sent it, and do not let it repeat the write.";
+    LongWrite("long_write", "store", None)
+        "This node has been applying or validating one write for more than 5 s, and all others wait."
+        => "[Find the statement](activity.md). Cancel it, or let it finish.";
+    WriteLockQueue("write_lock_queue", "store", Some(Duration::from_secs(600)))
+        "For 10 s, two or more transactions of this node waited for the write lock on average, and \
+         `-transaction-mode` is `standard`."
+        => "[Choose a mode](transactions.md#which-mode-to-choose): `concurrent` lets transactions \
+            overlap, and `exclusive` keeps the queue without the alarm.";
+    QueueDropped("queue_dropped", "queue", DAY)
+        "Queued writes were accepted and then dropped, or their outcome is unknown."
+        => "Remove the cause that the alarm names, check the data, and send the writes again.";
+    OutsideReader("outside_reader", "store", None)
+        "[Another process](operations.md#reading-the-database-file) holds a read transaction, and \
+         the `-wal` file has grown beyond 135 MB."
+        => "End that transaction. Later writes shrink the file and end the alarm.";
+    Deviation("deviation", "store", DAY)
+        "A write of a [transaction](transactions.md) had a different result on this node than the \
+         one that its client received."
+        => "Run `POST /verify`, check the rows of that transaction, and look for a trusted \
+            function that is not deterministic.";
+    Extensions("extensions", "store", None)
+        "The [extensions](extensions.md) in this node's flags are not in force."
+        => "Start all nodes with the same files.";
+    DiskSpace("disk_space", "disk", None)
+        "The disk of this node, or those of a quorum, are nearly full. Writes that add data are \
+         refused."
+        => "Free or add space, or delete rows.";
+    DiskStalled("disk_stalled", "disk", None)
+        "A sync of the log hangs, so this node has given up leadership."
+        => "Check the disk.";
+    IdempotencyKeys("idempotency_keys", "idempotency", None)
+        "[Idempotency keys](using.md#retention-of-keys) are kept for less than 24 hours, so a late \
+         retry is applied again."
+        => "Raise `-idempotency-keys-max` on all nodes.";
+
+    NoLeader("no_leader", "cluster", None)
+        "This node has known no leader, or has not found its cluster, for half a minute."
+        => "Start or reconnect the voters that the alarm names. If they are lost, [recover the \
+            cluster](cluster.md#quorum-loss).";
+    Removed("removed", "cluster", None)
+        "This node was removed from its cluster."
+        => "Stop it, or start it with `-join`. If it was removed for its silence, it joins again \
+            by itself.";
+    TwoLeaders("two_leaders", "cluster", DAY)
+        "Two nodes led in the same term. A data directory was cloned or rolled back."
+        => "Stop both and compare their databases. Let the wrong one join with an empty directory.";
+    TwoProcesses("two_processes", "cluster", Some(Duration::from_secs(120)))
+        "Two processes have connected as the same node, from clones of one data directory. The \
+         later one is refused."
+        => "Stop one. Move its directory away, and start it with `-join` and its own `-node-id`.";
+    PeerSetBack("peer_set_back", "links", DAY)
+        "A member has lost entries that it had acknowledged. The leader raises this, and sends the \
+         entries again."
+        => "Check the member's disk, and that nobody has [put an older directory \
+            back](operations.md#when-something-fails).";
+    PeerUnreachable("peer_unreachable", "links", None)
+        "A voter has not answered for a minute, so the cluster tolerates one failure less. The \
+         leader raises this."
+        => "Check the voter and its link. Remove it if it is gone for good.";
+    PeerStalled("peer_stalled", "links", None)
+        "A member lacks entries and has not advanced for a minute. The leader raises this."
+        => "Check the member, its link and its disk. Remove it if it is gone for good.";
+    Clock("clock", "clock", None)
+        "The clock is not set, differs from a peer's, or has jumped in the last ten minutes."
+        => "Synchronise the clocks, for example with NTP.";
+    Discovery("discovery", "discovery", None)
+        "The source of `-disco-mode` cannot be used, so new nodes may not find the cluster."
+        => "Repair DNS, Consul or etcd, or the settings for it.";
+    Settings("settings", "upgrade", None)
+        "A flag of this node differs from the [cluster's setting](upgrading.md), or needs a higher \
+         feature level."
+        => "Start all nodes with the same value, or finish the upgrade.";
+    UpgradeCheck("upgrade_check", "upgrade", DAY)
+        "While nodes ran different builds, their replicas differed or could not be compared."
+        => "Finish the [upgrade](upgrading.md), then run `POST /verify`.";
+
+    Reload("reload", "reload", None)
+        "A changed users file, certificate or key was rejected. The old one stays in force, with \
+         its passwords, and the next start would fail."
+        => "Correct the file. The node reads it again within seconds.";
+    CertificateExpired("certificate_expired", "tls", None)
+        "The certificate of the API or of this node, an intermediate or a CA has expired, so new \
+         connections with clients or peers fail."
+        => "[Replace the file](security.md). `ferrolite_certificate_remaining_seconds` warns in \
+            advance.";
+
+    PeriodicBackups("periodic_backups", "auto_backups", None)
+        "A periodic [backup](backups.md) has failed, is missing or cannot be restored, \
+         retention cannot delete, or a clone uses the destination."
+        => "Check the destination, its credentials and its free space. The node keeps trying. \
+            Stop a clone, and [set its history aside](backups.md#clones-and-old-copies).";
+    ContinuousBackups("continuous_backups", "continuous_backups", None)
+        "The continuous [backup](backups.md) is behind, has a gap or cannot be restored, \
+         retention cannot delete, or a clone uses the destination."
+        => "Check the destination, its credentials and its free space. The node keeps trying. \
+            Stop a clone, and [set its history aside](backups.md#clones-and-old-copies). \
+            For a [gap](backups.md#gaps), start the members that are down.";
+
+    ChangesUnclaimed("changes_unclaimed", "store", None)
+        "[Changes](changes.md) are kept for a receiver that is not configured on the leader."
+        => "Start all nodes with the same `-cdc-config`, or with `-cdc-config off`.";
+    CdcDelivery("cdc_delivery", "cdc", None)
+        "[Changes](changes.md) do not reach their receiver."
+        => "Check the receiver, and that all nodes have the same `-cdc-config`.";
+    ChangesLost("changes_lost", "cdc", DAY)
+        "[Changes](changes.md) were removed or dropped before their receiver had them."
+        => "Bring the receiver up to date from the database.";
+    CdcStart("cdc_start", "cdc_start", None)
+        "The files of `-cdc-config` cannot be used."
+        => "Correct them. The node keeps trying.";
+    OtlpDelivery("otlp_delivery", "otlp", None)
+        "Metrics do not reach the OpenTelemetry collector."
+        => "Check the collector and `-otlp-endpoint`.";
+    OtlpStart("otlp_start", "otlp_start", None)
+        "The certificates for the OpenTelemetry collector cannot be used."
+        => "Correct them. The node keeps trying.";
+
+    Embedded("embedded", "service", None)
+        "A service of a program that embeds Ferrolite as a library reports a problem. The line \
+         begins with that service's name."
+        => "See that program's manual.";
+}

@@ -1,0 +1,490 @@
+//! Finds the cluster of a starting node and opens its store. Since its files were written, an
+//! operator may have decided something about them (`peers.json`, `-rejoin`), another cluster may
+//! know this node as its member, or another history may have replaced its own.
+
+use super::form::{FormError, Formation, Formed};
+use super::histories::{Own, Verdict, decide};
+use super::identity::IdentityError;
+use super::neighbours::{HistoryRequest, Neighbour};
+use super::peers_json::{Peers, PeersError};
+use super::step::{Context, FOR_EVER, Step, check, look_up, sleep};
+use super::superseded::Superseded;
+use super::{claimed, conflicts, identity};
+use crate::coordinator::Coordinator;
+use crate::net::Claimant;
+use crate::net::handshake::clone_text;
+use crate::node::epoch::Mark;
+use crate::node::inventory::Inventory;
+use crate::node::{OpenError, Origin, Store, diverged_database, known_incarnation, retire};
+use crate::sys::durable;
+use raft::{Incarnation, Index, NodeId, RecoveredState};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A member that does not answer delays the start by this time.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a barred node asks whether it may go on.
+const BARRED_PAUSE: Duration = Duration::from_secs(2);
+
+pub(crate) type Opened = Result<(Store, Formation), StartError>;
+
+/// Why a node cannot start. It is the last line in the log of the process.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("clustering failure: {0}")]
+    Cluster(FormError),
+    #[error("failed to open store: {0}")]
+    Store(StoreError),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Peers(#[from] PeersError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("{}: {cause}", .path.display())]
+    File { path: PathBuf, cause: io::Error },
+    /// An operator must decide about the directory.
+    #[error("{0}")]
+    Undecided(String),
+}
+
+impl<E: Into<StoreError>> From<E> for StartError {
+    fn from(error: E) -> StartError {
+        StartError::Store(error.into())
+    }
+}
+
+/// The log and the database of a node.
+pub trait Files: Send {
+    /// Opens them, or creates them.
+    fn open(&self, origin: Origin) -> Result<Store, OpenError>;
+
+    /// Moves them to a new subdirectory whose name begins with `name`, and returns it.
+    fn retire(&self, name: &str) -> io::Result<PathBuf>;
+}
+
+/// Opens the store of one start.
+pub struct Opener {
+    pub files: Box<dyn Files>,
+    /// Answers clients and other nodes meanwhile.
+    pub coordinator: Arc<Coordinator>,
+}
+
+impl Opener {
+    /// `exists`: the node has a log. `by_hand`: the contents of `peers.json`.
+    pub fn run(self, cx: &Context, exists: bool, by_hand: Option<Peers>) -> Step<Opened> {
+        match by_hand {
+            Some(peers) => self.recover(cx, exists, peers),
+            None if exists && cx.settings.flags.rejoin => self.rejoin(cx),
+            None => self.resume(cx, exists),
+        }
+    }
+
+    /// Goes on from what the directory holds.
+    pub(super) fn resume(self, cx: &Context, exists: bool) -> Step<Opened> {
+        let dir = &cx.settings.data_dir;
+        if let Some(superseded) = check!(Superseded::read(dir)) {
+            return self.follow_successor(cx, superseded, exists);
+        }
+        if let Some(claim) = check!(claimed::read(dir)) {
+            return self.follow_claim(cx, claim, exists);
+        }
+        if !exists && let Err(refusal) = refuse_empty_start(dir) {
+            if !cx.settings.seeks_peers() {
+                return Step::Done(Err(refusal.into()));
+            }
+            // With `-bootstrap-expect` or a key-value service, it could found a cluster too.
+            log::warn!(target: "store", "waiting for a leader to join: {refusal}");
+            self.coordinator.seeks_cluster();
+            return cx.join_any(None, false).map(cx, move |_, formed| self.create(formed));
+        }
+        self.open_as_it_is(cx, exists)
+    }
+
+    fn open_as_it_is(self, cx: &Context, exists: bool) -> Step<Opened> {
+        let exists = exists && !check!(self.drops_unused_image(cx));
+        if !exists {
+            return self
+                .open(cx, false)
+                .map(cx, |_, it| it.map(|(_, store, formation)| (store, formation)));
+        }
+        cx.form(true).then(cx, |cx, formed| {
+            let opened = self.create(formed).and_then(|(mut store, formation)| {
+                Ok((Own::of(&store.inventory()?, &cx.settings.data_dir), store, formation))
+            });
+            match opened {
+                Ok((own, store, formation)) => self.meet_neighbours(cx, own, store, formation),
+                Err(StartError::Store(StoreError::Open(error))) => {
+                    self.rejoin_if_damaged(cx, error)
+                }
+                Err(error) => Step::Done(Err(error)),
+            }
+        })
+    }
+
+    /// The directory of another node is refused, unless it is from the first boot of an image.
+    fn drops_unused_image(&self, cx: &Context) -> Result<bool, StartError> {
+        let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
+        let is_foreign = identity::owner(dir).is_ok_and(|it| it.is_some_and(|it| it != *name));
+        let inventory = || self.files.open(Origin::Existing)?.inventory();
+        if !is_foreign || !cx.settings.seeks_peers() || !inventory().is_ok_and(|it| it.is_unused) {
+            return Ok(false);
+        }
+        // In this order, a crash leaves a directory that any node can use.
+        durable::remove(dir, identity::IDENTITY_FILE)?;
+        self.drop_unused().map(|()| true)
+    }
+
+    fn drop_unused(&self) -> Result<(), StartError> {
+        let moved_to = self.files.retire("mistaken")?;
+        log::warn!(
+            target: "store",
+            "nobody has used the cluster that this node made by itself: its files are moved to {}, and the node joins the others",
+            moved_to.display()
+        );
+        Ok(())
+    }
+
+    /// Asks the members and the nodes that the flags name, before this node serves anybody.
+    fn meet_neighbours(
+        self,
+        cx: &Context,
+        own: Own,
+        store: Store,
+        formation: Formation,
+    ) -> Step<Opened> {
+        if own.seeks(&cx.settings) && cx.settings.flags.bootstrap_expect > 1 {
+            return self.unite(cx, store);
+        }
+        let others = own.addresses(cx);
+        // Discovery may be slow, and an ordinary start does not wait for it.
+        let targets = match own.seeks(&cx.settings) {
+            true => look_up().map(cx, |_, targets| targets.unwrap_or_default()),
+            false => Step::Done(cx.settings.flags.join.clone()),
+        };
+        let addresses = targets.map(cx, |_, targets| [others, targets].concat());
+        addresses
+            .then(cx, |cx, addresses| cx.inquire_with_leaders(addresses, ASK_TIMEOUT))
+            .then(cx, move |cx, found| self.judge(cx, own, &found, (store, formation)))
+    }
+
+    fn judge(
+        self,
+        cx: &Context,
+        own: Own,
+        found: &[Neighbour],
+        (mut store, formation): (Store, Formation),
+    ) -> Step<Opened> {
+        let settings = &cx.settings;
+        let by = |other| Superseded::by(settings, &own, other);
+        match decide(settings, &own, found) {
+            Verdict::Serve | Verdict::Resume | Verdict::Remove(_) => {}
+            Verdict::Unite => return self.unite(cx, store),
+            Verdict::Follow(other) => return self.leave(cx, store, by(other).followed()),
+            Verdict::Bar(other) => return self.leave(cx, store, by(other)),
+            Verdict::ClonedWith(other) => return self.bar(cx, why_cloned_with(other)),
+            Verdict::Behind(other) => {
+                return self.bar(cx, why_rolled_back(cx, store.log_end().index, other));
+            }
+            Verdict::CloneOf(other) if own.is_unused => {
+                return self.bar(cx, why_same_id(cx, other));
+            }
+            Verdict::CloneOf(other) => {
+                let why = clone_text(&settings.node, &settings.address, &other.address)
+                    + ". To move the node instead, stop the first process and start this one again. To make a separate cluster of it, \
+                       run ferrolite recover on its directory";
+                let notice = HistoryRequest { is_clone: true, ..HistoryRequest::default() };
+                let told = cx.inquire(own.addresses(cx), notice, ASK_TIMEOUT);
+                return told.then(cx, |cx, _| self.bar(cx, why));
+            }
+        }
+        let clone = found.iter().find(|other| own.is_clone(settings, other));
+        let conflicts = found.iter().filter(|other| own.is_foreign(settings, other));
+        conflicts.for_each(|other| cx.suspect(other.address.clone()));
+        let leads = |it: &&Neighbour| it.info.is_leader && it.info.cluster == Some(own.cluster);
+        let Some(leader) = found.iter().find(leads).filter(|_| clone.is_none()).cloned() else {
+            return Step::Done(Ok((store, formation)));
+        };
+        // Before Raft can put the leader's entries on top of those of another history.
+        let marks = check!(store.last_marks());
+        contradicts(cx, leader.address.clone(), marks).then(cx, move |cx, differs| match differs {
+            true => self.leave(cx, store, Superseded::by_leader(&cx.settings, &own, &leader)),
+            false => Step::Done(Ok((store, formation))),
+        })
+    }
+
+    fn leave(self, cx: &Context, store: Store, superseded: Superseded) -> Step<Opened> {
+        drop(store);
+        check!(superseded.write(&cx.settings.data_dir));
+        self.follow_successor(cx, superseded, true)
+    }
+
+    fn unite(self, cx: &Context, store: Store) -> Step<Opened> {
+        drop(store);
+        check!(self.drop_unused());
+        self.open_as_it_is(cx, false)
+    }
+
+    /// Serves nobody until the process is stopped, or `-rejoin` finds a leader.
+    fn bar(self, cx: &Context, why: String) -> Step<Opened> {
+        log::error!(target: "store", "{why}");
+        self.coordinator.bar(why.clone());
+        if cx.settings.flags.rejoin {
+            return self.rejoin_when_possible(cx);
+        }
+        sleep(FOR_EVER).map(cx, |_, ()| Err(StoreError::Undecided(why).into()))
+    }
+
+    pub(super) fn follow_successor(
+        self,
+        cx: &Context,
+        superseded: Superseded,
+        exists: bool,
+    ) -> Step<Opened> {
+        let dir = &cx.settings.data_dir;
+        if exists {
+            let inventory =
+                self.files.open(Origin::Existing).and_then(|mut it| it.inventory()).ok();
+            if inventory.as_ref().is_some_and(|it| it.cluster != superseded.cluster) {
+                check!(Superseded::forget(dir));
+                return self.open_as_it_is(cx, true);
+            }
+            if !superseded.follows {
+                let why = superseded.why_barred(dir);
+                let Some(inventory) = inventory.filter(|_| !cx.settings.flags.rejoin) else {
+                    return self.bar(cx, why);
+                };
+                log::error!(target: "store", "{why}");
+                self.coordinator.bar(why);
+                return self.stay_barred(cx, Own::of(&inventory, dir), superseded);
+            }
+            let has_more = |it: Inventory| it.has_more_than(superseded.epoch.as_ref(), it.cluster);
+            check!(self.give_way(&superseded.by, inventory.is_none_or(has_more)));
+        }
+        self.coordinator.seeks_cluster();
+        cx.join_as(superseded.address, superseded.is_replica).map(cx, move |cx, formed| {
+            let created = self.create(formed)?;
+            if let Some(epoch) = superseded.epoch.filter(|it| it.cluster == created.0.cluster()) {
+                epoch.write(&cx.settings.data_dir)?;
+            }
+            Superseded::forget(&cx.settings.data_dir)?;
+            claimed::forget(&cx.settings.data_dir)?;
+            conflicts::forget(&cx.settings.data_dir)?;
+            Ok(created)
+        })
+    }
+
+    /// Serves nobody until the old cluster proves to be alive, or this node may join the new one.
+    fn stay_barred(self, cx: &Context, own: Own, superseded: Superseded) -> Step<Opened> {
+        let addresses = [own.addresses(cx), vec![superseded.address.clone()]].concat();
+        cx.inquire_with_leaders(addresses, ASK_TIMEOUT).then(cx, |cx, found| {
+            let (settings, dir) = (&cx.settings, &cx.settings.data_dir);
+            match decide(settings, &own, &found) {
+                Verdict::Resume => {
+                    log::info!(target: "store", "the cluster of this node has kept its quorum: the node serves again");
+                    check!(Superseded::forget(dir));
+                }
+                Verdict::Follow(other) => {
+                    check!(Superseded::by(settings, &own, other).followed().write(dir));
+                }
+                _ => {
+                    return sleep(BARRED_PAUSE).then(cx, |cx, ()| match cx.is_cancelled {
+                        true => self.bar(cx, superseded.why_barred(&cx.settings.data_dir)),
+                        false => self.stay_barred(cx, own, superseded),
+                    });
+                }
+            }
+            self.coordinator.unbar();
+            self.resume(cx, true)
+        })
+    }
+
+    /// Retires the files for the history of `other`. If that lacks writes, an alarm names them.
+    pub(super) fn give_way(&self, other: &str, has_more: bool) -> Result<(), StartError> {
+        let name = if has_more { "diverged" } else { "overtaken" };
+        let moved_to = self.files.retire(name)?;
+        let why = format!("{other} has continued with another history");
+        if has_more {
+            diverged_database::write_reasons(&moved_to, &why)?;
+        }
+        log::warn!(target: "store", "{why}, and this node joins it as one without data. What it had is in {}", moved_to.display());
+        Ok(())
+    }
+
+    /// Opens the store of a node about which nothing was decided.
+    pub(super) fn open(
+        self,
+        cx: &Context,
+        exists: bool,
+    ) -> Step<Result<(Self, Store, Formation), StartError>> {
+        if !exists {
+            self.coordinator.seeks_cluster();
+        }
+        cx.form(exists).map(cx, |_, formed| {
+            self.create(formed).map(|(store, formation)| (self, store, formation))
+        })
+    }
+
+    /// Opens the log and the database, or creates those of a new node.
+    pub(super) fn create(&self, formed: Formed) -> Opened {
+        let formation = formed.map_err(StartError::Cluster)?;
+        Ok((self.files.open(formation.origin.clone())?, formation))
+    }
+
+    /// Another cluster knows this node as its member (`claimed`).
+    fn follow_claim(self, cx: &Context, claim: Claimant, exists: bool) -> Step<Opened> {
+        let dir = &cx.settings.data_dir;
+        if exists {
+            let mut store = check!(self.files.open(Origin::Existing));
+            if store.cluster() == claim.cluster {
+                drop(store);
+                check!(claimed::forget(dir));
+                return self.open_as_it_is(cx, true);
+            }
+            if check!(store.holds_writes()) {
+                return self.bar(cx, claimed::why_barred(&cx.settings.node.0, dir, &claim));
+            }
+            drop(store);
+            let moved_to = check!(self.files.retire("mistaken"));
+            log::warn!(
+                target: "store",
+                "nobody has written to the cluster that this node made by itself: its files are moved to {}, and the node joins the \
+                 cluster of node {} again",
+                moved_to.display(), claim.by
+            );
+        }
+        cx.join_at(claim.address).map(cx, move |cx, formed| {
+            let created = self.create(formed)?;
+            claimed::forget(&cx.settings.data_dir)?;
+            Ok(created)
+        })
+    }
+}
+
+/// A node that has set its data aside must not begin an empty cluster in its place.
+pub fn refuse_empty_start(dir: &Path) -> Result<(), StoreError> {
+    let Some(newest) =
+        retire::list(dir).into_iter().rfind(|it| it.has_log && it.kind != "mistaken")
+    else {
+        return Ok(());
+    };
+    Err(StoreError::Undecided(format!(
+        "this node has set its data aside, and has received none since. Start it with -join, or \
+         put the data back with ferrolite recover -put-back {} {}. To begin an empty cluster, use \
+         an empty directory",
+        newest.name,
+        dir.display()
+    )))
+}
+
+impl Own {
+    /// The history of a node that does not run yet.
+    pub(super) fn of(files: &Inventory, data_dir: &Path) -> Own {
+        let Inventory { cluster, epoch, members, is_unused, log_end, .. } = files.clone();
+        let (files, rivals) = (Some(files.clone()), conflicts::rivals(data_dir, cluster));
+        Own {
+            cluster,
+            epoch,
+            members,
+            log_end: log_end.index,
+            is_unused,
+            leader: None,
+            files,
+            rivals,
+        }
+    }
+
+    /// Where the members are. The original of this node may still run at its old address; but a
+    /// clone of a single node can take no member, and is free to serve.
+    fn addresses(&self, cx: &Context) -> Vec<String> {
+        let asked =
+            self.members.iter().filter(|it| self.members.len() > 1 || it.id != cx.settings.node);
+        asked.map(|member| member.address.to_string()).collect()
+    }
+}
+
+/// Whether the leader has another entry than one of `marks`. An entry that is not applied here may
+/// rightly have been replaced in a later term.
+fn contradicts(cx: &Context, leader: String, mut marks: Vec<(Mark, bool)>) -> Step<bool> {
+    let Some((own, is_applied)) = marks.pop() else { return Step::Done(false) };
+    let request = HistoryRequest { entry: Some(own.id.index), ..HistoryRequest::default() };
+    cx.inquire(vec![leader.clone()], request, ASK_TIMEOUT).then(cx, move |cx, answers| {
+        let theirs = answers.first().and_then(|leader| leader.entry);
+        match theirs.is_some_and(|it| it.contradicts(own) && (is_applied || it.id == own.id)) {
+            true => Step::Done(true),
+            false => contradicts(cx, leader, marks),
+        }
+    })
+}
+
+fn why_same_id(cx: &Context, other: &Neighbour) -> String {
+    format!(
+        "this node runs on a clone of the directory of {}, with the same id, and would begin \
+         another history. It refuses all requests. Start it with a -node-id other than {} and with \
+         -join {}: nobody has written here, so it then joins by itself",
+        other.name(),
+        cx.settings.node,
+        other.address
+    )
+}
+
+fn why_cloned_with(other: &Neighbour) -> String {
+    format!(
+        "this node has a new address, and -join leads to {}, a clone of a member that still runs. \
+         So this node seems to be a clone too, and refuses all requests. To make a separate \
+         cluster of the clones, give them a peers.json. To move this member, take that address out \
+         of -join",
+        other.name()
+    )
+}
+
+fn why_rolled_back(cx: &Context, log_end: Index, ahead: &Neighbour) -> String {
+    format!(
+        "{} has committed the log up to index {}, and that of this node, the only voter, ends at \
+         {log_end}: {} is an old copy or a clone, and would begin another history. It refuses all \
+         requests. To keep the newer data, run ferrolite recover on that node, and start this one \
+         with -rejoin -join {}. To go back to this copy, stop this node and run ferrolite recover \
+         on it",
+        ahead.name(),
+        ahead.info.commit_index,
+        cx.settings.data_dir.display(),
+        ahead.address
+    )
+}
+
+/// As [`Inventory::is_unused`], also for a founder that has not written its membership yet.
+pub fn is_unused(store: &mut Store, formation: &Formation) -> Result<bool, StartError> {
+    match &formation.origin {
+        Origin::Formed { membership, .. } => Ok(membership.members().len() == 1),
+        _ if !store.is_blank()? => Ok(false),
+        _ => Ok(store.inventory()?.is_unused),
+    }
+}
+
+/// The last step before the node runs: binds its identity to the log. Returns what the store holds,
+/// and the incarnation of the node.
+pub fn settle(
+    dir: &Path,
+    name: &NodeId,
+    store: &mut Store,
+    formation: &mut Formation,
+    exists: bool,
+) -> Result<(RecoveredState, Incarnation), StartError> {
+    let recovered = store.recovered()?;
+    let known = known_incarnation(&recovered, name);
+    let is_empty = recovered.memberships.is_empty();
+    let incarnation = identity::settle(dir, name, store.cluster(), known, is_empty)?;
+    if exists && !is_empty {
+        // The cluster was formed just before a crash.
+        formation.origin = Origin::Existing;
+    }
+    Ok((recovered, incarnation))
+}

@@ -1,0 +1,287 @@
+//! The protocol between the state machines of this module and their driver.
+//!
+//! A machine never waits. It gets a [`Context`] with the time and returns a [`Step`]: its result,
+//! or one [`Effect`] together with its next state, a function that takes the [`Outcome`] of that
+//! effect. `driver` performs the effects on a thread, `tasks` in virtual time.
+
+use super::disco::discovery::{DiscoveryError, Registration};
+use super::state::ClusterState;
+use crate::net::CallError;
+use crate::net::call::{Call, CallAnswer};
+use crate::node::epoch::Mark;
+use crate::node::handle::AdminError;
+use raft::{Change, Index, NodeId};
+use std::io;
+use std::ops::Deref;
+use std::time::{Duration, Instant};
+
+/// Longer than any process runs: a hundred years.
+pub(super) const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+/// The pause between two checks of the node's state.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the log may take to return an entry.
+pub(super) const READ_ENTRY_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The answer to a call, or why there is none.
+pub(super) type Answer = Result<CallAnswer, CallError>;
+
+/// What a machine may read during one step.
+pub struct Context<'a> {
+    pub state: &'a ClusterState,
+    pub now: Instant,
+    /// The process is stopping.
+    pub is_cancelled: bool,
+    /// The calls of this node have no credentials.
+    pub is_anonymous: bool,
+}
+
+impl Deref for Context<'_> {
+    type Target = ClusterState;
+
+    fn deref(&self) -> &ClusterState {
+        self.state
+    }
+}
+
+/// What a machine wants from its driver. Each has a function below that gives its outcome a type.
+#[derive(Debug)]
+pub enum Effect {
+    /// Call these addresses at the same time.
+    Ask {
+        calls: Vec<(String, Call)>,
+        timeout: Duration,
+    },
+    /// Ask the discovery service where other nodes may be.
+    LookUp,
+    /// Register with the key-value service.
+    Register {
+        founder: u64,
+        is_voter: bool,
+    },
+    Resolve {
+        address: String,
+        deadline: Instant,
+    },
+    /// Find the first of these addresses that serves HTTP.
+    Probe(Vec<String>),
+    Change {
+        change: Change,
+        deadline: Instant,
+    },
+    Transfer {
+        target: Option<NodeId>,
+        timeout: Duration,
+    },
+    /// Take the lock that makes membership changes wait for each other.
+    Lock {
+        deadline: Instant,
+    },
+    Unlock,
+    Random,
+    /// Hash this entry of the running node's log.
+    ReadEntry(Index),
+    /// Wait, but not if the process stops.
+    Sleep(Duration),
+    /// Wait, even if the process stops.
+    Pause(Duration),
+    /// Sleep until `ClusterState::can_end_bootstrap`, or until the deadline.
+    WaitForBootstrap {
+        deadline: Instant,
+    },
+}
+
+/// What came of an [`Effect`].
+#[derive(Debug)]
+pub enum Outcome {
+    /// In the order of the calls.
+    Answers(Vec<Answer>),
+    Targets(Result<Vec<String>, DiscoveryError>),
+    Registered(Result<Registration, DiscoveryError>),
+    Resolved(io::Result<()>),
+    ServesHttp(Option<String>),
+    /// `AdminError::Unknown` after the deadline.
+    Changed(Result<(), AdminError>),
+    /// The new leader. `None` after the timeout.
+    Transferred(Option<Result<NodeId, AdminError>>),
+    Locked(bool),
+    Random(io::Result<u128>),
+    Entry(Option<Mark>),
+    /// For the effects that have no result.
+    Done,
+}
+
+/// The state of a machine that waits for an outcome.
+pub(crate) type Next<T> = Box<dyn FnOnce(&Context, Outcome) -> Step<T> + Send>;
+
+/// What a machine with the result `T` returns.
+#[must_use]
+pub enum Step<T> {
+    Done(T),
+    Wait(Effect, Next<T>),
+}
+
+impl<T: 'static> Step<T> {
+    /// Continues with `next` when this machine has its result.
+    pub fn then<U: 'static>(
+        self,
+        cx: &Context,
+        next: impl FnOnce(&Context, T) -> Step<U> + Send + 'static,
+    ) -> Step<U> {
+        match self {
+            Step::Done(result) => next(cx, result),
+            Step::Wait(effect, rest) => {
+                Step::Wait(effect, Box::new(|cx, outcome| rest(cx, outcome).then(cx, next)))
+            }
+        }
+    }
+
+    /// As `then`, for a last step that has no effect.
+    pub fn map<U: 'static>(
+        self,
+        cx: &Context,
+        last: impl FnOnce(&Context, T) -> U + Send + 'static,
+    ) -> Step<U> {
+        self.then(cx, |cx, result| Step::Done(last(cx, result)))
+    }
+}
+
+impl<T: 'static, E: 'static> Step<Result<T, E>> {
+    /// As `then`, but an error ends the machine.
+    pub fn and_then<U: 'static>(
+        self,
+        cx: &Context,
+        next: impl FnOnce(&Context, T) -> Step<Result<U, E>> + Send + 'static,
+    ) -> Step<Result<U, E>> {
+        self.then(cx, |cx, result| next(cx, check!(result)))
+    }
+}
+
+/// The operator `?` for a function that returns a `Step<Result<..>>`.
+macro_rules! check {
+    ($result:expr) => {
+        match $result {
+            Ok(value) => value,
+            Err(error) => return Step::Done(Err(error.into())),
+        }
+    };
+}
+pub(super) use check;
+
+/// A machine of one effect, whose result is the content of that variant of [`Outcome`].
+macro_rules! effect {
+    ($effect:expr => $variant:ident) => {
+        Step::Wait(
+            $effect,
+            Box::new(|_, outcome| match outcome {
+                Outcome::$variant(result) => Step::Done(result),
+                other => unreachable!("the outcome of another effect: {other:?}"),
+            }),
+        )
+    };
+    ($effect:expr) => {
+        Step::Wait($effect, Box::new(|_, _| Step::Done(())))
+    };
+}
+
+pub(super) fn ask_all(calls: Vec<(String, Call)>, timeout: Duration) -> Step<Vec<Answer>> {
+    effect!(Effect::Ask { calls, timeout } => Answers)
+}
+
+pub(super) fn look_up() -> Step<Result<Vec<String>, DiscoveryError>> {
+    effect!(Effect::LookUp => Targets)
+}
+
+pub(super) fn register(founder: u64, is_voter: bool) -> Step<Result<Registration, DiscoveryError>> {
+    effect!(Effect::Register { founder, is_voter } => Registered)
+}
+
+pub(super) fn resolve(address: String, deadline: Instant) -> Step<io::Result<()>> {
+    effect!(Effect::Resolve { address, deadline } => Resolved)
+}
+
+pub(super) fn probe(addresses: Vec<String>) -> Step<Option<String>> {
+    effect!(Effect::Probe(addresses) => ServesHttp)
+}
+
+pub(super) fn change(change: Change, deadline: Instant) -> Step<Result<(), AdminError>> {
+    effect!(Effect::Change { change, deadline } => Changed)
+}
+
+pub(super) fn transfer(
+    target: Option<NodeId>,
+    timeout: Duration,
+) -> Step<Option<Result<NodeId, AdminError>>> {
+    effect!(Effect::Transfer { target, timeout } => Transferred)
+}
+
+pub(super) fn random() -> Step<io::Result<u128>> {
+    effect!(Effect::Random => Random)
+}
+
+pub(super) fn read_entry(index: Index) -> Step<Option<Mark>> {
+    effect!(Effect::ReadEntry(index) => Entry)
+}
+
+pub(super) fn sleep(time: Duration) -> Step<()> {
+    effect!(Effect::Sleep(time))
+}
+
+pub(super) fn pause(time: Duration) -> Step<()> {
+    effect!(Effect::Pause(time))
+}
+
+pub(super) fn wait_for_bootstrap(deadline: Instant) -> Step<()> {
+    effect!(Effect::WaitForBootstrap { deadline })
+}
+
+/// A duration of at least `min` and less than twice as much.
+pub(super) fn jitter(min: Duration, random: u128) -> Duration {
+    min + Duration::from_millis((random % min.as_millis()) as u64)
+}
+
+impl Context<'_> {
+    pub(super) fn ask(&self, address: &str, call: Call, timeout: Duration) -> Step<Answer> {
+        ask_all(vec![(address.to_owned(), call)], timeout)
+            .map(self, |_, mut answers| answers.pop().expect("every call has its answer"))
+    }
+
+    pub(super) fn time_until(&self, deadline: Instant) -> Duration {
+        deadline.saturating_duration_since(self.now)
+    }
+
+    /// Continues with `next` after this time, unless the process stops.
+    pub(super) fn after(
+        &self,
+        time: Duration,
+        next: impl FnOnce(&Context) -> Step<()> + Send + 'static,
+    ) -> Step<()> {
+        sleep(time).then(self, |cx, ()| if cx.is_cancelled { Step::Done(()) } else { next(cx) })
+    }
+
+    /// Runs `body` while no other membership change runs. `None`: one still ran at the deadline.
+    pub(super) fn exclusively<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        body: impl FnOnce(&Context) -> Step<T> + Send + 'static,
+    ) -> Step<Option<T>> {
+        effect!(Effect::Lock { deadline } => Locked).then(self, |cx, is_locked| match is_locked {
+            true => body(cx)
+                .then(cx, |cx, result| effect!(Effect::Unlock).map(cx, |_, ()| Some(result))),
+            false => Step::Done(None),
+        })
+    }
+
+    /// Calls `find` until it finds something, or until the deadline.
+    pub(super) fn poll<T: 'static>(
+        &self,
+        deadline: Instant,
+        find: impl Fn(&Context) -> Option<T> + Send + 'static,
+    ) -> Step<Option<T>> {
+        match find(self) {
+            None if self.now < deadline => {
+                pause(POLL_INTERVAL).then(self, move |cx, ()| cx.poll(deadline, find))
+            }
+            found => Step::Done(found),
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! Cancels an activity, whichever node runs it. A read or a transaction ends on its node. For a
+//! write, that node names the log entry, and the leader cancels it.
+//!
+//! Each cancellation has a short-lived thread (`cancel`), because all HTTP workers may be busy.
+
+use super::{APPLYING, ActivityRequest, applying_id, ask_node, id_prefix, node_prefix, refs_of};
+use crate::activity::{Client, Found, Target, WriteRef};
+use crate::auth::Callers;
+use crate::command::{FeatureLevel, StatementId};
+use crate::coordinator::leader::Route;
+use crate::coordinator::replica::LocalReplica;
+use crate::coordinator::{Coordinator, Error};
+use crate::db::applying::{Cancellation, Running, Scope};
+use crate::node::NodeHandle;
+use crate::sys::{clock, oneshot};
+use crossbeam_channel::bounded;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+const THREADS_MAX: usize = 32;
+/// How long a write may take to reach the applier, before it counts as one that waits.
+const START_WAIT_MAX: Duration = Duration::from_secs(3);
+/// A long statement is undone with its batch and run again alone, with a gap in between.
+const RESTART_WAIT_MAX: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node may take to cancel what it runs.
+const CANCEL_TIME: Duration = Duration::from_secs(10);
+/// How long the leader may take to commit a cancellation.
+const COMMIT_TIME: Duration = Duration::from_secs(30);
+
+/// How long a statement gets to become long, and its cancellation to be committed.
+const STEPS_WAIT_MAX: Duration = Duration::from_secs(1);
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A write that has run for so long, and is at a short statement, is taken to consist of such.
+/// Below feature level 5, it cannot be cancelled.
+const SHORT_STATEMENTS_TIME: Duration = Duration::from_secs(2);
+
+const TEXT_SHORT: &str = "the write cannot be cancelled: it is being applied, and consists of \
+                          statements that end too quickly";
+const TEXT_FEW_STEPS: &str = "the statement cannot be cancelled: that takes a million steps, and \
+                              work such as VACUUM or the load of a database file counts none";
+const TEXT_LEVEL: &str = "writes can be cancelled from feature level 4 on: upgrade all nodes";
+const TEXT_UNDECIDED: &str = "outcome unknown: the cancellation is not committed yet; the cluster may lack a quorum, or the \
+     write has not reached a point at which it can be cancelled";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    Id(String),
+    /// The request that the caller has sent with this `Idempotency-Key`.
+    OwnKey(Box<[u8]>),
+    /// The same for a caller whose name proves nothing to other nodes.
+    KeyOnThisNode(Box<[u8]>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Cancelled,
+    NotRunning,
+    /// A write that is not being applied. With the name of its entry, or empty if it has none.
+    Waiting(String),
+    /// It runs, and cannot be cancelled for this reason.
+    Impossible(String),
+    /// The reason why a node could not be asked, or why the outcome is unknown.
+    Unavailable(String),
+}
+
+impl Verdict {
+    pub(super) fn encode(&self) -> Value {
+        match self {
+            Verdict::Cancelled => json!(["cancelled", ""]),
+            Verdict::NotRunning => json!(["not running", ""]),
+            Verdict::Waiting(name) => json!(["waiting", name]),
+            Verdict::Impossible(why) => json!(["impossible", why]),
+            Verdict::Unavailable(why) => json!(["unavailable", why]),
+        }
+    }
+
+    fn of_answer(node: &str, answer: Result<Value, super::NoReport>) -> Verdict {
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(why) => return Verdict::Unavailable(format!("no answer from {node}: {why}")),
+        };
+        let text = answer[1].as_str().unwrap_or_default().to_owned();
+        match answer[0].as_str() {
+            Some("cancelled") => Verdict::Cancelled,
+            Some("not running") => Verdict::NotRunning,
+            Some("waiting") => Verdict::Waiting(text),
+            Some("impossible") => Verdict::Impossible(text),
+            _ => Verdict::Unavailable(text),
+        }
+    }
+}
+
+/// On the leader: cancels the statement that is being applied, if `name` is its id or names its
+/// entry. Blocks until that is committed. `name` may also be that of a commit that is validated.
+pub(super) fn cancel_applying(node: &NodeHandle, name: &str) -> Verdict {
+    let registry = &node.shared().activity;
+    if let Some(validation) = registry.validation()
+        && validation.write.is_some_and(|write| write.name() == name)
+        && registry.cancel(Target::Serial(validation.serial)) == Found::Cancelled
+    {
+        return Verdict::Cancelled;
+    }
+    let Some(running) = node.shared().applying.current() else { return Verdict::NotRunning };
+    let id = applying_id(node, &running);
+    let names_entry = refs_of(&running).iter().any(|it| it.name() == name);
+    let entry_of = |id: &str| id.rsplit_once('-').map(|(entry, _)| entry.to_owned());
+    if running.cancellation == Scope::Entry && (names_entry || entry_of(&id) == entry_of(name)) {
+        // The statement that was listed may have ended long ago.
+        let listed = name.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
+        let statement = running.statement.min(listed.unwrap_or(u32::MAX));
+        return cancel_on_all_replicas(node, &Running { statement, ..running });
+    }
+    let has_short_statements = !running.is_cancellable
+        && clock::since(running.since) < POLL_INTERVAL
+        && clock::since(running.entry_since) >= SHORT_STATEMENTS_TIME;
+    if has_short_statements && (names_entry || entry_of(&id) == entry_of(name)) {
+        return Verdict::Impossible(TEXT_SHORT.to_owned());
+    }
+    if !names_entry && id != name {
+        return Verdict::NotRunning;
+    }
+    cancel_on_all_replicas(node, &running)
+}
+
+fn cancel_on_all_replicas(node: &NodeHandle, running: &Running) -> Verdict {
+    if !node.is_leader() {
+        return Verdict::Unavailable(Error::NotLeader.to_string());
+    }
+    if node.level() < FeatureLevel::FOURTH {
+        return Verdict::Impossible(TEXT_LEVEL.to_owned());
+    }
+    let id = StatementId { entry: running.entry.index, number: running.statement };
+    match node.shared().applying.cancel(id, STEPS_WAIT_MAX, COMMIT_WAIT_MAX) {
+        Cancellation::Committed => Verdict::Cancelled,
+        Cancellation::NotRunning => Verdict::NotRunning,
+        Cancellation::TooFewSteps => Verdict::Impossible(TEXT_FEW_STEPS.to_owned()),
+        Cancellation::Undecided => Verdict::Unavailable(TEXT_UNDECIDED.to_owned()),
+    }
+}
+
+impl Coordinator {
+    /// `done` runs on another thread, or at once.
+    #[doc(hidden)]
+    pub fn cancel_activity(
+        &self,
+        wanted: Wanted,
+        callers: Callers,
+        done: impl FnOnce(Verdict) + Send + 'static,
+    ) {
+        let coordinator = self.shared_self();
+        let work = move |node: &NodeHandle| {
+            Attempt { coordinator: &coordinator, node, wanted: &wanted, callers: &callers }
+                .anywhere()
+        };
+        self.cancellers.run(work, done);
+    }
+}
+
+/// The threads that cancel something.
+pub(in crate::coordinator) struct Cancellers {
+    replica: Arc<LocalReplica>,
+    running: Arc<AtomicUsize>,
+}
+
+impl Cancellers {
+    pub fn new(replica: Arc<LocalReplica>) -> Cancellers {
+        Cancellers { replica, running: Arc::default() }
+    }
+
+    pub(super) fn run(
+        &self,
+        work: impl FnOnce(&NodeHandle) -> Verdict + Send + 'static,
+        done: impl FnOnce(Verdict) + Send + 'static,
+    ) {
+        let (running, done) = (Arc::clone(&self.running), Arc::new(Mutex::new(Some(done))));
+        let finish = move |verdict| {
+            running.fetch_sub(1, Ordering::Relaxed);
+            if let Some(done) = done.lock().take() {
+                done(verdict);
+            }
+        };
+        if self.running.fetch_add(1, Ordering::Relaxed) >= THREADS_MAX {
+            return finish(Verdict::Unavailable("too many cancellations are in progress".into()));
+        }
+        let (replica, at_end) = (Arc::clone(&self.replica), finish.clone());
+        let run = move || {
+            let unavailable = |error: Error| Verdict::Unavailable(error.to_string());
+            at_end(replica.node().map_or_else(unavailable, work));
+        };
+        if let Err(error) = std::thread::Builder::new().name("cancel".into()).spawn(run) {
+            finish(Verdict::Unavailable(format!(
+                "cannot start a thread for the cancellation: {error}"
+            )));
+        }
+    }
+}
+
+/// An attempt of `callers` to cancel something.
+pub(super) struct Attempt<'a> {
+    pub coordinator: &'a Coordinator,
+    pub node: &'a NodeHandle,
+    pub wanted: &'a Wanted,
+    pub callers: &'a Callers,
+}
+
+impl Attempt<'_> {
+    fn anywhere(&self) -> Verdict {
+        let began = Instant::now();
+        loop {
+            let (verdict, wait_max) = match self.wanted {
+                Wanted::Id(id) if id.starts_with(APPLYING) => {
+                    (self.on_leader(id), RESTART_WAIT_MAX)
+                }
+                _ => match self.on_its_node() {
+                    Verdict::Waiting(name) => match self.on_leader(&name) {
+                        Verdict::NotRunning => (Verdict::Waiting(name), START_WAIT_MAX),
+                        verdict => return verdict,
+                    },
+                    verdict => return verdict,
+                },
+            };
+            let may_start = matches!(verdict, Verdict::NotRunning | Verdict::Waiting(_));
+            if !may_start || began.elapsed() >= wait_max {
+                return verdict;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    pub(super) fn here(&self, is_vouched: bool) -> Verdict {
+        let Attempt { coordinator, node, wanted, callers } = *self;
+        let target = match wanted {
+            Wanted::Id(id) => {
+                let serial = id.strip_prefix(&id_prefix(coordinator, node));
+                serial.and_then(|serial| serial.parse().ok()).map(Target::Serial)
+            }
+            Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key) => {
+                let client = Client { callers, key: Some(key) };
+                Some(if is_vouched {
+                    Target::RequestByName(client)
+                } else {
+                    Target::RequestOf(client)
+                })
+            }
+        };
+        match target.map_or(Found::Nothing, |target| node.shared().activity.cancel(target)) {
+            Found::Nothing => Verdict::NotRunning,
+            Found::Cancelled => Verdict::Cancelled,
+            Found::Write(write) => {
+                Verdict::Waiting(write.as_ref().map(WriteRef::name).unwrap_or_default())
+            }
+        }
+    }
+
+    /// Asks the nodes that may have it. The first one that has it decides.
+    fn on_its_node(&self) -> Verdict {
+        let Attempt { coordinator, node, wanted, callers } = *self;
+        let mut verdict = self.here(false);
+        if verdict != Verdict::NotRunning {
+            return verdict;
+        }
+        let mut others = node.members();
+        others.retain(|member| match wanted {
+            _ if *member.id.0 == *coordinator.settings.node_id => false,
+            Wanted::Id(id) => id.starts_with(&node_prefix(&member.id.0)),
+            Wanted::OwnKey(_) => true,
+            Wanted::KeyOnThisNode(_) => false,
+        });
+        let (request, (tx, answers)) =
+            (ActivityRequest::Cancel(wanted.clone()), bounded(others.len()));
+        for member in &others {
+            let (tx, name) = (tx.clone(), format!("node {}", member.id));
+            let done = move |answer| drop(tx.send(Verdict::of_answer(&name, answer)));
+            ask_node(coordinator, &member.address, (&request, callers), CANCEL_TIME, done);
+        }
+        drop(tx);
+        for answer in answers {
+            match answer {
+                Verdict::NotRunning => {}
+                Verdict::Unavailable(_) => verdict = answer,
+                _ => return answer,
+            }
+        }
+        verdict
+    }
+
+    fn on_leader(&self, name: &str) -> Verdict {
+        let Attempt { coordinator, callers, .. } = *self;
+        let address = match coordinator.route() {
+            Ok(Route::Here(node)) => return cancel_applying(node, name),
+            Ok(Route::Leader(leader)) => leader.address,
+            Err(error) => return Verdict::Unavailable(error.to_string()),
+        };
+        let request = ActivityRequest::CancelWrite(name.to_owned());
+        let (done, answer) = oneshot::channel();
+        ask_node(coordinator, &address, (&request, callers), COMMIT_TIME, done);
+        let answer = answer.recv().unwrap_or(Err(super::NoReport::Stopping));
+        Verdict::of_answer("the leader", answer)
+    }
+}

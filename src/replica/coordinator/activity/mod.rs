@@ -1,0 +1,218 @@
+//! What runs in the cluster: `list` gathers it from all nodes, and `cancel` ends one of it. This
+//! file has the ids, and what nodes ask each other. Nothing here needs the database, the log or an
+//! HTTP worker, so it answers while those are busy.
+
+mod cancel;
+mod list;
+mod revoke;
+
+pub(super) use cancel::Cancellers;
+pub use cancel::{Verdict, Wanted};
+
+use super::{Coordinator, RequestOptions, relay};
+use crate::activity::{Activity, Client, Kind, WriteRef};
+use crate::auth::{AccessControl, Callers, Credentials, Operation};
+use crate::command::Action;
+use crate::db::applying::Running;
+use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, not_ready, refused};
+use crate::net::{AnswerSender, CallError};
+use crate::node::NodeHandle;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// How long another node may take to say what it runs.
+pub const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// Begins the id of a statement that is being applied. No other id begins with it.
+const APPLYING: char = 'w';
+
+/// A request to another node. It travels as JSON, with a third element if it is vouched: the
+/// asking node has checked the password, and sends only the name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum ActivityRequest {
+    List,
+    Cancel(Wanted),
+    /// For the leader: cancel the statement that is being applied, if it has this name.
+    CancelWrite(String),
+}
+
+impl ActivityRequest {
+    fn encode(&self, is_vouched: bool) -> String {
+        let mut request = match self {
+            ActivityRequest::List => json!(["list", ""]),
+            ActivityRequest::Cancel(Wanted::Id(id)) => json!(["cancel", id]),
+            ActivityRequest::Cancel(Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key)) => {
+                json!(["cancel key", hex::encode(key)])
+            }
+            ActivityRequest::CancelWrite(name) => json!(["cancel write", name]),
+        };
+        if let Some(parts) = request.as_array_mut().filter(|_| is_vouched) {
+            parts.push(true.into());
+        }
+        request.to_string()
+    }
+
+    fn decode(text: &str) -> Option<(ActivityRequest, bool)> {
+        let request: Value = serde_json::from_str(text).ok()?;
+        let argument = request[1].as_str()?.to_owned();
+        let is_vouched = request[2] == true;
+        let request = match request[0].as_str()? {
+            "list" => ActivityRequest::List,
+            "cancel" => ActivityRequest::Cancel(Wanted::Id(argument)),
+            "cancel key" => {
+                ActivityRequest::Cancel(Wanted::OwnKey(hex::decode(argument).ok()?.into()))
+            }
+            "cancel write" => ActivityRequest::CancelWrite(argument),
+            _ => return None,
+        };
+        Some((request, is_vouched))
+    }
+
+    fn is_permitted(&self, access: &AccessControl, callers: &Callers, is_vouched: bool) -> bool {
+        let name = callers.as_slice().first().map_or("", Credentials::username);
+        match self {
+            ActivityRequest::List | ActivityRequest::Cancel(Wanted::Id(_)) if is_vouched => {
+                access.permits_activity_by_name(name)
+            }
+            ActivityRequest::List | ActivityRequest::Cancel(Wanted::Id(_)) => {
+                access.permits_activity(callers)
+            }
+            // It finds only what was sent with the same credentials.
+            ActivityRequest::Cancel(_) => true,
+            // The asking node has found the write among those of the caller.
+            ActivityRequest::CancelWrite(_) => {
+                access.permits_activity(callers) || access.permits_all(callers, Operation::Execute)
+            }
+        }
+    }
+}
+
+impl RequestOptions {
+    pub(super) fn client(&self) -> Client<'_> {
+        Client { callers: &self.callers, key: self.idempotency_key.as_deref() }
+    }
+}
+
+/// Registers a write of a client.
+pub(super) fn begin_write(node: &NodeHandle, client: Client<'_>, action: &Action) -> Activity {
+    let registry = &node.shared().activity;
+    match (action, action.request()) {
+        (_, Some(request)) => {
+            registry.begin(Kind::Write, client, request.statements.iter().map(|it| it.sql.as_str()))
+        }
+        (Action::Batch(batch), _) => {
+            registry.begin(Kind::Write, client, batch.steps.iter().map(|step| &*step.statement.sql))
+        }
+        (Action::Commit(commit), _) => {
+            let steps = commit.steps.iter().filter(|step| !step.is_read);
+            registry.begin(Kind::Write, client, steps.map(|step| step.statement.sql.as_str()))
+        }
+        (Action::Reserve(_), _) => registry.begin(Kind::Write, client, ["-- reserving rowids"]),
+        _ => registry.begin(Kind::Write, client, ["-- a part of a load"]),
+    }
+}
+
+/// The id of a statement that is being applied. It is the same on all nodes of one history.
+pub(super) fn applying_id(node: &NodeHandle, running: &Running) -> String {
+    let (cluster, entry) = (node.shared().facts.cluster.0 as u32, running.entry);
+    format!("{APPLYING}{cluster:08x}-{}-{}-{}", entry.term.0, entry.index.0, running.statement)
+}
+
+fn refs_of(running: &Running) -> Vec<WriteRef> {
+    let request = running.request.clone().map(WriteRef::Request);
+    request.into_iter().chain([WriteRef::Entry(running.entry)]).collect()
+}
+
+/// How the ids of this node's activities begin, so that only few nodes are asked about one.
+fn node_prefix(node_id: &str) -> String {
+    hex::encode(&relay::node_tag(node_id)[..2])
+}
+
+/// Why another node has not reported on its activity.
+#[derive(Debug, thiserror::Error)]
+enum NoReport {
+    #[error("the network is not open yet")]
+    NetworkClosed,
+    #[error("this node is stopping")]
+    Stopping,
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
+    #[error("it rejects the request, as releases before 0.3.0 do: {0}")]
+    Refused(String),
+    #[error("{0}")]
+    Failed(String),
+    #[error("unexpected answer")]
+    Unexpected,
+    #[error(transparent)]
+    Unreadable(#[from] serde_json::Error),
+}
+
+/// What stands before the serial number in the ids of this process.
+fn id_prefix(coordinator: &Coordinator, node: &NodeHandle) -> String {
+    let process = node.shared().activity.process() >> 16;
+    format!("{}{process:012x}-", node_prefix(&coordinator.settings.node_id))
+}
+
+/// Asks the node at `address`. `done` gets its answer, or the reason why there is none.
+fn ask_node(
+    coordinator: &Coordinator,
+    address: &str,
+    (request, callers): (&ActivityRequest, &Callers),
+    timeout: Duration,
+    done: impl FnOnce(Result<Value, NoReport>) + Send + 'static,
+) {
+    let Some(calls) = coordinator.parts.calls.get() else {
+        return done(Err(NoReport::NetworkClosed));
+    };
+    let answered = Box::new(|answer| {
+        done(match answer {
+            Ok(CallAnswer::Stream(json)) => serde_json::from_slice(&json).map_err(Into::into),
+            Ok(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })) => {
+                Err(NoReport::Refused(text))
+            }
+            Ok(CallAnswer::Failed(failure)) => Err(NoReport::Failed(failure.text)),
+            Ok(_) => Err(NoReport::Unexpected),
+            Err(error) => Err(NoReport::Failed(CallError::into_text(error))),
+        });
+    });
+    let is_for_leader = matches!(request, ActivityRequest::CancelWrite(_));
+    let is_vouched = !is_for_leader && coordinator.replica.withholds_passwords();
+    let callers = match callers.as_slice().first() {
+        Some(caller) if is_vouched => caller.without_password().into(),
+        _ => callers.clone(),
+    };
+    let call = Call::Activity(request.encode(is_vouched)).in_name_of(callers);
+    calls.call(address, call, timeout, answered);
+}
+
+/// Answers another node.
+pub(super) fn serve(
+    coordinator: &Coordinator,
+    access: &AccessControl,
+    callers: &Callers,
+    request: &str,
+    reply: AnswerSender,
+) {
+    let answer = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
+    let Some((request, is_vouched)) = ActivityRequest::decode(request) else {
+        return reply.send(refused("unknown question"));
+    };
+    if !request.is_permitted(access, callers, is_vouched) {
+        return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
+    }
+    let node = match coordinator.replica.node() {
+        Ok(node) => node,
+        Err(error) => return reply.send(not_ready(&error.to_string())),
+    };
+    match request {
+        ActivityRequest::List => reply.send(answer(list::own(coordinator, node))),
+        ActivityRequest::Cancel(wanted) => {
+            let attempt = cancel::Attempt { coordinator, node, wanted: &wanted, callers };
+            reply.send(answer(attempt.here(is_vouched).encode()));
+        }
+        ActivityRequest::CancelWrite(name) => coordinator.cancellers.run(
+            move |node| cancel::cancel_applying(node, &name),
+            move |verdict| reply.send(answer(verdict.encode())),
+        ),
+    }
+}

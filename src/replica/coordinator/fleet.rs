@@ -1,0 +1,69 @@
+//! Gathers the edge replicas that follow the members of the cluster. Any thread.
+
+use super::Coordinator;
+use super::activity::ANSWER_TIME;
+use crate::net::call::{Call, CallAnswer};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Travels as `Call::Activity`. Nodes trust each other with it, and an earlier release refuses it.
+pub(super) const FLEET_REQUEST: &str = r#"["edges",""]"#;
+
+/// Lists the edge replicas that follow this node.
+pub(crate) type ListFleet = Box<dyn Fn() -> Vec<Value> + Send + Sync>;
+
+pub(super) fn own(coordinator: &Coordinator) -> Vec<Value> {
+    coordinator.parts.fleet.get().map_or_else(Vec::new, |list| list())
+}
+
+impl Coordinator {
+    /// The followers of all members. One that has changed its source is listed once.
+    #[doc(hidden)]
+    pub fn gather_fleet(&self, done: Box<dyn FnOnce(Value) + Send>) {
+        let (edges, unreachable) = (own(self), Vec::new());
+        let gathering = Arc::new(Mutex::new(Gathering { edges, unreachable, done: Some(done) }));
+        let (Some(node), Some(calls)) = (self.replica.opened(), self.parts.calls.get()) else {
+            return;
+        };
+        for member in node.members().into_iter().filter(|it| *it.id.0 != *self.settings.node_id) {
+            let (gathering, id) = (Arc::clone(&gathering), member.id.0.to_string());
+            let answered = Box::new(move |answer| {
+                let edges = match answer {
+                    Ok(CallAnswer::Stream(json)) => {
+                        serde_json::from_slice::<Vec<Value>>(&json).ok()
+                    }
+                    _ => None,
+                };
+                match edges {
+                    Some(edges) => gathering.lock().edges.extend(edges),
+                    None => gathering.lock().unreachable.push(id),
+                }
+            });
+            let request = Call::Activity(FLEET_REQUEST.to_owned());
+            calls.call(&member.address, request.into(), ANSWER_TIME, answered);
+        }
+    }
+}
+
+/// It answers when the last call drops it.
+struct Gathering {
+    edges: Vec<Value>,
+    unreachable: Vec<String>,
+    done: Option<Box<dyn FnOnce(Value) + Send>>,
+}
+
+impl Drop for Gathering {
+    fn drop(&mut self) {
+        let silence = |edge: &Value| edge["last_contact_seconds"].as_f64().unwrap_or(f64::MAX);
+        self.edges.sort_by(|a, b| silence(b).total_cmp(&silence(a)));
+        let key = |edge: &Value| ["name", "user", "id"].map(|key| edge[key].to_string());
+        let newest: BTreeMap<_, _> = self.edges.drain(..).map(|edge| (key(&edge), edge)).collect();
+        let edges: Vec<Value> = newest.into_values().collect();
+        self.unreachable.sort();
+        if let Some(done) = self.done.take() {
+            done(json!({"edges": edges, "unreachable": self.unreachable}));
+        }
+    }
+}

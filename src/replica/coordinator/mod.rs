@@ -1,0 +1,337 @@
+//! The service layer between the fronts (HTTP, queued writes, other nodes) and the node. The fronts
+//! ask here; only this module and `cluster` ask the node.
+//!
+//! Reading order: [`leader`](self) (who serves a request), `machine` (the decisions about writes
+//! and reads), their drivers `write`, `submit` and `read`, then one file for each other kind of
+//! request. `inbound` answers other nodes.
+//!
+//! Each job keeps its state in a type of its own, which is a field of [`Coordinator`]: `replica`,
+//! `restart`, `parts`, `grants` and `services` are those that other modules use too.
+//!
+//! A call that waits for the log or for another node takes a continuation and returns at once. The
+//! continuation runs on the thread that has the answer. It must not block and must not do real
+//! work: the HTTP front passes it on to a worker.
+
+mod access;
+pub mod activity;
+pub mod admin;
+mod alarms;
+pub mod backup;
+pub mod clock_skew;
+mod conflicts;
+mod decision_requests;
+mod delegated_read;
+pub mod error;
+mod fleet;
+mod grants;
+pub mod idempotency;
+pub mod inbound;
+mod leader;
+mod leaderless;
+mod links;
+pub mod load;
+mod lock_queue;
+mod log_fetch;
+mod machine;
+mod parts;
+mod peer_users;
+pub mod peers;
+mod pending;
+pub mod queue;
+pub mod read;
+pub mod readiness;
+pub mod relay;
+mod replica;
+pub(crate) mod request_options;
+mod restart;
+mod services;
+mod session;
+pub mod space;
+mod statement_locks;
+pub mod status;
+mod submit;
+mod temporary_tables;
+pub mod timer;
+pub mod upgrade;
+pub mod verify;
+pub mod write;
+
+pub use crate::db::load::upload::LoadSource;
+pub use crate::db::load::{
+    ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, file_bytes_max, has_magic,
+    is_database, is_dump, is_joined_database, is_joined_text, is_packed, unpacked_start,
+};
+pub use crate::db::split::statements as split_statements;
+pub use crate::db::syntax::SyntaxChecker;
+pub use crate::net::call::ReadPurpose;
+pub use admin::{AdminDone, AdminOptions, ServeAdmin};
+pub use backup::{
+    BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
+};
+pub use error::Error;
+pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
+pub use peers::ReportNodes;
+pub use read::{PermitDone, ReadPermit, ServeReads};
+pub use replica::EdgeView;
+pub use request_options::{Consistency, RequestOptions};
+pub use session::{Answer, Progress, Ready, Session, Waiting, script_steps};
+pub use status::{ReportStatus, Service, StoreStatus};
+pub use verify::{ServeChecks, VerifyDone};
+pub use write::{ServeWrites, WriteDone, Written};
+
+use crate::command::Statement;
+use crate::db;
+use crate::net::call::{Call, CallAnswer};
+use crate::net::{Claimant, NetHandle};
+use crate::node::NodeHandle;
+use crate::node::verify::VerifierHandle;
+use crate::telemetry::alarms::{Alarm, Board};
+use parking_lot::Mutex;
+use raft::{ClusterId, LogId, Term};
+use replica::LocalReplica;
+use statement_locks::StatementLocks;
+use std::path::PathBuf;
+use std::sync::{Arc, Once, Weak};
+use std::time::{Duration, SystemTime};
+use timer::TimerHandle;
+
+#[doc(hidden)]
+pub use crate::released::coordinator::*;
+
+/// Called exactly once, on any thread.
+pub type Done<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
+
+/// Everything that the HTTP API asks of a node. The tests of the API replace the coordinator with a
+/// fake.
+pub trait Backend:
+    ServeWrites
+    + ServeReads
+    + ServeLoads
+    + ServeBackups
+    + ServeChecks
+    + ServeAdmin
+    + ReportNodes
+    + ReportStatus
+    + Send
+    + Sync
+    + 'static
+{
+}
+
+impl<T> Backend for T where
+    T: ServeWrites
+        + ServeReads
+        + ServeLoads
+        + ServeBackups
+        + ServeChecks
+        + ServeAdmin
+        + ReportNodes
+        + ReportStatus
+        + Send
+        + Sync
+        + 'static
+{
+}
+
+/// The service that answers questions about the members of the cluster.
+pub trait Membership: Send + Sync + 'static {
+    /// Answers a call of another node, or of this node's own API when it leads. `done` is called
+    /// exactly once, perhaps after a long time.
+    fn answer(&self, call: Call, done: Box<dyn FnOnce(CallAnswer) + Send>);
+
+    /// Another cluster takes this node for its member. Does not wait.
+    fn claimed(&self, claim: Claimant);
+}
+
+/// What the coordinator needs to know of the configuration.
+#[derive(Clone, Debug)]
+pub struct CoordinatorSettings {
+    pub data_dir: PathBuf,
+    /// Every read ends after this time, so that no snapshot is held for ever.
+    pub read_timeout: Duration,
+    /// Every write ends after so many steps of SQLite, so that none holds up the others for ever.
+    /// `None`: there is no limit.
+    pub write_steps_max: Option<u64>,
+    /// How long a request that has lost its leader waits for the next one. If there is none then, a
+    /// majority is out of reach, and new requests are refused at once.
+    pub election_wait: Duration,
+    /// The URL for clients of this node: `http://host:port`.
+    pub api_url: String,
+    pub node_id: String,
+    pub version: String,
+}
+
+/// Routes each request to the node that can serve it. It answers from the first second, before the
+/// store is open; the other parts are attached when they are started.
+pub struct Coordinator {
+    settings: CoordinatorSettings,
+    timer: TimerHandle,
+    #[doc(hidden)]
+    pub replica: Arc<LocalReplica>,
+    #[doc(hidden)]
+    pub restart: restart::Restart,
+    #[doc(hidden)]
+    pub parts: parts::Parts,
+    #[doc(hidden)]
+    pub permissions: grants::Permissions,
+    #[doc(hidden)]
+    pub services: services::Services,
+    board: Board,
+    watches_leader: Once,
+    lag: readiness::Lag,
+    cancellers: activity::Cancellers,
+    contention: Contention,
+    /// When a client of this node last received a whole backup.
+    last_backup: Mutex<Option<SystemTime>>,
+    /// For continuations, which outlive the call that made them.
+    me: Weak<Coordinator>,
+}
+
+/// What this node's transactions have in common, so that they get in each other's way less.
+struct Contention {
+    conflicts: conflicts::Conflicts,
+    lock_queue: lock_queue::LockQueue,
+    single_inserts: session::SingleInserts,
+    statement_locks: Arc<StatementLocks>,
+}
+
+impl Coordinator {
+    pub fn new(settings: CoordinatorSettings, timer: TimerHandle) -> Arc<Self> {
+        let replica = Arc::new(LocalReplica::new(timer.clone()));
+        Arc::new_cyclic(|me| Coordinator {
+            restart: restart::Restart::new(Arc::clone(&replica), settings.election_wait),
+            parts: Default::default(),
+            permissions: grants::Permissions::new(Arc::clone(&replica)),
+            services: Default::default(),
+            board: Board::default(),
+            watches_leader: Once::new(),
+            lag: readiness::Lag::default(),
+            cancellers: activity::Cancellers::new(Arc::clone(&replica)),
+            contention: Contention {
+                conflicts: Default::default(),
+                lock_queue: Default::default(),
+                single_inserts: Default::default(),
+                statement_locks: StatementLocks::new(Arc::clone(&replica), timer.clone()),
+            },
+            last_backup: Mutex::default(),
+            settings,
+            timer,
+            replica,
+            me: me.clone(),
+        })
+    }
+
+    /// From now on other nodes can be asked.
+    pub fn attach_net(&self, net: NetHandle) {
+        self.parts.net.attach(net.clone());
+        self.parts.calls.attach(Box::new(net));
+    }
+
+    /// From now on the divergence check can be made.
+    pub fn attach_verifier(&self, verifier: VerifierHandle) {
+        self.parts.verifier.attach(verifier);
+    }
+
+    /// From now on questions about the members are answered.
+    pub fn attach_membership(&self, membership: Arc<dyn Membership>) {
+        self.parts.membership.attach(membership);
+    }
+
+    /// Where any part of this node raises alarms, also before the store is open.
+    #[doc(hidden)]
+    pub fn board(&self) -> &Board {
+        &self.board
+    }
+
+    /// The store is open: from now on requests are served.
+    pub fn attach_node(&self, node: NodeHandle) {
+        decision_requests::send_reminders(self, &node);
+        self.replica.attach(node.clone());
+        self.watch_leader();
+        if let Some(net) = self.parts.net.get().cloned() {
+            self.services.show(Arc::new(links::Links { node, net }), Alarm::PeerStalled);
+        }
+    }
+
+    fn watch_leader(&self) {
+        self.watches_leader.call_once(|| leaderless::Watch::default().poll_later(self));
+    }
+
+    /// Until a node is attached, this one is without a leader. Clients wait for one, and give up
+    /// on a store that is not open.
+    pub fn seeks_cluster(&self) {
+        self.replica.seek();
+        self.watch_leader();
+    }
+
+    /// The store stays closed until an operator has decided something. Every request is answered
+    /// with `why`, which is also an alarm.
+    pub fn bar(&self, why: String) {
+        self.board.raise(Alarm::Barred, "", why.clone());
+        self.replica.set_barred(Some(why));
+    }
+
+    /// Ends what [`Coordinator::bar`] has begun.
+    pub(crate) fn unbar(&self) {
+        self.replica.set_barred(None);
+        self.board.clear(Alarm::Barred, "");
+    }
+
+    /// Until the store is open, other nodes can ask from which log it is recovered by hand.
+    pub fn recovers(&self, cluster: ClusterId, log_end: LogId) {
+        self.replica.recover(cluster, log_end);
+    }
+
+    /// The node takes part in its cluster, but serves nobody until it is attached.
+    pub fn prepares(&self, node: NodeHandle) {
+        self.replica.prepare(node);
+    }
+
+    #[doc(hidden)]
+    pub fn timer(&self) -> &TimerHandle {
+        &self.timer
+    }
+
+    #[doc(hidden)]
+    pub fn shared_self(&self) -> Arc<Coordinator> {
+        self.me.upgrade().expect("a coordinator is only ever made shared")
+    }
+
+    /// Another coordinator for `node`, for work on it before anybody else may ask it.
+    pub fn apart(&self, node: NodeHandle) -> Arc<Coordinator> {
+        let apart = Coordinator::new(self.settings.clone(), self.timer.clone());
+        apart.attach_node(node);
+        apart
+    }
+
+    /// From now on, whatever needs the leader fails unless this node leads in `term`.
+    pub fn only_in(&self, term: Term) {
+        self.replica.fence(term);
+    }
+
+    /// Refuses statements that are never allowed. Call it before the leader is searched
+    /// for.
+    fn check_statements(statements: &[Statement]) -> Result<(), Error> {
+        match statements.iter().any(|s| db::is_disallowed_pragma(&s.sql)) {
+            true => Err(Error::DisallowedPragma),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks the statements of one client before they are queued. If the whole batch were refused
+    /// because of them, the statements of other clients would be lost too.
+    ///
+    /// # Errors
+    /// The store stays closed, a statement is never allowed, or the disk is nearly full.
+    pub fn check_queued(&self, statements: &[Statement]) -> Result<(), Error> {
+        if let Err(barred @ Error::Barred(_)) = self.replica.node() {
+            return Err(barred);
+        }
+        Self::check_statements(statements)?;
+        let refusal = self.replica.opened().and_then(|node| node.shared().space.refusal());
+        match refusal.filter(|_| db::statements_may_grow(statements)) {
+            Some(why) => Err(Error::NoSpace(why)),
+            None => Ok(()),
+        }
+    }
+}

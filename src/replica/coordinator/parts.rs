@@ -1,0 +1,44 @@
+//! The parts of a node that start later than its coordinator, and are attached to it then.
+
+use super::Membership;
+use super::delegated_read::Workers;
+use super::fleet::ListFleet;
+use super::log_fetch::LogServer;
+use super::relay::RelayReceiver;
+use crate::net::{Calls, NetHandle};
+use crate::node::verify::VerifierHandle;
+use std::sync::{Arc, OnceLock};
+
+#[derive(Default)]
+pub struct Parts {
+    pub net: Part<NetHandle>,
+    /// The part of the network that writes and reads need.
+    pub calls: Part<Box<dyn Calls>>,
+    pub verifier: Part<VerifierHandle>,
+    pub membership: Part<Arc<dyn Membership>>,
+    pub log_server: Part<LogServer>,
+    /// Answers the requests that other nodes have forwarded.
+    pub relay: Part<RelayReceiver>,
+    /// With them this node runs reads for others, and has the leader run its own.
+    pub workers: Part<Workers>,
+    pub fleet: Part<ListFleet>,
+}
+
+pub struct Part<T>(OnceLock<T>);
+
+impl<T> Default for Part<T> {
+    fn default() -> Self {
+        Part(OnceLock::new())
+    }
+}
+
+impl<T> Part<T> {
+    #[track_caller]
+    pub fn attach(&self, part: T) {
+        assert!(self.0.set(part).is_ok(), "a part is attached once");
+    }
+
+    pub fn get(&self) -> Option<&T> {
+        self.0.get()
+    }
+}

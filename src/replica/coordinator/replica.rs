@@ -1,0 +1,200 @@
+//! The replica of this node as requests find it: open, or missing for a reason that depends on how
+//! far the start has come. An edge replica also refuses here what needs a leader. Any thread.
+
+use super::pending::Pending;
+use super::timer::TimerHandle;
+use super::{Done, Error, ReadPermit};
+use crate::command::FeatureLevel;
+use crate::node::NodeHandle;
+use parking_lot::Mutex;
+use raft::{ClusterId, Index, LogId, Term};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// What an edge replica tells its clients about itself.
+pub trait EdgeView: Send + Sync {
+    /// The URL of the source that it asks.
+    fn source(&self) -> String;
+
+    /// Why it has no database yet.
+    fn first_snapshot(&self) -> String;
+}
+
+pub struct LocalReplica {
+    timer: TimerHandle,
+    node: OnceLock<NodeHandle>,
+    /// The node while it gets the data with which its cluster begins. It serves nobody yet.
+    preparing: OnceLock<NodeHandle>,
+    /// The node has no data and searches for its cluster.
+    seeking: AtomicBool,
+    /// Why the store stays closed.
+    barred: Mutex<Option<String>>,
+    /// The log from which an operator recovers this node, for other nodes that are recovered too.
+    recovering: Mutex<Option<(ClusterId, LogId)>>,
+    /// If it is set, nobody is asked for anything in another term.
+    term: OnceLock<Term>,
+    /// Set on an edge replica.
+    edge: OnceLock<Arc<dyn EdgeView>>,
+}
+
+impl LocalReplica {
+    pub(super) fn new(timer: TimerHandle) -> LocalReplica {
+        LocalReplica {
+            timer,
+            node: OnceLock::new(),
+            preparing: OnceLock::new(),
+            seeking: AtomicBool::new(false),
+            barred: Mutex::default(),
+            recovering: Mutex::default(),
+            term: OnceLock::new(),
+            edge: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn attach(&self, node: NodeHandle) {
+        assert!(self.node.set(node).is_ok(), "a node is attached once");
+    }
+
+    pub(super) fn prepare(&self, node: NodeHandle) {
+        let _ = self.preparing.set(node);
+    }
+
+    pub(super) fn seek(&self) {
+        self.seeking.store(true, Ordering::Release);
+    }
+
+    pub(super) fn set_barred(&self, why: Option<String>) {
+        *self.barred.lock() = why;
+    }
+
+    pub(super) fn recover(&self, cluster: ClusterId, log_end: LogId) {
+        *self.recovering.lock() = Some((cluster, log_end));
+    }
+
+    pub(super) fn fence(&self, term: Term) {
+        let _ = self.term.set(term);
+    }
+
+    /// Whether the start waits for an operator, or for a cluster.
+    pub(super) fn is_held_up(&self) -> bool {
+        self.barred.lock().is_some() || self.seeking.load(Ordering::Acquire)
+    }
+
+    pub(super) fn recovering(&self) -> Option<(ClusterId, LogId)> {
+        *self.recovering.lock()
+    }
+
+    /// Whether `node` may only act as the leader of a term, and is not that.
+    pub(super) fn is_fenced_off(&self, node: &NodeHandle) -> bool {
+        self.term.get().is_some_and(|term| !node.is_leader() || node.term() != *term)
+    }
+
+    /// The node, if its store is open.
+    pub(super) fn opened(&self) -> Option<&NodeHandle> {
+        self.node.get()
+    }
+
+    /// The same, or what a client is told instead.
+    pub(super) fn node(&self) -> Result<&NodeHandle, Error> {
+        self.node.get().ok_or_else(|| match &*self.barred.lock() {
+            Some(why) => Error::Barred(why.clone()),
+            None if let Some(edge) = self.edge.get() => Error::Barred(edge.first_snapshot()),
+            None if self.seeking.load(Ordering::Acquire) => Error::LeaderNotFound,
+            None => Error::StoreNotOpen,
+        })
+    }
+
+    /// Whether the store is open, and at this feature level or above.
+    pub(super) fn has_level(&self, level: FeatureLevel) -> bool {
+        self.node.get().is_some_and(|node| node.level() >= level)
+    }
+
+    /// The node as a member of its cluster, also while it serves nobody.
+    pub(super) fn member(&self) -> Option<&NodeHandle> {
+        self.node.get().or(self.preparing.get())
+    }
+
+    pub(super) fn readable_node(&self) -> Result<&NodeHandle, Error> {
+        let node = self.node()?;
+        if node.is_quarantined() { Err(Error::Quarantined) } else { Ok(node) }
+    }
+
+    pub(super) fn reading_node(&self) -> &NodeHandle {
+        self.node.get().expect("a read begins only when the store is open")
+    }
+
+    /// How far this node has applied the log; 0 if it is not open.
+    pub fn applied_index(&self) -> Index {
+        self.node().map_or(Index(0), |node| node.applied())
+    }
+
+    /// Runs `done` when this node has applied `index`, or with `Error::FsmTimeout` when `timeout`
+    /// is over. On any thread.
+    pub(super) fn when_applied(&self, index: Index, timeout: Duration, done: Done<()>) {
+        let node = match self.node() {
+            Ok(node) => node,
+            Err(error) => return done(Err(error)),
+        };
+        if node.applied() >= index {
+            return done(Ok(()));
+        }
+        let pending = Pending::new(&self.timer, done);
+        let reached = Arc::clone(&pending);
+        let key =
+            node.shared().applier.applied.when(index, Box::new(move || reached.finish(Ok(()))));
+        // `None`: `done` has run already.
+        let Some(key) = key else { return };
+        let node = node.clone();
+        pending.after(timeout, move |pending| {
+            node.shared().applier.applied.forget(key);
+            pending.finish(Err(Error::FsmTimeout { index: index.0 }));
+        });
+    }
+
+    /// The index that a read with this permit must see, if this node has not applied it.
+    pub(super) fn lacks(&self, permit: &ReadPermit) -> Option<Index> {
+        permit.raft_index.filter(|index| self.applied_index() < *index)
+    }
+
+    /// The same, or whatever this node has applied while it is being repaired.
+    pub(super) fn leaves_to_leader(&self, permit: &ReadPermit) -> Option<Index> {
+        self.lacks(permit).or_else(|| permit.raft_index.filter(|_| self.is_under_repair()))
+    }
+
+    pub(super) fn is_under_repair(&self) -> bool {
+        self.node.get().is_some_and(|node| node.shared().copy.quarantine.is_held())
+    }
+
+    /// Whether a client's password goes to no node but the leader. Release 0.3.0 demands it, and
+    /// feature level 5 proves that no member runs that.
+    pub fn withholds_passwords(&self) -> bool {
+        self.node.get().is_none_or(|node| node.level() >= FeatureLevel::FIFTH)
+    }
+
+    /// This node is an edge replica. Call it before the first request.
+    pub fn attach_edge(&self, edge: Arc<dyn EdgeView>) {
+        assert!(self.edge.set(edge).is_ok(), "it becomes an edge replica once");
+    }
+
+    pub(crate) fn is_edge(&self) -> bool {
+        self.edge.get().is_some()
+    }
+
+    /// Whether this is an edge replica with a database that was not up to date within `span`.
+    pub fn is_stale_edge(&self, span: Duration) -> bool {
+        let age = |node: &NodeHandle| node.shared().leader_silence();
+        self.is_edge() && self.node.get().is_some_and(|node| age(node).is_none_or(|it| it > span))
+    }
+
+    /// On an edge replica, the answer to a request that needs the leader.
+    pub fn edge_refusal(&self, redirect: bool) -> Option<Error> {
+        let leader_url = self.edge.get()?.source();
+        Some(match redirect {
+            true => Error::Redirect { leader_url },
+            false => Error::Request(format!(
+                "this node is an edge replica and only serves local reads: send this request to {leader_url}"
+            )),
+        })
+    }
+}

@@ -1,0 +1,163 @@
+//! A session: what one connection to SQLite is for a client, on any node and below every protocol.
+//!
+//! - Outside of a transaction, a read is a read like any other, and steps that write are one log
+//!   entry together, with their conditions (`job`).
+//! - A transaction that stays open runs on a private overlay over a snapshot. Its COMMIT sends all
+//!   its steps and the digests of their results to the leader, which decides (`transaction`).
+//! - A transaction that writes takes the write lock, so that it does not conflict (`claim`). A
+//!   concurrent one reserves the rowids of its new rows instead (`rowids`), and takes a lock only
+//!   for a statement that has conflicted (`hot`).
+//!
+//! SQL runs on the calling thread. For everything else a session gives [`Progress::Waits`].
+
+mod claim;
+mod hot;
+mod job;
+mod mode;
+mod progress;
+mod rowids;
+mod transaction;
+
+pub use progress::{Answer, Progress, Ready, Waiting};
+pub(super) use rowids::SingleInserts;
+
+use super::{Coordinator, RequestOptions};
+use crate::auth::AccessControl;
+use crate::command::outcome::VALUES_BYTES_MAX;
+use crate::command::{Condition, FeatureLevel, SessionState, SqlError, Statement, Step};
+use crate::db::split;
+use job::Job;
+use raft::Index;
+use std::sync::Arc;
+use std::time::Duration;
+use transaction::Transaction;
+
+/// One client's connection state. Dropping it rolls its transaction back.
+pub struct Session {
+    coordinator: Arc<Coordinator>,
+    access: Arc<AccessControl>,
+    state: SessionState,
+    stage: Stage,
+    raft_index: Option<Index>,
+    /// Set if the session is asked about the COMMIT of a certain transaction, which lies behind
+    /// this index of the log.
+    asks_since: Option<Index>,
+    /// False: BEGIN means what it says, whatever `-transaction-mode` is.
+    uses_transaction_mode: bool,
+    /// Of the steps of the last call.
+    durations: Vec<Duration>,
+    /// `-db-max-result-size`.
+    response_bytes_max: usize,
+}
+
+enum Stage {
+    Autocommit,
+    Open(Box<Transaction>),
+    /// The node has rolled the transaction back. Until the client ends it too, every step gets this
+    /// error. Otherwise the rest of the transaction would be applied without its beginning.
+    Aborted(SqlError),
+}
+
+impl Session {
+    pub(super) fn new(
+        coordinator: Arc<Coordinator>,
+        access: Arc<AccessControl>,
+        state: SessionState,
+    ) -> Session {
+        let (stage, asks_since) = (Stage::Autocommit, None);
+        let (raft_index, uses_transaction_mode) = (None, true);
+        Session {
+            coordinator,
+            access,
+            state,
+            stage,
+            raft_index,
+            asks_since,
+            uses_transaction_mode,
+            durations: Vec::new(),
+            response_bytes_max: VALUES_BYTES_MAX,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn with_response_limit(self, response_bytes_max: usize) -> Session {
+        Session { response_bytes_max, ..self }
+    }
+
+    /// With false, neither `-transaction-mode` nor the user's mode applies to this session.
+    #[doc(hidden)]
+    pub fn using_transaction_mode(self, uses_transaction_mode: bool) -> Session {
+        Session { uses_transaction_mode, ..self }
+    }
+
+    /// For a session that repeats the COMMIT of a transaction which began after `index`. It can
+    /// tell that nothing was committed only if no idempotency key since then has expired.
+    #[doc(hidden)]
+    pub fn asking_since(self, index: Index) -> Session {
+        Session { asks_since: Some(index), ..self }
+    }
+
+    /// Runs the steps in order, as far as `options.callers` may. Ends with [`Answer::Steps`].
+    /// Without steps, it only keeps an open transaction from being idle.
+    pub fn run(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
+        Job::new(self, steps, None, options).advance(None)
+    }
+
+    /// As [`Session::run`], but the results have no rows, so that no limit of their size applies.
+    #[doc(hidden)]
+    pub fn run_script(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
+        Job::new(self, steps, None, options).ignoring_rows().advance(None)
+    }
+
+    /// How long each step of the last call has taken, with its waits. The steps of one log entry
+    /// have equal shares of its time.
+    #[doc(hidden)]
+    pub fn take_durations(&mut self) -> Vec<Duration> {
+        std::mem::take(&mut self.durations)
+    }
+
+    /// Prepares a statement without running it. Ends with [`Answer::Described`].
+    pub fn describe(self, sql: String, options: RequestOptions) -> Progress {
+        Job::new(self, Vec::new(), Some(sql), options).advance(None)
+    }
+
+    /// Keeps an open transaction from being idle.
+    #[doc(hidden)]
+    pub fn keep_alive(&mut self) {
+        if let Stage::Open(transaction) = &mut self.stage {
+            if transaction.activity.is_cancelled() {
+                transaction.leave_overlay();
+            }
+            transaction.overlay().into_iter().for_each(|overlay| overlay.keep_alive());
+        }
+    }
+
+    /// No transaction is open. Then any node can go on with a new session that has the same state.
+    pub fn is_autocommit(&self) -> bool {
+        matches!(self.stage, Stage::Autocommit)
+    }
+
+    /// The feature level, as far as this node knows it.
+    #[doc(hidden)]
+    pub fn level(&self) -> FeatureLevel {
+        self.coordinator.replica.node().map(|node| node.level()).unwrap_or_default()
+    }
+
+    pub fn state(&self) -> SessionState {
+        self.state
+    }
+
+    /// The position of the session's last write in the log.
+    pub fn raft_index(&self) -> Option<Index> {
+        self.raft_index
+    }
+}
+
+/// The statements of a script as steps, of which each runs only if the one before has succeeded.
+pub fn script_steps(sql: &str) -> impl Iterator<Item = Step> {
+    let step = |(sql, number): (&str, u32)| Step {
+        condition: number.checked_sub(1).map(Condition::Ok),
+        statement: Statement { sql: sql.to_owned(), parameters: Vec::new() },
+    };
+    split::each(sql).zip(0..).map(step)
+}

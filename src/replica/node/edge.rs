@@ -1,0 +1,316 @@
+//! The replica of an edge node: a database and its readers, without Raft and without a log. The
+//! thread `follow` applies to it what a source has applied before.
+//!
+//! The layers above get an ordinary [`NodeHandle`], of a node that never has a leader. Each commit
+//! is synced before readers see it, because no log could bring it back after a power cut.
+
+use super::damage::scrub;
+use super::database::Database;
+use super::handle::NodeHandle;
+use super::inbox::inbox;
+use super::open::{DATABASE_FILE, NodeOptions, open_readers, shared_state};
+use super::spawn::{spawn_critical, stop_process};
+use super::verify::spawn_hash;
+use crate::command::{Action, Command, Decision, Extensions, FeatureLevel};
+use crate::db::applying::Applying;
+use crate::db::digest::Mark;
+use crate::db::transfer::swap;
+use crate::db::transfer::writer::INCOMING_FILE;
+use crate::db::{Fatal, Incoming, Item, SnapshotReader, Supervised, Writer, WriterOptions};
+use crate::db::{checksums, extensions};
+use crate::sys::clock;
+use raft::{ClusterId, Entry, LogId};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+pub struct EdgeReplica {
+    database: Database,
+    handle: NodeHandle,
+    level_max: FeatureLevel,
+    scrub: JoinHandle<()>,
+}
+
+/// Why no more entries were applied.
+enum Halt {
+    /// This program or its flags cannot apply the next one.
+    Unfit(String),
+    Failed(Fatal),
+}
+
+impl From<Fatal> for Halt {
+    fn from(fatal: Fatal) -> Halt {
+        Halt::Failed(fatal)
+    }
+}
+
+pub fn check_level(level: FeatureLevel, level_max: FeatureLevel) -> Result<(), String> {
+    match level <= level_max {
+        true => Ok(()),
+        false => Err(format!(
+            "the cluster is at feature level {level}, and this node goes up to level {level_max}: upgrade it"
+        )),
+    }
+}
+
+pub fn check_extensions(in_force: &Extensions) -> Result<(), String> {
+    extensions::lack(in_force).map_or(Ok(()), Err)
+}
+
+/// Makes a snapshot the database of a directory that has none.
+pub fn place(incoming: Incoming, dir: &Path) -> io::Result<()> {
+    let path = dir.join(DATABASE_FILE);
+    swap::remove_database(&path)?;
+    std::fs::rename(&incoming.path, &path)?;
+    checksums::follow_rename(&incoming.path, &path);
+    swap::sync_dir(dir)
+}
+
+/// Takes the closed database out of service, and keeps its pages for the next snapshot.
+pub fn begin_snapshot_with_database(dir: &Path) -> Result<(), String> {
+    let path = dir.join(DATABASE_FILE);
+    std::fs::rename(&path, dir.join(INCOMING_FILE))
+        .map_err(|it| format!("{}: {it}", path.display()))
+}
+
+fn open_database(options: &NodeOptions) -> Result<Database, Fatal> {
+    let path = options.data_dir.join(DATABASE_FILE);
+    let snapshot = SnapshotReader::open(&path).map_err(|fatal| fatal.or_bad_header(&path))?;
+    let cluster = { snapshot }.meta().cluster;
+    let writer_options = WriterOptions { foreign_keys: options.foreign_keys, cluster };
+    let mut writer = Writer::open(&path, &writer_options)?;
+    writer.check_writable()?;
+    Ok(Database::new(writer, writer_options).of_edge_replica())
+}
+
+impl EdgeReplica {
+    /// `None`: there is no database, or it was too damaged to be opened.
+    pub fn open(
+        options: &NodeOptions,
+        level_max: FeatureLevel,
+    ) -> Result<Option<EdgeReplica>, String> {
+        let path = options.data_dir.join(DATABASE_FILE);
+        let text = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+        let mut database = match path.exists().then(|| open_database(options)) {
+            None => return Ok(None),
+            Some(Ok(database)) => database,
+            Some(Err(fatal)) if fatal.is_damage() => {
+                log::error!(target: "store", "{}: its intact pages are reused for a new snapshot", text(&fatal));
+                return begin_snapshot_with_database(&options.data_dir).map(|()| None);
+            }
+            Some(Err(fatal)) => return Err(text(&fatal)),
+        };
+        let (cluster, applied) = (database.options().cluster, database.applied().id);
+        let state = shared_state(&database, Vec::new(), options, (cluster, applied, applied.term));
+        let state = Arc::new(state.map_err(|error| text(&error))?);
+        let mut status = state.raft.status.lock();
+        (status.state, status.voter) = ("Edge", false);
+        drop(status);
+        state.applier.caught_up.store(true, Ordering::Release);
+        state.copy.hashes.begin_at(applied.index);
+        let readers = open_readers(&mut database, options);
+        // Nobody receives from this inbox, so whatever needs Raft fails at once.
+        let (raft_tx, _) = inbox(1);
+        let handle = NodeHandle { raft_tx, state, readers, apply_timeout: options.apply_timeout };
+        let scrubbed = handle.clone();
+        let scrub =
+            spawn_critical("scrub", move || scrub::run(&scrubbed)).map_err(|it| text(&it))?;
+        log::info!(target: "store", "the database of this edge replica holds index {applied}");
+        Ok(Some(EdgeReplica { database, handle, level_max, scrub }))
+    }
+
+    pub fn handle(&self) -> &NodeHandle {
+        &self.handle
+    }
+
+    pub fn cluster(&self) -> ClusterId {
+        self.database.options().cluster
+    }
+
+    pub fn applied(&self) -> LogId {
+        self.database.applied().id
+    }
+
+    /// The database has diverged or is damaged, so only a snapshot can go on.
+    pub fn needs_repair(&self) -> bool {
+        self.handle.is_quarantined() || self.handle.state.review_damage(self.database.file())
+    }
+
+    /// The leader had nothing that this replica lacks at this moment. `freshness` counts from it.
+    pub fn note_fresh_at(&self, moment: Instant) {
+        let state = &self.handle.state;
+        // A moment before the start cannot be stored, and counts as never.
+        let ms = moment.saturating_duration_since(state.facts.started.0).as_millis() as u64;
+        state.raft.leader_heard_ms.fetch_max(ms, Ordering::Relaxed);
+    }
+
+    /// Applies the entries that follow the applied one, with what the source knows of them.
+    ///
+    /// # Errors
+    /// Why the rest of them cannot be applied until a person helps. Reads go on.
+    pub fn apply(
+        &mut self,
+        entries: &[Entry],
+        skipped: &[LogId],
+        cancelled: &[Decision],
+        digests: &[Mark],
+    ) -> Result<(), String> {
+        let applying = Arc::new(Applying::of_replay(cancelled.iter().copied()));
+        let supervised = Supervised::by(&applying);
+        let applied = self.apply_all(entries, skipped, digests);
+        drop(supervised);
+        match applied {
+            Ok(()) => Ok(()),
+            Err(Halt::Unfit(why)) => Err(why),
+            Err(Halt::Failed(fatal)) if fatal.is_damage() => {
+                log::error!(target: "store", "{fatal}: the database is repaired from the source");
+                self.database.abandon_transaction();
+                self.handle.state.damage.halt(fatal.text);
+                Ok(())
+            }
+            Err(Halt::Failed(fatal)) => {
+                // A failed sync is never tried again.
+                let is_lasting = fatal.is_of_machine() && !fatal.is_of_full_disk();
+                if is_lasting || self.database.start_over().is_err() {
+                    self.stop(&fatal);
+                }
+                self.publish();
+                Err(format!("an entry cannot be applied: {fatal}"))
+            }
+        }
+    }
+
+    fn apply_all(
+        &mut self,
+        entries: &[Entry],
+        skipped: &[LogId],
+        digests: &[Mark],
+    ) -> Result<(), Halt> {
+        let mut batch = Vec::new();
+        for entry in entries {
+            let item = self.decode(entry).map_err(Halt::Unfit);
+            let is_skipped = skipped.contains(&entry.id);
+            if is_skipped || item.as_ref().map_or(true, Item::may_exchange) {
+                self.commit(&mut batch, digests)?;
+            }
+            if is_skipped {
+                self.database.sync_commits()?;
+                self.database.skip(entry.id, Command::decode(&entry.payload).ok().as_ref())?;
+                self.publish();
+                continue;
+            }
+            let item = item?;
+            if let Some(incoming) = self.database.take_load(entry.id, &item)? {
+                self.exchange(incoming);
+                continue;
+            }
+            let (ends_batch, action) = (item.ends_batch(), item.command().map(|it| &it.action));
+            let is_hashed = matches!(action, Some(Action::Hash));
+            if let Some(Action::Verdict { index, hash }) = action {
+                self.handle.state.hear_verdict(*index, *hash);
+            }
+            batch.push((entry.id, item));
+            if ends_batch {
+                self.commit(&mut batch, digests)?;
+            }
+            if is_hashed && let Some((source, pin)) = self.handle.state.begin_hash(&self.database) {
+                spawn_hash(source, pin, Arc::clone(&self.handle.state));
+            }
+        }
+        self.commit(&mut batch, digests)
+    }
+
+    /// Fails for an entry that this node cannot apply, or after which it could apply no other.
+    fn decode(&self, entry: &Entry) -> Result<Item, String> {
+        let item = Item::decode(entry).map_err(|error| {
+            format!("entry {} is of a later feature level ({error}): upgrade this node", entry.id)
+        })?;
+        match item.command().map(|command| &command.action) {
+            Some(Action::Configure(settings)) => check_level(settings.level, self.level_max)?,
+            Some(Action::UseExtensions(in_force)) => check_extensions(in_force)?,
+            _ => {}
+        }
+        Ok(item)
+    }
+
+    fn commit(&mut self, batch: &mut Vec<(LogId, Item)>, digests: &[Mark]) -> Result<(), Halt> {
+        if let Some(lack) = self.database.lack_for(batch) {
+            return Err(Halt::Unfit(lack.to_owned()));
+        }
+        while !batch.is_empty() {
+            self.database.sync_commits()?;
+            let applied = self.database.apply_batch(batch)?.len();
+            batch.drain(..applied);
+            self.compare(digests);
+            self.publish();
+            self.database.tidy_up(self.handle.state.copy.pins.is_any())?;
+        }
+        Ok(())
+    }
+
+    fn compare(&self, expected: &[Mark]) {
+        let differs = |(id, own): &(LogId, _)| {
+            let at = expected.binary_search_by_key(&id.index, |mark| mark.index);
+            at.is_ok_and(|at| expected[at].digest.agrees_with(*own) == Some(false))
+        };
+        if let Some((id, _)) = self.database.digests().find(differs) {
+            let why = format!("writes up to entry {id} had other results here than at the source");
+            self.handle.state.copy.quarantine.begin(&why);
+        }
+    }
+
+    /// Replaces the database with a snapshot of this cluster.
+    pub fn install(&mut self, incoming: Incoming, cluster: ClusterId) {
+        if cluster != self.cluster() {
+            self.handle.state.applier.applied.begin_again(incoming.applied().index);
+            self.handle.state.raft.leader_heard_ms.store(0, Ordering::Relaxed);
+        }
+        self.database.expect_cluster(cluster);
+        self.exchange(incoming);
+        let state = &self.handle.state;
+        state.copy.hashes.begin_at(self.applied().index);
+        state.copy.taken_over.fetch_add(1, Ordering::Release);
+        state.copy.quarantine.end();
+    }
+
+    fn exchange(&mut self, incoming: Incoming) {
+        let NodeHandle { state, readers, .. } = &self.handle;
+        if let Err(fatal) = state.exchange(&mut self.database, readers, incoming) {
+            self.stop(&fatal);
+        }
+        self.handle.state.digests.clear();
+        self.publish();
+    }
+
+    fn publish(&self) {
+        let (state, applied) = (&self.handle.state, self.applied());
+        state.show_setup(&self.database);
+        state.show_applied(&self.database);
+        state.raft.term.store(applied.term.0, Ordering::Release);
+        state.applier.applied_time_us.store(clock::wall_us(), Ordering::Relaxed);
+        state.applier.applied.publish(applied.index);
+    }
+
+    fn stop(&self, fatal: &Fatal) -> ! {
+        stop_process(
+            &format!("the database {} cannot be maintained", self.database.file().display()),
+            fatal,
+        )
+    }
+
+    pub fn close(self) {
+        let state = &self.handle.state;
+        state.signals.stopping.store(true, Ordering::Release);
+        state.copy.pins.cancel();
+        self.scrub.thread().unpark();
+        let _ = self.scrub.join();
+        if !state.damage.is_proven()
+            && let Err(fatal) = self.database.checkpoint_for_stop()
+        {
+            log::warn!(target: "store", "the last checkpoint has failed: {fatal}");
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! The only way to ask the node for something. Cheap to clone; any thread may call every method.
+
+use super::consensus::ReceivedSnapshot;
+use super::inbox::InboxSender;
+use super::raft_thread::RaftInput;
+use super::shared::SharedState;
+use crate::command::{Action, Command, codec};
+use crate::db::{self, Outcome, Readers};
+use crate::sys::{clock, oneshot};
+use crossbeam_channel::{Receiver, SendTimeoutError};
+use raft::{Change, Envelope, Incarnation, Index, LogId, Member, NodeId, Term};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// The largest log entry: one record of the log must hold it.
+const PAYLOAD_BYTES_MAX: usize = raft::wal::PAYLOAD_BYTES_MAX as usize;
+
+/// How long a message from a peer may wait for capacity before it is dropped.
+const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// Payloads up to this size are not counted: the number of connections bounds them.
+const SMALL_PAYLOAD_BYTES: usize = 4 * 1024;
+/// Bytes that larger payloads may have together, from the proposal to the answer.
+const PROPOSED_BYTES_MAX: usize = 24 * 1024 * 1024;
+/// While payloads of more bytes than this wait, there may be no capacity for the largest commit.
+pub(super) const CROWDED_BYTES: usize = PROPOSED_BYTES_MAX / 3;
+
+/// Why the node did not do what it was asked.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NodeError {
+    #[error("not leader")]
+    NotLeader,
+    /// Leadership was lost while the entry was on its way. The entry may or may not be applied.
+    #[error("leadership lost while committing log")]
+    LeadershipLost,
+    /// Another leader's entry has replaced it: it is never applied.
+    #[error("not leader")]
+    Overwritten,
+    /// The inbox stayed full for the whole timeout. Nothing was proposed.
+    #[error("timed out enqueuing operation")]
+    EnqueueTimeout,
+    /// The node is stopping.
+    #[error("raft is already shutdown")]
+    Stopped,
+    /// The disk is nearly full, and the entry may make the database larger. The text says more.
+    /// Nothing was proposed.
+    #[error("{0}")]
+    NoSpace(String),
+    /// The payload is larger than an entry may be; nothing was proposed.
+    #[error(
+        "the request makes a log entry of {bytes} bytes, and the limit is {bytes_max}: send it in \
+         parts"
+    )]
+    TooLarge { bytes: usize, bytes_max: usize },
+}
+
+/// An entry that was proposed here and is now applied.
+pub struct AppliedEntry {
+    pub id: LogId,
+    pub outcome: Outcome,
+}
+
+/// Called on the applier's thread or the raft thread. It must return at once and never block.
+pub type ApplyDone = Box<dyn FnOnce(Result<AppliedEntry, NodeError>) + Send>;
+/// Called with the index up to which everything was committed before the question.
+pub type ReadDone = Box<dyn FnOnce(Result<Index, NodeError>) + Send>;
+/// Called when a snapshot is done. `false`: there was nothing new.
+pub type SnapshotDone = Box<dyn FnOnce(Result<bool, NodeError>) + Send>;
+
+/// Called when a change of the members is committed and applied here, or with the reason why that
+/// is not known.
+pub type ChangeDone = Box<dyn FnOnce(Result<LogId, AdminError>) + Send>;
+/// Called with the new leader.
+pub type TransferDone = Box<dyn FnOnce(Result<NodeId, AdminError>) + Send>;
+
+/// Why the members or the leader did not change.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AdminError {
+    #[error("not leader")]
+    NotLeader,
+    /// An earlier change is not finished, or the leader has just changed or is about to change. Ask
+    /// again soon.
+    #[error("another membership change is in progress, try again")]
+    NotReady,
+    #[error("already a member")]
+    AlreadyMember,
+    #[error("node not found in cluster")]
+    NotMember,
+    /// The last voter cannot be removed.
+    #[error("need at least one voter in configuration")]
+    LastVoter,
+    #[error("{0}")]
+    Invalid(String),
+    /// The change was begun and given up. Nothing has changed.
+    #[error("{0}")]
+    Failed(String),
+    /// The change was begun. Its outcome is not known here.
+    #[error("leadership lost while committing log")]
+    Unknown,
+}
+
+/// The interface to a running node, for any thread.
+#[derive(Clone)]
+pub struct NodeHandle {
+    pub(crate) raft_tx: InboxSender<RaftInput>,
+    pub(super) state: Arc<SharedState>,
+    pub(super) readers: Arc<Readers>,
+    pub(super) apply_timeout: Duration,
+}
+
+impl NodeHandle {
+    /// Proposes an action. `done` is called exactly once: when the entry is applied here, or with
+    /// the reason why that is not known. Blocks the caller only while the inbox is full, for
+    /// `-raft-apply-timeout` at most.
+    pub fn propose(&self, action: Action, done: ApplyDone) {
+        self.propose_within(action, Duration::MAX, 0, done);
+    }
+
+    /// The same for a caller that waits for the outcome.
+    pub(super) fn submit(&self, action: Action) -> Receiver<Result<AppliedEntry, NodeError>> {
+        let (done, applied) = oneshot::channel();
+        self.propose(action, done);
+        applied
+    }
+
+    /// Proposes a write that may wait for the write lock for `wait_max` at most. `label`
+    /// is that of its activity, or 0.
+    pub(crate) fn propose_within(
+        &self,
+        action: Action,
+        wait_max: Duration,
+        label: u64,
+        done: ApplyDone,
+    ) {
+        if let Some(why) = self.state.space.refusal().filter(|_| db::may_grow(&action)) {
+            return done(Err(NodeError::NoSpace(why)));
+        }
+        // The raft thread stamps it when its position in the log is known.
+        let mut payload = Command::encode_unstamped(&action, None);
+        codec::limit_wait(&mut payload, wait_max);
+        codec::set_label(&mut payload, label);
+        self.propose_payload(payload, done);
+    }
+
+    /// The same with the encoded command. Every node must be able to decode it.
+    pub fn propose_encoded(&self, payload: Vec<u8>, done: ApplyDone) {
+        let grows =
+            |payload: &[u8]| Command::decode(payload).is_ok_and(|c| db::may_grow(&c.action));
+        if let Some(why) = self.state.space.refusal().filter(|_| grows(&payload)) {
+            return done(Err(NodeError::NoSpace(why)));
+        }
+        self.propose_payload(payload, done);
+    }
+
+    fn propose_payload(&self, payload: Vec<u8>, done: ApplyDone) {
+        if let Some(why) = self.state.damage_refusal() {
+            return done(Err(NodeError::NoSpace(why)));
+        }
+        if payload.len() > PAYLOAD_BYTES_MAX {
+            let error = NodeError::TooLarge { bytes: payload.len(), bytes_max: PAYLOAD_BYTES_MAX };
+            return done(Err(error));
+        }
+        if payload.len() <= SMALL_PAYLOAD_BYTES {
+            return self.send(RaftInput::Propose { payload, done });
+        }
+        let deadline = Instant::now() + self.apply_timeout;
+        let Some(reserved) =
+            self.state.callers.room.take(payload.len(), PROPOSED_BYTES_MAX, deadline)
+        else {
+            return done(Err(NodeError::EnqueueTimeout));
+        };
+        let done = Box::new(move |applied| {
+            drop(reserved);
+            done(applied);
+        });
+        self.send(RaftInput::Propose { payload, done });
+    }
+
+    /// A peer's connection has ended.
+    pub fn lost_contact(&self, peer: NodeId) {
+        let _ = self.raft_tx.send_timeout(RaftInput::LostContact(peer), MESSAGE_WAIT_MAX);
+    }
+
+    /// A snapshot of the leader's database has arrived, and lies beside this node's own database.
+    pub(crate) fn snapshot_arrived(&self, snapshot: ReceivedSnapshot) {
+        self.send(RaftInput::CopyArrived(Box::new(snapshot)));
+    }
+
+    /// A peer asks for a snapshot of this node's database, even if the log would be enough.
+    pub(crate) fn snapshot_wanted(&self, peer: NodeId) {
+        self.send(RaftInput::CopyWanted(peer));
+    }
+
+    /// Asks a majority whether this node leads (ReadIndex, thesis 6.4). `done` gets the index that
+    /// a replica must have applied before it may serve a linearizable read.
+    pub fn read_index(&self, done: ReadDone) {
+        self.send(RaftInput::ReadIndex(done));
+    }
+
+    /// The same, but `done` runs when this node has applied the index. If the node stops before,
+    /// `done` is dropped.
+    pub fn apply_committed(&self, done: ReadDone) {
+        let state = Arc::clone(&self.state);
+        self.read_index(Box::new(move |index| match index {
+            Ok(index) => {
+                let _ = state.applier.applied.when(index, Box::new(move || done(Ok(index))));
+            }
+            Err(error) => done(Err(error)),
+        }));
+    }
+
+    /// Asks for the write lock. `done` gets the index at which the transaction must begin, which
+    /// is enough for a linearizable read too. Never blocks.
+    #[doc(hidden)]
+    pub fn acquire_write_lock(&self, id: u64, done: ReadDone) {
+        let node = self.without_waiting();
+        // Before it takes the lock, so that it does not hold up the others.
+        self.without_waiting().read_index(Box::new(move |index| match index {
+            Ok(_) => node.send(RaftInput::TakeTurn(id, done)),
+            Err(error) => done(Err(error)),
+        }));
+    }
+
+    /// Renews the write lock, or gives it back. Never blocks.
+    #[doc(hidden)]
+    pub fn keep_write_lock(&self, id: u64, keeps: bool) {
+        let input = if keeps { RaftInput::RenewTurn(id) } else { RaftInput::EndTurn(id) };
+        let _ = self.raft_tx.try_send(input);
+    }
+
+    /// Renews the write lock of a migration, which gives way to no write. Never blocks.
+    pub(crate) fn hold_write_lock(&self, id: u64) {
+        let _ = self.raft_tx.try_send(RaftInput::HoldWriteLock(id));
+    }
+
+    /// How much longer the writes that wait for the write lock can wait. `None`: there are none.
+    pub(crate) fn writes_can_wait(&self) -> Option<Duration> {
+        let until = *self.state.write_lock.writes_wait_until.lock();
+        until.map(|until| until.saturating_duration_since(clock::now()))
+    }
+
+    /// Changes the members.
+    pub fn change_membership(&self, change: Change, done: ChangeDone) {
+        self.send(RaftInput::ChangeMembership { change, done });
+    }
+
+    /// Applies the entry that was withheld because it had ended this process.
+    pub fn try_again(&self) {
+        self.send(RaftInput::TryAgain);
+    }
+
+    /// The database differs from the others. This node serves nothing until it has a new snapshot.
+    pub fn distrust(&self, why: &str) {
+        self.state.copy.quarantine.begin(why);
+        self.state.copy.pins.cancel();
+        self.send(RaftInput::Distrust);
+    }
+
+    /// Hands leadership to `target`, or to any voter.
+    pub fn transfer(&self, target: Option<NodeId>, done: TransferDone) {
+        self.send(RaftInput::Transfer { target, done });
+    }
+
+    /// Another node said in an answer that everything up to `index` is committed, and that it knew
+    /// this in `term` or before. Call it only if somebody waits for the index: the leader announces
+    /// it a little later anyway. Never blocks.
+    pub fn hear_commit(&self, term: Term, index: Index) {
+        let is_news = self.state.applier.applied.get() < index;
+        if is_news && self.state.callers.commit_heard.fetch_max(index.0, Ordering::AcqRel) < index.0
+        {
+            let _ = self.raft_tx.try_send(RaftInput::HearCommit { term, index });
+        }
+    }
+
+    /// A message from the peer at `address`. It is dropped when the raft thread has too much to do;
+    /// Raft expects that from a network.
+    pub fn message(&self, envelope: Envelope, address: Arc<str>) {
+        let _ = self.raft_tx.send_timeout(RaftInput::Message(envelope, address), MESSAGE_WAIT_MAX);
+    }
+
+    /// A node of this cluster has called from `address`.
+    pub fn heard_of(&self, id: NodeId, incarnation: Incarnation, address: Arc<str>) {
+        let input = RaftInput::HeardOf { id, incarnation, address };
+        let _ = self.raft_tx.send_timeout(input, MESSAGE_WAIT_MAX);
+    }
+
+    /// Makes everything applied durable in the database file and drops the log before it, except
+    /// for `trailing` entries.
+    pub fn snapshot(&self, trailing: Option<u64>, done: SnapshotDone) {
+        self.send(RaftInput::Snapshot { trailing, done });
+    }
+
+    /// A handle for threads that must not block. If there is no capacity in the inbox, it refuses
+    /// at once with `EnqueueTimeout`.
+    pub fn without_waiting(&self) -> NodeHandle {
+        NodeHandle { apply_timeout: Duration::ZERO, ..self.clone() }
+    }
+
+    pub fn readers(&self) -> &Readers {
+        &self.readers
+    }
+
+    pub(crate) fn shared_readers(&self) -> &Arc<Readers> {
+        &self.readers
+    }
+
+    /// What the threads of the node show.
+    #[doc(hidden)]
+    pub fn shared(&self) -> &SharedState {
+        &self.state
+    }
+
+    /// The index that this node has applied.
+    pub fn applied(&self) -> Index {
+        self.state.applier.applied.get()
+    }
+
+    /// The members in the newest configuration that this node has.
+    pub fn members(&self) -> Vec<Member> {
+        self.state.raft.members.lock().clone()
+    }
+
+    /// (node id, Raft address) of the leader.
+    pub fn known_leader(&self) -> Option<(String, String)> {
+        self.state.raft.leader.lock().clone()
+    }
+
+    /// Whether this node's replica differs from the others. It serves nothing then.
+    pub fn is_quarantined(&self) -> bool {
+        self.state.copy.quarantine.is_on()
+    }
+
+    /// At least the term in which anything was committed that is applied here.
+    pub fn term(&self) -> Term {
+        Term(self.state.raft.term.load(Ordering::Acquire))
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.state.raft.is_leader.load(Ordering::Acquire)
+    }
+
+    /// A leader must have applied this index before its replica holds everything that earlier
+    /// leaders have acknowledged.
+    pub fn leads_from(&self) -> Index {
+        Index(self.state.raft.leads_from.load(Ordering::Acquire))
+    }
+
+    fn send(&self, input: RaftInput) {
+        let sent = match &input {
+            // Most reservations need no batch.
+            RaftInput::Propose { payload, .. } if !codec::is_reservation(payload) => self
+                .raft_tx
+                .send_timeout_unless(&self.state.raft.gathers, input, self.apply_timeout),
+            _ => self.raft_tx.send_timeout(input, self.apply_timeout),
+        };
+        match sent {
+            Ok(()) => {}
+            Err(SendTimeoutError::Timeout(input)) => input.refuse(NodeError::EnqueueTimeout),
+            Err(SendTimeoutError::Disconnected(input)) => input.refuse(NodeError::Stopped),
+        }
+    }
+}

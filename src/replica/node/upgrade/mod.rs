@@ -1,0 +1,276 @@
+//! Rolling upgrades: the feature level and the other replicated [`Settings`].
+//!
+//! Nodes learn each other's builds and flags when they connect (`net::builds`). When those of all
+//! members ask for a change (`roster`), the thread `upgrade` of the leader has each member confirm
+//! them and proposes the change. `transition` compares replicas while builds are mixed.
+
+mod last_build;
+mod roster;
+mod transition;
+
+pub use last_build::refusal;
+pub(crate) use roster::Roster;
+pub(crate) use transition::Transition;
+
+use super::quarantine::Quarantine;
+use super::{NodeHandle, Store, verify};
+use crate::command::{Action, FeatureLevel, Settings};
+use crate::config::ServerConfig;
+use crate::db::build;
+use crate::net::{NetHandle, Profile};
+use last_build::LastBuild;
+use parking_lot::{Condvar, Mutex};
+use raft::{Index, NodeId};
+use roster::Seat;
+use std::collections::HashMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, Builder};
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// While clients wait for the first settings.
+const FOUNDING_INTERVAL: Duration = Duration::from_millis(10);
+/// A new cluster that has had a leader for so long serves at level 1: a member is silent or old.
+const FOUNDING_TIME_MAX: Duration = Duration::from_secs(2);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How old the profiles in the status of a follower may be. Read replicas may pay for each byte.
+const VOTER_PROFILE_AGE_MAX: Duration = Duration::from_secs(5);
+const REPLICA_PROFILE_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
+
+/// The part of the node's state that belongs to this module.
+#[derive(Default)]
+pub struct UpgradeState {
+    in_force: Mutex<Settings>,
+    woken: Condvar,
+    /// A new cluster waits for its first settings, so that no write is applied without them.
+    is_founding: AtomicBool,
+    /// Somebody has asked for the status.
+    pub is_watched: AtomicBool,
+    /// The member that has not confirmed its profile.
+    pub silent: Mutex<Option<NodeId>>,
+}
+
+impl UpgradeState {
+    pub(super) fn new(in_force: Settings) -> UpgradeState {
+        UpgradeState { in_force: Mutex::new(in_force), ..UpgradeState::default() }
+    }
+
+    /// For the applier.
+    pub(super) fn show(&self, in_force: Settings) {
+        *self.in_force.lock() = in_force;
+        self.is_founding.store(false, Ordering::Release);
+        self.wake();
+    }
+
+    pub(super) fn wake(&self) {
+        self.woken.notify_all();
+    }
+
+    pub(super) fn level(&self) -> FeatureLevel {
+        self.in_force.lock().level
+    }
+
+    pub fn is_founding(&self) -> bool {
+        self.is_founding.load(Ordering::Acquire)
+    }
+}
+
+impl NodeHandle {
+    /// The settings at the applied index.
+    #[doc(hidden)]
+    pub fn settings(&self) -> Settings {
+        *self.state.upgrade.in_force.lock()
+    }
+
+    /// The feature level at the applied index. It never falls.
+    #[doc(hidden)]
+    pub fn level(&self) -> FeatureLevel {
+        self.settings().level
+    }
+}
+
+pub struct Upgrade {
+    net: NetHandle,
+    own_id: String,
+    dir: PathBuf,
+    build: LastBuild,
+    on_disk: Option<LastBuild>,
+    asked: HashMap<NodeId, Instant>,
+    warned: Vec<String>,
+}
+
+impl Upgrade {
+    /// Gives the network this node's profile. Call it before the node starts.
+    pub fn introduce(
+        store: &Store,
+        net: NetHandle,
+        config: &ServerConfig,
+        commit: &str,
+    ) -> io::Result<Upgrade> {
+        let dir = store.options.data_dir.clone();
+        let engine = build::engine().map_err(io::Error::other)?;
+        let on_disk = LastBuild::read(&dir);
+        let engine_after = match &on_disk {
+            Some(last) if last.engine == engine => last.engine_after,
+            None if engine == build::first_engine() => Index(0),
+            _ => store.writer.applied().id.index,
+        };
+        let hashed = Quarantine::open(&dir)?.kept_hash()?.map_or(Index(0), |(index, _)| index);
+        let held = config.level_max.and_then(|level| u8::try_from(level).ok());
+        let level_allowed =
+            held.map_or(FeatureLevel::NEWEST, FeatureLevel).min(FeatureLevel::NEWEST);
+        let level = store.writer.settings().level;
+        if level > level_allowed {
+            log::warn!(target: "store", "-feature-level-max {level_allowed} cannot lower the feature level, which is {level}");
+        }
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        net.builds().introduce(Profile {
+            version: version.clone(),
+            commit: commit.chars().take(64).collect(),
+            engine: engine.clone(),
+            level_newest: FeatureLevel::NEWEST,
+            level_allowed,
+            foreign_keys: Some(store.options.foreign_keys),
+            keys_max: Some(config.idempotency_keys_max),
+            has_new_engine: engine_after > Index(0)
+                && engine_after >= hashed.min(store.found.first.index),
+            skips_entry: store.skip.is_some(),
+            run: 0,
+            clock: None,
+        });
+        net.builds().require(level);
+        let build = LastBuild { version, level, engine, engine_after };
+        let own_id = store.options.node_id.clone();
+        Ok(Upgrade { net, own_id, dir, build, on_disk, asked: HashMap::new(), warned: Vec::new() })
+    }
+
+    /// Starts the thread, which ends with the node. Call it before anybody can write. A cluster of
+    /// one node has the settings of its flags when this returns.
+    pub fn start(mut self, node: NodeHandle) -> io::Result<()> {
+        let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        let is_due = |roster: Roster| {
+            roster.seats.iter().all(|seat| seat.is_own) && roster.change().is_some()
+        };
+        // The log may hold the settings already. A proposal would wait for all of its replay.
+        let log_end = Index(node.state.raft_status().last_log_index);
+        while is_due(self.roster(&node))
+            && Instant::now() < deadline
+            && !(node.applied() >= log_end && self.lead(&node))
+        {
+            thread::sleep(FOUNDING_INTERVAL / 10);
+        }
+        let may_rise =
+            self.net.builds().own().is_some_and(|own| own.level_allowed > FeatureLevel::FIRST);
+        node.state.upgrade.is_founding.store(may_rise && is_new(&node), Ordering::Release);
+        let work = move || self.run(&node);
+        Builder::new().name("upgrade".into()).stack_size(256 * 1024).spawn(work).map(drop)
+    }
+
+    fn roster(&self, node: &NodeHandle) -> Roster {
+        Roster::read(node, &self.net, &self.own_id)
+    }
+
+    fn run(mut self, node: &NodeHandle) {
+        let state = &node.state.upgrade;
+        let mut led_since = None;
+        while !node.state.is_stopping() {
+            let seen = node.settings();
+            self.follow(node);
+            if node.is_leader() {
+                self.lead(node);
+            } else if !state.is_founding() && state.is_watched.swap(false, Ordering::AcqRel) {
+                self.refresh(node);
+            }
+            if state.is_founding() && node.known_leader().is_some() {
+                let is_late =
+                    led_since.get_or_insert_with(Instant::now).elapsed() >= FOUNDING_TIME_MAX;
+                let is_held =
+                    self.roster(node).profiles().any(|p| p.level_allowed == FeatureLevel::FIRST);
+                if is_late || is_held || !is_new(node) {
+                    state.is_founding.store(false, Ordering::Release);
+                }
+            }
+            let pause = if state.is_founding() { FOUNDING_INTERVAL } else { POLL_INTERVAL };
+            let mut in_force = state.in_force.lock();
+            if *in_force == seen {
+                state.woken.wait_for(&mut in_force, pause);
+            }
+        }
+    }
+
+    /// Passes the settings in force on to the network, the data directory and the operator.
+    fn follow(&mut self, node: &NodeHandle) {
+        let roster = self.roster(node);
+        let is_member = |id: &NodeId| roster.seats.iter().any(|seat| seat.member.id == *id);
+        self.net.builds().retain(is_member);
+        self.net.builds().require(roster.in_force.level);
+        let has_risen = self.build.level != roster.in_force.level;
+        self.asked.retain(|id, _| is_member(id) && !has_risen);
+        self.build.level = roster.in_force.level;
+        // On a full disk the node must go on. The next poll tries again.
+        if self.on_disk.as_ref() != Some(&self.build) && self.build.write(&self.dir).is_ok() {
+            self.on_disk = Some(self.build.clone());
+        }
+        let warnings = if is_new(node) { Vec::new() } else { roster.flag_warnings() };
+        for text in warnings.iter().filter(|text| !self.warned.contains(text)) {
+            log::warn!(target: "store", "{text}");
+        }
+        self.warned = warnings;
+    }
+
+    /// Proposes the change that all members ask for. True: it is applied.
+    fn lead(&mut self, node: &NodeHandle) -> bool {
+        let (mut roster, silent) = (self.roster(node), &node.state.upgrade.silent);
+        if roster.change().is_none() || node.is_quarantined() {
+            *silent.lock() = None;
+            return false;
+        }
+        // A member may just be going back to its old build. The one that was silent is asked first,
+        // so that the others are not asked every second while it is away.
+        let last_silent = silent.lock().clone();
+        roster.seats.sort_by_key(|seat| Some(&seat.member.id) != last_silent.as_ref());
+        let unconfirmed = roster.seats.iter().find(|seat| !seat.is_own && !self.ask(node, seat));
+        *silent.lock() = unconfirmed.map(|seat| seat.member.id.clone());
+        let now = self.roster(node);
+        let is_confirmed = unconfirmed.is_none() && now.profiles().count() == now.seats.len();
+        let Some(settings) = now.change().filter(|_| is_confirmed) else { return false };
+        let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        verify::propose(node, Action::Configure(settings), deadline).is_ok()
+    }
+
+    /// Only the leader connects to every member anyway.
+    fn refresh(&mut self, node: &NodeHandle) {
+        let roster = self.roster(node);
+        let votes = roster.seats.iter().any(|seat| seat.is_own && seat.votes());
+        let silent = &node.state.upgrade.silent;
+        for seat in roster.seats.iter().filter(|seat| !seat.is_own) {
+            let (id, is_near) = (&seat.member.id, votes && seat.votes());
+            let age_max = if is_near { VOTER_PROFILE_AGE_MAX } else { REPLICA_PROFILE_AGE_MAX };
+            if node.is_leader() || self.asked.get(id).is_some_and(|at| at.elapsed() < age_max) {
+                continue;
+            }
+            if self.ask(node, seat) {
+                silent.lock().take_if(|silent| silent == id);
+            } else {
+                *silent.lock() = Some(id.clone());
+            }
+        }
+    }
+
+    /// Whether the member has reported its profile just now.
+    fn ask(&mut self, node: &NodeHandle, Seat { member, .. }: &Seat) -> bool {
+        let timeout =
+            if node.state.upgrade.is_founding() { FOUNDING_TIME_MAX } else { ASK_TIMEOUT };
+        self.asked.insert(member.id.clone(), Instant::now());
+        self.net.ask_profile(&member.id, &member.address, timeout).is_some()
+    }
+}
+
+/// No settings and no write are applied yet.
+fn is_new(node: &NodeHandle) -> bool {
+    node.level() == FeatureLevel::FIRST
+        && node.state.applier.changed_index.load(Ordering::Relaxed) == 0
+}

@@ -1,0 +1,464 @@
+//! The thread `archive`: sends the log, and now and then a base backup, to the destination.
+//!
+//! It runs on every node, and works on the leader. A new leader looks up where the last one has
+//! stopped, and goes on there. Two leaders do no harm to each other: what is committed is the same
+//! on both, and the names of their objects never collide with other content. A clone is no such
+//! leader: see `forks`.
+//!
+//! Nobody waits for this thread. While the destination does not answer, the log is kept for it up
+//! to `ARCHIVE_LOG_BYTES_MAX`. Entries that this node lacks come from another member. If none has
+//! them, a new base backup begins where the log cannot go on.
+//!
+//! - `resume`: where the last leader has stopped
+//! - `segments`: sends the log
+//! - `source`: makes a segment from the log of any member
+//! - `gaps`: finds and closes gaps between base backups
+//! - `bases`: makes, sends and tests base backups
+//! - `maintenance`: schedules retention, audits and the search for gaps
+
+mod bases;
+mod gaps;
+mod maintenance;
+mod resume;
+mod segments;
+mod source;
+
+pub(crate) use source::segment_after;
+pub use source::serve_log;
+
+use crate::backup::continuous::batch_size::BatchSize;
+use crate::backup::continuous::calls::Calls;
+use crate::backup::continuous::fingerprint::{Fingerprint, History};
+use crate::backup::continuous::name::{BaseName, EntryHash, PROBE};
+use crate::backup::continuous::report::{Report, State};
+use crate::backup::continuous::retention::Old;
+use crate::backup::continuous::settings::Settings;
+use crate::backup::destination::Destination;
+use crate::backup::encryption::marker;
+use crate::backup::error::{BackupError, Context};
+use crate::backup::history::Mark;
+use crate::backup::restore_test::RestoreTest;
+use crate::backup::schedule::{Wait, backoff, leading_term};
+use crate::backup::{task, work_dir};
+use crate::coordinator::Coordinator;
+use crate::node::NodeHandle;
+use crate::sys::cancel::Cancel;
+use crate::telemetry::alarms::Alarm;
+use crate::telemetry::vars::archive as counters;
+use crate::text::time::utc_us;
+use bases::BaseWork;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use maintenance::Maintenance;
+use raft::{Index, LogId, Term};
+use segments::Small;
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// The interval of the check whether this node leads.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// So long after its start, a node with data polls more often: they may not be backed up yet.
+const EAGER_TIME: Duration = Duration::from_secs(10);
+/// The interval of the check whether a base backup is compressed.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Pauses after failures: the first, and the longest.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The log says again that the destination does not work.
+const REMIND_INTERVAL: Duration = Duration::from_secs(3600);
+/// How long a stop waits for the last entries to be sent.
+const STOP_TIME_MAX: Duration = Duration::from_secs(3);
+/// The other nodes keep the log for so long. One of them may have to go on with it.
+const FOLLOWER_KEEPS: Duration = Duration::from_secs(3600);
+const FOLLOWER_NOTE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Continuous backups that are configured, but not begun.
+pub struct Archive {
+    settings: Settings,
+    destination: Destination,
+    report: Arc<Report>,
+}
+
+/// The running thread.
+pub struct Archiving {
+    /// Asks the thread to send everything now. It drops what it gets when that is done. Dropped to
+    /// stop the thread.
+    send_tx: Sender<Sender<()>>,
+    done_rx: Receiver<()>,
+    cancel: Cancel,
+}
+
+impl Archive {
+    /// Reads the configuration file. `None`: it does not ask for continuous backups. Nothing is
+    /// asked over the network.
+    ///
+    /// # Errors
+    /// The text for the operator.
+    pub fn read(path: &Path) -> Result<Option<Archive>, String> {
+        let Some(settings) = Settings::read(path)? else { return Ok(None) };
+        let destination = Destination::deferred(settings.location.clone(), settings.keys.clone());
+        let report = Report::new(settings.location.to_string());
+        Ok(Some(Archive { settings, destination, report }))
+    }
+
+    /// Checks that the destination can be written to. A destination that cannot be reached now must
+    /// not keep a node from its start.
+    ///
+    /// # Errors
+    /// The configuration is wrong.
+    pub fn check(&self) -> Result<(), String> {
+        let Archive { settings, destination, report } = self;
+        let shown = &report.destination;
+        if let Some(error) = report.access.check(destination, PROBE, settings.verify, shown)? {
+            log::warn!(target: "archive", "{shown} cannot be reached now: {error}");
+        }
+        Ok(())
+    }
+
+    /// Starts the thread. `foreign_keys`: they are enforced (`-fk`).
+    ///
+    /// # Errors
+    /// The data directory cannot be written, or there is no thread.
+    pub fn start(
+        self,
+        coordinator: &Coordinator,
+        node: NodeHandle,
+        dir: &Path,
+        foreign_keys: bool,
+    ) -> Result<Archiving, String> {
+        let fingerprint = Fingerprint::now(foreign_keys)?;
+        let applied = node.shared().facts.applied_at_start;
+        let history = work_dir::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));
+        let history = history.context(dir.display())?;
+        let (send_tx, send_rx) = bounded(1);
+        let Destination { storage, cancel, .. } = self.destination.clone();
+        let (report, lag) = (Arc::clone(&self.report), self.settings.lag);
+        log::info!(target: "archive", "continuous backups go to {}, every {lag:?}", report.destination);
+        let no_thread = |error| format!("cannot start the thread for continuous backups: {error}");
+        let started = report.start(&self.destination, PROBE, coordinator, Alarm::ContinuousBackups);
+        started.map_err(no_thread)?;
+        let calls = Calls { storage, report, batch_size: BatchSize::default() };
+        let archiver = Archiver {
+            archive: self,
+            coordinator: coordinator.shared_self(),
+            calls,
+            node,
+            dir: dir.to_owned(),
+            history,
+            known: None,
+            admitted: None,
+            started: Instant::now(),
+            doubtful: None,
+            restore_test: None,
+            failures: 0,
+            logged_failure: None,
+            // What an earlier process has not sent may still be in the log.
+            applied: VecDeque::from([(Instant::now(), Index(0))]),
+        };
+        let done_rx = task::spawn_in_background("archive", move || archiver.run(&send_rx));
+        Ok(Archiving { send_tx, done_rx: done_rx.map_err(no_thread)?, cancel })
+    }
+}
+
+impl Archiving {
+    /// Sends the last entries if this node leads and the destination answers soon. Call it before
+    /// another node is to lead: that one may be about to stop too.
+    pub fn send_last(&self) {
+        let (sent_tx, sent_rx) = bounded(0);
+        if self.send_tx.try_send(sent_tx).is_ok() {
+            let _ = sent_rx.recv_timeout(STOP_TIME_MAX);
+        }
+    }
+
+    /// Sends what has come after [`Archiving::send_last`], and ends. Call it before the node stops.
+    pub fn stop(self) {
+        drop(self.send_tx);
+        let _ = self.done_rx.recv_timeout(STOP_TIME_MAX);
+        self.cancel.cancel();
+        // A file system that does not answer can hold the thread for ever. It may be left.
+        let _ = self.done_rx.recv_timeout(POLL_INTERVAL);
+    }
+}
+
+/// Up to where the destination has the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Position {
+    log_chain: Index,
+    last: LogId,
+    /// Of that entry, if this node still has it.
+    hash: Option<EntryHash>,
+    time_us: i64,
+}
+
+impl Position {
+    fn mark(&self) -> Mark {
+        Mark { id: self.last, hash: self.hash }
+    }
+}
+
+struct Archiver {
+    archive: Archive,
+    coordinator: Arc<Coordinator>,
+    calls: Calls,
+    node: NodeHandle,
+    /// The data directory.
+    dir: PathBuf,
+    history: History,
+    /// What this node has found out as the leader. `None`: it has not asked yet.
+    known: Option<Known>,
+    /// The term in which this node has last checked the marker of encryption.
+    admitted: Option<Term>,
+    started: Instant,
+    /// When it has not found an end of the log at the destination that it can continue.
+    doubtful: Option<Instant>,
+    /// The last one of this leader.
+    restore_test: Option<RestoreTest>,
+    failures: u32,
+    /// The failure that was logged last, and when.
+    logged_failure: Option<(String, Instant)>,
+    /// On other nodes: what was applied some time ago, for the hour that is kept.
+    applied: VecDeque<(Instant, Index)>,
+}
+
+/// What the destination has, and what is on its way there.
+struct Known {
+    /// `None`: the log cannot go on there. A new base must begin.
+    position: Option<Position>,
+    /// Complete ones, in log order.
+    bases: Vec<BaseName>,
+    /// Until the next one is due.
+    base_wait: Wait,
+    /// Why the last one could not be made.
+    base_problem: Option<String>,
+    /// Another history has left the destination, so all this must be looked up again.
+    is_outdated: bool,
+    maintenance: Maintenance,
+    work: BaseWork,
+    /// A base is needed although there is one.
+    is_broken: bool,
+    /// A complete base that must still be tested.
+    untested: Option<BaseName>,
+    next_log: Instant,
+    next_base: Instant,
+    next_restore_test: Instant,
+    /// Base backups and restore tests that have failed since the last good one.
+    base_failures: u32,
+    /// Sizes of the newest base and of the log since then.
+    base_bytes: Option<u64>,
+    log_bytes: u64,
+    small: Small,
+    old: Old,
+}
+
+impl Archiver {
+    fn run(mut self, send_rx: &Receiver<Sender<()>>) {
+        let (mut wait, mut until) = (Duration::ZERO, None);
+        let mut send_last = |archiver: &mut Archiver| {
+            archiver.send_last(*until.get_or_insert_with(|| Instant::now() + STOP_TIME_MAX));
+        };
+        loop {
+            match send_rx.recv_timeout(wait) {
+                Err(RecvTimeoutError::Timeout) => wait = self.step(),
+                Ok(_sent_tx) => send_last(&mut self),
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        send_last(&mut self);
+    }
+
+    /// Sends what is missing, if this node leads. Tries it once at least, and waits for nothing
+    /// after `until`.
+    fn send_last(&mut self, until: Instant) {
+        while self.node.is_leader() {
+            let sent = if self.leads() { self.send_all() } else { Ok(false) };
+            let why = match sent {
+                Ok(true) => return,
+                Ok(false) if Instant::now() < until => {
+                    if self.archive.destination.cancel.sleep(BUSY_POLL_INTERVAL) {
+                        return;
+                    }
+                    continue;
+                }
+                Ok(false) => "there is no base backup yet to which they belong".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            log::warn!(
+                target: "archive",
+                "the last writes are not in the continuous backups yet, the next leader or the next start sends them: {why}"
+            );
+            return;
+        }
+    }
+
+    /// Returns whether the last entry can be restored now. If not, the next call goes on.
+    fn send_all(&mut self) -> Result<bool, BackupError> {
+        self.admit()?;
+        if self.known.is_none() {
+            self.begin()?;
+        }
+        let Some(mut known) = self.known.take() else { return Ok(false) };
+        let sent = self.send_log(&mut known).and_then(|()| match known.is_broken {
+            // Without a base backup before it, nobody can restore what was sent.
+            true => self.work_on_base(&mut known).map(|_| !known.is_broken),
+            false => Ok(true),
+        });
+        self.known = Some(known);
+        sent
+    }
+
+    /// Marks the destination as encrypted, or fails if it is marked and this node does not encrypt.
+    fn admit(&mut self) -> Result<(), BackupError> {
+        let term = Some(self.node.term());
+        if self.admitted != term {
+            let Destination { storage, keys, .. } = &self.archive.destination;
+            counters::NUM_REQUESTS.add(1);
+            self.calls.report.watched(|| marker::admit(&**storage, marker::NAME, keys, false))?;
+            self.admitted = term;
+        }
+        Ok(())
+    }
+
+    fn leads(&self) -> bool {
+        leading_term(&self.node).is_some() && !self.node.is_quarantined()
+    }
+
+    /// Does what is due, and returns the time until something may be due again.
+    fn step(&mut self) -> Duration {
+        if !self.leads() {
+            self.follow();
+            let has_data = self.node.shared().applier.changed_index.load(Ordering::Acquire) > 0;
+            return match has_data && self.started.elapsed() < EAGER_TIME {
+                true => BUSY_POLL_INTERVAL,
+                false => POLL_INTERVAL.min(self.archive.settings.lag),
+            };
+        }
+        let done = self.admit().and_then(|()| match self.known.take() {
+            Some(mut known) => {
+                let done = self.lead(&mut known);
+                self.known = Some(known).filter(|known| !known.is_outdated);
+                done
+            }
+            None => self.begin(),
+        });
+        if self.known.is_none()
+            && let Some((_, oldest)) = self.applied.front().copied()
+        {
+            // The destination does not tell what it has. So this node needs all that it has kept,
+            // also when it does not lead any more.
+            self.applied = VecDeque::from([(Instant::now(), oldest)]);
+        }
+        let wait = match done {
+            Ok(wait) => {
+                self.works_again();
+                wait.min(POLL_INTERVAL)
+            }
+            Err(error) => self.fails(error.to_string()),
+        };
+        self.show(true);
+        wait
+    }
+
+    /// Another node leads. If this one must go on, it needs the log.
+    fn follow(&mut self) {
+        let now = Instant::now();
+        if let Some(position) = self.known.take().and_then(|known| known.position) {
+            self.applied.push_back((now, position.last.index));
+        }
+        if self.applied.back().is_none_or(|(at, _)| now - *at >= FOLLOWER_NOTE_INTERVAL) {
+            self.applied.push_back((now, self.node.applied()));
+        }
+        while self.applied.get(1).is_some_and(|(at, _)| now - *at >= FOLLOWER_KEEPS) {
+            self.applied.pop_front();
+        }
+        let oldest = self.applied.front().map(|(_, index)| *index);
+        self.node.keep_log_after(oldest);
+        (self.logged_failure, self.failures, self.restore_test, self.doubtful) =
+            (None, 0, None, None);
+        self.show(false);
+    }
+
+    fn works_again(&mut self) {
+        self.failures = 0;
+        if self.logged_failure.take().is_some() {
+            log::info!(target: "archive", "continuous backups have resumed");
+            if let Some(known) = &mut self.known {
+                known.maintenance.audit_anew();
+            }
+        }
+    }
+
+    fn fails(&mut self, text: String) -> Duration {
+        counters::NUM_FAILURES.add(1);
+        self.failures += 1;
+        // Credentials that did not work may have hidden the marker.
+        self.admitted = None;
+        if self.logged_failure.as_ref().is_none_or(|(_, at)| at.elapsed() >= REMIND_INTERVAL) {
+            log::warn!(
+                target: "archive",
+                "continuous backups are failing, and the log is retained until they resume: {text}"
+            );
+            self.logged_failure = Some((text, Instant::now()));
+        } else if let Some((logged_failure, _)) = &mut self.logged_failure {
+            *logged_failure = text;
+        }
+        retry_pause(self.failures)
+    }
+
+    fn show(&self, is_active: bool) {
+        let known = self.known.as_ref();
+        // Without a base before it, nobody can restore what was sent.
+        let whole = known.filter(|known| !known.is_broken);
+        let position = whole.and_then(|known| known.position);
+        let restore_test = self.restore_test.as_ref().and_then(|test| test.alarm("base backup"));
+        let ahead = position.map(|it| it.time_us).filter(|it| super::is_to_come(*it));
+        let ahead = ahead.map(|time_us| {
+            format!("a clock was ahead, and a write has the time {}: until then, restore with -to-index and not with -to-time", utc_us(time_us))
+        });
+        let failure = self.logged_failure.as_ref().map(|(text, _)| text.clone());
+        *self.calls.report.state.lock() = State {
+            is_active,
+            sent: position.map(|position| (position.last.index, position.time_us)),
+            base: known.and_then(|known| known.bases.last()).map(|base| base.applied.index),
+            failures: [failure, restore_test, ahead]
+                .into_iter()
+                .flatten()
+                .chain(known.into_iter().flat_map(Known::alarms))
+                .collect(),
+            restore_test: self.restore_test.clone(),
+        };
+    }
+
+    fn lead(&mut self, known: &mut Known) -> Result<Duration, BackupError> {
+        if Instant::now() >= known.next_log {
+            let next_log = Instant::now() + self.archive.settings.lag;
+            self.send_log(known)?;
+            self.join_small(known)?;
+            known.next_log = next_log;
+        }
+        self.audit(known)?;
+        let has_more = self.work_on_base(known)?;
+        self.delete_old(known)?;
+        self.backfill(known)?;
+        if has_more {
+            return Ok(Duration::ZERO);
+        }
+        let wait = known.next_log.saturating_duration_since(Instant::now());
+        Ok(match known.work {
+            BaseWork::Compressing(_) => wait.min(BUSY_POLL_INTERVAL),
+            _ if known.maintenance.is_busy() => wait.min(BUSY_POLL_INTERVAL),
+            _ => wait,
+        })
+    }
+}
+
+impl Known {
+    fn alarms(&self) -> impl Iterator<Item = String> {
+        self.maintenance.alarms().chain(self.base_problem.clone())
+    }
+}
+
+fn retry_pause(failures: u32) -> Duration {
+    backoff(failures, RETRY_MIN, RETRY_MAX)
+}

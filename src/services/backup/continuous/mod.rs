@@ -1,0 +1,79 @@
+//! Continuous backups: the database of any moment.
+//!
+//! The state machine is deterministic. So a base backup (a snapshot of the database) and the
+//! entries of the log after it give exactly the database that every node had at any later moment.
+//!
+//! - [`Archive`] starts the thread that sends both to a destination (`backup::storage`).
+//! - `list`, `verify` and `restore` do the work of the commands that read from there.
+//!
+//! Reading order: `name` (what lies at the destination), `segment` and `base` (the objects),
+//! `archiver` (how they get there), `audit` (whether they stay), `inventory` and `timeline` (which
+//! backup a restore takes), `catalog` (which objects a moment needs), `recovery`, `replay` and
+//! `data_dir` (the way back). `fingerprint` says which build has applied an entry. `forks`,
+//! `fork_detection` and `move_history` find a second history of a cluster, raise the alarm, and
+//! move it away.
+
+mod archiver;
+mod audit;
+mod auto_restore;
+mod base;
+mod batch_size;
+mod calls;
+pub mod catalog;
+mod checks;
+mod clock_regression;
+mod data_dir;
+pub(crate) mod fingerprint;
+mod fork_detection;
+mod forks;
+mod inventory;
+mod list;
+mod move_history;
+mod name;
+mod output;
+mod periodic_backups;
+mod progress;
+mod recovery;
+pub mod replay;
+mod report;
+mod restore;
+mod retention;
+mod segment;
+mod settings;
+mod table;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod verify;
+
+use crate::node::applier_thread::now_us;
+
+pub(crate) use archiver::segment_after;
+pub use archiver::{Archive, Archiving, serve_log};
+pub(crate) use auto_restore::restorable;
+pub use auto_restore::{auto_restore, last_index};
+pub use data_dir::refusal;
+pub use fingerprint::History;
+pub use inventory::Wanted;
+pub use list::list;
+pub use move_history::set_aside;
+pub(crate) use name::SegmentName;
+pub use name::parse_cluster;
+pub use output::Output;
+pub use restore::{RestoreOptions, restore};
+pub(crate) use segment::{OBJECT_BYTES_MAX as SEGMENT_BYTES_MAX, Segment};
+pub(crate) use settings::Settings;
+pub use verify::verify;
+
+#[doc(hidden)]
+pub use crate::released::backup::continuous::*;
+
+/// Clocks differ by less.
+const CLOCK_ERROR_MAX_US: i64 = 600 * 1_000_000;
+
+/// Whether the time of an entry is still to come: the clock of a leader was ahead.
+fn is_to_come(time_us: i64) -> bool {
+    time_us > now_us().saturating_add(CLOCK_ERROR_MAX_US)
+}

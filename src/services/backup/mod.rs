@@ -1,0 +1,47 @@
+//! Backups and restores.
+//!
+//! - [`periodic`]: a whole SQLite file at intervals
+//! - [`continuous`]: base backups and the log, for point-in-time recovery
+//! - `lineage`: the order of backups of both kinds, which chooses the backup that a restore takes
+//! - `history`: tells the backups of a clone from those of its original
+//! - `audit`: whether the destination still has a backup as it was stored
+//! - `restore_test`: whether a backup gives the database that it was made of
+//! - `schedule`: which node makes the next backup of either kind, and when
+//! - `destination`: a storage with its keys
+//! - `report`: what `/status` and the alarms show of either kind
+//! - `age`, `access`: retention, and the check that a destination takes writes
+//! - `check`, `warnings`: find mistakes in the configuration before a start
+//! - `journals`, `wal_file`: read a SQLite file together with its `-wal` or `-journal` file
+//! - `encryption`: encrypts and decrypts backups with age
+//! - `empty_start`: remembers that `-auto-restore` has restored nothing
+//! - `work_dir`, `files`, `task`: temporary directories, small steps with files, and threads
+//! - `error`: why any of this has failed
+//! - [`storage`]: destinations: a directory, S3, Google Cloud Storage
+//! - [`rqlite`]: takes over the data of a stopped rqlite node
+
+pub(crate) mod access;
+pub(crate) mod age;
+mod audit;
+pub mod check;
+pub mod continuous;
+pub(crate) mod destination;
+pub mod empty_start;
+pub(crate) mod encryption;
+pub(crate) mod error;
+mod files;
+pub(crate) mod history;
+pub mod journals;
+pub mod lineage;
+pub mod periodic;
+mod report;
+pub(crate) mod restore_test;
+pub mod rqlite;
+pub(crate) mod schedule;
+pub mod storage;
+mod task;
+mod wal_file;
+mod warnings;
+pub mod work_dir;
+
+#[doc(hidden)]
+pub use crate::released::backup::*;

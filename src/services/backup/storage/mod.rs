@@ -1,0 +1,228 @@
+//! Destinations outside of the node that hold named objects: a directory, or a bucket of a cloud.
+//! Backups go there.
+//!
+//! ```
+//! use ferrolite_base::sys::cancel::Cancel;
+//! use ferrolite_services::backup::storage::{Location, Metadata};
+//! use std::io::Read;
+//! use std::time::Duration;
+//!
+//! # let directory = std::env::temp_dir().join(format!("storage-doc-{}", std::process::id()));
+//! # let text = format!("file://{}", directory.display());
+//! let limit = Duration::from_secs(10);
+//! let storage = Location::from_text(&text)?.open_directory(&Cancel::default())?;
+//! storage.put("a/b", &mut &b"text"[..], Some(4), &Metadata::default(), limit)?;
+//! let mut text = String::new();
+//! storage.get("a/b", limit)?.read_to_string(&mut text)?;
+//! assert_eq!(text, "text");
+//! # std::fs::remove_dir_all(directory)?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! Every call may wait for a disk or a network, up to its limit of time. Only a thread for which
+//! nobody waits may call.
+
+mod deferred;
+mod directory;
+mod download;
+mod error;
+#[cfg(test)]
+mod foreign_answer_tests;
+mod gcs;
+mod location;
+mod s3;
+mod web;
+
+pub(crate) use deferred::Deferred;
+pub use directory::DESCRIPTION;
+pub(crate) use directory::metadata_path;
+pub use error::{Error, ErrorKind};
+pub use location::{Kind, Location};
+
+use crate::backup::task;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::Read;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// The limit for a question about an object, and for a small object.
+pub(crate) const ASK_TIME_MAX: Duration = Duration::from_secs(60);
+/// The limit for one upload or download. A silent connection ends much earlier.
+pub(crate) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Short texts that are stored with an object. Names are lowercase letters, digits and `-`; values
+/// are printable ASCII. All together have less than 2000 bytes.
+pub type Metadata = BTreeMap<String, String>;
+
+/// What is known of an object without reading it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Head {
+    pub bytes: u64,
+    pub metadata: Metadata,
+}
+
+/// An object in a list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub name: String,
+    pub bytes: u64,
+    /// By the clock of the storage.
+    pub modified: SystemTime,
+}
+
+/// A destination that holds named objects. Threads may share it.
+///
+/// Names are relative to the destination: parts between single slashes, such as `2026/part-1`. No
+/// part is empty or begins with a dot.
+///
+/// A call ends at its `timeout`, and soon after the destination's `Cancel` is cancelled. A
+/// directory on a network file system that does not answer can block longer than that.
+pub trait Storage: fmt::Debug + Send + Sync {
+    /// Stores all that `content` gives under `name`, and replaces what was there. Returns the
+    /// number of bytes. With `bytes`, the content must have exactly this size. Memory does not grow
+    /// with the size.
+    ///
+    /// The object appears when it is complete and durable; until then, readers find the old one.
+    ///
+    /// # Errors
+    /// The old object is still there. Only after a timeout or a broken connection it may also be
+    /// the new one.
+    fn put(
+        &self,
+        name: &str,
+        content: &mut dyn Read,
+        bytes: Option<u64>,
+        metadata: &Metadata,
+        timeout: Duration,
+    ) -> Result<u64, Error>;
+
+    /// Reads an object. `timeout` is the limit until its last byte. The reader fails if it cannot
+    /// give all bytes.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotFound`], among others.
+    fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error>;
+
+    /// What is known of an object; `None` if there is none.
+    ///
+    /// # Errors
+    /// The destination cannot be asked.
+    fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error>;
+
+    /// All objects whose names begin with `prefix`, sorted by name. The prefix may end within a
+    /// part of a name. There is no limit: somebody may need a backup among millions of objects.
+    ///
+    /// # Errors
+    /// The destination cannot be asked.
+    fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error>;
+
+    /// Deletes an object. It is no error if there is none.
+    ///
+    /// # Errors
+    /// The object may still be there.
+    fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error>;
+
+    /// Checks that `name` could be written, without writing it.
+    ///
+    /// # Errors
+    /// If it says that trying again makes no sense, the configuration is wrong.
+    fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error>;
+
+    /// The object that [`DESCRIPTION`] names. Only a directory has one.
+    fn last_upload(&self) -> Option<String> {
+        None
+    }
+}
+
+/// Like [`Storage::probe`], but it returns in time also if a file system hangs.
+///
+/// # Errors
+/// Those of the probe, or there is no answer.
+pub fn probe_in_time(
+    storage: &Arc<dyn Storage>,
+    name: &str,
+    timeout: Duration,
+) -> Result<(), Error> {
+    let (storage, name) = (Arc::clone(storage), name.to_owned());
+    let started = task::spawn("probe", move || storage.probe(&name, timeout));
+    let done_rx = started.map_err(|error| Error::new(ErrorKind::Temporary, error))?;
+    // A storage that keeps its limit says more than this function can.
+    let silence = |_| Err(Error::new(ErrorKind::Timeout, "there is no answer"));
+    done_rx.recv_timeout(timeout + timeout / 2).unwrap_or_else(silence)
+}
+
+/// # Errors
+/// The name breaks the rules of [`Storage`].
+fn check_name(name: &str) -> Result<(), Error> {
+    let is_good =
+        |part: &str| !part.is_empty() && !part.starts_with('.') && !part.contains(char::is_control);
+    if name.split('/').all(is_good) {
+        return Ok(());
+    }
+    Err(Error::refused(format_args!("{name:?} is not a valid name of an object")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crossbeam_channel::{Receiver, bounded};
+
+    /// A directory on a file server that has gone away.
+    #[derive(Debug)]
+    struct Hanging(Receiver<()>);
+
+    impl Storage for Hanging {
+        fn put(
+            &self,
+            _name: &str,
+            _content: &mut dyn Read,
+            _bytes: Option<u64>,
+            _metadata: &Metadata,
+            _timeout: Duration,
+        ) -> Result<u64, Error> {
+            unreachable!("only a probe is made")
+        }
+
+        fn get(&self, _name: &str, _timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
+            unreachable!("only a probe is made")
+        }
+
+        fn head(&self, _name: &str, _timeout: Duration) -> Result<Option<Head>, Error> {
+            unreachable!("only a probe is made")
+        }
+
+        fn list(&self, _prefix: &str, _timeout: Duration) -> Result<Vec<Entry>, Error> {
+            unreachable!("only a probe is made")
+        }
+
+        fn delete(&self, _name: &str, _timeout: Duration) -> Result<(), Error> {
+            unreachable!("only a probe is made")
+        }
+
+        fn probe(&self, _name: &str, _timeout: Duration) -> Result<(), Error> {
+            let _ = self.0.recv();
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_destination_that_hangs_does_not_hold_up_its_probe() {
+        let (hold_tx, hold_rx) = bounded(0);
+        let storage: Arc<dyn Storage> = Arc::new(Hanging(hold_rx));
+        let error = probe_in_time(&storage, "a", Duration::from_millis(20)).expect_err("silence");
+        assert!(error.may_pass(), "a node must start without it: {error}");
+        drop(hold_tx);
+        probe_in_time(&storage, "a", Duration::from_secs(60)).expect("it answers again");
+    }
+
+    #[test]
+    fn a_name_cannot_leave_its_destination() {
+        for good in ["a", "a/b.c", "20240102030405_b.gz", "a b", "ü"] {
+            check_name(good).unwrap_or_else(|error| panic!("{error}"));
+        }
+        for bad in ["", "/a", "a/", "a//b", "..", "a/../b", ".hidden", "a/.b", "a\0b", "a\nb"] {
+            assert!(check_name(bad).is_err(), "{bad:?} is accepted");
+        }
+    }
+}

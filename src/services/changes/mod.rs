@@ -1,0 +1,358 @@
+//! Hands the changes of the database to those who follow them: clients of `GET /db/changes`.
+//!
+//! `db::changes` reads the list that the log entries leave. Reading it for each of thousands of
+//! followers would take too long. So the thread `changes` reads new changes once and keeps the last
+//! ones in memory ([`Hub`]). Who is further behind reads the database itself. A slow follower costs
+//! nobody else anything: it only asks later.
+//!
+//! Who watches the answer to a query waits here, too, until a table that it reads is written
+//! ([`Basis`]). This needs no list of changes.
+//!
+//! Nobody waits in a thread. A follower that has seen everything leaves a [`Wake`] and goes away.
+
+pub mod cdc;
+mod recent;
+mod visible;
+
+pub use visible::is_visible;
+
+use crate::command::Request;
+use crate::db::changes::{self, ChangesFound, Cursor, ListedChange};
+use crate::db::tables::TableSet;
+use crate::node::{NodeHandle, epoch};
+use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::{Mutex, MutexGuard};
+use raft::Index;
+use recent::Recent;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+/// Bytes that are read from the database together.
+const PAGE_BYTES: usize = 64 << 10;
+/// Twice the processor time that it takes to send something to a follower.
+const REST_PER_ROUND: Duration = Duration::from_micros(20);
+const REST_PER_CHANGE: Duration = Duration::from_micros(8);
+/// After an error, the thread tries again after this time.
+const RETRY_TIME: Duration = Duration::from_millis(100);
+
+/// How many entries a reader may be ahead of a replica's applied index.
+const REPLICA_LAG_MAX: u64 = 1 << 24;
+
+/// Whether `cursor` belongs to another cluster than the one whose leader has committed `commit`.
+pub fn is_foreign(cursor: Cursor, commit: Index) -> bool {
+    epoch::is_of_later_epoch(cursor.index, commit)
+}
+
+/// Called once when there may be something new. It must return at once.
+pub type Wake = Box<dyn FnOnce() + Send>;
+
+/// What a follower gets.
+pub enum Next {
+    /// At least one change behind the position. They are in order.
+    Changes(Vec<Arc<ListedChange>>),
+    /// There is nothing new. The wake is called when there may be.
+    Nothing,
+    /// Some changes behind the position are no longer kept. The first ones that are there come
+    /// after this entry.
+    Gone(Index),
+    /// The nodes keep no changes.
+    Off,
+    /// This node cannot read its database now.
+    NotReady,
+}
+
+/// What an answer depends on: the tables that were read, and when.
+#[derive(Clone, Copy)]
+pub struct Basis {
+    tables: TableSet,
+    time: u64,
+}
+
+impl Basis {
+    /// For an answer that may have other reasons than the tables that it reads, such as an error.
+    pub fn on_all_tables(self) -> Basis {
+        Basis { tables: TableSet::ALL, ..self }
+    }
+}
+
+/// Somebody who follows the changes. Nothing of it is left when it is dropped.
+pub struct Follower {
+    hub: Arc<Hub>,
+    number: u64,
+    /// Everything up to here was seen.
+    cursor: Cursor,
+}
+
+/// The meeting point of the applier and the followers of the change stream. Any thread.
+pub struct Hub {
+    node: OnceLock<NodeHandle>,
+    recent: Mutex<Recent>,
+    /// Numbers the followers.
+    followers: AtomicU64,
+    /// How many there are.
+    live: AtomicU32,
+    /// Wakes the thread.
+    poke_tx: Sender<()>,
+    is_stopping: AtomicBool,
+}
+
+/// The running thread.
+pub struct Following {
+    hub: Arc<Hub>,
+    join: JoinHandle<()>,
+}
+
+impl Following {
+    /// Starts a hub. It answers [`Next::NotReady`] until it has a node.
+    ///
+    /// # Errors
+    /// There are no more threads.
+    pub fn start() -> io::Result<Following> {
+        let (poke_tx, poke_rx) = bounded(1);
+        let hub = Arc::new(Hub::new(poke_tx));
+        let followed = Arc::clone(&hub);
+        let join = Builder::new()
+            .name("changes".into())
+            .stack_size(256 * 1024)
+            .spawn(move || followed.run(&poke_rx))?;
+        Ok(Following { hub, join })
+    }
+
+    pub fn hub(&self) -> Arc<Hub> {
+        Arc::clone(&self.hub)
+    }
+
+    pub fn stop(self) {
+        self.hub.is_stopping.store(true, Ordering::Release);
+        self.hub.poke();
+        let _ = self.join.join();
+    }
+}
+
+impl Follower {
+    /// Everything up to here was seen.
+    #[doc(hidden)]
+    pub fn cursor(&self) -> Cursor {
+        self.cursor
+    }
+
+    /// Goes back to a position, to see what follows it again.
+    pub fn go_back_to(&mut self, cursor: Cursor) {
+        self.cursor = cursor;
+    }
+
+    /// The next changes. If there are none, `wake` is called later.
+    pub fn next(&mut self, wake: Wake) -> Next {
+        let next = self.hub.next(self.number, &mut self.cursor, wake);
+        if let Next::Changes(changes) = &next {
+            self.cursor = changes.last().map_or(self.cursor, |last| last.place);
+        }
+        next
+    }
+
+    /// How long this follower should wait after it got so many changes. Thousands of followers of a
+    /// busy database would otherwise take all processors, and the writers none. So all of them
+    /// together use about half of one.
+    pub fn rest_after(&self, changes: usize) -> Duration {
+        let changes = u32::try_from(changes).unwrap_or(u32::MAX);
+        let rest = REST_PER_ROUND.saturating_add(REST_PER_CHANGE.saturating_mul(changes));
+        rest.saturating_mul(self.hub.live.load(Ordering::Relaxed))
+    }
+
+    /// Calls `wake` when an answer with this basis may have changed.
+    pub fn when_outdated(&self, basis: Basis, wake: Wake) {
+        self.hub.recent.lock().watchers.insert(self.number, (basis, wake));
+        self.hub.poke();
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.hub.live.fetch_sub(1, Ordering::Relaxed);
+        let mut recent = self.hub.recent.lock();
+        let wakes = (recent.followers.remove(&self.number), recent.watchers.remove(&self.number));
+        drop(recent);
+        drop(wakes);
+    }
+}
+
+/// A hub that never has a node.
+impl Default for Hub {
+    fn default() -> Hub {
+        Hub::new(bounded(1).0)
+    }
+}
+
+impl Hub {
+    fn new(poke_tx: Sender<()>) -> Hub {
+        Hub {
+            node: OnceLock::new(),
+            recent: Mutex::default(),
+            followers: AtomicU64::new(0),
+            live: AtomicU32::new(0),
+            poke_tx,
+            is_stopping: AtomicBool::new(false),
+        }
+    }
+
+    /// From now on there is a database to read.
+    pub fn attach(&self, node: NodeHandle) {
+        let _ = self.node.set(node);
+        self.poke();
+    }
+
+    /// Follows the changes behind `cursor`; `None`: those from now on. Gives nothing if this node
+    /// has no database yet.
+    pub fn follow(self: &Arc<Self>, cursor: Option<Cursor>) -> Option<Follower> {
+        let cursor = cursor.unwrap_or(Cursor::behind(self.node.get()?.applied()));
+        let number = self.followers.fetch_add(1, Ordering::Relaxed);
+        self.live.fetch_add(1, Ordering::Relaxed);
+        Some(Follower { hub: Arc::clone(self), number, cursor })
+    }
+
+    /// Whether `cursor` is so far ahead of the applied index that it may belong to another cluster.
+    #[doc(hidden)]
+    pub fn ends_long_before(&self, cursor: Cursor) -> bool {
+        let Some(node) = self.node.get() else { return false };
+        let applied = node.applied();
+        let is_current = node.is_leader() && applied >= node.leads_from();
+        let lag = if is_current { 0 } else { REPLICA_LAG_MAX };
+        is_foreign(cursor, Index(applied.0 + lag))
+    }
+
+    /// The last entry that could change data.
+    pub fn changed(&self) -> Index {
+        let changed =
+            |node: &NodeHandle| node.shared().applier.changed_index.load(Ordering::Acquire);
+        Index(self.node.get().map_or(0, changed))
+    }
+
+    /// What the answer to a request will depend on. To be called before the request is answered.
+    /// `None`: this node has no database yet.
+    pub fn basis(&self, request: &Request) -> Option<Basis> {
+        let readers = self.node.get()?.readers();
+        let time = readers.written().now();
+        Some(Basis { tables: readers.tables_read(request), time })
+    }
+
+    /// Whether the answer may be another one now.
+    pub fn is_outdated(&self, basis: &Basis) -> bool {
+        self.node
+            .get()
+            .is_some_and(|node| node.readers().written().is_written_since(basis.tables, basis.time))
+    }
+
+    /// What is in memory. `None`: this node's replica has diverged, so that nobody may see
+    /// its changes.
+    fn recent(&self, node: &NodeHandle) -> Option<MutexGuard<'_, Recent>> {
+        let mut recent = self.recent.lock();
+        let copy = &node.shared().copy;
+        recent.belongs_to(copy.taken_over.load(Ordering::Acquire));
+        (!copy.quarantine.is_on()).then_some(recent)
+    }
+
+    fn next(&self, number: u64, cursor: &mut Cursor, wake: Wake) -> Next {
+        let Some(node) = self.node.get() else { return Next::NotReady };
+        loop {
+            let Some(mut recent) = self.recent(node) else { return Next::NotReady };
+            if recent.reaches_back_to(*cursor) {
+                let found = recent.after(*cursor);
+                if !found.is_empty() {
+                    return Next::Changes(found);
+                }
+                *cursor = recent.end().max(*cursor);
+                recent.followers.insert(number, wake);
+                drop(recent);
+                self.poke();
+                return Next::Nothing;
+            }
+            drop(recent);
+            match changes::read(node.readers(), *cursor, PAGE_BYTES) {
+                Err(_) => return Next::NotReady,
+                Ok(ChangesFound::Off) => return Next::Off,
+                Ok(ChangesFound::Gone(after)) => return Next::Gone(after),
+                Ok(ChangesFound::Next(found, _)) if !found.is_empty() => {
+                    return Next::Changes(found.into_iter().map(Arc::new).collect());
+                }
+                Ok(ChangesFound::Next(_, applied)) => {
+                    let applied = applied.expect("without changes, the list was read to its end");
+                    // The follower may know a later position, from a node that is ahead of this
+                    // one.
+                    *cursor = Cursor::behind(applied).max(*cursor);
+                    self.recent.lock().begin_at(Cursor::behind(applied));
+                }
+            }
+        }
+    }
+
+    fn poke(&self) {
+        // If the channel is full, the thread polls anyway.
+        let _ = self.poke_tx.try_send(());
+    }
+
+    fn run(&self, poke_rx: &Receiver<()>) {
+        let mut waits = None;
+        while poke_rx.recv().is_ok() && !self.is_stopping.load(Ordering::Acquire) {
+            let Some(node) = self.node.get() else { continue };
+            let applied = node.applied();
+            self.call_watchers();
+            if !self.read_new(node) {
+                std::thread::sleep(RETRY_TIME);
+                self.poke();
+                continue;
+            }
+            let index = &node.shared().applier.applied;
+            if let Some(key) = waits.take() {
+                index.forget(key);
+            }
+            if self.recent.lock().is_awaited() {
+                let poke_tx = self.poke_tx.clone();
+                let again = move || {
+                    let _ = poke_tx.try_send(());
+                };
+                waits = index.when(applied.next(), Box::new(again));
+            }
+        }
+    }
+
+    fn call_watchers(&self) {
+        let due = self.recent.lock().take_watchers(|basis| self.is_outdated(basis));
+        due.into_iter().for_each(|wake| wake());
+    }
+
+    /// Reads what is new, and wakes those who wait for it. `false`: that is not possible now.
+    fn read_new(&self, node: &NodeHandle) -> bool {
+        loop {
+            let (from, generation) = {
+                let Some(recent) = self.recent(node) else { return false };
+                if recent.followers.is_empty() {
+                    return true;
+                }
+                (recent.end(), recent.generation())
+            };
+            let followers = match changes::read(node.readers(), from, PAGE_BYTES) {
+                Err(_) => return false,
+                Ok(ChangesFound::Next(found, applied)) => {
+                    let is_all = applied.is_some();
+                    let end = applied.map(Cursor::behind);
+                    let Some(mut recent) = self.recent(node) else { return false };
+                    if recent.generation() != generation {
+                        continue;
+                    }
+                    let followers = recent.add(found, end);
+                    drop(recent);
+                    if is_all && followers.is_empty() {
+                        return true;
+                    }
+                    followers
+                }
+                // They find out themselves.
+                Ok(ChangesFound::Off | ChangesFound::Gone(_)) => self.recent.lock().forget(),
+            };
+            followers.into_iter().for_each(|wake| wake());
+        }
+    }
+}

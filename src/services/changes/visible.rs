@@ -1,0 +1,45 @@
+//! Which changes a client sees who has grants on tables. Pure; any thread.
+
+use crate::command::change::Change;
+use crate::command::{Grants, Right};
+use crate::db::tokens::{self, Leading, Token, Tokens};
+
+pub fn is_visible(change: &Change, grants: &Grants) -> bool {
+    let may_read = |table: &str| grants.allow(table, Right::Read);
+    let Change::Schema(sql) = change else { return change.table().is_none_or(may_read) };
+    let is_readable =
+        |token: Token<'_>| !matches!(token, Token::Symbol(_)) && may_read(&token.name());
+    grants.allow_everywhere(Right::Read)
+        // It may renumber the rows of any table.
+        || tokens::leading(sql) == Leading::Vacuum
+        || created_table(sql).map_or_else(|| Tokens::new(sql).any(is_readable), is_readable)
+}
+
+/// The name in a CREATE TABLE. The rest of that text may hold rows, which the schema does not show.
+fn created_table(sql: &str) -> Option<Token<'_>> {
+    let mut tokens = tokens::statement_tokens(sql);
+    (tokens.next()?.is("create") && tokens.next()?.is("table")).then_some(())?;
+    let is_end = |token: &Token<'_>| token.is("as") || *token == Token::Symbol('(');
+    tokens.take_while(|token| !is_end(token)).last()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_schema_is_visible_if_it_concerns_a_readable_table() {
+        let grants = Grants::of("read:open insert:other");
+        for (sql, expected) in [
+            ("ALTER TABLE main.\"Open\" ADD COLUMN v", true),
+            ("CREATE TABLE IF NOT EXISTS open(v)", true),
+            ("VACUUM", true),
+            ("DROP TABLE other", false),
+            ("CREATE TABLE other AS SELECT 'secret' FROM open", false),
+        ] {
+            assert_eq!(is_visible(&Change::Schema(sql.to_owned()), &grants), expected, "{sql}");
+        }
+        assert!(!is_visible(&Change::Unlisted("other".to_owned()), &grants));
+        assert!(is_visible(&Change::Replaced, &grants));
+    }
+}

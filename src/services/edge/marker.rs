@@ -1,0 +1,133 @@
+//! The file that says that a data directory is an edge replica's, and whom it follows.
+
+use crate::node::epoch::{EntryHash, Epoch, Mark, parse_cluster};
+use crate::node::open::{DATABASE_FILE, WAL_DIR};
+use crate::sys::{durable, random};
+use raft::{ClusterId, Index, LogId};
+use serde_json::{Value, json};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+const FILE: &str = "edge-replica";
+const FILE_BYTES_MAX: u64 = 4096;
+
+/// The last applied entry with its hash, which the database does not hold.
+const POSITION_FILE: &str = "edge-position";
+const LEFT_MAX: usize = 16;
+
+pub(super) struct Marker {
+    /// Tells this device from others with the same name.
+    pub id: String,
+    /// The database says it too, but may be damaged.
+    cluster: Option<ClusterId>,
+    /// The clusters that it has followed before.
+    left: Vec<ClusterId>,
+    dir: PathBuf,
+    position: File,
+}
+
+impl Marker {
+    /// Makes the file if it is missing or damaged.
+    pub fn open(dir: &Path) -> io::Result<Marker> {
+        let text = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX)?.unwrap_or_default();
+        let value: Value = serde_json::from_str(&text).unwrap_or_default();
+        let (id, mut options) = (value["id"].as_str(), File::options());
+        options.read(true).write(true).create(true).truncate(false);
+        let marker = Marker {
+            id: id.map_or(hex::encode(random::bytes::<8>()?), str::to_owned),
+            cluster: parse_cluster(&value["cluster"]),
+            left: value["left"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(parse_cluster)
+                .collect(),
+            dir: dir.to_owned(),
+            position: options.open(dir.join(POSITION_FILE))?,
+        };
+        if id.is_none() {
+            marker.write()?;
+        }
+        Ok(marker)
+    }
+
+    fn write(&self) -> io::Result<()> {
+        let cluster = self.cluster.map(|cluster| cluster.to_string());
+        let left: Vec<String> = self.left.iter().map(ClusterId::to_string).collect();
+        let value = json!({"format": 1, "id": self.id, "cluster": cluster, "left": left});
+        durable::replace_sealed(&self.dir, FILE, &value.to_string())
+    }
+
+    /// Records the cluster of the database. True: it is another one than before.
+    pub fn follow(&mut self, cluster: ClusterId) -> io::Result<bool> {
+        let before = self.cluster.replace(cluster);
+        if before == Some(cluster) {
+            return Ok(false);
+        }
+        self.left.extend(before);
+        self.left.drain(..self.left.len().saturating_sub(LEFT_MAX));
+        self.write().map(|()| true)
+    }
+
+    /// The own cluster, unless this replica may go on with `cluster`, which has this epoch. It may
+    /// go on with a successor, and with another attempt at the same restore, but not go back.
+    pub fn objection(&self, cluster: ClusterId, epoch: Option<&Epoch>) -> Option<ClusterId> {
+        let own = self.cluster.filter(|own| *own != cluster)?;
+        let own_epoch = Epoch::read(&self.dir, own);
+        // Nobody has decided that the cluster before `-auto-restore` is lost, so that one prevails.
+        if own_epoch.as_ref().is_some_and(|it| !it.is_decided() && it.descends_from(cluster)) {
+            return None;
+        }
+        let is_sibling = |other: &Epoch| {
+            own_epoch.as_ref().is_some_and(|it| {
+                !it.descends_from(cluster)
+                    && it.ancestors.keys().any(|key| other.ancestors.contains_key(key))
+            })
+        };
+        let is_related = epoch.is_some_and(|it| it.descends_from(own) || is_sibling(it));
+        (!is_related || self.left.contains(&cluster)).then_some(own)
+    }
+
+    /// Call it after the commit. It is not synced, because it only serves additional checks.
+    pub fn note_position(&self, at: Mark) {
+        let _ = self
+            .position
+            .write_all_at(durable::sealed(&format!("{:64}", at.to_string())).as_bytes(), 0);
+    }
+
+    fn position(&self) -> Option<Mark> {
+        let bytes = std::fs::read(self.dir.join(POSITION_FILE)).ok()?;
+        Mark::parse(durable::unsealed(&bytes)?.trim())
+    }
+
+    pub fn hash_of(&self, applied: LogId) -> Option<EntryHash> {
+        self.position().filter(|at| at.id == applied)?.hash
+    }
+
+    /// An index of this cluster that the database has had, whatever has become of it since.
+    pub fn reached_in(&self, cluster: ClusterId) -> Option<Index> {
+        self.position().filter(|_| self.cluster == Some(cluster)).map(|at| at.id.index)
+    }
+}
+
+pub fn is_directory(dir: &Path) -> bool {
+    dir.join(FILE).exists()
+}
+
+/// Why a node must not start on this directory, as an edge replica or as a member.
+pub fn refusal(dir: &Path, follows: bool) -> Option<String> {
+    let (is_edge, shown) = (is_directory(dir), dir.display());
+    let files = std::fs::read_dir(dir.join(WAL_DIR)).into_iter().flatten().flatten();
+    let has_log = { files }.any(|file| file.path().extension().is_some_and(|it| it == "wal"));
+    match (follows, is_edge) {
+        (false, true) => Some(format!(
+            "{shown} is the directory of an edge replica: start it with -follow, or use a new directory for a member"
+        )),
+        (true, false) if has_log || dir.join(DATABASE_FILE).exists() => Some(format!(
+            "{shown} has the data of another node, which -follow would replace: use a new directory for an edge replica"
+        )),
+        _ => None,
+    }
+}

@@ -1,0 +1,35 @@
+//! Edge replicas: nodes outside of Raft, which follow a cluster as clients of its HTTP API.
+//!
+//! Every member and every edge replica is a [`Source`]. It serves the applied log (`log_stream`,
+//! from the segments in `recent`) and the pages of its database (`pages`, in the order of
+//! `scans`), and knows who follows it (`fleet`). On the device, the thread of `follower` asks for
+//! both (`upstream`), puts snapshots together (`download`), and hands the results to `node::edge`.
+//! `frame` has the bytes on the wire.
+//!
+//! A source trusts its followers with nothing. It gives none a thread, keeps no log for them, and
+//! holds a read transaction only while it computes, never while it waits.
+
+mod contact;
+mod download;
+mod encoded;
+mod fleet;
+mod follower;
+mod frame;
+mod log_stream;
+mod marker;
+mod pages;
+mod progress;
+mod recent;
+mod scans;
+mod source;
+mod upstream;
+
+pub use fleet::Report;
+pub use follower::Follower;
+pub use marker::{is_directory, refusal};
+pub use scans::ScanPermit;
+pub use source::{Frames, Source, Step, Unavailable};
+pub use upstream::Upstream;
+
+pub const LOG_PATH: &str = "/db/edge/log";
+pub const SNAPSHOT_PATH: &str = "/db/edge/snapshot";

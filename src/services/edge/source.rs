@@ -1,0 +1,122 @@
+//! What a node offers to the edge replicas that follow it. Runs on HTTP workers.
+
+use super::contact::Contact;
+use super::fleet::Fleet;
+use super::recent::Recent;
+use super::scans::Scans;
+use crate::changes::Wake;
+use crate::coordinator::{Coordinator, Service};
+use crate::node::NodeHandle;
+use crate::telemetry::alarms::Alarm;
+use parking_lot::Mutex;
+use raft::ClusterId;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The most that one step of an answer adds to the memory of its connection.
+pub(super) const PIECE_BYTES: usize = 32 * 1024;
+
+/// An answer that is made step by step, so that no thread waits for its client.
+pub trait Frames: Send {
+    /// Adds the next bytes to `out`. `wake` makes what is called when a wait can end early.
+    fn next(&mut self, out: &mut Vec<u8>, wake: &dyn Fn() -> Wake) -> Step;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    More,
+    Wait(Duration),
+    End,
+}
+
+impl Step {
+    /// For an answer that has found the source busy. The random part spreads those that wait.
+    pub(super) fn later() -> Step {
+        Step::Wait(Duration::from_millis(50 + crate::sys::random::u64().unwrap_or(0) % 200))
+    }
+}
+
+/// Why a source cannot serve now. The client should ask again, or ask another one.
+#[derive(Debug)]
+pub struct Unavailable(pub String);
+
+pub struct Source {
+    pub(super) dir: PathBuf,
+    node: OnceLock<NodeHandle>,
+    /// An edge replica may come to follow another cluster while it runs.
+    cluster: Mutex<ClusterId>,
+    /// An edge replica has no log but `recent`.
+    pub(super) has_log: bool,
+    pub(super) contact: Arc<Contact>,
+    pub(super) recent: Recent,
+    pub(super) fleet: Fleet,
+    /// Held for work that serves only one follower, so that all of them take one processor.
+    pub(super) turn: Mutex<()>,
+    pub scans: Arc<Scans>,
+    /// Of the pages that wait on disk for their followers.
+    pub(super) staged_bytes: AtomicU64,
+}
+
+impl Source {
+    /// It serves nobody until it has a node.
+    pub fn new(coordinator: &Coordinator, dir: &Path, node_id: &str, has_log: bool) -> Arc<Source> {
+        let source = Arc::new(Source {
+            dir: dir.to_owned(),
+            node: OnceLock::new(),
+            cluster: Mutex::default(),
+            has_log,
+            contact: Contact::new(coordinator),
+            recent: Recent::default(),
+            fleet: Fleet::new(node_id),
+            turn: Mutex::new(()),
+            scans: Scans::new(),
+            staged_bytes: AtomicU64::new(0),
+        });
+        let listed = Arc::clone(&source);
+        coordinator.parts.fleet.attach(Box::new(move || listed.fleet.list()));
+        coordinator.services.show(Arc::clone(&source) as _, Alarm::EdgeStopped);
+        source
+    }
+
+    pub fn attach(&self, node: NodeHandle) {
+        self.set_cluster(node.shared().facts.cluster);
+        let _ = self.node.set(node);
+    }
+
+    pub(super) fn cluster(&self) -> ClusterId {
+        *self.cluster.lock()
+    }
+
+    pub(super) fn set_cluster(&self, cluster: ClusterId) {
+        *self.cluster.lock() = cluster;
+    }
+
+    /// The node, if others may copy what it has.
+    pub(super) fn node(&self) -> Result<&NodeHandle, Unavailable> {
+        match self.node.get() {
+            None => Err(Unavailable("store not open".to_owned())),
+            Some(node) if node.is_quarantined() => {
+                Err(Unavailable("this replica is being repaired".to_owned()))
+            }
+            Some(node) => Ok(node),
+        }
+    }
+}
+
+impl Service for Source {
+    fn name(&self) -> &'static str {
+        "edges"
+    }
+
+    fn status(&self) -> Value {
+        self.fleet.summary()
+    }
+
+    /// Devices come and go, and none of them concerns the cluster.
+    fn alarms(&self) -> Vec<String> {
+        Vec::new()
+    }
+}

@@ -1,0 +1,139 @@
+//! The requests of an edge replica to its sources. Runs on the thread `follow`.
+
+use super::log_stream::pace;
+use crate::client::{self, Answer, Client, ClientSettings, ErrorKind, TlsSettings};
+use crate::config::Follow;
+use crate::sys::cancel::Cancel;
+use crate::text::file::read_text;
+use std::time::Duration;
+
+const CREDENTIALS_VARIABLE: &str = "FERROLITE_FOLLOW_CREDENTIALS";
+/// A transfer may take any time, as long as bytes arrive.
+const TIME_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Beyond the pause between two heartbeats.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A source is silent while it compares its whole database.
+const SCAN_SILENCE_MAX: Duration = Duration::from_secs(600);
+/// A busy source is asked again, because the hashes have cost a pass over the database.
+const SCAN_ATTEMPTS: u32 = 5;
+
+/// Why a source is not followed now.
+#[derive(Debug)]
+pub(super) enum Trouble {
+    /// It passes by itself.
+    Offline(String),
+    /// It needs a person.
+    Stopped(String),
+}
+
+impl From<client::Error> for Trouble {
+    fn from(error: client::Error) -> Trouble {
+        match error.kind() {
+            ErrorKind::Status(401 | 403) => Trouble::Stopped(format!(
+                "{error}: the source refuses the credentials, or their user lacks the permission \"replicate\""
+            )),
+            ErrorKind::Status(404) => {
+                Trouble::Stopped(format!("{error}: a source must run Ferrolite 0.4 or later"))
+            }
+            ErrorKind::Status(413) => Trouble::Stopped(format!(
+                "{error}: a proxy must allow bodies of 0.2 % of the size of the database"
+            )),
+            ErrorKind::Status(408 | 429) => Trouble::Offline(error.to_string()),
+            ErrorKind::Status(300..=499) | ErrorKind::Invalid | ErrorKind::Tls => {
+                Trouble::Stopped(error.to_string())
+            }
+            _ => Trouble::Offline(error.to_string()),
+        }
+    }
+}
+
+pub struct Upstream {
+    settings: Follow,
+    is_metered: bool,
+    pub(super) cancel: Cancel,
+    /// The position of the source that is asked.
+    current: usize,
+    /// It keeps the connection from one request to the next.
+    client: Option<Client>,
+}
+
+impl Upstream {
+    /// # Errors
+    /// The credentials or the certificates cannot be used.
+    pub fn new(settings: &Follow, is_metered: bool) -> Result<Upstream, String> {
+        let (settings, cancel) = (settings.clone(), Cancel::default());
+        let upstream = Upstream { settings, is_metered, cancel, current: 0, client: None };
+        upstream.credentials().and_then(|_| upstream.connect(SILENCE_MAX)).map(|_| upstream)
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.settings.sources[self.current]
+    }
+
+    pub(super) fn sources(&self) -> usize {
+        self.settings.sources.len()
+    }
+
+    /// The next request goes to the next source, with the certificates as they are then.
+    pub(super) fn rotate(&mut self) {
+        (self.current, self.client) = ((self.current + 1) % self.sources(), None);
+    }
+
+    fn credentials(&self) -> Result<Option<(String, String)>, String> {
+        let (text, place) = match &self.settings.credentials {
+            Some(path) => {
+                let place = format!("-follow-credentials {}", path.display());
+                (read_text(path).map_err(|error| format!("{place}: {error}"))?, place)
+            }
+            None => match std::env::var(CREDENTIALS_VARIABLE) {
+                Ok(text) if !text.is_empty() => (text, CREDENTIALS_VARIABLE.to_owned()),
+                _ => return Ok(None),
+            },
+        };
+        let line = text.trim_end_matches(['\r', '\n']);
+        let pair = line.split_once(':').filter(|_| !line.contains('\n'));
+        let (user, password) = pair.ok_or(format!("{place} must be one line: USER:PASSWORD"))?;
+        Ok(Some((user.to_owned(), password.to_owned())))
+    }
+
+    fn connect(&self, silence_max: Duration) -> Result<Client, String> {
+        let read = |path: &std::path::PathBuf| {
+            std::fs::read(path)
+                .map_err(|error| format!("-follow-ca-cert {}: {error}", path.display()))
+        };
+        let tls = TlsSettings {
+            authorities_pem: self.settings.authorities.as_ref().map(read).transpose()?,
+            certificate: self.settings.certificate.clone(),
+            ..TlsSettings::default()
+        };
+        let (cancel, connect_timeout) = (self.cancel.clone(), 3 * SILENCE_MAX);
+        let settings =
+            ClientSettings { tls, silence_max, cancel, connect_timeout, ..Default::default() };
+        Client::new(settings).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn get(&mut self, path: &str) -> Result<Answer, Trouble> {
+        let client = match self.client.clone() {
+            Some(client) => client,
+            None => {
+                self.connect(pace(self.is_metered).0 + SILENCE_MAX).map_err(Trouble::Stopped)?
+            }
+        };
+        self.client = Some(client.clone());
+        self.send(client.get(&format!("{}{path}", self.url())).attempts(1))
+    }
+
+    pub(super) fn post(&self, path: &str, body: &[u8]) -> Result<Answer, Trouble> {
+        let client = self.connect(SCAN_SILENCE_MAX).map_err(Trouble::Stopped)?;
+        let request = client.post(&format!("{}{path}", self.url())).body(body);
+        self.send(request.repeatable().attempts(SCAN_ATTEMPTS))
+    }
+
+    fn send(&self, request: client::Request<'_>) -> Result<Answer, Trouble> {
+        let request = match self.credentials().map_err(Trouble::Stopped)? {
+            Some((user, password)) => request.basic(&user, &password),
+            None => request,
+        };
+        Ok(request.timeout(TIME_MAX).answer_bytes_max(u64::MAX).send()?.ok()?)
+    }
+}

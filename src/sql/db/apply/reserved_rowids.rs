@@ -1,0 +1,88 @@
+//! The reserved rowids from which one write of a concurrent transaction takes those of its new
+//! rows. Pure; any thread.
+
+use crate::command::{CommitStep, RowidRange};
+
+/// Larger rowids come from no sequence, so that a mark never fills a table.
+pub(super) const ROWID_MAX: i64 = 1 << 62;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RowidPool {
+    /// In the order in which they are taken.
+    pub available: Vec<RowidRange>,
+    pub used: Vec<RowidRange>,
+    /// For each table, how many rowids were missing, and the least that a reservation may give.
+    /// The results of the write are void unless this is empty.
+    pub missing: Vec<RowidRange>,
+    /// The client has no result of the write yet.
+    pub(super) is_first_run: bool,
+    /// `available` was reserved before the write has run, so it may lie below its table's rows.
+    pub is_guessed: bool,
+    /// For each of `missing`, the last rowid that stood in.
+    stand_ins: Vec<i64>,
+}
+
+impl RowidPool {
+    pub fn new(available: Vec<RowidRange>) -> RowidPool {
+        RowidPool { available, is_first_run: true, ..RowidPool::default() }
+    }
+
+    /// For a step that runs again: the rowids that it has used.
+    pub fn of(step: &CommitStep) -> Option<RowidPool> {
+        step.rowids.clone().map(|available| RowidPool { available, ..RowidPool::default() })
+    }
+
+    /// The next rowid for a table in which SQLite would choose `natural`.
+    pub(super) fn take(&mut self, table: &str, natural: i64) -> i64 {
+        let least = if self.is_guessed { natural } else { i64::MIN };
+        let fits = |it: &&mut RowidRange| it.table == table && it.count > 0 && it.first >= least;
+        let Some(range) = self.available.iter_mut().find(fits) else {
+            if natural <= ROWID_MAX {
+                self.note_missing(table, natural);
+            }
+            return natural;
+        };
+        let rowid = range.first;
+        (range.first, range.count) = (rowid.saturating_add(1), range.count - 1);
+        match self.used.iter_mut().rfind(|it| it.table == table) {
+            Some(last) if last.end() == rowid && last.count < u32::MAX => last.count += 1,
+            _ => self.used.push(RowidRange { table: table.to_owned(), first: rowid, count: 1 }),
+        }
+        rowid
+    }
+
+    fn note_missing(&mut self, table: &str, natural: i64) {
+        let Some(at) = self.missing.iter().position(|it| it.table == table) else {
+            self.missing.push(RowidRange { table: table.to_owned(), first: natural, count: 1 });
+            return self.stand_ins.push(natural);
+        };
+        let missing = &mut self.missing[at];
+        missing.count = missing.count.saturating_add(1);
+        // The write has inserted a larger rowid itself, which the reservation must leave out.
+        if natural > std::mem::replace(&mut self.stand_ins[at], natural) + 1 {
+            missing.first = natural;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(table: &str, first: i64, count: u32) -> RowidRange {
+        RowidRange { table: table.to_owned(), first, count }
+    }
+
+    #[test]
+    fn rowids_are_taken_in_order_and_the_missing_ones_are_counted() {
+        let mut supply =
+            RowidPool::new(vec![range("a", 7, 2), range("b", 3, 5), range("a", 20, 1)]);
+        let taken = ["a", "b", "a", "a"].map(|table| supply.take(table, 1));
+        assert_eq!(taken, [7, 3, 8, 20]);
+        assert_eq!(supply.used, [range("a", 7, 2), range("b", 3, 1), range("a", 20, 1)]);
+        assert_eq!([21, 22].map(|natural| supply.take("a", natural)), [21, 22]);
+        assert_eq!(supply.missing, [range("a", 21, 2)]);
+        assert_eq!((supply.take("a", 1001), supply.take("c", i64::MAX)), (1001, i64::MAX));
+        assert_eq!(supply.missing, [range("a", 1001, 3)]);
+    }
+}

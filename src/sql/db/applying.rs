@@ -1,0 +1,473 @@
+//! The statement that the applier runs, and the leader's decisions about long statements. The
+//! applier, the raft thread and the threads that show or cancel a write share this.
+//!
+//! From feature level 4 on, a statement is long once it has taken [`long_steps`] steps of its own,
+//! which is the same on all replicas. It then commits only after the leader has logged that it is
+//! done, and the leader may log that it is cancelled instead (`node::consensus::decisions`).
+//! From level 5 on, inner steps count too, and so do some of an entry's short statements, which
+//! serve as cancellation points. `apply::supervision` is the applier's side, and has these rules.
+
+use super::slow::beginning;
+use crate::command::{Decision, Ending, RequestId, StatementId};
+use crate::sys::clock;
+use parking_lot::{Condvar, Mutex};
+use raft::{Index, LogId};
+use std::ops::RangeInclusive;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// About 20 ms of work, or 50,000 rows. A long statement costs one more round of replication.
+/// The number is part of feature level 4.
+pub(crate) fn long_steps() -> u64 {
+    // The feature `testing` must not lower it: the program that tests start has that feature too.
+    if cfg!(test) || clock::is_simulated() { 10_000 } else { 1_000_000 }
+}
+
+/// No more of a statement's SQL is shown.
+const SQL_BYTES_MAX: usize = 1024;
+
+/// How often a replica reminds the leader that it waits for a decision.
+pub const REMINDER_INTERVAL: Duration = Duration::from_secs(3);
+
+/// What a request to cancel, or a timeout, refers to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Scope {
+    #[default]
+    Statement,
+    /// It takes effect at the entry's next statement that can be cancelled.
+    Entry,
+}
+
+/// How an entry is supervised.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Terms {
+    pub cancellation: Scope,
+    pub timeout: Option<Scope>,
+}
+
+/// The statement that the applier runs.
+#[derive(Clone, Debug)]
+pub struct Running {
+    pub entry: LogId,
+    pub statement: u32,
+    pub request: Option<RequestId>,
+    pub since: Instant,
+    /// When its entry began.
+    pub entry_since: Instant,
+    pub sql: String,
+    /// The leader can cancel it, or its entry has cancellation points.
+    pub is_cancellable: bool,
+    pub cancellation: Scope,
+}
+
+/// A long statement that has no committed decision.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenCase {
+    pub statement: StatementId,
+    pub has_ended: bool,
+    pub is_unwanted: bool,
+    /// Its entry had used up `-db-write-timeout` before it began.
+    pub is_late: bool,
+    /// When `-db-write-timeout` is over.
+    pub deadline: Option<Instant>,
+}
+
+/// What the applier does after it has put an entry down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    Apply,
+    /// The statement at which it stopped has no decision yet.
+    Wait,
+    /// It will get none: the node stops, or a snapshot follows.
+    Discard,
+}
+
+/// What has come of a request to cancel a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cancellation {
+    Committed,
+    NotRunning,
+    /// It is not long.
+    TooFewSteps,
+    Undecided,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// No steps are counted for it.
+    Uncounted,
+    Short,
+    Long,
+    /// It is long, and waits for its decision.
+    Ended,
+}
+
+#[derive(Clone, Copy)]
+struct Statement {
+    id: StatementId,
+    since: Instant,
+    entry_since: Instant,
+    phase: Phase,
+    /// It is so long that every replica waits for its decision.
+    is_cancellable: bool,
+}
+
+#[derive(Default)]
+struct State {
+    entry: LogId,
+    request: Option<RequestId>,
+    terms: Terms,
+    entry_since: Option<Instant>,
+    running: Option<Statement>,
+    sql: String,
+    /// The last long statement. It keeps its time if its entry is applied again, alone.
+    last_long: Option<Statement>,
+    unwanted: Option<StatementId>,
+    /// The applier has put its entry down at this statement.
+    suspended: Option<StatementId>,
+    /// A replica waits for a decision about this entry, which is applied here.
+    reminded: Option<Index>,
+    timeout: Option<Duration>,
+    /// Statements up to here are done, unless they are among the cancellations.
+    decided_to: Option<StatementId>,
+    /// They stay while their entries are in the log, for continuous backups.
+    cancellations: Vec<Decision>,
+    /// Entries up to here need not be applied any more.
+    obsolete_to: Index,
+    /// It stays so until a snapshot is installed, even if the decision comes after all.
+    is_discarding: bool,
+}
+
+impl State {
+    fn ending(&self, id: StatementId) -> Option<Ending> {
+        let cancellation = self.cancellations.iter().rev().find(|it| it.statement == id);
+        cancellation.map(|it| it.ending).or((Some(id) <= self.decided_to).then_some(Ending::Done))
+    }
+
+    fn undecided(&self) -> Option<Statement> {
+        let is_long = |it: &Statement| matches!(it.phase, Phase::Long | Phase::Ended);
+        self.running.filter(|it| is_long(it) && self.ending(it.id).is_none())
+    }
+
+    /// The statements at which a request to cancel this one can take effect.
+    fn reach(&self, id: StatementId) -> RangeInclusive<StatementId> {
+        match self.terms.cancellation {
+            Scope::Statement => id..=id,
+            Scope::Entry => id..=StatementId { number: u32::MAX, ..id },
+        }
+    }
+
+    fn has_cancelled(&self, reach: &RangeInclusive<StatementId>) -> bool {
+        self.cancellations.iter().any(|it| reach.contains(&it.statement))
+    }
+
+    /// A request cancels one statement: the rest of an entry of queued writes belongs to others.
+    fn is_unwanted(&self, id: StatementId) -> bool {
+        let reach = self.unwanted.map(|unwanted| self.reach(unwanted));
+        reach.is_some_and(|reach| reach.contains(&id) && !self.has_cancelled(&reach))
+    }
+
+    /// The last long statement, if it belongs to the current entry.
+    fn long_of_entry(&self) -> Option<&Statement> {
+        self.last_long.as_ref().filter(|it| it.id.entry == self.entry.index)
+    }
+
+    fn next(&mut self) -> Next {
+        let undecided = self.suspended.filter(|id| self.ending(*id).is_none());
+        self.is_discarding |= undecided.is_some_and(|id| id.entry <= self.obsolete_to);
+        match undecided {
+            _ if self.is_discarding => Next::Discard,
+            Some(_) => Next::Wait,
+            None => Next::Apply,
+        }
+    }
+}
+
+type Hook<T> = OnceLock<Box<dyn Fn(T) + Send + Sync>>;
+
+/// Any thread may use it.
+#[derive(Default)]
+pub struct Applying {
+    state: Mutex<State>,
+    changed: Condvar,
+    /// A statement is long or suspended, or a replica has sent a reminder. Otherwise the raft
+    /// thread and the applier's schedule need not take the lock.
+    is_eventful: AtomicBool,
+    /// All decisions are known in advance, and no client waits.
+    is_replay: bool,
+    /// Starts a round of the raft thread.
+    pub wake_raft: Hook<()>,
+    /// Tells the leader that this replica waits for a decision about an entry.
+    pub remind_leader: Hook<Index>,
+    /// So many polls do not see a decision, as if it were still on its way.
+    #[cfg(any(test, feature = "testing"))]
+    pub blind_polls: std::sync::atomic::AtomicU64,
+}
+
+/// The applier's side.
+impl Applying {
+    pub(super) fn is_replay(&self) -> bool {
+        self.is_replay
+    }
+
+    pub(super) fn entry_begins(&self, id: LogId, request: Option<&RequestId>, terms: Terms) {
+        let mut state = self.state.lock();
+        if std::mem::replace(&mut state.entry, id) != id {
+            state.entry_since = state.long_of_entry().map(|it| it.entry_since);
+        }
+        (state.terms, state.running) = (terms, None);
+        state.request = request.cloned();
+    }
+
+    /// Shows an entry whose work is no SQL, and cannot be cancelled.
+    pub fn show(&self, id: LogId, request: Option<&RequestId>, work: &str) {
+        self.entry_begins(id, request, Terms::default());
+        self.statement_begins(work, 0, false);
+    }
+
+    pub(super) fn statement_begins(&self, sql: &str, number: u32, is_counted: bool) -> StatementId {
+        let mut state = self.state.lock();
+        let id = StatementId { entry: state.entry.index, number };
+        let earlier = state.last_long.filter(|it| it.id == id);
+        let since = earlier.map_or_else(clock::now, |it| it.since);
+        let entry_since = *state.entry_since.get_or_insert(since);
+        let phase = if is_counted { Phase::Short } else { Phase::Uncounted };
+        state.running = Some(Statement { id, since, entry_since, phase, is_cancellable: false });
+        state.sql.clear();
+        state.sql.push_str(beginning(sql, SQL_BYTES_MAX));
+        id
+    }
+
+    pub(super) fn statement_is_long(&self, is_cancellable: bool) {
+        self.advance(|it| (it.phase, it.is_cancellable) = (Phase::Long, is_cancellable));
+    }
+
+    fn advance(&self, change: impl FnMut(&mut Statement)) {
+        let mut state = self.state.lock();
+        state.running.iter_mut().for_each(change);
+        state.last_long = state.running;
+        self.is_eventful.store(true, Ordering::Release);
+        drop(state);
+        self.wake_raft.get().inspect(|wake| wake(()));
+    }
+
+    /// The decision about a long statement, or else whether its entry is obsolete.
+    pub(super) fn poll(&self, id: StatementId) -> Result<Ending, bool> {
+        #[cfg(any(test, feature = "testing"))]
+        if self
+            .blind_polls
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1))
+            .is_ok()
+        {
+            return Err(false);
+        }
+        let state = self.state.lock();
+        state.ending(id).ok_or(id.entry <= state.obsolete_to)
+    }
+
+    /// Waits for the decision about a long statement that has ended. `None`: none will come.
+    pub(super) fn await_ending(&self, id: StatementId) -> Option<Ending> {
+        // The simulator has one thread. There the statement seems to run until `end_statement`.
+        if self.is_replay || clock::is_simulated() {
+            return self.state.lock().ending(id);
+        }
+        self.end_statement();
+        loop {
+            let mut state = self.state.lock();
+            let is_open = |it: &mut State| it.ending(id).is_none() && id.entry > it.obsolete_to;
+            self.changed.wait_while_for(&mut state, is_open, REMINDER_INTERVAL);
+            if !is_open(&mut state) {
+                return state.ending(id);
+            }
+            drop(state);
+            self.send_reminder(id.entry);
+        }
+    }
+
+    pub fn send_reminder(&self, entry: Index) {
+        self.remind_leader.get().inspect(|remind| remind(entry));
+    }
+
+    pub fn end_statement(&self) {
+        self.advance(|it| it.phase = Phase::Ended);
+    }
+
+    pub(super) fn suspend(&self, id: StatementId) {
+        self.state.lock().suspended = Some(id);
+    }
+
+    pub fn next(&self) -> Next {
+        match self.is_eventful.load(Ordering::Acquire) {
+            true => self.state.lock().next(),
+            false => Next::Apply,
+        }
+    }
+
+    /// The applier has finished a task. A suspended statement still counts as running.
+    pub fn task_ended(&self) {
+        let mut state = self.state.lock();
+        if state.next() == Next::Apply {
+            (state.running, state.suspended) = (None, None);
+            self.is_eventful.store(state.reminded.is_some(), Ordering::Release);
+        }
+        if state.unwanted.is_some() {
+            self.changed.notify_all();
+        }
+    }
+
+    /// A snapshot has replaced the entries that were discarded.
+    pub fn snapshot_installed(&self) {
+        let mut state = self.state.lock();
+        (state.running, state.suspended, state.is_discarding) = (None, None, false);
+    }
+}
+
+/// The side of the raft thread, and of the others.
+impl Applying {
+    /// For entries whose cancellations are all known. Every other statement is done.
+    pub fn of_replay(cancellations: impl IntoIterator<Item = Decision>) -> Applying {
+        let applying = Applying { is_replay: true, ..Applying::default() };
+        let last = StatementId { entry: Index(u64::MAX), number: u32::MAX };
+        applying.decided([Decision { statement: last, ending: Ending::Done }]);
+        applying.decided(cancellations);
+        applying
+    }
+
+    pub fn current(&self) -> Option<Running> {
+        let state = self.state.lock();
+        let cancellation = state.terms.cancellation;
+        let has_points = cancellation == Scope::Entry && state.long_of_entry().is_some();
+        state.running.map(|running| Running {
+            entry: state.entry,
+            statement: running.id.number,
+            request: state.request.clone(),
+            since: running.since,
+            entry_since: running.entry_since,
+            sql: state.sql.clone(),
+            is_cancellable: state.undecided().is_some_and(|it| it.is_cancellable)
+                || has_points && running.phase != Phase::Uncounted
+// A cancelled entry runs again, alone, up to its cancellation.
+&& !state.has_cancelled(&state.reach(running.id)),
+            cancellation,
+        })
+    }
+
+    /// `-db-write-timeout`.
+    pub fn set_timeout(&self, timeout: Option<Duration>) {
+        self.state.lock().timeout = timeout;
+    }
+
+    pub fn timeout(&self) -> Option<Duration> {
+        self.state.lock().timeout
+    }
+
+    pub fn open_case(&self) -> Option<OpenCase> {
+        let state = self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock())?;
+        let running = state.undecided()?;
+        let since =
+            state.terms.timeout.filter(|_| running.is_cancellable).map(|scope| match scope {
+                Scope::Statement => running.since,
+                Scope::Entry => running.entry_since,
+            });
+        let deadline = since.and_then(|since| since.checked_add(state.timeout?));
+        Some(OpenCase {
+            statement: running.id,
+            has_ended: running.phase == Phase::Ended,
+            is_unwanted: running.is_cancellable && state.is_unwanted(running.id),
+            is_late: deadline.is_some_and(|deadline| deadline <= running.since),
+            deadline,
+        })
+    }
+
+    /// These decisions are final.
+    pub fn decided(&self, decisions: impl IntoIterator<Item = Decision>) {
+        let mut state = self.state.lock();
+        for decision in decisions {
+            state.decided_to = state.decided_to.max(Some(decision.statement));
+            if decision.ending != Ending::Done && !state.cancellations.contains(&decision) {
+                state.cancellations.push(decision);
+            }
+        }
+        self.changed.notify_all();
+    }
+
+    /// The known cancellations of these entries.
+    pub fn cancellations(&self, entries: RangeInclusive<Index>) -> Vec<Decision> {
+        let state = self.state.lock();
+        state
+            .cancellations
+            .iter()
+            .filter(|it| entries.contains(&it.statement.entry))
+            .copied()
+            .collect()
+    }
+
+    /// The log has dropped the entries up to here, all of which are applied.
+    pub fn purged(&self, upto: Index) {
+        self.state.lock().cancellations.retain(|it| it.statement.entry > upto);
+    }
+
+    /// The applier must not wait for decisions about entries up to here.
+    pub fn give_up(&self, upto: Index) {
+        let mut state = self.state.lock();
+        state.obsolete_to = state.obsolete_to.max(upto);
+        self.changed.notify_all();
+    }
+
+    /// A replica waits for a decision about an entry that this node has applied.
+    pub fn remind(&self, entry: Index) {
+        let mut state = self.state.lock();
+        state.reminded = state.reminded.max(Some(entry));
+        self.is_eventful.store(true, Ordering::Release);
+        drop(state);
+        self.wake_raft.get().inspect(|wake| wake(()));
+    }
+
+    pub fn take_reminder(&self) -> Option<Index> {
+        self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock().reminded.take())?
+    }
+
+    /// Asks the leader's raft thread to cancel the statement as soon as it can.
+    pub fn ask_to_cancel(&self, id: StatementId) {
+        let mut state = self.state.lock();
+        let reach = state.reach(id);
+        if state.running.is_some_and(|it| reach.contains(&it.id)) && !state.has_cancelled(&reach) {
+            state.unwanted = Some(id);
+            self.wake_raft.get().inspect(|wake| wake(()));
+        }
+    }
+
+    /// The same, and waits for the result: up to `wait_max` while one statement stays short, and
+    /// up to `timeout` in all. After [`Cancellation::Undecided`] the request stands.
+    pub fn cancel(&self, id: StatementId, wait_max: Duration, timeout: Duration) -> Cancellation {
+        self.ask_to_cancel(id);
+        let (began, mut state) = (Instant::now(), self.state.lock());
+        let reach = state.reach(id);
+        loop {
+            if state.has_cancelled(&reach) {
+                return Cancellation::Committed;
+            }
+            if state.ending(*reach.end()).is_some() {
+                return Cancellation::NotRunning;
+            }
+            let is_open = |it: Statement| reach.contains(&it.id) && state.ending(it.id).is_none();
+            let is_asked = state.unwanted.is_some_and(|it| state.reach(it).end() == reach.end());
+            match state.running {
+                _ if state.last_long.is_some_and(is_open) => {}
+                // Statements before it run again if its entry is applied alone.
+                Some(running) if is_asked && running.id <= *reach.end() => {
+                    if began.max(running.since).elapsed() >= wait_max {
+                        state.unwanted = None;
+                        return Cancellation::TooFewSteps;
+                    }
+                }
+                _ => return Cancellation::NotRunning,
+            }
+            if began.elapsed() >= timeout {
+                return Cancellation::Undecided;
+            }
+            self.changed.wait_for(&mut state, wait_max / 10);
+        }
+    }
+}

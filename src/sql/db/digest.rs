@@ -1,0 +1,71 @@
+//! The result digest: a cheap summary of what the writes have done. Replicas that have computed
+//! other results have other digests, so they can be compared after every write. It sees no values:
+//! that takes the content hash (`hash`).
+//!
+//! It exists from feature level 5 on, and is stored with the applied entry.
+
+use raft::Index;
+
+pub(super) const DIGEST_BYTES: usize = 16;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Digest {
+    /// The entry at which it began anew: a divergence check, a load of a file, or new settings.
+    /// Digests with different beginnings cannot be compared.
+    pub since: Index,
+    pub value: u64,
+}
+
+impl Digest {
+    pub(super) fn begin_at(since: Index) -> Digest {
+        Digest { since, value: 0 }
+    }
+
+    /// Chains the facts about one statement. Each step is the finalizer of SplitMix64, which is a
+    /// bijection, so equal statements never hide an earlier difference.
+    pub(super) fn add(&mut self, facts: [u64; 5]) {
+        for fact in facts {
+            let mut mixed = (self.value ^ fact).wrapping_add(0x9e37_79b9_7f4a_7c15);
+            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            self.value = mixed ^ (mixed >> 31);
+        }
+    }
+
+    /// `None`: they cannot be compared.
+    pub fn agrees_with(self, other: Digest) -> Option<bool> {
+        (self.since == other.since).then_some(self.value == other.value)
+    }
+
+    pub(super) fn encode(self) -> [u8; DIGEST_BYTES] {
+        (u128::from(self.value) << 64 | u128::from(self.since.0)).to_le_bytes()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Digest> {
+        let both = u128::from_le_bytes(bytes.try_into().ok()?);
+        Some(Digest { since: Index(both as u64), value: (both >> 64) as u64 })
+    }
+}
+
+/// The digest after one entry. In JSON it is `[index, since, value]`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    pub index: Index,
+    pub digest: Digest,
+}
+
+impl Mark {
+    pub fn to_json(marks: &[Mark]) -> serde_json::Value {
+        let numbers = |it: &Mark| vec![it.index.0, it.digest.since.0, it.digest.value];
+        marks.iter().map(numbers).collect()
+    }
+
+    pub fn from_json(marks: &serde_json::Value) -> Option<Vec<Mark>> {
+        let mark = |it: &serde_json::Value| {
+            let number = |at: usize| it.get(at)?.as_u64();
+            let digest = Digest { since: Index(number(1)?), value: number(2)? };
+            Some(Mark { index: Index(number(0)?), digest })
+        };
+        marks.as_array()?.iter().map(mark).collect()
+    }
+}

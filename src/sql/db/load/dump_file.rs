@@ -1,0 +1,75 @@
+//! Makes a database file of a backup in SQL, for the ways in that replace the whole database. The
+//! SQL runs on a private database, through the same entries as `/db/load` writes.
+
+use super::error::{LoadError, invalid};
+use super::{LoadSource, Sections, Staging};
+use crate::command::{Action, Command, Extensions, FeatureLevel, Settings, StatementResult};
+use crate::db::transfer::swap::remove_database;
+use crate::db::{Fatal, Item, Writer, WriterOptions};
+use crate::sys::{clock, random};
+use raft::{ClusterId, LogId, Term};
+use std::fs::File;
+use std::path::Path;
+
+/// The name of the private database, in the data directory.
+pub(super) const FILE: &str = "db.sqlite.loaded-sql";
+const CACHE_BYTES: usize = 8 * 1024 * 1024;
+/// The default of `-write-steps-max`, so that SQL without an end fails.
+const STEPS_MAX: u64 = 10_000_000_000;
+
+/// Whether these first bytes are those of a backup in SQL, of ours or of SQLite's tools.
+pub fn is_dump(start: &[u8]) -> bool {
+    start.starts_with(b"PRAGMA foreign_k") || start.starts_with(b"BEGIN TRANSACTIO")
+}
+
+impl LoadSource {
+    /// The database that a backup in SQL describes, as a file in `dir`. Everything else stays as
+    /// it is. Only one may be made in a directory at a time.
+    ///
+    /// # Errors
+    /// The SQL fails, or the disk is full.
+    #[doc(hidden)]
+    pub fn into_database(self, dir: &Path, used: &Extensions) -> Result<LoadSource, LoadError> {
+        let mut start = [0; super::START_BYTES];
+        if self.read_at(0, &mut start).is_err() || !is_dump(&start) {
+            return Ok(self);
+        }
+        self.check_space_for_sql(dir)?;
+        let path = dir.join(FILE);
+        let on_disk = |cause| LoadError::File { path: path.clone(), cause };
+        remove_database(&path).map_err(on_disk)?;
+        let made = run(&self, &path, used).and_then(|()| File::open(&path).map_err(on_disk));
+        remove_database(&path).map_err(on_disk)?;
+        let file = made?;
+        Ok(LoadSource::File { bytes: file.metadata().map_err(on_disk)?.len(), file })
+    }
+}
+
+fn run(source: &LoadSource, path: &Path, extensions: &Extensions) -> Result<(), LoadError> {
+    let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
+    let mut writer = Writer::open(path, &options)?;
+    apply(&mut writer, Action::Configure(Settings::new(FeatureLevel::NEWEST, false)))?;
+    apply(&mut writer, Action::UseExtensions(extensions.clone()))?;
+    // The cache of the memory budget belongs to the node's own database.
+    writer.applier.resize_cache(CACHE_BYTES)?;
+    let (mut sections, mut staging) = (Sections::new(source), Staging::new(1));
+    while let Some(section) = sections.next_section()? {
+        section.parts().try_for_each(|part| apply(&mut writer, staging.chunk(part)))?;
+    }
+    apply(&mut writer, staging.script(STEPS_MAX))?;
+    Ok(writer.checkpoint()?)
+}
+
+fn apply(writer: &mut Writer, action: Action) -> Result<(), LoadError> {
+    let id = LogId { term: Term(1), index: writer.applied().id.index.next() };
+    let unix_time_us = clock::wall_us();
+    let seed = random::u64().map_err(|error| Fatal::new(format!("no random numbers: {error}")))?;
+    let item = Item::Command(Command { unix_time_us, seed, action, request: None });
+    let applied = writer.apply_batch(&[(id, item)]);
+    let tidied = applied.and_then(|outcomes| writer.tidy_up(false).map(|()| outcomes));
+    let mut outcome = tidied?.remove(0);
+    match outcome.results.pop() {
+        Some(StatementResult::Error { text, .. }) => invalid(format!("the SQL has failed: {text}")),
+        _ => outcome.request_error.map_or(Ok(()), invalid),
+    }
+}

@@ -1,0 +1,108 @@
+//! The memory of a node's open transactions, and the disk space to which they spill. Any thread.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `account` | counts memory against a share of the budget |
+//! | `file` | a file whose blocks stay in memory while the budget allows |
+//! | `extents` | the one unnamed file that holds all spilled blocks |
+
+mod account;
+mod extents;
+mod file;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use account::{Account, Charge};
+pub(crate) use file::{SpillFile, pieces};
+
+use crate::command::{Code, SqlError};
+use crate::sys::budget;
+use crate::text::size::friendly;
+use extents::Extents;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Beyond this a file spills whatever the budget is. The kernel's page cache serves it nearly as
+/// well, and gives the memory back when it is needed.
+const FILE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The memory budget of open transactions. The budget has several accounts, so that no kind of use
+/// starves another.
+pub struct Spill {
+    /// What transactions hold between their statements: blocks, their indexes, and page caches.
+    pub(crate) held: Arc<Account>,
+    /// The page caches of statements that are running.
+    pub(crate) running: Arc<Account>,
+    /// The steps of commits that are on their way to the log.
+    pub(crate) committing: Arc<Account>,
+    /// What cannot spill: the connections of overlays, with their schemas and prepared statements.
+    pub(crate) overlays: Arc<Account>,
+    file_bytes_max: usize,
+    extents: Option<Extents>,
+}
+
+impl Spill {
+    /// Spills into `dir`, as long as `disk_min_free` bytes stay free there.
+    pub fn new(memory_bytes: usize, dir: &Path, disk_min_free: u64) -> Arc<Spill> {
+        Arc::new(Spill::with(memory_bytes, Some(Extents::new(dir, disk_min_free))))
+    }
+
+    /// As on a node with these shares.
+    #[cfg(test)]
+    pub(crate) fn of(shares: budget::Shares, dir: &Path) -> Arc<Spill> {
+        let spill = Spill::with(shares.transaction_bytes, Some(Extents::new(dir, 0)));
+        Arc::new(Spill { overlays: Account::new(shares.overlay_bytes()), ..spill })
+    }
+
+    /// Without a disk: a write fails where a file would spill.
+    pub(crate) fn in_memory(file_bytes_max: usize) -> Arc<Spill> {
+        Arc::new(Spill { file_bytes_max, ..Spill::with(usize::MAX, None) })
+    }
+
+    fn with(memory_bytes: usize, extents: Option<Extents>) -> Spill {
+        Spill {
+            held: Account::new(memory_bytes / 2),
+            running: Account::new(memory_bytes / 4),
+            committing: Account::new(memory_bytes / 4),
+            overlays: Account::new(budget::get().overlay_bytes()),
+            file_bytes_max: FILE_BYTES_MAX,
+            extents,
+        }
+    }
+
+    /// Fails unless the disk can take so many more bytes.
+    pub(crate) fn check_free(&self, bytes: u64) -> Result<(), SpillError> {
+        self.extents()?.check_free(bytes)
+    }
+
+    fn extents(&self) -> Result<&Extents, SpillError> {
+        self.extents.as_ref().ok_or(SpillError::NoDisk)
+    }
+}
+
+/// Why blocks cannot be written or read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SpillError {
+    #[error("it needs more disk space than its node has, where {} must stay free \
+         (-disk-min-free)", friendly(*.min_free))]
+    DiskFull { min_free: u64 },
+    /// See [`Spill::in_memory`].
+    #[error("it has changed more pages than fit into memory")]
+    NoDisk,
+    #[error("its spill file cannot be used: {0}")]
+    Io(String),
+}
+
+impl From<io::Error> for SpillError {
+    fn from(error: io::Error) -> SpillError {
+        SpillError::Io(error.to_string())
+    }
+}
+
+impl From<SpillError> for SqlError {
+    fn from(error: SpillError) -> SqlError {
+        let code = if matches!(error, SpillError::Io(_)) { Code::UNAVAILABLE } else { Code::FULL };
+        SqlError::new(code, error.to_string())
+    }
+}

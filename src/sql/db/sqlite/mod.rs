@@ -1,0 +1,86 @@
+//! A thin, safe layer over SQLite's C interface: connections, statements, a statement cache,
+//! callbacks.
+//!
+//! Any thread, but one thread at a time per connection (opened NOMUTEX). All `unsafe` code of `db/`
+//! is in this folder. This layer does not interpret errors: the callers decide whether a code is a
+//! client's SQL error or a failure of this machine.
+
+mod cache;
+mod calls;
+mod connection;
+mod definitions;
+mod descriptors;
+mod error;
+mod extension;
+mod hooks;
+mod inspection;
+mod math;
+pub mod memory;
+mod message;
+pub mod overlay;
+pub(crate) mod page_cache;
+pub(crate) mod pages;
+mod patched;
+pub(crate) mod read_files;
+mod rowid_hook;
+mod statement;
+pub(crate) mod sums;
+mod table_function;
+mod temp_dir;
+mod vfs;
+pub(crate) mod wal;
+mod wal_index;
+mod writeback;
+
+pub use cache::{Cached, Script, StatementCache};
+pub(crate) use calls::{Aggregate, format_real};
+pub use connection::{Access, Connection, Interrupter, Limit};
+pub use definitions::is_complete;
+pub(crate) use descriptors::sharing_descriptors;
+pub use error::SqliteError;
+pub use extension::{Function, Library, replaced_collations};
+pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Volatility};
+pub(crate) use inspection::{Object, Use};
+pub(crate) use message::Message;
+pub(crate) use patched::Aftermath;
+pub use statement::{PreparedStatement, Step};
+pub(crate) use sums::vfs::checking_vfs;
+pub(crate) use table_function::TableFunction;
+pub use temp_dir::keep_temporary_files_in;
+#[cfg(any(test, feature = "testing"))]
+pub use vfs::HAS_SYNCED;
+pub use vfs::{
+    bytes_written, disk_failed, forget_disk_failure, localtime_is_utc, register_clock_vfs,
+    temporary_files_fill_disk,
+};
+pub(crate) use vfs::{forget_occupied, occupied};
+pub(crate) use writeback::is_paced;
+pub use writeback::pace;
+
+/// The name under which [`register_clock_vfs`] registers.
+pub fn vfs_name() -> &'static std::ffi::CStr {
+    c"ferrolite"
+}
+
+/// SQLite's result and action codes, by SQLite's names.
+pub mod code {
+    pub use rusqlite::ffi::{
+        SQLITE_ABORT, SQLITE_AUTH, SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_CONSTRAINT, SQLITE_CORRUPT,
+        SQLITE_ERROR, SQLITE_FULL, SQLITE_INTERNAL, SQLITE_INTERRUPT, SQLITE_IOERR,
+        SQLITE_IOERR_SHMSIZE, SQLITE_LOCKED, SQLITE_MISUSE, SQLITE_NOLFS, SQLITE_NOMEM,
+        SQLITE_NOTADB, SQLITE_PERM, SQLITE_PROTOCOL, SQLITE_READONLY, SQLITE_SCHEMA, SQLITE_TOOBIG,
+    };
+    pub use rusqlite::ffi::{
+        SQLITE_ALTER_TABLE, SQLITE_ANALYZE, SQLITE_ATTACH, SQLITE_CREATE_INDEX,
+        SQLITE_CREATE_TABLE, SQLITE_CREATE_TEMP_INDEX, SQLITE_CREATE_TEMP_TABLE,
+        SQLITE_CREATE_TEMP_TRIGGER, SQLITE_CREATE_TEMP_VIEW, SQLITE_CREATE_VTABLE, SQLITE_DELETE,
+        SQLITE_DETACH, SQLITE_DROP_INDEX, SQLITE_DROP_TABLE, SQLITE_DROP_TEMP_INDEX,
+        SQLITE_DROP_TEMP_TABLE, SQLITE_DROP_TEMP_TRIGGER, SQLITE_DROP_TEMP_VIEW,
+        SQLITE_DROP_TRIGGER, SQLITE_DROP_VIEW, SQLITE_DROP_VTABLE, SQLITE_FUNCTION, SQLITE_INSERT,
+        SQLITE_PRAGMA, SQLITE_READ, SQLITE_SAVEPOINT, SQLITE_SELECT, SQLITE_TRANSACTION,
+        SQLITE_UPDATE,
+    };
+    pub(crate) use rusqlite::ffi::{
+        SQLITE_CONSTRAINT_DATATYPE, SQLITE_IOERR_DATA, SQLITE_RECURSIVE,
+    };
+}

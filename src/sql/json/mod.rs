@@ -1,0 +1,38 @@
+//! Writes JSON exactly like rqlite, byte for byte: escapes, numbers, the order of members, and
+//! indentation.
+//!
+//! Reading order: [`ResultEncoder`] writes the answers of `/db/execute`, `/db/query` and
+//! `/db/request`; `text`, `number`, `time` and `blob` write single values; [`to_json`] and
+//! [`ObjectWriter`] are for the other endpoints. Nothing here does I/O or panics because of the
+//! data in the database. Only [`ResultEncoder`] may block: a large answer waits until few others
+//! are made.
+//!
+//! There are three intended differences from rqlite:
+//! - An infinite REAL is the string `"Infinity"` or `"-Infinity"`, as in protobuf's JSON. In rqlite
+//!   the whole request fails.
+//! - In a column of dates, a text that is not a date is sent unchanged.
+//! - In a column of dates, an integer whose year has more than four digits is sent as an integer.
+
+mod advice;
+mod blob;
+mod change;
+mod columns;
+mod indent;
+mod literal;
+mod number;
+mod result;
+mod text;
+mod time;
+mod value;
+
+pub use advice::with_limit;
+pub use blob::write_encoded;
+pub use change::{Values, write_change, write_event};
+pub use indent::indent;
+pub use literal::write_literal;
+pub use number::{write_f64, write_i64, write_u64};
+pub use result::{
+    DEFAULT_RESULT_BYTES_MAX, EncodeOptions, ResponseTail, ResultEncoder, empty_response,
+};
+pub use text::write_string;
+pub use value::{ObjectWriter, to_json, write_array};

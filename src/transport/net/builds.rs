@@ -1,0 +1,247 @@
+//! What nodes tell each other about their builds when they meet. Any thread.
+//!
+//! Release 0.1.0 demands its own fingerprint in a hello, and ignores all feature bits and the
+//! fingerprint of a welcome. So the high byte of the features holds the newest feature level of
+//! the sender, and a welcome has a [`Profile`] as a second line of its fingerprint.
+
+use super::error::Refusal;
+use super::handshake::{Hello, Welcome, printable};
+use crate::command::{FeatureLevel, Settings};
+use parking_lot::Mutex;
+use raft::{ClusterId, NodeId};
+use serde_json::{Value, json};
+use std::collections::HashMap;
+use std::time::{Instant, UNIX_EPOCH};
+
+const LEVEL_SHIFT: u32 = 24;
+/// For the features of each hello and welcome.
+pub(super) const LEVEL_BITS: u32 = (FeatureLevel::NEWEST.0 as u32) << LEVEL_SHIFT;
+
+/// The build of one process, and those of its flags that concern the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Profile {
+    pub version: String,
+    pub commit: String,
+    /// See `db::build::engine`.
+    pub engine: String,
+    pub level_newest: FeatureLevel,
+    /// The newest level that `-feature-level-max` allows.
+    pub level_allowed: FeatureLevel,
+    /// `-fk`. Release 0.1.0 does not tell it.
+    pub foreign_keys: Option<bool>,
+    /// `-idempotency-keys-max`. Builds below feature level 4 do not tell it.
+    pub keys_max: Option<u64>,
+    /// Another engine has applied a part of the log that may still be replayed or compared.
+    pub has_new_engine: bool,
+    /// `-skip-entry`, which the other nodes may lack.
+    pub skips_entry: bool,
+    /// Differs for each process.
+    pub run: u64,
+    /// Its wall clock in microseconds since the Unix epoch, and when this node heard that.
+    pub clock: Option<(i64, Instant)>,
+}
+
+impl Profile {
+    /// Readers ignore keys that they do not know.
+    pub fn to_json(&self) -> Value {
+        json!({
+            "version": self.version,
+            "commit": self.commit,
+            "engine": self.engine,
+            "level_newest": self.level_newest.0,
+            "level_allowed": self.level_allowed.0,
+            "foreign_keys": self.foreign_keys,
+            "idempotency_keys_max": self.keys_max,
+            "new_engine": self.has_new_engine,
+            "skips_entry": self.skips_entry,
+        })
+    }
+
+    /// `None`: the node has not opened its data directory yet.
+    fn of(welcome: &Welcome) -> Option<Profile> {
+        let (level_newest, run) = (newest_level(welcome.features), welcome.run);
+        if level_newest == FeatureLevel::FIRST {
+            let engine = printable(welcome.fingerprint.splitn(3, ' ').last()?);
+            let (version, commit) = ("0.1.0".to_owned(), "unknown".to_owned());
+            return Some(Profile { version, commit, engine, run, ..Profile::default() });
+        }
+        let reported = reported_in(welcome)?;
+        let text = |key: &str| reported[key].as_str().map(printable);
+        Some(Profile {
+            version: text("version")?,
+            commit: text("commit")?,
+            engine: text("engine")?,
+            level_newest,
+            level_allowed: FeatureLevel(reported["level_allowed"].as_u64()?.try_into().ok()?),
+            foreign_keys: reported["foreign_keys"].as_bool(),
+            keys_max: reported["idempotency_keys_max"]
+                .as_u64()
+                .filter(|keys| Settings::KEYS_ALLOWED.contains(keys)),
+            has_new_engine: reported["new_engine"] == true,
+            skips_entry: reported["skips_entry"] == true,
+            clock: reported["clock_us"].as_i64().map(|clock_us| (clock_us, Instant::now())),
+            run,
+        })
+    }
+}
+
+fn reported_in(welcome: &Welcome) -> Option<Value> {
+    serde_json::from_str(welcome.fingerprint.split_once('\n')?.1).ok()
+}
+
+fn newest_level(features: u32) -> FeatureLevel {
+    FeatureLevel((features >> LEVEL_SHIFT) as u8).max(FeatureLevel::FIRST)
+}
+
+/// The profiles of this node and of the members that it has connected to.
+#[derive(Default)]
+pub struct Builds {
+    own: Mutex<Option<Profile>>,
+    others: Mutex<HashMap<NodeId, Profile>>,
+    in_force: Mutex<FeatureLevel>,
+    /// The cluster began with a restore.
+    restored: Mutex<Fact>,
+    /// It began empty, although it had `-auto-restore`.
+    started_empty: Mutex<Fact>,
+}
+
+/// How this node's cluster began. Members tell each other, because any of them may make its first
+/// backup.
+#[derive(Default)]
+enum Fact {
+    #[default]
+    Unknown,
+    /// Is called when a node says so of this cluster.
+    Awaited(String, Box<dyn FnOnce() + Send>),
+    Known(String),
+}
+
+impl Builds {
+    pub fn introduce(&self, own: Profile) {
+        *self.own.lock() = Some(own);
+    }
+
+    /// From now on, builds that do not know this level are refused.
+    pub fn require(&self, level: FeatureLevel) {
+        *self.in_force.lock() = level;
+    }
+
+    /// Tells other nodes that `cluster` began with a restore.
+    pub fn tell_restored(&self, cluster: ClusterId) {
+        *self.restored.lock() = Fact::Known(cluster.to_string());
+    }
+
+    /// Calls `learn` once, when another node tells that of `cluster`.
+    pub fn when_restored(&self, cluster: ClusterId, learn: impl FnOnce() + Send + 'static) {
+        *self.restored.lock() = Fact::Awaited(cluster.to_string(), Box::new(learn));
+    }
+
+    /// Tells other nodes that `cluster` began empty in place of a restore.
+    pub fn tell_started_empty(&self, cluster: ClusterId) {
+        *self.started_empty.lock() = Fact::Known(cluster.to_string());
+    }
+
+    /// Calls `learn` once, when another node tells that of `cluster`.
+    pub fn when_started_empty(&self, cluster: ClusterId, learn: impl FnOnce() + Send + 'static) {
+        *self.started_empty.lock() = Fact::Awaited(cluster.to_string(), Box::new(learn));
+    }
+
+    /// Each with its key in a welcome.
+    fn facts(&self) -> [(&str, &Mutex<Fact>); 2] {
+        [("restored", &self.restored), ("started_empty", &self.started_empty)]
+    }
+
+    pub fn own(&self) -> Option<Profile> {
+        self.own.lock().clone()
+    }
+
+    /// What the node said when this one last connected to it.
+    pub fn of(&self, id: &NodeId) -> Option<Profile> {
+        self.others.lock().get(id).cloned()
+    }
+
+    pub fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
+        self.others.lock().retain(|id, _| is_member(id));
+    }
+
+    /// The fingerprint for the welcome that answers `hello`.
+    pub(super) fn present(&self, fingerprint: &str, hello: &Hello) -> String {
+        match self.own().filter(|_| newest_level(hello.features) > FeatureLevel::FIRST) {
+            Some(own) => {
+                let mut reported = own.to_json();
+                reported["clock_us"] =
+                    json!(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64);
+                for (key, fact) in self.facts() {
+                    if let Fact::Known(cluster) = &*fact.lock() {
+                        reported[key] = json!(cluster);
+                    }
+                }
+                format!("{fingerprint}\n{reported}")
+            }
+            None => fingerprint.to_owned(),
+        }
+    }
+
+    pub(super) fn hear(&self, welcome: &Welcome) {
+        match Profile::of(welcome) {
+            Some(profile) => self.others.lock().insert(welcome.node_id.clone(), profile),
+            None => self.others.lock().remove(&welcome.node_id),
+        };
+        let reported = reported_in(welcome).unwrap_or_default();
+        for (key, fact) in self.facts() {
+            let Some(reported) = reported[key].as_str() else { continue };
+            let mut fact = fact.lock();
+            if matches!(&*fact, Fact::Awaited(cluster, _) if cluster == reported)
+                && let Fact::Awaited(_, learn) =
+                    std::mem::replace(&mut *fact, Fact::Known(reported.to_owned()))
+            {
+                // Under the lock, so that no other handshake ends before the fact is recorded.
+                learn();
+            }
+        }
+    }
+
+    /// Refuses a node that could not apply the log.
+    pub(super) fn judge(&self, id: &NodeId, features: u32) -> Result<(), Refusal> {
+        let (known, in_force) = (newest_level(features), *self.in_force.lock());
+        if known >= in_force {
+            return Ok(());
+        }
+        Err(Refusal::OldBuild { node: printable(&id.0), known, in_force })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft::Incarnation;
+
+    fn heard(features: u32, fingerprint: String) -> Option<Profile> {
+        let (incarnation, node_id) = (Incarnation(1), NodeId("a".into()));
+        Profile::of(&Welcome { features, incarnation, run: 0, node_id, fingerprint })
+    }
+
+    #[test]
+    fn profiles_of_both_releases_are_read() {
+        let old = heard(0, "ferrolite v10 sqlite 3.1 ab 64-bit".to_owned()).unwrap();
+        assert_eq!(
+            (old.engine.as_str(), old.level_allowed),
+            ("sqlite 3.1 ab 64-bit", FeatureLevel(1))
+        );
+        let (foreign_keys, keys_max) = (Some(true), Some(5000));
+        let new = Profile { level_newest: FeatureLevel::NEWEST, foreign_keys, keys_max, ..old };
+        assert_eq!(heard(LEVEL_BITS, format!("x\n{}", new.to_json())), Some(new));
+        for starting_or_broken in ["x", "x\n[1]", "x\n{"] {
+            assert_eq!(heard(LEVEL_BITS, starting_or_broken.to_owned()), None);
+        }
+    }
+
+    #[test]
+    fn an_old_build_is_refused_once_the_level_has_risen() {
+        let (builds, id) = (Builds::default(), NodeId("a".into()));
+        assert_eq!(builds.judge(&id, 0), Ok(()));
+        builds.require(FeatureLevel::SECOND);
+        assert!(builds.judge(&id, 0).unwrap_err().to_string().contains("upgrade that node"));
+        assert_eq!(builds.judge(&id, LEVEL_BITS), Ok(()));
+    }
+}

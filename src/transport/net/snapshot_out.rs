@@ -1,0 +1,197 @@
+//! Sends a snapshot on its own connection. One thread of the caller uses it and blocks.
+//!
+//! ```text
+//! sender                          receiver
+//! SnapshotOpen (header)   ->
+//!                         <-      SnapshotResume (tag: from which byte on), or SnapshotFailed
+//! SnapshotChunk... (Zstd) ->
+//!                         <-      SnapshotAck (tag: bytes taken of this connection), KeepAlive,
+//!                                 Answer (with the feature DELTA: which pages it needs)
+//! SnapshotEnd             ->
+//!                         <-      KeepAlive..., then SnapshotDone (answer) or SnapshotFailed (text)
+//! ```
+//!
+//! At most `SNAPSHOT_WINDOW_BYTES` are unacknowledged. So a receiver that hangs is noticed.
+
+use super::chunks::ChunkSender;
+use super::features::DELTA;
+use super::frame::{FrameError, FrameKind, FrameReader};
+use super::handshake::{Lane, refusal};
+use super::limits::{
+    CHUNK_BYTES, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_SILENCE_MAX, SNAPSHOT_WINDOW_BYTES,
+};
+use super::outgoing::Connected;
+use super::service::NetError;
+use super::shared::NetState;
+use super::stream::Stream;
+use super::transfer;
+use raft::{ClusterId, NodeId};
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// A snapshot that is being sent. Dropping it ends the transfer; the receiver keeps what it has.
+pub struct SnapshotSender {
+    stream: Arc<Stream>,
+    reader: FrameReader,
+    cluster: ClusterId,
+    resume_from: u64,
+    sent_bytes: u64,
+    acknowledged_bytes: u64,
+    chunks: ChunkSender,
+}
+
+impl Drop for SnapshotSender {
+    fn drop(&mut self) {
+        self.stream.shutdown();
+    }
+}
+
+/// A frame of the receiver.
+enum ReceiverFrame {
+    Resume(u64),
+    /// An acknowledgement, a receipt or a sign of life.
+    Progress,
+    Reply(Vec<u8>),
+    Done(Vec<u8>),
+}
+
+pub fn open(
+    shared: &NetState,
+    peer_id: &NodeId,
+    address: &str,
+    header: &[u8],
+) -> Result<SnapshotSender, NetError> {
+    let opening = ("the header of the snapshot", header);
+    let timeout = shared.options.connect_timeout;
+    let (connected, cluster) =
+        transfer::dial(shared, address, Lane::Snapshot, Some(peer_id), opening, timeout)?;
+    let Connected { stream, reader, .. } = connected;
+    let chunks = ChunkSender::new(&stream, cluster, shared.options.compress_snapshots);
+    let (sent_bytes, acknowledged_bytes) = (0, 0);
+    let mut sender = SnapshotSender {
+        stream,
+        reader,
+        cluster,
+        resume_from: 0,
+        sent_bytes,
+        acknowledged_bytes,
+        chunks,
+    };
+    sender.write(FrameKind::SnapshotOpen, header)?;
+    let ReceiverFrame::Resume(from) = sender.next_result()? else { return Err(unexpected_frame()) };
+    sender.resume_from = from;
+    Ok(sender)
+}
+
+fn unexpected_frame() -> NetError {
+    NetError::Failed("unexpected response to a snapshot".to_owned())
+}
+
+impl SnapshotSender {
+    /// How many bytes of the snapshot the receiver already has. The first chunk must start there.
+    pub fn resume_from(&self) -> u64 {
+        self.resume_from
+    }
+
+    /// Sends a part of the snapshot. Blocks while too much is unacknowledged.
+    ///
+    /// # Errors
+    /// The connection is lost, the receiver has failed, or it accepts nothing for
+    /// `SNAPSHOT_SILENCE_MAX`.
+    pub fn send(&mut self, chunk: &[u8]) -> Result<(), NetError> {
+        let part_bytes = if self.chunks.is_fast() { SNAPSHOT_CHUNK_BYTES_MAX } else { CHUNK_BYTES };
+        for part in chunk.chunks(part_bytes) {
+            while self.sent_bytes + part.len() as u64 - self.acknowledged_bytes
+                > SNAPSHOT_WINDOW_BYTES
+            {
+                let ReceiverFrame::Progress = self.listen()? else {
+                    return Err(unexpected_frame());
+                };
+            }
+            self.chunks
+                .send(&mut self.reader, self.sent_bytes, part)
+                .map_err(|error| self.reason(&error))?;
+            self.sent_bytes += part.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// Ends the snapshot and waits for the receiver's answer.
+    ///
+    /// # Errors
+    /// The connection is lost, the receiver has failed, or it sends nothing for
+    /// `SNAPSHOT_SILENCE_MAX`.
+    pub fn finish(mut self) -> Result<Vec<u8>, NetError> {
+        self.write(FrameKind::SnapshotEnd, &[])?;
+        let ReceiverFrame::Done(answer) = self.next_result()? else {
+            return Err(unexpected_frame());
+        };
+        Ok(answer)
+    }
+
+    /// Whether the receiver tells which pages it needs.
+    #[doc(hidden)]
+    pub fn gets_replies(&self) -> bool {
+        self.stream.has(DELTA)
+    }
+
+    /// Waits for what the receiver passes to `SnapshotSource::reply`.
+    #[doc(hidden)]
+    pub fn reply(&mut self) -> Result<Vec<u8>, NetError> {
+        let ReceiverFrame::Reply(bytes) = self.next_result()? else {
+            return Err(unexpected_frame());
+        };
+        Ok(bytes)
+    }
+
+    /// Skips the frames that only show progress.
+    fn next_result(&mut self) -> Result<ReceiverFrame, NetError> {
+        loop {
+            match self.listen()? {
+                ReceiverFrame::Progress => {}
+                frame => return Ok(frame),
+            }
+        }
+    }
+
+    fn write(&mut self, kind: FrameKind, payload: &[u8]) -> Result<(), NetError> {
+        let frame = (kind, self.sent_bytes, payload);
+        transfer::send(&self.stream, self.cluster, frame, SNAPSHOT_SILENCE_MAX)
+            .map_err(|error| self.reason(&error))
+    }
+
+    /// The receiver may have sent the reason before it closed the connection.
+    fn reason(&mut self, error: &io::Error) -> NetError {
+        let give_up = Instant::now() + SNAPSHOT_SILENCE_MAX;
+        while error.kind() != io::ErrorKind::TimedOut && Instant::now() < give_up {
+            match self.listen() {
+                Ok(_) => {}
+                Err(failed @ NetError::Failed(_)) => return failed,
+                Err(_) => break,
+            }
+        }
+        NetError::Lost(error.to_string())
+    }
+
+    fn listen(&mut self) -> Result<ReceiverFrame, NetError> {
+        let deadline = Instant::now() + SNAPSHOT_SILENCE_MAX;
+        let frame = self.chunks.listen(&mut self.reader, deadline);
+        let frame = frame.map_err(|error| match error {
+            FrameError::Idle | FrameError::Stalled => NetError::Silent,
+            error => NetError::Lost(error.to_string()),
+        })?;
+        match frame.kind {
+            FrameKind::SnapshotResume => Ok(ReceiverFrame::Resume(frame.tag)),
+            FrameKind::SnapshotAck if frame.tag <= self.sent_bytes => {
+                self.acknowledged_bytes = self.acknowledged_bytes.max(frame.tag);
+                Ok(ReceiverFrame::Progress)
+            }
+            FrameKind::Answer => Ok(ReceiverFrame::Reply(frame.payload)),
+            FrameKind::KeepAlive => Ok(ReceiverFrame::Progress),
+            FrameKind::SnapshotDone => Ok(ReceiverFrame::Done(frame.payload)),
+            FrameKind::SnapshotFailed => Err(NetError::Failed(refusal(&frame.payload))),
+            _ => Err(unexpected_frame()),
+        }
+    }
+}
