@@ -57,8 +57,9 @@ fn server() -> PathBuf {
         return path.into();
     }
     let mut build = Command::new(env!("CARGO"));
+    // With a test as its target, the build has the features of `cargo test`, and reuses its server.
     build
-        .args(["build", "-p", "ferrolite", "--bin", "ferrolite"])
+        .args(["build", "-p", "ferrolite", "--test", "suite"])
         .current_dir(env!("CARGO_MANIFEST_DIR"));
     if !cfg!(debug_assertions) {
         build.arg("--release");

@@ -4,8 +4,8 @@
 //! Prevents: replicas that differ until the next daily check, a majority that takes back what a
 //! client was told, and a restore that silently gives other data.
 
-use crate::any_moment::{applied, configure, wait_until_sent};
-use crate::snapshots::falsify;
+use crate::cluster::any_moment::{applied, configure, wait_until_sent};
+use crate::cluster::snapshots::falsify;
 use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, status};
 use crate::support::{TempDir, poll};
 use serde_json::json;

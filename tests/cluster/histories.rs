@@ -1,8 +1,8 @@
 //! Two histories meet, with real commands and processes. `src/replica/sim/scripts/histories.rs` has more
 //! cases, and `docs/recovery.md` plays the failover of two machines.
 
-use crate::any_moment::{applied, configure, wait_until_sent};
-use crate::old_objects::wait_for_lasting_base;
+use crate::cluster::any_moment::{applied, configure, wait_until_sent};
+use crate::cluster::old_objects::wait_for_lasting_base;
 use crate::support::group::{Group, LIMIT, local_rows};
 use crate::support::{Node, TempDir, poll};
 use serde_json::json;

@@ -2,7 +2,7 @@
 //!
 //! Prevents: an orchestrator that drops or restarts sound nodes, and trouble of which nobody hears.
 
-use crate::snapshots::{falsify, verify};
+use crate::cluster::snapshots::{falsify, verify};
 use crate::support::databases::{load, made};
 use crate::support::fault::hold_writes;
 use crate::support::group::{Group, LIMIT, PATIENT, applied, local_rows, query, status};

@@ -5,7 +5,7 @@
 //! and because their own copy was wrong. One client follows each node, and one goes from node to
 //! node. Each of them runs the changes in a plain SQLite database of its own.
 
-use crate::changes::{Listener, wait_for_list};
+use crate::cluster::changes::{Listener, wait_for_list};
 use crate::support::group::{Group, LIMIT, applied, execute_until_done, local_rows};
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
 use crate::support::{Client, POLL_PAUSE, Rng, TempDir, poll, repeat, seed};

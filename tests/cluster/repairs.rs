@@ -2,7 +2,7 @@
 //!
 //! Prevents: a repair that destroys the only copy of a row, or of which the operator never hears.
 
-use crate::snapshots::{falsify, plan_fault, verify};
+use crate::cluster::snapshots::{falsify, plan_fault, verify};
 use crate::support::fault::Fault;
 use crate::support::group::{Group, LIMIT, execute_until_done, local_rows};
 use crate::support::{TempDir, poll};

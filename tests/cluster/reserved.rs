@@ -1,7 +1,7 @@
 //! Rows with reserved ids are the same in the cluster, in the change stream and in every restore.
 
-use crate::any_moment::{Seen, applied, compare, configure, look, wait_until_sent};
-use crate::changes::{Listener, wait_for_list};
+use crate::cluster::any_moment::{Seen, applied, compare, configure, look, wait_until_sent};
+use crate::cluster::changes::{Listener, wait_for_list};
 use crate::support::group::{Group, execute_until_done, local_rows};
 use crate::support::{Node, TempDir};
 use serde_json::{Value, json};

@@ -1,8 +1,8 @@
 //! Continuous backups go on where the last leader or the last process has stopped, and nothing is
 //! missing between them.
 
-use crate::any_moment::{Seen, applied, compare, configure, look, place, wait_until_sent};
-use crate::old_objects::wait_for_lasting_base;
+use crate::cluster::any_moment::{Seen, applied, compare, configure, look, place, wait_until_sent};
+use crate::cluster::old_objects::wait_for_lasting_base;
 use crate::support::group::{Group, LIMIT, status};
 use crate::support::{TempDir, poll};
 use ferrolite::backup::continuous::catalog::Catalog;

@@ -1,7 +1,7 @@
 //! Measures the cost of a read: a point SELECT through the pool and the encoder, and the encoding
 //! of a row.
 //!
-//! `cargo test --release --test database read_costs -- --nocapture` prints the figures. As a normal
+//! `cargo test --release --test suite database::read_costs -- --nocapture` prints the figures. As a normal
 //! test, it only checks that the measured code returns the right results. `FERROLITE_BENCH_ROUNDS`
 //! sets the number of rounds.
 
@@ -118,7 +118,7 @@ impl ResultSink for Hold<'_> {
 #[test]
 fn memory_of_open_connections() {
     const CONNECTIONS: usize = 64;
-    if !is_alone("read_costs::memory_of_open_connections") {
+    if !is_alone("database::read_costs::memory_of_open_connections") {
         return;
     }
     let dir = std::env::temp_dir().join(format!("ferrolite-read-memory-{}", std::process::id()));

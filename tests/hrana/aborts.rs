@@ -1,7 +1,7 @@
 //! Nothing between BEGIN and ROLLBACK is committed, whatever makes the node end the transaction.
 
-use crate::kit::{Server, Socket, Stream, execute};
-use crate::transactions::{begin, post};
+use crate::hrana::kit::{Server, Socket, Stream, execute};
+use crate::hrana::transactions::{begin, post};
 use serde_json::json;
 
 /// It fails only below feature level 5.

@@ -1,6 +1,6 @@
 //! Whatever holds up writes can be seen, cancelled and timed out.
 
-use crate::kit::{LIMIT, Stream, create_table, execute};
+use crate::hrana::kit::{LIMIT, Stream, create_table, execute};
 use crate::support::group::{Group, PATIENT};
 use crate::support::{Node, poll};
 use serde_json::json;

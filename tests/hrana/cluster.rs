@@ -1,9 +1,9 @@
 //! Transactions behind a load balancer, and when nodes die.
 
-use crate::kit::{LIMIT, Socket, Stream, create_table, execute, integer};
+use crate::hrana::kit::{LIMIT, Socket, Stream, create_table, execute, integer};
+use crate::hrana::transactions::{begin, post};
 use crate::support::group::Group;
 use crate::support::poll;
-use crate::transactions::{begin, post};
 use serde_json::json;
 
 fn three(name: &str) -> (Group, Vec<u16>) {

@@ -1,6 +1,6 @@
 //! Concurrent transactions that are open at the same time all commit unless they share rows.
 
-use crate::kit::{Server, Stream, alarms, create_table, integer};
+use crate::hrana::kit::{Server, Stream, alarms, create_table, integer};
 use crate::support::Node;
 use crate::support::group::Group;
 use serde_json::{Value, json};

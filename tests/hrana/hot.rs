@@ -1,6 +1,6 @@
 //! The locks of hot statements, over real connections. `src/replica/sim/scripts/hot.rs` has the rest.
 
-use crate::kit::{LIMIT, Stream, create_table, execute, integer};
+use crate::hrana::kit::{LIMIT, Stream, create_table, execute, integer};
 use crate::support::group::Group;
 use crate::support::{Node, poll};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! What clients leave behind is freed, and idle ones cost little.
 
-use crate::kit::{LIMIT, Server, Socket, Stream, execute, open_transactions};
+use crate::hrana::kit::{LIMIT, Server, Socket, Stream, execute, open_transactions};
 use crate::support::{poll, repeat};
 use serde_json::json;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,7 +1,7 @@
 //! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed: with slow
 //! statements, the write queue, flags and sockets. `src/replica/sim/scripts/write_lock.rs` has the rest.
 
-use crate::kit::{
+use crate::hrana::kit::{
     LIMIT, Server, Socket, Stream, execute, integer, three_with_extension, unstable_extension,
 };
 use crate::support::group::status;

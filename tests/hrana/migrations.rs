@@ -1,6 +1,8 @@
 //! Large and long transactions: they commit, their client learns it, and memory does not grow.
 
-use crate::kit::{Server, Socket, Stream, create_table, execute, integer, three_with_extension};
+use crate::hrana::kit::{
+    Server, Socket, Stream, create_table, execute, integer, three_with_extension,
+};
 use crate::support::fault::SmallDisk;
 use crate::support::{Node, TempDir};
 use serde_json::json;

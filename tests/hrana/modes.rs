@@ -1,9 +1,9 @@
 //! `-transaction-mode`, a user's `transaction_mode`, and the `mode` of `/db/transactions`.
 
-use crate::kit::{LIMIT, Server, Socket, Stream, create_table, execute};
+use crate::hrana::kit::{LIMIT, Server, Socket, Stream, create_table, execute};
+use crate::hrana::transactions::{begin, post};
 use crate::support::group::Group;
 use crate::support::{Node, TempDir, poll};
-use crate::transactions::{begin, post};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;

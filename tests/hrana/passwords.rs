@@ -1,6 +1,6 @@
 //! Which nodes get to see a client's password.
 
-use crate::kit::{LIMIT, Stream, execute};
+use crate::hrana::kit::{LIMIT, Stream, execute};
 use crate::support::group::{Group, PATIENT};
 use crate::support::node::free_port;
 use crate::support::relay::Relay;

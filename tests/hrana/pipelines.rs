@@ -1,6 +1,6 @@
 //! Hrana over HTTP on one node: the forms of answers, and batons.
 
-use crate::kit::{
+use crate::hrana::kit::{
     LIMIT, Server, Stream, execute, integer, open_transactions, take_duration, unstable_extension,
 };
 use crate::support::{Node, Reply, TempDir, poll};

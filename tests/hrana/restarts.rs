@@ -1,6 +1,6 @@
 //! Planned restarts with `-http-shutdown-delay`. `tests/outside/proxies` has them under load.
 
-use crate::kit::{LIMIT, Server, Socket, Stream, create_table, execute, integer};
+use crate::hrana::kit::{LIMIT, Server, Socket, Stream, create_table, execute, integer};
 use crate::support::fault::hold_writes;
 use crate::support::group::{Group, query};
 use crate::support::{Node, poll};

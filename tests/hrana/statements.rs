@@ -1,6 +1,6 @@
 //! What libSQL's server has besides Hrana: `POST /` and `GET /version`, for DBeaver's driver.
 
-use crate::kit::{Server, Stream, open_transactions, take_duration};
+use crate::hrana::kit::{Server, Stream, open_transactions, take_duration};
 use crate::support::Reply;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! No statement gets a table of `main` because a temporary one of that name has ended.
 
-use crate::kit::{LIMIT, Server, Stream};
+use crate::hrana::kit::{LIMIT, Server, Stream};
 use crate::support::{Node, poll};
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! A leader and a follower that run one program after the other.
 
+use crate::judge::trial::{Check, Finding};
 use crate::support::group::{Group, LIMIT, PATIENT};
 use crate::support::{Client, Reply, TempDir, poll};
-use crate::trial::{Check, Finding};
 use serde_json::{Value as Json, json};
 use std::path::PathBuf;
 

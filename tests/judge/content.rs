@@ -1,8 +1,8 @@
 //! What a database holds, as a client reads it.
 
-use crate::answer::{Answer, list};
-use crate::cluster::Cluster;
-use crate::trial::Finding;
+use crate::judge::answer::{Answer, list};
+use crate::judge::cluster::Cluster;
+use crate::judge::trial::Finding;
 use rusqlite::types::Value;
 use serde_json::Value as Json;
 

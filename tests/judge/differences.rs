@@ -24,10 +24,10 @@
 //! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
 //!    only without new orphans, and without any if it had violated a foreign key before.
 
-use crate::answer::{Answer, Done};
-use crate::content::Part;
-use crate::program::{Call, Program, Route, starts_with_any};
-use crate::stock::Stock;
+use crate::judge::answer::{Answer, Done};
+use crate::judge::content::Part;
+use crate::judge::program::{Call, Program, Route, starts_with_any};
+use crate::judge::stock::Stock;
 use std::path::Path;
 
 /// Any error meets it: the statement may have a mistake besides the reason for its refusal.

@@ -2,7 +2,7 @@
 //!
 //! Each program has only some features, so that these meet each other often (swarm testing).
 
-use crate::program::{Call, Program, Route};
+use crate::judge::program::{Call, Program, Route};
 use crate::support::Rng;
 use std::collections::HashMap;
 use std::sync::LazyLock;

@@ -1,8 +1,8 @@
 //! The judge is tested on feature level 4, which keeps its faults so that old logs replay.
 
-use crate::cluster::{Cluster, Settings};
-use crate::generator::generate;
-use crate::trial::{self, Check, Effort, Tally};
+use crate::judge::cluster::{Cluster, Settings};
+use crate::judge::generator::generate;
+use crate::judge::trial::{self, Check, Effort, Tally};
 
 /// Searches for a program with this symptom, which must then pass at the newest level.
 ///

@@ -1,8 +1,8 @@
 //! Applies the leader's log again in four ways. Each must give the same outcomes, and the content
 //! and the result digest that both nodes have.
 
-use crate::cluster::{Cluster, FOLLOWER, LEADER};
-use crate::trial::{Check, Finding};
+use crate::judge::cluster::{Cluster, FOLLOWER, LEADER};
+use crate::judge::trial::{Check, Finding};
 use ferrolite::command::{Column, Outcome, StatementResult};
 use ferrolite::db::{Fatal, HashSource, Item, LogicalHash, Writer, WriterOptions};
 use raft::disk::FsDisk;

@@ -1,9 +1,9 @@
 //! Sends a call by its route, and repeats it under its key.
 
-use crate::answer::{Answer, list};
-use crate::cluster::{Cluster, FOLLOWER, LEADER, json_of};
-use crate::program::{Call, Route};
-use crate::trial::Finding;
+use crate::judge::answer::{Answer, list};
+use crate::judge::cluster::{Cluster, FOLLOWER, LEADER, json_of};
+use crate::judge::program::{Call, Route};
+use crate::judge::trial::Finding;
 use serde_json::{Value as Json, json};
 
 /// A request that may be sent more than once.

@@ -1,6 +1,6 @@
 //! Makes a failing program small, by delta debugging.
 
-use crate::program::{Call, Program, Route};
+use crate::judge::program::{Call, Program, Route};
 use std::ops::Range;
 
 /// A program that still `fails`, and from which no single statement or option can be removed.
@@ -65,7 +65,7 @@ fn without(program: &Program, statements: Range<usize>) -> Program {
 #[test]
 fn only_what_a_failure_needs_remains() {
     let has = |call: &Call, start| call.statements().any(|sql| sql.starts_with(start));
-    let small = shrink(crate::generator::generate(1), |program| {
+    let small = shrink(crate::judge::generator::generate(1), |program| {
         program.calls.iter().any(|call| has(call, "CREATE TABLE log"))
             && program.calls.iter().any(|call| call.is_forwarded && has(call, "UPDATE"))
     });

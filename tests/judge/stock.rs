@@ -1,7 +1,7 @@
 //! A connection of stock SQLite. Our patches do nothing unless a connection switches them on.
 
-use crate::answer::{Answer, Done};
-use crate::program::starts_with_any;
+use crate::judge::answer::{Answer, Done};
+use crate::judge::program::starts_with_any;
 use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
 use rusqlite::functions::FunctionFlags;

@@ -1,10 +1,10 @@
 //! The change stream rebuilds the tables, and a live query equals a new read.
 
-use crate::cluster::{Cluster, FOLLOWER, LEADER};
-use crate::content::{Content, Part};
+use crate::judge::cluster::{Cluster, FOLLOWER, LEADER};
+use crate::judge::content::{Content, Part};
+use crate::judge::trial::{Check, Finding};
 use crate::support::group::LIMIT;
 use crate::support::http::encode;
-use crate::trial::{Check, Finding};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rusqlite::types::Value;
 use serde_json::{Value as Json, json};

@@ -1,14 +1,14 @@
 //! Runs one program and checks it.
 
-use crate::answer::Answer;
-use crate::cluster::{Cluster, LEADER};
-use crate::content::Content;
-use crate::differences;
-use crate::program::{Call, Program, Route};
-use crate::replays::{self, Base};
-use crate::routes::{self, Repeatable};
-use crate::stock::Stock;
-use crate::streams::{self, LiveQuery};
+use crate::judge::answer::Answer;
+use crate::judge::cluster::{Cluster, LEADER};
+use crate::judge::content::Content;
+use crate::judge::differences;
+use crate::judge::program::{Call, Program, Route};
+use crate::judge::replays::{self, Base};
+use crate::judge::routes::{self, Repeatable};
+use crate::judge::stock::Stock;
+use crate::judge::streams::{self, LiveQuery};
 
 use std::path::PathBuf;
 use std::time::Duration;

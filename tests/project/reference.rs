@@ -1,5 +1,5 @@
 //! The reference pages say what the program does. Everything below the marker of a page is
-//! generated: `FERROLITE_REGENERATE=1 cargo test --test project reference` rewrites it.
+//! generated: `FERROLITE_REGENERATE=1 cargo test --test suite project::reference` rewrites it.
 
 use crate::support::group::{Group, LIMIT};
 use crate::support::{Node, TempDir, poll};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 #[allow(dead_code, reason = "the page needs only the rows")]
 mod alarms;
 
-const REGENERATE: &str = "FERROLITE_REGENERATE=1 cargo test --test project reference";
+const REGENERATE: &str = "FERROLITE_REGENERATE=1 cargo test --test suite project::reference";
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(file)

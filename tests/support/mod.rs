@@ -4,9 +4,6 @@
 //! then fails with the last observed state. Every process that a test starts is killed when its
 //! `Node` goes out of scope.
 
-// Each test binary compiles this module anew and uses only the part of it that it needs.
-#![allow(dead_code, unused_imports, unused_macros)]
-
 pub mod databases;
 pub mod extension;
 pub mod fault;

@@ -125,10 +125,13 @@ impl Launch {
             // closure.
             unsafe { command.pre_exec(move || limit_file_size(bytes)) };
         }
-        // SAFETY: as above.
-        unsafe { command.pre_exec(keep_priority) };
         let started = Instant::now();
-        let child = command.spawn().expect("the server binary runs");
+        // The child inherits the filter of a thread. `pre_exec` would fork this large process.
+        let spawn = std::thread::spawn(move || {
+            keep_priority();
+            command.spawn()
+        });
+        let child = spawn.join().expect("no panic").expect("the server binary runs");
         Node { launch: self.clone(), child, log, log_start, started, ready_after: Duration::ZERO }
     }
 
@@ -409,9 +412,9 @@ fn limit_file_size(bytes: u64) -> std::io::Result<()> {
     if failed { Err(std::io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Makes `setpriority` fail in this process. A node lowers the priority of its threads for backups,
+/// Makes `setpriority` fail on this thread. A node lowers the priority of its threads for backups,
 /// snapshots and hashes, and beside other tests these would get almost no processor time.
-fn keep_priority() -> std::io::Result<()> {
+fn keep_priority() {
     use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
     let step = |code: u32, k, jf| libc::sock_filter { code: code as u16, jt: 0, jf, k };
     let mut filter = [
@@ -429,5 +432,4 @@ fn keep_priority() -> std::io::Result<()> {
         libc::prctl(libc::PR_SET_NO_NEW_PRIVS, on, unused, unused, unused);
         libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER as libc::c_ulong, &program);
     }
-    Ok(())
 }

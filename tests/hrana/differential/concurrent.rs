@@ -2,10 +2,10 @@
 //! a transaction is compared with itself: it must commit the tables as it has read them last.
 
 use super::statements::{READS, SCHEMA, TABLES, WRITES, fill};
-use crate::kit::{Stream, execute};
+use crate::hrana::kit::{Stream, execute};
+use crate::hrana::temporary::await_level_4;
 use crate::support::group::Group;
 use crate::support::{Rng, seeds};
-use crate::temporary::await_level_4;
 use serde_json::{Value, json};
 
 fn tables(stream: &mut Stream) -> Vec<Value> {

@@ -4,10 +4,10 @@ mod concurrent;
 mod statements;
 mod stock;
 
-use crate::kit::{Stream, alarms, execute};
+use crate::hrana::kit::{Stream, alarms, execute};
+use crate::hrana::temporary::await_level_4;
 use crate::support::group::Group;
 use crate::support::{Rng, seeds};
-use crate::temporary::await_level_4;
 use serde_json::{Value, json};
 use statements::{CHANGES_SCHEMA, COUNTERS, READS, SCHEMA, TABLES, TEMPORARY, WRITES};
 use stock::{Answer, Stock};

@@ -1,5 +1,5 @@
 //! Every alarm that a node can raise. `docs/alarms.md` is generated from this table:
-//! `FERROLITE_REGENERATE=1 cargo test --test project reference`. That test includes this file, so
+//! `FERROLITE_REGENERATE=1 cargo test --test suite project::reference`. That test includes this file, so
 //! it names nothing else of the crate.
 
 use std::time::Duration;

@@ -216,7 +216,7 @@ impl Server {
     pub fn start(settings: &str) -> Server {
         raise_descriptor_limit();
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "hazards::server_process", "--nocapture", "--test-threads=1"])
+            .args(["--exact", "http::hazards::server_process", "--nocapture", "--test-threads=1"])
             // By default, glibc keeps large freed blocks in the arena of every thread. The tests
             // measure only the memory that the engine uses.
             .envs([("MALLOC_ARENA_MAX", "2"), ("MALLOC_MMAP_THRESHOLD_", "1048576")])

@@ -1,8 +1,5 @@
 //! What keeps data safe on one node: crashes, failing disks, loads, backups and restores.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod backups;
 mod crash;
 mod destinations;

@@ -1,9 +1,7 @@
 //! Tests of `src/contacts.rs`: which nodes a replica keeps connections to, and at which addresses.
 
-mod solo;
-
+use crate::solo::*;
 use raft::*;
-use solo::*;
 
 fn heartbeat(term: u64, matched: LogId, commit: u64, membership: u64) -> Message {
     Message::Heartbeat {

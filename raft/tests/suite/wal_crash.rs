@@ -2,15 +2,13 @@
 //! what survives of the unsynced data; writes may be torn between sectors or anywhere. It also cuts
 //! the power during the recovery that follows.
 
-mod wal_support;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::wal_support::{Driver, History, Rng, entry, hard_state, id, options, random_op};
 use raft::Index;
 use raft::disk::{Fault, PendingUnit, SECTOR_BYTES, SimDisk};
 use raft::wal::{Batch, Wal, WalError, WalOptions};
-use wal_support::{Driver, History, Rng, entry, hard_state, id, options, random_op};
 
 /// If at most this many units are not synced, all choices are tried. The limit is lower for a crash
 /// during a recovery, because there are very many recoveries.

@@ -1,10 +1,8 @@
 //! Compares the log with a simple model, with and without restarts.
 
-mod wal_support;
-
+use crate::wal_support::{Driver, History, Rng, options, random_op};
 use raft::disk::SimDisk;
 use raft::wal::{Wal, WalOptions};
-use wal_support::{Driver, History, Rng, options, random_op};
 
 #[test]
 fn the_log_can_live_on_a_thread_of_its_own() {

@@ -4,9 +4,6 @@
 //! it fails. `differences` lists where we depart from SQLite on purpose. CONTRIBUTING.md has the
 //! commands.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod answer;
 mod cluster;
 mod content;
@@ -49,7 +46,7 @@ fn report(seed: u64, settings: Settings, program: &Program, finding: &Finding) -
 
 #[test]
 fn generated_programs_have_one_result() {
-    let seeds = support::seeds(0..4);
+    let seeds = crate::support::seeds(0..4);
     let level = std::env::var("FERROLITE_LEVEL").ok().map(|it| it.parse().expect("a level"));
     // How many failures with the same symptom are shrunk.
     let keep_going =

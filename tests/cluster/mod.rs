@@ -3,9 +3,6 @@
 //! Faults under load, network partitions and long runs are tested in `jepsen/`. What depends on
 //! timing or on the order of events is tested in the simulator, `src/replica/sim`.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod activity;
 mod alarms;
 mod any_moment;

@@ -1,10 +1,8 @@
 //! Tests of incarnations. After a recovery by hand, the membership does not know those of its
 //! members. The leader fills them in when it has heard from a member.
 
-mod solo;
-
+use crate::solo::{Solo, append, envelope, id, member, node_id, payload, test_config, vote};
 use raft::*;
-use solo::{Solo, append, envelope, id, member, node_id, payload, test_config, vote};
 
 /// n0 after a recovery by hand. Its membership knows no incarnations.
 fn recovered() -> Solo {

@@ -2,12 +2,10 @@
 //! membership, transfer and reads. Each test has one replica. It sends the messages itself and
 //! decides when the disk finishes.
 
-mod solo;
-
-use raft::*;
-use solo::{
+use crate::solo::{
     Solo, append, config, entry, envelope, id, member, names, node_id, only, payload, vote,
 };
+use raft::*;
 
 // AppendEntries, figure 2.
 

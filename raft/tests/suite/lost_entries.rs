@@ -1,9 +1,7 @@
 //! What a leader does about a peer that denies entries which it had acknowledged.
 
-mod solo;
-
+use crate::solo::{Solo, id, member, node_id, only, payload};
 use raft::*;
-use solo::{Solo, id, member, node_id, only, payload};
 
 /// n1 has acknowledged entry 2, and entry 3 is on its way.
 fn leader_awaiting_the_next_entry() -> Solo {

@@ -1,14 +1,12 @@
 //! Lets every disk operation fail once, in every way. The log must stop at the first error, never
 //! repeat a failed sync, and lose nothing that was acknowledged.
 
-mod wal_support;
-
 use std::sync::Arc;
 
+use crate::wal_support::{Driver, History, Rng, entry, hard_state, options, random_op};
 use raft::disk::{Fault, FsDisk, SimDisk};
 use raft::wal::{Wal, WalError};
 use raft::{Index, LogId};
-use wal_support::{Driver, History, Rng, entry, hard_state, options, random_op};
 
 /// Uses every operation of a log.
 fn live(driver: &mut Driver) -> Result<(), WalError> {
@@ -177,7 +175,7 @@ fn a_second_process_is_refused_at_once() {
     drop(wal);
     let (mut wal, recovered) = Wal::open(disk, &options(2)).expect("opens");
     assert_eq!((recovered.first, recovered.last), (first_kept, entries[28].id));
-    let kept = wal_support::read_all(&mut wal, 4000).expect("reads");
+    let kept = crate::wal_support::read_all(&mut wal, 4000).expect("reads");
     assert_eq!(kept, entries[first_kept.index.0 as usize..]);
     drop(wal);
     std::fs::remove_dir_all(&dir).expect("removes its directory");

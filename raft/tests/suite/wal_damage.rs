@@ -2,18 +2,16 @@
 //! swaps files, writes garbage. The log must report the damage and never become shorter without an
 //! error.
 
-mod wal_support;
-
 use std::sync::Arc;
 
+use crate::wal_support::{CLUSTER, Rng, entry, hard_state, id, read_all};
 use raft::disk::{Disk, SimDisk};
 use raft::wal::{Batch, Wal, WalError, WalOptions};
 use raft::{ClusterId, Entry, Index};
-use wal_support::{CLUSTER, Rng, entry, hard_state, id, read_all};
 
 /// Segments with two pages for records.
 fn options(boot_salt: u64) -> WalOptions {
-    WalOptions { segment_bytes: 3 * 4096, ..wal_support::options(boot_salt) }
+    WalOptions { segment_bytes: 3 * 4096, ..crate::wal_support::options(boot_salt) }
 }
 
 /// Writes two segments. The newer one ends with two batches that nothing follows. Returns all

@@ -1,8 +1,5 @@
 //! The public port: the API, HTTPS, and clients that misbehave.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod api;
 mod console;
 mod hazards;

@@ -1,12 +1,9 @@
 //! Sends messages that no correct peer sends. Whatever arrives in whatever order, the replica must
 //! not panic.
 
-mod rng;
-mod solo;
-
+use crate::solo::{member, node_id, payload, test_config};
+use crate::wal_support::Rng;
 use raft::*;
-use rng::Rng;
-use solo::{member, node_id, payload, test_config};
 
 struct Victim {
     replica: Replica,

@@ -1,9 +1,6 @@
 //! Requests that belong together, against real nodes: Hrana over HTTP and WebSocket, and
 //! `/db/transactions`.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod aborts;
 mod blockers;
 mod cluster;

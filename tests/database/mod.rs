@@ -1,8 +1,5 @@
 //! SQLite in a node: reads, extensions, maintenance, and equal results on every replica.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod determinism;
 mod extensions;
 mod maintenance;
