@@ -1,5 +1,5 @@
-//! `peers.json` on all nodes, of which some have lost their volumes. `src/replica/sim/scripts/recovery.rs`
-//! has more cases.
+//! `peers.json` on all nodes, of which some have lost their volumes.
+//! `src/replica/sim/scripts/recovery.rs` has more cases.
 
 use crate::support::group::{Group, local_rows};
 use serde_json::json;

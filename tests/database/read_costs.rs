@@ -1,9 +1,9 @@
 //! Measures the cost of a read: a point SELECT through the pool and the encoder, and the encoding
 //! of a row.
 //!
-//! `cargo test --release --test suite database::read_costs -- --nocapture` prints the figures. As a normal
-//! test, it only checks that the measured code returns the right results. `FERROLITE_BENCH_ROUNDS`
-//! sets the number of rounds.
+//! `cargo test --release --test suite database::read_costs -- --nocapture` prints the figures. As a
+//! normal test, it only checks that the measured code returns the right results.
+//! `FERROLITE_BENCH_ROUNDS` sets the number of rounds.
 
 use ferrolite::command::{Column, Parameter, Request, ResultSink, Statement, Value, ValueRef};
 use ferrolite::db::sqlite::{Access, Connection};

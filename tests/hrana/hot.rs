@@ -1,4 +1,5 @@
-//! The locks of hot statements, over real connections. `src/replica/sim/scripts/hot.rs` has the rest.
+//! The locks of hot statements, over real connections. `src/replica/sim/scripts/hot.rs` has the
+//! rest.
 
 use crate::hrana::kit::{LIMIT, Stream, create_table, execute, integer};
 use crate::support::group::Group;

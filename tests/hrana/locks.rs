@@ -1,5 +1,6 @@
 //! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed: with slow
-//! statements, the write queue, flags and sockets. `src/replica/sim/scripts/write_lock.rs` has the rest.
+//! statements, the write queue, flags and sockets. `src/replica/sim/scripts/write_lock.rs` has the
+//! rest.
 
 use crate::hrana::kit::{
     LIMIT, Server, Socket, Stream, execute, integer, three_with_extension, unstable_extension,

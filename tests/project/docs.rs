@@ -395,9 +395,19 @@ fn every_link_leads_somewhere() {
     assert!(broken.is_empty(), "links that lead nowhere:\n{}", broken.join("\n"));
 }
 
-/// Whether `node::wal_thread` or `db::load::Upload` is in `src/`. Paths of other crates pass.
+/// The directories below which the modules of the program lie.
+fn crates() -> impl Iterator<Item = PathBuf> {
+    let inner = fs::read_dir(root().join("src")).unwrap().map(|entry| entry.unwrap().path());
+    inner.filter(|dir| dir.join("lib.rs").exists()).chain([root().join("src")])
+}
+
+/// Whether `node::wal_thread` or `db::load::Upload` is in `src/`. Paths of libraries pass.
 fn is_in_the_code(name: &str) -> bool {
-    let mut module = root().join("src");
+    crates().all(|dir| fits_crate(dir, name))
+}
+
+/// False if the crate has the first module of the path, but not the rest.
+fn fits_crate(mut module: PathBuf, name: &str) -> bool {
     let source = |module: &Path| {
         fs::read_to_string(module.with_extension("rs"))
             .or_else(|_| fs::read_to_string(module.join("mod.rs")))
@@ -420,10 +430,8 @@ fn the_modules_and_source_files_that_pages_name_exist() {
     let mut missing = Vec::new();
     for (page, text) in pages() {
         for name in text.split('`').filter(|name| !name.contains([' ', '\n', '*'])) {
-            let is_file = |dir| root().join(dir).join(name).exists();
-            if name.contains("::") && !is_in_the_code(name)
-                || name.ends_with(".rs") && !is_file("") && !is_file("src")
-            {
+            let is_file = || crates().chain([root().into()]).any(|dir| dir.join(name).exists());
+            if name.contains("::") && !is_in_the_code(name) || name.ends_with(".rs") && !is_file() {
                 missing.push(format!("{page}: {name}"));
             }
         }

@@ -1,5 +1,6 @@
 //! Failures between nodes, on real sockets: hostile bytes, dead and slow peers, restarts, floods
-//! and stops. `src/transport/net/names_tests.rs` has the tests of two processes that claim to be one node.
+//! and stops. `src/transport/net/names_tests.rs` has the tests of two processes that claim to be
+//! one node.
 
 mod strangers;
 
@@ -424,7 +425,8 @@ fn peers_can_connect_despite_six_hundred_other_connections() {
     a.handle.set_peers(&[b.peer()]);
     let crowd = flood(&b);
     assert_well(&a, &b);
-    // A test in `src/transport/net/incoming.rs` shows that a new peer does not wait for their timeout.
+    // A test in `src/transport/net/incoming.rs` shows that a new peer does not wait for their
+    // timeout.
     until("the heartbeat", || {
         a.handle.send(heartbeat("a", "b", 1));
         b.seen.heartbeat_count.load(Ordering::SeqCst) > 0
