@@ -9,6 +9,7 @@ use ferrolite::backup::storage::Location;
 use ferrolite::command::{self, DecodeError};
 use ferrolite::db::hash;
 use ferrolite::sys::cancel::Cancel;
+use ferrolite_services::backup::destination::Destination;
 use raft::Index;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -322,11 +323,19 @@ fn assert_log_gives_its_hashes(archive: &str) {
     // A later base would spare the replay the entries that it is here to apply.
     backups.bases.truncate(1);
     let rules: Vec<_> = backups.segments.iter().map(|segment| segment.name.rules).collect();
+    let Place { storage, cancel } = place.clone();
+    let destination = Destination { storage, cancel, keys: Default::default() };
+    let (scratch, mut replay) = (TempDir::new("recorded"), None);
     for recorded in list(&frozen.expected["continuous.json"]["hashes"]) {
         let moment = Moment::Index(Index(recorded["index"].as_u64().unwrap()));
-        let plan = backups.plan(moment, &rules, &BadObjects::new()).unwrap();
-        let scratch = TempDir::new("recorded");
-        let replay = replay::restore(&place, &plan, moment, scratch.path(), &mut |_| {}).unwrap();
+        let mut plan = backups.plan(moment, &rules, &BadObjects::new()).unwrap();
+        let replay = replay.get_or_insert_with(|| {
+            replay::restore(&place, &plan, moment, scratch.path(), &mut |_| {}).unwrap()
+        });
+        plan.segments.retain(|segment| segment.name.last.index > replay.applied().index);
+        replay
+            .advance(&destination, &plan.segments, moment, &BTreeMap::new(), &mut |_| {})
+            .unwrap();
         let found = hash::of_connection(replay.database.connection()).unwrap();
         assert_eq!(
             blake3::Hash::from(found).to_hex().as_str(),
@@ -366,6 +375,7 @@ fn level_4_repeats_its_recorded_defects() {
 #[test]
 fn level_5_applies_its_recorded_log_unchanged() {
     assert_log_gives_its_hashes("level-5");
+    assert_log_gives_its_hashes("ed90ac11");
 }
 
 /// A restore fails if its result digests differ from those in the segments.

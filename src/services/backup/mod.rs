@@ -24,7 +24,7 @@ pub(crate) mod age;
 mod audit;
 pub mod check;
 pub mod continuous;
-pub(crate) mod destination;
+pub mod destination;
 pub mod empty_start;
 pub(crate) mod encryption;
 pub(crate) mod error;

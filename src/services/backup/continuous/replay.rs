@@ -5,7 +5,7 @@
 //! entry in the log (index, term, and the hash of the entry before it).
 
 use super::base::{self, Description, Pace};
-use super::catalog::{Moment, Plan};
+use super::catalog::{self, Moment, Plan};
 use super::checks::{Checks, foreign_engine};
 use super::name::EntryHash;
 use super::segment::{OBJECT_BYTES_MAX, Segment, Stored, time_after};
@@ -57,20 +57,7 @@ pub(crate) fn run(
     progress: Progress<'_>,
 ) -> Result<Replay, RestoreError> {
     let mut replay = Replay::begin(destination, plan, dir, progress)?;
-    let applying = Arc::new(Applying::of_replay([]));
-    let _supervised = Supervised::by(&applying);
-    for segment in &plan.segments {
-        let object = destination.read(&segment.name.text(), OBJECT_BYTES_MAX)?;
-        progress(object.len() as u64);
-        let segment = Stored::open(&segment.name, object)?.decrypt(&destination.keys)?;
-        applying.decided(segment.head.cancelled.iter().copied());
-        replay.checks.expect(&segment.head.digests);
-        replay.set_foreign_keys(segment.head.fingerprint.foreign_keys)?;
-        if replay.apply(&segment, moment, &hashes)? {
-            break;
-        }
-    }
-    replay.flush()?;
+    replay.advance(destination, &plan.segments, moment, &hashes, progress)?;
     Ok(replay)
 }
 
@@ -116,6 +103,32 @@ impl Replay {
             batch: Vec::new(),
             batch_bytes: 0,
         })
+    }
+
+    /// Applies what the segments have after the last entry in the database, up to the moment.
+    #[doc(hidden)]
+    pub fn advance(
+        &mut self,
+        destination: &Destination,
+        segments: &[catalog::Segment],
+        moment: Moment,
+        hashes: &BTreeMap<LogId, LogicalHash>,
+        progress: Progress<'_>,
+    ) -> Result<(), RestoreError> {
+        let applying = Arc::new(Applying::of_replay([]));
+        let _supervised = Supervised::by(&applying);
+        for segment in segments {
+            let object = destination.read(&segment.name.text(), OBJECT_BYTES_MAX)?;
+            progress(object.len() as u64);
+            let segment = Stored::open(&segment.name, object)?.decrypt(&destination.keys)?;
+            applying.decided(segment.head.cancelled.iter().copied());
+            self.checks.expect(&segment.head.digests);
+            self.set_foreign_keys(segment.head.fingerprint.foreign_keys)?;
+            if self.apply(&segment, moment, hashes)? {
+                break;
+            }
+        }
+        self.flush()
     }
 
     /// At feature level 1 a node decides this at its start. Later the database says it.
