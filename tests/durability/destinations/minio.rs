@@ -46,6 +46,10 @@ impl Minio {
 
     /// A request about the bucket, signed by curl.
     fn call(&self, method: &str, query: &str, more: &[&str]) {
+        poll(method, LIMIT, || self.try_call(method, query, more).then_some(()));
+    }
+
+    fn try_call(&self, method: &str, query: &str, more: &[&str]) -> bool {
         let mut curl = Command::new("curl");
         curl.args(["-sf", "--aws-sigv4", &format!("aws:amz:{REGION}:s3"), "-X", method])
             .args([
@@ -57,7 +61,7 @@ impl Minio {
             .args(more)
             .arg(format!("http://127.0.0.1:{}/backups{query}", self.port))
             .envs(sealed());
-        poll(method, LIMIT, || curl.output().ok().filter(|output| output.status.success()));
+        curl.output().is_ok_and(|output| output.status.success())
     }
 }
 
@@ -141,8 +145,11 @@ fn backups_outlast_a_revoked_key_and_an_emptied_bucket() {
         backed_up(&node);
         node.wait_for_alarms("no alarms");
 
-        minio.call("DELETE", "", &["-H", "x-minio-force-delete: true"]);
-        node.wait_for_alarms("NoSuchBucket");
+        // An upload that is under way can make MinIO create the bucket again.
+        poll("NoSuchBucket in the alarms", LIMIT, || {
+            minio.try_call("DELETE", "", &["-H", "x-minio-force-delete: true"]);
+            node.client().get("/readyz?alarms").ok()?.text().contains("NoSuchBucket").then_some(())
+        });
         minio.call("PUT", "", &[]);
         node.wait_for_alarms("no alarms");
         assert_eq!(site.restore(&[]), Ok(3));
