@@ -178,51 +178,37 @@ fn copies_are_equal_after_a_manual_recovery() {
 }
 
 /// While the other nodes were frozen, one node wrote entries that only its own log has. Its part of
-/// the cluster may have acknowledged them.
+/// the cluster may have acknowledged them. The simulator has the case in which it starts too late.
 #[test]
-fn survivors_with_different_logs_reach_one_state_in_any_start_order() {
-    for late in [false, true] {
-        let mut group = Group::start(&format!("maintenance-tails-{late}"), 3, &[]);
-        group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES('all')"]"#);
-        group.assert_equal_copies(&["t"]);
-        let longest = group.leader();
-        let others: Vec<usize> = (0..3).filter(|at| *at != longest).collect();
-        others.iter().for_each(|at| group.node(*at).signal(libc::SIGSTOP));
-        for n in 0..5 {
-            let insert = format!("[\"INSERT INTO t VALUES('one {n}')\"]");
-            group.node(longest).execute_in_background(&insert);
-        }
-        poll("the log of one node to grow", LIMIT, || {
-            let log = group.data(longest).join("raft-wal/0000000000000001.wal");
-            let log = std::fs::read(log).expect("the first segment");
-            (log.windows(5).filter(|bytes| bytes == b"'one ").count() == 5).then_some(())
-        });
-        (0..3).for_each(|at| group.kill(at));
-        recover_by_hand(&mut group);
-        others.iter().for_each(|at| group.spawn(*at));
-        if late {
-            for at in &others {
-                group.nodes[*at].as_mut().expect("it runs").wait_ready();
-            }
-            for n in 0..20 {
-                execute_until_done(
-                    group.node(others[0]),
-                    &format!("INSERT INTO t VALUES('new {n}')"),
-                );
-            }
-        }
-        group.spawn(longest);
-        for node in group.nodes.iter_mut().flatten() {
-            node.wait_ready();
-        }
-        group.wait_voters(3);
-        group.assert_equal_copies(&["t"]);
-        let rows = local_rows(group.node(longest), "t").as_array().map_or(0, Vec::len);
-        let expected = if late { 21 } else { 6 };
-        assert_eq!(rows, expected, "{}", local_rows(group.node(longest), "t"));
-        let reply = group.node(others[0]).client().post("/verify", "").expect("an answer");
-        assert_eq!(reply.json()["equal"], true, "{}", reply.text());
+fn survivors_with_different_logs_reach_one_state() {
+    let mut group = Group::start("maintenance-tails", 3, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES('all')"]"#);
+    group.assert_equal_copies(&["t"]);
+    let longest = group.leader();
+    let others: Vec<usize> = (0..3).filter(|at| *at != longest).collect();
+    others.iter().for_each(|at| group.node(*at).signal(libc::SIGSTOP));
+    for n in 0..5 {
+        let insert = format!("[\"INSERT INTO t VALUES('one {n}')\"]");
+        group.node(longest).execute_in_background(&insert);
     }
+    poll("the log of one node to grow", LIMIT, || {
+        let log = group.data(longest).join("raft-wal/0000000000000001.wal");
+        let log = std::fs::read(log).expect("the first segment");
+        (log.windows(5).filter(|bytes| bytes == b"'one ").count() == 5).then_some(())
+    });
+    (0..3).for_each(|at| group.kill(at));
+    recover_by_hand(&mut group);
+    others.iter().for_each(|at| group.spawn(*at));
+    group.spawn(longest);
+    for node in group.nodes.iter_mut().flatten() {
+        node.wait_ready();
+    }
+    group.wait_voters(3);
+    group.assert_equal_copies(&["t"]);
+    let rows = local_rows(group.node(longest), "t").as_array().map_or(0, Vec::len);
+    assert_eq!(rows, 6, "{}", local_rows(group.node(longest), "t"));
+    let reply = group.node(others[0]).client().post("/verify", "").expect("an answer");
+    assert_eq!(reply.json()["equal"], true, "{}", reply.text());
 }
 
 #[test]

@@ -55,8 +55,6 @@ fn hostile() -> Vec<Vec<String>> {
         )
     });
     vec![
-        triggers,
-        views,
         like.to_vec(),
         text(&[
             "SELECT '%' LIKE '%a'",
@@ -76,25 +74,33 @@ fn hostile() -> Vec<Vec<String>> {
             "PRAGMA optimize(0x10002)",
             "ANALYZE",
         ]),
+        // The costly ones come last, because every later start applies them again.
+        triggers,
+        views,
     ]
 }
 
 #[test]
 fn no_log_entry_crashes_the_process_at_every_start() {
-    for flags in [&[][..], &["-fk"]] {
-        let dir = TempDir::new("poison");
-        let mut node = Node::start(&dir.path().join("data"), flags);
-        for statements in hostile() {
-            attack(&node, &statements);
-            // Nothing is checkpointed into the database file yet, so the whole log is applied
-            // again.
-            node.kill9();
-            node = node.launch().start();
-            node.execute(
-                r#"["CREATE TABLE IF NOT EXISTS honest(x)", "INSERT INTO honest VALUES(1)"]"#,
-            );
-        }
-        assert_eq!(node.number("SELECT count(*) FROM honest"), hostile().len() as i64);
-        assert_eq!(node.terminate().code, Some(0));
+    survive(&[]);
+}
+
+#[test]
+fn none_does_with_foreign_keys() {
+    survive(&["-fk"]);
+}
+
+fn survive(flags: &[&str]) {
+    let dir = TempDir::new("poison");
+    let mut node = Node::start(&dir.path().join("data"), flags);
+    for statements in hostile() {
+        attack(&node, &statements);
+        // Nothing is checkpointed into the database file yet, so the whole log is applied
+        // again.
+        node.kill9();
+        node = node.launch().start();
+        node.execute(r#"["CREATE TABLE IF NOT EXISTS honest(x)", "INSERT INTO honest VALUES(1)"]"#);
     }
+    assert_eq!(node.number("SELECT count(*) FROM honest"), hostile().len() as i64);
+    assert_eq!(node.terminate().code, Some(0));
 }

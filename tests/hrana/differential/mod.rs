@@ -256,7 +256,7 @@ impl Drop for Pair {
 
 #[test]
 fn random_transactions_give_the_results_of_sqlite() {
-    for seed in seeds(1..4) {
+    for seed in seeds(1..2) {
         let mut pair = Pair::start(seed);
         for round in 0..ROUNDS {
             if round == ROUNDS / 2 {

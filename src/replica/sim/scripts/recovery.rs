@@ -3,6 +3,7 @@
 use super::membership::{assert_rows, joined};
 use crate::coordinator::Consistency;
 use crate::node::epoch::Epoch;
+use crate::sim::client::options;
 use crate::sim::joining::PEERS_FILE;
 use crate::sim::{ms, secs};
 
@@ -44,6 +45,26 @@ fn a_survivor_that_comes_late_joins_the_others() {
     world.write(leader, "INSERT INTO t VALUES(2)");
     world.start(2);
     assert_rows(&mut world, &[1, 2]);
+}
+
+#[test]
+fn a_late_survivor_drops_the_entries_that_only_its_log_has() {
+    let mut world = joined(&[]);
+    world.await_replicas();
+    world.isolate(&[0]);
+    let _unanswered = [(); 5]
+        .map(|()| world.execute(0, &["INSERT INTO t VALUES(0)"], options(Consistency::Weak)));
+    world.run_for(ms(100));
+    assert_eq!(world.last_log_index(0), world.last_log_index(1) + 5);
+    world.lose_volumes(&[]);
+    world.network.heal();
+    (1..3).for_each(|at| world.start(at));
+    let leader = world.await_leader();
+    for x in 2..=21 {
+        world.write(leader, &format!("INSERT INTO t VALUES({x})"));
+    }
+    world.start(0);
+    assert_rows(&mut world, &Vec::from_iter(1..=21));
 }
 
 #[test]
