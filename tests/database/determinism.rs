@@ -102,7 +102,7 @@ struct Scratch(PathBuf);
 
 impl Scratch {
     fn new(name: &str) -> Scratch {
-        let path = std::env::temp_dir()
+        let path = ferrolite_base::sys::testing::temp_dir()
             .join(format!("ferrolite-determinism-{}-{name}", std::process::id()));
         let _ = std::fs::remove_dir_all(&path);
         std::fs::create_dir_all(&path).expect("a scratch directory can be made");

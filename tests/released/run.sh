@@ -20,7 +20,8 @@ if [ ! -e "$old/raft.json" ]; then
     # Without its build script and with our profile, it shares most libraries that are already built.
     rm "$old/build.rs"
     FERROLITE_COMMIT=$1 FERROLITE_BUILD_TIME=0 FERROLITE_TOOLCHAIN=rustc describe "$old" \
-        --manifest-path "$old/Cargo.toml" --config profile.dev.opt-level=0 --config profile.dev.package.libsqlite3-sys.opt-level=0
+        --manifest-path "$old/Cargo.toml" --config profile.dev.opt-level=0 \
+        --config 'profile.dev.package."*".opt-level=0' --config 'profile.dev.package."*".debug-assertions=false'
 fi
 describe "$work/new"
 python3 tests/released/compare.py "$old" "$work/new" "${@:2}"

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
-/// A new, empty directory below the system's temporary one. If the test fails, it is kept for
-/// inspection.
+/// A new, empty directory. If the test fails, it is kept for inspection.
 pub struct TempDir(PathBuf);
 
 impl TempDir {
@@ -15,8 +14,8 @@ impl TempDir {
         // was installed, the library could open no database in the others.
         ferrolite::db::sqlite::memory::install();
         let unique = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path =
-            std::env::temp_dir().join(format!("ferrolite-{name}-{}-{unique}", std::process::id()));
+        let path = ferrolite_base::sys::testing::temp_dir()
+            .join(format!("ferrolite-{name}-{}-{unique}", std::process::id()));
         std::fs::create_dir_all(&path).expect("the temporary directory is writable");
         TempDir(path)
     }

@@ -1,7 +1,26 @@
 //! Directories for tests.
 
+use rustix::fs::StatVfsMountFlags;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Linux gives `/dev/shm` half of the memory. The nodes of the tests need the rest.
+const MEMORY_BYTES_MIN: u64 = 6 << 30;
+
+/// Where tests keep their files: in `TMPDIR` if it is set, else in memory if there is plenty,
+/// because a sync costs nothing there.
+pub fn temp_dir() -> PathBuf {
+    let memory = Path::new("/dev/shm");
+    let is_usable = rustix::fs::statvfs(memory).is_ok_and(|it| {
+        // Tests load the extensions that they compile.
+        !it.f_flag.intersects(StatVfsMountFlags::NOEXEC | StatVfsMountFlags::RDONLY)
+            && it.f_blocks * it.f_frsize >= MEMORY_BYTES_MIN
+    });
+    match std::env::var_os("TMPDIR") {
+        None if is_usable => memory.to_owned(),
+        _ => std::env::temp_dir(),
+    }
+}
 
 /// A directory for one test. It is removed at the end.
 pub struct Scratch(PathBuf);
@@ -12,7 +31,7 @@ impl Scratch {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let name =
             format!("ferrolite-db-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
+        let path = temp_dir().join(name);
         std::fs::create_dir_all(&path).unwrap();
         Scratch(path)
     }

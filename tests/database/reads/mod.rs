@@ -30,7 +30,7 @@ impl Database {
             std::process::id(),
             NEXT.fetch_add(1, Ordering::Relaxed)
         );
-        let dir = std::env::temp_dir().join(unique);
+        let dir = ferrolite_base::sys::testing::temp_dir().join(unique);
         std::fs::create_dir_all(&dir).unwrap();
         let writer = Connection::open(&dir.join("db.sqlite"), Access::ReadWrite, None).unwrap();
         // A connection that is being opened may hold a lock of the WAL for a moment.
