@@ -26,6 +26,8 @@ use ferrolite_transport::client::Answer;
 use std::fmt;
 use std::io::{self, Write};
 
+const TEXT_NOT_BEGUN: &str = "not run, because the transaction failed to begin";
+
 /// A node takes no more statements in a request.
 const STATEMENTS_MAX: usize = 250_000;
 
@@ -224,19 +226,35 @@ impl Session {
         let _ = writeln!(io::stderr(), "Warning: {}", harmless(text));
     }
 
+    /// Checks a command that loads data. It runs at once, and is no part of a transaction.
+    pub fn allow_load(&mut self, command: &str) -> Result<()> {
+        if self.has_failed_begin {
+            bail!("{TEXT_NOT_BEGUN}. Leave it with ROLLBACK");
+        }
+        if self.transaction.as_ref().is_some_and(|statements| !statements.is_empty()) {
+            // Scripts for rqlite's shell rely on the order of their lines.
+            if self.flavor == Flavor::Rqlite {
+                (self.transaction, self.has_failed_begin) = (None, true);
+                bail!("{command} cannot be part of a transaction, so neither of them is run");
+            }
+            self.warn(&format!("{command} runs before the statements of the open transaction"));
+        }
+        Ok(())
+    }
+
     /// Runs a statement, unless the BEGIN of its transaction has failed.
     fn sql(&mut self, sql: &str, line: u64) -> Result<()> {
         // A line of rqlite's shell is one request, unless a transaction reaches beyond it.
         if self.flavor == Flavor::Rqlite && split::statements(sql).len() > 1 {
-            let parts = split::statements(sql).into_iter();
+            let mut parts = split::statements(sql).into_iter();
             if !self.is_in_transaction()
                 && !leaves_transaction_open(parts.clone())
                 && !parts.clone().any(spelling::is_invalid_begin)
             {
                 return self.statement(sql, line);
             }
-            self.run(parts.map(|part| Input::Sql(part.to_owned(), line)));
-            return Ok(());
+            // Like a request, the line ends at its first error.
+            return parts.try_for_each(|part| self.sql(part, line));
         }
         let respelled = spelling::for_sqlite(sql);
         let sql = respelled.as_deref().unwrap_or(sql);
@@ -251,7 +269,7 @@ impl Session {
                     self.has_failed_begin = kind != Kind::Control(Control::Commit);
                     let advice =
                         if self.has_failed_begin { ". Leave it with ROLLBACK" } else { "" };
-                    let text = format!("not run, because the transaction failed to begin{advice}");
+                    let text = format!("{TEXT_NOT_BEGUN}{advice}");
                     bail!(self.explain(&text, Some(&(sql.to_owned(), line))))
                 }
             }

@@ -27,11 +27,13 @@ pub(super) fn for_sqlite(sql: &str) -> Option<String> {
 
 /// Whether it is meant to begin a transaction, and cannot.
 pub(super) fn is_invalid_begin(sql: &str) -> bool {
-    is_invalid(sql, &["begin", "start", "savepoint"])
+    is_invalid(sql, &["begin", "savepoint"])
+        // `start` alone is a common name of a column, and rqlite's shell runs each line by itself.
+        || is_invalid(sql, &["start"]) && sql.to_ascii_lowercase().contains("tran")
 }
 
 fn is_invalid(sql: &str, verbs: &[&str]) -> bool {
-    let first = after_comments(sql).split(|c: char| !c.is_ascii_alphabetic()).next();
+    let first = after_comments(sql).split(|c: char| !c.is_alphanumeric() && c != '_').next();
     first.is_some_and(|first| verbs.iter().any(|verb| first.eq_ignore_ascii_case(verb)))
         && !matches!(Kind::of(sql), Kind::Control(_))
 }

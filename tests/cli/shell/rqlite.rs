@@ -148,6 +148,7 @@ fn flags_and_variables_name_the_node() {
 fn a_transaction_over_several_lines_runs_whole_or_not_at_all() {
     let place = Place::new();
     place.print(&["CREATE TABLE t AS SELECT 0 AS a"], "");
+    place.write("five.sql", "UPDATE t SET a = 5;");
     for (script, results, errors, value) in [
         ("BEGIN\nDELETE FROM t\nROLLBACK", 3, 0, 0),
         ("BEGIN WORK;\nDELETE FROM t;\nROLLBACK WORK;", 3, 0, 0),
@@ -157,6 +158,11 @@ fn a_transaction_over_several_lines_runs_whole_or_not_at_all() {
         ("BEGIN; DELETE FROM nope; COMMIT\nUPDATE t SET a = 2", 1, 1, 2),
         ("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nUPDATE t SET a = 3;\nCOMMIT;", 4, 0, 3),
         ("SAVEPOINT s\nUPDATE t SET a = 4\nRELEASE s", 3, 0, 4),
+        ("BEGIN\nDELETE FROM nope; COMMIT; DELETE FROM t", 1, 1, 4),
+        ("DELETE FROM nope; DELETE FROM t; BEGIN\nCOMMIT", 0, 2, 4),
+        ("BEGIN\nDELETE FROM t\n.restore five.sql\nCOMMIT", 1, 1, 4),
+        ("BEGIN IMMEDIAT\n.restore five.sql\nROLLBACK", 1, 1, 4),
+        ("CREATE TABLE c(\nbegin_at TEXT,\nstart TEXT)\nUPDATE t SET a = 6", 1, 3, 6),
     ] {
         let out = place.answer(script);
         let found = ["affected", "Error"].map(|word| out.matches(word).count());

@@ -114,6 +114,9 @@ pub fn run(session: &mut Session, line: &str) -> Result<()> {
         Some(meant) => format!("unknown command: {name}. Do you mean {meant}?"),
         None => format!("unknown command: {name}. \".help\" lists all commands"),
     })?;
+    if [".boot", ".import", ".restore"].contains(&command.name) {
+        session.allow_load(command.name)?;
+    }
     (command.run)(session, arguments)
 }
 
