@@ -90,8 +90,10 @@ pub fn reword(error: &str) -> &str {
 /// parentheses, it cannot be a table of that name.
 fn reads_earlier(sql: &str, function: &str) -> bool {
     let mut tokens = Tokens::new(sql);
-    // The RETURNING clause of an INSERT sees the rowid of its own row.
-    let sets_it = function == "last_insert_rowid" && kind::inserts(sql);
+    // The RETURNING clause of an INSERT sees the rowid of its own row, unless it updates one.
+    let sets_it = function == "last_insert_rowid"
+        && kind::inserts(sql)
+        && !Tokens::new(sql).any(|token| token.is("update"));
     let is_end = |token: &Token<'_>| sets_it && token.is("returning");
     while tokens.by_ref().take_while(|token| !is_end(token)).any(|token| token.is(function)) {
         if Tokens::new(tokens.rest()).take(2).eq(['(', ')'].map(Token::Symbol)) {

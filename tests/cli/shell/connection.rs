@@ -124,6 +124,7 @@ fn an_insert_may_return_its_own_rowid() {
     for earlier in [
         "INSERT INTO c VALUES(last_insert_rowid()) RETURNING p",
         "INSERT INTO c VALUES(1) RETURNING changes()",
+        "INSERT INTO p VALUES(1) ON CONFLICT DO UPDATE SET rowid = 1 RETURNING last_insert_rowid()",
         "DELETE FROM p RETURNING last_insert_rowid()",
     ] {
         let errors = place.shell(&["INSERT INTO p VALUES(NULL)", earlier], "").errors;
