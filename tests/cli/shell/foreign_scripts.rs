@@ -246,7 +246,8 @@ fn sql_below_a_header_is_the_text_of_cells() {
         assert_eq!(place.node.rows("SELECT query FROM log").concat(), cells, "{file}");
         place.print(&["DROP TABLE log"], "");
     }
-    for first in ["BEGIN", "Made by hand", "// generated, do not edit"] {
+    for first in ["BEGIN", "Made by hand", "// generated, do not edit", "Dumping, please wait\n--"]
+    {
         let script = format!("{first}\n{insert}\n{insert}\n");
         let (status, text) = place.send("/db/import?table=log", script.as_bytes());
         assert!(status == 400 && text.contains("this is SQL"), "{first}: {text}");
@@ -256,8 +257,14 @@ fn sql_below_a_header_is_the_text_of_cells() {
 #[test]
 fn a_cr_in_the_first_comment_of_mysql_ends_it_only_before_a_statement() {
     let place = Place::new();
-    for start in ["-- WHERE: b='x\ry'\n", "-- MySQL dump 10.13\rof shop\r\n", "# a\rb\n", "-- a\r"]
-    {
+    for start in [
+        "-- WHERE: b='x\ry'\n",
+        "-- MySQL dump 10.13\rof shop\r\n",
+        "# a\rb\n",
+        "-- a\rHost: b; Database: c\n",
+        "-- a\rupdate of monday\n",
+        "-- a\r",
+    ] {
         let dump =
             format!("{start}CREATE TABLE t (\na int) ENGINE=InnoDB;\nINSERT INTO t VALUES (1);");
         place.import_dump("", dump.as_bytes());

@@ -55,7 +55,12 @@ fn is_table(text: &str) -> bool {
 /// Whether the first line holds only names of columns. A single one must be one word or in quotes,
 /// since a line of prose may stand above a script.
 pub(super) fn has_header(text: &str) -> bool {
-    let line = text.trim_start().split(['\r', '\n']).next().unwrap_or_default().trim_end();
+    let mut lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
+    let line = lines.next().unwrap_or_default();
+    // A dump begins with comments, also below the chatter of the script that has made it.
+    if lines.take(3).any(|next| next.starts_with("--") || next.starts_with("/*")) {
+        return false;
+    }
     let names: Vec<&str> = line.split([',', ';', '\t', '|']).collect();
     let is_name = |name: &&str| {
         let is_quoted = name.starts_with('"') && name.ends_with('"');
@@ -112,11 +117,7 @@ pub(super) fn has_cr_lines(text: &str) -> bool {
     script::has_cr_lines(text.as_bytes())
         && comment.is_none_or(|comment| {
             let lines = comment.replace('\r', "\n");
-            let sql = after_comments(&lines);
-            sql.contains(';')
-                || lines.contains("\n/*")
-                || has_any(&start(sql), NEXT)
-                || has_any(&start(sql), VERBS)
+            lines.contains("\n/*") || is_sql(after_comments(&lines), false)
         })
 }
 
