@@ -11,7 +11,7 @@
 //! - `results`, `exact`, `errors`, `reply` and `headers` make the answer.
 //!
 //! `https` encrypts the connections of the engine. `revocation` ends the requests of removed users,
-//! and `audit` logs who has done what.
+//! and `audit` logs who has done what. `program` holds the facts that the top crate passes in.
 //!
 //! All of it runs on the engine's workers. The API reaches SQLite and Raft only through that.
 //! From the modules `db` and `raft` it uses only a few data types, for the options of a backup, the

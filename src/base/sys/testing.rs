@@ -2,6 +2,7 @@
 
 use rustix::fs::StatVfsMountFlags;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Linux gives `/dev/shm` half of the memory. The nodes of the tests need the rest.
@@ -11,13 +12,17 @@ const MEMORY_BYTES_MIN: u64 = 6 << 30;
 /// because a sync costs nothing there.
 pub fn temp_dir() -> PathBuf {
     let memory = Path::new("/dev/shm");
-    let is_usable = rustix::fs::statvfs(memory).is_ok_and(|it| {
-        // Tests load the extensions that they compile.
-        !it.f_flag.intersects(StatVfsMountFlags::NOEXEC | StatVfsMountFlags::RDONLY)
-            && it.f_blocks * it.f_frsize >= MEMORY_BYTES_MIN
-    });
+    // Decided once, because tests rename files from one directory into another.
+    static IS_USABLE: OnceLock<bool> = OnceLock::new();
+    let is_usable = || {
+        rustix::fs::statvfs(memory).is_ok_and(|it| {
+            // Tests load the extensions that they compile.
+            !it.f_flag.intersects(StatVfsMountFlags::NOEXEC | StatVfsMountFlags::RDONLY)
+                && it.f_bavail * it.f_frsize >= MEMORY_BYTES_MIN
+        })
+    };
     match std::env::var_os("TMPDIR") {
-        None if is_usable => memory.to_owned(),
+        None if *IS_USABLE.get_or_init(is_usable) => memory.to_owned(),
         _ => std::env::temp_dir(),
     }
 }
