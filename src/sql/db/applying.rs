@@ -1,7 +1,7 @@
 //! The statement that the applier runs, and the leader's decisions about long statements. The
 //! applier, the raft thread and the threads that show or cancel a write share this.
 //!
-//! From feature level 4 on, a statement is long once it has taken [`long_steps`] steps of its own,
+//! From feature level 4 on, a statement is long once it has taken `long_steps` steps of its own,
 //! which is the same on all replicas. It then commits only after the leader has logged that it is
 //! done, and the leader may log that it is cancelled instead (`node::consensus::decisions`).
 //! From level 5 on, inner steps count too, and so do some of an entry's short statements, which

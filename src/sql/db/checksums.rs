@@ -168,7 +168,7 @@ pub(super) fn compute(database: &Path) -> io::Result<()> {
     side_file::write(&Paths::of(database).side, None, &[record]).map(drop)
 }
 
-/// Puts the sums of [`compute`] in force after their database was renamed, and before it is opened.
+/// Puts the sums of `compute` in force after their database was renamed, and before it is opened.
 /// After a failure or a crash they are unknown.
 pub fn follow_rename(from: &Path, database: &Path) {
     let (from, to) = (Paths::of(from), Paths::of(database));

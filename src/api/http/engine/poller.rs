@@ -69,7 +69,7 @@ impl Poller {
         Ok(epoll::add(&self.epoll, source, EventData::new_u64(token), flags)?)
     }
 
-    /// One waiting thread gets an event for each [`Waker::wake`].
+    /// One waiting thread gets an event for each `Waker::wake`.
     ///
     /// # Errors
     /// The kernel has no memory.
@@ -103,7 +103,7 @@ impl Poller {
         self.wait_in(&mut buffer, timeout.as_ref()).first().map(Event::from)
     }
 
-    /// Waits for events and adds them to `events`, up to [`EVENTS_MAX`]. Adds none after `timeout`.
+    /// Waits for events and adds them to `events`, up to `EVENTS_MAX`. Adds none after `timeout`.
     /// For a thread that serves all its connections itself and never blocks.
     pub fn wait_for_all(&self, timeout: Duration, events: &mut Vec<Event>) {
         let mut timeout = Timespec {

@@ -100,7 +100,7 @@ static TRANSACTIONS_ENDED: [AtomicU64; 5] = [const { AtomicU64::new(0) }; 5];
 pub struct OpenTransaction(());
 
 impl OpenTransaction {
-    pub fn new() -> OpenTransaction {
+    pub fn begin() -> OpenTransaction {
         TRANSACTIONS_OPEN.fetch_add(1, Ordering::Relaxed);
         OpenTransaction(())
     }

@@ -122,7 +122,7 @@ impl Transaction {
             has_tried_write: false,
             base: Base::default(),
             number: 0,
-            overlay: Err(OpenTransaction::new()),
+            overlay: Err(OpenTransaction::begin()),
             write_lock: None,
             hot: HotLocks::new(),
             is_outdated: false,
@@ -139,7 +139,7 @@ impl Transaction {
 
     pub fn overlay(&mut self) -> Option<&mut OpenOverlay> {
         if self.overlay.as_mut().is_ok_and(|overlay| !overlay.claim_snapshot()) {
-            self.overlay = Err(OpenTransaction::new());
+            self.overlay = Err(OpenTransaction::begin());
         }
         self.overlay.as_mut().ok()
     }
@@ -171,7 +171,7 @@ impl Transaction {
 
     /// Gives the snapshot up, before the transaction waits.
     pub fn leave_overlay(&mut self) {
-        self.overlay = Err(OpenTransaction::new());
+        self.overlay = Err(OpenTransaction::begin());
         self.is_fresh = false;
     }
 
@@ -315,7 +315,7 @@ impl Transaction {
                 Err(_) => self.claims().for_each(Claim::give_back),
             }
         } else if is_outdated || self.overlay().is_none() {
-            self.overlay = Err(OpenTransaction::new());
+            self.overlay = Err(OpenTransaction::begin());
             self.overlay = Ok(self.catch_up(coordinator, callers)?);
         }
         let needs_supply = *kind == Kind::Write && self.reserves_rowids();

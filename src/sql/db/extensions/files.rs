@@ -88,7 +88,7 @@ pub fn gather(
     Ok((keep_all(&dir, &kept).map_err(failed)?, origins))
 }
 
-/// Refuses paths that [`gather`] would delete.
+/// Refuses paths that `gather` would delete.
 pub fn check_paths(data_dir: &Path, paths: &[PathBuf]) -> Result<(), ExtensionError> {
     let dir = data_dir.join(DIR);
     paths.iter().find(|path| is_in(path, &dir)).map_or(Ok(()), |path| {

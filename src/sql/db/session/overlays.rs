@@ -391,7 +391,7 @@ impl OpenOverlay {
                 work: user.map(|_| Duration::ZERO),
                 statements: 0,
                 statement_bytes: 0,
-                _open: user.map(|_| OpenTransaction::new()),
+                _open: user.map(|_| OpenTransaction::begin()),
             });
             Ok(open)
         });
@@ -403,7 +403,7 @@ impl OpenOverlay {
         self.readers.overlays().spill(self.readers.path())
     }
 
-    /// See [`SessionOverlay::begin_next`].
+    /// See `SessionOverlay::begin_next`.
     pub fn begin_next(&mut self, start: Start) -> bool {
         let begun = self.with(|held| {
             (held.statements, held.statement_bytes) = (0, 0);

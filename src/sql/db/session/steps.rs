@@ -39,6 +39,7 @@ impl KeptSteps {
         self.count == 1
     }
 
+    #[expect(clippy::len_without_is_empty, reason = "callers ask `has_only_opener`")]
     pub fn len(&self) -> usize {
         self.count
     }
