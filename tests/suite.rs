@@ -1,5 +1,6 @@
 //! The tests of the real program. They are one executable, so that it is linked once, and tests
-//! that wait run beside those that compute.
+//! that wait run beside those that compute. They start in alphabetical order, so a long wait in one
+//! of the last modules leaves the processors idle.
 
 mod cli;
 mod cluster;

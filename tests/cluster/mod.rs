@@ -38,6 +38,7 @@ mod serving;
 mod snapshots;
 mod space;
 mod stale_membership;
+mod stalls;
 mod successors;
 mod twins;
 mod unread;

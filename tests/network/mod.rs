@@ -3,4 +3,3 @@
 mod discovery;
 mod hazards;
 mod narrow;
-mod stalls;

@@ -44,12 +44,16 @@ fn a_portal_that_says_yes_to_everything_has_stored_nothing() {
         true => reply("200 OK", "", ""),
         false => reply("200 OK", "", "<html>Welcome! Please log in.</html>"),
     });
-    for storage in [s3(&server), gcs(&server)] {
-        misunderstood(put(&*storage));
-        misunderstood(storage.head("a", LIMIT));
-        misunderstood(storage.list("", LIMIT));
-        misunderstood(storage.probe("a", LIMIT));
-    }
+    let storages = [s3(&server), gcs(&server)];
+    // Each call pauses between its attempts.
+    std::thread::scope(|scope| {
+        for storage in &storages {
+            scope.spawn(|| misunderstood(put(&**storage)));
+            scope.spawn(|| misunderstood(storage.head("a", LIMIT)));
+            scope.spawn(|| misunderstood(storage.list("", LIMIT)));
+            scope.spawn(|| misunderstood(storage.probe("a", LIMIT)));
+        }
+    });
     // It comes in the way after the upload has begun.
     let server = Server::start(|number, _| match number {
         0 => reply("200 OK", "Location: /upload/x\r\n", ""),
