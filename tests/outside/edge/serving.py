@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import quote
 
+from cluster import Caller
 from link import Link
 from pynode import login
 from pyscript import WAIT_S, expect
@@ -26,8 +27,6 @@ from world import (
     story,
     wait,
 )
-
-from cluster import Caller
 
 WRITE = "UPDATE accounts SET balance = 0"
 

@@ -7,11 +7,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 import content
+from cluster import ADMIN, Realm, entries
 from model import RIGHTS, Statement, User, grants, names_a_missing_right
 from pynode import Json
 from routes import ROUTES, Answer, Route
-
-from cluster import ADMIN, Realm, entries
 
 NODES = ("leader", "follower", "non-voter")
 CONSTRAINT = "constraint failed"

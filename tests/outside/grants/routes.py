@@ -9,10 +9,9 @@ from contextlib import closing
 from dataclasses import dataclass
 from urllib.parse import quote
 
+from cluster import ADMIN, Caller
 from pynode import Json, token
 from pyscript import WAIT_S, Failed
-
-from cluster import ADMIN, Caller
 
 # Times, rowids and the names of streams differ from run to run.
 VARYING = {"query_duration_ms", "last_insert_id", "last_insert_rowid", "baton", "transaction", "sequence_number"}

@@ -13,13 +13,12 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "support"))
 import content
+from cluster import Realm
 from matrix import Matrix
 from pyscript import Failed, arguments, folder_in_memory
 from routes import ROUTES
 from scenarios import SCENARIOS
 from statements import STATEMENTS
-
-from cluster import Realm
 
 
 def main() -> int:

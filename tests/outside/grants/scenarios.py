@@ -11,12 +11,11 @@ from datetime import UTC, datetime, timedelta, timezone
 from urllib.parse import quote
 
 import content
+from cluster import ADMIN, BASE, Caller, Realm, entries
 from model import User, grants, names_a_missing_right
 from pynode import Json
 from pyscript import Failed, wait, write_secret
 from routes import ROUTES, Answer, Events, Socket, answer_of, execute, pipeline, send
-
-from cluster import ADMIN, BASE, Caller, Realm, entries
 
 SCENARIOS: list[Callable[[Realm], None]] = []
 NODES = range(3)
