@@ -72,21 +72,18 @@ impl Engine {
         &self.addresses
     }
 
-    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
     #[doc(hidden)]
     pub fn executor(&self) -> Executor {
         Executor::of(&self.shared)
     }
 
     /// Lets urgent requests pass those that wait for memory.
-    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
     #[doc(hidden)]
     pub fn prioritize(&self, is_urgent: super::IsUrgent) {
         let _ = self.shared.is_urgent.set(is_urgent);
     }
 
     /// Begins a drain: from now on, each response ends its connection.
-    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
     #[doc(hidden)]
     pub fn end_keep_alive(&self) {
         self.shared.drain.begin();
@@ -94,7 +91,6 @@ impl Engine {
 
     /// Closes the port, and ends feeds and unused WebSockets. The other connections are still
     /// served, and so is the work of the [`Executor`].
-    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
     #[doc(hidden)]
     pub fn close_port(&self) {
         self.shared.drain.refuse_clients();
@@ -105,7 +101,6 @@ impl Engine {
     }
 
     /// Whether the port is closed, and no connection has a request or is expected to bring one.
-    #[cfg_attr(feature = "tiny-http", expect(dead_code))]
     #[doc(hidden)]
     pub fn is_drained(&self) -> bool {
         self.shared.drain.is_port_closed()

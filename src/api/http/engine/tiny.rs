@@ -75,19 +75,24 @@ struct Pending {
 }
 
 impl Engine {
-    pub(crate) fn executor(&self) -> super::Executor {
+    #[doc(hidden)]
+    pub fn executor(&self) -> super::Executor {
         super::Executor::default()
     }
 
     /// No request waits for memory here.
-    pub(crate) fn prioritize(&self, _: super::IsUrgent) {}
+    #[doc(hidden)]
+    pub fn prioritize(&self, _: super::IsUrgent) {}
 
     /// The crate gives no access to its connections, so they end only with the stop.
-    pub(crate) fn end_keep_alive(&self) {}
+    #[doc(hidden)]
+    pub fn end_keep_alive(&self) {}
 
-    pub(crate) fn close_port(&self) {}
+    #[doc(hidden)]
+    pub fn close_port(&self) {}
 
-    pub(crate) fn is_drained(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_drained(&self) -> bool {
         self.connections() == 0
     }
 
