@@ -314,8 +314,12 @@ fn a_read_replica_that_was_found_to_differ_repairs_nobody_even_after_restarts() 
     group.restart(0);
     send(&group, 0, "/db/query", READ);
     group.spawn(1);
-    group.node(0).wait_for_log("because its replica has diverged");
-    assert_eq!(group.node(0).number("SELECT max(id) FROM t"), 2000);
+    // The attempt refuses writes, but no strong read.
+    poll("the end of the attempt", LIMIT, || {
+        let has_ended = group.node(0).log().contains("because its replica has diverged");
+        assert_eq!(group.node(0).number("SELECT max(id) FROM t"), 2000);
+        has_ended.then_some(())
+    });
     assert_eq!(group.node(0).has_alarm("repaired"), Some(false));
 }
 

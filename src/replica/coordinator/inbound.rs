@@ -11,7 +11,7 @@ use super::{Coordinator, Error, ReportStatus, access, activity, backup, decision
 use super::{delegated_read, fleet, log_fetch, peer_users, readiness};
 use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
-use crate::command::{Action, FeatureLevel, codec};
+use crate::command::{FeatureLevel, codec};
 use crate::db::extensions;
 use crate::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
@@ -296,15 +296,13 @@ impl Inbound {
                     Err(error) => failure(&coordinator, &error),
                 });
             })),
-            ReadLevel::Strong => node.propose(
-                Action::Barrier,
-                Box::new(move |applied| {
-                    reply.send(match applied {
-                        Ok(applied) => readable(applied.id.index, Some(applied.id.index)),
-                        Err(error) => failure(&coordinator, &error),
-                    });
-                }),
-            ),
+            ReadLevel::Strong => node.barrier(move |entry| {
+                reply.send(match entry {
+                    Ok(Some(id)) => readable(id.index, Some(id.index)),
+                    Ok(None) => readable(coordinator.replica.reading_node().applied(), None),
+                    Err(error) => failure(&coordinator, &error),
+                });
+            }),
         }
     }
 

@@ -339,16 +339,13 @@ fn damage_report(node: &NodeHandle) -> Option<String> {
 
 fn permit_strong(node: &NodeHandle, done: PermitDone) {
     let at_end = node.clone();
-    node.propose(
-        Action::Barrier,
-        Box::new(move |applied| {
-            done(applied.map_err(Error::from).map(|applied| {
-                let term = applied.id.term.0;
-                at_end.shared().callers.strong_read_term.store(term, Ordering::Relaxed);
-                ReadPermit { raft_index: Some(applied.id.index), served_by: None }
-            }));
-        }),
-    );
+    node.barrier(move |entry| {
+        if let Ok(Some(id)) = entry {
+            at_end.shared().callers.strong_read_term.store(id.term.0, Ordering::Relaxed);
+        }
+        let raft_index = entry.map(|id| id.map(|id| id.index)).map_err(Error::from);
+        done(raft_index.map(|raft_index| ReadPermit { raft_index, served_by: None }));
+    });
 }
 
 impl From<ReadError> for Error {

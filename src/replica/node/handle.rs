@@ -153,6 +153,20 @@ impl NodeHandle {
         self.propose_payload(payload, done);
     }
 
+    /// Puts the entry of a strong read through the log. A damaged only voter may refuse entries.
+    /// The read needs none there, because no other node can have acknowledged a write.
+    pub(crate) fn barrier(
+        &self,
+        done: impl FnOnce(Result<Option<LogId>, NodeError>) + Send + 'static,
+    ) {
+        let state = Arc::clone(&self.state);
+        let applied = move |applied: Result<AppliedEntry, NodeError>| match applied {
+            Err(NodeError::NoSpace(_)) if state.is_current_despite_damage() => done(Ok(None)),
+            applied => done(applied.map(|entry| Some(entry.id))),
+        };
+        self.propose(Action::Barrier, Box::new(applied));
+    }
+
     fn propose_payload(&self, payload: Vec<u8>, done: ApplyDone) {
         if let Some(why) = self.state.damage_refusal() {
             return done(Err(NodeError::NoSpace(why)));

@@ -190,6 +190,14 @@ impl SharedState {
         refuses.then(|| format!("no write can be stored: {report}"))
     }
 
+    /// Whether this is a damaged only voter that has applied all acknowledged writes.
+    pub(super) fn is_current_despite_damage(&self) -> bool {
+        self.damage.is_proven()
+            && !self.damage.is_halted()
+            && !self.has_other_voters()
+            && self.applier.caught_up.load(Ordering::Acquire)
+    }
+
     pub(super) fn unarchived_skips(&self) -> usize {
         let from = self.archive_needs_from.load(Ordering::Acquire);
         self.applier.skipped.lock().iter().filter(|id| from > 0 && id.index.0 >= from).count()
