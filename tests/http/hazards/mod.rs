@@ -5,6 +5,7 @@
 // tiny_http survives only a few of these tests. That is why it is not the default.
 #![cfg(not(feature = "tiny-http"))]
 
+mod handshakes;
 mod kit;
 
 use crate::support::poll;

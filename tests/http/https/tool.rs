@@ -5,14 +5,13 @@ use crate::support::pki::{Pair, Pki};
 use crate::support::{Launch, Node, TempDir, poll};
 use ferrolite::client::{Client, ClientSettings, Proxies, TlsSettings};
 use ferrolite::tls::{Connector, Session};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Far above the required times, so that a slow machine does not fail a test.
-pub const LIMIT: Duration = Duration::from_secs(20);
+pub const LIMIT: Duration = Duration::from_secs(90);
 
 /// A node with its directory.
 pub struct Server {
@@ -49,17 +48,6 @@ impl Server {
         TcpStream::connect(("127.0.0.1", self.node.port())).expect("it listens")
     }
 
-    /// Connects from another address of this machine, such as 127.0.0.2.
-    pub fn connect_from(&self, address: [u8; 4]) -> TcpStream {
-        let socket =
-            socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
-        let socket = socket.expect("a descriptor is free");
-        bind(&socket, &SocketAddr::from((address, 0))).expect("all of 127.0.0.0/8 is local");
-        connect(&socket, &SocketAddr::from(([127, 0, 0, 1], self.node.port())))
-            .expect("it listens");
-        TcpStream::from(socket)
-    }
-
     /// A value of `/debug/vars`.
     pub fn counter(&self, client: &Client, name: &str) -> u64 {
         let vars = get(client, &self.url("/debug/vars"));
@@ -81,6 +69,8 @@ pub fn settings(pki: &Pki, certificate: Option<&Pair>) -> ClientSettings {
             ..TlsSettings::default()
         },
         proxies: Proxies::none(),
+        connect_timeout: LIMIT,
+        silence_max: LIMIT,
         ..ClientSettings::default()
     }
 }
@@ -148,5 +138,5 @@ pub fn run(program: &str, words: &[&str]) -> (i32, String) {
 }
 
 pub fn curl(words: &[&str]) -> (i32, String) {
-    run("curl", &[&["-sS", "-m", "20"], words].concat())
+    run("curl", &[&["-sS", "-m", &LIMIT.as_secs().to_string()], words].concat())
 }

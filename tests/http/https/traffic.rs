@@ -3,60 +3,10 @@
 use super::tool::{LIMIT, Patient, Server, client, get, settings};
 use crate::support::pki::Pki;
 use crate::support::{POLL_PAUSE, databases, needs, poll};
-use ferrolite::tls::Connector;
 use std::io::{ErrorKind, Read, Write};
 use std::net::Shutdown;
 use std::process::{Command, Stdio};
 use std::time::Instant;
-
-/// More than the engine keeps at the same time (`HANDSHAKES_MAX`).
-const HALF_MADE: usize = 700;
-/// Most handshakes that have begun, in the engine. Workers that begin some at the same time may
-/// exceed it by a few.
-const HANDSHAKES_MAX: usize = 512 + 50;
-
-#[test]
-fn unfinished_handshakes_cost_others_nothing() {
-    needs!("openssl");
-    let pki = Pki::new();
-    let client = client(&pki, None);
-    let server = Server::start(&pki.server("server").flags(), &client);
-    let url = server.url("/readyz");
-    // From here on, this client has a connection.
-    get(&client, &url);
-    let before = server.node.usage();
-    let silent: Vec<_> = (0..HALF_MADE).map(|_| server.connect()).collect();
-    let connector = Connector::new(&settings(&pki, None).tls).expect("valid settings");
-    let mut half_made: Vec<_> = (0..HALF_MADE)
-        .map(|_| {
-            let mut session = connector.connect(server.connect(), "localhost").expect("memory");
-            let _ = session.handshake();
-            session
-        })
-        .collect();
-    // These do not wait for the timeout of the handshakes: the youngest is still open below.
-    for _ in 0..50 {
-        get(&client, &url);
-    }
-    // Nor does a new client at another address.
-    let mut new = Patient::over(server.connect_from([127, 0, 0, 2]), &settings(&pki, None).tls)
-        .expect("accepted");
-    new.write_all(b"GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n").expect("open");
-    assert!(new.read(&mut [0; 100]).expect("an answer") > 0);
-    let grown = server.node.usage().rss_bytes.saturating_sub(before.rss_bytes);
-    assert!(grown < 64 << 20, "{grown} bytes for {HALF_MADE} unfinished handshakes");
-    // The oldest were ended, the youngest may go on.
-    poll("room for new handshakes", LIMIT, || {
-        let fds = server.node.usage().fds;
-        (fds <= before.fds + (HALF_MADE + HANDSHAKES_MAX + 2) as u64).then_some(())
-    });
-    let youngest = half_made.last_mut().expect("there are many");
-    super::tool::patiently(|| youngest.handshake()).expect("still open");
-    drop((silent, half_made));
-    poll("all connections are closed", LIMIT, || {
-        (server.node.usage().fds <= before.fds + 2).then_some(())
-    });
-}
 
 /// OpenSSL does not return while such records arrive. A few of these clients held all workers.
 #[test]

@@ -2,19 +2,23 @@
 //! a huge body, or not at all.
 
 use super::client::WAIT_MAX;
+use crate::support::pki::Pair;
 use crate::support::poll;
 use ferrolite::http::engine::{
-    Body, Deadlines, Engine, EngineConfig, Handler, HeadView, HttpRequest, Responder, Response,
-    ResponseBody,
+    Body, Deadlines, Encrypt, Engine, EngineConfig, Handler, HeadView, HttpRequest, Responder,
+    Response, ResponseBody,
 };
+use ferrolite::tls::{HttpsServer, Session};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 const ASKED: &str = "FERROLITE_HAZARD_SERVER";
+const CERTIFICATE: &str = "FERROLITE_HAZARD_CERTIFICATE";
+const KEY: &str = "FERROLITE_HAZARD_KEY";
 /// The accept thread and two workers.
 const THREADS_AT_REST: usize = 3;
 /// The delay of `/later`.
@@ -41,7 +45,7 @@ pub fn serve_if_asked() {
         raise_descriptor_limit();
     }
     let config = EngineConfig {
-        encryption: None,
+        encryption: encryption_if_asked(),
         workers_base: 2,
         workers_max: get("workers_max", 16) as usize,
         workers_surplus_ms: 50,
@@ -49,7 +53,7 @@ pub fn serve_if_asked() {
         body_bytes_max: 256 * 1024 * 1024,
         scratch_dir: std::env::temp_dir(),
         deadlines: Deadlines {
-            handshake_ms: 400,
+            handshake_ms: NEVER_MS,
             head_ms: get("head_ms", NEVER_MS),
             idle_ms: get("idle_ms", NEVER_MS),
             window_ms: get("window_ms", NEVER_MS),
@@ -102,6 +106,22 @@ pub fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }).unwrap();
+}
+
+fn encryption_if_asked() -> Option<Arc<dyn Encrypt>> {
+    let pair =
+        Pair { certificate: std::env::var(CERTIFICATE).ok()?, key: std::env::var(KEY).ok()? };
+    Some(Arc::new(Https(HttpsServer::new(pair.files(), None).unwrap())))
+}
+
+struct Https(HttpsServer);
+
+impl Encrypt for Https {
+    fn start(&self, stream: TcpStream) -> std::io::Result<Session> {
+        self.0.accept(stream)
+    }
+
+    fn failed(&self, _peer: SocketAddr, _why: &str) {}
 }
 
 struct Routes {
@@ -214,6 +234,14 @@ pub struct Server {
 impl Server {
     /// Starts a server with `settings`: words such as `head_ms=500`.
     pub fn start(settings: &str) -> Server {
+        Server::spawn(settings, &[])
+    }
+
+    pub fn start_encrypted(pair: &Pair) -> Server {
+        Server::spawn("", &[(CERTIFICATE, &pair.certificate), (KEY, &pair.key)])
+    }
+
+    fn spawn(settings: &str, variables: &[(&str, &str)]) -> Server {
         raise_descriptor_limit();
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "http::hazards::server_process", "--nocapture", "--test-threads=1"])
@@ -223,6 +251,7 @@ impl Server {
             // A backtrace would load the debug information of the whole test program.
             .env("RUST_BACKTRACE", "0")
             .env(ASKED, format!("on=1 {settings}"))
+            .envs(variables.iter().copied())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
