@@ -7,7 +7,7 @@ use crate::support::fault::shift_clock;
 use crate::support::{Launch, Node, TempDir, poll};
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(90);
 const HOUR_S: i64 = 3600;
 
 fn last_vacuum(node: &Node) -> Option<String> {

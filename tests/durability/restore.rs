@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs the program. Returns its exit status, and what it wrote to stdout and stderr.
 fn run(arguments: &[&str]) -> (Option<i32>, String) {

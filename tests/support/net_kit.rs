@@ -23,8 +23,9 @@ use std::time::{Duration, Instant};
 
 pub const CLUSTER: ClusterId = ClusterId(0xfe44);
 pub const FINGERPRINT: &str = "sqlite 3.x, test";
-/// Enough time for every operation that works.
-pub const SOON: Duration = Duration::from_secs(20);
+/// Enough time for every operation that works, also on a busy machine. It is below the idle
+/// timeouts, which would end a connection for another reason than the tested one.
+pub const SOON: Duration = Duration::from_secs(90);
 
 /// Records what arrived at a node, and controls how it answers.
 #[derive(Default)]

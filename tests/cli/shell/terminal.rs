@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::support::poll;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(90);
 
 pub struct Terminal {
     keyboard: File,

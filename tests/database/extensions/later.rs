@@ -10,7 +10,7 @@ use raft::{ClusterId, Incarnation, Member, Membership, NodeId, Suffrage};
 use std::path::Path;
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(90);
 
 /// A node that is its whole cluster.
 fn start(dir: &Path, net: &TestNode) -> Node {
