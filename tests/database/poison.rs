@@ -6,8 +6,9 @@
 use crate::support::{Node, TempDir};
 use std::time::Duration;
 
-/// A thousand nested views take seconds of processor time, which a busy host stretches.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(300);
+/// The nested triggers and views take many seconds of processor time, which a busy host stretches
+/// to over five minutes. A crash ends the wait at once.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(1200);
 
 /// Sends the statements to every endpoint, inside and outside of a transaction. The node must
 /// answer every request, whatever the answer is.

@@ -7,6 +7,7 @@
 //! including the shadow tables of FTS and R-tree tables.
 
 use crate::support::fault::shift_clock;
+use crate::support::group::LIMIT;
 use crate::support::rng::Rng;
 use crate::support::script::{SCHEMA, extraordinary, ordinary};
 use crate::support::{Launch, Node, TempDir, poll};
@@ -87,7 +88,7 @@ fn write_log(dir: &Path, seed: u64) -> u64 {
         .client()
         .post("/db/execute?queue&wait&timeout=30s", r#"["INSERT INTO plain(a) VALUES('last')"]"#);
     assert_eq!(reply.expect("the node answers").status, 200);
-    let last_index = fsm_index(&node).expect("the node shows its index");
+    let last_index = poll("the index", LIMIT, || fsm_index(&node));
     assert_eq!(node.terminate().code, Some(0));
     last_index
 }
@@ -153,7 +154,7 @@ fn kill_in_the_middle(original: &Path, dir: &Path, last_index: u64, finished: &s
     copy_log(original, dir);
     for _ in 0..KILL_TRIES_MAX {
         let mut node = launch.spawn();
-        let seen = poll("the replay to start", Duration::from_secs(60), || {
+        let seen = poll("the replay to start", LIMIT, || {
             fsm_index(&node).filter(|index| *index > seen_max)
         });
         node.kill9();
@@ -176,16 +177,21 @@ fn kill_in_the_middle(original: &Path, dir: &Path, last_index: u64, finished: &s
 }
 
 fn replay_to_the_end(dir: &Path, last_index: u64, shift_s: i64) {
-    let mut node = shift_clock(Launch::new(dir, FLAGS), shift_s).start();
+    let mut node = shift_clock(Launch::new(dir, FLAGS), shift_s).spawn();
+    // The whole replay takes minutes on a busy machine, so each step has its own deadline.
+    let mut applied = 0;
+    while applied < last_index {
+        applied = poll("the replay to go on", LIMIT, || {
+            fsm_index(&node).filter(|index| *index > applied)
+        });
+    }
+    node.wait_ready();
     let now_s = unix_time_s() + shift_s;
     let node_s = wall_clock_s(&node);
     assert!(
         (now_s - node_s).abs() < 60,
         "the node's clock has the wrong offset: {node_s}, {now_s}"
     );
-    poll("the log is applied", Duration::from_secs(60), || {
-        fsm_index(&node).filter(|index| *index >= last_index)
-    });
     node.wait_for_log("first index is ");
     assert!(
         node.log().contains("first index is 1,"),

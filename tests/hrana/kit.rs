@@ -72,6 +72,11 @@ impl Stream {
         Stream { clients, baton: Value::Null, authorization: None }
     }
 
+    pub fn with_timeout(self, timeout: Duration) -> Stream {
+        let clients = self.clients.into_iter().map(|it| it.with_timeout(timeout)).collect();
+        Stream { clients, ..self }
+    }
+
     /// Like the Rust driver, it sends no content type.
     pub fn post(&mut self, path: &str, body: &Value) -> Reply {
         let headers: Vec<_> =

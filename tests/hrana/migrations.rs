@@ -1,7 +1,7 @@
 //! Large and long transactions: they commit, their client learns it, and memory does not grow.
 
 use crate::hrana::kit::{
-    Server, Socket, Stream, create_table, execute, integer, three_with_extension,
+    LIMIT, Server, Socket, Stream, create_table, execute, integer, three_with_extension,
 };
 use crate::support::fault::SmallDisk;
 use crate::support::{Node, TempDir};
@@ -51,7 +51,8 @@ fn large_transactions_and_many_savepoints_stay_within_the_budget() {
     assert_is_small("four transactions of 49 MiB");
     streams.iter_mut().for_each(|stream| drop(stream.attempt(json!([{"type": "close"}]))));
 
-    let mut stream = Stream::of(node);
+    // The commit repeats all the updates, which takes over a minute on a busy machine.
+    let mut stream = Stream::of(node).with_timeout(5 * LIMIT);
     stream.run("BEGIN");
     for number in 1..=100 {
         stream.run(&format!("SAVEPOINT s{number}"));
