@@ -5,11 +5,12 @@
 use super::http::{Client, encode};
 use super::procfs::{self, Usage};
 use super::{pause_since, poll};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
@@ -377,12 +378,20 @@ pub fn free_port() -> u16 {
         if !used.insert(port) || !reserve(port) {
             return None;
         }
-        match TcpListener::bind(("127.0.0.1", port)) {
-            Ok(_) => Some(port),
+        match try_bind(port) {
+            Ok(()) => Some(port),
             Err(e) if e.kind() == ErrorKind::AddrInUse => None,
             Err(e) => panic!("loopback cannot be bound: {e}"),
         }
     })
+}
+
+/// It does not listen: a process that another test is starting holds a copy of each socket until
+/// its `exec`, and the copy of a listener would keep the port in use.
+fn try_bind(port: u16) -> std::io::Result<()> {
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    Ok(bind(&socket, &SocketAddr::from(([127, 0, 0, 1], port)))?)
 }
 
 /// Keeps other test runs off the port, also while its node is down. See `jepsen/src/ports.rs`.
