@@ -7,8 +7,9 @@
 use crate::support::group::LIMIT;
 use crate::support::ledger::{Load, Round, SCHEMA};
 use crate::support::{Launch, Node, Rng, TempDir, poll};
+use ferrolite_base::sys::admission::PERMIT_WAIT_MAX;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 15;
 const WRITERS: u64 = 16;
@@ -221,12 +222,19 @@ fn large_writes_are_answered_and_survive() {
                     "y".repeat(megabytes << 20)
                 );
                 let body = format!("[{}]", vec![one; COPIES].join(","));
-                client.post("/db/execute", &body)
+                // The writes take turns, and the node lets each wait only for a while.
+                poll("the end of other large requests", 3 * LIMIT, || {
+                    let began = Instant::now();
+                    let reply =
+                        client.post("/db/execute", &body).expect("a large write is answered");
+                    let is_busy = reply.text().contains("busy with other large requests");
+                    (!is_busy || began.elapsed() < PERMIT_WAIT_MAX).then_some(reply)
+                })
             })
         })
         .collect();
     for thread in threads {
-        let reply = thread.join().expect("no panic").expect("a large write is answered");
+        let reply = thread.join().expect("no panic");
         let results = reply.json()["results"].clone();
         for copy in 0..COPIES {
             assert_eq!(results[copy]["rows_affected"], 1, "{}", reply.text());
