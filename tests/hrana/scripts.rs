@@ -24,7 +24,15 @@ fn a_sequence_is_not_stopped_by_the_size_of_rows() {
     assert_eq!(server.count(), 6);
     assert_eq!(integer(&stream.run("SELECT changes()")), 3);
 
-    poll("a validation within its time limit", LIMIT, || {
+    let mut first = Some((server, stream));
+    let (server, mut stream) = poll("a validation within its time limit", 5 * LIMIT, || {
+        // After a slow validation, the same node would give this transaction the write lock.
+        let (server, mut stream) = first.take().unwrap_or_else(|| {
+            let server = Server::start(&[]);
+            let mut stream = Stream::of(&server.node);
+            run_script(&mut stream, &format!("{insert}; {insert}"));
+            (server, stream)
+        });
         run_script(&mut stream, &format!("BEGIN CONCURRENT; {select}; {insert}"));
         assert_eq!(integer(&stream.run("SELECT 7")), 7);
         assert_eq!(stream.error(&select)["code"], "RESPONSE_TOO_LARGE");
@@ -34,11 +42,10 @@ fn a_sequence_is_not_stopped_by_the_size_of_rows() {
         // On a busy host, that can exceed the leader's limit. Any other error fails the test.
         let error = results[0]["error"]["message"].as_str().unwrap_or_default();
         if error.contains("checking this transaction against them takes more than") {
-            Stream::of(&server.node).run("DELETE FROM t WHERE a = 0");
             return None;
         }
         assert_eq!(results[0]["type"], "ok", "COMMIT: {results}");
-        Some(())
+        Some((server, stream))
     });
     assert_eq!((server.count(), alarms(&server.node)), (10, None));
     assert_eq!(integer(&stream.run("INSERT INTO t VALUES (1) RETURNING a")), 1);
