@@ -2,7 +2,7 @@
 
 use ferrolite::auth::{AccessControl, Callers, Credentials, Operation};
 use ferrolite::cluster::disco::Fixed;
-use ferrolite::command::{Column, Request, ResultSink, Statement, StatementResult, ValueRef};
+use ferrolite::command::{Code, Column, Request, ResultSink, Statement, StatementResult, ValueRef};
 use ferrolite::config::{Config, Launch};
 use ferrolite::coordinator::peers::{LeaderDone, NodeDone, NodeReport, NodesDone};
 use ferrolite::coordinator::queue::{QueueDone, QueueWrites};
@@ -142,6 +142,7 @@ pub struct Fake {
     held: Mutex<Vec<Held>>,
     has_leader: AtomicBool,
     is_ready: AtomicBool,
+    read_error: Mutex<Option<Code>>,
     is_open: AtomicBool,
     has_news: AtomicBool,
     backups_break_off: AtomicBool,
@@ -159,6 +160,7 @@ impl Fake {
             held: Mutex::default(),
             has_leader: AtomicBool::new(true),
             is_ready: AtomicBool::new(true),
+            read_error: Mutex::default(),
             is_open: AtomicBool::new(true),
             has_news: AtomicBool::new(true),
             backups_break_off: AtomicBool::new(false),
@@ -221,6 +223,10 @@ impl Fake {
 
     pub fn break_off_backups(&self, on: bool) {
         self.backups_break_off.store(on, Ordering::SeqCst);
+    }
+
+    pub fn fail_reads(&self, code: Code) {
+        *self.read_error.lock().expect("no test panicked") = Some(code);
     }
 
     pub fn fall_behind(&self) {
@@ -359,6 +365,10 @@ impl ServeReads for Fake {
         self.note("read", Some(request), None);
         if let Some(error) = Fake::error(request) {
             return Err(error);
+        }
+        if let Some(code) = *self.read_error.lock().expect("no test panicked") {
+            sink.failed_read(code, "it has failed");
+            return Ok(());
         }
         for _ in &request.statements {
             sink.begin_rows(&[Column { name: "a".to_owned(), decl_type: "integer".to_owned() }]);

@@ -9,6 +9,7 @@ mod load;
 mod loopback;
 
 use fake::{Answer, Node};
+use ferrolite::command::Code;
 use ferrolite::coordinator::Level as Consistency;
 use std::time::Duration;
 
@@ -339,6 +340,15 @@ fn readyz_lists_its_checks_up_to_the_first_failure() {
     );
     let late = "[+]node ok\n[+]leader ok\n[+]store ok\n[+]sync timeout waiting for commit index";
     check(&node, "/readyz?sync&timeout=5ms", 503, late);
+}
+
+#[test]
+fn readyz_fails_for_a_broken_read_but_not_for_a_slow_one() {
+    let node = Node::start(&[]);
+    for (code, status) in [(Code::INTERRUPT, 200), (Code::ERROR, 503)] {
+        node.backend.fail_reads(code);
+        assert_eq!(node.call("GET", "/readyz", "").status, status, "{code:?}");
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! worker, and not for long: while all others are busy, one spare worker answers all probes.
 
 use crate::auth::{Origin, Permission, Verdict};
-use crate::command::{Request, Statement, StatementResult};
+use crate::command::{Code, Column, Request, ResultSink, SinkFull, SqlError, Statement, ValueRef};
 use crate::coordinator::readiness::READ_WAIT_DEFAULT;
 use crate::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
 use crate::http::engine::Response;
@@ -158,21 +158,52 @@ fn check_database(
         db_timeout: CONNECTION_WAIT,
         ..RequestOptions::default()
     };
-    let mut results: Vec<StatementResult> = Vec::new();
+    let mut result = ProbeResult(None);
     let read =
-        permit.and_then(|permit| call.api.backend.read(&permit, &request, &options, &mut results));
-    let problem = match (read, results.first()) {
-        (Ok(()), Some(StatementResult::Rows { .. })) => return ready(call, lines),
+        permit.and_then(|permit| call.api.backend.read(&permit, &request, &options, &mut result));
+    let problem = match (read, result.0) {
+        (Ok(()), Some(Ok(()))) => return ready(call, lines),
         // Other reads have all connections, or a load holds them for a moment.
         (Err(Error::DeadlineExceeded), _) if call.api.backend.is_ready() => {
             return ready(call, lines);
         }
-        (Ok(()), Some(StatementResult::Error { text, .. })) => text.clone(),
-        (Ok(()), _) => "no rows".to_owned(),
+        // The same deadline has passed after the probe got its connection.
+        (Ok(()), Some(Err(error)))
+            if error.code == Code::INTERRUPT && call.api.backend.is_ready() =>
+        {
+            return ready(call, lines);
+        }
+        (Ok(()), Some(Err(error))) => error.message,
+        (Ok(()), None) => "no rows".to_owned(),
         (Err(error), _) => error.to_string(),
     };
     lines.push(format!("[+]db not ok: ({problem}, [])"));
     answer(503, lines)
+}
+
+/// How the read has ended. Unlike a `StatementResult`, it keeps the code of an error.
+struct ProbeResult(Option<Result<(), SqlError>>);
+
+impl ResultSink for ProbeResult {
+    fn begin_rows(&mut self, _columns: &[Column]) {}
+
+    fn row(&mut self, _values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
+        Ok(())
+    }
+
+    fn end_rows(&mut self, _time: f64) {
+        self.0 = Some(Ok(()));
+    }
+
+    fn write(&mut self, _last_insert_id: i64, _rows_affected: i64, _time: f64) {}
+
+    fn error(&mut self, text: &str, _is_read: bool) {
+        self.failed_read(Code::ERROR, text);
+    }
+
+    fn failed_read(&mut self, code: Code, text: &str) {
+        self.0 = Some(Err(SqlError::new(code, text)));
+    }
 }
 
 fn ready(call: &ApiCall, mut lines: Vec<String>) -> Response {
