@@ -53,19 +53,21 @@ fn ask_caller(stream: &Stream) {
 
 /// Ends the connections whose grace is over. Returns when the next one is.
 pub(super) fn cut(shared: &NetState, now: Instant) -> Option<Instant> {
-    let mut next = None;
+    let (mut next, mut closed) = (None, Vec::new());
     for stream in shared.streams.all() {
         match stream.cut_at() {
             Some(at) if at > now => next = Some(at.min(next.unwrap_or(at))),
             Some(_) => {
-                if let Some(remote) = stream.remote().filter(|_| stream.is_open()) {
-                    let text = "connection closed: its cluster key or its CA was removed";
-                    shared.problems.warn(&format!("the node at {}", remote.ip()), text);
-                }
+                closed.extend(stream.remote().filter(|_| stream.is_open()));
                 stream.shutdown();
             }
             None => {}
         }
+    }
+    // A node has several connections and gets one line, so the line must follow the last cut.
+    for remote in closed {
+        let text = "connection closed: its cluster key or its CA was removed";
+        shared.problems.warn(&format!("the node at {}", remote.ip()), text);
     }
     next
 }
