@@ -35,6 +35,7 @@ struct Siege {
     rounds: Arc<AtomicU32>,
     honest: std::thread::JoinHandle<()>,
     before: crate::support::procfs::Usage,
+    code_before: u64,
     _dir: TempDir,
 }
 
@@ -46,11 +47,11 @@ impl Siege {
             r#"["CREATE TABLE t (id INTEGER PRIMARY KEY, x)", "CREATE TABLE honest (n INT)"]"#,
         );
         node.execute(r#"["INSERT INTO t(x) VALUES('one'), ('two')"]"#);
-        let before = node.usage();
+        let (before, code_before) = (node.usage(), crate::support::procfs::code_bytes(node.pid()));
         let (stop, rounds) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
         let (port, stopped, count) = (node.port(), stop.clone(), rounds.clone());
         let honest = std::thread::spawn(move || honest(port, &stopped, &count));
-        Siege { node, stop, rounds, honest, before, _dir: dir }
+        Siege { node, stop, rounds, honest, before, code_before, _dir: dir }
     }
 
     fn client(&self) -> Client {
@@ -82,7 +83,9 @@ impl Siege {
         self.honest.join().expect("the normal client panicked, see above");
         let calls = self.rounds.load(Ordering::Relaxed);
         let usage = self.node.usage();
-        let peak = usage.peak_rss_bytes - crate::support::procfs::code_bytes(self.node.pid());
+        // The kernel may have reclaimed pages of code since the peak.
+        let code = crate::support::procfs::code_bytes(self.node.pid()).max(self.code_before);
+        let peak = usage.peak_rss_bytes.saturating_sub(code);
         println!("{} MB at most", peak >> 20);
         assert!(peak < DATA_BYTES_MAX, "memory rose to {} MB", peak >> 20);
         let honest = self.node.number("SELECT count(*) FROM honest");
