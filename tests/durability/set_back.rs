@@ -18,14 +18,13 @@ fn count(node: &Node) -> Option<u64> {
 
 /// A read replica in `n2` that was killed in the middle of a squash, and whose leader is gone.
 /// Returns how it is started, and how many rows it has shown.
-fn killed_in_a_squash(dir: &TempDir) -> (Launch, u64) {
+fn killed_in_a_squash(dir: &TempDir, truncates_wal: bool) -> (Launch, u64) {
     let mut leader = Node::start(&dir.path().join("n1"), &[]);
-    // The text makes this entry deadly too. DDL is committed alone, so its replay would write the
-    // very frames that the squash has torn, and make all later ones valid again.
-    leader.execute(&format!(r#"["CREATE TABLE t(x DEFAULT '{ROW}')"]"#));
+    leader.execute(r#"["CREATE TABLE t(x)"]"#);
     let join = format!("-join=127.0.0.1:{}", leader.launch().raft_port);
     let launch = Launch::new(&dir.path().join("n2"), &["-node-id=n2", "-raft-non-voter", &join]);
-    let (mut replica, mut seen) = (kill_while_squashing(launch.clone()).start(), 0);
+    let doomed = launch.clone().env("DEADLY_TRUNCATE", if truncates_wal { "1" } else { "0" });
+    let (mut replica, mut seen) = (kill_while_squashing(doomed).start(), 0);
     repeat("the replica to be killed", LIMIT, || {
         leader.execute(&format!(r#"["INSERT INTO t VALUES('{ROW}')"]"#));
         seen = seen.max(count(&replica).unwrap_or(0));
@@ -46,14 +45,16 @@ fn assert_replays(launch: &Launch, seen: u64) {
 #[test]
 fn reads_do_not_go_back_after_a_kill_in_the_middle_of_a_squash() {
     let dir = TempDir::new("squash");
-    let (launch, seen) = killed_in_a_squash(&dir);
+    let (launch, seen) = killed_in_a_squash(&dir, false);
     assert_replays(&launch, seen);
 }
 
 #[test]
 fn reads_do_not_go_back_after_further_kills_during_the_replay() {
     let dir = TempDir::new("squash-replay");
-    let (launch, seen) = killed_in_a_squash(&dir);
+    // A replay may write the very frames that the squash has torn. That would make all later ones
+    // valid again, and leave nothing to replay.
+    let (launch, seen) = killed_in_a_squash(&dir, true);
     // More often than an entry may crash a node before it is held back.
     for kills in 0..8 {
         let mut replica = make_deadly(launch.clone(), ROW).spawn();
@@ -68,7 +69,7 @@ fn reads_do_not_go_back_after_further_kills_during_the_replay() {
 #[test]
 fn reads_do_not_go_back_if_the_machine_restarts_after_a_kill_in_a_squash() {
     let dir = TempDir::new("squash-reboot");
-    let (launch, seen) = killed_in_a_squash(&dir);
+    let (launch, seen) = killed_in_a_squash(&dir, false);
     // The crash note gets another boot id, and the checksum for it.
     let path = dir.path().join("n2/applying");
     let mut note = std::fs::read(&path).expect("a kill leaves it");

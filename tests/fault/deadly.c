@@ -5,6 +5,8 @@
  *   DEADLY_PATH  a piece of the file's path
  *
  * Without a text, it ends the process in the middle of the first write that goes back into the file.
+ *
+ *   DEADLY_TRUNCATE  if 1, the rest of the file is lost then
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -32,6 +34,8 @@ static void look(int fd, const void *data, size_t size, off64_t at) {
             return;
         }
         if (lseek(fd, at, SEEK_SET) < 0 || write(fd, data, size / 2) < 0) abort();
+        const char *truncates = getenv("DEADLY_TRUNCATE");
+        if (truncates && *truncates == '1' && ftruncate(fd, at + size / 2) < 0) abort();
     }
     raise(SIGKILL);
 }
