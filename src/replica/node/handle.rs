@@ -138,6 +138,8 @@ impl NodeHandle {
         }
         // The raft thread stamps it when its position in the log is known.
         let mut payload = Command::encode_unstamped(&action, None);
+        // The applier may make its own copies before this thread runs again.
+        drop(action);
         codec::limit_wait(&mut payload, wait_max);
         codec::set_label(&mut payload, label);
         self.propose_payload(payload, done);
