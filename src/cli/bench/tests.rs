@@ -133,8 +133,15 @@ fn a_follower_is_measured_when_it_has_the_table() {
 
 #[test]
 fn statements_of_the_user_need_no_table_and_may_change() {
-    let ending = Ending::default();
-    let server = Fake::start(ending.at(500, |_, _| good()));
+    const EARLY_READ: &[u8] = b"[\"SELECT 7920\"]";
+    let (ending, has_read) = (Ending::default(), AtomicBool::new(false));
+    let stop = Arc::clone(&ending.0);
+    // Any number of requests on other connections may overtake that read.
+    let server = Fake::start(move |number, seen| {
+        let has_read = has_read.fetch_or(seen.body == EARLY_READ, Ordering::Relaxed);
+        stop.fetch_or(number >= 500 && has_read, Ordering::Relaxed);
+        good()
+    });
     let words = ["-read", "SELECT {n}", "-write", "DELETE FROM t WHERE id={n}", "-duration", "1m"];
     let words = words.map(str::to_owned);
     let words = [vec![server.url("")], words.to_vec()].concat();
@@ -144,7 +151,7 @@ fn statements_of_the_user_need_no_table_and_may_change() {
     let seen = server.seen();
     let bodies: BTreeSet<_> = seen.iter().map(|seen| &seen.body[..]).collect();
     assert!(bodies.len() > seen.len().min(900) / 2, "{} of {}", bodies.len(), seen.len());
-    assert!(bodies.contains(&b"[\"SELECT 7920\"]"[..]));
+    assert!(bodies.contains(EARLY_READ));
     let is_known =
         |body: &&[u8]| body.starts_with(b"[\"SELECT ") || body.starts_with(b"[\"DELETE ");
     assert!(bodies.iter().all(is_known));
