@@ -21,8 +21,11 @@ impl FeatureLevel {
     pub const FOURTH: FeatureLevel = FeatureLevel(4);
     /// The result of an entry depends only on the entry and the database.
     pub const FIFTH: FeatureLevel = FeatureLevel(5);
+    /// Each transaction behaves as on a new connection, and the result digest covers values.
+    #[doc(hidden)]
+    pub const SIXTH: FeatureLevel = FeatureLevel(6);
     /// This build knows all levels from the first to this one.
-    pub const NEWEST: FeatureLevel = FeatureLevel::FIFTH;
+    pub const NEWEST: FeatureLevel = FeatureLevel::SIXTH;
 }
 
 impl Default for FeatureLevel {
