@@ -45,7 +45,9 @@ const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno
 /// So its source is compiled again here. Linked whole and first, this copy defines every symbol,
 /// and the linker takes nothing from the other.
 fn main() {
-    println!("cargo:rerun-if-changed=db/sqlite/additions.c");
+    for file in ["additions.c", "written.c"] {
+        println!("cargo:rerun-if-changed=db/sqlite/{file}");
+    }
     println!("cargo:rerun-if-env-changed=FERROLITE_SQLITE_DIR");
     let directory = std::env::var("FERROLITE_SQLITE_DIR")
         .ok()

@@ -1,9 +1,11 @@
 //! The result digest: a cheap summary of what the writes have done. Replicas that have computed
-//! other results have other digests, so they can be compared after every write. It sees no values:
-//! that takes the content hash (`hash`).
+//! other results have other digests, so they can be compared after every write.
 //!
-//! It exists from feature level 5 on, and is stored with the applied entry.
+//! It exists from feature level 5 on, and is stored with the applied entry. From level 6 on it also
+//! covers the written values (`sqlite::written`). Rows that nobody writes need the content hash
+//! (`hash`).
 
+use crate::db::sqlite::Written;
 use raft::Index;
 
 pub(super) const DIGEST_BYTES: usize = 16;
@@ -21,14 +23,15 @@ impl Digest {
         Digest { since, value: 0 }
     }
 
-    /// Chains the facts about one statement. Each step is the finalizer of SplitMix64, which is a
-    /// bijection, so equal statements never hide an earlier difference.
+    /// Chains the facts about one statement.
     pub(super) fn add(&mut self, facts: [u64; 5]) {
-        for fact in facts {
-            let mut mixed = (self.value ^ fact).wrapping_add(0x9e37_79b9_7f4a_7c15);
-            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            self.value = mixed ^ (mixed >> 31);
+        self.value = facts.into_iter().fold(self.value, chain);
+    }
+
+    /// Below feature level 6 it adds nothing, because no connection hashes its writes.
+    pub(super) fn add_written(&mut self, written: Written) {
+        if written != Written::default() {
+            self.value = chain(chain(self.value, written.rows), written.bookkeeping);
         }
     }
 
@@ -45,6 +48,14 @@ impl Digest {
         let both = u128::from_le_bytes(bytes.try_into().ok()?);
         Some(Digest { since: Index(both as u64), value: (both >> 64) as u64 })
     }
+}
+
+/// The finalizer of SplitMix64. It is a bijection, so equal facts never hide an earlier difference.
+pub(super) fn chain(earlier: u64, fact: u64) -> u64 {
+    let mut mixed = (earlier ^ fact).wrapping_add(0x9e37_79b9_7f4a_7c15);
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
 }
 
 /// The digest after one entry. In JSON it is `[index, since, value]`.

@@ -255,6 +255,9 @@ impl Applier {
         } else {
             connection.set_write_hook(rowids::on_write);
         }
+        if rules.digests_values {
+            connection.hash_writes();
+        }
         if rules.cancels_all_work {
             connection.meter_functions(work::charge_for_sqlite);
         }
@@ -340,6 +343,33 @@ impl Applier {
         if self.record.has_digest() {
             self.digests.push((applied, digest));
         }
+    }
+
+    /// Call it before a statement and before a commit. Adds to the digest what virtual tables have
+    /// flushed at savepoints since the last statement. Such an entry is alone on every replica.
+    /// Other writes between statements are our own, and their moment may depend on the group.
+    pub(super) fn digest_flushes(&mut self) {
+        let written = self.connection.take_written();
+        if self.connection.writes_virtual() {
+            self.record.digest.add_written(written);
+        }
+    }
+
+    /// Has virtual tables write the rest of their data, so that the stored digest covers it. Gives
+    /// SQLite's message if one fails.
+    fn sync_virtual_tables(&mut self, doing: &str) -> Result<Option<String>, Fatal> {
+        if !self.rules.digests_values || !self.connection.writes_virtual() {
+            return Ok(None);
+        }
+        let synced = self.connection.sync_virtual_tables(&mut self.statements.commit);
+        let refused = refusal(doing, synced)?;
+        if refused.is_none() {
+            self.digest_flushes();
+            if self.record.progress.statements == 0 {
+                self.note_digest();
+            }
+        }
+        Ok(refused)
     }
 
     /// Runs `write`, which writes the reserved table, without foreign keys. Clients can no longer
@@ -440,6 +470,7 @@ impl Applier {
         }
         run(&mut self.statements.begin, "beginning a transaction")?;
         self.has_begun = true;
+        self.connection.take_written();
         disk_limit::reset_transaction();
         Ok(())
     }
@@ -468,6 +499,10 @@ impl Applier {
         let before = self.save_counters();
         self.with_foreign_keys_off(|applier| applier.observers.committing(&applier.connection))?;
         self.restore_counters(&before);
+        if let Some(text) = self.sync_virtual_tables(doing)? {
+            self.roll_back()?;
+            return Ok(Some(text));
+        }
         if std::mem::take(&mut self.expects_wait) {
             // The page of the record remains for the frame that commits.
             self.connection.flush_cache().map_err(|error| Fatal::sqlite(doing, &error))?;

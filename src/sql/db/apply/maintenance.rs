@@ -40,6 +40,9 @@ pub(super) fn apply_optimize(db: &mut Applier, mask: u32) -> Result<Outcome, Fat
     db.begin()?;
     db.set_savepoint()?;
     let request_error = optimize(db, mask)?;
+    if request_error.is_none() {
+        db.record.digest.add_written(db.connection.take_written());
+    }
     if db.connection.is_autocommit() {
         db.begin()?;
     } else {

@@ -48,11 +48,15 @@ pub(crate) struct Rules {
     pub accepts_early_triggers: bool,
     /// The error of one savepoint too many says that BEGIN counts as one.
     pub explains_savepoint_limit: bool,
+
+    /// The result digest covers the written values, and a logged commit has the hash of its rows.
+    pub digests_values: bool,
 }
 
 impl Rules {
     pub fn of(level: FeatureLevel) -> Rules {
         let (fourth, fifth) = (level >= FeatureLevel::FOURTH, level >= FeatureLevel::FIFTH);
+        let sixth = level >= FeatureLevel::SIXTH;
         Rules {
             has_builtins: fourth,
             counts_occupied_pages: fourth,
@@ -71,6 +75,7 @@ impl Rules {
             cancels_all_work: fifth,
             accepts_early_triggers: fifth,
             explains_savepoint_limit: fifth,
+            digests_values: sixth,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! What SQLite has no interface for. `build.rs` compiles this file behind `sqlite3.c`, so the build
 //! fails if a new SQLite no longer fits.
 
+#include "written.c"
+
 // The next five functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.
 typedef struct {
     int schema_version;

@@ -31,6 +31,7 @@ mod vfs;
 pub(crate) mod wal;
 mod wal_index;
 mod writeback;
+mod written;
 
 pub use cache::{Cached, Script, StatementCache};
 pub(crate) use calls::{Aggregate, format_real};
@@ -56,6 +57,7 @@ pub use vfs::{
 pub(crate) use vfs::{forget_occupied, occupied};
 pub(crate) use writeback::is_paced;
 pub use writeback::pace;
+pub(crate) use written::Written;
 
 /// The name under which [`register_clock_vfs`] registers.
 pub fn vfs_name() -> &'static std::ffi::CStr {

@@ -69,6 +69,7 @@ impl Core<'_> {
         }
         let total_before = self.db.connection.total_changes();
         let began = self.db.observers.changes.statement_begins(&self.db.connection, meta)?;
+        self.db.digest_flushes();
 
         let mut executed = self.step(compiled);
 

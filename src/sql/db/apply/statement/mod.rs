@@ -40,12 +40,12 @@ use crate::db::apply::counters::{self, Saved};
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::schema::{self, StatementInfo};
 use crate::db::apply::{maintenance, supervision, temporary_objects};
-use crate::db::extensions;
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::db::policy::context;
 use crate::db::sqlite::{Aftermath, Cached, SqliteError, code};
 use crate::db::tokens::Leading;
+use crate::db::{digest, extensions};
 use execute::{Executed, Stepped, schema_steps};
 
 pub const TEXT_FOREIGN_KEY: &str = crate::command::outcome::TEXT_FOREIGN_KEY;
@@ -105,7 +105,27 @@ impl Core<'_> {
         Ok(ran)
     }
 
-    /// A write that fails adds nothing, because replicas may stop it at different rows. Where it
+    /// Adds what the statement has written to the digest and the row hash, unless it is undone:
+    /// replicas may have stopped it at different rows.
+    fn digest_writes(&mut self, verdict: &Verdict, has_effects: bool, meta: &StatementInfo) {
+        let written = self.db.connection.take_written();
+        let stays = match verdict {
+            Verdict::Done(_) => true,
+            Verdict::Failed(_, undo) => {
+                *undo == Undo::Nothing && has_effects && !self.db.connection.is_autocommit()
+            }
+        };
+        if !stays {
+            return;
+        }
+        self.db.record.digest.add_written(written);
+        // Others write what SQLite derives from rows, such as statistics.
+        if written.rows != 0 && (meta.dml || meta.facts.creates_table_as_select()) {
+            self.scope.row_hash = digest::chain(self.scope.row_hash, written.rows);
+        }
+    }
+
+    /// A write that fails adds no facts, because replicas may stop it at different rows. Where it
     /// has succeeded instead, the digest differs all the same.
     fn add_to_digest(&mut self, meta: &StatementInfo) {
         let Scope { index, statements, changes, last_insert_rowid, .. } = *self.scope;
@@ -129,7 +149,9 @@ impl Core<'_> {
             return Ok(Ran::NeedsAlone);
         }
         self.scope.has_effects |= has_effects;
-        Ok(match self.judge(executed, meta)? {
+        let verdict = self.judge(executed, meta)?;
+        self.digest_writes(&verdict, has_effects, meta);
+        Ok(match verdict {
             Verdict::Done(rows) => Ran::Done(rows),
             Verdict::Failed(text, Undo::Nothing) => self.failed(text, meta),
             Verdict::Failed(..) => Ran::NeedsAlone,
@@ -160,6 +182,7 @@ impl Core<'_> {
             Ending::Done => self.judge(executed, meta)?,
             _ => Verdict::Failed(self.undo_cancelled(ending, &before)?, Undo::Transaction),
         };
+        self.digest_writes(&verdict, has_effects, meta);
         let (ran, undo) = match verdict {
             Verdict::Done(rows) => (Ran::Done(rows), Undo::Nothing),
             Verdict::Failed(text, undo) => (self.failed(text, meta), undo),

@@ -69,6 +69,9 @@ pub(crate) struct Scope {
     pub last_insert_rowid: i64,
     /// A statement has left a write behind since the front end has cleared this.
     pub has_effects: bool,
+    /// The hash of the rows that the statements have written, also of those that a rollback has
+    /// undone since. An overlay and the applier compute the same.
+    pub row_hash: u64,
     /// A result describes this node, so it must not be stored.
     pub has_local_result: bool,
     /// A statement was refused on which the later statements of a request rely.
@@ -92,6 +95,7 @@ impl Scope {
             changes: 0,
             last_insert_rowid: 0,
             has_effects: false,
+            row_hash: 0,
             has_local_result: false,
             was_refused: false,
             sqlite_code: None,
