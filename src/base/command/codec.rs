@@ -474,6 +474,7 @@ mod tests {
             base: Index(9),
             follows: Some(Index(11)),
             is_resent: true,
+            row_hash: Some(u64::MAX - 2),
             steps: request.statements.iter().zip(7..).map(step).collect(),
             ..Commit::default()
         };

@@ -5,9 +5,9 @@
 //!
 //! Layout (integers little-endian; `len` is a u32; the rest as in `codec` and `batch_codec`):
 //! seed u64, time i64, base u64, follows u64 (0: nothing), flags u8 (1 resent, 2 asked for the
-//! lock, 4 concurrent), state 21 bytes, vm_steps_max u64, steps len, each: flags u8 (1 read, 2
-//! failed, 4 rowids follow, 8 rows ignored), number u32, digest u128, statement, rowids as in
-//! `reservation`.
+//! lock, 4 concurrent, 8 a row hash follows), row hash u64, state 21 bytes, vm_steps_max u64, steps
+//! len, each: flags u8 (1 read, 2 failed, 4 rowids follow, 8 rows ignored), number u32, digest
+//! u128, statement, rowids as in `reservation`.
 
 use super::batch_codec::decode_state;
 use super::bytes::{Input, encode_length};
@@ -39,6 +39,9 @@ pub struct Commit {
     pub has_asked_for_lock: bool,
     /// All its writes have reserved rowids, so other reservations do not concern it.
     pub is_concurrent: bool,
+    /// From feature level 6 on: the hash of the rows that its last run has written. That is its
+    /// validation, if it had one. The applier must write the same.
+    pub row_hash: Option<u64>,
     /// Before the first step.
     pub state: SessionState,
     /// As in [`super::Request`].
@@ -114,7 +117,9 @@ impl Commit {
         out.extend_from_slice(&self.time_us.to_le_bytes());
         out.extend_from_slice(&self.base.0.to_le_bytes());
         out.extend_from_slice(&self.follows.unwrap_or_default().0.to_le_bytes());
-        out.push(encode_flags([self.is_resent, self.has_asked_for_lock, self.is_concurrent]));
+        let Commit { is_resent, has_asked_for_lock, is_concurrent, row_hash, .. } = *self;
+        out.push(encode_flags([is_resent, has_asked_for_lock, is_concurrent, row_hash.is_some()]));
+        row_hash.iter().for_each(|hash| out.extend_from_slice(&hash.to_le_bytes()));
         out.extend_from_slice(&self.state.encode());
         out.extend_from_slice(&self.vm_steps_max.to_le_bytes());
         encode_length(out, self.steps.len());
@@ -131,14 +136,15 @@ impl Commit {
     pub(super) fn begins_as_concurrent(mut input: Input<'_>) -> bool {
         matches!(
             input.take(BYTES_BEFORE_FLAGS).map(drop).and_then(|()| decode_flags(&mut input)),
-            Ok([_, _, true])
+            Ok([_, _, true, _])
         )
     }
 
     pub(super) fn decode(input: &mut Input<'_>) -> Result<Commit, DecodeError> {
         let (seed, time_us, base) = (input.u64()?, input.i64()?, Index(input.u64()?));
         let follows = Some(Index(input.u64()?)).filter(|index| *index > Index(0));
-        let [is_resent, has_asked_for_lock, is_concurrent] = decode_flags(input)?;
+        let [is_resent, has_asked_for_lock, is_concurrent, has_row_hash] = decode_flags(input)?;
+        let row_hash = has_row_hash.then(|| input.u64()).transpose()?;
         let (state, vm_steps_max) = (decode_state(input)?, input.u64()?);
         let mut steps = Vec::new();
         for _ in 0..input.count(STEP_BYTES_MIN)? {
@@ -164,6 +170,7 @@ impl Commit {
             is_resent,
             has_asked_for_lock,
             is_concurrent,
+            row_hash,
             state,
             vm_steps_max,
             steps,

@@ -126,13 +126,14 @@ impl Tag {
             | Tag::Batch
             | Tag::Commit
             | Tag::LoadScript
+            // While changes are kept, SQLite empties a table row by row, with another row hash.
+            | Tag::KeepChanges
             | Tag::Reserve => true,
             Tag::Decide
             | Tag::Barrier
             | Tag::Hash
             | Tag::Verdict
             | Tag::LoadChunk
-            | Tag::KeepChanges
             | Tag::ChangesSent => false,
         }
     }

@@ -11,7 +11,7 @@ use crate::command::{Code, Commit, Rejection, RequestId, SqlError};
 use crate::db::Readers;
 use crate::db::Restriction;
 use crate::db::session::overlays::{SPARE_TIME, cancelled, timed_out};
-use crate::db::session::validation::Validation;
+use crate::db::session::validation::{Validation, Verdict};
 use crate::sys::{cancel, clock};
 use crossbeam_channel::Receiver;
 use std::cell::OnceCell;
@@ -59,11 +59,7 @@ pub(super) fn run(
 }
 
 /// The verdicts of the first transactions of the group; at least one.
-pub(crate) fn validate(
-    state: &SharedState,
-    readers: &Arc<Readers>,
-    group: Group,
-) -> Vec<Result<(), Rejection>> {
+pub(crate) fn validate(state: &SharedState, readers: &Arc<Readers>, group: Group) -> Vec<Verdict> {
     let (began, mut validation) = (clock::now(), Validation::new(readers));
     let mut verdicts = Vec::with_capacity(group.len());
     let timeout = state.applying.timeout();

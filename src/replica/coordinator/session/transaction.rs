@@ -68,6 +68,8 @@ pub struct Transaction {
     base: Base,
     /// The key of the next step's random numbers.
     number: u32,
+    /// Of the rows that they have written on that snapshot.
+    row_hash: Option<u64>,
     /// Without an overlay, the transaction counts itself as open.
     overlay: Result<OpenOverlay, OpenTransaction>,
     /// It is dropped before the write lock, whose next holder must see what it has noted.
@@ -122,6 +124,7 @@ impl Transaction {
             has_tried_write: false,
             base: Base::default(),
             number: 0,
+            row_hash: None,
             overlay: Err(OpenTransaction::begin()),
             write_lock: None,
             hot: HotLocks::new(),
@@ -348,7 +351,7 @@ impl Transaction {
         if !*VALIDATES {
             step.digest = Observed::ANY;
         }
-        self.number = overlay.number;
+        (self.number, self.row_hash) = (overlay.number, overlay.row_hash);
         self.work += clock::since(began);
         // A refused statement has not run, and must not run under the grants of a later time.
         if !result.as_ref().is_err_and(db::is_refusal) {
@@ -448,6 +451,7 @@ impl Transaction {
             base: self.base.index,
             has_asked_for_lock: self.write_lock.is_some(),
             is_concurrent: self.reserves_rowids(),
+            row_hash: self.row_hash,
             state,
             vm_steps_max,
             steps,

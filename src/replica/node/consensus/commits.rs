@@ -15,7 +15,8 @@
 
 use super::proposals::{Held, Unproposed};
 use super::{Consensus, Effect, Effects};
-use crate::command::{Action, Command, Commit, Rejection, RequestId, codec};
+use crate::command::{Action, Command, Commit, RequestId, codec};
+use crate::db::session::validation::Verdict;
 use crate::node::handle::{AppliedEntry, ApplyDone, NodeError};
 use crate::sys::mutant::mutant;
 use raft::{Index, LogId};
@@ -53,8 +54,6 @@ enum Window {
     /// The verdicts hold while `base` is the last write. `follows` is the last winner in the log.
     Proposing { base: LogId, follows: Option<Index>, judged: VecDeque<(Candidate, Verdict)> },
 }
-
-type Verdict = Result<(), Rejection>;
 
 impl Commits {
     /// The payload has become this entry.
@@ -182,7 +181,10 @@ impl Consensus {
         let holds = current.contains(&candidate.commit.base) && !is_restricted
             || mutant!("commit_without_validation");
         let waiting = match !self.commits.is_window_open() && holds {
-            true => self.propose_commit(candidate, Some(None)).err().flatten(),
+            true => {
+                let entry = candidate.commit.without_reads(None);
+                self.propose_commit(candidate, entry).err().flatten()
+            }
             false => Some(candidate),
         };
         self.commits.waiting.extend(waiting);
@@ -211,7 +213,11 @@ impl Consensus {
                 self.effects.answer(candidate.done, Ok(lost));
                 continue;
             }
-            match self.propose_commit(candidate, verdict.is_ok().then_some(follows)) {
+            let entry = match verdict {
+                Ok(row_hash) => Commit { row_hash, ..candidate.commit.without_reads(follows) },
+                Err(_) => Commit::default(),
+            };
+            match self.propose_commit(candidate, entry) {
                 Ok(index) => {
                     base = self.last_write();
                     follows = if verdict.is_ok() { Some(index) } else { follows };
@@ -257,17 +263,15 @@ impl Consensus {
         }
     }
 
-    /// Proposes a winner with the entry that it follows, or with `None` that it is not committed.
+    /// Proposes the entry of a winner, or one without steps for a loser.
     /// `Err(Some)`: the replica has no capacity now. `Err(None)`: the proposal was refused.
     fn propose_commit(
         &mut self,
         candidate: Candidate,
-        winner: Option<Option<Index>>,
+        entry: Commit,
     ) -> Result<Index, Option<Candidate>> {
         let Candidate { commit, request, done, since } = candidate;
-        let entry = winner.map(|follows| commit.without_reads(follows));
-        let entry = Action::Commit(entry.unwrap_or_default());
-        let payload = Command::encode_unstamped(&entry, request.as_ref());
+        let payload = Command::encode_unstamped(&Action::Commit(entry), request.as_ref());
         match self.try_propose(Held { payload, done, since }) {
             Ok(index) => Ok(index),
             Err(Unproposed::NoCapacity(Held { done, .. })) => {

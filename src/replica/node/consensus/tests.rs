@@ -255,10 +255,10 @@ fn overtaken_commits_are_validated_on_all_proposed_writes_and_winners_form_a_cha
     bench.apply();
     assert_eq!(bench.groups, [[1, 2, 3]]);
     assert_eq!(bench.seeds(), [0], "the second write waits for the verdicts");
-    bench.round([RaftInput::Validated(vec![Ok(()), conflict(), Ok(())])]);
+    bench.round([RaftInput::Validated(vec![Ok(None), conflict(), Ok(Some(7))])]);
     assert_eq!(bench.seeds(), [0, 1, 3, 0]);
     let Action::Commit(second) = &bench.logged[2].1 else { unreachable!() };
-    assert_eq!(second.follows, Some(bench.logged[1].0));
+    assert_eq!((second.follows, second.row_hash), (Some(bench.logged[1].0), Some(7)));
     assert!(!Commit::has_succeeded(&answers[1].try_recv().unwrap().unwrap().outcome));
 }
 

@@ -1,8 +1,6 @@
 //! Applies one entry: inside the transaction of its group, or alone in transactions of its own.
 
-use crate::command::{
-    Action, Batch, Command, Commit, LoadScript, Outcome, Repeat, StatementResult, time,
-};
+use crate::command::{Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, time};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::item::Item;
 use crate::db::apply::load_parts::TEXT_GIVEN_UP;
@@ -82,13 +80,13 @@ impl Entry<'_> {
             Action::Batch(steps) => {
                 batch::apply(db, id.index, command.seed, steps, false)?.map(Applied::from)
             }
-            Action::Commit(steps) => commit::apply(db, id.index, steps, false)?.map(Applied::from),
+            Action::Commit(steps) => commit::apply(db, id.index, steps, false)?,
             Action::Vacuum | Action::Optimize { .. } => None,
             Action::LoadScript(script) if db.observers.load_parts.has(&script.parts) => None,
             action => return Ok(Some(self.keep_records(action)?.into())),
         };
         if let Some(applied) = &applied {
-            self.note_change(Some(command), &applied.outcome);
+            self.note_change(Some(command), applied);
         }
         Ok(applied)
     }
@@ -145,9 +143,9 @@ impl Entry<'_> {
 
     /// Records that the entry may have changed data. A commit counts only if it has taken effect,
     /// because that is how the next one of its group knows.
-    fn note_change(&mut self, command: Option<&Command>, outcome: &Outcome) {
+    fn note_change(&mut self, command: Option<&Command>, applied: &Applied) {
         let is_commit = command.is_some_and(|it| matches!(it.action, Action::Commit(_)));
-        if !is_commit || (outcome.repeat == Repeat::First && Commit::has_succeeded(outcome)) {
+        if !is_commit || applied.has_effects {
             self.db.record.changed = self.id.index;
         }
     }
@@ -264,7 +262,7 @@ impl Entry<'_> {
                 batch::apply(db, id.index, command.seed, steps, true)?.expect(TEXT_IS_ALONE).into()
             }
             Action::Commit(steps) => {
-                commit::apply(db, id.index, steps, true)?.expect(TEXT_IS_ALONE).into()
+                commit::apply(db, id.index, steps, true)?.expect(TEXT_IS_ALONE)
             }
             Action::Vacuum => maintenance::apply_vacuum(db)?.into(),
             Action::Optimize { mask } => maintenance::apply_optimize(db, *mask)?.into(),
@@ -288,7 +286,7 @@ impl Entry<'_> {
         let before = self.db.save_counters();
         self.db.with_foreign_keys_off(|applier| applier.observers.partial_results.remove_rows())?;
         self.db.restore_counters(&before);
-        self.note_change(Some(command), &applied.outcome);
+        self.note_change(Some(command), applied);
         self.end(Some(command), applied, How::Applied(lost))?;
         self.db.record.progress = EntryProgress::default();
         self.db.try_commit("committing an entry")
@@ -306,14 +304,14 @@ impl Entry<'_> {
         }
         let outcome = outcome.unwrap_or_else(|| Outcome::error(TEXT_SKIPPED, Repeat::First));
         let is_begun = self.db.record.progress.statements > 0;
-        self.note_change(command, &outcome);
+        let applied = Applied::from(outcome);
+        self.note_change(command, &applied);
         self.db.with_foreign_keys_off(|applier| {
             if is_begun {
                 applier.observers.partial_results.remove_all_rows()?;
             }
             record::write_skipped(&applier.connection, id)
         })?;
-        let applied = Applied::from(outcome);
         self.end(command, &applied, How::Skipped)?;
         self.db.record.progress = EntryProgress::default();
         self.db.commit("skipping an entry")?;

@@ -70,9 +70,9 @@ impl PendingRows {
 
 /// The outcome of an entry, and what decides how its request id is kept.
 #[derive(Default)]
-pub(super) struct Applied {
+pub(crate) struct Applied {
     pub outcome: Outcome,
-    /// It is a request that has changed the database.
+    /// It is a request that has changed the database, or a commit that has taken effect.
     pub has_effects: bool,
     /// The outcome differs between nodes, so it must not be stored.
     pub has_local_result: bool,

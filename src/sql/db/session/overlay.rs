@@ -320,6 +320,11 @@ impl SessionOverlay {
         &self.applier.record
     }
 
+    /// Of what the transaction has written so far.
+    pub fn row_hash(&self) -> Option<u64> {
+        self.session.row_hash(&self.applier)
+    }
+
     pub fn has_changed_schema(&self) -> bool {
         self.applier.observers.schema.is_changed()
     }

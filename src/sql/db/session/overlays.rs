@@ -316,11 +316,12 @@ pub struct OpenOverlay {
     pub supply: Option<RowidPool>,
     /// The next steps are part of a script. Before feature level 4, they answer rows nevertheless.
     pub ignores_rows: bool,
-    /// These three are as after the last step.
+    /// These are as after the last step.
     pub state: SessionState,
     pub is_autocommit: bool,
     pub has_written: bool,
     pub has_changed_schema: bool,
+    pub row_hash: Option<u64>,
 }
 
 impl OpenOverlay {
@@ -361,6 +362,7 @@ impl OpenOverlay {
                 is_autocommit: true,
                 has_written: false,
                 has_changed_schema: false,
+                row_hash: None,
             };
             let begin = || -> Result<SessionOverlay, Fatal> {
                 let reused = spare.map(|overlay| overlay.reuse(start)).transpose()?.flatten();
@@ -442,7 +444,7 @@ impl OpenOverlay {
     /// Runs a step. After the outer error the transaction is rolled back.
     pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
         let mut supply = self.supply.take();
-        let (result, after, has_changed_schema) = self.with(|held| {
+        let (result, after, has_changed_schema, row_hash) = self.with(|held| {
             held.statements += 1;
             held.statement_bytes += entry_bytes(step);
             if held.statements > STATEMENTS_MAX || held.statement_bytes > STATEMENT_BYTES_MAX {
@@ -468,11 +470,12 @@ impl OpenOverlay {
             }
             let number = u32::try_from(session.scope.statements).expect("their number is limited");
             let after = (session.state, session.is_autocommit(), session.has_written, number);
-            Ok((result, after, held.overlay.has_changed_schema()))
+            Ok((result, after, held.overlay.has_changed_schema(), held.overlay.row_hash()))
         })?;
         (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
         self.has_written |= self.has_just_written;
-        (self.has_changed_schema, self.supply) = (has_changed_schema, supply);
+        (self.has_changed_schema, self.row_hash) = (has_changed_schema, row_hash);
+        self.supply = supply;
         Ok(result)
     }
 

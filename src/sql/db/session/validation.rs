@@ -8,6 +8,10 @@ use crate::db::read::pool::Readers;
 use crate::sys::cancel;
 use std::sync::Arc;
 
+/// A winner gets the hash of the rows that it has written here. That they differ from those of its
+/// first run is no conflict, or two concurrent increments could not both commit.
+pub type Verdict = Result<Option<u64>, Rejection>;
+
 /// The validation of one group of transactions. No write may be applied meanwhile.
 pub struct Validation<'a> {
     readers: &'a Arc<Readers>,
@@ -28,7 +32,7 @@ impl<'a> Validation<'a> {
 
     /// Whether the transaction commits after the winners so far. `None`: it must wait for another
     /// group, which the first one never has to. It stops when [`cancel::is_work_unwanted`].
-    pub fn judge(&mut self, commit: &Commit) -> Option<Result<(), Rejection>> {
+    pub fn judge(&mut self, commit: &Commit) -> Option<Verdict> {
         let Commit { state, seed, time_us, vm_steps_max, .. } = *commit;
         let start = Start { state, seed, vm_steps_max, time_us, is_new: false };
         let (mut overlay, is_first) = match std::mem::replace(&mut self.stage, Stage::Closed) {
@@ -41,7 +45,7 @@ impl<'a> Validation<'a> {
         };
         let (verdict, is_sound) = match first_difference(&mut overlay, commit) {
             // If it turns out to be in the log already, it has no effects at this index.
-            Ok(None) => (Ok(()), !commit.is_resent),
+            Ok(None) => (Ok(overlay.row_hash), !commit.is_resent),
             Ok(Some(step)) => (Err(Rejection { error: conflict(), step }), undo(&mut overlay)),
             // The winners share the disk space of the overlay.
             Err(error) if !is_first && error.code != Code::INTERRUPT => return None,

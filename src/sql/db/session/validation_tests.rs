@@ -55,8 +55,12 @@ const STATEMENTS: [&str; 26] = [
 ];
 
 fn replica() -> Node {
+    replica_at(FeatureLevel::FOURTH)
+}
+
+fn replica_at(level: FeatureLevel) -> Node {
     let mut node = Node::new();
-    node.one(Action::Configure(Settings::new(FeatureLevel::FOURTH, false)));
+    node.one(Action::Configure(Settings::new(level, false)));
     node.execute(&SCHEMA);
     node
 }
@@ -95,7 +99,10 @@ fn apply(node: &mut Node, command: Command) -> Outcome {
 
 impl Leader {
     fn new() -> Leader {
-        let mut node = replica();
+        Leader::on(replica())
+    }
+
+    fn on(mut node: Node) -> Leader {
         let readers = Arc::new(Readers::open(node.writer.path(), ReaderOptions::default()));
         node.writer.attach_readers(Arc::clone(&readers));
         Leader { readers, node, seed: 0, reservations: None }
@@ -119,6 +126,7 @@ impl Leader {
                 break;
             }
         }
+        commit.row_hash = overlay.row_hash;
         let has_committed = results.len() == script.len() + 2 && results.last()?.is_ok();
         has_committed.then_some((commit, results))
     }
@@ -152,9 +160,17 @@ impl Leader {
 
     /// The verdicts of as many transactions as make one group.
     fn judge(&self, group: &[Commit]) -> Vec<Result<(), Code>> {
+        self.validate(&mut group.to_vec())
+    }
+
+    /// The same. The winners get the row hash of this run.
+    fn validate(&self, group: &mut [Commit]) -> Vec<Result<(), Code>> {
         let mut validation = Validation::new(&self.readers);
-        let verdicts = group.iter().map_while(|commit| validation.judge(commit));
-        verdicts.map(|verdict| verdict.map_err(|rejection| rejection.error.code)).collect()
+        let judge = |commit: &mut Commit| {
+            let verdict = validation.judge(commit)?.map_err(|rejection| rejection.error.code);
+            Some(verdict.map(|row_hash| commit.row_hash = row_hash))
+        };
+        group.iter_mut().map_while(judge).collect()
     }
 
     /// The entries of these winners, each naming the one before.
@@ -169,23 +185,57 @@ impl Leader {
 
 #[test]
 fn every_winner_of_a_group_applies_as_its_client_has_observed_however_replicas_batch_the_log() {
-    let (winners, losers, followers) = run_random_groups(false);
+    let (winners, losers, followers) = run_random_groups(FeatureLevel::FOURTH, false);
     assert!(winners > 200 && losers > 30 && followers > 80, "{winners} {losers} {followers}");
 }
 
 #[test]
 fn the_same_holds_with_reserved_rowids() {
-    let (winners, losers, followers) = run_random_groups(true);
+    let (winners, losers, followers) = run_random_groups(FeatureLevel::FOURTH, true);
     assert!(winners > 200 && losers > 10 && followers > 80, "{winners} {losers} {followers}");
 }
 
+#[test]
+fn every_winner_writes_the_rows_of_its_validation() {
+    for reserves_rowids in [false, true] {
+        let (winners, _, followers) = run_random_groups(FeatureLevel::NEWEST, reserves_rowids);
+        assert!(winners > 200 && followers > 40, "{winners} {followers}");
+    }
+}
+
+#[test]
+fn a_commit_that_writes_other_rows_takes_effect_and_its_outcome_is_unknown() {
+    for write in ["INSERT INTO log SELECT name", "INSERT INTO words SELECT name"] {
+        let mut leader = Leader::on(replica_at(FeatureLevel::NEWEST));
+        let commit = leader.commit(&[&format!("{write} FROM account")]);
+        leader
+            .node
+            .writer
+            .connection()
+            .execute("UPDATE account SET name = 'x' WHERE id = 2")
+            .unwrap();
+        let index = next_id(&leader.node).index;
+        assert_eq!(verdict(&leader.node.one(Action::Commit(commit))), Err(Code::OUTCOME_UNKNOWN));
+        assert_eq!(leader.node.writer.take_deviation(), Some(index));
+        let rows = "SELECT (SELECT count(*) FROM log) + (SELECT count(*) FROM words)";
+        assert_eq!(leader.node.integer(rows), 3);
+
+        let next = leader.commit(&["DELETE FROM log"]).without_reads(Some(index));
+        assert_eq!(
+            verdict(&leader.node.one(Action::Commit(next))),
+            Ok(()),
+            "it counts as a change"
+        );
+    }
+}
+
 /// Gives how many transactions have won, lost, and followed another.
-fn run_random_groups(reserves_rowids: bool) -> (usize, usize, usize) {
+fn run_random_groups(level: FeatureLevel, reserves_rowids: bool) -> (usize, usize, usize) {
     let (mut winners, mut losers, mut followers) = (0, 0, 0);
     for seed in 0..8 {
         let mut random = Random::for_statement(seed, 4, 0);
         let mut below = |end: usize| random.next_u64() as usize % end;
-        let (mut leader, mut replica) = (Leader::new(), replica());
+        let (mut leader, mut replica) = (Leader::on(replica_at(level)), replica_at(level));
         for round in 0..12 {
             let mut waiting = Vec::new();
             leader.reservations = reserves_rowids.then(Vec::new);
@@ -199,7 +249,7 @@ fn run_random_groups(reserves_rowids: bool) -> (usize, usize, usize) {
             replica.apply(leader.reservations.take().unwrap_or_default());
             let mut log = Vec::new();
             while !waiting.is_empty() {
-                let verdicts = leader.judge(&waiting);
+                let verdicts = leader.validate(&mut waiting);
                 let group: Vec<_> = waiting.drain(..verdicts.len()).collect();
                 assert!(
                     !log.is_empty() || verdicts[0].is_ok(),

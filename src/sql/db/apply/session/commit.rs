@@ -1,12 +1,14 @@
 //! Applies a [`Commit`]. The leader has decided that the transaction commits, so no value in a
 //! result changes that here. A write whose result is not the one that the client has observed is
 //! noted as a deviation, which raises an alarm. If it fails where it had succeeded, or the reverse,
-//! the whole transaction is rolled back (from feature level 5 on).
+//! the whole transaction is rolled back (from feature level 5 on). If it writes other rows than in
+//! its last run, it commits, but its client is not told so (from level 6 on).
 
 use super::{SessionRun, Stepped, begin_entry};
-use crate::command::{Code, Commit, Outcome, SqlError};
+use crate::command::{Code, Commit, SqlError};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::reserved_rowids::RowidPool;
+use crate::db::apply::result::Applied;
 use crate::db::apply::sequences::{self, LargestRowids};
 use crate::db::fatal::Fatal;
 use crate::db::policy::context;
@@ -17,6 +19,8 @@ use raft::Index;
 
 const TEXT_DEVIATES: &str = "outcome unknown: the transaction is in the log, but not all of its \
                              statements ended there as they had for this client. Read its data";
+const TEXT_OTHER_ROWS: &str = "outcome unknown: the transaction is committed, but it has written \
+                               other rows there than it had for this client. Read its data";
 
 /// How the steps of an entry compare with what the client has observed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +28,8 @@ enum Agreement {
     Equal,
     /// A step has another result.
     OtherResult,
+    /// The steps have written other rows. The client must not rely on what it has read of them.
+    OtherRows,
     /// A step that had succeeded fails, or the reverse. The client must not rely on its commit.
     OtherEnd,
 }
@@ -35,12 +41,12 @@ pub(crate) fn apply(
     index: Index,
     commit: &Commit,
     is_alone: bool,
-) -> Result<Option<Outcome>, Fatal> {
+) -> Result<Option<Applied>, Fatal> {
     begin_entry(db, commit.steps.iter().map(|step| &step.statement.sql), is_alone)?;
     // A commit counts as a change only if it takes effect: see `note_change`.
     let lacks_premise = commit.follows.is_some_and(|before| before != db.record.changed);
     if commit.steps.is_empty() || lacks_premise {
-        return Ok(Some(Commit::outcome(Err(conflict()))));
+        return Ok(Some(Commit::outcome(Err(conflict())).into()));
     }
     // Its overlay has kept the limits. One that is reached here could only undo the verdict.
     let steps_max = if db.rules.commits_whole { 0 } else { commit.vm_steps_max };
@@ -52,15 +58,17 @@ pub(crate) fn apply(
     let Some(agreement) = agreement else { return Ok(None) };
     let agreement = match agreement {
         Ok(agreement) => agreement,
-        Err(cancelled) => return Ok(Some(Commit::outcome(Err(cancelled)))),
+        Err(cancelled) => return Ok(Some(Commit::outcome(Err(cancelled)).into())),
     };
     if agreement != Agreement::Equal {
         db.deviation = Some(index);
     }
-    Ok(Some(Commit::outcome(match agreement {
+    let outcome = Commit::outcome(match agreement {
         Agreement::OtherEnd => Err(SqlError::new(Code::OUTCOME_UNKNOWN, TEXT_DEVIATES)),
-        _ => Ok(()),
-    })))
+        Agreement::OtherRows => Err(SqlError::new(Code::OUTCOME_UNKNOWN, TEXT_OTHER_ROWS)),
+        Agreement::Equal | Agreement::OtherResult => Ok(()),
+    });
+    Ok(Some(Applied { has_effects: agreement != Agreement::OtherEnd, ..outcome.into() }))
 }
 
 impl SessionRun {
@@ -99,6 +107,9 @@ impl SessionRun {
             if agreement == Agreement::OtherEnd && db.rules.commits_whole {
                 break;
             }
+        }
+        if commit.row_hash.zip(self.row_hash(db)).is_some_and(|(logged, own)| logged != own) {
+            agreement = agreement.max(Agreement::OtherRows);
         }
         Ok(if self.is_autocommit() { Some(agreement) } else { self.give_up(db)? }.map(Ok))
     }

@@ -98,6 +98,11 @@ impl SessionRun {
         self.savepoints.is_empty()
     }
 
+    /// See `Scope::row_hash`. `None` below feature level 6.
+    pub(crate) fn row_hash(&self, db: &Applier) -> Option<u64> {
+        db.rules.digests_values.then_some(self.scope.row_hash)
+    }
+
     /// Steps are counted in portions, so a statement may end with a few of them left.
     pub(crate) fn is_out_of_steps(&self) -> bool {
         (1..=self.scope.used.steps.saturating_add(STEPS_PER_PORTION))

@@ -119,7 +119,7 @@ fn a_rebuild_is_validated_and_applied_however_much_it_writes() {
             "CREATE INDEX by_a ON t(a)",
         ],
     );
-    assert_eq!(Validation::new(&db.readers).judge(&commit), Some(Ok(())));
+    assert!(matches!(Validation::new(&db.readers).judge(&commit), Some(Ok(_))));
     assert_eq!(spill.disk_bytes(), None);
     let outcome = db.node.one(Action::Commit(commit));
     assert!(Commit::has_succeeded(&outcome), "{outcome:?}");
