@@ -45,7 +45,7 @@ const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno
 /// So its source is compiled again here. Linked whole and first, this copy defines every symbol,
 /// and the linker takes nothing from the other.
 fn main() {
-    for file in ["additions.c", "written.c"] {
+    for file in ["additions.c", "resets.c", "written.c"] {
         println!("cargo:rerun-if-changed=db/sqlite/{file}");
     }
     println!("cargo:rerun-if-env-changed=FERROLITE_SQLITE_DIR");
@@ -74,6 +74,7 @@ fn main() {
     compile.args(["-c", "db/sqlite/additions.c"]);
 
     let text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
+    check_connection_fields(&text);
     let patch = diffy::Patch::from_str(include_str!("db/sqlite/sqlite3.patch"))
         .expect("sqlite3.patch is a unified diff");
     let text = diffy::apply(&text, &patch).expect("sqlite3.patch fits this SQLite");
@@ -82,6 +83,28 @@ fn main() {
     let status = compile.arg("-o").arg(&object).status().expect("a C compiler is installed");
     assert!(status.success(), "SQLite does not compile: {compile:?}");
     build.object(object).link_lib_modifier("+whole-archive").compile("ferrolite_sqlite3");
+}
+
+/// Whatever a connection remembers can make replicas differ, so somebody must review each field.
+fn check_connection_fields(source: &str) {
+    let reviewed = include_str!("db/sqlite/connection_fields.txt").lines();
+    let reviewed: Vec<_> =
+        reviewed.filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace).collect();
+    let (_, body) = source.split_once("\nstruct sqlite3 {").expect("SQLite has this struct");
+    let (body, _) = body.split_once("\n};").expect("the struct ends");
+    let code: String = body.split("/*").filter_map(|part| part.rsplit("*/").next()).collect();
+    for declaration in code.split(';') {
+        // The name stands before the parameters of a function, the size of an array or a bit field.
+        let mut words = declaration
+            .split([')', '[', ':'])
+            .next()
+            .unwrap_or_default()
+            .rsplit(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        let name = words.find(|word| !word.is_empty()).filter(|name| *name != "endif");
+        if let Some(name) = name.filter(|name| !reviewed.contains(name)) {
+            panic!("struct sqlite3 has the new field {name}: see db/sqlite/connection_fields.txt");
+        }
+    }
 }
 
 /// Flags of a packager that no later flag undoes.

@@ -30,6 +30,7 @@ use crate::node::applier_thread::now_us;
 use crate::sys::mutant::mutant;
 use crate::sys::{cancel, clock, random};
 use crate::telemetry::metrics::{self, Ending, OpenTransaction};
+use raft::Index;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -70,6 +71,8 @@ pub struct Transaction {
     number: u32,
     /// Of the rows that they have written on that snapshot.
     row_hash: Option<u64>,
+    /// The applier may compute other results even on that snapshot.
+    needs_validation: bool,
     /// Without an overlay, the transaction counts itself as open.
     overlay: Result<OpenOverlay, OpenTransaction>,
     /// It is dropped before the write lock, whose next holder must see what it has noted.
@@ -125,6 +128,7 @@ impl Transaction {
             base: Base::default(),
             number: 0,
             row_hash: None,
+            needs_validation: false,
             overlay: Err(OpenTransaction::begin()),
             write_lock: None,
             hot: HotLocks::new(),
@@ -352,6 +356,7 @@ impl Transaction {
             step.digest = Observed::ANY;
         }
         (self.number, self.row_hash) = (overlay.number, overlay.row_hash);
+        self.needs_validation = overlay.is_autocommit && !overlay.is_like_applier();
         self.work += clock::since(began);
         // A refused statement has not run, and must not run under the grants of a later time.
         if !result.as_ref().is_err_and(db::is_refusal) {
@@ -448,7 +453,7 @@ impl Transaction {
         Ok(Action::Commit(Commit {
             seed,
             time_us,
-            base: self.base.index,
+            base: if self.needs_validation { Index(0) } else { self.base.index },
             has_asked_for_lock: self.write_lock.is_some(),
             is_concurrent: self.reserves_rowids(),
             row_hash: self.row_hash,

@@ -258,6 +258,9 @@ impl Applier {
         if rules.digests_values {
             connection.hash_writes();
         }
+        if rules.resets_connection {
+            connection.forget_statements();
+        }
         if rules.cancels_all_work {
             connection.meter_functions(work::charge_for_sqlite);
         }

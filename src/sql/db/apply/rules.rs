@@ -4,6 +4,7 @@
 //! released programs have recorded in `tests/fixtures/releases/` guard that.
 
 use crate::command::FeatureLevel;
+use crate::sys::mutant::mutant;
 
 /// The rules of one level. A connection is opened anew when the level rises.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +52,8 @@ pub(crate) struct Rules {
 
     /// The result digest covers the written values, and a logged commit has the hash of its rows.
     pub digests_values: bool,
+    /// Each transaction behaves as on a new connection (`schema`).
+    pub resets_connection: bool,
 }
 
 impl Rules {
@@ -76,6 +79,7 @@ impl Rules {
             accepts_early_triggers: fifth,
             explains_savepoint_limit: fifth,
             digests_values: sixth,
+            resets_connection: sixth && !mutant!("connection_remembers"),
         }
     }
 }

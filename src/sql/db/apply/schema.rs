@@ -3,6 +3,16 @@
 //!
 //! What is in memory must be what the database holds, as on a node that has just started. Otherwise
 //! two nodes could choose different plans, and so return rows in a different order.
+//!
+//! From feature level 6 on, each transaction behaves as on a new connection:
+//!
+//! 1. Merely compiling a statement may change the schema in memory, and no rollback undoes that. So
+//!    all but DML, queries, transaction control and PRAGMAs *taint* it, even if they fail or never
+//!    run. Their entry is alone, and the schema is reloaded when the transaction ends.
+//! 2. Before each statement, the virtual tables that were used are connected anew, unless they hold
+//!    uncommitted writes. So neither the end of a group nor a read that is not logged shows.
+//!
+//! Debug builds assert that other statements change only reviewed fields of the schema.
 
 use crate::db::apply::observer::Observer;
 use crate::db::apply::rules::Rules;
@@ -13,7 +23,8 @@ use crate::db::policy::settings::PragmaSettings;
 use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::identifier;
 use crate::db::read::pool::Readers;
-use crate::db::sqlite::{Connection, StatementCache};
+use crate::db::session::kind;
+use crate::db::sqlite::{Connection, SchemaFingerprint, StatementCache};
 use crate::db::tokens;
 use std::sync::Arc;
 
@@ -110,6 +121,10 @@ pub struct SchemaMemory {
     /// The open transaction may have set an option of a full-text table. The table would remember
     /// it after a rollback, until this node restarts.
     pub(super) has_set_option: bool,
+    /// A statement that may change the schema in memory has been compiled.
+    is_tainted: bool,
+    /// In debug builds: the schema in memory before the last statement.
+    fingerprint: Option<SchemaFingerprint>,
     /// The schema must be read again before the next entry that is applied alone.
     pub wants_reload: bool,
     /// They must use new statistics as well.
@@ -131,6 +146,8 @@ impl SchemaMemory {
             is_changed: false,
             has_new_statistics: false,
             has_set_option: false,
+            is_tainted: false,
+            fingerprint: None,
             wants_reload: false,
             readers: None,
         })
@@ -154,7 +171,49 @@ impl SchemaMemory {
 
     /// The open transaction has changed the schema, the statistics or an option, or has tried to.
     pub fn is_changed(&self) -> bool {
-        self.is_changed || self.has_new_statistics || self.has_set_option
+        self.is_changed || self.is_tainted || self.has_new_statistics || self.has_set_option
+    }
+
+    /// Applies the rules at the top of this file, before the first statement of `sql` is compiled.
+    /// False: it must not be compiled, because its entry must be alone.
+    pub(super) fn reset_for(
+        &mut self,
+        connection: &Connection,
+        sql: &str,
+        is_alone: bool,
+    ) -> Result<bool, Fatal> {
+        if !self.rules.resets_connection {
+            return Ok(true);
+        }
+        let taints = kind::taints_schema(sql);
+        if taints && !is_alone {
+            return Ok(false);
+        }
+        if self.is_tainted && connection.is_autocommit() {
+            // The last statement has failed before it got a transaction.
+            self.reload(connection)?;
+        }
+        // A table that connects to a schema which is half changed may fail. Nothing in a group
+        // changes it.
+        if !is_alone || !self.is_changed() {
+            connection.reconnect_virtual_tables();
+        }
+        if cfg!(debug_assertions) {
+            self.assert_no_drift(connection);
+        }
+        self.is_tainted |= taints;
+        Ok(true)
+    }
+
+    fn assert_no_drift(&mut self, connection: &Connection) {
+        let earlier = self.fingerprint.take();
+        if !self.is_changed() {
+            self.fingerprint = connection.schema_fingerprint();
+        }
+        assert!(
+            !self.fingerprint.zip(earlier).is_some_and(|(now, then)| now.has_drifted_from(then)),
+            "a statement has changed a field of SQLite's schema that resets.c does not list"
+        );
     }
 
     pub fn enter_context(&mut self) {
@@ -195,6 +254,7 @@ impl SchemaMemory {
     pub fn reload(&mut self, connection: &Connection) -> Result<(), Fatal> {
         assert!(connection.is_autocommit(), "the schema is not dropped inside a transaction");
         self.caches.iter_mut().for_each(StatementCache::clear);
+        self.is_tainted = false;
         connection
             .forget_schema()
             .map_err(|error| Fatal::sqlite("reloading statistics", &error))?;
@@ -229,7 +289,8 @@ impl SchemaMemory {
     /// Reloads the schema, once, if the transaction has tried to change anything that SQLite keeps
     /// with it. Whether it was committed does not matter: a savepoint may have been rolled back.
     fn transaction_ended(&mut self, connection: &Connection) -> Result<(), Fatal> {
-        if self.has_new_statistics
+        // A full-text table of a reader may keep an option that a command has replaced.
+        if (self.has_new_statistics || self.has_set_option && self.rules.resets_connection)
             && let Some(readers) = &self.readers
         {
             readers.note_new_statistics();

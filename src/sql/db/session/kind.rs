@@ -107,6 +107,29 @@ pub(crate) fn optimizes_full_text(sql: &str) -> bool {
     calls(sql, "optimize") && is(verb(sql).as_ref(), &["select", "values"])
 }
 
+/// Whether compiling the first statement may change SQLite's schema in memory: see `apply::schema`.
+/// The authorizer lets only those PRAGMAs compile that do no more to it than a query.
+pub(crate) fn taints_schema(sql: &str) -> bool {
+    const HARMLESS: [&str; 14] = [
+        "insert",
+        "update",
+        "delete",
+        "select",
+        "with",
+        "replace",
+        "values",
+        "begin",
+        "commit",
+        "end",
+        "rollback",
+        "savepoint",
+        "release",
+        "pragma",
+    ];
+    let verb = statement_tokens(sql).find(|word| !is(Some(word), &["explain", "query", "plan"]));
+    verb.is_some() && !is(verb.as_ref(), &HARMLESS)
+}
+
 /// Whether it is `PRAGMA integrity_check` or `quick_check`.
 pub(crate) fn checks_integrity(sql: &str) -> bool {
     tokens::begins_with(sql, &["pragma"])

@@ -301,8 +301,12 @@ impl SessionOverlay {
     /// Begins another transaction on the effects of the last one, which has ended. False: the
     /// applier would commit or reload something between the two.
     pub fn begin_next(&mut self, start: Start) -> bool {
-        let schema = &self.applier.observers.schema;
-        if schema.is_changed() || schema.has_temporary || self.applier.connection.is_autocommit() {
+        let Applier { observers, connection, rules, .. } = &self.applier;
+        if observers.schema.is_changed()
+            || observers.schema.has_temporary
+            || rules.resets_connection && connection.writes_virtual()
+            || connection.is_autocommit()
+        {
             return false;
         }
         let last = std::mem::replace(&mut self.session, session_of(start));

@@ -4,7 +4,7 @@
 //! reached, or before the database is replaced.
 
 use super::RowidPool;
-use super::kind::{Control, Kind};
+use super::kind::{Control, Kind, taints_schema};
 use super::overlay::SessionOverlay;
 pub use super::overlay::Start;
 use super::statement::{digest, digest_of_data, has_digest};
@@ -13,6 +13,7 @@ use crate::command::{
     Code, CommitStep, Description, FeatureLevel, SessionState, SqlError, Statement, StepResult,
 };
 use crate::db::fatal::Fatal;
+use crate::db::policy::grants::is_refusal;
 use crate::db::read::pool::{LongRead, Readers};
 use crate::db::spill::{Account, Spill};
 use crate::db::sqlite::Interrupter;
@@ -312,6 +313,10 @@ pub struct OpenOverlay {
     pub number: u32,
     /// The last step may have changed data.
     has_just_written: bool,
+    /// The last statement that was described and has not run, if compiling it taints the schema.
+    described: Option<String>,
+    /// Such a statement was compiled here, and its commit will not have it.
+    has_unlogged_taint: bool,
     /// Set it before a write that takes its rowids from a reservation, and take it afterwards.
     pub supply: Option<RowidPool>,
     /// The next steps are part of a script. Before feature level 4, they answer rows nevertheless.
@@ -356,6 +361,8 @@ impl OpenOverlay {
                 base: Base::default(),
                 number: 0,
                 has_just_written: false,
+                described: None,
+                has_unlogged_taint: false,
                 supply: None,
                 ignores_rows: false,
                 state: start.state,
@@ -421,11 +428,26 @@ impl OpenOverlay {
         let result = self.run(&statement)?;
         let digest = if self.base.level >= FeatureLevel::FOURTH { digest_of_data } else { digest };
         let (digest, has_failed) = (digest(&statement.sql, &result), result.is_err());
-        let is_read = !self.has_just_written && only_reads(&statement.sql);
+        let taints = self.taints(&statement.sql);
+        self.has_unlogged_taint |= self.described.take().is_some_and(|sql| sql != statement.sql)
+            || taints && result.as_ref().is_err_and(is_refusal);
+        let is_read = !self.has_just_written && !taints && only_reads(&statement.sql);
         let (ignores_rows, rowids) = (self.discards_rows(), None);
         let step =
             CommitStep { statement, number, digest, is_read, has_failed, ignores_rows, rowids };
         Ok((result, step))
+    }
+
+    fn taints(&self, sql: &str) -> bool {
+        self.base.level >= FeatureLevel::SIXTH && taints_schema(sql)
+    }
+
+    /// Whether the applier will find what this connection has had in memory. If not, the commit
+    /// must be validated even if no write has come between.
+    pub fn is_like_applier(&self) -> bool {
+        // New statistics may have reached the snapshot before they reached this connection.
+        !self.has_unlogged_taint
+            && self.slot.generation == self.readers.overlays().pool.lock().generation
     }
 
     fn discards_rows(&self) -> bool {
@@ -482,6 +504,10 @@ impl OpenOverlay {
     /// Prepares a statement without running it. After the outer error the transaction is rolled
     /// back.
     pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
+        if self.taints(sql) {
+            let earlier = self.described.replace(sql.to_owned());
+            self.has_unlogged_taint |= earlier.is_some_and(|earlier| earlier != sql);
+        }
         self.with(|held| held.overlay.describe(sql))
     }
 

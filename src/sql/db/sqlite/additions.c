@@ -2,6 +2,7 @@
 //! fails if a new SQLite no longer fits.
 
 #include "written.c"
+#include "resets.c"
 
 // The next five functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.
 typedef struct {

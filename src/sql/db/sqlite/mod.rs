@@ -22,6 +22,7 @@ pub(crate) mod page_cache;
 pub(crate) mod pages;
 mod patched;
 pub(crate) mod read_files;
+mod resets;
 mod rowid_hook;
 mod statement;
 pub(crate) mod sums;
@@ -44,6 +45,7 @@ pub use hooks::{Arguments, AuthRequest, RowAccess, ScalarFunction, Verdict, Vola
 pub(crate) use inspection::{Object, Use};
 pub(crate) use message::Message;
 pub(crate) use patched::Aftermath;
+pub(crate) use resets::SchemaFingerprint;
 pub use statement::{PreparedStatement, Step};
 pub(crate) use sums::vfs::checking_vfs;
 pub(crate) use table_function::TableFunction;

@@ -101,6 +101,9 @@ impl RequestRun<'_> {
             }
             self.string.start =
                 Position { bytes: script.position(), parameters: binder.consumed() };
+            if !self.core().reset_for(script.rest())? {
+                return Ok(End::NeedsAlone);
+            }
             let mut compiled = match self.core().compile(&mut script) {
                 Ok(Some(compiled)) => compiled,
                 Ok(None) => break,

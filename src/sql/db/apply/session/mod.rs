@@ -295,6 +295,7 @@ impl SessionRun {
             return Ok(Ok(Description::default()));
         }
         let _policy = SessionPolicy::begin();
+        self.core(db).reset_for(sql)?;
         Ok(match self.prepare_step(db, sql)? {
             Ok(compiled) => Ok(statement::describe(&compiled.statement)),
             Err(Stepped::Done(Err(error))) => Err(error),
@@ -327,6 +328,9 @@ impl SessionRun {
         step: &Statement,
         only_reads: bool,
     ) -> Result<Stepped, Fatal> {
+        if !self.core(db).reset_for(&step.sql)? {
+            return Ok(Stepped::NeedsAlone);
+        }
         // These two run SQL of their own before their statement is judged.
         let may_change_schema = || grants::in_force().is_none_or(|grants| grants.writes_freely());
         if let Some(alter) = AlterColumn::parse(&step.sql) {

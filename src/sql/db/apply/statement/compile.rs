@@ -13,6 +13,11 @@ use crate::db::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, 
 use crate::db::tokens::{self, Leading};
 
 impl Core<'_> {
+    /// Call it before a client's statement is compiled. False: the entry must be alone for that.
+    pub fn reset_for(&mut self, sql: &str) -> Result<bool, Fatal> {
+        self.db.observers.schema.reset_for(&self.db.connection, sql, self.scope.is_alone)
+    }
+
     /// Takes the next statement from the script. Give an error to [`Core::compile_error`].
     pub fn compile(&mut self, script: &mut Script<'_>) -> Result<Option<Compiled>, SqliteError> {
         let Some(grants) = grants::in_force() else { return self.compile_for_schema(script) };

@@ -61,8 +61,9 @@ const TEXT_TIMED_OUT: &str =
 /// A client's statement, and the facts from its compilation.
 pub(crate) type Compiled = Cached<StatementInfo>;
 
-/// The connection as one statement of a client finds it. A front end calls [`Core::compile`], binds
-/// the values, and then calls [`Core::admit`], [`Core::run`] and [`Core::keep`].
+/// The connection as one statement of a client finds it. A front end calls [`Core::reset_for`] and
+/// [`Core::compile`], binds the values, and then calls [`Core::admit`], [`Core::run`] and
+/// [`Core::keep`].
 pub(crate) struct Core<'a> {
     pub db: &'a mut Applier,
     pub scope: &'a mut Scope,
