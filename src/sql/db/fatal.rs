@@ -36,7 +36,8 @@
 //! schema finds the old one: this connection, the readers, and the node after a restart.
 
 use crate::db::sqlite::{
-    Message, SqliteError, code, disk_failed, forget_disk_failure, memory, temporary_files_fill_disk,
+    Message, SqliteError, code, disk_failed, forget_disk_failure, is_lock_refused, memory,
+    temporary_files_fill_disk,
 };
 use raft::Index;
 use std::fs::File;
@@ -277,6 +278,8 @@ pub(super) fn blame(error: &SqliteError) -> Blame {
     match error.primary() {
         code::SQLITE_CORRUPT if CORRUPT_BY_SQL.contains(&error.code) => Blame::Statement,
         code::SQLITE_CORRUPT if Message::of(&error.text) == Message::DamagedPages => Blame::Machine,
+        // SQLite also says so of a savepoint inside a write, which `optimize()` of FTS3 sets.
+        code::SQLITE_BUSY if !is_lock_refused() => Blame::Unclear,
         primary if CODES_OF_OTHER_PROCESSES.contains(&primary) => Blame::Machine,
         code::SQLITE_CORRUPT
         | code::SQLITE_NOTADB

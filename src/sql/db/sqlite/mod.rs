@@ -56,7 +56,7 @@ pub use vfs::{
     bytes_written, disk_failed, forget_disk_failure, localtime_is_utc, register_clock_vfs,
     temporary_files_fill_disk,
 };
-pub(crate) use vfs::{forget_occupied, occupied};
+pub(crate) use vfs::{forget_occupied, is_lock_refused, occupied};
 pub(crate) use writeback::is_paced;
 pub use writeback::pace;
 pub(crate) use written::Written;

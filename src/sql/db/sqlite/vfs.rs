@@ -74,6 +74,7 @@ fn default_vfs() -> *mut ffi::sqlite3_vfs {
 thread_local! {
     static DISK_FAILED: Cell<bool> = const { Cell::new(false) };
     static TEMPORARY_FULL: Cell<bool> = const { Cell::new(false) };
+    static LOCK_REFUSED: Cell<bool> = const { Cell::new(false) };
     /// Tells the simulator what a power cut cannot take back.
     #[cfg(any(test, feature = "testing"))]
     pub static HAS_SYNCED: Cell<bool> = const { Cell::new(false) };
@@ -158,6 +159,17 @@ pub fn disk_failed() -> bool {
 /// Whether the disk had no space for a temporary file of this thread since [`forget_disk_failure`].
 pub fn temporary_files_fill_disk() -> bool {
     TEMPORARY_FULL.get()
+}
+
+/// Whether the last lock that this thread has asked for was refused. Earlier ones do not count:
+/// SQLite often tries a lock that it can do without.
+pub(crate) fn is_lock_refused() -> bool {
+    LOCK_REFUSED.get()
+}
+
+fn record_lock(rc: c_int) -> c_int {
+    LOCK_REFUSED.set(rc & 0xff == ffi::SQLITE_BUSY);
+    rc
 }
 
 /// Resets [`disk_failed`] and [`temporary_files_fill_disk`].
@@ -340,7 +352,8 @@ unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, bytes: *mut i64) ->
 
 unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, level: c_int) -> c_int {
     // SAFETY: as in `write`.
-    record_failure(unsafe { original(file).xLock.expect("it was replaced")(file, level) })
+    let rc = unsafe { original(file).xLock.expect("it was replaced")(file, level) };
+    record_failure(record_lock(rc))
 }
 
 unsafe extern "C" fn shm_map(
@@ -363,9 +376,9 @@ unsafe extern "C" fn shm_lock(
     flags: c_int,
 ) -> c_int {
     // SAFETY: as in `write`.
-    record_failure(unsafe {
-        original(file).xShmLock.expect("it was replaced")(file, offset, count, flags)
-    })
+    let rc =
+        unsafe { original(file).xShmLock.expect("it was replaced")(file, offset, count, flags) };
+    record_failure(if flags & ffi::SQLITE_SHM_LOCK != 0 { record_lock(rc) } else { rc })
 }
 
 /// This may enlarge the file, because SQLite announces its size here.
