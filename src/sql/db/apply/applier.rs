@@ -261,6 +261,9 @@ impl Applier {
         if rules.resets_connection {
             connection.forget_statements();
         }
+        if rules.corrects_secure_delete {
+            connection.correct_secure_delete();
+        }
         if rules.cancels_all_work {
             connection.meter_functions(work::charge_for_sqlite);
         }

@@ -54,6 +54,8 @@ pub(crate) struct Rules {
     pub digests_values: bool,
     /// Each transaction behaves as on a new connection (`schema`).
     pub resets_connection: bool,
+    /// FTS5's `secure-delete` does not corrupt the index.
+    pub corrects_secure_delete: bool,
 }
 
 impl Rules {
@@ -80,6 +82,7 @@ impl Rules {
             explains_savepoint_limit: fifth,
             digests_values: sixth,
             resets_connection: sixth && !mutant!("connection_remembers"),
+            corrects_secure_delete: sixth,
         }
     }
 }

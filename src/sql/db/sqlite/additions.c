@@ -202,6 +202,26 @@ void ferrolite_set_charge(sqlite3 *db, int (*charge)(u32, int)) {
     db->ferrolite.xCharge = charge;
 }
 
+void ferrolite_correct_secure_delete(sqlite3 *db) {
+    db->ferrolite.bSoundDeletes = 1;
+}
+
+// A page's doclist index belongs to its last term. When that term goes, the one before it must not
+// inherit the index.
+static void ferrolite_drop_doclist_index(Fts5Index *index, Fts5SegIter *term) {
+    Fts5Config *config = index->pConfig;
+    if (index->rc != SQLITE_OK || !term->pDlidx || !config->db->ferrolite.bSoundDeletes) return;
+    index->rc = fts5ExecPrintf(
+        config->db, 0, "UPDATE %Q.'%q_idx' SET pgno = pgno - 1 WHERE segid = %d AND pgno = %lld",
+        config->zDb, config->zName, term->pSeg->iSegid, 2 * (i64)term->iTermLeafPgno + 1);
+}
+
+// The delete flag is the lowest bit of a varint, of which SQLite 3.54 reads only the first byte.
+static int ferrolite_replaces_entry(Fts5Index *index, const u8 *size) {
+    while (index->pConfig->db->ferrolite.bSoundDeletes && *size & 0x80) size++;
+    return *size & 1;
+}
+
 u64 ferrolite_flags(sqlite3 *db) {
     return db->flags;
 }

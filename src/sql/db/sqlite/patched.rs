@@ -11,6 +11,7 @@ unsafe extern "C" {
     pub(super) fn ferrolite_clear_bindings(statement: *mut sqlite3_stmt);
     fn ferrolite_set_random(db: *mut sqlite3, random: extern "C" fn() -> u64);
     fn ferrolite_set_charge(db: *mut sqlite3, charge: extern "C" fn(u32, c_int) -> c_int);
+    fn ferrolite_correct_secure_delete(db: *mut sqlite3);
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
     fn ferrolite_page_writes(db: *mut sqlite3) -> u32;
     fn ferrolite_writes_virtual(db: *mut sqlite3) -> c_int;
@@ -63,6 +64,13 @@ impl Connection {
     pub(crate) fn meter_functions(&self, charge: extern "C" fn(u32, c_int) -> c_int) {
         // SAFETY: `db` is open.
         unsafe { ferrolite_set_charge(self.db, charge) }
+    }
+
+    /// FTS5's `secure-delete` no longer corrupts the index, as it can before SQLite 3.55: with
+    /// `detail=none`, after an update of a long list of positions, and when a frequent term goes.
+    pub(crate) fn correct_secure_delete(&self) {
+        // SAFETY: `db` is open.
+        unsafe { ferrolite_correct_secure_delete(self.db) }
     }
 
     /// The PRAGMAs and options under which a statement would be compiled now.
