@@ -94,6 +94,8 @@ mod applying_tests;
 #[cfg(test)]
 mod checksums_tests;
 #[cfg(test)]
+mod exactness_tests;
+#[cfg(test)]
 mod grants_tests;
 #[cfg(test)]
 mod hash_tests;
