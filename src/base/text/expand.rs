@@ -6,6 +6,11 @@ use std::cell::RefCell;
 /// Replaces every `$NAME` and `${NAME}` by its value, and `$$` by one dollar sign. A name that
 /// `value_of` does not know becomes empty. A dollar sign before anything else stays.
 pub fn expand(text: &str, value_of: impl Fn(&str) -> Option<String>) -> String {
+    replace(text, |name, _| value_of(name))
+}
+
+/// `value_of` also gets the message of `${NAME:?message}`, which may be empty.
+fn replace(text: &str, mut value_of: impl FnMut(&str, Option<&str>) -> Option<String>) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
@@ -17,14 +22,17 @@ pub fn expand(text: &str, value_of: impl Fn(&str) -> Option<String>) -> String {
         }
         let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let braced = after.strip_prefix('{').and_then(|after| after.split_once('}'));
+        let required = braced.and_then(|(inner, _)| inner.split_once(":?"));
+        let required = required.filter(|(name, _)| name.chars().all(is_part));
         let (name, behind) = braced
+            .map(|(inner, behind)| (required.map_or(inner, |(name, _)| name), behind))
             .filter(|(name, _)| name.chars().all(is_part))
             .unwrap_or_else(|| after.split_at(after.find(|c| !is_part(c)).unwrap_or(after.len())));
         if name.is_empty() {
             out.push('$');
             rest = after;
         } else {
-            out.push_str(&value_of(name).unwrap_or_default());
+            out.push_str(&value_of(name, required.map(|(_, message)| message)).unwrap_or_default());
             rest = behind;
         }
     }
@@ -50,10 +58,31 @@ pub fn expand_strictly(text: &str) -> Result<String, SettingsError> {
     expand_all(text, |name| std::env::var(name).ok())
 }
 
+/// As in Compose, `${NAME:?}` and `${NAME:?message}` need a value that is not empty.
+///
+/// # Errors
+/// The first such name that has none.
+pub fn require_values(
+    text: &str,
+    value_of: impl Fn(&str) -> Option<String>,
+) -> Result<(), SettingsError> {
+    let mut error = None;
+    replace(text, |name, message| {
+        let message = message.filter(|_| value_of(name).is_none_or(|value| value.is_empty()))?;
+        let colon = if message.is_empty() { "" } else { ": " };
+        error.get_or_insert(format!(
+            "the variable {name} is required, but is not set or empty{colon}{message}"
+        ));
+        None
+    });
+    error.map_or(Ok(()), |text| Err(SettingsError::Invalid(text)))
+}
+
 fn expand_all(
     text: &str,
     value_of: impl Fn(&str) -> Option<String>,
 ) -> Result<String, SettingsError> {
+    require_values(text, &value_of)?;
     let missing = RefCell::new(None);
     let expanded = expand(text, |name| {
         let value = value_of(name);
@@ -98,6 +127,17 @@ mod tests {
             ("5$ $. ${ ${} ü$", "5$ $. ${ ${} ü$"),
         ] {
             assert_eq!(expand(text, value_of), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_required_variable_needs_a_value_that_is_not_empty() {
+        let value_of = |name: &str| (name != "UNSET").then(|| name.replace("EMPTY", ""));
+        let expanded = expand_all("${A:?}/${B:?name it}/$${EMPTY:?}/${:?}", value_of);
+        assert_eq!(expanded.as_deref(), Ok("A/B/${EMPTY:?}/${:?}"));
+        for (text, end) in [(r#""${UNSET:?}""#, "or empty"), ("a/${EMPTY:?name it}", ": name it")] {
+            let error = expand_all(text, value_of).expect_err(text);
+            assert!(error.contains("is required") && error.ends_with(end), "{error}");
         }
     }
 

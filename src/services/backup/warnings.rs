@@ -9,6 +9,8 @@ use crate::text::file::read_text;
 use crate::text::json_config::{Object, Time, get};
 use crate::text::lint::repeated;
 use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -50,13 +52,28 @@ pub fn of_destination(file: &Path) -> Vec<String> {
 }
 
 fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String> {
-    let kept = |name: &str| value_of(name).filter(|it| !it.is_empty()).or(Some(format!("${name}")));
+    let empty = RefCell::new(BTreeSet::new());
+    let kept = |name: &str| {
+        value_of(name).filter(|it| !it.is_empty()).or_else(|| {
+            empty.borrow_mut().insert(name.to_owned());
+            Some(format!("${name}"))
+        })
+    };
     let sub = |text: String| parse_keys(&text).ok()?.get("sub")?.as_object().cloned();
     let Some((written, actual)) = sub(expand(text, kept)).zip(sub(expand(text, &value_of))) else {
         return Vec::new();
     };
     let warning = |(key, value): (&String, &Value)| {
         let variable = value.as_str().filter(|it| !it.is_empty())?;
+        let actual = actual.get(key).filter(|it| *it != value)?;
+        if actual != "" {
+            // Not the whole value: it may hold a secret.
+            let empty = empty.borrow();
+            let name = empty.iter().rfind(|name| variable.contains(&format!("${name}")))?;
+            return Some(format!(
+                "the variable {name} in {key:?} is empty, so another service may use the same destination. To make that an error, write ${{{name}:?}}"
+            ));
+        }
         let result = match key.as_str() {
             "access_key_id" | "secret_access_key" | "credentials_path" => {
                 ": these credentials are not used, and another identity may sign"
@@ -64,8 +81,7 @@ fn omitted(text: &str, value_of: impl Fn(&str) -> Option<String>) -> Vec<String>
             "endpoint" | "path" | "name" => ": this is another destination",
             _ => "",
         };
-        (actual.get(key)? == "")
-            .then(|| format!("{key:?} is left out, because {variable} is not set or empty{result}"))
+        Some(format!("{key:?} is left out, because {variable} is not set or empty{result}"))
     };
     written.iter().filter_map(warning).collect()
 }

@@ -14,6 +14,7 @@ mod journals;
 mod minio;
 mod order;
 mod reports;
+mod sources;
 
 use crate::support::group::{Group, status};
 use crate::support::node::free_port;

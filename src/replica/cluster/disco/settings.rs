@@ -4,7 +4,7 @@
 use crate::client::TlsSettings;
 use crate::config::DiscoConfig;
 use crate::config::address::split_host_port;
-use crate::text::expand::expand_env;
+use crate::text::expand::{expand_env, require_values};
 use crate::text::file::read_text;
 use crate::text::json_config::{Case, SettingsError, Text, from_value, parse_object};
 use crate::tls::CertificateFiles;
@@ -24,7 +24,10 @@ pub(super) struct Settings(Value);
 
 impl Settings {
     pub fn read(disco: &DiscoConfig) -> Result<Settings, SettingsError> {
-        Settings::parse(&expand_env(text_of(disco)?.as_deref().unwrap_or("{}")))
+        let text = text_of(disco)?;
+        let text = text.as_deref().unwrap_or("{}");
+        require_values(text, |name| std::env::var(name).ok())?;
+        Settings::parse(&expand_env(text))
     }
 
     pub fn parse(text: &str) -> Result<Settings, SettingsError> {

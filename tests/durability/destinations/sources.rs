@@ -1,0 +1,27 @@
+//! How commands and nodes are told of a destination, and where a restore may write.
+
+use super::*;
+
+#[test]
+fn an_empty_variable_in_a_path_is_a_warning_or_on_request_an_error() {
+    for keys in [periodic(), continuous()] {
+        let mut site = Site::new(&keys);
+        site.environment.push(("TENANT".into(), String::new()));
+        let check = ["check", "-auto-backup", "backup.json", "node"];
+        site.destination["sub"]["dir"] = json!(site.path("nas/${TENANT}"));
+        site.configure(&keys);
+        let warning = "the variable TENANT in \"dir\" is empty";
+        assert!(site.run(&check).expect("only a warning").contains(warning));
+        site.launch("node").start().wait_for_log(warning);
+
+        site.destination["sub"]["dir"] = json!(site.path("nas/${TENANT:?name the tenant}"));
+        site.configure(&keys);
+        let error = "TENANT is required, but is not set or empty: name the tenant";
+        assert!(site.run(&check).expect_err("an error").contains(error));
+        assert!(site.restore(&[]).expect_err("an error").contains(error));
+        site.refuses_to_rebuild("other", error);
+        site.environment.push(("TENANT".into(), "shop".into()));
+        back_up(&site.launch("node").start(), 1);
+        assert!(site.path("nas/shop/db").exists());
+    }
+}
