@@ -3,11 +3,14 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Whether the directory holds nothing but files with these names.
+/// At the top of an empty volume: of ext4, NetApp, Ceph and ZFS.
+const OF_FILE_SYSTEMS: [&str; 4] = ["lost+found", ".snapshot", ".snap", ".zfs"];
+
+/// Whether the directory holds nothing but files with these names, and what a new file system has.
 pub fn holds_only(dir: &Path, names: &[&str]) -> io::Result<bool> {
     for file in std::fs::read_dir(dir)? {
         let found = file?.file_name();
-        if !names.iter().any(|name| found == *name) {
+        if !names.iter().chain(&OF_FILE_SYSTEMS).any(|name| found == *name) {
             return Ok(false);
         }
     }

@@ -25,3 +25,15 @@ fn an_empty_variable_in_a_path_is_a_warning_or_on_request_an_error() {
         assert!(site.path("nas/shop/db").exists());
     }
 }
+
+#[test]
+fn a_restore_fills_a_new_volume_and_no_other_directory() {
+    let site = Site::new(&continuous());
+    back_up(&site.launch("node").start(), 2);
+    std::fs::create_dir_all(site.path("volume/lost+found")).expect("a directory");
+    let restore = || site.run(&["restore", "backup.json", "volume"]);
+    restore().expect("it counts as empty");
+    assert!(restore().expect_err("it holds a node").contains("is not empty"));
+    assert!(site.path("volume/lost+found").exists());
+    assert_eq!(site.launch_with("volume", &[]).start().number(COUNT), 2);
+}
