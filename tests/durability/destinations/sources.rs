@@ -37,3 +37,16 @@ fn a_restore_fills_a_new_volume_and_no_other_directory() {
     assert!(site.path("volume/lost+found").exists());
     assert_eq!(site.launch_with("volume", &[]).start().number(COUNT), 2);
 }
+
+#[test]
+fn a_configuration_file_needs_no_suffix() {
+    for keys in [periodic(), continuous()] {
+        let site = Site::new(&keys);
+        back_up(&site.launch("node").start(), 2);
+        std::fs::rename(site.path("backup.json"), site.path("secret")).expect("it is there");
+        site.run(&["backups", "secret"]).expect("a list");
+        site.run(&["verify", "secret"]).expect("good backups");
+        site.run(&["restore", "secret", "new"]).expect("a restore");
+        assert_eq!(site.launch_with("new", &[]).start().number(COUNT), 2);
+    }
+}

@@ -36,14 +36,15 @@ pub(super) fn find_with(
 ) -> Result<Inventory, BackupError> {
     let source = &options.source;
     let location = Location::from_text(source).map_err(BackupError::other)?;
-    let warnings = match source.ends_with(".json") {
+    let is_configuration = Location::is_configuration(source);
+    let warnings = match is_configuration {
         true => warnings::of_destination(Path::new(source)),
         false => location.unused_credentials(),
     };
     warnings.iter().for_each(|warning| output.note(format_args!("Warning: {warning}.")));
     let keys = match &options.identity {
         Some(path) => Keys::of_identity_file(path)?,
-        None if source.ends_with(".json") && Path::new(source).is_file() => {
+        None if is_configuration => {
             read_keys("configuration", Path::new(source)).map_err(BackupError::other)?
         }
         None => Keys::default(),

@@ -17,6 +17,8 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
+const CONFIGURATION_BYTES_MAX: u64 = 1024 * 1024;
+
 /// A path in a storage. It names one object, or all objects below it: the caller decides.
 ///
 /// `Display` and `Debug` show nothing secret.
@@ -72,8 +74,7 @@ impl Location {
     /// - `s3://bucket/path?endpoint=URL&region=NAME&path_style=false`; the part behind `?` is only
     ///   needed for services that are not Amazon's
     /// - `gs://bucket/path?endpoint=URL&credentials=FILE`
-    /// - the path of a configuration file that ends in `.json`. Variables of the environment are
-    ///   replaced in it.
+    /// - the path of a configuration file. Variables of the environment are replaced in it.
     ///
     /// # Errors
     /// What is wrong, without any value that may be secret.
@@ -88,9 +89,19 @@ impl Location {
             Some(("file", path)) => from_path(path)?,
             Some((scheme @ ("s3" | "gs"), rest)) => from_url(scheme, rest)?,
             Some((scheme, _)) => return Err(format!("{scheme}:// is not a supported storage")),
-            None if text.ends_with(".json") && Path::new(text).is_file() => from_file()?,
+            None if Location::is_configuration(text) => from_file()?,
             None => from_path(text)?,
         })
+    }
+
+    /// Whether this names a configuration file. A mounted secret often has no suffix, but no kind
+    /// of backup begins like a JSON object.
+    pub(crate) fn is_configuration(text: &str) -> bool {
+        let Some(file) = Path::new(text).metadata().ok().filter(|it| it.is_file()) else {
+            return false;
+        };
+        let is_object = || read_text(text).is_ok_and(|it| it.trim_start().starts_with('{'));
+        text.ends_with(".json") || file.len() <= CONFIGURATION_BYTES_MAX && is_object()
     }
 
     pub fn kind(&self) -> Kind {
