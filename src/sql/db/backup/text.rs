@@ -65,6 +65,7 @@ impl Dump<'_, '_> {
     fn all(&mut self) -> io::Result<()> {
         self.rows.out.write_all(b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n")?;
         let tables = self.catalogue("type = 'table' ORDER BY name")?;
+        self.name_unknown()?;
         let chosen =
             |table: &&CatalogueRow| self.is_chosen(&table.name) && !belongs_to_sqlite(&table.name);
         let (virtual_tables, plain): (Vec<_>, Vec<_>) =
@@ -96,6 +97,27 @@ impl Dump<'_, '_> {
             true => b"COMMIT;\n",
             false => b"-- This backup is not complete. To load what there is, write COMMIT; behind this line.\n",
         })
+    }
+
+    /// Says which of the chosen names are neither a table nor a view.
+    fn name_unknown(&mut self) -> io::Result<()> {
+        if self.only.is_empty() {
+            return Ok(());
+        }
+        let all = self.catalogue("type IN ('table', 'view')")?;
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            self.only.iter().partition(|name| all.iter().any(|it| it.name == **name));
+        for name in unknown {
+            let similar = all.iter().find(|it| it.name.eq_ignore_ascii_case(name));
+            let hint = similar.map(|it| format!(", but there is {:?}", it.name));
+            let text = format!("there is no table {name:?}{}", hint.unwrap_or_default());
+            log::warn!(target: "db", "a backup lacks a table that was asked for: {text}");
+            // A dump of nothing stays that of rqlite, byte for byte.
+            if !known.is_empty() {
+                writeln!(self.rows.out, "-- Not in this backup: {text}")?;
+            }
+        }
+        Ok(())
     }
 
     /// Records what could not be read, so that the rest can still be written.
