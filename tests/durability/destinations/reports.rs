@@ -16,13 +16,13 @@ fn report(site: &Site, command: &str, source: &str) -> Value {
 fn a_periodic_backup_is_listed_and_its_damage_reported() {
     let site = Site::new(&with(periodic(), "verify"));
     let mut node = site.launch("node").start();
-    back_up(&node, 1);
+    alarms::wait_for_restore_test(&node, back_up(&node, 1));
     node.kill9();
     let listed = report(&site, "backups", "backup.json");
     let bytes = std::fs::read(site.path("nas/db")).expect("the backup");
     assert_eq!(listed["newest"], json!({"backup": "db"}), "{listed}");
     assert_eq!(listed["periodic"][0]["bytes"], bytes.len());
-    assert_eq!(listed["periodic"][0]["verified"], "no");
+    assert_eq!(listed["periodic"][0]["verified"], "yes");
     assert_eq!(report(&site, "verify", "backup.json")["periodic"][0]["verified"], "yes");
 
     std::fs::write(site.path("nas/db"), &bytes[..bytes.len() / 2]).expect("writable");
@@ -39,11 +39,22 @@ fn continuous_backups_are_listed_with_their_ranges() {
     let index = back_up(&node, 1);
     poll("a base backup", LIMIT, || backups(&node)["verified"]["ok"].as_bool());
     node.kill9();
-    for (command, verified) in [("backups", "no"), ("verify", "yes")] {
+    for command in ["backups", "verify"] {
         let found = report(&site, command, "backup.json");
         let ranges = found["continuous"][0]["ranges"].as_array().expect("a list");
         let newest = ranges.last().expect("a range");
         assert!(newest["to_index"].as_u64() >= Some(index), "{found}");
-        assert_eq!(newest["verified"], verified, "{found}");
+        assert_eq!(newest["verified"], "yes", "{found}");
+    }
+}
+
+#[test]
+fn a_backup_without_a_restore_test_is_not_listed_as_verified() {
+    for (mut keys, at) in [(periodic(), "/periodic/0"), (continuous(), "/continuous/0/ranges/0")] {
+        keys["verify"] = json!(false);
+        let site = Site::new(&keys);
+        back_up(&site.launch("node").start(), 1);
+        let listed = report(&site, "backups", "backup.json");
+        assert_eq!(listed.pointer(at).expect("a backup")["verified"], "no", "{listed}");
     }
 }

@@ -17,7 +17,7 @@ use crate::backup::storage::{Error, Location};
 use crate::node::epoch;
 use crate::sys::cancel::Cancel;
 use raft::{ClusterId, Index};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const LIST_TIME_MAX: Duration = Duration::from_secs(600);
@@ -59,6 +59,8 @@ pub struct Inventory {
     timelines: Vec<Timeline>,
     /// Of each cluster in the catalog. Empty: it has one history.
     forks: BTreeMap<ClusterId, Vec<Fork>>,
+    /// See [`Part::passed`]. Empty until [`Inventory::read_restore_tests`].
+    passed: BTreeSet<String>,
 }
 
 impl Inventory {
@@ -110,8 +112,16 @@ impl Inventory {
         for (cluster, backups) in &catalog.clusters {
             forks.insert(*cluster, forks::find(&destination, *cluster, backups)?);
         }
-        let location = location.clone();
-        Ok(Inventory { location, destination, catalog, periodic, timelines, forks })
+        let (location, passed) = (location.clone(), BTreeSet::new());
+        Ok(Inventory { location, destination, catalog, periodic, timelines, forks, passed })
+    }
+
+    pub fn read_restore_tests(&mut self) -> Result<(), Error> {
+        if !self.catalog.clusters.is_empty() {
+            let listed = self.destination.storage.list(BASES, LIST_TIME_MAX)?;
+            self.passed = listed.into_iter().map(|it| it.name).collect();
+        }
+        Ok(())
     }
 
     /// # Errors
@@ -159,10 +169,15 @@ impl Inventory {
     pub fn parts(&self) -> Vec<Part<'_>> {
         let mut parts = Vec::new();
         for (&cluster, backups) in &self.catalog.clusters {
-            let forks = &self.forks[&cluster];
-            parts.extend(forks.is_empty().then_some(Part { cluster, history: None, backups }));
+            let (forks, passed) = (&self.forks[&cluster], &self.passed);
+            parts.extend(forks.is_empty().then_some(Part {
+                cluster,
+                history: None,
+                backups,
+                passed,
+            }));
             for Fork { summary, backups, .. } in forks {
-                parts.push(Part { cluster, history: Some(&summary.id), backups });
+                parts.push(Part { cluster, history: Some(&summary.id), backups, passed });
             }
         }
         parts

@@ -120,7 +120,7 @@ impl PeriodicBackups {
         verdicts: Option<&[Verdict]>,
     ) -> impl Iterator<Item = (&PeriodicBackup, &'static str)> {
         let verified = move |at: usize| match verdicts.map(|verdicts| &verdicts[at]) {
-            None => "no",
+            None => objects::verified(&self.survey.backups[at].metadata),
             Some(Verdict::Good) => "yes",
             Some(Verdict::Readable) => "readable",
             Some(Verdict::Bad(_)) => "damaged",

@@ -49,7 +49,8 @@ pub(super) fn find_with(
         }
         None => Keys::default(),
     };
-    let inventory = Inventory::find(&location, &keys, &Cancel::default())?;
+    let mut inventory = Inventory::find(&location, &keys, &Cancel::default())?;
+    inventory.read_restore_tests()?;
     inventory.warning().into_iter().for_each(|warning| output.note(warning));
     Ok(inventory)
 }

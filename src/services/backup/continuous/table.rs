@@ -7,6 +7,7 @@ use crate::text::size::friendly;
 use crate::text::time;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 const COLUMNS: usize = 8;
 const HEAD: [&str; COLUMNS] =
@@ -25,6 +26,8 @@ pub struct Part<'a> {
     pub cluster: ClusterId,
     pub history: Option<&'a str>,
     pub backups: &'a Backups,
+    /// The objects that say which base backups have passed their restore tests.
+    pub passed: &'a BTreeSet<String>,
 }
 
 /// Each part with the ranges of its log in which every moment can be restored. `damages`: all
@@ -73,7 +76,13 @@ impl Part<'_> {
                     && damage.first <= range.to.index
                     && damage.last >= range.from.index
             };
+            let mut bases = self.backups.bases.iter().map(|base| &base.name);
+            let has_passed = bases.any(|base| {
+                (range.from.index..=range.to.index).contains(&base.applied.index)
+                    && self.passed.contains(&base.passed())
+            });
             let verified = match damages {
+                None if has_passed => "yes",
                 None => "no",
                 Some(damages) if damages.iter().any(is_within) => "damaged",
                 Some(_) => "yes",

@@ -36,6 +36,19 @@ pub struct Id {
     pub cluster: String,
 }
 
+/// In the metadata of a backup that has passed its restore test: the hash that it had.
+pub const PASSED: &str = "ferrolite-passed";
+
+/// What a list says of a backup without reading it.
+pub fn verified(metadata: &Metadata) -> &'static str {
+    match metadata.get(CONTENT) {
+        None => "no",
+        hash if hash == metadata.get(PASSED) => "yes",
+        // It was made with `verify`, but a bucket has no place for the result.
+        Some(_) => "unknown",
+    }
+}
+
 /// The hash of what a backup must contain. `None` too if a newer release has computed it.
 pub fn content(metadata: &Metadata) -> Option<LogicalHash> {
     if metadata.get(CONTENT_FORMAT).is_some_and(|format| format.parse() != Ok(hash::FORMAT)) {

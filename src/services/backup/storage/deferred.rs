@@ -64,4 +64,8 @@ impl Storage for Deferred {
     fn last_upload(&self) -> Option<String> {
         self.storage().ok()?.last_upload()
     }
+
+    fn annotate(&self, name: &str, key: &str, value: &str) -> Result<(), Error> {
+        self.storage()?.annotate(name, key, value)
+    }
 }

@@ -201,6 +201,16 @@ impl Storage for Directory {
     fn last_upload(&self) -> Option<String> {
         described_name(&read_json(&self.root.join(DESCRIPTION))?).map(str::to_owned)
     }
+
+    fn annotate(&self, name: &str, key: &str, value: &str) -> Result<(), Error> {
+        let beside = metadata_path(&self.path(name)?, "meta");
+        let found = read_json(&beside).filter(|it| it["metadata"].is_object());
+        let Some(mut found) = found else { return Ok(()) };
+        found["metadata"][key] = value.into();
+        let temporary = Temporary::new(parent(&beside))?;
+        self.write(&temporary.0, &mut found.to_string().as_bytes(), None, None)?;
+        std::fs::rename(&temporary.0, &beside).map_err(|error| failure(&beside, &error))
+    }
 }
 
 /// A file that is removed at the end, unless it was renamed.

@@ -133,6 +133,12 @@ pub trait Storage: fmt::Debug + Send + Sync {
     fn last_upload(&self) -> Option<String> {
         None
     }
+
+    /// Adds to the metadata of an object that has some. A bucket cannot, and does nothing.
+    #[doc(hidden)]
+    fn annotate(&self, _name: &str, _key: &str, _value: &str) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 /// Like [`Storage::probe`], but it returns in time also if a file system hangs.

@@ -182,6 +182,10 @@ impl Uploader {
         if cancel.is_cancelled() {
             return;
         }
+        if tested.is_ok() {
+            // Only the list of backups depends on it.
+            let _ = storage.annotate(name, objects::PASSED, &blake3::Hash::from(hash).to_hex());
+        }
         let problem = tested.as_ref().err().map(|failure| failure.text.clone());
         let test = RestoreTest::ended("uploader", &format!("the backup {name}"), index, problem);
         self.report.state.lock().restore_test = Some(test);
