@@ -67,9 +67,9 @@ fn backups_of(status: &Value) -> Vec<Backup> {
         ("periodic", "auto_backups", "upload_destination", "last_upload_time"),
         ("continuous", "continuous_backups", "place", "sent_time"),
     ];
-    let of_kind = |(kind, part, destination, time)| {
+    let of_kind = |(kind, part, destination, time): (_, _, _, &str)| {
         let part: &Value = status.get::<&str>(part)?;
-        let time = text(part.get::<&str>(time).unwrap_or(&Value::Null))
+        let time = text(part.get("newest_backup_time").unwrap_or(&part[time]))
             .filter(|it| parse_us(it).is_some_and(|us| us > 0));
         Some(Backup { kind, destination: part.get::<&str>(destination).and_then(text), time })
     };

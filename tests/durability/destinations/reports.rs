@@ -58,3 +58,16 @@ fn a_backup_without_a_restore_test_is_not_listed_as_verified() {
         assert_eq!(listed.pointer(at).expect("a backup")["verified"], "no", "{listed}");
     }
 }
+
+#[test]
+fn a_restarted_leader_knows_the_time_of_the_newest_backup() {
+    let site = Site::new(&periodic());
+    let launch = site.launch("node");
+    back_up(&launch.start(), 1);
+    let node = launch.start();
+    poll("the time", LIMIT, || backups(&node)["newest_backup_time"].as_str().map(drop));
+    let shown = site.run(&["status", "-json", &format!("127.0.0.1:{}", node.port())]);
+    let shown: Value = serde_json::from_str(&shown.unwrap_or_else(|text| text)).expect("JSON");
+    assert_eq!(shown["backups"][0]["time"], backups(&node)["newest_backup_time"], "{shown}");
+    assert_eq!(node.counter("uploader", "num_uploads_ok"), 0);
+}

@@ -5,8 +5,6 @@ import { failure, h, menu, say } from "./dom.js";
 import { importButton } from "./import.js";
 import { ago, bytes } from "./values.js";
 
-const SINCE_EVER = "0001";
-
 export async function showBackups(container) {
   const state = h("div", { class: "cards" });
   container.replaceChildren(
@@ -58,16 +56,23 @@ export async function showBackups(container) {
 function cards(status) {
   const found = [];
   const { auto_backups: whole, continuous_backups: continuous } = status;
+  // Only the leader knows the state of the backups.
+  const leads = status.store?.raft?.state === "Leader";
+  const leader = status.store?.leader?.node_id;
+  const elsewhere = leader ? `see the leader, ${leader}` : "unknown without a leader";
+  const age = (time, problem) =>
+    time ? ago(time) : !leads ? elsewhere : problem ? "unknown" : "none yet";
   if (whole) {
-    const hasOne = !whole.last_upload_time.startsWith(SINCE_EVER);
     found.push(
-      card("Automatic backups", whole.error, hasOne ? ago(whole.last_upload_time) : "none yet", [
+      card("Automatic backups", whole.error, age(whole.newest_backup_time, whole.error), [
         ["To", whole.upload_destination],
         ["Looks every", whole.upload_interval],
         [
           "Tested",
           !whole.verified
-            ? "no"
+            ? leads
+              ? "no"
+              : elsewhere
             : whole.verified.ok
               ? `restored and compared, ${ago(whole.verified.time)}`
               : whole.verified.error,
@@ -77,15 +82,10 @@ function cards(status) {
   }
   if (continuous) {
     found.push(
-      card(
-        "Continuous backups",
-        continuous.error,
-        continuous.sent_time ? ago(continuous.sent_time) : "none yet",
-        [
-          ["To", continuous.place],
-          ["Sent by", continuous.active ? "this node" : "the leader"],
-        ],
-      ),
+      card("Continuous backups", continuous.error, age(continuous.sent_time, continuous.error), [
+        ["To", continuous.place],
+        ["Sent by", continuous.active ? "this node" : "the leader"],
+      ]),
     );
   }
   if (status.edge) {

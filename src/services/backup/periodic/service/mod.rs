@@ -256,6 +256,7 @@ impl Uploader {
         let Some((newest, id)) = newest.and_then(|it| Some((it, it.id.as_ref()?))) else {
             return self.first_wait;
         };
+        self.report.state.lock().inherited = Some(newest.entry.modified);
         if id.index > index {
             // A recovery by hand has given up what it holds.
             return Wait::new(Duration::ZERO);

@@ -17,6 +17,8 @@ pub type Report = report::Report<State>;
 pub struct State {
     pub interval: Duration,
     pub last: Option<Upload>,
+    /// When an earlier process or leader has stored the newest backup.
+    pub inherited: Option<SystemTime>,
     pub restore_test: Option<RestoreTest>,
     /// Why the last attempt has failed.
     pub problem: Option<String>,
@@ -62,6 +64,9 @@ impl Service for Report {
             "last_upload_duration": duration::format(last.map_or(Duration::ZERO, |last| last.took)),
             "last_index": last.map_or(0, |last| last.index).to_string(),
         });
+        if let Some(time) = last.map(|last| last.time).or(state.inherited) {
+            status["newest_backup_time"] = json!(rfc3339_local(time, Digits::None));
+        }
         let mut problems =
             state.problem.clone().into_iter().chain(state.findings()).chain(self.access.alarm());
         if let Some(problem) = problems.next() {
