@@ -3,6 +3,7 @@
 
 use crate::backup::destination::Destination;
 use crate::backup::error::{BackupError, Context};
+use crate::backup::mount::MountGuard;
 use crate::backup::schedule::backoff;
 use crate::backup::storage::{self, Error};
 use crate::backup::task;
@@ -60,10 +61,17 @@ impl Access {
     }
 
     /// Probes the object `name` until access is proven.
-    pub fn watch(self: &Arc<Self>, destination: Destination, name: String) -> io::Result<()> {
+    pub fn watch(
+        self: &Arc<Self>,
+        destination: Destination,
+        name: String,
+        guard: Arc<MountGuard>,
+    ) -> io::Result<()> {
         let (access, Destination { storage, cancel, .. }) = (Arc::clone(self), destination);
         let watch = move || {
             let mut failures = 0;
+            // The probe of a new node came before the guard was armed.
+            let _ = guard.admit();
             while !access.is_proven() {
                 let Err(error) = storage.probe(&name, PROBE_TIME_MAX) else {
                     return access.prove();

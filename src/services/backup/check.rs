@@ -2,6 +2,7 @@
 
 use super::access::PROBE_TIME_MAX;
 use super::continuous::{self, Settings};
+use super::mount::MountGuard;
 use super::periodic::settings::{self, BackupSettings, IfMissing, RestoreSettings};
 use super::storage::{Kind, Location};
 use super::{task, warnings};
@@ -27,7 +28,12 @@ pub struct Findings {
 pub fn check(config: &Config) -> Findings {
     let mut findings = Findings { errors: Vec::new(), warnings: warnings(config) };
     if let Some(file) = config.services.auto_backup.clone() {
-        findings.add("auto-backup", move || destination(&file));
+        let guard = MountGuard::of(&file);
+        guard.arm(&config.data_dir);
+        findings.add("auto-backup", move || {
+            guard.check()?;
+            destination(&file)
+        });
     }
     if let Some(file) = config.services.auto_restore.clone() {
         let has_data = Node::exists(&config.data_dir).unwrap_or(false);
@@ -100,7 +106,7 @@ fn destination(file: &Path) -> Verdict {
     Ok(warning.or(keys.check().err().map(|error| error.to_string())))
 }
 
-/// The node creates what is missing of `dir`.
+/// The first start creates what is missing of `dir`.
 fn writable(dir: &Path) -> Verdict {
     let exists = |path: &&Path| match path.symlink_metadata() {
         Err(error) => error.kind() != io::ErrorKind::NotFound,

@@ -3,6 +3,7 @@
 
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError;
+use crate::backup::mount::MountGuard;
 use crate::backup::schedule::retry;
 use crate::backup::storage::{Deferred, Error, ErrorKind, Location, Storage, TRANSFER_TIME_MAX};
 use crate::db::Fatal;
@@ -72,9 +73,14 @@ pub struct Destination {
 
 impl Destination {
     /// For a node that makes backups. Nothing is opened before the first call.
-    pub fn deferred(directory: Location, keys: Keys) -> Destination {
+    pub(crate) fn deferred(
+        directory: Location,
+        keys: Keys,
+        guard: &Arc<MountGuard>,
+    ) -> Destination {
         let cancel = Cancel::default();
-        Destination { storage: Arc::new(Deferred::new(directory, &cancel)), cancel, keys }
+        let storage = Arc::new(Deferred::new(directory, &cancel, Arc::clone(guard)));
+        Destination { storage, cancel, keys }
     }
 
     /// Reads an object without which backups can go on. `None`: it is missing, or the credentials

@@ -6,6 +6,7 @@
 use super::access::Access;
 use super::age;
 use super::destination::Destination;
+use super::mount::MountGuard;
 use crate::coordinator::{Coordinator, Service};
 use crate::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
@@ -33,6 +34,7 @@ impl<S: Default + 'static> Report<S> {
         self: &Arc<Self>,
         destination: &Destination,
         probed: &str,
+        guard: &Arc<MountGuard>,
         coordinator: &Coordinator,
         alarm: Alarm,
     ) -> io::Result<()>
@@ -40,7 +42,7 @@ impl<S: Default + 'static> Report<S> {
         Self: Service,
     {
         age::watch_clock();
-        self.access.watch(destination.clone(), probed.to_owned())?;
+        self.access.watch(destination.clone(), probed.to_owned(), Arc::clone(guard))?;
         coordinator.services.show(Arc::clone(self) as _, alarm);
         Ok(())
     }

@@ -42,7 +42,8 @@ fn damage_each_way(keys: &Value, is_victim: impl Fn(&str) -> bool) {
                 "flip" => std::fs::write(&path, bytes),
                 "cut" => std::fs::write(&path, &bytes[..10]),
                 "delete" => std::fs::remove_file(&path),
-                _ => std::fs::rename(site.path("nas"), site.path("gone")),
+                _ => std::fs::rename(site.path("nas"), site.path("gone"))
+                    .and_then(|()| std::fs::create_dir(site.path("nas"))),
             };
             done.expect(way);
         });
@@ -144,6 +145,7 @@ fn a_node_with_data_serves_without_its_destination() {
         write(&node, 2);
         node.wait_for_alarms("cannot write to the destination");
         std::fs::remove_file(site.path("nas")).expect("it is there");
+        std::fs::create_dir(site.path("nas")).expect("a directory");
         node.wait_for_alarms("no alarms");
         backed_up(&node);
         drop(node);

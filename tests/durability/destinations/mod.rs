@@ -12,6 +12,7 @@ mod forks;
 mod gaps;
 mod journals;
 mod minio;
+mod mounts;
 mod order;
 mod reports;
 mod sources;

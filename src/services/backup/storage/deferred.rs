@@ -1,7 +1,8 @@
 //! A storage that is opened at its first use. A key file that is missing when a node starts then
-//! fails the backups until it is back, and not the node.
+//! fails the backups until it is back, and not the node. So does a directory that has vanished.
 
 use super::{Entry, Error, Head, Location, Metadata, Storage};
+use crate::backup::mount::MountGuard;
 use crate::sys::cancel::Cancel;
 use std::io::Read;
 use std::sync::{Arc, OnceLock};
@@ -11,15 +12,17 @@ use std::time::Duration;
 pub struct Deferred {
     directory: Location,
     cancel: Cancel,
+    guard: Arc<MountGuard>,
     opened: OnceLock<Arc<dyn Storage>>,
 }
 
 impl Deferred {
-    pub fn new(directory: Location, cancel: &Cancel) -> Deferred {
-        Deferred { directory, cancel: cancel.clone(), opened: OnceLock::new() }
+    pub fn new(directory: Location, cancel: &Cancel, guard: Arc<MountGuard>) -> Deferred {
+        Deferred { directory, cancel: cancel.clone(), guard, opened: OnceLock::new() }
     }
 
     fn storage(&self) -> Result<&Arc<dyn Storage>, Error> {
+        self.guard.admit()?;
         if let Some(storage) = self.opened.get() {
             return Ok(storage);
         }
@@ -58,7 +61,9 @@ impl Storage for Deferred {
     }
 
     fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error> {
-        self.storage()?.probe(name, timeout)
+        self.storage()?.probe(name, timeout)?;
+        // The probe may have created the directory.
+        self.guard.admit()
     }
 
     fn last_upload(&self) -> Option<String> {

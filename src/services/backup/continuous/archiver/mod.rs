@@ -37,6 +37,7 @@ use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::history::Mark;
+use crate::backup::mount::MountGuard;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
 use crate::backup::{task, work_dir};
@@ -79,6 +80,7 @@ pub struct Archive {
     settings: Settings,
     destination: Destination,
     report: Arc<Report>,
+    guard: Arc<MountGuard>,
 }
 
 /// The running thread.
@@ -98,9 +100,11 @@ impl Archive {
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<Option<Archive>, String> {
         let Some(settings) = Settings::read(path)? else { return Ok(None) };
-        let destination = Destination::deferred(settings.location.clone(), settings.keys.clone());
+        let guard = Arc::new(MountGuard::of(path));
+        let destination =
+            Destination::deferred(settings.location.clone(), settings.keys.clone(), &guard);
         let report = Report::new(settings.location.to_string());
-        Ok(Some(Archive { settings, destination, report }))
+        Ok(Some(Archive { settings, destination, report, guard }))
     }
 
     /// Checks that the destination can be written to. A destination that cannot be reached now must
@@ -109,7 +113,7 @@ impl Archive {
     /// # Errors
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
-        let Archive { settings, destination, report } = self;
+        let Archive { settings, destination, report, .. } = self;
         let shown = &report.destination;
         if let Some(error) = report.access.check(destination, PROBE, settings.verify, shown)? {
             log::warn!(target: "archive", "{shown} cannot be reached now: {error}");
@@ -132,12 +136,19 @@ impl Archive {
         let applied = node.shared().facts.applied_at_start;
         let history = work_dir::clear(dir).and_then(|()| History::open(dir, &fingerprint, applied));
         let history = history.context(dir.display())?;
+        self.guard.arm(dir);
         let (send_tx, send_rx) = bounded(1);
         let Destination { storage, cancel, .. } = self.destination.clone();
         let (report, lag) = (Arc::clone(&self.report), self.settings.lag);
         log::info!(target: "archive", "continuous backups go to {}, every {lag:?}", report.destination);
         let no_thread = |error| format!("cannot start the thread for continuous backups: {error}");
-        let started = report.start(&self.destination, PROBE, coordinator, Alarm::ContinuousBackups);
+        let started = report.start(
+            &self.destination,
+            PROBE,
+            &self.guard,
+            coordinator,
+            Alarm::ContinuousBackups,
+        );
         started.map_err(no_thread)?;
         let calls = Calls { storage, report, batch_size: BatchSize::default() };
         let archiver = Archiver {

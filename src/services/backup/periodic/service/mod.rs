@@ -21,6 +21,7 @@ use crate::backup::age::unix_us;
 use crate::backup::destination::Destination;
 use crate::backup::error::Context;
 use crate::backup::lineage::{Origin, Replaced};
+use crate::backup::mount::MountGuard;
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
 use crate::backup::storage::{Entry, Kind};
 use crate::backup::task;
@@ -57,6 +58,7 @@ pub struct Plan {
     destination: Destination,
     name: String,
     report: Arc<Report>,
+    guard: Arc<MountGuard>,
 }
 
 /// The running thread.
@@ -76,7 +78,9 @@ impl Plan {
             settings.location.directory_and_name().context("failed to create storage client")?;
         let report = Report::new(settings.location.destination());
         report.state.lock().interval = settings.interval;
-        Ok(Plan { settings, destination: Destination::deferred(directory, keys), name, report })
+        let guard = Arc::new(MountGuard::of(path));
+        let destination = Destination::deferred(directory, keys, &guard);
+        Ok(Plan { settings, destination, name, report, guard })
     }
 
     /// Checks that the destination can be written to. A destination that cannot be reached now must
@@ -85,7 +89,7 @@ impl Plan {
     /// # Errors
     /// The configuration is wrong.
     pub fn check(&self) -> Result<(), String> {
-        let Plan { settings, destination, name, report } = self;
+        let Plan { settings, destination, name, report, .. } = self;
         let shown = &report.destination;
         let what = if settings.location.kind() == Kind::File { "directory" } else { shown };
         if let Some(error) = report.access.check(destination, name, settings.verify, what)? {
@@ -109,7 +113,14 @@ impl Plan {
         // Only a node without data has been through `check`.
         let is_new = origin.is_none() && report.access.is_proven();
         let first_wait = Wait::new(if is_new { self.settings.interval } else { Duration::ZERO });
-        report.start(&self.destination, &self.name, coordinator, Alarm::PeriodicBackups)?;
+        self.guard.arm(&dir);
+        report.start(
+            &self.destination,
+            &self.name,
+            &self.guard,
+            coordinator,
+            Alarm::PeriodicBackups,
+        )?;
         let uploader = Uploader {
             plan: self,
             coordinator: Arc::clone(coordinator),
