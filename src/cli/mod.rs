@@ -3,6 +3,7 @@
 //! thread.
 
 mod access;
+mod backup_now;
 pub(crate) mod backups;
 pub mod bench;
 mod check;
@@ -33,6 +34,7 @@ const COMMANDS: &[Command] = &[
     restore::COMMAND,
     recover::COMMAND,
     backups::COMMAND,
+    backup_now::COMMAND,
     verify::COMMAND,
     key::COMMAND,
     import::COMMAND,

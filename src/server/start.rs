@@ -54,6 +54,9 @@ pub(super) fn start(
     if config.shutdown_delay.is_some() {
         coordinator.restart.hide(!plans.is_new);
     }
+    if config.services.auto_backup.is_some() {
+        coordinator.demands.accept();
+    }
     super::watch_expiry(&coordinator, https.clone(), tls.clone());
     let net = start_net(config, &coordinator, &access, tls)?;
     let ask = Arc::new(NetAsk::new(net.handle(), user));

@@ -4,8 +4,8 @@ use super::engine::HeadView;
 use super::front::ApiCall;
 use super::handlers::edge;
 use super::handlers::{
-    activity, admin, backup, boot, changes, console, debug, execute, import, leader, licenses,
-    load, metrics, nodes, openapi, query, readyz, remove, request, sql, status, verify,
+    activity, admin, backup, backups, boot, changes, console, debug, execute, import, leader,
+    licenses, load, metrics, nodes, openapi, query, readyz, remove, request, sql, status, verify,
 };
 use super::headers::{JSON, TEXT};
 use super::reply::ApiReply;
@@ -93,7 +93,9 @@ impl Route {
         let needs_leader = |it: &Permission| matches!(it, Load | Remove | Snapshot | LeaderOps);
         if self.permissions == [Execute] {
             OnEdge::RefusedAsWrite
-        } else if self.path == IMPORT || self.permissions.iter().any(needs_leader) {
+        } else if [IMPORT, BACKUPS].contains(&self.path)
+            || self.permissions.iter().any(needs_leader)
+        {
             OnEdge::RefusedAsAdmin
         } else {
             OnEdge::Served
@@ -139,6 +141,7 @@ pub fn takes_database(path: &str) -> bool {
 pub(super) const IMPORT: &str = "/db/import";
 pub(super) const LOAD_PATH: &str = "/db/load";
 const BOOT_PATH: &str = "/boot";
+const BACKUPS: &str = "/backups";
 pub(super) const READYZ: &str = "/readyz";
 pub(super) const EDGES: &str = "/edges";
 pub(super) const METRICS: &str = "/metrics";
@@ -233,6 +236,7 @@ static ROUTES: &[Route] = &[
     route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot).counted(&vars::http::USER_SNAPSHOTS),
     route("/reap", Exact, POST, &[Snapshot], admin::reap).counted(&vars::http::USER_REAPS),
     route("/verify", Exact, POST, &[Snapshot], verify::handle).typed(JSON),
+    route(BACKUPS, Exact, POST, &[Backup], backups::handle).typed(JSON),
     route("/remove", Prefix, DELETE, &[Remove], remove::handle),
     route("/status", Prefix, GET, &[Status], status::handle).typed(JSON).counted(&vars::http::NUM_STATUS),
     route("/nodes", Prefix, GET, &[Status], nodes::handle).typed(JSON),

@@ -41,12 +41,13 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("status", main)
 };
 
-fn options(given: &Given) -> Result<(String, Access, Duration)> {
+/// The node, how to reach it, and the timeout.
+pub(super) fn options(given: &Given, default: Duration) -> Result<(String, Access, Duration)> {
     let defaults = Defaults::of(|name| std::env::var(name).ok());
     let url = match &given.line.operands[..] {
         [] => defaults.node.unwrap_or_else(|| "http://localhost:4001".to_owned()),
         [url] => url.clone(),
-        _ => bail!("too many arguments: status takes one URL"),
+        _ => bail!("too many arguments: {} takes one URL", given.command.name),
     };
     let mut access = Access::of(given)?;
     if let (None, Some(user)) = (&access.credentials, defaults.user) {
@@ -58,12 +59,12 @@ fn options(given: &Given) -> Result<(String, Access, Duration)> {
             .map(Duration::from_nanos)
             .context("-timeout must be a time such as 5s")
     };
-    Ok((url, access, given.value("timeout").map_or(Ok(TIMEOUT), timeout)?))
+    Ok((url, access, given.value("timeout").map_or(Ok(default), timeout)?))
 }
 
 fn main(given: &Given) -> i32 {
     let is_json = given.has("json");
-    given.run(options(given), |(url, access, timeout)| {
+    given.run(options(given, TIMEOUT), |(url, access, timeout)| {
         let survey = survey::take(&url, access, timeout).inspect_err(|error| {
             if is_json {
                 say(format_args!("{:#}", json!({"ok": false, "error": format!("{error:#}")})));

@@ -67,6 +67,13 @@ pub trait ServeBackups {
 
     /// When a client of this node last received a whole backup.
     fn last_backup(&self) -> Option<SystemTime>;
+
+    /// `POST /backups`: gives the index of the last write when that is at the destination of
+    /// `-auto-backup`.
+    #[doc(hidden)]
+    fn back_up_now(&self, _caller: Credentials, _timeout: Duration, done: Done<u64>) {
+        done(Err(Error::Request("there is no -auto-backup".to_owned())));
+    }
 }
 
 impl ServeBackups for Coordinator {
@@ -104,6 +111,10 @@ impl ServeBackups for Coordinator {
 
     fn last_backup(&self) -> Option<SystemTime> {
         *self.last_backup.lock()
+    }
+
+    fn back_up_now(&self, caller: Credentials, timeout: Duration, done: Done<u64>) {
+        self.demand_backup(caller, timeout, done);
     }
 }
 
@@ -145,7 +156,7 @@ pub(super) fn serve(
 
 /// A majority must confirm that this node leads, and it must have applied everything that was
 /// acknowledged before.
-fn confirm_leader(replica: &LocalReplica) -> Result<&NodeHandle, Error> {
+pub(super) fn confirm_leader(replica: &LocalReplica) -> Result<&NodeHandle, Error> {
     let node = replica.node()?;
     if !node.is_leader() {
         return Err(Error::NotLeader);

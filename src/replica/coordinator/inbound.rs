@@ -8,7 +8,7 @@
 use super::machine::lock_table::Pass;
 use super::machine::read::check_ready;
 use super::{Coordinator, Error, ReportStatus, access, activity, backup, decision_requests};
-use super::{delegated_read, fleet, log_fetch, peer_users, readiness};
+use super::{backup_now, delegated_read, fleet, log_fetch, peer_users, readiness};
 use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{FeatureLevel, codec};
@@ -212,8 +212,16 @@ impl Service for Inbound {
         if let Some(request) = wanted.strip_prefix(log_fetch::PREFIX) {
             return log_fetch::serve(&self.coordinator, &from, request, feed);
         }
-        if !peer_users::permits(&self.access, callers, Operation::Backup) {
+        let text = |error: std::io::Error| error.to_string();
+        if wanted == backup_now::GOES_ON {
+            return backup_now::serve_goes_on(&self.coordinator, feed).map_err(text);
+        }
+        let for_stop = wanted.strip_prefix(backup_now::FOR_STOP).filter(|_| self.is_voter(&from.0));
+        if for_stop.is_none() && !peer_users::permits(&self.access, callers, Operation::Backup) {
             return Err(UNAUTHORIZED.to_owned());
+        }
+        if let Some(timeout) = for_stop.or(wanted.strip_prefix(backup_now::FOR_CLIENT)) {
+            return backup_now::serve(&self.coordinator, timeout, feed).map_err(text);
         }
         backup::serve(&self.coordinator, wanted, feed).map_err(|error| error.to_string())
     }

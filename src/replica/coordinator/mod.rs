@@ -17,6 +17,7 @@ pub mod activity;
 pub mod admin;
 mod alarms;
 pub mod backup;
+pub mod backup_now;
 pub mod clock_skew;
 mod conflicts;
 mod decision_requests;
@@ -176,6 +177,8 @@ pub struct Coordinator {
     pub permissions: grants::Permissions,
     #[doc(hidden)]
     pub services: services::Services,
+    #[doc(hidden)]
+    pub demands: backup_now::Demands,
     board: Board,
     watches_leader: Once,
     lag: readiness::Lag,
@@ -203,6 +206,7 @@ impl Coordinator {
             parts: Default::default(),
             permissions: grants::Permissions::new(Arc::clone(&replica)),
             services: Default::default(),
+            demands: Default::default(),
             board: Board::default(),
             watches_leader: Once::new(),
             lag: readiness::Lag::default(),

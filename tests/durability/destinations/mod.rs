@@ -13,6 +13,7 @@ mod gaps;
 mod journals;
 mod minio;
 mod mounts;
+mod on_demand;
 mod order;
 mod reports;
 mod sources;

@@ -4,6 +4,7 @@
 pub(super) mod activity;
 pub mod admin;
 pub mod backup;
+pub mod backups;
 pub mod boot;
 pub mod changes;
 pub mod console;

@@ -35,20 +35,23 @@ use crate::backup::continuous::retention::Old;
 use crate::backup::continuous::settings::Settings;
 use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
-use crate::backup::error::{BackupError, Context};
+use crate::backup::error::BackupError::{self, Failed};
+use crate::backup::error::Context;
 use crate::backup::history::Mark;
 use crate::backup::mount::MountGuard;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
+use crate::backup::storage::ASK_TIME_MAX;
 use crate::backup::{task, work_dir};
 use crate::coordinator::Coordinator;
+use crate::coordinator::backup_now::Demand;
 use crate::node::NodeHandle;
 use crate::sys::cancel::Cancel;
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars::archive as counters;
 use crate::text::time::utc_us;
 use bases::BaseWork;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use crossbeam_channel::{Receiver, Sender, bounded, select};
 use maintenance::Maintenance;
 use raft::{Index, LogId, Term};
 use segments::Small;
@@ -269,38 +272,72 @@ impl Archiver {
         let mut send_last = |archiver: &mut Archiver| {
             archiver.send_last(*until.get_or_insert_with(|| Instant::now() + STOP_TIME_MAX));
         };
+        let demands_rx = self.coordinator.demands.rx.clone();
         loop {
-            match send_rx.recv_timeout(wait) {
-                Err(RecvTimeoutError::Timeout) => wait = self.step(),
-                Ok(_sent_tx) => send_last(&mut self),
-                Err(RecvTimeoutError::Disconnected) => break,
+            select! {
+                recv(send_rx) -> sent_tx => match sent_tx {
+                    Ok(_sent_tx) => send_last(&mut self),
+                    Err(_) => break,
+                },
+                recv(demands_rx) -> demand => {
+                    demand.into_iter().for_each(|demand| self.meet(&demand));
+                    wait = self.step();
+                },
+                default(wait) => wait = self.step(),
             }
         }
         send_last(&mut self);
     }
 
-    /// Sends what is missing, if this node leads. Tries it once at least, and waits for nothing
-    /// after `until`.
     fn send_last(&mut self, until: Instant) {
-        while self.node.is_leader() {
-            let sent = if self.leads() { self.send_all() } else { Ok(false) };
-            let why = match sent {
-                Ok(true) => return,
-                Ok(false) if Instant::now() < until => {
-                    if self.archive.destination.cancel.sleep(BUSY_POLL_INTERVAL) {
-                        return;
-                    }
-                    continue;
-                }
-                Ok(false) => "there is no base backup yet to which they belong".to_owned(),
-                Err(error) => error.to_string(),
-            };
+        if let Some(Err(why)) = self.send_until(until) {
             log::warn!(
                 target: "archive",
                 "the last writes are not in the continuous backups yet, the next leader or the next start sends them: {why}"
             );
-            return;
         }
+    }
+
+    fn meet(&mut self, demand: &Demand) {
+        if let Some(sent) = self.send_until(demand.until) {
+            self.show(true);
+            let _ = demand.done_tx.send(sent.and_then(|()| self.find_ends()).map_err(String::from));
+        }
+    }
+
+    /// Where nothing had to be sent, nothing has shown yet that the destination is still there.
+    fn find_ends(&self) -> Result<(), BackupError> {
+        let Some(known) = &self.known else { return Ok(()) };
+        let segment = known.maintenance.segments.keys().next_back().cloned();
+        for name in known.bases.last().map(BaseName::text).into_iter().chain(segment) {
+            match self.calls.report.watched(|| self.calls.storage.head(&name, ASK_TIME_MAX)) {
+                Ok(None) => return Err(Failed(format!("the destination has lost {name}"))),
+                // The credentials may lack the right to read.
+                Err(error) if !error.is_denial() => return Err(error.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends what is missing. Tries it once at least, and waits for nothing after `until`. `None`:
+    /// this node does not lead, or stops.
+    fn send_until(&mut self, until: Instant) -> Option<Result<(), BackupError>> {
+        while self.node.is_leader() {
+            let sent = if self.leads() { self.send_all() } else { Ok(false) };
+            let Ok(false) = sent else { return Some(sent.map(drop)) };
+            let problem = self.known.as_ref().and_then(|known| known.base_problem.clone());
+            if Instant::now() >= until {
+                let why =
+                    problem.unwrap_or("there is no base backup yet to which they belong".into());
+                return Some(Err(Failed(why)));
+            }
+            if self.archive.destination.cancel.sleep(BUSY_POLL_INTERVAL) {
+                break;
+            }
+            self.show(true);
+        }
+        None
     }
 
     /// Returns whether the last entry can be restored now. If not, the next call goes on.

@@ -203,6 +203,8 @@ impl Uploader {
                 self.lead(term);
                 self.known = Known::default();
                 *self.report.state.lock() = State { interval, ..State::default() };
+            } else if !self.node.is_leader() {
+                self.coordinator.demands.rx.try_iter().for_each(drop);
             }
             if self.plan.destination.cancel.sleep(POLL_INTERVAL.min(interval)) {
                 break;
@@ -218,7 +220,9 @@ impl Uploader {
         while !cancel.sleep(backup.left().min(check.left()).min(POLL_INTERVAL))
             && leading_term(&self.node) == Some(term)
         {
-            let is_due = std::mem::take(&mut self.known.is_urgent) || backup.left().is_zero();
+            let demands: Vec<_> = self.coordinator.demands.rx.try_iter().collect();
+            let is_urgent = std::mem::take(&mut self.known.is_urgent) || !demands.is_empty();
+            let is_due = is_urgent || backup.left().is_zero();
             if !is_due && !check.left().is_zero() {
                 continue;
             }
@@ -229,6 +233,9 @@ impl Uploader {
             let is_due = is_due || is_urgent || had_one && self.known.current.is_none();
             if is_due {
                 self.back_up();
+            }
+            for demand in demands {
+                let _ = demand.done_tx.send(self.shortfall().map_or(Ok(()), Err));
             }
             self.test_restore();
             self.delete_old();
@@ -302,6 +309,19 @@ impl Uploader {
 
     fn changed_index(&self) -> u64 {
         self.node.shared().applier.changed_index.load(Ordering::Relaxed)
+    }
+
+    /// After [`Uploader::back_up`]: why the destination may lack a write.
+    fn shortfall(&self) -> Option<String> {
+        if self.plan.destination.cancel.is_cancelled() {
+            return Some("the leader is stopping".to_owned());
+        }
+        let (Known { current, survey, is_surveyed, .. }, cluster) = (&self.known, self.cluster());
+        let found = current.as_ref().and_then(|current| survey.named(&current.name));
+        let is_unsure = !is_surveyed || found.is_some_and(|it| !it.is_of(&cluster));
+        let state = self.report.state.lock();
+        let loss = state.loss.as_ref().filter(|_| current.is_none());
+        state.problem.as_ref().or(loss).or(state.doubt.as_ref().filter(|_| is_unsure)).cloned()
     }
 
     /// Makes a backup if there is something new.
