@@ -38,6 +38,7 @@ use ferrolite_replica::cluster::{self, lan_address};
 use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::crash_note::blame_machine;
 use ferrolite_replica::node::space::{self, Disk};
+use ferrolite_services::backup::last;
 use ferrolite_services::changes::cdc::Cdc;
 use ferrolite_sql::db::limits;
 use ferrolite_sql::json::DEFAULT_RESULT_BYTES_MAX;
@@ -109,7 +110,7 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
             return Ok(());
         };
         let resolved = ServerConfig { base, ..config.clone() };
-        let server = match start(&resolved, launch, &events, &reloader) {
+        let mut server = match start(&resolved, launch, &events, &reloader) {
             Err(error) if events.has_signal() => {
                 log::info!(target: "rqlited", "startup was interrupted by a signal: {error:#}");
                 return Ok(());
@@ -133,6 +134,8 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
                 server.drain(&resolved, delay, &events.second_signal);
             }
         }
+        // The node starts again at once.
+        server.background.last_backup.take_if(|_| !matches!(event, Event::Signal(_)));
         server.stop(&resolved);
         if matches!(event, Event::Signal(_)) {
             return Ok(());
@@ -322,11 +325,17 @@ impl Server {
         if let Some(archiving) = self.background.archiving.as_ref().filter(|_| hands_over) {
             archiving.send_last();
         }
-        let _watch = self.watch_stop(config.http.shutdown_timeout + leave_time + CLOSE_TIME_MAX);
+        let backup_time =
+            self.background.last_backup.as_ref().map_or(Duration::ZERO, |_| last::TIME_MAX);
+        let _watch = self
+            .watch_stop(config.http.shutdown_timeout + backup_time + leave_time + CLOSE_TIME_MAX);
         if hands_over {
             self.core.cluster.hand_over();
         }
         let following = self.core.api.stop(config);
+        if let Some(last_backup) = self.background.last_backup {
+            last_backup.make(&self.core.coordinator, self.core.node.handle());
+        }
         // While this node still leads, it can send the last entries.
         if let Some(archiving) = self.background.archiving {
             archiving.stop();

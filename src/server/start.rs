@@ -26,6 +26,7 @@ use ferrolite_replica::node::{
     Maintenance, MaintenanceOptions, Node, ReceiverOfChanges, change_list,
 };
 use ferrolite_services::backup::continuous::{self, Archive, Archiving, History};
+use ferrolite_services::backup::last::LastBackup;
 use ferrolite_services::backup::periodic::{Backups, Plan, Restore};
 use ferrolite_services::changes::cdc::{Cdc, Sending};
 use ferrolite_services::edge::Source;
@@ -244,6 +245,7 @@ pub(super) struct Background {
     pub sending: Option<Optional<Sending>>,
     pub backups: Option<Backups>,
     pub archiving: Option<Archiving>,
+    pub last_backup: Option<LastBackup>,
 }
 
 impl Background {
@@ -288,6 +290,8 @@ impl Background {
             })
         });
         let sending = sending.transpose()?;
+        let last_backup =
+            periodic.as_ref().map(Plan::last_backup).or(archive.as_ref().map(Archive::last_backup));
         let start = |plan: Plan| plan.start(coordinator, node.handle(), config.data_dir.clone());
         let backups = periodic.map(start).transpose().context(BACKUPS_FAILED)?;
         let archiving = match archive {
@@ -298,7 +302,16 @@ impl Background {
             None => History::forget(&config.data_dir).map(|()| None).map_err(Error::from),
         };
         let archiving = archiving.context(BACKUPS_FAILED)?;
-        Ok(Background { space, slow_log, otlp, maintenance, sending, backups, archiving })
+        Ok(Background {
+            space,
+            slow_log,
+            otlp,
+            maintenance,
+            sending,
+            backups,
+            archiving,
+            last_backup,
+        })
     }
 }
 

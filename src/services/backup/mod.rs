@@ -7,6 +7,7 @@
 //! - `audit`: whether the destination still has a backup as it was stored
 //! - `restore_test`: whether a backup gives the database that it was made of
 //! - `schedule`: which node makes the next backup of either kind, and when
+//! - `last`: the last backup, when a stop ends the cluster
 //! - `destination`: a storage with its keys
 //! - `report`: what `/status` and the alarms show of either kind
 //! - `age`, `access`: retention, and the check that a destination takes writes
@@ -32,6 +33,7 @@ pub(crate) mod error;
 mod files;
 pub(crate) mod history;
 pub mod journals;
+pub mod last;
 pub mod lineage;
 pub(crate) mod mount;
 pub mod periodic;

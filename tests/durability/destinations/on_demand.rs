@@ -51,3 +51,62 @@ fn a_backup_on_command_needs_its_permission_and_a_destination() {
     let error = site.run(&["backup-now", &format!("cron:x@127.0.0.1:{}", node.port())]);
     assert!(error.expect_err("no destination").contains("has no -auto-backup"));
 }
+
+const FAILED: &str = "the last backup could not be made";
+
+#[test]
+fn a_service_without_a_volume_keeps_its_writes_over_clean_stops() {
+    for keys in both_kinds() {
+        let site = Site::new(&with(keys, "continue_if_missing"));
+        std::fs::create_dir(site.path("nas")).expect("a directory");
+        for life in 1..=3 {
+            let mut node = site.rebuild(&format!("life-{life}")).start();
+            node.execute(r#"["CREATE TABLE IF NOT EXISTS t(x)", "INSERT INTO t VALUES(1)"]"#);
+            assert_eq!(node.number(COUNT), life);
+            assert!(!node.terminate().log.contains(FAILED));
+        }
+    }
+}
+
+#[test]
+fn a_stop_says_that_it_could_not_make_a_last_backup() {
+    let site = Site::new(&both_kinds()[0]);
+    let mut node = site.launch("node").start();
+    write(&node, 1);
+    std::fs::remove_dir_all(site.path("nas")).expect("it is there");
+    std::fs::write(site.path("nas"), "no directory").expect("a file");
+    let exit = node.terminate();
+    assert!(exit.code == Some(0) && exit.log.contains(FAILED), "{}", exit.log);
+}
+
+#[test]
+fn only_the_stop_that_ends_the_quorum_makes_a_last_backup() {
+    for keys in both_kinds() {
+        let site = Site::new(&keys);
+        let mut group = cluster(&site);
+        let (leader, first) = (group.leader(), group.follower());
+        write(group.node(leader), 1);
+        group.stop(first);
+        assert!(keys["continuous"] == true || site.restore(&[]).is_err());
+        write(group.node(leader), 2);
+        group.stop(3 - leader - first);
+        assert_eq!(site.restore(&[]), Ok(2));
+        let log = group.nodes[leader].as_mut().expect("it runs").terminate().log;
+        assert!(!log.contains(FAILED), "{log}");
+    }
+}
+
+#[test]
+fn nodes_that_stop_at_once_make_a_last_backup() {
+    for keys in both_kinds() {
+        let site = Site::new(&keys);
+        let mut group = cluster(&site);
+        write(group.node(group.leader()), 2);
+        (0..3).for_each(|at| group.node(at).signal(libc::SIGTERM));
+        for node in group.nodes.iter_mut().flatten() {
+            let exit = node.wait_exit();
+            assert!(exit.code == Some(0) && !exit.log.contains(FAILED), "{}", exit.log);
+        }
+        assert_eq!(site.restore(&[]), Ok(2));
+    }
+}

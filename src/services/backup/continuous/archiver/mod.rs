@@ -38,6 +38,7 @@ use crate::backup::encryption::marker;
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::history::Mark;
+use crate::backup::last::LastBackup;
 use crate::backup::mount::MountGuard;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
@@ -122,6 +123,16 @@ impl Archive {
             log::warn!(target: "archive", "{shown} cannot be reached now: {error}");
         }
         Ok(())
+    }
+
+    #[doc(hidden)]
+    pub fn last_backup(&self) -> LastBackup {
+        let destination = self.destination.clone();
+        let stored = Box::new(move |cluster: &str| {
+            let timelines = super::timeline::read(&destination, &[])?;
+            Ok(timelines.iter().find(|it| it.cluster == cluster).map(|it| it.last_write))
+        });
+        LastBackup { stored, is_continuous: true }
     }
 
     /// Starts the thread. `foreign_keys`: they are enforced (`-fk`).

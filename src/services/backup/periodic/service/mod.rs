@@ -20,6 +20,7 @@ use super::survey::{PeriodicBackup, Survey};
 use crate::backup::age::unix_us;
 use crate::backup::destination::Destination;
 use crate::backup::error::Context;
+use crate::backup::last::LastBackup;
 use crate::backup::lineage::{Origin, Replaced};
 use crate::backup::mount::MountGuard;
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
@@ -96,6 +97,16 @@ impl Plan {
             log::warn!(target: "uploader", "{shown} cannot be reached now, backups begin when it can: {error}");
         }
         Ok(())
+    }
+
+    #[doc(hidden)]
+    pub fn last_backup(&self) -> LastBackup {
+        let (storage, name) = (Arc::clone(&self.destination.storage), self.name.clone());
+        let stored = Box::new(move |cluster: &str| {
+            let survey = Survey::take(&*storage, &name)?;
+            Ok(survey.newest_of(cluster).and_then(|it| Some(it.id.as_ref()?.index)))
+        });
+        LastBackup { stored, is_continuous: false }
     }
 
     /// Starts the thread.

@@ -1,0 +1,63 @@
+//! The last backup, when a stop ends the cluster. Otherwise the next leader goes on with the
+//! schedule, and a rolling restart makes no backups.
+
+use super::error::BackupError;
+use super::task;
+use crate::coordinator::Coordinator;
+use crate::node::NodeHandle;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Less than the time that Kubernetes and systemd give a stop.
+pub const TIME_MAX: Duration = Duration::from_secs(20);
+/// The leadership may be changing hands, because the other nodes stop too.
+const RETRY_TIME: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Asks the destination for the last entry that it has of a cluster.
+type Stored = Box<dyn Fn(&str) -> Result<Option<u64>, BackupError> + Send>;
+
+pub struct LastBackup {
+    pub(super) stored: Stored,
+    /// The leader sends its last entries at every stop.
+    pub(super) is_continuous: bool,
+}
+
+impl LastBackup {
+    /// Call it when this node takes no more writes, and still takes part in Raft.
+    pub fn make(self, coordinator: &Arc<Coordinator>, node: NodeHandle) {
+        let coordinator = Arc::clone(coordinator);
+        let started = task::spawn("backup-last", move || self.run(&coordinator, &node));
+        let late = |_| Err(format!("it is not finished after {TIME_MAX:?}"));
+        let made = started.map_err(|error| error.to_string());
+        if let Err(why) = made.and_then(|rx| rx.recv_timeout(TIME_MAX).unwrap_or_else(late)) {
+            log::error!(
+                target: "uploader",
+                "the last backup could not be made, so the newest writes may be only in the data directories: {why}"
+            );
+        }
+    }
+
+    fn run(&self, coordinator: &Coordinator, node: &NodeHandle) -> Result<(), String> {
+        let began = Instant::now();
+        if !coordinator.stop_ends_cluster() || self.is_continuous && node.is_leader() {
+            return Ok(());
+        }
+        log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
+        loop {
+            let left = TIME_MAX.saturating_sub(began.elapsed());
+            let Err(error) = coordinator.demand_last_backup(left) else { return Ok(()) };
+            // The other nodes may have made it, and gone.
+            let changed = node.shared().applier.changed_index.load(Ordering::Acquire);
+            let cluster = node.shared().facts.cluster.to_string();
+            if changed == 0 || (self.stored)(&cluster).is_ok_and(|it| it >= Some(changed)) {
+                return Ok(());
+            }
+            if node.members().len() == 1 || began.elapsed() >= RETRY_TIME {
+                return Err(error.to_string());
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+}
