@@ -18,7 +18,7 @@ const REGION: &str = "eu-west-3";
 struct Minio {
     process: Child,
     port: u16,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Minio {
@@ -38,7 +38,7 @@ impl Minio {
             ])
             .stdout(Stdio::null())
             .spawn();
-        let minio = Minio { process: process.expect("it runs"), port, _dir: dir };
+        let minio = Minio { process: process.expect("it runs"), port, dir };
         poll("MinIO to listen", LIMIT, || TcpStream::connect(("127.0.0.1", port)).ok());
         minio.call("PUT", "", &[]);
         minio
@@ -318,4 +318,46 @@ fn no_encrypted_object_holds_a_value_and_every_moment_restores_after_leaders_are
             assert!(!holds_secret(&object), "{name}");
         }
     }
+}
+
+#[test]
+fn an_idle_archive_is_rarely_listed_and_still_notices_a_loss_and_a_rival() {
+    needs!("minio", "curl");
+    let minio = Minio::start();
+    let keys = json!({"continuous": true, "lag": "100ms"});
+    let mut site = Site::at(minio.port, &keys);
+    site.destination["sub"]["path"] = json!("idle");
+    site.configure(&keys);
+    let node = site.launch("node").start();
+    back_up(&node, 1);
+    let count = |name| node.counter("archive", name);
+    // An audit asks for two objects at most, so these are five audits without a list.
+    let wait_until_idle = || {
+        let mut since = (count("num_lists"), count("num_requests"));
+        poll("audits without a list", LIMIT, || {
+            let now = (count("num_lists"), count("num_requests"));
+            since = if now.0 == since.0 { since } else { now };
+            (now.1 >= since.1 + 10).then_some(())
+        });
+    };
+    wait_until_idle();
+    let (began, before) = (std::time::Instant::now(), count("num_lists"));
+    poll("two lists", LIMIT, || (count("num_lists") >= before + 2).then_some(()));
+    assert!(began.elapsed() >= Duration::from_secs(15), "more than four lists a minute");
+
+    // Only a list shows that a part of the base backup is gone.
+    let objects = minio.dir.path().join("data/backups");
+    let bases = std::fs::read_dir(objects.join("idle/pages")).expect("parts").flatten();
+    let bases = bases.flat_map(|cluster| std::fs::read_dir(cluster.path()).expect("bases"));
+    let newest = bases.flatten().map(|it| it.path()).max().expect("a base backup");
+    let name = newest.strip_prefix(&objects).expect("it is inside").display();
+    minio.call("DELETE", &format!("/{name}/000000"), &[]);
+    let wait = |what, is_done: &dyn Fn() -> bool| poll(what, 2 * LIMIT, || is_done().then_some(()));
+    wait("the loss", &|| node.log().contains("the destination has lost"));
+    node.wait_for_alarms("no alarms");
+    assert_eq!(site.restore(&[]), Ok(1));
+
+    wait_until_idle();
+    back_up(&site.launch("rival").start(), 2);
+    wait("the rival", &|| node.log().contains("would not choose this cluster"));
 }

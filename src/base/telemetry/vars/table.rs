@@ -80,6 +80,7 @@ group! {
         NUM_BREAKS "num_breaks",
         NUM_BYTES_TX "num_bytes_tx",
         NUM_FAILURES "num_failures",
+        NUM_LISTS "num_lists",
         NUM_OBJECTS_TX "num_objects_tx",
         NUM_REQUESTS "num_requests",
         NUM_VERIFIES_FAIL "num_verifies_fail",

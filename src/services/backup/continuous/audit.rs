@@ -4,7 +4,8 @@
 use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
 use super::calls::Calls;
 use super::fork_detection::ForkDetector;
-use super::name::{BaseName, SegmentName};
+use super::idle_watch::{IdleWatch, Recorder};
+use super::name::{BASES, BaseName, SegmentName};
 use super::segment::{OBJECT_BYTES_MAX, Stored};
 use super::timeline;
 use crate::backup::audit::Finding;
@@ -21,12 +22,24 @@ const RIVALRY_ROUNDS: usize = 10;
 const RESIZED: &str = "its size has changed";
 
 /// What the leader has stored.
+#[derive(Clone, PartialEq)]
 pub struct Expected {
     pub base: BaseName,
     /// Names and sizes.
     pub segments: BTreeMap<String, u64>,
     /// Read each new segment back, and each object that was rewritten.
     pub verify: bool,
+    /// The destination is a bucket.
+    pub lists_cost: bool,
+}
+
+impl Expected {
+    /// Whether the newest segment and the base backup are there.
+    fn has_ends(&self, calls: &Calls) -> bool {
+        let base = self.base.text();
+        let mut ends = self.segments.keys().next_back().into_iter().chain([&base]);
+        ends.all(|name| calls.has(name).unwrap_or(false))
+    }
 }
 
 /// What one round hands to the next.
@@ -37,6 +50,9 @@ pub struct Audit {
     good: BTreeMap<String, Entry>,
     pub rivalry: Option<String>,
     pub detector: ForkDetector,
+    /// What the last round has expected, if it has found nothing wrong.
+    sound: Option<Expected>,
+    idle: Option<IdleWatch>,
 }
 
 /// The prefixes of the log chains that hold these segments.
@@ -59,6 +75,33 @@ impl Audit {
         node: &NodeHandle,
         expected: &Expected,
     ) -> Result<(), RestoreError> {
+        let is_idle = self.sound.take().as_ref() == Some(expected) && expected.lists_cost;
+        self.idle.take_if(|it| !(is_idle && expected.has_ends(calls) && it.is_unchanged(calls)));
+        if !is_idle {
+            self.check(calls, destination, node, expected, false)?;
+        } else if self.idle.is_none() {
+            let recorder = Recorder::new(&calls.storage);
+            let calls = Calls { storage: recorder.clone(), ..calls.for_another_thread() };
+            let destination = Destination { storage: recorder.clone(), ..destination.clone() };
+            // This one answers the narrower lists of base backups.
+            calls.list(BASES).map_err(failed)?;
+            self.check(&calls, &destination, node, expected, true)?;
+            self.idle = Some(recorder.watch(timeline::TIMELINES));
+        }
+        let is_sound = self.rivalry.is_none() && self.detector.fork.is_none();
+        self.sound = is_sound.then(|| expected.clone());
+        Ok(())
+    }
+
+    /// `is_whole`: also check what is not due in this round.
+    fn check(
+        &mut self,
+        calls: &Calls,
+        destination: &Destination,
+        node: &NodeHandle,
+        expected: &Expected,
+        is_whole: bool,
+    ) -> Result<(), RestoreError> {
         let base = expected.base.text();
         let BaseName { cluster, applied, .. } = expected.base;
         let log_chain = SegmentName::log_chain_prefix(cluster, applied.index);
@@ -66,17 +109,17 @@ impl Audit {
         let sent = expected.segments.keys().filter_map(|name| SegmentName::parse(name));
         let next = sent.map(|it| it.last.index).max().unwrap_or(applied.index).next();
         let mut watched = BTreeSet::from([format!("{log_chain}{:016}", next.0)]);
-        let mut ends = expected.segments.keys().next_back().into_iter().chain([&base]);
-        if self.rounds.is_multiple_of(1 + self.good.len() / OBJECTS_PER_ROUND)
+        if is_whole
+            || self.rounds.is_multiple_of(1 + self.good.len() / OBJECTS_PER_ROUND)
             || !self.good.contains_key(&base)
-            || !ends.all(|name| calls.has(name).unwrap_or(false))
+            || !expected.has_ends(calls)
         {
             self.check_all(calls, destination, expected)?;
             watched = log_chains(expected.segments.keys());
             watched.extend([log_chain, BaseName::prefix(cluster)]);
         }
         self.detector.round(calls, destination, node, &watched).map_err(failed)?;
-        if self.rounds.is_multiple_of(RIVALRY_ROUNDS) || self.rivalry.is_some() {
+        if is_whole || self.rounds.is_multiple_of(RIVALRY_ROUNDS) || self.rivalry.is_some() {
             let timelines = timeline::read(destination, &[]).map_err(failed)?;
             self.rivalry = lineage::rivalry(&timelines, &expected.base.cluster.to_string());
         }
@@ -90,7 +133,7 @@ impl Audit {
         destination: &Destination,
         expected: &Expected,
     ) -> Result<(), RestoreError> {
-        let Expected { base, segments, verify } = expected;
+        let Expected { base, segments, verify, .. } = expected;
         let mut prefixes = log_chains(segments.keys());
         prefixes.extend([base.text(), base.pages()]);
         let mut listed = BTreeMap::new();

@@ -7,11 +7,11 @@
 //! - `list`, `verify` and `restore` do the work of the commands that read from there.
 //!
 //! Reading order: `name` (what lies at the destination), `segment` and `base` (the objects),
-//! `archiver` (how they get there), `audit` (whether they stay), `inventory` and `timeline` (which
-//! backup a restore takes), `catalog` (which objects a moment needs), `recovery`, `replay` and
-//! `data_dir` (the way back). `fingerprint` says which build has applied an entry. `forks`,
-//! `fork_detection` and `move_history` find a second history of a cluster, raise the alarm, and
-//! move it away.
+//! `archiver` (how they get there), `audit` and `idle_watch` (whether they stay), `inventory` and
+//! `timeline` (which backup a restore takes), `catalog` (which objects a moment needs), `recovery`,
+//! `replay` and `data_dir` (the way back). `fingerprint` says which build has applied an entry.
+//! `forks`, `fork_detection` and `move_history` find a second history of a cluster, raise the
+//! alarm, and move it away.
 
 mod archiver;
 mod audit;
@@ -26,6 +26,7 @@ mod data_dir;
 pub(crate) mod fingerprint;
 mod fork_detection;
 mod forks;
+mod idle_watch;
 mod inventory;
 mod list;
 mod move_history;

@@ -12,7 +12,7 @@ use raft::{ClusterId, Index};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const TIMELINES: &str = "timelines/";
+pub const TIMELINES: &str = "timelines/";
 const FORMAT: u64 = 1;
 const RECORD_BYTES_MAX: u64 = 1024 * 1024;
 /// More log segments than these are taken to hold a write, unread.

@@ -4,6 +4,7 @@
 use super::{Entry, Error, Head, Location, Metadata, Storage};
 use crate::backup::mount::MountGuard;
 use crate::sys::cancel::Cancel;
+use crate::telemetry::vars;
 use std::io::Read;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -53,6 +54,7 @@ impl Storage for Deferred {
     }
 
     fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        vars::archive::NUM_LISTS.add(1);
         self.storage()?.list(prefix, timeout)
     }
 

@@ -13,7 +13,7 @@ use crate::backup::continuous::name::{BaseName, LOG};
 use crate::backup::continuous::retention::Old;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
-use crate::backup::storage::Error;
+use crate::backup::storage::{Error, Kind};
 use crate::backup::{history, task};
 use crate::telemetry::vars::archive as counters;
 use crossbeam_channel::{Receiver, TryRecvError};
@@ -242,8 +242,13 @@ impl Archiver {
             return Ok(());
         };
         let verify = self.archive.settings.verify;
-        let expected =
-            Expected { base: base.clone(), segments: maintenance.segments.clone(), verify };
+        let lists_cost = self.archive.settings.location.kind() != Kind::File;
+        let expected = Expected {
+            base: base.clone(),
+            segments: maintenance.segments.clone(),
+            verify,
+            lists_cost,
+        };
         let (calls, destination) =
             (self.calls.for_another_thread(), self.archive.destination.clone());
         let (mut audit, node) = (std::mem::take(&mut maintenance.audit), self.node.clone());

@@ -1,0 +1,97 @@
+//! Watches an idle archive in a bucket, where each list costs money.
+//!
+//! One whole audit runs through a [`Recorder`]. While its lists stay as they were, another audit
+//! would find the same. So they are only repeated, one at a time, until one differs.
+
+use super::calls::Calls;
+use crate::backup::storage::{Entry, Error, Head, Metadata, Storage};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::io::Read;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// For each request, so that there are four in a minute at most.
+const LIST_PAUSE: Duration = Duration::from_secs(15);
+const OBJECTS_PER_REQUEST: usize = 1000;
+
+/// A prefix and its objects.
+type Listing = (String, Vec<Entry>);
+
+/// Keeps each list, and answers from it where it can.
+#[derive(Debug)]
+pub struct Recorder {
+    storage: Arc<dyn Storage>,
+    lists: Mutex<VecDeque<Listing>>,
+}
+
+pub struct IdleWatch {
+    lists: VecDeque<Listing>,
+    next: Instant,
+}
+
+impl Recorder {
+    pub fn new(storage: &Arc<dyn Storage>) -> Arc<Recorder> {
+        Arc::new(Recorder { storage: Arc::clone(storage), lists: Mutex::default() })
+    }
+
+    /// `unwatched`: a prefix that changes only together with another one.
+    pub fn watch(&self, unwatched: &str) -> IdleWatch {
+        let mut lists = std::mem::take(&mut *self.lists.lock());
+        lists.retain(|(prefix, _)| prefix != unwatched);
+        IdleWatch { lists, next: Instant::now() + LIST_PAUSE }
+    }
+}
+
+impl IdleWatch {
+    /// Repeats the next list, if that is due.
+    pub fn is_unchanged(&mut self, calls: &Calls) -> bool {
+        let Some((prefix, before)) = self.lists.front().filter(|_| Instant::now() >= self.next)
+        else {
+            return true;
+        };
+        let is_same = calls.list(prefix).is_ok_and(|now| now == *before);
+        self.next = Instant::now() + LIST_PAUSE * (1 + before.len() / OBJECTS_PER_REQUEST) as u32;
+        self.lists.rotate_left(1);
+        is_same
+    }
+}
+
+impl Storage for Recorder {
+    fn list(&self, prefix: &str, timeout: Duration) -> Result<Vec<Entry>, Error> {
+        let mut lists = self.lists.lock();
+        if let Some((_, all)) = lists.iter().find(|(wider, _)| prefix.starts_with(wider.as_str())) {
+            return Ok(all.iter().filter(|it| it.name.starts_with(prefix)).cloned().collect());
+        }
+        let found = self.storage.list(prefix, timeout)?;
+        lists.push_back((prefix.to_owned(), found.clone()));
+        Ok(found)
+    }
+
+    fn put(
+        &self,
+        name: &str,
+        content: &mut dyn Read,
+        bytes: Option<u64>,
+        metadata: &Metadata,
+        timeout: Duration,
+    ) -> Result<u64, Error> {
+        self.storage.put(name, content, bytes, metadata, timeout)
+    }
+
+    fn get(&self, name: &str, timeout: Duration) -> Result<Box<dyn Read + Send>, Error> {
+        self.storage.get(name, timeout)
+    }
+
+    fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {
+        self.storage.head(name, timeout)
+    }
+
+    fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        self.storage.delete(name, timeout)
+    }
+
+    fn probe(&self, name: &str, timeout: Duration) -> Result<(), Error> {
+        self.storage.probe(name, timeout)
+    }
+}
