@@ -44,3 +44,4 @@ mod twins;
 mod unread;
 mod upgrades;
 mod users;
+mod webhooks;

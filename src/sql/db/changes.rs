@@ -9,7 +9,7 @@ use crate::db::own_table::changes::{
 use crate::db::own_table::record;
 use crate::db::read::pool::ReadError;
 use crate::db::sqlite::{Connection, SqliteError};
-use crate::db::{Fatal, Readers, Writer};
+use crate::db::{Fatal, Readers, Writer, table_info};
 use raft::{Index, LogId};
 
 pub use super::change_cursor::{Cursor, ListedChange};
@@ -114,6 +114,21 @@ pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
         },
         sent: Some(setting.sent).filter(|sent| sent.0 < STOPPED),
     }))
+}
+
+/// The tables whose rows `VACUUM` may renumber. With a primary key, they keep their rowids.
+pub fn tables_without_key(readers: &Readers) -> Result<Vec<String>, ReadError> {
+    readers.ask(|connection| {
+        let stored = "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0 \
+                      AND substr(name, 1, 7) != 'sqlite_'";
+        let mut tables = Vec::new();
+        for table in connection.query_texts(stored)? {
+            if table_info::columns(connection, &table)?.iter().all(|column| column.key == 0) {
+                tables.push(table);
+            }
+        }
+        Ok(tables)
+    })
 }
 
 /// Reads the changes behind `cursor`, until they have about `bytes_max` bytes.

@@ -2,10 +2,14 @@
 //! "commit_timestamp", "events": [...]}]}`. Each entry of the log that has changed rows is one
 //! element of `payload`.
 
+use super::schema;
 use super::settings::CdcSettings;
+use crate::command::change::Change;
+use crate::db::Readers;
 use crate::db::changes::ListedChange;
 use crate::json::{ObjectWriter, Values, write_array, write_event};
 use raft::Index;
+use regex_lite::{Regex, RegexBuilder};
 use std::time::Instant;
 
 /// The changes of one entry, as JSON.
@@ -37,7 +41,16 @@ impl Group {
     }
 
     /// Adds a change of this entry, unless the receiver does not want it.
-    pub fn add(&mut self, record: &ListedChange, settings: &CdcSettings) {
+    pub fn add(&mut self, record: &ListedChange, settings: &CdcSettings, readers: &Readers) {
+        if let Change::Schema(sql) = &record.change {
+            for (table, text) in schema::notices(sql, readers) {
+                let filtered = settings.table_filter.as_ref().zip(table.as_deref());
+                if filtered.is_none_or(|(filter, table)| matches_any_case(filter, table)) {
+                    self.add_error(table.as_deref(), text);
+                }
+            }
+            return;
+        }
         let wants = |table: &str| {
             settings.table_filter.as_ref().is_none_or(|filter| filter.is_match(table))
         };
@@ -55,6 +68,25 @@ impl Group {
             self.events.truncate(length);
         }
     }
+
+    fn add_error(&mut self, table: Option<&str>, text: &str) {
+        if self.count > 0 {
+            self.events.push(b',');
+        }
+        let mut event = ObjectWriter::new(&mut self.events);
+        if let Some(table) = table {
+            event.string("table", table);
+        }
+        event.string("error", text);
+        event.end();
+        self.count += 1;
+    }
+}
+
+/// A statement may spell a table in another case than its definition does.
+fn matches_any_case(filter: &Regex, table: &str) -> bool {
+    let any_case = || RegexBuilder::new(filter.as_str()).case_insensitive(true).build();
+    filter.is_match(table) || any_case().is_ok_and(|filter| filter.is_match(table))
 }
 
 /// The message for these groups.

@@ -8,6 +8,7 @@
 //! The messages are those of rqlite.
 
 mod message;
+mod schema;
 mod service;
 mod settings;
 pub mod warnings;

@@ -330,7 +330,7 @@ impl Transmitter {
                             feed.groups.push_back(Group::new(record));
                         }
                         let group = feed.groups.back_mut().expect("it was just added");
-                        group.add(record, settings);
+                        group.add(record, settings, self.node.readers());
                     }
                     let last = feed.groups.back().map(|group| group.index);
                     feed.groups.retain(|group| group.count > 0 || Some(group.index) == last);
