@@ -121,3 +121,24 @@ fn a_change_of_the_schema_that_affects_rows_names_their_table() {
         [7, 1]
     );
 }
+
+#[test]
+fn a_backlog_is_split_for_a_receiver_that_answers_413() {
+    let hooked = Hooked::start(".");
+    hooked.bytes_max.store(0, Ordering::Relaxed);
+    hooked.node.execute(r#"["CREATE TABLE t(x)"]"#);
+    let insert = |bytes: usize| format!("INSERT INTO t VALUES('{}')", "x".repeat(bytes));
+    // A receiver that takes nothing at all loses nothing.
+    hooked.node.execute(r#"["INSERT INTO t VALUES(1)"]"#);
+    hooked.node.wait_for_alarms("status 413");
+    for _ in 0..12 {
+        hooked.node.execute(&json!([insert(30_000)]).to_string());
+    }
+    hooked.bytes_max.store(100_000, Ordering::Relaxed);
+    assert_eq!(hooked.events_after(&[]), ["t INSERT"; 13]);
+    hooked.node.wait_for_alarms("no alarms");
+
+    let events = hooked.events_after(&[&insert(1), &insert(200_000), &insert(1)]);
+    assert_eq!(events, ["t INSERT", "t error", "t INSERT"]);
+    hooked.node.wait_raised("changes_lost");
+}

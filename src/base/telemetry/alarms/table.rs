@@ -190,7 +190,8 @@ alarms! {
         "[Changes](changes.md) do not reach their receiver."
         => "Check the receiver, and that all nodes have the same `-cdc-config`.";
     ChangesLost("changes_lost", "cdc", DAY)
-        "[Changes](changes.md) were removed or dropped before their receiver had them."
+        "[Changes](changes.md) were removed or dropped before their receiver had them, or were \
+         too large for it."
         => "Bring the receiver up to date from the database.";
     CdcStart("cdc_start", "cdc_start", None)
         "The files of `-cdc-config` cannot be used."

@@ -10,6 +10,7 @@ use crate::db::changes::ListedChange;
 use crate::json::{ObjectWriter, Values, write_array, write_event};
 use raft::Index;
 use regex_lite::{Regex, RegexBuilder};
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 /// The changes of one entry, as JSON.
@@ -20,20 +21,42 @@ pub struct Group {
     /// Events with commas between them.
     events: Vec<u8>,
     pub count: u64,
+    /// Those of the events. `None`: any table.
+    tables: BTreeSet<Option<String>>,
     /// When its first change was read.
     pub began: Instant,
 }
 
 impl Group {
     pub fn new(first: &ListedChange) -> Group {
-        let (index, time_us) = (first.place.index, first.time_us);
-        Group { index, time_us, events: Vec::new(), count: 0, began: Instant::now() }
+        Group::empty(first.place.index, first.time_us)
+    }
+
+    fn empty(index: Index, time_us: i64) -> Group {
+        let (events, tables, began) = (Vec::new(), BTreeSet::new(), Instant::now());
+        Group { index, time_us, events, count: 0, tables, began }
+    }
+
+    /// Stands for this entry if the receiver does not take its rows.
+    pub fn summary(&self) -> Group {
+        let mut summary = Group::empty(self.index, self.time_us);
+        for table in &self.tables {
+            summary.add_error(
+                table.as_deref(),
+                match table {
+                    Some(_) => "its changes are too large for the receiver: read the table again",
+                    None => "the changes are too large for the receiver: read all tables again",
+                },
+            );
+        }
+        summary
     }
 
     /// Tells the receiver that changes up to this entry will never come.
     pub fn gap(index: Index, time_us: i64) -> Group {
-        let events = br#"{"error":"changes up to here were not sent: read all tables again"}"#;
-        Group { index, time_us, events: events.to_vec(), count: 1, began: Instant::now() }
+        let mut gap = Group::empty(index, time_us);
+        gap.add_error(None, "changes up to here were not sent: read all tables again");
+        gap
     }
 
     pub fn bytes(&self) -> usize {
@@ -63,7 +86,7 @@ impl Group {
         }
         let values = if settings.row_ids_only { Values::None } else { Values::Json };
         if write_event(&mut self.events, &record.change, values) {
-            self.count += 1;
+            self.note(record.change.table());
         } else {
             self.events.truncate(length);
         }
@@ -79,7 +102,12 @@ impl Group {
         }
         event.string("error", text);
         event.end();
+        self.note(table);
+    }
+
+    fn note(&mut self, table: Option<&str>) {
         self.count += 1;
+        self.tables.insert(table.map(str::to_owned));
     }
 }
 
@@ -90,7 +118,7 @@ fn matches_any_case(filter: &Regex, table: &str) -> bool {
 }
 
 /// The message for these groups.
-pub fn encode(settings: &CdcSettings, node_id: &str, groups: &[Group]) -> Vec<u8> {
+pub fn encode(settings: &CdcSettings, node_id: &str, groups: &[&Group]) -> Vec<u8> {
     let mut out =
         Vec::with_capacity(128 + groups.iter().map(|g| g.events.len() + 64).sum::<usize>());
     let mut message = ObjectWriter::new(&mut out);

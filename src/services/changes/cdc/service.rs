@@ -199,6 +199,19 @@ struct Feed {
     marked_at: Instant,
     /// The last entry of the messages that were given up. The next message reports the gap.
     dropped: Option<Index>,
+    /// Entries are joined up to this size. It falls when the receiver refuses a message as too
+    /// large, until the backlog is gone.
+    bytes_max: usize,
+}
+
+/// What has become of a message.
+enum Sent {
+    Delivered,
+    GivenUp,
+    /// Its entries must be sent in smaller messages.
+    TooLarge,
+    /// This node leads no longer, or stops.
+    Interrupted,
 }
 
 impl Feed {
@@ -255,7 +268,8 @@ impl Transmitter {
         self.state.state.lock().sent = sent.0;
         let follower = self.hub.follow(Some(Cursor::behind(sent)))?;
         let (groups, marked_at) = (VecDeque::new(), Instant::now());
-        Some(Feed { term, follower, groups, done: sent, is_dirty: false, marked_at, dropped: None })
+        let (is_dirty, dropped, bytes_max) = (false, None, usize::MAX);
+        Some(Feed { term, follower, groups, done: sent, is_dirty, marked_at, dropped, bytes_max })
     }
 
     /// Returns whether the action was applied.
@@ -284,13 +298,27 @@ impl Transmitter {
         let is_full = ready == settings.batch_max || !is_all;
         let is_due = ready > 0 && (is_full || age >= settings.batch_delay);
         if is_due {
+            let mut bytes = 0;
+            let fitting = feed.groups.iter().take(ready).take_while(|group| {
+                bytes += group.bytes();
+                bytes <= feed.bytes_max
+            });
+            let count = fitting.count().max(1);
             let gap = feed.dropped.map(|index| Group::gap(index, now_us()));
-            let batch: Vec<Group> = gap.into_iter().chain(feed.groups.drain(..ready)).collect();
-            let Some(is_delivered) = self.send(&batch) else { return Duration::ZERO };
-            feed.done = batch.last().map_or(feed.done, |last| last.index);
+            let batch: Vec<&Group> = gap.iter().chain(feed.groups.range(..count)).collect();
+            let is_delivered = match self.send(&batch, count > 1) {
+                Sent::Delivered => true,
+                Sent::GivenUp => false,
+                Sent::TooLarge => {
+                    feed.bytes_max = batch.iter().map(|group| group.bytes()).sum::<usize>() / 2;
+                    return Duration::ZERO;
+                }
+                Sent::Interrupted => return Duration::ZERO,
+            };
+            feed.done = feed.groups.drain(..count).next_back().map_or(feed.done, |last| last.index);
             feed.dropped = (!is_delivered).then_some(feed.done);
         } else if feed.groups.is_empty() {
-            feed.done = feed.done.max(complete);
+            (feed.done, feed.bytes_max) = (feed.done.max(complete), usize::MAX);
         }
         self.show(feed);
         let since = feed.marked_at.elapsed();
@@ -355,9 +383,8 @@ impl Transmitter {
         false
     }
 
-    /// Sends a message until the receiver has it, or (`false`) until it is given up. `None`: this
-    /// node leads no longer, or stops.
-    fn send(&self, batch: &[Group]) -> Option<bool> {
+    /// Sends a message until the receiver has it, or until it is given up.
+    fn send(&self, batch: &[&Group], can_split: bool) -> Sent {
         let settings = &self.cdc.settings;
         let message = message::encode(settings, &self.state.node_id, batch);
         let events = batch.iter().map(|group| group.count).sum();
@@ -367,12 +394,19 @@ impl Transmitter {
                     vars::NUM_EVENTS_TX_OK.add(events);
                     vars::NUM_BYTES_TX.add(message.len() as u64);
                     self.state.state.lock().problem = None;
-                    return Some(true);
+                    return Sent::Delivered;
+                }
+                Err(error) if can_split && error.may_be_too_large(message.len()) => {
+                    return Sent::TooLarge;
+                }
+                Err(error) if error.is_too_large() && self.send_summary(batch, message.len()) => {
+                    vars::DROPPED_FAILED_TO_SEND.add(events);
+                    return Sent::Delivered;
                 }
                 Err(problem) => problem.to_string(),
             };
             if self.cdc.cancel.is_cancelled() {
-                return None;
+                return Sent::Interrupted;
             }
             vars::NUM_EVENTS_TX_FAILED.add(events);
             if attempt == 1 {
@@ -387,15 +421,35 @@ impl Transmitter {
                 let dropped = format!("a message was dropped (transmit_max_retries): {problem}");
                 self.node.shared().alarms.raise(Alarm::ChangesLost, "", dropped.clone());
                 self.state.state.lock().problem = Some(dropped);
-                return Some(false);
+                return Sent::GivenUp;
             }
             self.state.state.lock().problem = Some(problem);
             vars::RETRIES.add(1);
             if self.cdc.cancel.sleep(settings.backoff.pause(attempt)) || !self.node.is_leader() {
-                return None;
+                return Sent::Interrupted;
             }
         }
         unreachable!("there are fewer attempts")
+    }
+
+    /// Tells the receiver which tables an entry has changed, in place of its `bytes`. An entry is
+    /// never split, because receivers ignore an index that they have seen.
+    fn send_summary(&self, batch: &[&Group], bytes: usize) -> bool {
+        let Some((entry, gap)) = batch.split_last() else { return false };
+        let summary = entry.summary();
+        let message =
+            message::encode(&self.cdc.settings, &self.state.node_id, &[gap, &[&summary]].concat());
+        if message.len() >= bytes || self.transmit(&message).is_err() {
+            return false;
+        }
+        let lost = format!(
+            "the receiver has refused the {bytes} bytes of entry {} with status 413, and was told to read its tables again",
+            entry.index
+        );
+        log::error!(target: "cdc-service", "{lost}");
+        self.node.shared().alarms.raise(Alarm::ChangesLost, "", lost);
+        self.state.state.lock().problem = None;
+        true
     }
 
     fn transmit(&self, message: &[u8]) -> Result<(), DeliveryError> {

@@ -10,6 +10,9 @@ const REDIRECTS_MAX: usize = 10;
 /// A longer answer is not read to its end, which costs the connection.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
+/// A shorter message is sent whole before the receiver can break it off.
+const BUFFERED_BYTES: usize = 64 << 10;
+
 /// Why the receiver may not have a message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DeliveryError {
@@ -25,6 +28,19 @@ pub(super) enum DeliveryError {
     RedirectToGet(u16),
     #[error("it redirects more than {REDIRECTS_MAX} times")]
     RedirectLoop,
+}
+
+impl DeliveryError {
+    pub fn is_too_large(&self) -> bool {
+        matches!(self, DeliveryError::Status(413))
+    }
+
+    /// Some receivers close the connection before they have read a message that is too large.
+    pub fn may_be_too_large(&self, bytes: usize) -> bool {
+        let is_broken =
+            matches!(self, DeliveryError::Request(it) if it.kind() == ErrorKind::Broken);
+        self.is_too_large() || is_broken && bytes > BUFFERED_BYTES
+    }
 }
 
 /// One message for the receiver.
