@@ -3,9 +3,8 @@
 
 use crate::backup::destination::Destination;
 use crate::backup::error::{BackupError, Context};
-use crate::backup::mount::MountGuard;
 use crate::backup::schedule::backoff;
-use crate::backup::storage::{self, Error};
+use crate::backup::storage::{self, Error, MountGuard};
 use crate::backup::task;
 use parking_lot::Mutex;
 use std::io;

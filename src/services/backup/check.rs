@@ -2,7 +2,6 @@
 
 use super::access::PROBE_TIME_MAX;
 use super::continuous::{self, Settings};
-use super::mount::MountGuard;
 use super::periodic::settings::{self, BackupSettings, IfMissing, RestoreSettings};
 use super::storage::{Kind, Location};
 use super::{task, warnings};
@@ -28,7 +27,7 @@ pub struct Findings {
 pub fn check(config: &Config) -> Findings {
     let mut findings = Findings { errors: Vec::new(), warnings: warnings(config) };
     if let Some(file) = config.services.auto_backup.clone() {
-        let guard = MountGuard::of(&file);
+        let guard = settings::mount_guard(&file);
         guard.arm(&config.data_dir);
         findings.add("auto-backup", move || {
             guard.check()?;

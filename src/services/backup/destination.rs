@@ -3,9 +3,10 @@
 
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError;
-use crate::backup::mount::MountGuard;
 use crate::backup::schedule::retry;
-use crate::backup::storage::{Deferred, Error, ErrorKind, Location, Storage, TRANSFER_TIME_MAX};
+use crate::backup::storage::{
+    Deferred, Error, ErrorKind, Location, MountGuard, Storage, TRANSFER_TIME_MAX,
+};
 use crate::db::Fatal;
 use crate::sys::cancel::Cancel;
 use std::fmt;

@@ -11,7 +11,6 @@
 //! - `destination`: a storage with its keys
 //! - `report`: what `/status` and the alarms show of either kind
 //! - `age`, `access`: retention, and the check that a destination takes writes
-//! - `mount`: notices that the directory of a destination has vanished
 //! - `check`, `warnings`: find mistakes in the configuration before a start
 //! - `journals`, `wal_file`: read a SQLite file together with its `-wal` or `-journal` file
 //! - `encryption`: encrypts and decrypts backups with age
@@ -35,7 +34,6 @@ pub(crate) mod history;
 pub mod journals;
 pub mod last;
 pub mod lineage;
-pub(crate) mod mount;
 pub mod periodic;
 mod report;
 pub(crate) mod restore_test;

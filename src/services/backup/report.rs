@@ -6,7 +6,7 @@
 use super::access::Access;
 use super::age;
 use super::destination::Destination;
-use super::mount::MountGuard;
+use super::storage::MountGuard;
 use crate::coordinator::{Coordinator, Service};
 use crate::telemetry::alarms::Alarm;
 use parking_lot::Mutex;

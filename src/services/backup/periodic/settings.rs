@@ -3,7 +3,7 @@
 
 use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
-use crate::backup::storage::Location;
+use crate::backup::storage::{Location, MountGuard};
 use crate::text::expand::expand_strictly;
 use crate::text::file::read_text;
 use crate::text::json_config::{Case, Object, SettingsError, Time};
@@ -91,6 +91,12 @@ pub(crate) fn read_file<T>(
     let text = read_text(path).map_err(|error| SettingsError::within(failed("read"), error))?;
     let parsed = expand_strictly(&text).and_then(|text| parse(&text));
     parsed.map_err(|error| SettingsError::within(failed("parse"), error))
+}
+
+/// The guard for `dir` in the file of `-auto-backup`.
+pub(crate) fn mount_guard(path: &Path) -> MountGuard {
+    let keys = read_file("auto-backup", path, parse_keys).ok();
+    MountGuard::new(keys.and_then(|keys| Some(keys.get("sub")?["dir"].as_str()?.into())))
 }
 
 impl BackupSettings {

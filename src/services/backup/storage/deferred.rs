@@ -1,8 +1,7 @@
 //! A storage that is opened at its first use. A key file that is missing when a node starts then
 //! fails the backups until it is back, and not the node. So does a directory that has vanished.
 
-use super::{Entry, Error, Head, Location, Metadata, Storage};
-use crate::backup::mount::MountGuard;
+use super::{Entry, Error, Head, Location, Metadata, MountGuard, Storage};
 use crate::sys::cancel::Cancel;
 use crate::telemetry::vars;
 use std::io::Read;

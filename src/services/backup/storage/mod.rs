@@ -30,6 +30,7 @@ mod error;
 mod foreign_answer_tests;
 mod gcs;
 mod location;
+mod mount;
 mod s3;
 mod web;
 
@@ -38,6 +39,7 @@ pub use directory::DESCRIPTION;
 pub(crate) use directory::metadata_path;
 pub use error::{Error, ErrorKind};
 pub use location::{Kind, Location};
+pub(crate) use mount::MountGuard;
 
 use crate::backup::task;
 use std::collections::BTreeMap;

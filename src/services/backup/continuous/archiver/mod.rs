@@ -39,10 +39,10 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::history::Mark;
 use crate::backup::last::LastBackup;
-use crate::backup::mount::MountGuard;
+use crate::backup::periodic::settings::mount_guard;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff, leading_term};
-use crate::backup::storage::ASK_TIME_MAX;
+use crate::backup::storage::{ASK_TIME_MAX, MountGuard};
 use crate::backup::{task, work_dir};
 use crate::coordinator::Coordinator;
 use crate::coordinator::backup_now::Demand;
@@ -104,7 +104,7 @@ impl Archive {
     /// The text for the operator.
     pub fn read(path: &Path) -> Result<Option<Archive>, String> {
         let Some(settings) = Settings::read(path)? else { return Ok(None) };
-        let guard = Arc::new(MountGuard::of(path));
+        let guard = Arc::new(mount_guard(path));
         let destination =
             Destination::deferred(settings.location.clone(), settings.keys.clone(), &guard);
         let report = Report::new(settings.location.to_string());

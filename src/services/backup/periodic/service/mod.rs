@@ -15,16 +15,15 @@ mod report;
 mod upload;
 
 use super::objects;
-use super::settings::BackupSettings;
+use super::settings::{BackupSettings, mount_guard};
 use super::survey::{PeriodicBackup, Survey};
 use crate::backup::age::unix_us;
 use crate::backup::destination::Destination;
 use crate::backup::error::Context;
 use crate::backup::last::LastBackup;
 use crate::backup::lineage::{Origin, Replaced};
-use crate::backup::mount::MountGuard;
 use crate::backup::schedule::{Wait, backoff, leading_term, rest_of};
-use crate::backup::storage::{Entry, Kind};
+use crate::backup::storage::{Entry, Kind, MountGuard};
 use crate::backup::task;
 use crate::coordinator::Coordinator;
 use crate::db::LogicalHash;
@@ -79,7 +78,7 @@ impl Plan {
             settings.location.directory_and_name().context("failed to create storage client")?;
         let report = Report::new(settings.location.destination());
         report.state.lock().interval = settings.interval;
-        let guard = Arc::new(MountGuard::of(path));
+        let guard = Arc::new(mount_guard(path));
         let destination = Destination::deferred(directory, keys, &guard);
         Ok(Plan { settings, destination, name, report, guard })
     }

@@ -1,9 +1,8 @@
-//! Notices that the directory of a destination has vanished, as it does without its mount. To create
-//! it again would put the backups on the local disk, hidden below the mount point.
+//! Notices that the directory of a destination has vanished, as it does without its mount. To
+//! create it again would put the backups on the local disk, hidden below the mount point.
 
-use super::files::holds_only;
-use super::periodic::settings::{parse_keys, read_file};
-use super::storage::{Error, ErrorKind};
+use super::{Error, ErrorKind};
+use crate::backup::files::holds_only;
 use crate::sys::durable;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -32,10 +31,8 @@ pub struct MountGuard {
 }
 
 impl MountGuard {
-    /// For `dir` in the file of `-auto-backup`. It permits everything until it is armed.
-    pub fn of(file: &Path) -> MountGuard {
-        let keys = read_file("auto-backup", file, parse_keys).ok();
-        let dir = keys.and_then(|keys| Some(keys.get("sub")?["dir"].as_str()?.into()));
+    /// It permits everything until it is armed.
+    pub fn new(dir: Option<PathBuf>) -> MountGuard {
         MountGuard { dir, ..MountGuard::default() }
     }
 
