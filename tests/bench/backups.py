@@ -127,6 +127,7 @@ def one_backup(server, folder, kind, encrypt):
         seconds, most = peak_until("a backup", lambda: client.ask("/debug/vars?key=" + group)[group][counter] > 0, node.data_bytes, 0.02)
         node.terminate(60)
     shutil.rmtree(place)
+    os.mkdir(place)
     return seconds, most
 
 

@@ -306,6 +306,7 @@ fn a_lost_identity_file_stops_only_the_restore_tests() {
         let launch = site.launch("node");
         launch.start().terminate();
         std::fs::remove_dir_all(site.path("nas")).expect("it is there");
+        std::fs::create_dir(site.path("nas")).expect("a directory");
         std::fs::rename(site.path("key"), site.path("aside")).expect("it is there");
         fails_with(site.check("-auto-backup"), "restore tests cannot run");
         let exit = site.launch("new").spawn().wait_exit();
