@@ -6,7 +6,7 @@
 
 use crate::cluster::any_moment::{applied, configure, wait_until_sent};
 use crate::cluster::snapshots::falsify;
-use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, status};
+use crate::support::group::{Group, LIMIT, execute_until_done, local_rows, query, status};
 use crate::support::{TempDir, poll};
 use serde_json::json;
 use std::path::Path;
@@ -15,8 +15,16 @@ use std::process::Command;
 /// Deletes row 1 only where it is falsified.
 const REVEAL: &str = "DELETE FROM t WHERE x LIKE 'WRONG%'";
 
+/// Changes as many rows everywhere, and writes another value where row 1 is falsified.
+const COPY: &str = "UPDATE t SET x = (SELECT x FROM t WHERE id = 1) WHERE id = 2";
+const COPIED: &str = "SELECT x FROM t WHERE id = 2";
+
 fn group(name: &str, flags: &[&str]) -> Group {
-    let group = Group::start(name, 3, flags);
+    group_of(name, 3, flags)
+}
+
+fn group_of(name: &str, count: usize, flags: &[&str]) -> Group {
+    let group = Group::start(name, count, flags);
     let rows = "INSERT INTO t VALUES(1, 'value-number-0007'), (2, 'other')";
     group.node(0).execute(&json!(["CREATE TABLE t(id INTEGER PRIMARY KEY, x)", rows]).to_string());
     group
@@ -91,4 +99,88 @@ fn the_result_that_a_client_was_told_is_kept_and_backed_up() {
     let named = text.rsplit_once("-to-index ").and_then(|(_, rest)| rest.split('.').next());
     let named: u64 = named.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("{text}"));
     assert!(text.contains("had other results") && (good.0..written).contains(&named), "{text}");
+}
+
+/// What each way to read answers.
+fn reads(node: &crate::support::Node, sql: &str) -> Vec<String> {
+    let post = |path: &str, body: serde_json::Value| {
+        node.client().post(path, &body.to_string()).expect("the node answers").text()
+    };
+    let levels = ["weak", "auto", "linearizable", "strong"];
+    let paths =
+        levels.map(|it| [format!("/db/query?level={it}"), format!("/db/request?level={it}")]);
+    let mut answers: Vec<_> = paths.iter().flatten().map(|it| post(it, json!([sql]))).collect();
+    let step = json!({"type": "execute", "stmt": {"sql": sql}});
+    answers.push(post("/v2/pipeline", json!({"requests": [step, {"type": "close"}]})));
+    answers
+}
+
+#[test]
+fn another_value_is_never_read_and_is_repaired() {
+    let mut group = group("divergence-value", &["-verify-int=0"]);
+    let victim = group.follower();
+    falsify(&mut group, victim);
+    execute_until_done(group.node(victim), COPY);
+    poll("the repair", LIMIT, || {
+        for answer in reads(group.node(victim), COPIED) {
+            assert!(!answer.contains("WRONG"), "{answer}");
+        }
+        group.node(victim).has_alarm("repaired")?.then_some(())
+    });
+    group.assert_equal_copies(&["t"]);
+    (0..3).for_each(|at| group.node(at).wait_cleared("replicas_differ"));
+}
+
+#[test]
+fn after_a_tie_the_leader_runs_the_reads_or_they_fail() {
+    let mut group = group_of("divergence-tie", 2, &["-verify-int=0"]);
+    let victim = group.follower();
+    falsify(&mut group, victim);
+    // Either may lead after the restart.
+    poll("a check", LIMIT, || {
+        let report = group.node(0).client().post("/verify", "").ok()?;
+        (report.status == 200 && report.json()["equal"] == false).then_some(())
+    });
+    let (leader, follower) = (group.node(group.leader()), group.node(group.follower()));
+    let sql = "SELECT x FROM t WHERE id = 1";
+    let value = |node| query(node, "level=none", sql)["results"][0]["values"][0][0].to_string();
+    assert_ne!(value(leader), value(follower));
+    for answer in reads(follower, sql) {
+        assert!(answer.contains(&value(leader)), "{answer}");
+    }
+    let large = json!(["SELECT x, zeroblob(5000000) FROM t"]).to_string();
+    let reply = follower.client().post("/db/query?linearizable_timeout=1s", &large);
+    let text = reply.expect("the node answers").text();
+    assert!(text.contains("differs from the others"), "{text:.200}");
+}
+
+#[test]
+fn a_restore_notices_another_value_in_its_last_write() {
+    let dir = TempDir::new("divergence-last-write");
+    let (flag, place) = configure(dir.path(), &json!({"lag": "3s"}));
+    let mut group = group_of("divergence-restored", 1, &[&flag]);
+    poll("a base backup with the table", LIMIT, || {
+        let written = status(group.node(0), "store.db_applied_index").as_u64()?;
+        let base = status(group.node(0), "continuous_backups.copy_index").as_u64()?;
+        (base >= written).then_some(())
+    });
+    falsify(&mut group, 0);
+    let write = |sql: &str| {
+        execute_until_done(group.node(0), sql);
+        status(group.node(0), "store.db_applied_index").as_u64().expect("a number")
+    };
+    // Far more than the sample of a segment.
+    let fill = || (0..70).map(|_| write("INSERT INTO t(x) VALUES(0)")).max();
+    let (_, written, _) = (fill(), write(COPY), fill());
+    wait_until_sent(&group, applied(&group));
+    for index in written - 1..written + 3 {
+        let into = dir.path().join(index.to_string());
+        let (code, text) = restore(&place, &into, &[&format!("-to-index={index}")]);
+        assert_eq!(code, Some(i32::from(index >= written)), "{index}: {text}");
+        assert_eq!(
+            text.contains(&format!("-to-index {}.", written - 1)),
+            index >= written,
+            "{text}"
+        );
+    }
 }

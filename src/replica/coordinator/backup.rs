@@ -7,7 +7,7 @@
 use super::leader::Route;
 use super::machine::read::check_ready;
 use super::replica::LocalReplica;
-use super::{Consistency, Coordinator, Done, Error, ReadPurpose, RequestOptions, ServeReads};
+use super::{Consistency, Coordinator, Done, Error, ReadPurpose, RequestOptions};
 use crate::auth::{Credentials, Operation};
 use crate::db::LogicalHash;
 use crate::db::backup::BackupOptions;
@@ -102,7 +102,7 @@ impl ServeBackups for Coordinator {
             ..RequestOptions::default()
         };
         let here: BackupStart = Box::new(move || backup_here(&coordinator.replica, &options));
-        self.permit_read(&read, Box::new(move |permit| done(permit.map(|_| here))));
+        self.permit_here(&read, Box::new(move |permit| done(permit.map(|_| here))));
     }
 
     fn backup_sent(&self) {

@@ -1,9 +1,10 @@
 //! A `weak` read that the leader runs for a follower which is still applying a long write.
-//! For a follower whose damaged database is being repaired, it runs the stronger levels too.
+//! For a follower whose replica differs or is being repaired, it runs the stronger levels too.
 //! `machine::read` decides when.
 //!
 //! The call names the index that the read must see, so its result is right whoever leads by then.
-//! If the leader cannot serve it, the read waits for the follower's own replica after all.
+//! If the leader cannot serve it, the read waits for the follower's own replica after all, and
+//! fails if that differs.
 
 use super::activity::Wanted;
 use super::leader::Route;
@@ -71,7 +72,9 @@ impl Delegation<'_> {
 
     fn call(&self, request: Request, is_step: bool) -> Option<Outcome> {
         let Delegation { coordinator, index, options } = *self;
-        let Ok(Route::Leader(leader)) = coordinator.route() else { return None };
+        let route = coordinator.route().ok().filter(|_| coordinator.may_delegate());
+        let Some(Route::Leader(leader)) = route else { return None };
+        let index = index.max(Index(options.min_index));
         // The leader gets another key than the client's, which a retry may be using by the time
         // that this read is cancelled there.
         let key: Box<[u8]> = hex::encode(random::bytes::<16>().ok()?).into_bytes().into();

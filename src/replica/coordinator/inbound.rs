@@ -18,6 +18,7 @@ use crate::net::call::{
     ReadLevel, UNAUTHORIZED, WriteCall, WriteLockStep, not_ready, refused,
 };
 use crate::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
+use crate::node::verify::Stamp;
 use crate::node::{NodeError, NodeHandle, snapshot_in, suspect, verify};
 use crate::telemetry::vars;
 use raft::{Envelope, Incarnation, Index, LogId, NodeId, Suffrage, Term};
@@ -115,7 +116,7 @@ impl Service for Inbound {
             Call::Activity(request) => {
                 activity::serve(&self.coordinator, &self.access, &call.callers, &request, reply)
             }
-            Call::ReadIndex { level, purpose: _ } => self.read_index(level, reply),
+            Call::ReadIndex { level, purpose: _ } => self.read_index(level, true, reply),
             Call::Turn { id, step } => self.write_lock(id, step, reply),
             Call::HoldWriteLock { id } => {
                 let Some((node, reply)) = self.leading(reply) else { return };
@@ -178,7 +179,7 @@ impl Service for Inbound {
                 reply.send(refused(TEXT_UNLOGGED_FAILURES));
             }
             probe @ Call::Fate { .. } if probe == readiness::PROBE => {
-                self.read_index(ReadLevel::Weak, reply)
+                self.read_index(ReadLevel::Weak, false, reply)
             }
             Call::Fate { entry } => reply.send(match self.coordinator.replica.member() {
                 Some(node) => CallAnswer::Fate(suspect::fate(node, entry)),
@@ -280,7 +281,7 @@ impl Inbound {
         );
     }
 
-    fn read_index(&self, level: ReadLevel, reply: AnswerSender) {
+    fn read_index(&self, level: ReadLevel, is_stamped: bool, reply: AnswerSender) {
         let Some((node, reply)) = self.leading(reply) else { return };
         if let Err(error) = check_ready(node.shared()) {
             return reply.send(not_ready(&error.to_string()));
@@ -290,11 +291,16 @@ impl Inbound {
         // Read the term after the index: it must not be older than the term in which the index
         // was committed.
         let of_term = node.clone();
-        let readable =
-            move |index, logged| CallAnswer::Readable { term: of_term.term(), index, logged };
+        let readable = move |index, logged| {
+            let answer = || CallAnswer::Readable { term: of_term.term(), index, logged };
+            if is_stamped { Stamp::attach(&of_term, answer) } else { answer() }
+        };
+        // A stamp must cover what earlier leaders have acknowledged.
+        let needs_applied = level == ReadLevel::Weak
+            || level == ReadLevel::Linearizable && node.level() >= FeatureLevel::SIXTH;
         match level {
             // The other node asks again.
-            ReadLevel::Weak if node.applied() < node.leads_from() => {
+            _ if needs_applied && node.applied() < node.leads_from() => {
                 reply.send(not_ready(&Error::StoreNotReady.to_string()));
             }
             ReadLevel::Weak => reply.send(readable(node.applied(), None)),
@@ -325,7 +331,11 @@ impl Inbound {
         let (coordinator, of_term) = (self.coordinator.shared_self(), node.clone());
         let taken = Box::new(move |index| {
             reply.send(match index {
-                Ok(index) => CallAnswer::Readable { term: of_term.term(), index, logged: None },
+                Ok(index) => Stamp::attach(&of_term, || CallAnswer::Readable {
+                    term: of_term.term(),
+                    index,
+                    logged: None,
+                }),
                 Err(error) => failure(&coordinator, &error),
             });
         });

@@ -1,5 +1,6 @@
 //! Reads: first the permission to read, which depends on the level, then the read itself. A node
-//! reads its own replica, unless a long write keeps that behind the leader's (`delegated_read`).
+//! reads its own replica, unless that differs from the leader's or a long write keeps it behind
+//! (`delegated_read`).
 //!
 //! `machine::read` decides what a read waits for.
 
@@ -10,12 +11,13 @@ use super::{Coordinator, CoordinatorSettings, Done, Error, ReadPurpose, RequestO
 use crate::activity::Kind;
 use crate::auth::Callers;
 use crate::command::{
-    Action, Code, Request, Reservation, ResultSink, SqlError, Statement, StepResult,
+    Action, Code, FeatureLevel, Request, Reservation, ResultSink, SqlError, Statement, StepResult,
 };
 use crate::db::ReadError;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
 use crate::node::shared::SharedState;
+use crate::node::verify::Stamp;
 use crate::sys::{clock, oneshot};
 use crate::telemetry::alarms::Alarm;
 use raft::Index;
@@ -30,8 +32,8 @@ const MIN_INDEX_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The permission to call [`ServeReads::read`] now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadPermit {
-    /// The read's position in the log; only for reads that went through it. Or, for a `weak` read
-    /// that the leader is to run, the index that it must see and this node has not applied.
+    /// The read's position in the log; only for reads that went through it. Or, for a read that
+    /// the leader is to run, the index that it must see.
     pub raft_index: Option<Index>,
     /// The Raft address of the leader that was asked; `None`: nobody was asked.
     pub served_by: Option<String>,
@@ -74,9 +76,56 @@ impl ServeReads for Coordinator {
     }
 
     fn permit_read(&self, options: &RequestOptions, done: PermitDone) {
+        self.permit(options, false, done);
+    }
+
+    fn read(
+        &self,
+        permit: &ReadPermit,
+        request: &Request,
+        options: &RequestOptions,
+        sink: &mut dyn ResultSink,
+    ) -> Result<(), Error> {
+        if let Some(index) = self.replica.leaves_to_leader(permit) {
+            let delegation = Delegation { coordinator: self, index, options };
+            if let Some(result) = delegation.read(request, sink) {
+                return result;
+            }
+            let (done, applied) = oneshot::channel();
+            self.await_own_replica(index, options, done);
+            applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
+            self.replica.readable_node()?;
+        }
+        self.read_here(request, options, sink)
+    }
+}
+
+impl Coordinator {
+    /// As [`ServeReads::permit_read`], for a read that only this node's replica can answer.
+    pub(super) fn permit_here(&self, options: &RequestOptions, done: PermitDone) {
+        self.permit(options, true, done);
+    }
+
+    /// The leader has not run a read that must see `index`. Runs `done` when this node may.
+    pub(crate) fn await_own_replica(&self, index: Index, options: &RequestOptions, done: Done<()>) {
+        let (me, again) =
+            (self.shared_self(), RequestOptions { redirect: false, ..options.clone() });
+        let applied = Box::new(move |applied: Result<(), Error>| match applied {
+            Ok(()) if me.replica.is_in_doubt(index) => {
+                me.permit_here(&again, Box::new(|permit| done(permit.map(drop))));
+            }
+            applied => done(applied),
+        });
+        self.replica.when_applied(index, options.linearizable_timeout, applied);
+    }
+
+    fn permit(&self, options: &RequestOptions, is_bound: bool, done: PermitDone) {
         let done = self.behind_min_index(options, done);
         let node = match self.replica.readable_node() {
-            Err(_) if self.replica.is_under_repair() && self.may_delegate() => {
+            Err(_)
+                if self.replica.is_under_repair()
+                    && self.replica.has_level(FeatureLevel::FOURTH) =>
+            {
                 self.replica.reading_node()
             }
             Ok(node) => node,
@@ -96,6 +145,9 @@ impl ServeReads for Coordinator {
             return done(Err(refusal));
         }
         let mut read = Read::new(now, level, options, self.restart.election_wait());
+        if is_bound {
+            read.bind_to_replica();
+        }
         // Most reads end here, and need no memory of their own.
         match self.route_read(&mut read, now) {
             (Step::Finish(permit), _) => done(permit),
@@ -111,28 +163,6 @@ impl ServeReads for Coordinator {
         }
     }
 
-    fn read(
-        &self,
-        permit: &ReadPermit,
-        request: &Request,
-        options: &RequestOptions,
-        sink: &mut dyn ResultSink,
-    ) -> Result<(), Error> {
-        if let Some(index) = self.replica.leaves_to_leader(permit) {
-            let delegation = Delegation { coordinator: self, index, options };
-            if let Some(result) = delegation.read(request, sink) {
-                return result;
-            }
-            let (done, applied) = oneshot::channel();
-            self.replica.when_applied(index, options.linearizable_timeout, done);
-            applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
-            self.replica.readable_node()?;
-        }
-        self.read_here(request, options, sink)
-    }
-}
-
-impl Coordinator {
     pub(super) fn read_here(
         &self,
         request: &Request,
@@ -238,7 +268,7 @@ impl Coordinator {
         }
         let node = node.clone();
         let answered = Box::new(move |answer| {
-            if let Ok(CallAnswer::Readable { term, index, .. }) = answer {
+            if let Ok(CallAnswer::Readable { term, index, .. }) = Stamp::detach(answer).0 {
                 node.hear_commit(term, index);
             }
         });

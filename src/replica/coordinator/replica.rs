@@ -152,18 +152,22 @@ impl LocalReplica {
         });
     }
 
-    /// The index that a read with this permit must see, if this node has not applied it.
-    pub(super) fn lacks(&self, permit: &ReadPermit) -> Option<Index> {
-        permit.raft_index.filter(|index| self.applied_index() < *index)
+    /// The index that a read with this permit must see, if this replica must not answer it.
+    pub(crate) fn leaves_to_leader(&self, permit: &ReadPermit) -> Option<Index> {
+        permit.raft_index.filter(|index| {
+            self.applied_index() < *index
+                || self.is_under_repair()
+                || permit.served_by.is_some() && self.is_in_doubt(*index)
+        })
     }
 
-    /// The same, or whatever this node has applied while it is being repaired.
-    pub(super) fn leaves_to_leader(&self, permit: &ReadPermit) -> Option<Index> {
-        self.lacks(permit).or_else(|| permit.raft_index.filter(|_| self.is_under_repair()))
+    /// Whether the leader's stamps have yet to show that this replica is right up to `index`.
+    pub(super) fn is_in_doubt(&self, index: Index) -> bool {
+        self.has_level(FeatureLevel::SIXTH) && !self.reading_node().shared().agreement.covers(index)
     }
 
     pub(super) fn is_under_repair(&self) -> bool {
-        self.node.get().is_some_and(|node| node.shared().copy.quarantine.is_held())
+        self.node.get().is_some_and(NodeHandle::is_quarantined)
     }
 
     /// Whether a client's password goes to no node but the leader. Release 0.3.0 demands it, and

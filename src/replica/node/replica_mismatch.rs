@@ -37,7 +37,13 @@ impl ReplicaMismatch {
         self.0.lock().found = Some((index, text));
     }
 
-    /// The result digests of `member` and of this leader differ at `index`.
+    /// Whether a difference at `index` would raise the alarm.
+    pub(super) fn is_news(&self, index: Index) -> bool {
+        let state = self.0.lock();
+        index > state.settled && state.found.as_ref().is_none_or(|it| it.0 <= state.settled)
+    }
+
+    /// The result digests of `member` and of this node differ at `index`.
     pub(super) fn suspect(&self, index: Index, member: &str) {
         let text = format!(
             "writes up to index {index} had other results on {member} than on this node, so the \
@@ -86,7 +92,10 @@ impl Comparison {
         }
         match self.pending.take() {
             None => {}
-            Some(Ok(CallAnswer::Hash(Some(hash)))) if hash == own => difference.settle(index),
+            Some(Ok(CallAnswer::Hash(Some(hash)))) if hash == own => {
+                difference.settle(index);
+                state.agreement.confirm(index);
+            }
             Some(Ok(CallAnswer::Hash(Some(_)))) => {
                 difference.find(index, &format!("this node and {leader}"));
                 // The leader that began the check may have been lost before its verdict.

@@ -10,7 +10,7 @@ use super::replica_mismatch::ReplicaMismatch;
 use super::result_mismatch::ResultMismatch;
 use super::state::NodeState;
 use super::upgrade::UpgradeState;
-use super::verify::{Digests, Hashes, LastRepair, Origin};
+use super::verify::{Agreement, Digests, Hashes, LastRepair, Origin};
 use crate::activity::Registry;
 use crate::config::{TransactionMode, WriteLockTimes};
 use crate::db::KeyRetention;
@@ -56,6 +56,7 @@ pub struct SharedState {
     pub replica_mismatch: ReplicaMismatch,
     /// The applier writes them.
     pub digests: Digests,
+    pub agreement: Agreement,
     pub origin: Origin,
     pub last_repair: LastRepair,
     /// The applier is at work, and not idle or stuck. It writes this.

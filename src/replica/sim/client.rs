@@ -6,8 +6,10 @@ use super::secs;
 use super::world::{Pid, World};
 use crate::command::{Request, SessionState, Statement, Step, StepResult, Value};
 use crate::coordinator::{
-    Answer, Consistency, Error, Progress, RequestOptions, ServeReads, ServeWrites, Written,
+    Answer, Consistency, Error, Progress, ReadPermit, RequestOptions, ServeReads, ServeWrites,
+    Written,
 };
+use crate::node::NodeHandle;
 use crate::sys::clock;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -110,18 +112,13 @@ impl World {
         options: RequestOptions,
     ) -> Reply<Result<Rows, Error>> {
         let statement = statement(sql);
-        let read = move |process: &mut Process| {
-            let result = process.node.readers().step(
-                &statement,
-                Some(usize::MAX),
-                clock::now() + secs(60),
-            )?;
-            result.map(|result| result.rows).map_err(|error| Error::Request(error.message))
-        };
         self.request(at, move |process, respond| {
-            let worker = process.worker(at);
-            let permitted = move |permit: Result<_, _>| {
-                worker(Box::new(move |process| respond(permit.and_then(|_| read(process)))));
+            let (worker, again) = (process.worker(at), options.clone());
+            let permitted = move |permit| match permit {
+                Ok(permit) => worker(Box::new(move |process| {
+                    process.read(at, permit, statement, again, respond);
+                })),
+                Err(error) => respond(Err(error)),
             };
             process.coordinator.permit_read(&options, Box::new(permitted));
         })
@@ -198,7 +195,39 @@ pub fn integers(rows: &Rows, column: usize) -> Vec<i64> {
 
 type Work = Box<dyn FnOnce(&mut Process) + Send>;
 
+fn rows(node: &NodeHandle, statement: &Statement) -> Result<Rows, Error> {
+    let result = node.readers().step(statement, Some(usize::MAX), clock::now() + secs(60))?;
+    result.map(|result| result.rows).map_err(|error| Error::Request(error.message))
+}
+
 impl Process {
+    /// Does what `ServeReads::read` does, which would block. The leader answers without delay.
+    fn read(
+        &self,
+        at: usize,
+        permit: ReadPermit,
+        statement: Statement,
+        options: RequestOptions,
+        respond: Respond<Result<Rows, Error>>,
+    ) {
+        let Some(index) = self.coordinator.replica.leaves_to_leader(&permit) else {
+            return respond(rows(&self.node, &statement));
+        };
+        let (coordinator, worker) = (Arc::clone(&self.coordinator), self.worker(at));
+        self.post.send(move |world| {
+            world.forwarded += 1;
+            let leader = permit.served_by.and_then(|it| world.node(world.host_at(&it)?));
+            if let Some(leader) = leader.filter(|it| it.applied() >= index && !it.is_quarantined())
+            {
+                return respond(rows(leader, &statement));
+            }
+            let read = move |own: Result<(), Error>| {
+                worker(Box::new(move |it| respond(own.and_then(|()| rows(&it.node, &statement)))));
+            };
+            coordinator.await_own_replica(index, &options, Box::new(read));
+        });
+    }
+
     /// Lets a continuation hand work to a worker.
     fn worker(&self, at: usize) -> impl FnOnce(Work) + Send + use<> {
         let post = self.post.clone();

@@ -81,6 +81,8 @@ pub struct World {
     pub probed: BTreeMap<u64, StepResult>,
     /// How many were installed.
     pub snapshots: u64,
+    /// How many queries a follower has left to the leader.
+    pub forwarded: u64,
     queue: BTreeMap<(Duration, u64), Event>,
     serial: u64,
     trace: DefaultHasher,
@@ -101,6 +103,7 @@ impl World {
             probe: None,
             probed: BTreeMap::new(),
             snapshots: 0,
+            forwarded: 0,
             queue: BTreeMap::new(),
             serial: 0,
             trace: DefaultHasher::new(),
@@ -282,7 +285,12 @@ impl World {
         for (at, hash) in &hashes {
             assert!(*hash == hashes[0].1, "equal replicas: n{at} differs from n{}", hashes[0].0);
         }
-        let digests: Vec<_> = self.nodes().map(|(_, it)| it.shared().digests.newest()).collect();
+        let mut digests: Vec<_> =
+            self.nodes().map(|(_, it)| it.shared().digests.newest()).collect();
+        // A check excuses earlier differences.
+        if self.setup.verifies {
+            digests.iter_mut().flatten().for_each(|mark| mark.digest.earlier = 0);
+        }
         assert!(digests.iter().all(|it| *it == digests[0]), "equal replicas: {digests:?}");
     }
 }

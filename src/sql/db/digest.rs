@@ -5,10 +5,9 @@
 //! covers the written values (`sqlite::written`). Rows that nobody writes need the content hash
 //! (`hash`).
 
+use crate::command::FeatureLevel;
 use crate::db::sqlite::Written;
 use raft::Index;
-
-pub(super) const DIGEST_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
@@ -16,11 +15,20 @@ pub struct Digest {
     /// Digests with different beginnings cannot be compared.
     pub since: Index,
     pub value: u64,
+    /// From feature level 6 on: the XOR of the digests that have ended since the last load. So
+    /// equal digests in between leave the difference between two replicas as it is.
+    pub earlier: u64,
 }
 
 impl Digest {
     pub(super) fn begin_at(since: Index) -> Digest {
-        Digest { since, value: 0 }
+        Digest { since, value: 0, earlier: 0 }
+    }
+
+    /// Ends this digest, and begins the next.
+    pub(super) fn begin_anew(&mut self, since: Index, level: FeatureLevel) {
+        let earlier = if level >= FeatureLevel::SIXTH { self.earlier ^ self.value } else { 0 };
+        *self = Digest { since, value: 0, earlier };
     }
 
     /// Chains the facts about one statement.
@@ -40,13 +48,20 @@ impl Digest {
         (self.since == other.since).then_some(self.value == other.value)
     }
 
-    pub(super) fn encode(self) -> [u8; DIGEST_BYTES] {
-        (u128::from(self.value) << 64 | u128::from(self.since.0)).to_le_bytes()
+    /// Gives the bytes, and how many of them are stored at this level.
+    pub(super) fn encode(self, level: FeatureLevel) -> ([u8; 24], usize) {
+        let numbers = [self.since.0, self.value, self.earlier].map(u64::to_le_bytes);
+        let bytes = std::array::from_fn(|at| numbers[at / 8][at % 8]);
+        (bytes, if level >= FeatureLevel::SIXTH { 24 } else { 16 })
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Digest> {
-        let both = u128::from_le_bytes(bytes.try_into().ok()?);
-        Some(Digest { since: Index(both as u64), value: (both >> 64) as u64 })
+        let number = |at: usize| bytes.as_chunks().0.get(at).copied().map(u64::from_le_bytes);
+        Some(Digest {
+            since: Index(number(0)?),
+            value: number(1)?,
+            earlier: number(2).unwrap_or(0),
+        })
     }
 }
 
@@ -74,7 +89,7 @@ impl Mark {
     pub fn from_json(marks: &serde_json::Value) -> Option<Vec<Mark>> {
         let mark = |it: &serde_json::Value| {
             let number = |at: usize| it.get(at)?.as_u64();
-            let digest = Digest { since: Index(number(1)?), value: number(2)? };
+            let digest = Digest { since: Index(number(1)?), value: number(2)?, earlier: 0 };
             Some(Mark { index: Index(number(0)?), digest })
         };
         marks.as_array()?.iter().map(mark).collect()

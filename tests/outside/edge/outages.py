@@ -367,6 +367,13 @@ def a_changed_row_is_found_by_a_divergence_check(world: World) -> None:
 
 
 @story
+def a_changed_value_is_found_by_the_last_write(world: World) -> None:
+    device, link = changed_behind_its_back(world, "UPDATE ballast SET data = zeroblob(1000) WHERE id = 7")
+    world.members[0].write("UPDATE ballast SET data = (SELECT data FROM ballast WHERE id = 7) WHERE id = 8")
+    is_repaired(world, device, link)
+
+
+@story
 def a_missing_row_is_found_by_the_result_of_a_write(world: World) -> None:
     device, link = changed_behind_its_back(world, "DELETE FROM ballast WHERE id = 7")
     world.members[0].write("UPDATE ballast SET data = randomblob(1000) WHERE id = 7", *TRANSFER)

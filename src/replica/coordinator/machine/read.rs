@@ -2,7 +2,8 @@
 //!
 //! A node that does not lead asks the leader for one number: the index that it must have applied.
 //! The leader may be asked any number of times. If this node's applier is too busy to get there
-//! soon, the permit of a `weak` read names that index, and the leader runs the read.
+//! soon, the permit of a `weak` read names that index, and the leader runs the read. So it
+//! does at any level if this replica does not agree with the stamp on the leader's answer.
 
 use super::{Destination, ElectionWait, retry_at};
 use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
@@ -11,6 +12,7 @@ use crate::net::CallError;
 use crate::net::call::{CallAnswer, FailureKind, ReadLevel};
 use crate::node::NodeError;
 use crate::node::shared::SharedState;
+use crate::node::verify::Stamp;
 use crate::sys::mutant::mutant;
 use raft::{Index, Term};
 use std::sync::atomic::Ordering;
@@ -67,6 +69,12 @@ pub struct Read {
     may_delegate: bool,
     /// If the leader may run the read: the index that it has named, and the end of the wait for it.
     awaited: Option<(Index, Instant)>,
+    /// What this replica must agree with, and the index that the read must see.
+    stamp: Option<(Stamp, Index)>,
+    /// Only this replica can answer the read.
+    is_bound: bool,
+    /// Such a read waits until then for the replica to agree.
+    agrees_by: Option<Instant>,
 }
 
 /// The level of a read that needs the leader; `None`: it needs nobody.
@@ -101,12 +109,20 @@ impl Read {
             permit: None,
             may_delegate: false,
             awaited: None,
+            stamp: None,
+            is_bound: false,
+            agrees_by: None,
         }
+    }
+
+    /// The leader cannot run this read.
+    pub fn bind_to_replica(&mut self) {
+        self.is_bound = true;
     }
 
     /// The leader can run reads for this node.
     pub fn allow_delegation(&mut self) {
-        self.may_delegate = self.is_weak();
+        self.may_delegate = self.is_weak() && !self.is_bound;
     }
 
     pub fn is_weak(&self) -> bool {
@@ -122,7 +138,12 @@ impl Read {
         let timeout = self.deadline.saturating_duration_since(now);
         match destination {
             // It may have been found out while the read waited.
-            _ if node.copy.quarantine.is_marked() => Step::Finish(Err(Error::Quarantined)),
+            _ if self.is_bound && node.copy.quarantine.is_on() => {
+                Step::Finish(Err(Error::Quarantined))
+            }
+            Ok(Destination::Here) | Err(_) if node.copy.quarantine.is_marked() => {
+                Step::Finish(Err(Error::Quarantined))
+            }
             // It is about to hand over.
             Ok(Destination::Here) if node.copy.quarantine.is_held() => {
                 self.later(now, Error::Quarantined)
@@ -150,7 +171,7 @@ impl Read {
     }
 
     fn serve_here(&mut self, timeout: Duration, node: &SharedState) -> Step {
-        self.attempts = 0;
+        (self.attempts, self.stamp) = (0, None);
         self.election.end();
         let leads_from = Index(node.raft.leads_from.load(Ordering::Acquire));
         let is_current =
@@ -207,11 +228,14 @@ impl Read {
         leader: String,
         node: &SharedState,
     ) -> Step {
+        let (answer, stamp) = Stamp::detach(answer);
         match answer {
             Ok(CallAnswer::Readable { term, index, logged }) => {
+                let index = stamp.map_or(index, |stamp| index.max(stamp.index()));
+                self.stamp = stamp.map(|stamp| (stamp, index));
                 let permit = ReadPermit { raft_index: logged, served_by: Some(leader) };
-                if node.copy.quarantine.is_held() {
-                    return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
+                if node.copy.quarantine.is_on() {
+                    return self.leave_to_leader(now, index, permit, node);
                 }
                 if !self.may_delegate || node.applier.applied.get() >= index {
                     return self.await_index(index, Some(term), permit);
@@ -246,7 +270,7 @@ impl Read {
         node: &SharedState,
     ) -> Step {
         if let (Err(Error::FsmTimeout { .. }), Some((index, until))) = (&applied, self.awaited) {
-            if node.is_applying.load(Ordering::Relaxed) {
+            if node.is_applying.load(Ordering::Relaxed) || node.copy.quarantine.is_on() {
                 let permit = self.permit.take().unwrap_or_default();
                 return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
             }
@@ -257,9 +281,36 @@ impl Read {
         }
         match (applied, self.permit.take()) {
             (Err(error), _) => Step::Finish(Err(error)),
-            (Ok(()), Some(permit)) => Step::Finish(Ok(permit)),
+            (Ok(()), Some(permit)) => match self.stamp.take() {
+                Some((stamp, index)) if !node.agrees_with(&stamp) => {
+                    self.leave_to_leader(now, index, permit, node)
+                }
+                _ => Step::Finish(Ok(permit)),
+            },
             // Another node may lead by now.
             (Ok(()), None) => Step::Route,
+        }
+    }
+
+    /// This replica must not answer. A read that is bound to it waits, because a check may clear the
+    /// replica, or the leader may reach an entry at which the two can be compared.
+    fn leave_to_leader(
+        &mut self,
+        now: Instant,
+        index: Index,
+        permit: ReadPermit,
+        node: &SharedState,
+    ) -> Step {
+        if !self.is_bound {
+            return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
+        }
+        // The replica has all that the level asks for.
+        self.level = ReadLevel::Weak;
+        let wait = self.apply_timeout.min(self.deadline.saturating_duration_since(now) / 2);
+        match retry_at(now, *self.agrees_by.get_or_insert(now + wait)) {
+            Some(at) => Step::RouteAt(at),
+            None if node.agreement.differs() => self.fail(Error::Quarantined),
+            None => self.fail(Error::StoreNotReady),
         }
     }
 

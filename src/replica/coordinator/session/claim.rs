@@ -12,6 +12,7 @@ use crate::coordinator::statement_locks::Passed;
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::{Coordinator, Done, Error};
 use crate::net::call::{ANY_LOCK_HOLDER, Call, CallAnswer, StatementLockStep, WriteLockStep};
+use crate::node::verify::Stamp;
 use crate::sys::mutant::mutant;
 use crate::sys::{admission, clock};
 use parking_lot::Mutex;
@@ -88,12 +89,22 @@ impl Claim {
     /// `waits_until` the transaction leaves the queue and begins without the lock.
     pub fn take_write_lock(&self, waits_until: Instant, timeout: Duration, done: Done<()>) {
         let claim = self.queue(waits_until);
-        let granted = move |index: Result<_, Error>| match index {
-            Ok(index) => {
+        let granted = move |grant: Result<(Index, Option<Stamp>), Error>| match grant {
+            Ok(_) if mutant!("lock_before_the_node_has_applied") => {
                 claim.state.lock().lease.resume();
-                let index =
-                    if mutant!("lock_before_the_node_has_applied") { Index(0) } else { index };
-                claim.coordinator.replica.when_applied(index, timeout, done);
+                done(Ok(()));
+            }
+            Ok((index, stamp)) => {
+                claim.state.lock().lease.resume();
+                let node = claim.coordinator.replica.reading_node().clone();
+                let applied = Box::new(move |applied| match (applied, stamp) {
+                    // It must not hold up all writes while it waits for its replica.
+                    (Ok(()), Some(stamp)) if !node.shared().agrees_with(&stamp) => {
+                        done(Err(Error::Quarantined));
+                    }
+                    (applied, _) => done(applied),
+                });
+                claim.coordinator.replica.when_applied(index, timeout, applied);
             }
             Err(error) => done(Err(error)),
         };
@@ -102,15 +113,16 @@ impl Claim {
             Ok(Route::Here(node)) => {
                 node.acquire_write_lock(
                     self.0.id,
-                    Box::new(|index| granted(index.map_err(Error::from))),
+                    Box::new(|index| granted(index.map(|it| (it, None)).map_err(Error::from))),
                 );
             }
             Ok(Route::Leader(leader)) => {
                 let coordinator = Arc::clone(&self.0.coordinator);
-                let answered = Box::new(move |answer| match (answer, coordinator.replica.node()) {
-                    (Ok(CallAnswer::Readable { term, index, .. }), Ok(node)) => {
-                        node.hear_commit(term, index);
-                        granted(Ok(index));
+                let answered = Box::new(move |answer| match Stamp::detach(answer) {
+                    (Ok(CallAnswer::Readable { term, index, .. }), stamp) => {
+                        let index = stamp.map_or(index, |stamp| index.max(stamp.index()));
+                        coordinator.replica.reading_node().hear_commit(term, index);
+                        granted(Ok((index, stamp)));
                     }
                     (Err(_), _) => granted(Err(Error::NotLeader)),
                     (answer, _) => granted(Err(error_of(answer, Operation::Execute))),

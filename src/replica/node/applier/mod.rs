@@ -23,6 +23,7 @@ use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, st
 use crate::command::{Action, Command, FeatureLevel, Outcome, Settings};
 use crate::db::applying::Next;
 use crate::db::{Fatal, HashSource, Incoming, Item, Readers, Supervised, pace};
+use crate::sys::mutant::mutant;
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::{metrics, vars};
 use raft::{Index, LogId};
@@ -161,6 +162,10 @@ impl Applier {
         now: Instant,
         await_log: &dyn Fn(),
     ) {
+        if mutant!("follower_alters_a_value") && !self.state.raft.is_leader.load(Ordering::Acquire)
+        {
+            items.iter_mut().for_each(|(_, item)| alter_a_value(item));
+        }
         let count = if items[0].0.index <= self.singly_to { 1 } else { items.len() };
         let (last, item) = &items[count - 1];
         let applied = self.exchange_for(*last, item).and_then(|is_exchanged| match is_exchanged {
@@ -300,6 +305,7 @@ impl Applier {
         self.state.digests.clear();
         self.state.copy.hashes.begin_at(applied.index);
         self.state.replica_mismatch.settle(applied.index);
+        self.state.agreement.confirm(applied.index);
         self.publish(applied);
         self.effects.push(Effect::Installed);
         self.state.applying.snapshot_installed();
@@ -326,6 +332,7 @@ impl Applier {
         let Some(incoming) = self.writer.take_load(id, item)? else { return Ok(false) };
         let applied = self.exchange(incoming);
         assert_eq!(applied, id, "the loaded database holds the entry that brought it");
+        self.state.agreement.confirm(applied.index);
         self.publish(applied);
         self.effects.push(Effect::Took(Work::Load(applied)));
         let is_alone = self.state.raft.members.lock().len() <= 1;
@@ -439,6 +446,17 @@ impl Applier {
             self.note.damaged();
         }
         end_process(&what, &why)
+    }
+}
+
+/// For the mutant: a write stores 8 instead of 7.
+fn alter_a_value(item: &mut Item) {
+    if let Item::Encoded(bytes) = item
+        && let Ok(mut command) = Command::decode(bytes)
+        && let Action::Execute(request) = &mut command.action
+    {
+        request.statements.iter_mut().for_each(|it| it.sql = it.sql.replace("(7)", "(8)"));
+        *item = Item::Command(command);
     }
 }
 

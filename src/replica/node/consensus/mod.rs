@@ -10,6 +10,7 @@
 //! (transactions), `decisions` (long statements), `peers`, `snapshots`, `admin`.
 
 mod admin;
+mod candidacy;
 mod commits;
 mod decisions;
 mod dispatch;
@@ -95,6 +96,8 @@ pub(crate) struct Consensus {
     caught_up: bool,
     /// At the last round, a quarantine kept the replica from applying and campaigning.
     was_barred: bool,
+    /// The last round in which the replica knew a leader.
+    leader_known_at: Instant,
     /// Until when the only voter waits at its start for the end of its log to be applied.
     tail_until: Option<Instant>,
     /// Sequence numbers of the last append that was asked for, and of the last that was reported
@@ -135,6 +138,7 @@ impl Consensus {
             skips: Skips::default(),
             caught_up: false,
             was_barred: false,
+            leader_known_at: started,
             tail_until: None,
             append_last: 0,
             durable_last: 0,
@@ -173,7 +177,7 @@ impl Consensus {
             true => self.replica.tick(self.now_ms()),
         }
         inputs.for_each(|input| self.take(input, links));
-        self.replica.tick(self.now_ms());
+        self.tick();
         self.report_applied();
         self.expire_write_lock();
         self.decide();

@@ -85,7 +85,9 @@ impl Consensus {
             self.replica.grant_pause(&envelope.from, pause.as_millis() as u64);
         }
         let from_leader = envelope.message.is_from_leader().then(|| envelope.from.clone());
-        match self.replica.step_from(address, envelope) {
+        let declines = matches!(envelope.message, raft::Message::TimeoutNow { .. })
+            && self.declines_transfer();
+        match self.without_campaign(declines, |replica| replica.step_from(address, envelope)) {
             // Only the current leader shows that this replica is up to date. An old leader may not
             // know yet that it is not the leader any more.
             Ok(()) if from_leader.is_some() && self.replica.leader() == from_leader.as_ref() => {

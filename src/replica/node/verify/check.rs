@@ -127,6 +127,10 @@ impl Check {
     ) -> (Report, Option<Hash>) {
         let state = cx.node.shared();
         let is_sole_voter = ballots.iter().all(|other| !other.is_voter);
+        // It knew that it differs before it led, so it is no measure of the others.
+        if state.agreement.differs() {
+            ballots.iter_mut().for_each(|other| other.deviates = false);
+        }
         let (id, sender) = (cx.own_id.clone(), state.origin.sender());
         ballots.push(Ballot { id, is_voter: true, hash: own, sender, deviates: false });
         let hashes = ballots.iter().map(|it| (it.id.clone(), it.hash)).collect();
@@ -154,7 +158,10 @@ impl Check {
             state.alarms.raise(Alarm::UpgradeCheck, "", text);
         }
         match report.equal() {
-            Some(true) => state.replica_mismatch.settle(index),
+            Some(true) => {
+                state.replica_mismatch.settle(index);
+                state.agreement.confirm(index);
+            }
             Some(false) if verdict.is_none() => {
                 let others = ballots.iter().filter(|it| it.hash.is_some() && it.hash != own);
                 let others: Vec<&str> = others.map(|it| it.id.as_str()).collect();

@@ -152,7 +152,7 @@ impl Checker {
         if is_waiting || self.is_checking() { now + POLL_INTERVAL } else { self.round_at }
     }
 
-    /// What a leader has learned about digests holds only in its term.
+    /// What a leader has learned about digests holds only until another node leads.
     fn follow_term(&mut self, now: Instant) {
         let node = &self.cx.node;
         let has_followers = node.is_leader()
@@ -161,6 +161,9 @@ impl Checker {
         let term = has_followers.then(|| node.term());
         if term != self.leads.map(|(term, _)| term) {
             self.leads = term.map(|term| (term, now));
+            self.cx.watch.end_term();
+        }
+        if node.known_leader().is_some_and(|(id, _)| id != self.cx.own_id) {
             self.cx.watch = Watch::default();
         }
     }

@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use raft::{Index, LogId, LogRange, Term};
 use std::collections::VecDeque;
 
-const RECENT_MAX: usize = 4096;
+/// A megabyte. It covers a log segment, which lists the digest after each entry.
+const RECENT_MAX: usize = 32_768;
 const LANDMARKS_MAX: usize = 1024;
 const LANDMARK_INTERVAL: u64 = 1024;
 /// Each adds about 40 bytes to a log segment.
@@ -72,7 +73,11 @@ impl Digests {
     }
 
     pub fn at(&self, index: Index) -> Option<Digest> {
-        self.upto(index).into_iter().find(|mark| mark.index == index).map(|mark| mark.digest)
+        let kept = self.0.lock();
+        // Most reads ask for the newest.
+        let newest = kept.recent.back().copied().filter(|mark| mark.index == index);
+        let find = |marks| newest_upto(marks, index).filter(|mark| mark.index == index);
+        Some(newest.or_else(|| find(&kept.recent)).or_else(|| find(&kept.landmarks))?.digest)
     }
 
     /// The newest landmark and the newest other mark at or before `index`.
@@ -82,6 +87,18 @@ impl Digests {
             .into_iter()
             .filter_map(|it| newest_upto(it, index))
             .collect()
+    }
+
+    /// The digest after each of the last entries in the range, as far back as all are known.
+    pub fn trail(&self, range: LogRange) -> Vec<Digest> {
+        let kept = self.0.lock();
+        let marks = kept.recent.range(..kept.recent.partition_point(|it| it.index <= range.last));
+        let pairs = marks.rev().zip((range.first.0..=range.last.0).rev());
+        let mut trail: Vec<_> = pairs
+            .map_while(|(mark, index)| (mark.index.0 == index).then_some(mark.digest))
+            .collect();
+        trail.reverse();
+        trail
     }
 
     /// For a log segment: the landmarks in the range, and a sample of its writes with the last one.
@@ -106,14 +123,14 @@ mod tests {
     #[test]
     fn old_digests_are_kept_where_all_replicas_keep_them() {
         let digests = Digests::default();
-        digests.extend((1..=10_000).map(|index| {
+        digests.extend((1..=40_000).map(|index| {
             let term = Term(if index < 700 { 1 } else { 2 });
             let since = Index(if index < 1500 { 0 } else { 1500 });
-            (LogId { index: Index(index), term }, Digest { since, value: index })
+            (LogId { index: Index(index), term }, Digest { since, value: index, earlier: 0 })
         }));
         let known = |index: &u64| digests.at(Index(*index)).is_some_and(|it| it.value == *index);
         assert_eq!((1..3000).filter(known).collect::<Vec<_>>(), [1, 700, 1024, 1499, 2048]);
-        assert!((6000..=10_000).all(|index| known(&index)) && !known(&10_001));
+        assert!((7300..=40_000).all(|index| known(&index)) && !known(&40_001));
         assert_eq!(digests.term_start(), Index(700));
         let within = |first, last| {
             let marks = digests.within(LogRange { first: Index(first), last: Index(last) });
@@ -123,5 +140,11 @@ mod tests {
         assert_eq!(within(8190, 8193), [8190, 8191, 8192, 8193]);
         let sample = within(8000, 9000);
         assert!(sample.len() == 17 && sample.contains(&8192) && sample.ends_with(&[9000]));
+        let trail = |first, last| {
+            let trail = digests.trail(LogRange { first: Index(first), last: Index(last) });
+            trail.iter().map(|digest| digest.value).collect::<Vec<_>>()
+        };
+        assert_eq!([trail(8000, 8001), trail(7000, 7234)], [[8000, 8001], [7233, 7234]]);
+        assert!(trail(1, 2000).is_empty() && trail(39_000, 40_001).is_empty());
     }
 }

@@ -167,6 +167,7 @@ impl SharedState {
         let quarantine = &self.copy.quarantine;
         if is_right {
             self.origin.confirm();
+            self.agreement.confirm(index);
             if quarantine.outvoted_at() == Some(index) {
                 self.end_quarantine();
             }

@@ -6,12 +6,14 @@
 //! |---|---|
 //! | `checker` | decides when a check is due, and polls all of the following |
 //! | `digests`, `watch` | the result digests of this replica, and the leader's comparison of them |
+//! | `agreement` | a follower's comparison with the leader, before it answers a read |
 //! | `check`, `votes`, `report` | one check, the rule for its verdict, and its result |
 //! | `hashes`, `origin` | this replica's hashes and its vote |
 //! | `repair` | what a replica in quarantine does |
 //!
 //! None of them blocks. The thread `verify` (in this file) drives them, and so does the simulator.
 
+mod agreement;
 mod check;
 mod checker;
 mod digests;
@@ -25,6 +27,7 @@ mod watch;
 pub use hashes::Hashes;
 pub use report::Report;
 
+pub(crate) use agreement::{Agreement, Stamp};
 pub(crate) use checker::Checker;
 pub(crate) use digests::Digests;
 pub(crate) use hashes::spawn_hash;

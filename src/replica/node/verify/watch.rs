@@ -21,6 +21,8 @@ const PAUSE_METERED: Duration = Duration::from_secs(3600);
 pub(super) struct Evidence {
     /// In the order of the log. A member that is behind gives those that it has.
     marks: Vec<Mark>,
+    /// `Digest::earlier` of the last of them.
+    earlier: Option<u64>,
     pub sender: Option<String>,
     /// See [`has_last_hash`].
     has_hash: Option<bool>,
@@ -43,6 +45,7 @@ impl Evidence {
         marks.dedup();
         let is_metered = state.is_metered.load(Ordering::Relaxed);
         Evidence {
+            earlier: marks.last().map(|mark| mark.digest.earlier),
             marks,
             sender: state.origin.sender(),
             has_hash: has_last_hash(state),
@@ -53,6 +56,7 @@ impl Evidence {
     pub fn encode(&self) -> CallAnswer {
         let answer = json!({
             "digests": Mark::to_json(&self.marks),
+            "earlier": self.earlier,
             "sender": self.sender,
             "has_hash": self.has_hash,
             "metered": self.is_metered,
@@ -65,7 +69,8 @@ impl Evidence {
         let answer: Value = serde_json::from_slice(bytes).ok()?;
         let sender = answer["sender"].as_str().map(str::to_owned);
         let (has_hash, is_metered) = (answer["has_hash"].as_bool(), answer["metered"] == true);
-        Some(Evidence { marks: Mark::from_json(&answer["digests"])?, sender, has_hash, is_metered })
+        let (marks, earlier) = (Mark::from_json(&answer["digests"])?, answer["earlier"].as_u64());
+        Some(Evidence { marks, earlier, sender, has_hash, is_metered })
     }
 }
 
@@ -106,6 +111,8 @@ struct Watched {
     /// The leader's digest at the last comparison.
     compared: Option<Digest>,
     has_agreed: bool,
+    /// By this its earlier digests differ from the leader's, although the content was equal.
+    gap: Option<u64>,
     /// The last check in which it has taken part.
     checked: Index,
     /// A mismatch after that check.
@@ -117,6 +124,16 @@ struct Watched {
 }
 
 impl Watch {
+    /// The term has ended. Whoever has deviated from what its clients were told still does, if this
+    /// node leads again before any other.
+    pub fn end_term(&mut self) {
+        self.0.retain(|_, watched| watched.deviates);
+        for watched in self.0.values_mut() {
+            let checked = watched.checked;
+            *watched = Watched { checked, differs: true, deviates: true, ..Watched::default() };
+        }
+    }
+
     /// `reachable` are the other members that answer heartbeats.
     pub fn ask(
         &mut self,
@@ -175,7 +192,8 @@ impl Watch {
     pub fn settle(&mut self, id: &str, index: Index) {
         let watched = self.0.entry(id.to_owned()).or_default();
         (watched.checked, watched.differs, watched.deviates) = (index, false, false);
-        watched.is_awaited = false;
+        // It may differ in a write during the check, and no other may follow.
+        (watched.is_awaited, watched.compared, watched.gap) = (false, None, None);
     }
 
     /// Calls for another check when this member is back.
@@ -211,6 +229,28 @@ impl Watched {
             if !std::mem::replace(&mut self.differs, true) {
                 state.replica_mismatch.suspect(mark.index, id);
             }
+        }
+        self.compare_earlier(state, id, asked.digest, evidence);
+    }
+
+    /// Finds a difference from before the digests began anew, which no check has dealt with.
+    fn compare_earlier(&mut self, state: &SharedState, id: &str, own: Digest, evidence: &Evidence) {
+        let is_current = evidence.marks.last().is_some_and(|it| it.digest.since == own.since);
+        let Some(earlier) = evidence.earlier.filter(|_| is_current) else { return };
+        let gap = earlier ^ own.earlier;
+        let were_hashed = evidence.has_hash.zip(has_last_hash(state)) == Some((true, true));
+        match self.gap {
+            _ if gap == 0 || self.checked >= own.since => self.gap = Some(gap),
+            Some(known) if known == gap => {}
+            Some(_) => {
+                self.deviates = true;
+                if !std::mem::replace(&mut self.differs, true) {
+                    state.replica_mismatch.suspect(own.since, id);
+                }
+            }
+            // Under an earlier leader. The member compares the hashes (`replica_mismatch`).
+            None if were_hashed => self.gap = Some(gap),
+            None => self.is_awaited = true,
         }
     }
 }

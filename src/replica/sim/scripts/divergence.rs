@@ -1,14 +1,16 @@
 //! Replicas that compute other results: how soon that shows, who wins, and what is left if the
-//! leader is lost meanwhile.
+//! leader is lost meanwhile. Until the repair, no read that asks the leader sees the difference.
 
 use super::kit::cluster;
-use crate::coordinator::Consistency;
+use crate::command::{Action, Code, FeatureLevel};
+use crate::coordinator::{Consistency, Error};
 use crate::db::sqlite::{Access, Connection};
 use crate::node::open::DATABASE_FILE;
-use crate::sim::client::options;
+use crate::sim::client::{integers, options};
 use crate::sim::files::Image;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
+use crate::sys::mutant::CHOSEN;
 use raft::Index;
 use std::sync::atomic::Ordering;
 
@@ -25,13 +27,17 @@ fn trio() -> (World, [usize; 3]) {
 impl World {
     /// Adds the row 2 to a follower's database, as an operator's `sqlite3` would.
     fn falsify(&mut self, at: usize) {
+        self.change_outside(at, "INSERT INTO t VALUES(2)");
+    }
+
+    fn change_outside(&mut self, at: usize, sql: &str) {
         self.await_replicas();
         self.stop(at);
         let dir = self.root.0.join(format!("outside-{at}"));
         self.hosts[at].files.write_to(&dir);
         let outside = Connection::open(&dir.join(DATABASE_FILE), Access::ReadWrite, None).unwrap();
         outside.set_checkpoint_on_close(true).unwrap();
-        outside.execute("INSERT INTO t VALUES(2)").unwrap();
+        outside.execute(sql).unwrap();
         drop(outside);
         let disk = (self.hosts[at].log.fork(), Image::of(&dir));
         self.hosts[at].put_image(&disk);
@@ -118,7 +124,7 @@ fn another_result_shows_in_seconds_and_is_repaired() {
     let (mut world, [leader, wrong, _]) = trio();
     world.falsify(wrong);
     world.run_for(secs(5));
-    assert!(!world.was_checked(leader), "the digest sees no values");
+    assert!(!world.was_checked(leader), "the digest sees only what is written");
     world.write(leader, REVEAL);
     let written = world.now;
     world.until_alarm_is(leader, "replicas_differ", true);
@@ -285,4 +291,285 @@ fn the_leader_is_lost_at_any_moment_of_the_repair() {
         endings.insert((losers, rows));
     }
     assert_eq!(endings.len(), 3, "the moments cover both outcomes: {endings:?}");
+}
+
+const ROWS: &str = "SELECT n FROM t ORDER BY n";
+const LEVELS: [Consistency; 3] =
+    [Consistency::Weak, Consistency::Linearizable, Consistency::Strong];
+
+impl World {
+    /// Reads at every level for this time. Each read must give these rows.
+    #[track_caller]
+    fn reads_give(&mut self, at: usize, rows: &[i64], time: std::time::Duration) {
+        let until = self.now + time;
+        while self.now < until {
+            for level in LEVELS {
+                assert_eq!(self.read(at, level, ROWS), rows, "{level:?} at {:?}", self.now);
+            }
+            self.run_for(ms(100));
+        }
+    }
+
+    #[track_caller]
+    fn reads_are_local(&mut self, at: usize, rows: &[i64]) {
+        let forwarded = self.forwarded;
+        self.reads_give(at, rows, ms(300));
+        assert_eq!(self.forwarded, forwarded);
+    }
+
+    /// Logs an entry that no checker follows up.
+    fn log(&mut self, leader: usize, action: Action) {
+        let logged = self.request(leader, move |process, answer| {
+            process.node.propose(action, Box::new(move |it| answer(it.is_ok())));
+        });
+        assert!(self.wait(logged));
+    }
+}
+
+#[test]
+fn no_read_sees_another_value_and_one_write_is_enough_for_the_repair() {
+    for (voters, replicas) in [(3, 0), (2, 0), (1, 1), (3, 1)] {
+        let setup = Setup { verifies: true, replicas, ..Setup::voters(voters) };
+        let (mut world, leader, next) = cluster(setup);
+        let wrong = if replicas > 0 { voters } else { next };
+        world.write(leader, "INSERT INTO t VALUES(1)");
+        world.change_outside(wrong, "UPDATE t SET n = 2");
+        assert_eq!(world.leader(), Some(leader));
+        world.write(leader, REVEAL);
+        world.reads_give(wrong, &[11], ms(1));
+        assert_eq!((world.forwarded, world.local_rows(wrong)), (3, vec![12]));
+        assert!(world.has_alarm(wrong, "replicas_differ"));
+        world.reads_give(wrong, &[11], secs(6));
+        assert_eq!(world.snapshots, 1, "{voters} and {replicas}");
+        world.reads_are_local(wrong, &[11]);
+        assert_eq!(world.healed_rows(), [11]);
+    }
+}
+
+/// With more than one follower, the leader is the odd one.
+#[test]
+fn the_mutant_that_alters_a_value_is_repaired_without_any_read() {
+    for (voters, replicas) in [(2, 0), (1, 1), (3, 0)] {
+        let setup = Setup { verifies: true, replicas, ..Setup::voters(voters) };
+        let (mut world, leader, wrong) = cluster(setup);
+        CHOSEN.set("follower_alters_a_value");
+        world.write(leader, "INSERT INTO t VALUES(7)");
+        world.await_replicas();
+        CHOSEN.set("");
+        let written = world.now;
+        assert_eq!(world.local_rows(wrong), [8]);
+        world.until_alarm_is(leader, "replicas_differ", true);
+        assert!(world.now - written < secs(7));
+        assert_eq!((world.healed_rows(), world.leader()), (vec![7], Some(leader)));
+        assert!(world.node(leader).unwrap().shared().last_repair.outdates(Index(1)));
+    }
+}
+
+/// What a follower that differs answers, before and after each way to begin the digest anew.
+fn reads_without_a_verdict(mutant: &'static str) -> Vec<Vec<i64>> {
+    let (mut world, leader, wrong) = cluster(Setup::voters(3));
+    world.write(leader, "INSERT INTO t VALUES(1)");
+    world.falsify(wrong);
+    world.write(leader, REVEAL);
+    CHOSEN.set(mutant);
+    let mut reads = vec![world.read(wrong, Consistency::Weak, ROWS)];
+    for _ in 0..2 {
+        world.configure();
+        world.await_replicas();
+        world.stop(wrong);
+        world.start_and_catch_up(wrong);
+        reads.push(world.read(wrong, Consistency::Weak, ROWS));
+    }
+    CHOSEN.set("");
+    reads
+}
+
+#[test]
+fn the_mutants_that_compare_less_are_found() {
+    let (right, wrong): (&[i64], &[i64]) = (&[11], &[11, 12]);
+    assert_eq!(reads_without_a_verdict(""), [right, right, right]);
+    assert_eq!(reads_without_a_verdict("read_without_comparison"), [wrong, wrong, wrong]);
+    assert_eq!(reads_without_a_verdict("check_hides_a_difference"), [right, wrong, wrong]);
+}
+
+#[test]
+fn a_restart_that_cuts_the_hash_short_hides_nothing() {
+    for voters in [2, 3] {
+        let (mut world, leader, wrong) = cluster(Setup { verifies: true, ..Setup::voters(voters) });
+        world.write(leader, "INSERT INTO t VALUES(1)");
+        world.falsify(wrong);
+        world.hosts[wrong].hash_time = secs(20);
+        world.write(leader, REVEAL);
+        world.until("the check", |world| world.was_checked(leader).then_some(()));
+        world.reads_give(wrong, &[11], secs(1));
+        world.stop(wrong);
+        // The simulator has computed it at once.
+        world.hosts[wrong].files.0.remove(std::ffi::OsStr::new("database-hash")).unwrap();
+        world.start_and_catch_up(wrong);
+        world.hosts[wrong].hash_time = secs(2);
+        world.reads_give(wrong, &[11], secs(30));
+        assert_eq!(world.healed_rows(), [11], "{voters}");
+    }
+}
+
+#[test]
+fn a_difference_just_before_or_during_a_check_is_repaired() {
+    for is_before in [true, false] {
+        let (mut world, leader, wrong) = cluster(Setup { verifies: true, ..Setup::voters(2) });
+        world.run_for(secs(3));
+        if !is_before {
+            world.hosts[wrong].hash_time = secs(4);
+            world
+                .node(leader)
+                .unwrap()
+                .shared()
+                .signals
+                .verify_wanted
+                .store(true, Ordering::Release);
+            world.until("the check", |world| world.was_checked(leader).then_some(()));
+        }
+        CHOSEN.set("follower_alters_a_value");
+        world.write(leader, "INSERT INTO t VALUES(7)");
+        if is_before {
+            world.log(leader, Action::Hash);
+        }
+        world.await_replicas();
+        CHOSEN.set("");
+        assert_eq!(world.healed_rows(), [7], "{is_before}");
+    }
+}
+
+#[test]
+fn a_tie_hides_nothing_and_a_replica_that_knew_does_not_win_alone() {
+    let (mut world, leader, wrong) = cluster(Setup { verifies: true, ..Setup::voters(2) });
+    world.write(leader, "INSERT INTO t VALUES(1)");
+    world.falsify(wrong);
+    // Only the content hashes differ.
+    world.node(leader).unwrap().shared().signals.verify_wanted.store(true, Ordering::Release);
+    world.until_alarm_is(leader, "replicas_differ", true);
+    world.reads_give(wrong, &[1], secs(1));
+    world.hosts[wrong].hash_time = secs(3);
+    world.log(leader, Action::Hash);
+    world.reads_give(wrong, &[1], secs(5));
+    world.run_for(secs(4));
+    world.make_leader(wrong);
+    world.write(wrong, REVEAL);
+    world.run_for(secs(60));
+    assert_eq!((world.local_rows(leader), world.snapshots), (vec![11], 0));
+    assert!(world.has_alarm(wrong, "replicas_differ"));
+}
+
+#[test]
+fn a_follower_that_knows_that_it_differs_is_not_elected_first() {
+    for moment in 0..8 {
+        let (mut world, [leader, wrong, right]) = trio();
+        world.falsify(wrong);
+        world.write(leader, REVEAL);
+        assert_eq!(world.read(wrong, Consistency::Weak, ROWS), [11]);
+        world.run_for(ms(10 * moment));
+        if moment % 2 == 0 {
+            world.kill(leader)
+        } else {
+            world.cut_power(leader)
+        }
+        assert_eq!(world.await_leader(), right, "{moment}");
+        world.start(leader);
+        assert_eq!(world.healed_rows(), [11]);
+    }
+}
+
+#[test]
+fn a_follower_that_differs_is_elected_if_no_other_can_be() {
+    let (mut world, leader, wrong) = cluster(Setup::voters(3));
+    world.write(leader, "INSERT INTO t VALUES(1)");
+    world.falsify(wrong);
+    world.isolate(&[3 - leader - wrong]);
+    world.write(leader, REVEAL);
+    assert_eq!(world.read(wrong, Consistency::Weak, ROWS), [11]);
+    world.kill(leader);
+    world.network.heal();
+    assert_eq!(world.await_leader(), wrong);
+}
+
+#[test]
+fn equal_content_brings_reads_back_and_keeps_them_through_the_next_check() {
+    let (mut world, [leader, wrong, _]) = trio();
+    world.falsify(wrong);
+    world.write(leader, "DELETE FROM t");
+    world.write(leader, "INSERT INTO t VALUES(5)");
+    world.reads_give(wrong, &[5], secs(3));
+    assert!(world.forwarded > 0);
+    world.reads_are_local(wrong, &[5]);
+    world.stop(wrong);
+    world.start_and_catch_up(wrong);
+    world.reads_are_local(wrong, &[5]);
+    world.hosts[wrong].hash_time = secs(5);
+    world.node(leader).unwrap().shared().signals.verify_wanted.store(true, Ordering::Release);
+    for _ in 0..20 {
+        world.reads_are_local(wrong, &[5]);
+        assert!((0..3).all(|at| !world.has_alarm(at, "replicas_differ")));
+    }
+    assert_eq!((world.healed_rows(), world.snapshots), (vec![5], 0));
+}
+
+#[test]
+fn a_healthy_follower_answers_its_reads_itself() {
+    let (mut world, [leader, follower, _]) = trio();
+    // It is ahead of the leader's applier.
+    let apply_time = std::mem::replace(&mut world.hosts[leader].apply_time, secs(2));
+    let write = world.execute(leader, &[REVEAL], options(Consistency::Weak));
+    world.run_for(ms(200));
+    assert!(world.node(follower).unwrap().applied() > world.node(leader).unwrap().applied());
+    assert_eq!(world.read(follower, Consistency::Weak, ROWS), [11]);
+    assert_eq!(world.read(follower, Consistency::Linearizable, ROWS), [11]);
+    world.wait(write).unwrap();
+    world.hosts[leader].apply_time = apply_time;
+    world.kill(follower);
+    world.start_and_catch_up(follower);
+    world.reads_give(follower, &[11], ms(300));
+    assert_eq!(world.forwarded, 0);
+    // A snapshot, and the check that follows it.
+    world.on(follower, ms(0), move |world| world.node(follower).unwrap().distrust("a test"));
+    world.until("the snapshot", |world| (world.snapshots == 1).then_some(()));
+    world.await_replicas();
+    world.hosts[follower].hash_time = secs(2);
+    world.reads_give(follower, &[11], secs(5));
+    assert!(world.forwarded == 0 && world.was_checked(follower));
+}
+
+#[test]
+fn a_transaction_fails_rather_than_read_a_replica_that_differs() {
+    let (mut world, leader, wrong) = cluster(Setup::voters(3));
+    world.write(leader, "INSERT INTO t VALUES(1)");
+    world.falsify(wrong);
+    world.write(leader, REVEAL);
+    for begin in ["BEGIN IMMEDIATE", "BEGIN", "BEGIN CONCURRENT"] {
+        let stream = world.open_stream(wrong);
+        world.run_all(stream, &[begin]);
+        let error = world.run(stream, ROWS).unwrap_err();
+        assert_eq!(
+            (error.code, error.message),
+            (Code::UNAVAILABLE, Error::Quarantined.to_string())
+        );
+    }
+    // No simulated leader runs a step for a follower.
+    let stream = world.open_stream(wrong);
+    assert_eq!(world.run(stream, ROWS).unwrap_err().code, Code::UNAVAILABLE);
+    let stream = world.open_stream(3 - leader - wrong);
+    world.run_all(stream, &["BEGIN IMMEDIATE"]);
+    assert_eq!(integers(&world.run(stream, ROWS).unwrap().rows, 0), [11]);
+}
+
+/// Release 0.4.0 would not understand a stamp.
+#[test]
+fn below_level_6_the_leader_stamps_no_answer() {
+    let (mut world, leader, wrong) =
+        cluster(Setup { level: FeatureLevel::FIFTH, ..Setup::voters(3) });
+    world.write(leader, "INSERT INTO t VALUES(1)");
+    world.falsify(wrong);
+    world.write(leader, REVEAL);
+    world.reads_are_local(wrong, &[11, 12]);
+    world.setup.level = FeatureLevel::SIXTH;
+    world.configure();
+    world.reads_give(wrong, &[11], ms(1));
 }

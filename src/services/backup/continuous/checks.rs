@@ -19,6 +19,11 @@ pub(crate) struct Checks {
     wrong_at: Option<Index>,
     /// The cluster's digests after entries that are not compared yet.
     expected: BTreeMap<Index, Digest>,
+    /// The same for `segment::Head::trail`.
+    trail: BTreeMap<Index, u32>,
+    /// The value of the last digest, and the first write that no later comparison has covered.
+    value: u64,
+    uncompared: Option<Index>,
     /// The last entry up to which the writes had the cluster's results, and the first mismatch.
     results_right_at: Index,
     results_wrong_at: Option<Index>,
@@ -57,6 +62,7 @@ impl Checks {
                 // A second verdict about the same index voids the first.
                 self.wrong_at.take_if(|wrong_at| *wrong_at <= index);
                 self.results_wrong_at.take_if(|wrong_at| *wrong_at <= index);
+                self.uncompared.take_if(|first| *first <= index);
             }
             Some(_) => self.wrong_at = self.wrong_at.or(Some(index)),
         }
@@ -66,6 +72,16 @@ impl Checks {
         self.expected.extend(marks.iter().map(|mark| (mark.index, mark.digest)));
     }
 
+    /// `last` is the entry of the last value.
+    pub fn expect_trail(&mut self, last: Index, trail: &[u32]) {
+        self.trail.extend((0..=last.0).rev().map(Index).zip(trail.iter().rev().copied()));
+    }
+
+    /// The base backup has this digest.
+    pub fn begin_with(&mut self, digests: impl Iterator<Item = (LogId, Digest)>) {
+        self.value = digests.last().map_or(0, |(_, digest)| digest.value);
+    }
+
     pub fn note_skipped(&mut self, index: Index) {
         self.skipped.push(index);
     }
@@ -73,7 +89,18 @@ impl Checks {
     /// The restore has computed these digests.
     pub fn compare_digests(&mut self, digests: impl Iterator<Item = (LogId, Digest)>) {
         for (LogId { index, .. }, digest) in digests {
-            match self.expected.remove(&index).and_then(|it| it.agrees_with(digest)) {
+            let by_trail = self.trail.remove(&index).map(|it| it == digest.value as u32);
+            let by_mark = self.expected.remove(&index).and_then(|it| it.agrees_with(digest));
+            let (agrees, is_new) = (by_mark.or(by_trail), digest.since == index);
+            let is_write = std::mem::replace(&mut self.value, digest.value) != digest.value;
+            match agrees {
+                // It says nothing about the writes before it.
+                _ if is_new => continue,
+                Some(_) => self.uncompared = self.uncompared.filter(|first| *first < digest.since),
+                None if is_write => self.uncompared = self.uncompared.or(Some(index)),
+                None => {}
+            }
+            match agrees {
                 Some(true) if self.results_wrong_at.is_none() => self.results_right_at = index,
                 Some(false) => self.results_wrong_at = self.results_wrong_at.or(Some(index)),
                 _ => {}
@@ -123,7 +150,10 @@ impl Checks {
         });
         let warning = self.other_results().filter(|(_, fails)| !fails);
         let warning = warning.map(|(text, _)| format!("Warning: {text}"));
-        checked.into_iter().chain(unchecked).chain(warning).collect()
+        let uncompared = self.uncompared.filter(|_| unchecked.is_none()).map(|first| {
+            format!("Not checked: the backup has no result digest for the write of entry {first}.")
+        });
+        checked.into_iter().chain(unchecked).chain(uncompared).chain(warning).collect()
     }
 
     /// Why the restored database is not the one that the cluster had.
@@ -165,7 +195,7 @@ mod tests {
 
     #[test]
     fn other_results_fail_a_restore_unless_the_content_is_equal_or_sqlite_is_another() {
-        let digest = |value| Digest { since: Index(1), value };
+        let digest = |value| Digest { since: Index(1), value, earlier: 0 };
         let id = |index| LogId { index: Index(index), term: raft::Term(1) };
         let mut checks = Checks::from_base(Index(3));
         checks.expect(&[5, 8, 9].map(|at| Mark { index: Index(at), digest: digest(at) }));
@@ -183,8 +213,24 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_compares_its_last_write_or_says_that_it_cannot() {
+        let restored = |trail: &[u32], last_value| {
+            let mut checks = Checks::from_base(Index(3));
+            checks.expect_trail(Index(7), trail);
+            checks.compare_digests([(4, 4), (5, last_value)].into_iter().map(|(index, value)| {
+                let digest = Digest { since: Index(1), value, earlier: 0 };
+                (LogId { index: Index(index), term: raft::Term(1) }, digest)
+            }));
+            (checks.difference(), checks.summary())
+        };
+        assert_eq!(restored(&[5, 6, 7], 5), (None, vec![]));
+        assert!(restored(&[4, 5, 6, 7], 0).0.unwrap().ends_with("-to-index 4."));
+        assert!(restored(&[6, 7], 0).1[0].starts_with("Not checked"));
+    }
+
+    #[test]
     fn the_kept_part_of_a_failed_request_is_a_warning() {
-        let digest = |value| Digest { since: Index(1), value };
+        let digest = |value| Digest { since: Index(1), value, earlier: 0 };
         let id = |index| LogId { index: Index(index), term: raft::Term(1) };
         for (skipped, fails) in [(5, true), (6, false), (8, false), (9, true)] {
             let mut checks = Checks::from_base(Index(3));

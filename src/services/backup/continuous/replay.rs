@@ -89,6 +89,7 @@ impl Replay {
         };
         let writer = Writer::open(&path, &options).map_err(fatal)?;
         let mut checks = Checks::from_base(name.applied.index);
+        checks.begin_with(writer.digests());
         // With the same SQLite, the checksum of the pages says as much.
         if foreign_engine(&description.fingerprint).is_some() {
             checks.compute(&writer).map_err(fatal)?;
@@ -123,6 +124,7 @@ impl Replay {
             let segment = Stored::open(&segment.name, object)?.decrypt(&destination.keys)?;
             applying.decided(segment.head.cancelled.iter().copied());
             self.checks.expect(&segment.head.digests);
+            self.checks.expect_trail(segment.head.name.last.index, &segment.head.trail);
             self.set_foreign_keys(segment.head.fingerprint.foreign_keys)?;
             if self.apply(&segment, moment, hashes)? {
                 break;

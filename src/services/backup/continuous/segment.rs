@@ -52,6 +52,9 @@ pub struct Head {
     pub(crate) cancelled: Vec<Decision>,
     /// The result digests that the cluster had after some of the entries.
     pub(crate) digests: Vec<Mark>,
+    /// The low half of the digest after each of its last entries, usually all. A restore may end at
+    /// any of them.
+    pub(crate) trail: Vec<u32>,
     /// See `history::writer`.
     pub writer: Option<String>,
 }
@@ -89,7 +92,7 @@ impl Builder {
         let ids = |ids: &[LogId]| ids.iter().map(|id| json!([id.index.0, id.term.0])).collect();
         let cancelled =
             |it: &Decision| json!([it.statement.entry.0, it.statement.number, it.ending as u8]);
-        let line = json!({
+        let mut line = json!({
             "format": FORMAT,
             "name": head.name.text(),
             "before_hash": head.before_hash.map(EntryHash::text),
@@ -99,6 +102,10 @@ impl Builder {
             "digests": Mark::to_json(&head.digests),
             "writer": head.writer,
         });
+        if !head.trail.is_empty() {
+            let bytes: Vec<u8> = head.trail.iter().flat_map(|it| it.to_le_bytes()).collect();
+            line["trail"] = BASE64_STANDARD.encode(bytes).into();
+        }
         let mut object = (line.to_string() + "\n").into_bytes();
         object.append(&mut self.encoder.finish()?);
         Ok(with_check(object))
@@ -308,6 +315,10 @@ fn parse_head(head: &Value) -> Option<Head> {
         skipped: head.get("skipped")?.as_array()?.iter().map(id).collect::<Option<_>>()?,
         cancelled,
         digests: head.get("digests").map_or(Some(Vec::new()), Mark::from_json)?,
+        trail: {
+            let bytes = BASE64_STANDARD.decode(head["trail"].as_str().unwrap_or_default()).ok()?;
+            bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect()
+        },
         writer: head["writer"].as_str().map(str::to_owned),
     })
 }
@@ -403,6 +414,7 @@ mod tests {
             skipped,
             cancelled: Vec::new(),
             digests: Vec::new(),
+            trail: vec![7, u32::MAX],
             writer: None,
         };
         (name, builder.finish(&head).expect("memory"))

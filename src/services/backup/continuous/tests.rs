@@ -181,6 +181,7 @@ fn send(
     let head = Head {
         cancelled: Vec::new(),
         digests: Vec::new(),
+        trail: Vec::new(),
         name: name.clone(),
         before_hash: earlier.map(EntryHash::of),
         fingerprint: fingerprint(),

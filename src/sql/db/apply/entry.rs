@@ -11,7 +11,6 @@ use crate::db::apply::result::Applied;
 use crate::db::apply::schema::may_fail_partly;
 use crate::db::apply::session::{batch, commit};
 use crate::db::apply::{counters, disk_limit, maintenance, sequences, supervision};
-use crate::db::digest::Digest;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, EntryProgress};
@@ -114,13 +113,13 @@ impl Entry<'_> {
             // The writer opens its connection anew when one of these two is committed.
             Action::Configure(wanted) if wanted.level >= db.record.level => {
                 db.record.level = wanted.level;
-                db.record.digest = Digest::begin_at(index);
+                db.record.digest.begin_anew(index, wanted.level);
                 db.with_foreign_keys_off(|db| {
                     db.record.add_digest_row(&db.connection)?;
                     settings::write(&db.connection, *wanted)
                 })?;
             }
-            Action::Hash => db.record.digest = Digest::begin_at(index),
+            Action::Hash => db.record.digest.begin_anew(index, db.record.level),
             Action::UseExtensions(extensions) => {
                 let in_force = InForce { extensions: extensions.clone(), since: index };
                 db.with_foreign_keys_off(|db| in_force.write(&db.connection))?;

@@ -19,7 +19,7 @@
 //! - 256 to 511: see `own_table::rowid_marks`.
 
 use crate::command::{FeatureLevel, ValueRef};
-use crate::db::digest::{DIGEST_BYTES, Digest};
+use crate::db::digest::Digest;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
 use crate::db::policy::authorizer::RESERVED_TABLE;
@@ -265,7 +265,8 @@ impl Record {
 
     /// Overwrites rows 1 and 12 inside the open transaction.
     pub fn write(&self, connection: &Connection) -> Result<(), Fatal> {
-        let rows = [(ROW_RECORD, &self.encode()[..]), (ROW_DIGEST, &self.digest.encode()[..])];
+        let (digest, bytes) = self.digest.encode(self.level);
+        let rows = [(ROW_RECORD, &self.encode()[..]), (ROW_DIGEST, &digest[..bytes])];
         let rows = if self.has_digest() { &rows[..] } else { &rows[..1] };
         connection
             .overwrite_blobs(c"sqlite_ferrolite", c"value", rows)
@@ -282,7 +283,8 @@ impl Record {
             return Ok(());
         }
         let mut put = own_table::prepare_put(connection)?;
-        own_table::write_row(&mut put, ROW_DIGEST, &[0; DIGEST_BYTES], "adding the digest")
+        let (zeros, bytes) = Digest::default().encode(self.level);
+        own_table::write_row(&mut put, ROW_DIGEST, &zeros[..bytes], "adding the digest")
     }
 }
 

@@ -51,7 +51,7 @@ pub struct Job {
 enum Need {
     /// The permission to read this node's replica, at the level of the call.
     Permit,
-    /// That this node applies the index which the permit names.
+    /// That this replica has the index which the permit names, and is like the leader's.
     Applied(Index),
     /// The permission to read for the snapshot of a transaction.
     Snapshot,
@@ -234,6 +234,10 @@ impl Job {
         let coordinator = Arc::clone(&self.session.coordinator);
         let waited = self.transaction().hot.end_wait();
         self.transaction().end_wait(&coordinator, passed);
+        // After a wait it may move to a newer snapshot.
+        if coordinator.replica.node().is_ok_and(|node| node.shared().agreement.differs()) {
+            self.transaction().is_fresh = false;
+        }
         if self.transaction().mode != Mode::Concurrent
             && self.session.setting(&self.options.callers) == Some(TransactionMode::Standard)
         {

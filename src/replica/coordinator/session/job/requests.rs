@@ -49,8 +49,7 @@ impl Job {
             Need::Permit | Need::StatementLock { .. } => unreachable!("see above"),
             Need::Applied(index) => {
                 let done = Box::new(move |applied: Result<_, _>| answered(applied.map(|()| None)));
-                let timeout = self.options.linearizable_timeout;
-                return self.session.coordinator.replica.when_applied(index, timeout, done);
+                return self.session.coordinator.await_own_replica(index, &self.options, done);
             }
             Need::Snapshot => {
                 let done = Box::new(move |permit: Result<_, _>| answered(permit.map(|_| None)));
@@ -66,7 +65,7 @@ impl Job {
                 }
                 let options =
                     RequestOptions { level: Consistency::Linearizable, ..self.options.clone() };
-                return coordinator.permit_read(&options, done);
+                return coordinator.permit_here(&options, done);
             }
             Need::WriteLock => {
                 self.transaction().pause(Some(lock_wait_max(timeout).saturating_add(timeout)));

@@ -109,12 +109,12 @@ impl Job {
         self.check_level().or_else(|error| self.require_permit().and(Err(error.into())))
     }
 
-    /// The index that a read must see, if this node has not applied it.
+    /// The index that a read must see, if this replica must not answer it yet.
     fn lacks(&self) -> Result<Option<Index>, Stop> {
         match &self.permit {
             None => Err(Stop::Needs(Need::Permit)),
             Some(Err(error)) => Err(error.clone().into()),
-            Some(Ok(permit)) => Ok(self.session.coordinator.replica.lacks(permit)),
+            Some(Ok(permit)) => Ok(self.session.coordinator.replica.leaves_to_leader(permit)),
         }
     }
 

@@ -143,6 +143,9 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
     };
     let skipped = node.shared().applier.skipped.lock().clone();
     let is_here = |id: &LogId| (first..=last.index).contains(&id.index);
+    let (digests, range) = (&node.shared().digests, LogRange { first, last: last.index });
+    // An edge replica applies whole segments, so the last digest is enough for it.
+    let trail = if writer.is_empty() { Vec::new() } else { digests.trail(range) };
     let head = Head {
         name: SegmentName {
             cluster: node.shared().facts.cluster,
@@ -158,7 +161,8 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
         fingerprint: fingerprint.clone(),
         skipped: skipped.into_iter().filter(is_here).collect(),
         cancelled,
-        digests: node.shared().digests.within(LogRange { first, last: last.index }),
+        digests: digests.within(range),
+        trail: trail.iter().map(|digest| digest.value as u32).collect(),
         writer: Some(writer.clone()),
     };
     Ok(Some(Made::new(&head.name, builder.bytes, builder.finish(&head)?)))
