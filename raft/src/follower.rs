@@ -195,6 +195,12 @@ impl Replica {
         commit: Index,
     ) -> Result<(), StepError> {
         self.hear_leader(sender)?;
+        // This log may differ after the last entry that it has acknowledged.
+        let commit = if mutant!("commit_of_unverified_entries") {
+            commit
+        } else {
+            commit.min(matched.index)
+        };
         // `matched` is what this node acknowledged earlier. If the log still holds it, the log is
         // verified up to there, also after a restart.
         if matched.index > self.commit && self.log.contains(matched) {

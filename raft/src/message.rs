@@ -101,7 +101,8 @@ pub enum Message {
         round: u64,
         /// The last entry that the receiver has acknowledged.
         matched: LogId,
-        /// The leader's commit index, but at most `matched`.
+        /// The leader's commit index, which tells the receiver how far behind it is. Releases up to
+        /// 0.4.0 send at most `matched`.
         commit: Index,
         /// The index of the configuration that the leader uses. It tells the receiver whether its
         /// own configuration is the newest.

@@ -409,13 +409,8 @@ impl Replica {
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.reads.highest_round();
         let peer = &mut leader.peers[at];
-        // The peer's log may differ after the last entry that it has acknowledged, so it must not
-        // commit beyond that.
-        let commit = if mutant!("commit_of_unverified_entries") {
-            self.commit
-        } else {
-            self.commit.min(peer.matched)
-        };
+        // The peer commits no further than it has acknowledged.
+        let commit = self.commit.min(peer.matched);
         let known = self.log.term_at(peer.matched);
         let matched = known.map_or(LogId::default(), |term| LogId { term, index: peer.matched });
         peer.commit_sent = peer.commit_sent.max(commit);
@@ -427,10 +422,8 @@ impl Replica {
         let to = peer.identity();
         let membership = self.memberships.current_index();
         peer.heartbeat_sent(self.clock.now_ms, membership);
-        self.send(
-            &to,
-            Message::Heartbeat { term: self.hard.term, round, matched, commit, membership },
-        );
+        let (term, commit) = (self.hard.term, self.commit);
+        self.send(&to, Message::Heartbeat { term, round, matched, commit, membership });
     }
 
     pub(crate) fn leader_deadline_ms(&self, leader: &LeaderState) -> u64 {

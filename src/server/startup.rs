@@ -10,6 +10,7 @@ use ferrolite_replica::cluster::{Cluster, Watched, identity, peers_json};
 use ferrolite_replica::coordinator::idempotency::IdempotencyReport;
 use ferrolite_replica::coordinator::upgrade::UpgradeReport;
 use ferrolite_replica::coordinator::{Coordinator, clock_skew};
+use ferrolite_replica::node::epoch::Epoch;
 use ferrolite_replica::node::open::Lock;
 use ferrolite_replica::node::upgrade::Upgrade;
 use ferrolite_replica::node::{Node, NodeOptions, OpenError, Origin, Store, set_aside};
@@ -17,6 +18,7 @@ use ferrolite_replica::node::{change_list, extensions};
 use ferrolite_services::backup::periodic::Restore;
 use ferrolite_services::backup::rqlite::first_start;
 use ferrolite_services::backup::{continuous, empty_start, lineage};
+use ferrolite_sql::db::changes::ForkPoint;
 use ferrolite_sql::db::sqlite::keep_temporary_files_in;
 use ferrolite_transport::net::Net;
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
@@ -75,10 +77,10 @@ impl Startup<'_> {
         }
         let exists = Node::exists(dir).context(FAILED)?;
         let changes = change_list::wanted(self.config);
-        // Readers of changes may come later, so every rebuilt cluster skips the old indexes.
+        // Clients may still hold the old indexes, so every rebuilt cluster skips them.
         let replaced = self.restore.map(|restore| {
-            let last_index = || continuous::last_index(restore, &self.cluster.canceller());
-            (!exists && changes.is_some()).then(last_index).flatten().unwrap_or_default()
+            let find = || continuous::fork_point(restore, &self.cluster.canceller());
+            (!exists).then(find).flatten().unwrap_or(ForkPoint::of_restore(Index(0), None))
         });
         let (mut store, mut formation) =
             self.cluster.run(|cx| self.opener().run(cx, exists, by_hand))?;
@@ -211,7 +213,9 @@ impl Startup<'_> {
         let address = self.config.raft.adv_addr.as_str().into();
         let member = Member { id: name, incarnation, suffrage: Suffrage::Voter, address };
         let used = lineage::Origin::read(dir, store.cluster()).unwrap_or_default().last_index();
-        store.start_history(change_list::wanted(self.config), used).context(FAILED)?;
+        let forks = Epoch::read(dir, store.cluster()).map(|epoch| epoch.forks).unwrap_or_default();
+        let fork = ForkPoint::of_restore(used, forks.values().map(|it| Index(it.0)).max());
+        store.start_history(change_list::wanted(self.config), fork).context(FAILED)?;
         store.recover_by_hand(vec![member], true).context(FAILED)?;
         log::info!(target: "store", "a new cluster begins with the restored data, up to {}", store.log_end());
         Ok(())

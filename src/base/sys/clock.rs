@@ -1,6 +1,7 @@
-//! The two clocks of this machine. State machines take the time as a value; their drivers read it
+//! The clocks of this machine. State machines take the time as a value; their drivers read it
 //! here, where the simulator can replace it.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The monotonic clock.
@@ -14,6 +15,32 @@ pub fn now() -> Instant {
 
 pub fn since(earlier: Instant) -> Duration {
     now().saturating_duration_since(earlier)
+}
+
+/// Like [`now`], but it goes on while the machine is suspended. It measures the age of data. Never
+/// use it for a deadline: waits run on the monotonic clock, which falls behind this one.
+pub fn boot_now() -> Instant {
+    static ORIGIN: LazyLock<(Duration, Instant)> = LazyLock::new(|| (uptime(), Instant::now()));
+    #[cfg(any(test, feature = "testing"))]
+    if let Some(time) = simulated::get() {
+        return time.now + simulated::SUSPENDED.get();
+    }
+    let (uptime_then, then) = *ORIGIN;
+    then + uptime().saturating_sub(uptime_then)
+}
+
+fn uptime() -> Duration {
+    #[cfg(target_os = "linux")]
+    const CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;
+    #[cfg(not(target_os = "linux"))]
+    const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
+    // SAFETY: all zeros are a valid timespec, and the call writes only to that.
+    let (result, time) = unsafe {
+        let mut time: libc::timespec = std::mem::zeroed();
+        (libc::clock_gettime(CLOCK, &raw mut time), time)
+    };
+    assert_eq!(result, 0, "every supported kernel has this clock");
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// The simulator runs this thread, and allows no other.
@@ -49,6 +76,8 @@ pub mod simulated {
 
     thread_local! {
         static TIME: Cell<Option<Time>> = const { Cell::new(None) };
+        /// How long the simulated machine has been suspended in all.
+        pub static SUSPENDED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     }
 
     pub fn set(time: Option<Time>) {

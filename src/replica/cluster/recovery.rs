@@ -10,12 +10,13 @@ use super::step::{Context, Step, check, random};
 use super::superseded::Superseded;
 use super::survivors::{Epochs, NO_DATA, Survey, SurvivorStanding, voters};
 use super::{claimed, identity};
+use crate::db::changes::ForkPoint;
 use crate::node::Store;
 use crate::node::epoch::{Cause, Epoch};
 use crate::node::inventory::Inventory;
 use crate::node::quarantine::Quarantine;
 use crate::telemetry::vars;
-use raft::{ClusterId, Index, LogId, Member};
+use raft::{ClusterId, LogId, Member};
 
 /// The mark of a recovered node begins with this text if another node's log is longer.
 const BEHIND: &str = "recovered by hand, and missing what is only in the log of node ";
@@ -139,14 +140,17 @@ fn keep_log(
         quarantine.begin(&format!("{BEHIND}{by}"));
         return Ok(());
     }
-    // Lost voters may have handed out changes that no survivor has.
-    let forks = voters(former).any(|voter| !survey.survivors.contains(&voter.id))
-        && store.has_stream_to_protect()?;
+    // A majority of the voters has every acknowledged write. A single node may be an old copy.
+    let lost = voters(former).filter(|voter| !survey.survivors.contains(&voter.id)).count();
+    let may_lose_writes = 2 * lost >= voters(former).count() || survey.survivors.len() == 1;
+    let forks = store.must_skip(may_lose_writes, lost > 0)?;
     match survey.senior {
         Some(senior) if forks => quarantine.begin(&format!("{BEHIND}{senior}")),
         _ => {
             if forks {
-                store.start_history(None, Index(0))?;
+                let end = store.log_end().index;
+                let fork = ForkPoint { used: end, kept: Some(end), is_announced: lost > 0 };
+                store.start_history(None, fork)?;
             }
             quarantine.end_if(BEHIND);
         }

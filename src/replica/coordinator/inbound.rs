@@ -303,8 +303,10 @@ impl Inbound {
             _ if needs_applied && node.applied() < node.leads_from() => {
                 reply.send(not_ready(&Error::StoreNotReady.to_string()));
             }
-            ReadLevel::Weak => reply.send(readable(node.applied(), None)),
-            ReadLevel::Linearizable => node.read_index(Box::new(move |index| {
+            ReadLevel::Weak if node.shared().lead_in_doubt().is_none() => {
+                reply.send(readable(node.applied(), None));
+            }
+            ReadLevel::Weak | ReadLevel::Linearizable => node.read_index(Box::new(move |index| {
                 reply.send(match index {
                     Ok(index) => readable(index, None),
                     Err(error) => failure(&coordinator, &error),

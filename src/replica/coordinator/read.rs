@@ -6,7 +6,7 @@
 
 use super::delegated_read::Delegation;
 use super::leader::{Leader, Route};
-use super::machine::read::{Read, Step, check_fresh, leader_level};
+use super::machine::read::{Read, Step, check_fresh, check_not_lost, leader_level};
 use super::{Coordinator, CoordinatorSettings, Done, Error, ReadPurpose, RequestOptions, Written};
 use crate::activity::Kind;
 use crate::auth::Callers;
@@ -16,6 +16,7 @@ use crate::command::{
 use crate::db::ReadError;
 use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
+use crate::node::epoch::is_of_later_epoch;
 use crate::node::shared::SharedState;
 use crate::node::verify::Stamp;
 use crate::sys::{clock, oneshot};
@@ -131,7 +132,6 @@ impl Coordinator {
             Ok(node) => node,
             Err(error) => return done(Err(error)),
         };
-        let now = clock::now();
         let Some(level) = leader_level(options.level, node.shared()) else {
             if node.is_quarantined() {
                 return done(Err(Error::Quarantined));
@@ -139,11 +139,12 @@ impl Coordinator {
             if let Some(net) = self.parts.net.get() {
                 net.note_freshness(options.freshness);
             }
-            return done(check_fresh(now, node.shared(), options).map(|()| ReadPermit::default()));
+            return done(check_fresh(node.shared(), options).map(|()| ReadPermit::default()));
         };
         if let Some(refusal) = self.replica.edge_refusal(options.redirect) {
             return done(Err(refusal));
         }
+        let now = clock::now();
         let mut read = Read::new(now, level, options, self.restart.election_wait());
         if is_bound {
             read.bind_to_replica();
@@ -187,7 +188,9 @@ impl Coordinator {
             }
             node.shared().damage.suspect();
         }
-        read.map_err(Error::from)
+        read?;
+        // An edge replica may have changed to another history since the permit.
+        check_not_lost(node.shared(), Index(options.min_index))
     }
 
     /// Runs a step of a session that only reads. Without a size, its rows are discarded.
@@ -243,8 +246,25 @@ impl Coordinator {
         let coordinator = self.shared_self();
         let request = Call::ReadIndex { level: ReadLevel::Weak, purpose: options.purpose };
         let request = request.in_name_of(options.callers.clone());
+        // Afterwards, because the wait may end with a snapshot of another history.
+        let me = self.shared_self();
+        let done = move |permit: Result<ReadPermit, Error>| {
+            let check =
+                |permit| check_not_lost(me.replica.node()?.shared(), min_index).map(|()| permit);
+            done(permit.and_then(check));
+        };
+        // A replica that has not reached the leader's epoch does not know what that has lost.
+        let is_covered = move |index: Index, applied: Index| {
+            index >= min_index && !is_of_later_epoch(index, applied.max(min_index))
+        };
         Box::new(move |permit| match permit {
-            Ok(permit) if permit.raft_index >= Some(min_index) => done(Ok(permit)),
+            Ok(permit)
+                if permit
+                    .raft_index
+                    .is_some_and(|it| is_covered(it, coordinator.replica.applied_index())) =>
+            {
+                done(Ok(permit))
+            }
             Ok(permit) => {
                 coordinator.ask_commit_index(min_index, timeout, request);
                 coordinator.replica.when_applied(

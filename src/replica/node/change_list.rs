@@ -9,11 +9,11 @@ use super::epoch;
 use super::recover::{OpenError, Store};
 use crate::command::KeepChanges;
 use crate::config::{CDC_OFF, ChangesConfig, Config};
-use crate::db::changes::{Delivery, Wanted};
+use crate::db::changes::{Delivery, ForkPoint, Wanted};
 use crate::sys::random;
 use parking_lot::Mutex;
 use raft::wal::Batch;
-use raft::{HardState, Index, LogId, Term};
+use raft::{HardState, LogId, Term};
 use std::sync::OnceLock;
 
 /// How much is kept for a receiver if no flag says so.
@@ -67,12 +67,16 @@ impl NodeHandle {
 }
 
 impl Store {
-    /// Skips all indexes that another history may have used, which has reached `used` at least. The
-    /// whole log must be applied. Other members then need a snapshot of this store.
+    /// Skips all indexes that another history may have used. The whole log must be applied. Other
+    /// members then need a snapshot of this store.
     #[doc(hidden)]
-    pub fn start_history(&mut self, wanted: Option<Wanted>, used: Index) -> Result<(), OpenError> {
+    pub fn start_history(
+        &mut self,
+        wanted: Option<Wanted>,
+        fork: ForkPoint,
+    ) -> Result<(), OpenError> {
         let last = self.writer.applied().id;
-        let index = epoch::first_index(last.index, used, now_us(), random::u64()?);
+        let index = epoch::first_index(last.index, fork.used, now_us(), random::u64()?);
         let id = LogId { term: last.term.max(Term(1)), index };
         if self.found.hard_state.term < id.term {
             self.found.hard_state = HardState { term: id.term, voted_for: None };
@@ -80,10 +84,10 @@ impl Store {
                 .append(&Batch { hard_state: Some(&self.found.hard_state), ..Batch::default() })?;
             self.wal.sync()?;
         }
-        self.writer.skip_to(id, now_us(), wanted)?;
+        self.writer.skip_to(id, now_us(), wanted, fork)?;
         self.wal.reset_to(id)?;
         (self.found.first, self.found.last) = (id, id);
-        log::info!(target: "store", "the log continues at index {index}, so that no change has the index of an earlier one");
+        log::info!(target: "store", "the log continues at index {index}, so that no write has the index of an earlier one");
         Ok(())
     }
 }

@@ -139,12 +139,12 @@ impl EdgeReplica {
         self.handle.is_quarantined() || self.handle.state.review_damage(self.database.file())
     }
 
-    /// The leader had nothing that this replica lacks at this moment. `freshness` counts from it.
+    /// The leader had nothing that this replica lacks at this moment of [`clock::boot_now`].
+    /// `freshness` counts from it.
     pub fn note_fresh_at(&self, moment: Instant) {
         let state = &self.handle.state;
         // A moment before the start cannot be stored, and counts as never.
-        let ms = moment.saturating_duration_since(state.facts.started.0).as_millis() as u64;
-        state.raft.leader_heard_ms.fetch_max(ms, Ordering::Relaxed);
+        state.raft.leader_heard_ms.fetch_max(state.boot_ms(moment), Ordering::Relaxed);
     }
 
     /// Applies the entries that follow the applied one, with what the source knows of them.

@@ -4,8 +4,8 @@
 //! begins a new epoch, which names its ancestors and how far each had come. So the members of the
 //! old cluster cannot exchange a single Raft message with the new one.
 //!
-//! A change id names no epoch, only a log index. Instead, a new epoch skips ahead to indexes that
-//! no ancestor can have used (`first_index`), and so has a range of its own.
+//! A change id and a `min_index` name no epoch, only a log index. Instead, a new epoch skips ahead
+//! to indexes that no ancestor can have used (`first_index`), and so has a range of its own.
 //!
 //! A clone or an old copy of a directory shares the epoch of its original. It shows itself by
 //! another entry at the same index ([`Mark`]).

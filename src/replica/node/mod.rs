@@ -24,6 +24,7 @@ pub mod edge;
 pub mod epoch;
 pub mod extensions;
 pub mod foreign;
+mod freshness;
 pub mod handle;
 pub mod inbox;
 pub mod inventory;

@@ -418,6 +418,7 @@ pub(super) fn shared_state(
         upgrade: UpgradeState::new(writer.settings()),
         change_list: ChangeList::new(writer.delivery()),
         key_retention: writer.key_retention().into(),
+        lost_indexes: writer.lost_indexes()?.into(),
         origin: super::verify::Origin::open(&options.data_dir),
         ..SharedState::default()
     })

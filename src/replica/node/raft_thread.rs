@@ -160,5 +160,5 @@ impl RaftThread {
 }
 
 fn now() -> Now {
-    Now { at: clock::now(), wall_us: clock::wall_us() }
+    Now { at: clock::now(), boot: clock::boot_now(), wall_us: clock::wall_us() }
 }

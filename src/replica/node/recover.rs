@@ -14,7 +14,7 @@ use super::space::Disk;
 use crate::command::{Command, FeatureLevel, codec};
 use crate::db::Supervised;
 use crate::db::applying::Applying;
-use crate::db::changes::Wanted;
+use crate::db::changes::{ForkPoint, Wanted};
 use crate::db::{Fatal, Item, Writer, WriterOptions};
 use crate::sys::random;
 use raft::wal::{Batch, Wal, WalError, WalOptions};
@@ -314,28 +314,34 @@ impl Store {
     }
 
     /// Founds a cluster whose log starts as [`Store::start_history`] says, unless that is done.
-    /// `replaced`: it is rebuilt from backups, which reach this index.
+    /// `replaced`: it is rebuilt from backups.
     #[doc(hidden)]
     pub fn found(
         &mut self,
         members: &Membership,
         wanted: Option<Wanted>,
-        replaced: Option<Index>,
+        replaced: Option<ForkPoint>,
     ) -> Result<(), OpenError> {
         let skips = wanted.is_some() || replaced.is_some();
         // After a crash between the two steps, the store looks like a restored one.
         if self.is_restored()? || skips && self.found.last == LogId::default() {
-            self.start_history(wanted, replaced.unwrap_or_default())?;
+            self.start_history(wanted, replaced.unwrap_or(ForkPoint::of_restore(Index(0), None)))?;
             self.writer.force_membership(&members.encode())?;
         }
         Ok(())
     }
 
-    /// Whether a recovery that may lose entries must start a new history. It treats the whole log
-    /// as committed, so nodes with the same log give the same answer.
-    pub(crate) fn has_stream_to_protect(&mut self) -> Result<bool, OpenError> {
+    /// Whether a recovery skips indexes: if it `may_lose_writes`, or if it `lacks_voters` and
+    /// changes are recorded. It treats the whole log as committed, so nodes with the same log give
+    /// the same answer.
+    pub(crate) fn must_skip(
+        &mut self,
+        may_lose_writes: bool,
+        lacks_voters: bool,
+    ) -> Result<bool, OpenError> {
         self.apply_all()?;
-        Ok(self.writer.delivery().is_some() && self.writer.settings().level >= FeatureLevel::SECOND)
+        let is_needed = may_lose_writes || lacks_voters && self.writer.delivery().is_some();
+        Ok(is_needed && self.writer.settings().level >= FeatureLevel::SECOND)
     }
 
     /// Whether clients have written to this store. It treats the whole log as committed, so call it

@@ -4,6 +4,7 @@ use super::change_list::ChangeList;
 use super::crash_note::Suspect;
 use super::damage::Damage;
 use super::early_apply::Gate;
+use super::freshness::Freshness;
 use super::pins::Pins;
 use super::quarantine::Quarantine;
 use super::replica_mismatch::ReplicaMismatch;
@@ -19,7 +20,7 @@ use crate::telemetry::alarms::Board;
 use parking_lot::Mutex;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
@@ -44,6 +45,10 @@ pub struct SharedState {
     /// By table, the largest rowid that commits have written. `consensus::rowid_cache` empties it.
     pub largest_rowids: Mutex<BTreeMap<String, i64>>,
     pub gate: Gate,
+    /// The raft thread writes it.
+    pub freshness: Freshness,
+    /// The indexes of writes that were lost in a recovery or a restore. The applier writes them.
+    pub lost_indexes: Mutex<Vec<Range<Index>>>,
     pub damage: Damage,
     pub write_lock: WriteLockState,
     /// From the flags, at the start.

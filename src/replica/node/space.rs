@@ -186,6 +186,11 @@ impl Space {
         level
     }
 
+    #[cfg(test)]
+    pub(crate) fn set_level(&self, level: DiskState) {
+        self.level.store(level as u8, Ordering::Relaxed);
+    }
+
     /// Another node says that it is short of space.
     pub fn hear_short(&self, peer: NodeId) {
         if self.short.lock().insert(peer, Instant::now()).is_none() {

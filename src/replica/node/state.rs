@@ -62,8 +62,8 @@ pub struct RaftState {
     pub status: Mutex<RaftStatus>,
     /// (node id, raft address) of the leader.
     pub leader: Mutex<Option<(String, String)>>,
-    /// When the leader was last heard, in milliseconds after `started`; 0 = never. It means nothing
-    /// on the leader itself.
+    /// When the leader was last heard, in milliseconds after `started`, a suspend included; 0 =
+    /// never. It means nothing on the leader itself.
     pub leader_heard_ms: AtomicU64,
     /// The members in the newest configuration here, with the last address known of each. A node
     /// that catches up sees the past here: show it, but do not act on it.
@@ -168,10 +168,7 @@ impl NodeState {
     pub fn leader_heard(&self) -> Option<u64> {
         match self.raft.leader_heard_ms.load(Ordering::Relaxed) {
             0 => None,
-            heard_ms => {
-                let now_ms = self.facts.started.elapsed().as_millis() as u64;
-                Some(now_ms.saturating_sub(heard_ms))
-            }
+            heard_ms => Some(self.age_of(heard_ms).as_millis() as u64),
         }
     }
 }

@@ -27,6 +27,8 @@ pub struct Clock {
     at: Duration,
     /// How wrong the wall clock is besides.
     pub wall_error_us: i64,
+    /// How long the machine has slept, which it does not show.
+    suspended: Duration,
 }
 
 impl Clock {
@@ -97,7 +99,13 @@ impl Host {
             incarnation: Incarnation(0),
             may_fail: false,
             failure: None,
-            clock: Clock { permille: 1000, shown: secs(at as u64), at: secs(0), wall_error_us: 0 },
+            clock: Clock {
+                permille: 1000,
+                shown: secs(at as u64),
+                at: secs(0),
+                wall_error_us: 0,
+                suspended: secs(0),
+            },
             process: None,
             run: 0,
             paused_until: Duration::ZERO,
@@ -150,6 +158,7 @@ impl World {
         let clock = &self.hosts[at].clock;
         let wall_us = WALL_EPOCH_US + self.now.as_micros() as i64 + clock.wall_error_us;
         simulated::set(Some(Time { now: clock.instant(self.now), wall_us, step: Duration::ZERO }));
+        simulated::SUSPENDED.set(clock.suspended);
     }
 
     pub fn node_options(&self, at: usize) -> NodeOptions {
@@ -242,6 +251,19 @@ impl World {
     pub fn pause(&mut self, at: usize, time: Duration) {
         self.note(format!("n{at} is paused for {time:?}"));
         self.hosts[at].paused_until = self.now + time;
+    }
+
+    /// The same, and the monotonic clock stands still. What is sent meanwhile waits in the sockets.
+    pub fn suspend(&mut self, at: usize, time: Duration) {
+        self.pause(at, time);
+        let clock = &mut self.hosts[at].clock;
+        let permille = clock.permille;
+        clock.set_speed(self.now, 0);
+        self.after(time, move |world| {
+            let clock = &mut world.hosts[at].clock;
+            clock.set_speed(world.now, permille);
+            clock.suspended += time;
+        });
     }
 
     fn end_process(&mut self, at: usize) {

@@ -300,6 +300,7 @@ impl Drop for World {
         self.queue.clear();
         self.hosts.clear();
         clock::simulated::set(None);
+        clock::simulated::SUSPENDED.take();
         random::simulated::seed(None);
     }
 }

@@ -5,6 +5,7 @@
 
 use crate::coordinator::{Coordinator, ReportNodes};
 use crate::node::NodeHandle;
+use crate::sys::clock;
 use parking_lot::Mutex;
 use raft::Index;
 use std::sync::{Arc, Weak};
@@ -38,11 +39,12 @@ impl Contact {
             return (node.applied(), age);
         }
         if node.is_leader() {
+            let age = node.shared().lead_in_doubt().unwrap_or_default();
             let commit = Index(node.shared().raft_status().commit_index);
-            return (commit.max(node.leads_from()), Some(Duration::ZERO));
+            return (commit.max(node.leads_from()), Some(age));
         }
         let mut state = self.state.lock();
-        let known = state.0.map(|(index, asked)| (index, asked.elapsed()));
+        let known = state.0.map(|(index, asked)| (index, clock::boot_now() - asked));
         if known.is_none_or(|(_, age)| age >= RENEWED_AFTER) && !state.1 {
             state.1 = true;
             drop(state);
@@ -53,7 +55,7 @@ impl Contact {
 
     fn ask(self: &Arc<Self>) {
         let Some(coordinator) = self.coordinator.upgrade() else { return };
-        let (contact, asked) = (Arc::clone(self), Instant::now());
+        let (contact, asked) = (Arc::clone(self), clock::boot_now());
         let answered = move |index: Result<Index, _>| {
             let mut state = contact.state.lock();
             *state = (index.ok().map(|index| (index, asked)).or(state.0), false);

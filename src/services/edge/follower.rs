@@ -20,7 +20,7 @@ use crate::node::epoch::{EntryHash, Mark};
 use crate::node::spawn::spawn_critical;
 use crate::node::{NodeHandle, NodeOptions};
 use crate::sys::cancel::Cancel;
-use crate::sys::random;
+use crate::sys::{clock, random};
 use crate::telemetry::alarms::Alarm;
 use raft::Index;
 use std::collections::VecDeque;
@@ -244,7 +244,7 @@ impl Following {
             below: self.source.fleet.below(),
             client: None,
         };
-        let asked = Instant::now();
+        let (asked, began) = (clock::boot_now(), Instant::now());
         let mut answer = self.upstream.get(&format!("{LOG_PATH}?{}", report.query()))?;
         let (mut is_source_behind, began_at) = (false, report.at.id.index);
         while let Some((kind, payload)) = self.next_log_frame(&mut answer)? {
@@ -274,7 +274,7 @@ impl Following {
         let age = self.replica().handle().shared().leader_silence();
         let is_fresh = age.is_some_and(|age| age < SOURCE_AGE_MAX + pace(self.is_metered).0);
         let is_stuck = !is_fresh && self.replica().applied().index == began_at;
-        match asked.elapsed() {
+        match began.elapsed() {
             _ if self.is_log_gone => {}
             // A source that is about to stop ends its answers at once.
             time if time < PAUSE_MIN => return Err(broken("the source has ended its answer")),
@@ -334,7 +334,7 @@ impl Following {
     fn hear(&mut self, Heartbeat { index, sent_after, age }: Heartbeat, asked: Instant) {
         self.progress.0.lock().source_index = index;
         // The source cannot have got the request before it was sent.
-        let sent = (asked + sent_after).min(Instant::now());
+        let sent = (asked + sent_after).min(clock::boot_now());
         if let Some(moment) = age.and_then(|age| sent.checked_sub(age)) {
             self.heartbeats.retain(|(earlier, _)| *earlier < index);
             self.heartbeats.truncate(HEARTBEATS_MAX - 1);

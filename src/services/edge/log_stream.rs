@@ -10,6 +10,7 @@ use super::recent::{self, Found};
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
 use crate::changes::Wake;
 use crate::node::epoch::Mark;
+use crate::sys::clock;
 use raft::ClusterId;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,7 +40,7 @@ struct LogStream {
 
 impl Source {
     pub fn log(self: &Arc<Self>, report: Report) -> Result<Box<dyn Frames>, Unavailable> {
-        let (node, began) = (self.node()?, Instant::now());
+        let (node, began) = (self.node()?, clock::boot_now());
         self.keep_segments(node);
         let Report { cluster, at, is_metered, .. } = report;
         let presence = self.fleet.enter(report, node.applied());
@@ -69,7 +70,7 @@ impl Frames for LogStream {
         if source.cluster() != self.cluster {
             return end_with(out, frame::GONE);
         }
-        let (now, (interval, duration)) = (Instant::now(), pace(self.is_metered));
+        let (now, (interval, duration)) = (clock::boot_now(), pace(self.is_metered));
         if now >= self.began + duration {
             return Step::End;
         }

@@ -6,6 +6,7 @@ use crate::command::change::{Changes, ChunkHead};
 use crate::db::own_table::changes::{
     Chunks, ROW_CHUNK_BEHIND, Setting, index_of, row_of, unreadable,
 };
+use crate::db::own_table::lost_indexes;
 use crate::db::own_table::record;
 use crate::db::read::pool::ReadError;
 use crate::db::sqlite::{Connection, SqliteError};
@@ -64,6 +65,23 @@ pub struct Wanted {
     pub has_receiver: bool,
 }
 
+/// What a new history knows of the one that it replaces.
+#[derive(Clone, Copy, Debug)]
+pub struct ForkPoint {
+    /// The old history has reached this index at least.
+    pub used: Index,
+    /// Its writes after this index are lost. `None`: the data do not say how far they go.
+    pub kept: Option<Index>,
+    /// The list tells its readers that the data were replaced, if there are any.
+    pub is_announced: bool,
+}
+
+impl ForkPoint {
+    pub fn of_restore(used: Index, kept: Option<Index>) -> ForkPoint {
+        ForkPoint { used: used.max(kept.unwrap_or_default()), kept, is_announced: true }
+    }
+}
+
 impl Writer {
     /// `None`: no changes are kept.
     #[doc(hidden)]
@@ -75,15 +93,16 @@ impl Writer {
         })
     }
 
-    /// Makes the database a snapshot at the later entry `id`, durably. If it has data, the list
-    /// tells its readers that they were replaced.
+    /// Makes the database a snapshot at the later entry `id`, durably.
     #[doc(hidden)]
     pub fn skip_to(
         &mut self,
         id: LogId,
         time_us: i64,
         wanted: Option<Wanted>,
+        fork: ForkPoint,
     ) -> Result<(), Fatal> {
+        let lost = fork.kept.map(|kept| kept.next()..id.index);
         let (delivery, before) = (self.delivery(), Index(id.index.0 - 1));
         self.applier.in_context(|applier| {
             applier.begin()?;
@@ -94,11 +113,13 @@ impl Writer {
                 }
             }
             let has_list = applier.observers.changes.setting().is_some();
-            if has_list && applier.record.applied.index > Index(0) {
+            if has_list && fork.is_announced && applier.record.applied.index > Index(0) {
                 applier.observers.changes.add_replaced(id.index, time_us);
             }
             applier.record.applied = id;
             applier.with_foreign_keys_off(|it| record::write_installed(&it.connection, id))?;
+            applier
+                .with_foreign_keys_off(|it| lost_indexes::add(&it.connection, lost.as_slice()))?;
             applier.commit("starting a new history")
         })?;
         self.commit_full().map(drop)

@@ -11,6 +11,7 @@ mod encrypted;
 mod forks;
 mod gaps;
 mod journals;
+mod lost_writes;
 mod minio;
 mod mounts;
 mod on_demand;

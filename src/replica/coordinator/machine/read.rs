@@ -180,6 +180,7 @@ impl Read {
             (ReadLevel::Strong, _) => Step::Barrier,
             (_, Err(error)) => Step::Finish(Err(error)),
             (ReadLevel::Linearizable, _) => Step::Confirm,
+            (ReadLevel::Weak, _) if node.lead_in_doubt().is_some() => Step::Confirm,
             (ReadLevel::Weak, _) if is_current => Step::Finish(Ok(ReadPermit::default())),
             // A new leader may not have applied yet what the one before it has acknowledged.
             (ReadLevel::Weak, _) => Step::Await { index: leads_from, term: None, timeout },
@@ -335,33 +336,28 @@ pub fn check_ready(node: &SharedState) -> Result<(), Error> {
 }
 
 /// A read of level none may set a limit to the age of the replica.
-pub fn check_fresh(
-    now: Instant,
-    node: &SharedState,
-    options: &RequestOptions,
-) -> Result<(), Error> {
+pub fn check_fresh(node: &SharedState, options: &RequestOptions) -> Result<(), Error> {
     if node.is_set_back.load(Ordering::Relaxed) {
         check_ready(node)?;
     }
-    if options.freshness.is_zero() || node.raft.is_leader.load(Ordering::Acquire) {
+    let is_fresh = options.freshness.is_zero()
+        || node.staleness(options.freshness_strict).is_some_and(|age| age <= options.freshness);
+    if is_fresh { Ok(()) } else { Err(Error::StaleRead) }
+}
+
+/// That a later index is applied proves nothing about one that a new history has skipped.
+pub fn check_not_lost(node: &SharedState, min_index: Index) -> Result<(), Error> {
+    if min_index == Index(0) {
         return Ok(());
     }
-    let heard_ago = match node.raft.leader_heard_ms.load(Ordering::Relaxed) {
-        0 => Duration::MAX,
-        heard_ms => (now - node.facts.started.0).saturating_sub(Duration::from_millis(heard_ms)),
-    };
-    if heard_ago > options.freshness {
-        return Err(Error::StaleRead);
+    match node.lost_indexes.lock().iter().rfind(|lost| lost.contains(&min_index)) {
+        None => Ok(()),
+        Some(lost) => Err(Error::Request(format!(
+            "index {min_index}: the write was lost in a recovery or a restore, which kept the log \
+             up to index {}",
+            lost.start.0 - 1
+        ))),
     }
-    if !options.freshness_strict {
-        return Ok(());
-    }
-    let applied = node.applier.applied.get().0;
-    let is_behind = applied > 0 && applied < node.raft.status.lock().last_log_index;
-    let lag_us = node.applier.applied_time_us.load(Ordering::Relaxed)
-        - node.applier.last_entry_time_us.load(Ordering::Relaxed);
-    let lag = Duration::from_micros(u64::try_from(lag_us).unwrap_or(0));
-    if is_behind && lag > options.freshness { Err(Error::StaleRead) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -70,7 +70,10 @@ impl SharedState {
     ) -> Result<(), Fatal> {
         self.copy.pins.clear();
         readers.hold(READERS_GRACE);
-        let replaced = database.replace(incoming, self.damage.finding());
+        let replaced = database.replace(incoming, self.damage.finding()).and_then(|()| {
+            *self.lost_indexes.lock() = database.lost_indexes()?;
+            Ok(())
+        });
         // Also after a failure: the stop may wait long for space, and the node serves reads then.
         readers.reopen_if(!swap::is_interrupted(database.file()));
         replaced?;

@@ -13,10 +13,12 @@ use raft::{
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The time of a round, on both clocks.
+/// The time of a round, on all clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Now {
     pub at: Instant,
+    /// See `clock::boot_now`.
+    pub boot: Instant,
     /// Microseconds since the Unix epoch.
     pub wall_us: i64,
 }

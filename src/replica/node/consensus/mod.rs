@@ -7,7 +7,7 @@
 //!
 //! Reading order: `input`, `effects`, [`Consensus::round`]. Then the way of a write: `proposals`,
 //! `pending`, `dispatch`. Then `reads`, `write_lock`, `commits` and `rowid_cache`
-//! (transactions), `decisions` (long statements), `peers`, `snapshots`, `admin`.
+//! (transactions), `decisions` (long statements), `peers`, `pauses`, `snapshots`, `admin`.
 
 mod admin;
 mod candidacy;
@@ -17,6 +17,7 @@ mod dispatch;
 mod effects;
 mod input;
 mod lag;
+mod pauses;
 mod peers;
 pub(crate) mod pending;
 mod proposals;
@@ -83,6 +84,7 @@ pub(crate) struct Consensus {
     commits: commits::Commits,
     rowid_cache: rowid_cache::RowidCache,
     peers: peers::Peers,
+    pauses: pauses::Pauses,
     snapshots: snapshots::Snapshots,
     /// Waits for the end of a transfer of the leadership that was begun here.
     transferring: Option<TransferDone>,
@@ -119,7 +121,7 @@ impl Consensus {
         Consensus {
             replica,
             state,
-            now: Now { at: started, wall_us: 0 },
+            now: Now { at: started, boot: started, wall_us: 0 },
             effects: Effects::default(),
             clock,
             log,
@@ -130,6 +132,7 @@ impl Consensus {
             commits: Default::default(),
             rowid_cache: Default::default(),
             peers: peers::Peers::new(started, retires_when_removed),
+            pauses: Default::default(),
             snapshots: snapshots::Snapshots::new(started),
             transferring: None,
             replay: Default::default(),
@@ -153,6 +156,7 @@ impl Consensus {
     /// Call it once, before the first round.
     pub fn start(&mut self, now: Now) {
         self.now = now;
+        self.detect_pause();
         self.replica.expect_ordered_appends();
         self.replica.tick(0);
         if self.state.copy.quarantine.is_marked() {
@@ -176,6 +180,7 @@ impl Consensus {
             false => self.replica.set_time(self.now_ms()),
             true => self.replica.tick(self.now_ms()),
         }
+        self.detect_pause();
         inputs.for_each(|input| self.take(input, links));
         self.tick();
         self.report_applied();
@@ -186,7 +191,9 @@ impl Consensus {
         self.grant_write_lock();
         self.pending.expire(now.at, &mut self.effects);
         self.poll_contacts(links);
-        self.wait()
+        let wait = self.wait();
+        self.expect_round(wait.until);
+        wait
     }
 
     /// A replica that must apply nothing before its repair must not be elected.
@@ -266,7 +273,7 @@ impl Consensus {
     fn take(&mut self, input: RaftInput, links: &dyn Links) {
         match input {
             RaftInput::Propose { payload, done } => self.hold(payload, done),
-            RaftInput::ReadIndex(done) => self.read_index(done),
+            RaftInput::ReadIndex(done) => _ = self.read_index(done),
             RaftInput::TakeTurn(id, done) => self.request_write_lock(id, done),
             RaftInput::RenewTurn(id) => self.write_lock.renew(id, false, self.now.at),
             RaftInput::HoldWriteLock(id) => self.write_lock.renew(id, true, self.now.at),
@@ -354,6 +361,7 @@ impl Consensus {
             let term_start = self.replica.term_start().filter(|_| !lacks_nothing);
             let leads_from = term_start.unwrap_or_default();
             self.state.raft.leads_from.store(leads_from.0, Ordering::Release);
+            self.note_election();
         } else if self.state.raft.is_leader.load(Ordering::Acquire) {
             // The next leader may still commit the entries. So wait a while for the outcome.
             self.pending.give_until(self.now.at + OUTCOME_WAIT);

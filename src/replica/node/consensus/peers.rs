@@ -2,6 +2,7 @@
 //! how far each peer is behind.
 
 use super::lag::{Advance, Backlog};
+use super::pauses::commit_in;
 use super::{Consensus, Effect, Links};
 use crate::node::space::DiskState;
 use crate::node::status::PeerContact;
@@ -11,7 +12,6 @@ use crate::telemetry::vars;
 use raft::{Envelope, Index, LogId, Message, NodeId, Standing, StepError, Suffrage};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Between two polls of the peers for `/status` and the reaper.
@@ -84,16 +84,19 @@ impl Consensus {
             let pause = links.figures(&envelope.from).pause;
             self.replica.grant_pause(&envelope.from, pause.as_millis() as u64);
         }
-        let from_leader = envelope.message.is_from_leader().then(|| envelope.from.clone());
+        let news = commit_in(&envelope.message).map(|commit| (envelope.from.clone(), commit));
         let declines = matches!(envelope.message, raft::Message::TimeoutNow { .. })
             && self.declines_transfer();
         match self.without_campaign(declines, |replica| replica.step_from(address, envelope)) {
             // Only the current leader shows that this replica is up to date. An old leader may not
             // know yet that it is not the leader any more.
-            Ok(()) if from_leader.is_some() && self.replica.leader() == from_leader.as_ref() => {
-                self.state.raft.leader_heard_ms.store(self.now_ms().max(1), Ordering::Relaxed);
+            Ok(()) => {
+                if let Some((from, commit)) = news
+                    && (self.replica.leader(), self.replica.term()) == (Some(&from), commit.term)
+                {
+                    self.note_contact(commit);
+                }
             }
-            Ok(()) => {}
             // The message is late, or from before a restart. Raft expects both.
             Err(StepError::OtherIncarnation | StepError::Stranger) => {}
             Err(error) => log::debug!(target: "raft", "a message was thrown away: {error:?}"),

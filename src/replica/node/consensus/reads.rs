@@ -26,7 +26,7 @@ impl Reads {
 }
 
 impl Consensus {
-    pub(super) fn read_index(&mut self, done: ReadDone) {
+    pub(super) fn read_index(&mut self, done: ReadDone) -> ReadToken {
         self.reads.token_last += 1;
         let token = ReadToken(self.reads.token_last);
         match self.replica.read_index(token) {
@@ -36,10 +36,12 @@ impl Consensus {
             }
             Err(ReadError::Busy) => self.effects.answer(done, Err(NodeError::EnqueueTimeout)),
         }
+        token
     }
 
     pub(super) fn answer_reads(&mut self, asked: &raft::Effects) {
         for (token, index) in &asked.readable {
+            self.pauses.read_confirmed(*token);
             let index = self.readable(*index);
             self.effects.answer(self.reads.take(*token), Ok(index));
         }

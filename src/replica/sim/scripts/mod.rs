@@ -5,6 +5,7 @@ mod clocks;
 mod concurrent;
 mod divergence;
 mod failover;
+mod freshness;
 mod histories;
 mod hot;
 mod kit;

@@ -13,6 +13,7 @@ use crate::backup::periodic::{Restore, download};
 use crate::backup::restore_test::Fetched;
 use crate::backup::storage::{Location, Storage, TRANSFER_TIME_MAX};
 use crate::backup::work_dir::{self, WorkDir};
+use crate::db::changes::ForkPoint;
 use crate::node::epoch::Forks;
 use crate::node::open::DATABASE_FILE;
 use crate::sys::cancel::Cancel;
@@ -21,7 +22,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-/// The start of a new node waits for [`last_index`].
+/// The start of a new node waits for [`fork_point`].
 const LIST_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Reads the configuration file. Nothing is asked over the network.
@@ -30,10 +31,18 @@ pub fn auto_restore(path: &Path) -> Result<Restore, BackupError> {
 }
 
 /// How far the backups reach that `restore` will find. `None`: the destination does not say soon.
-pub fn last_index(restore: &Restore, cancel: &Cancel) -> Option<Index> {
+pub fn fork_point(restore: &Restore, cancel: &Cancel) -> Option<ForkPoint> {
     let find = |location: &Location, end: &Cancel| Inventory::find(location, &restore.keys, end);
     let inventory = restore.within(LIST_TIME_MAX, cancel, find).ok()?;
-    Some(inventory.origin().last_index())
+    let origin = inventory.origin();
+    let kept = inventory.choose(&Wanted::NEWEST).ok().and_then(|choice| {
+        let end = match choice {
+            Choice::Continuous(cluster, _) => *origin.0.get(&cluster.to_string())?,
+            Choice::Periodic(..) => 0,
+        };
+        inventory.fork_point(&choice, Index(end)).into_values().next().map(|it| Index(it.0))
+    });
+    Some(ForkPoint::of_restore(origin.last_index(), kept))
 }
 
 /// Whether a restore would find one backup to take and could decrypt it, and its warning.

@@ -54,7 +54,7 @@ use crate::node::applier_thread::now_us;
 pub(crate) use archiver::segment_after;
 pub use archiver::{Archive, Archiving, serve_log};
 pub(crate) use auto_restore::restorable;
-pub use auto_restore::{auto_restore, last_index};
+pub use auto_restore::{auto_restore, fork_point};
 pub use data_dir::refusal;
 pub use fingerprint::History;
 pub use inventory::Wanted;

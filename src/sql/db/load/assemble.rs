@@ -2,7 +2,7 @@
 //!
 //! Applier thread only. The old database is only read, so after a crash all of it is repeated.
 
-use crate::command::{Action, Command, LoadCommit, Outcome, time};
+use crate::command::{Action, Command, FeatureLevel, LoadCommit, Outcome, time};
 use crate::db::apply::load_parts;
 use crate::db::apply::request_ids;
 use crate::db::digest::Digest;
@@ -145,6 +145,9 @@ impl Writer {
         own_table::settings::write(&connection, self.settings())?;
         for skipped in record::read_skipped(self.connection())? {
             record::write_skipped(&connection, skipped)?;
+        }
+        if record.level >= FeatureLevel::SIXTH {
+            own_table::lost_indexes::add(&connection, &self.lost_indexes()?)?;
         }
         if let Some(request) = &command.request {
             self.applier.observers.request_ids.keep_elsewhere(

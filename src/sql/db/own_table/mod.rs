@@ -6,6 +6,7 @@
 pub mod catalogue;
 pub mod changes;
 pub mod extensions;
+pub(crate) mod lost_indexes;
 pub mod record;
 pub(crate) mod rowid_marks;
 pub mod settings;

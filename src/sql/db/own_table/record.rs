@@ -16,6 +16,7 @@
 //! - 10: see `own_table::settings`. 11 and the rows from 2^52 on: see `apply::client_keys`.
 //! - 12 is the result digest (`db::digest`), from feature level 5 on. It is overwritten like row 1.
 //!   The content hash leaves it out, so that equal content clears a mismatch of digests.
+//! - 20: see `own_table::lost_indexes`.
 //! - 256 to 511: see `own_table::rowid_marks`.
 
 use crate::command::{FeatureLevel, ValueRef};
