@@ -1,8 +1,10 @@
 //! A leader and a follower that run one program after the other.
 
+use crate::judge::answer::list;
 use crate::judge::trial::{Check, Finding};
 use crate::support::group::{Group, LIMIT, PATIENT};
-use crate::support::{Client, Reply, TempDir, poll};
+use crate::support::{Client, Node, Reply, TempDir, poll};
+use ferrolite_base::command::FeatureLevel;
 use serde_json::{Value as Json, json};
 use std::path::PathBuf;
 
@@ -11,6 +13,9 @@ pub const FOLLOWER: usize = 1;
 
 /// Idempotency keys and the log outlive a program, and slow down the replays of later ones.
 const PROGRAMS_MAX: usize = 40;
+
+const DATA_ALARMS: [&str; 5] =
+    ["replicas_differ", "deviation", "damaged", "quarantine", "repaired"];
 
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -26,6 +31,10 @@ impl Settings {
 
     pub fn of(seed: u64, level: Option<u8>) -> Settings {
         Settings { level, has_changes: seed & 1 == 0, foreign_keys: seed & 2 != 0 }
+    }
+
+    pub fn level(self) -> u8 {
+        self.level.unwrap_or(FeatureLevel::NEWEST.0)
     }
 }
 
@@ -62,7 +71,7 @@ impl Cluster {
                 let metrics = client.get("/metrics").ok()?.text();
                 let level =
                     metrics.lines().find_map(|it| it.strip_prefix("ferrolite_feature_level "));
-                (level?.parse::<u8>().ok()? >= settings.level.unwrap_or(5)).then_some(())
+                (level?.parse::<u8>().ok()? >= settings.level()).then_some(())
             });
         }
         let empty_database = clients[LEADER].get("/db/backup").expect("a backup").body;
@@ -99,13 +108,25 @@ impl Cluster {
     pub fn settle(&mut self) -> Result<u64, Finding> {
         let index = self.write_nothing()?;
         self.post(FOLLOWER, &format!("/db/query?min_index={index}"), &json!(["SELECT 1"]))?;
-        match [LEADER, FOLLOWER]
-            .iter()
-            .any(|at| self.group.node(*at).log().contains("another result"))
-        {
-            true => Err(self.broken("a commit had another result when it was applied")),
-            false => Ok(index),
-        }
+        [LEADER, FOLLOWER].into_iter().try_for_each(|node| self.check_alarms(node))?;
+        Ok(index)
+    }
+
+    fn check_alarms(&mut self, node: usize) -> Result<(), Finding> {
+        let alarms = json_of(&self.send(node, "GET", "/status?key=alarms", &[], b"")?);
+        let is_about_data = |alarm: &&Json| DATA_ALARMS.iter().any(|name| alarm["name"] == *name);
+        let raised = list(&alarms).iter().find(is_about_data).map(Json::to_string);
+        // A check soon ends a false alarm, but its line stays in the log.
+        let log = self.group.node(node).log();
+        let logged = log.lines().find(|line| line.contains("may have diverged"));
+        let Some(alarm) = raised.as_deref().or(logged) else { return Ok(()) };
+        self.retire();
+        Err(Finding::new(Check::Health, "an alarm", alarm.to_owned()))
+    }
+
+    /// The next program gets new nodes.
+    pub fn retire(&mut self) {
+        self.programs_left = 0;
     }
 
     pub fn post(&mut self, node: usize, path: &str, body: &Json) -> Result<Json, Finding> {
@@ -122,12 +143,15 @@ impl Cluster {
         body: &[u8],
     ) -> Result<Reply, Finding> {
         let reply = self.clients[node].call(method, path, headers, body);
-        reply.map_err(|error| self.broken(&format!("{path}: {error}")))
+        let reply = reply.map_err(|error| self.broken(&format!("{path}: {error}")))?;
+        match self.group.nodes.iter_mut().flatten().find_map(Node::try_exit) {
+            Some(status) => Err(self.broken(&status.to_string())),
+            None => Ok(reply),
+        }
     }
 
-    /// The next program gets new nodes.
     fn broken(&mut self, what: &str) -> Finding {
-        self.programs_left = 0;
+        self.retire();
         let logs = [LEADER, FOLLOWER].map(|at| self.group.node(at).log());
         let ends: Vec<_> = logs.iter().flat_map(|log| log.lines().rev().take(3)).collect();
         Finding::new(Check::Health, "a node has failed", format!("{what}\n{}", ends.join("\n")))

@@ -60,6 +60,16 @@ impl Content {
         self.0.first().map_or(&[], |part| part.answer.rows())
     }
 
+    /// The name and SQL of each.
+    pub fn virtual_tables(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.schema().iter().filter_map(|object| match &object[..] {
+            [_, Value::Text(name), Value::Text(sql)] if sql.starts_with("CREATE VIRTUAL") => {
+                Some((name.as_str(), sql.as_str()))
+            }
+            _ => None,
+        })
+    }
+
     fn queries(&self) -> Vec<(Option<String>, String)> {
         let mut queries = vec![(None, SCHEMA.to_owned()), (None, "PRAGMA user_version".to_owned())];
         for object in self.schema() {
@@ -77,7 +87,11 @@ impl Content {
             } else {
                 "*"
             };
-            let query = if sql.contains("fts4(") || sql.contains("fts5(") {
+            if sql.contains("fts5(") {
+                let ranks = format!("SELECT rowid, rank FROM {name}('blue') ORDER BY 1 LIMIT 3");
+                queries.push((None, ranks));
+            }
+            let query = if ["fts3(", "fts4(", "fts5("].iter().any(|it| sql.contains(it)) {
                 format!("SELECT rowid FROM {name} WHERE {name} MATCH 'red OR green' ORDER BY 1")
             } else if sql.ends_with("WITHOUT ROWID") {
                 format!("SELECT * FROM {name} ORDER BY 1, 2, 3")

@@ -1,12 +1,13 @@
 //! What a call must answer: the results of a new connection of stock SQLite in its defensive mode,
 //! with these deliberate differences. The code refers to them by their numbers.
 //!
-//! 1. **Unpredictable values.** Random numbers, the time, `rootpage`, PRAGMAs that describe the
-//!    node, and the rowids after the largest one or after a concurrent transaction.
+//! 1. **Unpredictable values.** Random numbers, the time, `rootpage`, EXPLAIN, PRAGMAs that
+//!    describe the node, and the rowids after the largest one or after a concurrent transaction.
+//!    `PRAGMA optimize` considers all tables. `optimize()` in a query fails on a read connection.
 //! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and
 //!    ours less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
-//! 3. **The schema** is read again after a transaction with DDL and after DDL that fails, and
-//!    virtual tables are connected before DDL.
+//! 3. **The schema** is read again, and virtual tables are connected again, after each transaction
+//!    and after DDL that fails. Virtual tables are connected before DDL.
 //! 4. **Refusals.** ATTACH, tables that describe the node in a write, indexes on shadow tables, and
 //!    in a request a PRAGMA that would have no effect. A request runs nothing that may rely on a
 //!    refused statement. A COMMIT fails if a deferred violation remains, even where SQLite lets the
@@ -23,6 +24,8 @@
 //!    batch has older temporary objects, it is rolled back as in (5).
 //! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
 //!    only without new orphans, and without any if it had violated a foreign key before.
+//! 9. **A bug of SQLite** corrupts an FTS5 table with `detail=none` and `secure-delete`. We have
+//!    patched it, so such a table is only verified (`reads`).
 
 use crate::judge::answer::{Answer, Done};
 use crate::judge::content::Part;
@@ -40,7 +43,7 @@ pub fn predictable_calls(program: &Program) -> usize {
 
 /// (1)
 fn describes_node(sql: &str) -> bool {
-    ["PRAGMA database_list", "PRAGMA page_count", "PRAGMA table_list"]
+    ["EXPLAIN", "PRAGMA database_list", "PRAGMA page_count", "PRAGMA table_list"]
         .iter()
         .any(|it| sql.contains(it))
 }
@@ -62,7 +65,7 @@ pub fn is_same_content(found: &Part, expected: &Answer) -> bool {
     }
 }
 
-/// Runs the call on the database at `path`. `None`: (1, 2) it has used an unpredictable value.
+/// Runs the call on the database at `path`. `None`: (1, 2, 9) it has used an unpredictable value.
 pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer>> {
     let before = call.route.is_hrana().then(|| std::fs::read(path).expect("a database"));
     let mut outlasting = Vec::new();
@@ -89,11 +92,12 @@ fn attempt(
     let mut client = Client {
         stock,
         route: call.route,
-        has_ddl: false,
+        is_unknown: false,
         has_temporary: false,
         has_virtual: false,
     };
     client.has_virtual = !client.virtual_tables().is_empty();
+    client.is_unknown = client.meets_bug();
     let answers = match call.route.is_session() {
         true => Session {
             client: &mut client,
@@ -107,7 +111,8 @@ fn attempt(
         .run(call)?,
         false => Request::new(&mut client).run(call),
     };
-    let is_unknown = client.stock.has_random_rowid()
+    let is_unknown = client.is_unknown
+        || client.stock.has_random_rowid()
         || client.stock.has_read_moved_counter() && client.has_virtual;
     Ok((!is_unknown).then_some(answers))
 }
@@ -130,7 +135,8 @@ fn ends(first: &str, sql: &str) -> bool {
 struct Client {
     stock: Stock,
     route: Route,
-    has_ddl: bool,
+    /// Stock SQLite cannot tell what the call does.
+    is_unknown: bool,
     has_temporary: bool,
     has_virtual: bool,
 }
@@ -155,7 +161,6 @@ impl Client {
         self.has_virtual |= sql.starts_with("CREATE VIRTUAL");
         self.has_temporary |= sql.starts_with("CREATE TEMP");
         if is_ddl {
-            self.has_ddl = true;
             for table in self.virtual_tables() {
                 self.stock.may_write(&format!("SELECT * FROM main.{table}"));
             }
@@ -166,6 +171,7 @@ impl Client {
             self.stock.run("SAVEPOINT ours");
         }
         let is_unknown = describes_node(sql) // (1)
+ || sql.starts_with("SELECT 'seen', * FROM noise") // (1)
             || sql == "SELECT total_changes()" && self.has_virtual; // (2)
         let answer = self.stock.run_counted(sql, is_ddl);
         if has_savepoint {
@@ -174,11 +180,24 @@ impl Client {
             }
             self.stock.run("RELEASE ours");
         }
+        let may_be_read =
+            self.route.is_session() || matches!(self.route, Route::Request | Route::AtomicRequest);
+        self.is_unknown |= sql == "PRAGMA optimize" // (1)
+            || sql.starts_with("SELECT optimize(") && may_be_read // (1)
+            || sql.contains("secure-delete") && self.meets_bug();
         match answer {
             Answer::Done(_) if is_unknown => Answer::Any,
             Answer::Done(done) => Answer::Done(self.reported(done)),
             failed => failed,
         }
+    }
+
+    /// (9)
+    fn meets_bug(&self) -> bool {
+        let queries =
+            "SELECT format('SELECT 1 FROM %s_config WHERE k = ''secure-delete'' AND v', name)
+             FROM sqlite_master WHERE sql LIKE '%detail=none%'";
+        self.has_virtual && self.stock.texts(queries).iter().any(|query| self.stock.finds(query))
     }
 
     /// (4) The statement indexes a shadow table, or writes to a virtual table despite that.
@@ -233,7 +252,7 @@ impl Client {
 
     /// (3)
     fn reload_schema(&mut self) {
-        if self.has_ddl && !self.stock.in_transaction() {
+        if !self.stock.in_transaction() {
             self.stock.run("PRAGMA writable_schema = RESET");
         }
     }
@@ -268,8 +287,8 @@ impl<'a> Request<'a> {
             self.client.stock.run("BEGIN");
         }
         let (all, mut position) = (call.statements().collect::<Vec<_>>(), 0);
-        let only_reads =
-            call.route == Route::AtomicRequest && all.iter().all(|sql| sql.starts_with("SELECT"));
+        let only_reads = call.route == Route::AtomicRequest
+            && all.iter().all(|sql| starts_with_any(sql, &["SELECT", "EXPLAIN"]));
         for unit in call.units() {
             let mut answer = Answer::DONE;
             for (at, sql) in unit.iter().enumerate() {
@@ -492,6 +511,7 @@ impl Session<'_> {
                 if goes_on(&answers) {
                     answers.push(self.statement(sql, closed == 0));
                 }
+                self.client.reload_schema();
                 if !self.client.stock.in_transaction() {
                     settled = answers.len();
                 }

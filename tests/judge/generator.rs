@@ -22,6 +22,9 @@ const FEATURES: [(&str, u64); 11] = [
     ("virtual", 50),
 ];
 
+/// Seeds take these in turn. The number shares no factor with that of the variants of a cluster.
+pub const THEMES: [&str; 7] = ["plain", "plans", "fts3", "fts5", "rtree", "plain", "fts5"];
+
 /// A program takes each of these routes directly and forwarded, in a random order.
 const ROUTES: [Route; 16] = [
     Route::Execute,
@@ -60,8 +63,14 @@ static RULES: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
 
 pub fn generate(seed: u64) -> Program {
     let mut rng = Rng::new(seed);
-    let features = FEATURES.iter().map(|(name, share)| (*name, rng.below(100) < *share)).collect();
-    Generator { rng, features, bound: HashMap::new(), earlier: Vec::new() }.program()
+    let mut features: HashMap<_, _> =
+        FEATURES.iter().map(|(name, share)| (*name, rng.below(100) < *share)).collect();
+    let theme = THEMES[seed as usize % THEMES.len()];
+    features.extend(THEMES.map(|name| (name, name == theme)));
+    if !matches!(theme, "plain" | "plans") {
+        features.insert("virtual", true);
+    }
+    Generator { rng, features, bound: HashMap::new(), earlier: Vec::new() }.program(seed)
 }
 
 struct Generator {
@@ -74,7 +83,7 @@ struct Generator {
 }
 
 impl Generator {
-    fn program(mut self) -> Program {
+    fn program(mut self, seed: u64) -> Program {
         let omits_rowids = self.features["rowids"];
         // Without foreign keys, the first rows include orphans.
         let setup = [
@@ -88,7 +97,7 @@ impl Generator {
         while !routes.is_empty() {
             let (route, is_forwarded) = routes.swap_remove(self.index(routes.len()));
             calls.push(Call { is_forwarded, ..self.call(route) });
-            if self.one_in(12) {
+            if self.one_in(if self.features["plain"] { 12 } else { 6 }) {
                 calls.extend(self.short_calls());
             }
         }
@@ -97,7 +106,7 @@ impl Generator {
             let last = calls.len() - 1;
             calls[..last].sort_by_key(Call::is_concurrent);
         }
-        Program { calls, omits_rowids }
+        Program { seed, calls, omits_rowids }
     }
 
     /// A call for each statement. The applier groups such entries, and they can fail as a whole.
@@ -127,9 +136,15 @@ impl Generator {
             for _ in 0..self.rng.between(1, most) {
                 statements.extend(self.item());
             }
+            if is_block && route.is_hrana() && self.one_in(2) {
+                statements.extend(self.statements("witness"));
+            }
             if is_block {
                 statements.extend(self.statements("end"));
             }
+        }
+        if is_transaction && !self.one_in(4) {
+            statements.extend(self.statements("witness"));
         }
         let mut strings: Vec<Vec<String>> = Vec::new();
         for sql in statements {
@@ -160,7 +175,7 @@ impl Generator {
     fn statements(&mut self, rule: &'static str) -> Vec<String> {
         self.bound.clear();
         let tidy = |sql: &str| sql.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
-        self.expand(rule).split(";;").map(tidy).collect()
+        self.expand(rule).split(";;").map(tidy).filter(|sql| !sql.is_empty()).collect()
     }
 
     fn expand(&mut self, rule: &'static str) -> String {
@@ -182,7 +197,7 @@ impl Generator {
         loop {
             let text = alternatives[self.index(alternatives.len())];
             let Some(text) = text.strip_prefix('@') else { return text };
-            let (feature, text) = text.split_once(' ').expect("SQL after the feature");
+            let (feature, text) = text.split_once(' ').unwrap_or((text, ""));
             if self.features[feature.trim_start_matches('!')] != feature.starts_with('!') {
                 return text;
             }

@@ -10,9 +10,12 @@ mod content;
 mod differences;
 mod generator;
 mod level_4;
+mod level_5;
 mod program;
+mod reads;
 mod replays;
 mod routes;
+mod search;
 mod shrinker;
 mod stock;
 mod streams;
@@ -46,7 +49,7 @@ fn report(seed: u64, settings: Settings, program: &Program, finding: &Finding) -
 
 #[test]
 fn generated_programs_have_one_result() {
-    let seeds = crate::support::seeds(0..4);
+    let seeds = crate::support::seeds(0..5);
     let level = std::env::var("FERROLITE_LEVEL").ok().map(|it| it.parse().expect("a level"));
     // How many failures with the same symptom are shrunk.
     let keep_going =

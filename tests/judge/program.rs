@@ -4,6 +4,7 @@ use std::fmt;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Program {
+    pub seed: u64,
     pub calls: Vec<Call>,
     /// Some inserts leave the choice of their rowid to the database.
     pub omits_rowids: bool,
@@ -83,6 +84,17 @@ impl Call {
 
     pub fn texts(&self) -> Vec<String> {
         self.units().iter().map(|unit| unit.join("; ")).collect()
+    }
+
+    /// The position of a witness, which reads what the last transaction of a session commits.
+    pub fn witness(&self) -> Option<usize> {
+        let all: Vec<_> = self.statements().collect();
+        let before_commit = match self.route {
+            Route::Transaction(_) => &all[..],
+            Route::HranaStream | Route::HranaBatch => all.strip_suffix(&["COMMIT"])?,
+            _ => return None,
+        };
+        before_commit.last()?.starts_with("SELECT 'seen'").then(|| before_commit.len() - 1)
     }
 
     pub fn is_concurrent(&self) -> bool {

@@ -1,8 +1,10 @@
-//! Applies the leader's log again in four ways. Each must give the same outcomes, and the content
-//! and the result digest that both nodes have.
+//! Applies the leader's log again. The reference is a replica that never groups entries and
+//! reopens after every commit, so that it remembers nothing. Other replays and both nodes must
+//! come to its outcomes, content and result digest.
 
 use crate::judge::cluster::{Cluster, FOLLOWER, LEADER};
 use crate::judge::trial::{Check, Finding};
+use crate::support::Rng;
 use ferrolite::command::{Column, Outcome, StatementResult};
 use ferrolite::db::{Fatal, HashSource, Item, LogicalHash, Writer, WriterOptions};
 use raft::disk::FsDisk;
@@ -19,14 +21,14 @@ use std::sync::atomic::AtomicBool;
 type Entry = (LogId, Item);
 type Replay = fn(&Replica, &[Entry]) -> Result<Vec<Outcome>, Fatal>;
 
-const REPLAYS: [(&str, Replay); 4] = [
+const REPLAYS: [(&str, Replay); 3] = [
     ("as it came", as_it_came),
     ("in the largest groups", |replica, log| replica.open()?.apply_batch(log)),
-    ("on a new connection for each entry", on_new_connections),
-    ("reopened at every commit", |replica, log| {
-        log.iter().map(|entry| with_crashes(replica, entry)).collect()
-    }),
+    ("in random groups", in_random_groups),
 ];
+
+/// The first feature level whose result digest covers the written values.
+const DIGESTS_VALUES: u8 = 6;
 
 /// The leader's database before a program.
 pub struct Base(PathBuf);
@@ -52,52 +54,74 @@ impl Base {
     }
 }
 
-pub fn check(cluster: &mut Cluster, base: &Base) -> Result<(), Finding> {
-    let [leader, follower] = [LEADER, FOLLOWER].map(|node| cluster.database(node));
+/// What a replica has come to.
+struct End {
+    path: PathBuf,
+    content: Option<LogicalHash>,
+    digest: Option<Vec<u8>>,
+    /// Unknown for the nodes.
+    outcomes: Vec<Outcome>,
+}
+
+impl End {
+    fn of(path: PathBuf, outcomes: Vec<Outcome>) -> End {
+        End { content: hash(pin(&path)), digest: digest(&path), path, outcomes }
+    }
+
+    fn compare(&self, name: &str, reference: &End, level: u8) -> Result<(), Finding> {
+        let (is_same_content, is_same_digest) =
+            (self.content == reference.content, self.digest == reference.digest);
+        let mut outcomes = self.outcomes.iter().zip(&reference.outcomes);
+        let (symptom, detail) = match outcomes.find(|(found, expected)| found != expected) {
+            _ if !is_same_content && is_same_digest && level >= DIGESTS_VALUES => {
+                ("other content with the same digest", difference(&reference.path, &self.path))
+            }
+            Some((found, expected)) => (
+                "another outcome",
+                format!("the reference: {expected:?}\nthis one:      {found:?}"),
+            ),
+            None if !is_same_content => ("other content", difference(&reference.path, &self.path)),
+            None if !is_same_digest => ("another digest", "the content is equal".to_owned()),
+            None => return Ok(()),
+        };
+        let digests = if is_same_digest { "are equal" } else { "differ" };
+        let detail = format!("{detail}\nthe digests {digests}");
+        Err(Finding::new(Check::Replays, format!("{symptom} {name}"), detail))
+    }
+}
+
+pub fn check(cluster: &mut Cluster, base: &Base, seed: u64) -> Result<(), Finding> {
     // The leader may add entries of its own.
-    let (last, [content, of_follower]) = loop {
-        let (last, snapshots) = (Index(cluster.settle()?), [pin(&leader), pin(&follower)]);
-        let digests = [digest(&leader), digest(&follower)];
-        if snapshots.iter().all(|it| it.applied().index == last)
-            && pin(&leader).applied().index == last
-        {
-            let [one, other] = snapshots.map(hash);
-            break (last, [(one, digests[0]), (other, digests[1])]);
+    let (last, [leader, follower]) = loop {
+        let last = Index(cluster.settle()?);
+        let ends = [LEADER, FOLLOWER].map(|node| End::of(cluster.database(node), Vec::new()));
+        if ends.iter().all(|end| pin(&end.path).applied().index == last) {
+            break (last, ends);
         }
     };
+    if (&leader.content, &leader.digest) != (&follower.content, &follower.digest) {
+        // Their alarm would be taken for a fault of the next program.
+        cluster.retire();
+    }
     let (options, log) = read_log(cluster, pin(&base.0).applied().index, last);
-    let compare_content = |name: &str, path: &Path, found| match found == content {
-        true => Ok(()),
-        false => Err(Finding::new(
-            Check::Replays,
-            format!("other content {name}"),
-            difference(&leader, path),
-        )),
-    };
-    let mut first = None;
-    for (name, replay) in REPLAYS {
-        let path = cluster.directory("replica").join("db.sqlite");
+    let run = |name: &str, replay: Replay| {
+        let path = cluster.directory(name).join("db.sqlite");
         fs::copy(&base.0, &path).expect("space");
-        let replica = Replica { path, options: options.clone() };
+        let replica = Replica { path, options: options.clone(), seed };
         let mut outcomes = replay(&replica, &log).map_err(|fatal| {
             Finding::new(Check::Replays, format!("a fatal error {name}"), fatal.to_string())
         })?;
         assert_eq!(outcomes.len(), log.len());
         outcomes.iter_mut().for_each(forget_local_parts);
-        let expected = first.get_or_insert_with(|| outcomes.clone());
-        for (found, expected) in outcomes.iter().zip(expected) {
-            if !is_same(found, expected) {
-                let detail = format!("as it came: {expected:?}\n{name}: {found:?}");
-                return Err(Finding::new(
-                    Check::Replays,
-                    format!("another outcome {name}"),
-                    detail,
-                ));
-            }
-        }
-        compare_content(name, &replica.path, (hash(pin(&replica.path)), digest(&replica.path)))?;
+        Ok(End::of(replica.path, outcomes))
+    };
+    let level = cluster.settings.level();
+    let reference = run("in the reference", reopened_at_every_commit)?;
+    for (name, replay) in REPLAYS {
+        run(name, replay)?.compare(name, &reference, level)?;
     }
-    compare_content("on the follower", &follower, of_follower)
+    leader.compare("on the leader", &reference, level)?;
+    follower.compare("on the follower", &reference, level)
 }
 
 fn read_log(cluster: &Cluster, after: Index, last: Index) -> (WriterOptions, Vec<Entry>) {
@@ -121,6 +145,7 @@ fn read_log(cluster: &Cluster, after: Index, last: Index) -> (WriterOptions, Vec
 struct Replica {
     path: PathBuf,
     options: WriterOptions,
+    seed: u64,
 }
 
 impl Replica {
@@ -146,12 +171,23 @@ fn as_it_came(replica: &Replica, log: &[Entry]) -> Result<Vec<Outcome>, Fatal> {
     log.iter().map(|entry| apply(&mut writer, entry)).collect()
 }
 
-fn on_new_connections(replica: &Replica, log: &[Entry]) -> Result<Vec<Outcome>, Fatal> {
-    log.iter().map(|entry| apply(&mut replica.open()?, entry)).collect()
+/// Groups of random sizes, between some of which the replica restarts.
+fn in_random_groups(replica: &Replica, mut log: &[Entry]) -> Result<Vec<Outcome>, Fatal> {
+    let (mut rng, mut outcomes) = (Rng::new(replica.seed), Vec::new());
+    while !log.is_empty() {
+        let mut writer = replica.open()?;
+        for _ in 0..rng.between(1, 5) {
+            let (group, rest) = log.split_at(log.len().min(rng.between(1, 6) as usize));
+            outcomes.extend(writer.apply_batch(group)?);
+            log = rest;
+        }
+    }
+    Ok(outcomes)
 }
 
-/// Marks an outcome of which only the last results are known.
-const RESUMED: &str = "resumed without a key";
+fn reopened_at_every_commit(replica: &Replica, log: &[Entry]) -> Result<Vec<Outcome>, Fatal> {
+    log.iter().map(|entry| with_crashes(replica, entry)).collect()
+}
 
 /// Applies the entry, cuts the WAL back to its first commit as a crash would, and resumes there.
 fn with_crashes(replica: &Replica, entry: &Entry) -> Result<Outcome, Fatal> {
@@ -159,12 +195,13 @@ fn with_crashes(replica: &Replica, entry: &Entry) -> Result<Outcome, Fatal> {
         /// The length of the WAL after each commit.
         static COMMITS: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
     }
-    let (mut remaining, mut kept) = (usize::MAX, 0);
+    let (mut remaining, mut kept, mut uninterrupted) = (usize::MAX, 0, None);
     loop {
         let mut writer = replica.open()?;
         writer.connection().set_wal_hook(|frames| COMMITS.with_borrow_mut(|it| it.push(frames)));
         let (outcome, commits) = (apply(&mut writer, entry), COMMITS.take());
         let (mut outcome, is_resumed) = (outcome?, kept > 0);
+        let whole: &mut Outcome = uninterrupted.get_or_insert_with(|| outcome.clone());
         // The commit of a VACUUM records no progress, so the next crash must come later.
         kept = if commits.len() < remaining { 1 } else { kept + 1 };
         remaining = commits.len();
@@ -172,7 +209,10 @@ fn with_crashes(replica: &Replica, entry: &Entry) -> Result<Outcome, Fatal> {
             // No client can ask for the results before a crash, so they are not stored.
             if is_resumed && entry.1.open(entry.0)?.command().is_some_and(|it| it.request.is_none())
             {
-                outcome.request_error = Some(RESUMED.to_owned());
+                let last = outcome.results.drain(..).skip(1).collect::<Vec<_>>();
+                whole.results.truncate(whole.results.len().saturating_sub(last.len()));
+                whole.results.extend(last);
+                return Ok(whole.clone());
             }
             return Ok(outcome);
         }
@@ -183,17 +223,12 @@ fn with_crashes(replica: &Replica, entry: &Entry) -> Result<Outcome, Fatal> {
     }
 }
 
-fn is_same(found: &Outcome, expected: &Outcome) -> bool {
-    if found.request_error.as_deref() == Some(RESUMED) {
-        return expected.results.ends_with(found.results.get(1..).unwrap_or_default());
-    }
-    found == expected
-}
-
-/// Times, and the rows of the PRAGMAs that describe the node.
+/// Times, and the rows of EXPLAIN and of the PRAGMAs that describe the node.
 fn forget_local_parts(outcome: &mut Outcome) {
     let is_local = |columns: &[Column]| {
-        columns.iter().any(|it| ["file", "page_count", "ncol"].contains(&&*it.name))
+        columns
+            .iter()
+            .any(|it| ["file", "page_count", "ncol", "opcode", "notused"].contains(&&*it.name))
     };
     for result in &mut outcome.results {
         match result {
@@ -221,21 +256,21 @@ fn hash(snapshot: HashSource) -> Option<LogicalHash> {
 }
 
 /// `None` below feature level 5.
-fn digest(path: &Path) -> Option<[u8; 16]> {
+fn digest(path: &Path) -> Option<Vec<u8>> {
     use rusqlite::OptionalExtension;
     let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY);
     let sql = "SELECT value FROM sqlite_ferrolite WHERE id = 12";
     database.and_then(|it| it.query_row(sql, [], |row| row.get(0)).optional()).expect("a database")
 }
 
-fn difference(leader: &Path, other: &Path) -> String {
+fn difference(reference: &Path, other: &Path) -> String {
     use ferrolite::db::sqlite::{Access, Connection};
-    let [leader, other] = [leader, other].map(|path| {
+    let [reference, other] = [reference, other].map(|path| {
         let connection = Connection::open(path, Access::ReadOnly, None).expect("a database");
         ferrolite::db::dump::logical_dump(&connection).expect("a dump") + "the end"
     });
-    match leader.lines().zip(other.lines()).find(|(leader, other)| leader != other) {
-        Some((leader, other)) => format!("the leader: {leader}\nthis one:   {other}"),
-        None => "only the reserved table or the result digest differs".to_owned(),
+    match reference.lines().zip(other.lines()).find(|(reference, other)| reference != other) {
+        Some((reference, other)) => format!("the reference: {reference}\nthis one:      {other}"),
+        None => "only the reserved table differs".to_owned(),
     }
 }

@@ -178,6 +178,11 @@ impl Stock {
     }
 }
 
+/// Runs a query on a connection that is not the program's.
+pub fn read(connection: &Connection, sql: &str) -> Answer {
+    connection.prepare(sql).map_or_else(failure, |mut statement| step(&mut statement))
+}
+
 fn step(statement: &mut rusqlite::Statement<'_>) -> Answer {
     let columns = statement.column_count();
     let rows = statement.query_map([], |row| (0..columns).map(|at| row.get(at)).collect());

@@ -89,7 +89,8 @@ fn rebuild(
     after: &Content,
 ) -> Result<(), (&'static str, String)> {
     let ddl: Vec<_> = events.iter().filter_map(|event| event["sql"].as_str()).collect();
-    let of_clients = |object: &&Vec<Value>| !matches!(&object[1], Value::Text(name) if name.starts_with("sqlite_"));
+    // FTS3 makes its table of statistics when a command first needs it.
+    let of_clients = |object: &&Vec<Value>| !matches!(&object[1], Value::Text(name) if name.starts_with("sqlite_") || name.ends_with("_stat"));
     if ddl.is_empty()
         && before.schema().iter().filter(of_clients).ne(after.schema().iter().filter(of_clients))
     {
@@ -100,8 +101,7 @@ fn rebuild(
             continue;
         };
         // A full-text table stands for the content table that it owns.
-        let is_owned =
-            part.columns.iter().any(|it| it.as_str().is_some_and(|it| it.starts_with("c0")));
+        let is_owned = table.ends_with("_content") && !part.columns.contains(&json!("a"));
         let table = if is_owned { table.trim_end_matches("_content") } else { table };
         let redefines = |sql: &&str| {
             sql.contains("VACUUM")

@@ -5,11 +5,12 @@ use crate::judge::cluster::{Cluster, LEADER};
 use crate::judge::content::Content;
 use crate::judge::differences;
 use crate::judge::program::{Call, Program, Route};
+use crate::judge::reads;
 use crate::judge::replays::{self, Base};
 use crate::judge::routes::{self, Repeatable};
 use crate::judge::stock::Stock;
 use crate::judge::streams::{self, LiveQuery};
-
+use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,16 +19,27 @@ pub enum Check {
     /// Answers and content equal those of stock SQLite.
     Stock,
     Replays,
+    /// A node's connections read what a new one does, and it finds the indexes intact.
+    Reads,
+    /// A transaction commits the rows that its client saw.
+    Commit,
     ChangeStream,
     LiveQuery,
     Retry,
-    /// No node stops or reports a deviation. It is always checked.
+    /// No node stops or raises an alarm about its data. It is always checked.
     Health,
 }
 
 impl Check {
-    pub const ALL: &[Check] =
-        &[Check::Stock, Check::Replays, Check::ChangeStream, Check::LiveQuery, Check::Retry];
+    pub const ALL: &[Check] = &[
+        Check::Stock,
+        Check::Replays,
+        Check::Reads,
+        Check::Commit,
+        Check::ChangeStream,
+        Check::LiveQuery,
+        Check::Retry,
+    ];
 }
 
 #[derive(Debug)]
@@ -87,10 +99,17 @@ pub fn run(
         trial.tally.sent += call.statements().count();
         trial.tally.answers += sent.answers.len();
         trial.tally.errors += sent.answers.iter().filter(|it| it.is_failure()).count();
+        if has(Check::Commit) {
+            trial.check_commit(call, &sent.answers)?;
+        }
         let compares_content =
             at < predictable && (effort == Effort::Thorough || at + 1 == predictable);
-        if compares_content || follows_changes || call.is_retried && has(Check::Retry) {
+        let is_retried = call.is_retried && has(Check::Retry);
+        if compares_content || follows_changes || is_retried || has(Check::Reads) {
             trial.content = trial.content.read_again(trial.cluster, node)?;
+        }
+        if has(Check::Reads) {
+            reads::check(&trial.cluster.database(node), &trial.content)?;
         }
         if at < predictable {
             trial.compare_answers(call, &sent.answers)?;
@@ -104,7 +123,7 @@ pub fn run(
         if follows_changes {
             states.push(trial.state());
         }
-        if let Some((request, first)) = sent.last.filter(|_| call.is_retried && has(Check::Retry)) {
+        if let Some((request, first)) = sent.last.filter(|_| is_retried) {
             trial.retry(call, &request, &first)?;
         }
     }
@@ -112,7 +131,7 @@ pub fn run(
         streams::check_changes(cluster, &states)?;
     }
     match base {
-        Some(base) => replays::check(cluster, &base),
+        Some(base) => replays::check(cluster, &base, program.seed),
         None => cluster.settle().map(drop),
     }
 }
@@ -173,6 +192,24 @@ impl Trial<'_> {
         Ok(())
     }
 
+    fn check_commit(&mut self, call: &Call, answers: &[Answer]) -> Result<(), Finding> {
+        let texts = call.texts();
+        let is_committed = |at: &usize| {
+            answers.len() == texts.len() && !answers[*at..].iter().any(Answer::is_failure)
+        };
+        let Some(at) = call.witness().filter(is_committed) else { return Ok(()) };
+        let read = self.cluster.post(LEADER, "/db/query?exact", &json!([texts[at]]))?;
+        let found = Answer::of_api(read["results"].get(0).unwrap_or(&read));
+        match found.rows() == answers[at].rows() {
+            true => Ok(()),
+            false => Err(Finding::new(
+                Check::Commit,
+                "it leaves other rows than its client saw",
+                contrast(&texts[at], &found, &answers[at]),
+            )),
+        }
+    }
+
     fn retry(
         &mut self,
         call: &Call,
@@ -205,6 +242,6 @@ impl Trial<'_> {
     }
 }
 
-fn contrast(sql: &str, found: &Answer, expected: &Answer) -> String {
+pub fn contrast(sql: &str, found: &Answer, expected: &Answer) -> String {
     format!("{sql}\nfound:    {found:?}\nexpected: {expected:?}")
 }
