@@ -2,7 +2,7 @@
 //! have the only complete log, so it waits only for a while.
 
 use super::Consensus;
-use raft::Replica;
+use raft::{Replica, RoleKind};
 use std::time::Duration;
 
 const HEAD_START: Duration = Duration::from_secs(3);
@@ -29,8 +29,10 @@ impl Consensus {
         gives_way: bool,
         step: impl FnOnce(&mut Replica) -> T,
     ) -> T {
-        // In a quarantine, the trust is not ours to give back.
-        if !gives_way || self.replica.is_leader() || self.state.copy.quarantine.is_on() {
+        // A candidacy that a transfer has begun goes on. In a quarantine, the trust is not ours to
+        // give back.
+        let is_follower = self.replica.role() == RoleKind::Follower;
+        if !gives_way || !is_follower || self.state.copy.quarantine.is_on() {
             return step(&mut self.replica);
         }
         self.replica.distrust_state_machine();
