@@ -158,7 +158,7 @@ fn commit(seed: u64, base: Index, is_resent: bool) -> Action {
     Action::Commit(Commit { seed, base, is_resent, steps: vec![step], ..Commit::default() })
 }
 
-fn conflict() -> Result<(), crate::command::Rejection> {
+fn conflict() -> crate::db::session::validation::Verdict {
     Err(SqlError::new(Code::BUSY, "conflict").into())
 }
 

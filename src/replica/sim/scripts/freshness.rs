@@ -87,7 +87,7 @@ fn strict_freshness_fails_on_a_full_disk() {
         node.shared().space.set_level(DiskState::Full);
         world.write(leader, INSERT);
         assert_only_strict_fails(world, follower);
-        node.shared().space.set_level(DiskState::ALL[0]);
+        node.shared().space.set_level(DiskState::Ample);
         assert_catches_up(world, follower);
     });
 }
