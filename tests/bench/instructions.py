@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The instructions that the profile `dist` runs for one write, one read and one transaction, compared with those in instructions.json.
+"""The instructions that the profile `dist` runs for a request of each of five kinds, compared with those in instructions.json.
 
     instructions.py --server target/dist/ferrolite [--record] [--profiles DIR] [--auth]
 
@@ -26,6 +26,8 @@ from rig import Failed, Node
 RECORDED = os.path.join(os.path.dirname(os.path.abspath(__file__)), "instructions.json")
 TOLERANCE = 0.05
 WARM_UP, REQUESTS = 200, 3000
+# The rows of the large UPDATE, of 200 bytes each, and how often it runs.
+LARGE_ROWS, LARGE_REQUESTS = 20_000, 5
 USERS = [{"username": "app", "password": "secret", "perms": ["all"]}, {"username": "*", "perms": ["ready", "status"]}]
 
 
@@ -35,10 +37,10 @@ def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> d
     node, pipes, dumps = Node(server, "serve", os.path.join(folder, "data"), flags), f"--vgdb-prefix={folder}/vgdb", 0
     node.wrapper = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={folder}/dump", pipes]
 
-    def series(name: str, request: Callable[[int], None]) -> int:
+    def series(name: str, request: Callable[[int], None], count: int = REQUESTS) -> int:
         nonlocal dumps
         rig.output("vgdb", pipes, f"--pid={node.proc.pid}", "zero")
-        for number in range(REQUESTS):
+        for number in range(count):
             request(number)
         rig.output("vgdb", pipes, f"--pid={node.proc.pid}", "dump")
         dumps += 1
@@ -50,7 +52,7 @@ def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> d
                 file.write(dump.replace("\ncalls=0 ", "\ncalls=1 "))
         if not (total := re.search(r"^totals: ([1-9]\d*)", dump, re.MULTILINE)):
             raise Failed(f"callgrind counted nothing\n{node.tail()}")
-        return int(total[1]) // REQUESTS
+        return int(total[1]) // count
 
     with node, contextlib.closing(node.client(headers=login("app") if has_auth else None)) as client:
         def write(_: int) -> None:
@@ -69,6 +71,12 @@ def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> d
                     raise Failed(f"{sql}: {answer}")
                 baton = answer["baton"]
 
+        def insert_text(number: int) -> None:
+            client.execute([["INSERT INTO texts VALUES(?)", f"order {number} was sent to customer {number % 97} today"]])
+
+        def update_all(_: int) -> None:
+            client.execute(["UPDATE orders SET amount = amount + 1"])
+
         client.execute([rig.TABLE])
         counts = {}
         for name, request in {"write": write, "read": read, "transaction": transaction}.items():
@@ -77,6 +85,15 @@ def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> d
             counts[name] = series(name, request)
         if (rows := client.query("SELECT count(*) FROM t")) != [[WARM_UP + REQUESTS]]:
             raise Failed(f"{WARM_UP + REQUESTS} rows were acknowledged, and the table has {rows}")
+        client.execute(["CREATE VIRTUAL TABLE texts USING fts5(body)",
+                        "CREATE TABLE orders (id INTEGER PRIMARY KEY, amount INTEGER, note TEXT)",
+                        f"WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT {LARGE_ROWS})"
+                        " INSERT INTO orders SELECT n, 1000, printf('%190d', n) FROM s"])
+        for number in range(WARM_UP):
+            insert_text(number)
+        counts["insert into FTS5"] = series("fts5", insert_text, REQUESTS // 3)
+        update_all(0)
+        counts["large UPDATE"] = series("update", update_all, LARGE_REQUESTS)
     return counts
 
 
@@ -96,7 +113,7 @@ def main() -> None:
         os.makedirs(options.profiles, exist_ok=True)
     with tempfile.TemporaryDirectory() as folder:
         counts = measure(options.server, folder, options.profiles, options.auth)
-    before = recorded.get(machine, counts)
+    before = counts | recorded.get(machine, {})
     rig.table([f"instructions, {machine}", "now", "recorded", "change"], [
         [f"one {name}", f"{count:,}", f"{before[name]:,}", f"{count / before[name] - 1:+.1%}"]
         for name, count in counts.items()])
