@@ -253,6 +253,8 @@ fn a_recovery_by_a_majority_loses_nothing_and_skips_nothing() {
     world.lose_volumes(&[2]);
     (0..3).for_each(|at| world.start(at));
     world.await_complete();
-    assert!(world.write(0, INSERT).raft_index.0 < kept + 100);
+    let new = world.write(0, INSERT).raft_index.0;
+    assert!(new < kept + 100);
+    assert_eq!(count(&mut world, 0, after(new)), Ok(2));
     assert_eq!(count(&mut world, 0, after(kept)), Ok(2));
 }
