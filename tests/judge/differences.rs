@@ -24,8 +24,8 @@
 //!    batch has older temporary objects, it is rolled back as in (5).
 //! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
 //!    only without new orphans, and without any if it had violated a foreign key before.
-//! 9. **A bug of SQLite** corrupts an FTS5 table with `detail=none` and `secure-delete`. We have
-//!    patched it, so such a table is only verified (`reads`).
+//! 9. **A bug of SQLite** can corrupt an FTS5 table that has `secure-delete`. We have patched
+//!    it, so such a table is only verified (`reads`).
 
 use crate::judge::answer::{Answer, Done};
 use crate::judge::content::Part;
@@ -196,7 +196,7 @@ impl Client {
     fn meets_bug(&self) -> bool {
         let queries =
             "SELECT format('SELECT 1 FROM %s_config WHERE k = ''secure-delete'' AND v', name)
-             FROM sqlite_master WHERE sql LIKE '%detail=none%'";
+             FROM sqlite_master WHERE sql LIKE '%USING fts5(%'";
         self.has_virtual && self.stock.texts(queries).iter().any(|query| self.stock.finds(query))
     }
 

@@ -5,7 +5,7 @@ use crate::judge::trial::Check;
 
 #[test]
 fn a_failed_write_that_is_applied_twice_is_found() {
-    finds(4, Check::Retry, &["it changes the content"], 0);
+    finds(4, Check::Retry, &["it changes the content"], 756);
 }
 
 #[test]

@@ -269,8 +269,12 @@ fn difference(reference: &Path, other: &Path) -> String {
         let connection = Connection::open(path, Access::ReadOnly, None).expect("a database");
         ferrolite::db::dump::logical_dump(&connection).expect("a dump") + "the end"
     });
-    match reference.lines().zip(other.lines()).find(|(reference, other)| reference != other) {
-        Some((reference, other)) => format!("the reference: {reference}\nthis one:      {other}"),
-        None => "only the reserved table differs".to_owned(),
+    let mut part = "the schema";
+    for (reference, other) in reference.lines().zip(other.lines()) {
+        if reference != other {
+            return format!("in {part}\nthe reference: {reference}\nthis one:      {other}");
+        }
+        part = reference.strip_prefix("rows ").unwrap_or(part);
     }
+    "only the reserved table differs".to_owned()
 }
