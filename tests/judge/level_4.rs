@@ -10,10 +10,10 @@ fn a_failed_write_that_is_applied_twice_is_found() {
 
 #[test]
 fn replicas_that_disagree_are_found() {
-    finds(4, Check::Replays, &["another outcome"], 14);
+    finds(4, Check::Replays, &["another outcome"], 182);
 }
 
 #[test]
 fn a_result_that_is_not_sqlites_is_found() {
-    finds(4, Check::Stock, &[r#""a result" instead of "a result""#], 14);
+    finds(4, Check::Stock, &[r#""a result" instead of "a result""#], 42);
 }

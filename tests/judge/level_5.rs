@@ -1,8 +1,12 @@
 //! The faults of feature level 5 that the judge must find. Most come from what a connection
 //! remembers beyond its transaction.
 
+use crate::judge::cluster::{Cluster, FOLLOWER, LEADER, Settings};
+use crate::judge::generator::generate;
+use crate::judge::program::{Call, Program};
 use crate::judge::search::finds;
-use crate::judge::trial::Check;
+use crate::judge::trial::{self, Check, Effort, Tally};
+use serde_json::json;
 
 #[test]
 fn a_join_order_that_depends_on_grouping_is_found() {
@@ -39,7 +43,20 @@ fn an_index_that_secure_delete_corrupts_is_found() {
     finds(5, Check::Reads, &["an index is corrupt", "detail=none"], 94);
 }
 
+/// Release 0.4.0 ends at such a statement. The remedy needs no feature level, so a kill stands in.
 #[test]
-fn a_statement_that_ends_the_nodes_is_found() {
-    finds(5, Check::Health, &["a node has failed", "locked"], 2);
+fn an_optimize_in_a_write_is_generated_and_a_node_that_ends_is_found() {
+    let has_optimize = |program: &Program| {
+        let mut statements = program.calls.iter().flat_map(Call::statements);
+        statements.any(|sql| sql.starts_with("INSERT") && sql.contains("optimize(f)"))
+    };
+    let program = (0..500).map(generate).find(has_optimize).expect("such a program");
+    let run = |cluster: &mut Cluster| {
+        trial::run(cluster, &program, &[], Effort::Thorough, &mut Tally::default())
+    };
+    let mut cluster = Cluster::start(Settings::of(program.seed, Some(5)));
+    run(&mut cluster).expect("no node ends");
+    cluster.group.nodes[FOLLOWER].as_mut().expect("a node").kill9();
+    let finding = cluster.post(LEADER, "/db/query?level=none", &json!(["SELECT 1"]));
+    assert_eq!(finding.expect_err("a finding").check, Check::Health);
 }
