@@ -15,7 +15,8 @@
 //! 5. **A request cannot react to an error.** If one ends its transaction, the rest of that does
 //!    not run, and earlier results say that they were undone. So do those of an open transaction.
 //!    The rest fails in a session too, unless its SQL asked for the rollback. A ROLLBACK may follow
-//!    the failed COMMIT of such a transaction.
+//!    the failed COMMIT of such a transaction. `SQLITE_BUSY`, as from `optimize()` in a write, ends
+//!    a transaction too.
 //! 6. **`?transaction`** takes BEGIN as a savepoint, and stops at an error unless it only reads. A
 //!    load fails if it ends with ROLLBACK.
 //! 7. **Temporary objects** end with their request, transaction or batch. That end is refused if
@@ -117,6 +118,10 @@ fn attempt(
     Ok((!is_unknown).then_some(answers))
 }
 
+fn is_busy(answer: &Answer) -> bool {
+    answer.meets(&Answer::failed("database is locked"))
+}
+
 fn is_end(sql: &str) -> bool {
     matches!(sql, "COMMIT" | "END" | "ROLLBACK")
 }
@@ -179,6 +184,9 @@ impl Client {
                 self.stock.run("ROLLBACK TO ours"); // (3)
             }
             self.stock.run("RELEASE ours");
+        }
+        if is_busy(&answer) && self.stock.in_transaction() {
+            self.stock.run("ROLLBACK"); // (5)
         }
         let may_be_read =
             self.route.is_session() || matches!(self.route, Route::Request | Route::AtomicRequest);
@@ -564,7 +572,7 @@ impl Session<'_> {
         match (verb, depth) {
             _ if !self.client.stock.in_transaction() => {
                 self.is_aborted = !self.savepoints.is_empty()
-                    && matches!(&answer, Answer::Failed(text) if text.contains("is full"));
+                    && (is_busy(&answer) || answer.meets(&Answer::failed("is full")));
                 (self.savepoints, self.orphans) = (Vec::new(), None)
             }
             _ if answer.is_failure() => {}
