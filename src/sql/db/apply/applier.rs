@@ -231,6 +231,11 @@ impl Applier {
     ) -> Result<Applier, Fatal> {
         let failed = |error| Fatal::sqlite("opening", &error);
         let rules = Rules::of(record.level);
+        if rules.resets_connection && !extensions.in_force.extensions.is_empty() {
+            // It was read without their modules, so their shadow tables would be unprotected until
+            // a statement happens to use the virtual table.
+            connection.forget_schema().map_err(failed)?;
+        }
         let agreed = own_table::settings::read(&connection)?;
         let foreign_keys = agreed.map_or(foreign_keys, |agreed| agreed.foreign_keys);
         // Prepared before foreign keys are enforced. With them, SQLite may refuse to compile it.
