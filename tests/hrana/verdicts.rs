@@ -219,9 +219,11 @@ fn a_deviation_on_any_replica_starts_a_divergence_check() {
         let odd = group.node(if is_on_leader { leader } else { follower });
         let is_odd = format!("unstable() / 1000000 = {}", odd.pid());
         let mut stream = Stream::of(group.node(3 - leader - follower));
-        for sql in ["BEGIN", &format!("INSERT INTO orders VALUES({is_odd}) RETURNING n"), "COMMIT"]
-        {
-            stream.run(sql);
+        stream.run("BEGIN");
+        stream.run(&format!("INSERT INTO orders VALUES({is_odd}) RETURNING n"));
+        match is_on_leader {
+            true => assert_eq!(stream.error("COMMIT")["code"], "OUTCOME_UNKNOWN"),
+            false => drop(stream.run("COMMIT")),
         }
         odd.wait_for_log("differs from the majority's");
     }
