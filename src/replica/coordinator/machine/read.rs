@@ -293,8 +293,8 @@ impl Read {
         }
     }
 
-    /// This replica must not answer. A read that is bound to it waits, because a check may clear the
-    /// replica, or the leader may reach an entry at which the two can be compared.
+    /// This replica must not answer. A read that is bound to it waits, because a check may clear
+    /// the replica, or the leader may reach an entry at which the two can be compared.
     fn leave_to_leader(
         &mut self,
         now: Instant,

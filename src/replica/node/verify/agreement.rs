@@ -1,5 +1,5 @@
-//! Whether this follower's replica may answer a read in the leader's place. From feature level 6 on,
-//! the leader puts a [`Stamp`] on its answer to a read index, and the follower compares it.
+//! Whether this follower's replica may answer a read in the leader's place. From feature level 6
+//! on, the leader puts a [`Stamp`] on its answer to a read index, and the follower compares it.
 //!
 //! A check begins the digest anew, but not the sum of the earlier ones (`Digest::earlier`), which
 //! is in the database. So neither a check nor a restart hides a difference. Only equal content
