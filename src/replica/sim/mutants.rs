@@ -22,7 +22,9 @@ fn is_found_at(level: FeatureLevel, mutant: &'static str, kind: Kind, property: 
 
 #[test]
 fn a_read_index_that_misses_what_a_sole_voter_applied_early() {
-    is_found("read_index_without_early_entries", Kind::Growing, "linearizability");
+    // From level 6 on, a follower also waits for the entry whose digest it must compare.
+    let mutant = "read_index_without_early_entries";
+    is_found_at(FeatureLevel::FIFTH, mutant, Kind::Growing, "linearizability");
 }
 
 #[test]
@@ -33,7 +35,9 @@ fn a_replica_that_decides_a_commit() {
 
 #[test]
 fn a_commit_that_nobody_validates() {
-    is_found("commit_without_validation", Kind::Calm, "serializability");
+    is_found_at(FeatureLevel::FIFTH, "commit_without_validation", Kind::Calm, "serializability");
+    // From level 6 on, its row hash fails it first.
+    is_found("commit_without_validation", Kind::Calm, "availability");
 }
 
 #[test]
