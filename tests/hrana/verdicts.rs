@@ -225,6 +225,7 @@ fn a_deviation_on_any_replica_starts_a_divergence_check() {
             true => assert_eq!(stream.error("COMMIT")["code"], "OUTCOME_UNKNOWN"),
             false => drop(stream.run("COMMIT")),
         }
-        odd.wait_for_log("differs from the majority's");
+        // The digests show the value, so the leader wins even if it is the odd one.
+        group.node(follower).wait_for_log("differs from the majority's");
     }
 }
