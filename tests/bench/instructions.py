@@ -85,10 +85,10 @@ def measure(server: str, folder: str, profiles: str | None, has_auth: bool) -> d
             counts[name] = series(name, request)
         if (rows := client.query("SELECT count(*) FROM t")) != [[WARM_UP + REQUESTS]]:
             raise Failed(f"{WARM_UP + REQUESTS} rows were acknowledged, and the table has {rows}")
+        numbers = f"WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT {LARGE_ROWS})"
         client.execute(["CREATE VIRTUAL TABLE texts USING fts5(body)",
                         "CREATE TABLE orders (id INTEGER PRIMARY KEY, amount INTEGER, note TEXT)",
-                        f"WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT {LARGE_ROWS})"
-                        " INSERT INTO orders SELECT n, 1000, printf('%190d', n) FROM s"])
+                        f"{numbers} INSERT INTO orders SELECT n, 1000, printf('%190d', n) FROM s"])
         for number in range(WARM_UP):
             insert_text(number)
         counts["insert into FTS5"] = series("fts5", insert_text, REQUESTS // 3)
