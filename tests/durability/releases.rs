@@ -384,6 +384,12 @@ fn level_5_computes_its_recorded_result_digests() {
     AT_LEVEL_5.into_iter().for_each(assert_log_gives_its_digests);
 }
 
+#[test]
+fn level_6_applies_its_recorded_log_unchanged_and_computes_its_digests() {
+    assert_log_gives_its_hashes("level-6");
+    assert_log_gives_its_digests("level-6");
+}
+
 fn assert_log_gives_its_digests(archive: &str) {
     let frozen = Frozen::unpack(archive);
     let hashes = list(&frozen.expected["continuous.json"]["hashes"]);
