@@ -15,7 +15,8 @@ static int ferrolite_has_state(const sqlite3_module *module) {
 
 static void ferrolite_note_use(VTable *table) {
     sqlite3 *db = table->db;
-    if (db->ferrolite.bForgets && ferrolite_has_state(table->pMod->pModule)) {
+    if (db->ferrolite.bForgets && !table->bFerroliteUsed
+        && ferrolite_has_state(table->pMod->pModule)) {
         table->bFerroliteUsed = db->ferrolite.bVtabUsed = 1;
     }
 }
@@ -107,7 +108,9 @@ void ferrolite_reconnect_used(sqlite3 *db) {
         Table *table = sqliteHashData(it);
         VTable *connected = IsVirtual(table) ? table->u.vtab.p : 0;
         if (!connected || !connected->bFerroliteUsed) continue;
-        if (ferrolite_is_in_transaction(db, connected) || connected->pVtab->nRef > 0) {
+        // The end of the transaction sets bVtabUsed again, so its statements need not search.
+        if (ferrolite_is_in_transaction(db, connected)) continue;
+        if (connected->pVtab->nRef > 0) {
             db->ferrolite.bVtabUsed = 1;
         } else {
             ferrolite_reconnect(db, table);
