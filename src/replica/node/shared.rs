@@ -62,6 +62,9 @@ pub struct SharedState {
     /// The applier writes them.
     pub digests: Digests,
     pub agreement: Agreement,
+    /// The row hashes that belong to the validator's last verdicts. `RaftInput::Validated` is a
+    /// released item, so it cannot carry them. Only one group is validated at a time.
+    pub(crate) validated_rows: Mutex<Vec<Option<u64>>>,
     pub origin: Origin,
     pub last_repair: LastRepair,
     /// The applier is at work, and not idle or stuck. It writes this.

@@ -11,7 +11,7 @@ use crate::command::{Code, Commit, Rejection, RequestId, SqlError};
 use crate::db::Readers;
 use crate::db::Restriction;
 use crate::db::session::overlays::{SPARE_TIME, cancelled, timed_out};
-use crate::db::session::validation::{Validation, Verdict};
+use crate::db::session::validation::Validation;
 use crate::sys::{cancel, clock};
 use crossbeam_channel::Receiver;
 use std::cell::OnceCell;
@@ -59,7 +59,11 @@ pub(super) fn run(
 }
 
 /// The verdicts of the first transactions of the group; at least one.
-pub(crate) fn validate(state: &SharedState, readers: &Arc<Readers>, group: Group) -> Vec<Verdict> {
+pub(crate) fn validate(
+    state: &SharedState,
+    readers: &Arc<Readers>,
+    group: Group,
+) -> Vec<Result<(), Rejection>> {
     let (began, mut validation) = (clock::now(), Validation::new(readers));
     let mut verdicts = Vec::with_capacity(group.len());
     let timeout = state.applying.timeout();
@@ -95,7 +99,8 @@ pub(crate) fn validate(state: &SharedState, readers: &Arc<Readers>, group: Group
             Some(verdict) => verdict,
         });
     }
-    verdicts
+    *state.validated_rows.lock() = verdicts.iter().map(|it| *it.as_ref().ok()?).collect();
+    verdicts.into_iter().map(|verdict| verdict.map(drop)).collect()
 }
 
 fn too_slow() -> SqlError {

@@ -15,7 +15,7 @@
 
 use super::proposals::{Held, Unproposed};
 use super::{Consensus, Effect, Effects};
-use crate::command::{Action, Command, Commit, RequestId, codec};
+use crate::command::{Action, Command, Commit, Rejection, RequestId, codec};
 use crate::db::session::validation::Verdict;
 use crate::node::handle::{AppliedEntry, ApplyDone, NodeError};
 use crate::sys::mutant::mutant;
@@ -119,11 +119,20 @@ impl Commits {
     }
 
     /// The validator has judged the first transactions of its group.
-    pub(super) fn take_verdicts(&mut self, verdicts: Vec<Verdict>) {
+    pub(super) fn take_verdicts(
+        &mut self,
+        verdicts: Vec<Result<(), Rejection>>,
+        row_hashes: Vec<Option<u64>>,
+    ) {
         let Window::Validating { base, mut group } = std::mem::take(&mut self.window) else {
             unreachable!("verdicts come only when asked for");
         };
         self.wait_again(group.drain(verdicts.len().min(group.len())..));
+        let mut row_hashes = row_hashes.into_iter();
+        let verdicts = verdicts.into_iter().map(|verdict| {
+            let row_hash = row_hashes.next().flatten();
+            verdict.map(|()| row_hash)
+        });
         let judged = group.into_iter().zip(verdicts).collect();
         self.window = Window::Proposing { base, follows: None, judged };
     }

@@ -1,7 +1,7 @@
 //! The inputs of the consensus machine.
 
+use crate::command::Rejection;
 use crate::db::Incoming;
-use crate::db::session::validation::Verdict;
 use crate::net::LinkFigures;
 use crate::node::handle::{
     AdminError, ApplyDone, ChangeDone, NodeError, ReadDone, SnapshotDone, TransferDone,
@@ -42,7 +42,7 @@ pub enum RaftInput {
     HoldWriteLock(u64),
     EndTurn(u64),
     /// From the thread `validate`: whether each of the first transactions of its group commits.
-    Validated(Vec<Verdict>),
+    Validated(Vec<Result<(), Rejection>>),
     ChangeMembership {
         change: Change,
         done: ChangeDone,

@@ -158,7 +158,7 @@ fn commit(seed: u64, base: Index, is_resent: bool) -> Action {
     Action::Commit(Commit { seed, base, is_resent, steps: vec![step], ..Commit::default() })
 }
 
-fn conflict() -> crate::db::session::validation::Verdict {
+fn conflict() -> Result<(), crate::command::Rejection> {
     Err(SqlError::new(Code::BUSY, "conflict").into())
 }
 
@@ -255,7 +255,8 @@ fn overtaken_commits_are_validated_on_all_proposed_writes_and_winners_form_a_cha
     bench.apply();
     assert_eq!(bench.groups, [[1, 2, 3]]);
     assert_eq!(bench.seeds(), [0], "the second write waits for the verdicts");
-    bench.round([RaftInput::Validated(vec![Ok(None), conflict(), Ok(Some(7))])]);
+    *bench.consensus.state.validated_rows.lock() = vec![Some(5), None, Some(7)];
+    bench.round([RaftInput::Validated(vec![Ok(()), conflict(), Ok(())])]);
     assert_eq!(bench.seeds(), [0, 1, 3, 0]);
     let Action::Commit(second) = &bench.logged[2].1 else { unreachable!() };
     assert_eq!((second.follows, second.row_hash), (Some(bench.logged[1].0), Some(7)));
