@@ -26,7 +26,8 @@ use parking_lot::Mutex;
 static SUSPECTS: Mutex<TableSet> = Mutex::new(TableSet::NONE);
 
 /// The write hook of the applier's connection.
-pub fn on_write(table: &str, rowid: i64) {
+pub fn on_write(table: &[u8], rowid: i64) {
+    let table = str::from_utf8(table).unwrap_or("");
     context::with(|c| {
         let mut full = c.full_tables.borrow_mut();
         if rowid == i64::MAX {

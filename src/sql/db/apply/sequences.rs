@@ -35,8 +35,12 @@ pub(super) fn noting_rowids<T>(db: &mut Applier, work: impl FnOnce(&mut Applier)
 }
 
 /// The write hook from feature level 5 on.
-pub(super) fn note_rowid(table: &str, rowid: i64) {
-    LARGEST.with_borrow_mut(|all| all.iter_mut().for_each(|all| raise(all, table, rowid)));
+pub(super) fn note_rowid(table: &[u8], rowid: i64) {
+    LARGEST.with_borrow_mut(|all| {
+        if let Some(all) = all {
+            raise(all, str::from_utf8(table).unwrap_or(""), rowid);
+        }
+    });
 }
 
 pub(super) fn raise(all: &mut LargestRowids, table: &str, rowid: i64) {

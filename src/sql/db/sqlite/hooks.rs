@@ -212,8 +212,8 @@ impl Connection {
     }
 
     /// Sets a function that is called with (table, rowid) after each insert or update of a row in
-    /// an ordinary table.
-    pub fn set_write_hook(&self, hook: fn(table: &str, rowid: i64)) {
+    /// an ordinary table. The name is left as bytes, because most calls do not need it.
+    pub fn set_write_hook(&self, hook: fn(table: &[u8], rowid: i64)) {
         // SAFETY: as above.
         unsafe { ffi::sqlite3_update_hook(self.db, Some(update_hook), hook as *mut c_void) };
     }
@@ -336,8 +336,8 @@ unsafe extern "C" fn update_hook(
     }
     // SAFETY: `data` is what `set_write_hook` stored; the name lives for the call.
     unsafe {
-        let hook: fn(&str, i64) = mem::transmute(data);
-        hook(text(table).unwrap_or(""), rowid);
+        let hook: fn(&[u8], i64) = mem::transmute(data);
+        hook(CStr::from_ptr(table).to_bytes(), rowid);
     }
 }
 

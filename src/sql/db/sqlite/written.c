@@ -64,7 +64,7 @@ static void ferrolite_hash_insert(sqlite3 *db, Op *op, VdbeCursor *cursor, i64 r
 
 // OP_Delete. It names no table if it removes an entry of a secondary index.
 static int ferrolite_hash_delete(sqlite3 *db, Op *op, VdbeCursor *cursor) {
-    if (op->p4type != P4_TABLE || op->p2 & OPFLAG_ISNOOP) return SQLITE_OK;
+    if (op->p4type != P4_TABLE) return SQLITE_OK;
     FerroliteWritten *written = ferrolite_written_by(db, op, cursor);
     BtCursor *position = cursor->uc.pCursor;
     // A cursor that another one has disturbed has saved its key.
