@@ -330,3 +330,13 @@ fn secure_delete_corrupts_no_index_and_old_logs_replay_as_they_did() {
         assert_ne!(old.0, new.0, "{log:?}");
     }
 }
+
+#[test]
+fn a_new_column_of_a_strict_table_can_be_explained_from_level_6_on() {
+    let [old, new] = [FeatureLevel::FIFTH, FeatureLevel::SIXTH].map(|level| {
+        let mut node = replica_at(level);
+        node.execute(&["CREATE TABLE s(a INT) STRICT"]);
+        show(&node.one(execute(&["EXPLAIN ALTER TABLE s ADD COLUMN b INT"]))).concat()
+    });
+    assert!(old.contains("disallowed pragma") && !new.contains("disallowed"), "{old}, {new}");
+}

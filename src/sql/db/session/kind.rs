@@ -126,8 +126,18 @@ pub(crate) fn taints_schema(sql: &str) -> bool {
         "release",
         "pragma",
     ];
-    let verb = statement_tokens(sql).find(|word| !is(Some(word), &["explain", "query", "plan"]));
+    let verb = compiled_verb(sql);
     verb.is_some() && !is(verb.as_ref(), &HARMLESS)
+}
+
+/// Whether the first statement is `ALTER TABLE`, or explains one.
+pub(crate) fn alters(sql: &str) -> bool {
+    is(compiled_verb(sql).as_ref(), &["alter"])
+}
+
+/// The first word of the first statement, or of the one that it explains.
+fn compiled_verb(sql: &str) -> Option<Token<'_>> {
+    statement_tokens(sql).find(|word| !is(Some(word), &["explain", "query", "plan"]))
 }
 
 /// Whether it is `PRAGMA integrity_check` or `quick_check`.

@@ -73,6 +73,9 @@ impl Core<'_> {
         let (policy, leading) = (self.scope.policy, tokens::leading(script.rest()));
         let _guard = AuthorityGuard::new(match leading {
             Leading::Alter => Authority::Altering,
+            Leading::Other if self.db.rules.explains_alterations && kind::alters(script.rest()) => {
+                Authority::Altering
+            }
             _ => Authority::Client,
         });
         let _budget = Budget::begin();
