@@ -100,7 +100,7 @@ impl Quarantine {
     /// This node's replica is wrong, so the node serves nothing until it has a new one. Ends the
     /// process if the mark cannot be written.
     pub fn begin(&self, why: &str) {
-        log::error!(target: "store", "{why}: this node serves nothing until it has a fresh snapshot from the leader");
+        log::error!(target: "store", "{why}: this node serves nothing from its replica until it has a fresh snapshot from the leader");
         why.clone_into(&mut self.why.lock());
         self.on.store(true, Ordering::Release);
         let mark = format!("{why}{MARK_FORMAT}");

@@ -11,7 +11,7 @@ use super::replica_mismatch::ReplicaMismatch;
 use super::result_mismatch::ResultMismatch;
 use super::state::NodeState;
 use super::upgrade::UpgradeState;
-use super::verify::{Agreement, Digests, Hashes, LastRepair, Origin};
+use super::verify::{Agreement, Digests, Hashes, LastRepair, Origin, Succession};
 use crate::activity::Registry;
 use crate::config::{TransactionMode, WriteLockTimes};
 use crate::db::KeyRetention;
@@ -66,6 +66,7 @@ pub struct SharedState {
     /// released item, so it cannot carry them. Only one group is validated at a time.
     pub(crate) validated_rows: Mutex<Vec<Option<u64>>>,
     pub origin: Origin,
+    pub(crate) succession: Succession,
     pub last_repair: LastRepair,
     /// The applier is at work, and not idle or stuck. It writes this.
     pub is_applying: AtomicBool,

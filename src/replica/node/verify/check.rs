@@ -6,7 +6,7 @@ use super::report::{Report, majority};
 use super::votes::{self, Ballot};
 use super::watch::Evidence;
 use super::{ASK_TIMEOUT, CheckError, PendingCall};
-use crate::command::Action;
+use crate::command::{Action, FeatureLevel};
 use crate::db::digest::Mark;
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::node::NodeError;
@@ -132,7 +132,10 @@ impl Check {
             ballots.iter_mut().for_each(|other| other.deviates = false);
         }
         let (id, sender) = (cx.own_id.clone(), state.origin.sender());
-        ballots.push(Ballot { id, is_voter: true, hash: own, sender, deviates: false });
+        let predecessor = state.succession.before(self.term);
+        let own_ballot =
+            Ballot { id, is_voter: true, hash: own, sender, predecessor, ..Ballot::default() };
+        ballots.push(own_ballot);
         let hashes = ballots.iter().map(|it| (it.id.clone(), it.hash)).collect();
         let mut report = Report { index, hashes, majority: votes::winner(&ballots, own) };
         // The only voter could get a new snapshot from nobody, so there is no verdict against it.
@@ -237,7 +240,11 @@ impl Witness {
             Some(Ok(answer)) => match Evidence::decode(&answer).zip(own) {
                 Some((evidence, own)) => {
                     self.ballot.deviates = cx.watch.hear(&cx.node, &self.ballot.id, own, &evidence);
+                    self.ballot.differed_before = !self.ballot.deviates
+                        && cx.node.level() >= FeatureLevel::SIXTH
+                        && evidence.contradicts(own);
                     (self.ballot.hash, self.ballot.sender) = (self.hash, evidence.sender);
+                    self.ballot.predecessor = evidence.predecessor;
                     self.is_over = true;
                 }
                 // The node answers, but it is still busy or behind.

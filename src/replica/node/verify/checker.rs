@@ -163,9 +163,12 @@ impl Checker {
             self.leads = term.map(|term| (term, now));
             self.cx.watch.end_term();
         }
-        if node.known_leader().is_some_and(|(id, _)| id != self.cx.own_id) {
+        let term = node.term();
+        let Some((leader, _)) = node.known_leader().filter(|_| node.term() == term) else { return };
+        if leader != self.cx.own_id {
             self.cx.watch = Watch::default();
         }
+        node.shared().succession.note(term, leader);
     }
 
     fn round(&mut self, now: Instant) {

@@ -9,6 +9,7 @@
 //! | `agreement` | a follower's comparison with the leader, before it answers a read |
 //! | `check`, `votes`, `report` | one check, the rule for its verdict, and its result |
 //! | `hashes`, `origin` | this replica's hashes and its vote |
+//! | `succession` | who led before, which breaks a tie |
 //! | `repair` | what a replica in quarantine does |
 //!
 //! None of them blocks. The thread `verify` (in this file) drives them, and so does the simulator.
@@ -21,6 +22,7 @@ mod hashes;
 mod origin;
 mod repair;
 mod report;
+mod succession;
 mod votes;
 mod watch;
 
@@ -35,6 +37,7 @@ pub(crate) use origin::Origin;
 pub(super) use origin::SENDER_FILE;
 pub(crate) use repair::LastRepair;
 pub(super) use report::majority;
+pub(crate) use succession::Succession;
 pub(super) use watch::is_known_to_differ;
 
 use super::upgrade::Roster;
@@ -114,7 +117,7 @@ pub(crate) fn answer(node: &NodeHandle, call: &Call) -> CallAnswer {
                 CallAnswer::Hash(hashes.get(index))
             }
         }
-        Call::Digests { since, index } => watch::Evidence::of(state, since, index).encode(),
+        Call::Digests { since, index } => watch::Evidence::of(node, since, index).encode(),
         Call::Outvoted { index } => {
             state.last_repair.note(index, node.applied());
             CallAnswer::Done

@@ -6,8 +6,11 @@
 //!    snapshot of another shares that one's vote.
 //! 3. One replica alone proves nothing. Nor does one vote while a voter has not answered, because
 //!    the verdict binds that voter too.
+//! 4. If all voters have answered without a majority, and other results were computed before the
+//!    leader's term, the leader before it wins. Clients were told its results.
 
 use crate::node::quarantine::Hash;
+use raft::Term;
 use std::collections::BTreeMap;
 
 /// What a check has learned about one member.
@@ -21,10 +24,28 @@ pub(super) struct Ballot {
     pub sender: Option<String>,
     /// Its result digest agreed with the leader's earlier in this term, and differs now.
     pub deviates: bool,
+    /// Its result digest differs from the leader's, and that has not arisen in this term.
+    pub differed_before: bool,
+    /// The leader before the present one, as far as this member knows.
+    pub predecessor: Option<(Term, String)>,
 }
 
 /// `own` is the leader's hash. `None`: a tie.
 pub(super) fn winner(ballots: &[Ballot], own: Option<Hash>) -> Option<Hash> {
+    by_votes(ballots, own).or_else(|| of_predecessor(ballots, own?))
+}
+
+fn of_predecessor(ballots: &[Ballot], own: Hash) -> Option<Hash> {
+    let is_complete = ballots.iter().all(|it| it.hash.is_some() || !it.is_voter);
+    let is_inherited = ballots.iter().any(|it| it.differed_before && it.hash != Some(own));
+    if !is_complete || !is_inherited {
+        return None;
+    }
+    let (_, id) = ballots.iter().filter_map(|it| it.predecessor.as_ref()).max()?;
+    ballots.iter().find(|it| it.id == *id)?.hash
+}
+
+fn by_votes(ballots: &[Ballot], own: Option<Hash>) -> Option<Hash> {
     let is_refuted = |hash: Option<Hash>| {
         own.is_some() && hash != own && ballots.iter().any(|it| it.deviates && it.hash == hash)
     };
@@ -63,7 +84,8 @@ mod tests {
     use super::*;
 
     /// One word for each member, the leader first: its hash (`?` for none), then `r` for a read
-    /// replica, `!` if it deviates, and the position of its sender.
+    /// replica, `!` if it deviates, `~` if it differed before, `^` if it led before, and the position
+    /// of its sender.
     fn wins(members: &str) -> Option<char> {
         let ballot = |(at, word): (usize, &str)| Ballot {
             id: at.to_string(),
@@ -71,6 +93,8 @@ mod tests {
             hash: word.bytes().next().filter(|it| *it != b'?').map(|it| [it; 32]),
             sender: word.chars().find(char::is_ascii_digit).map(String::from),
             deviates: word.contains('!'),
+            differed_before: word.contains('~'),
+            predecessor: word.contains('^').then(|| (Term(1), at.to_string())),
         };
         let ballots: Vec<_> = members.split(' ').enumerate().map(ballot).collect();
         winner(&ballots, ballots[0].hash).map(|hash| hash[0] as char)
@@ -97,6 +121,17 @@ mod tests {
         assert_eq!(wins("A A B Br Br"), Some('A'));
         assert_eq!(wins("A Ar Br"), Some('A'));
         for tie in ["A", "A B", "A B ?", "A B C", "A B Ar", "A Br Br", "A A B B", "A ? ? Ar"] {
+            assert_eq!(wins(tie), None, "{tie}");
+        }
+    }
+
+    #[test]
+    fn the_previous_leader_breaks_a_tie_between_computed_results() {
+        assert_eq!(wins("A B~^"), Some('B'));
+        assert_eq!(wins("A^ B~"), Some('A'));
+        assert_eq!(wins("A B~ C~^"), Some('C'));
+        assert_eq!(wins("A A B~^"), Some('A'), "a majority comes first");
+        for tie in ["A B~", "A B^", "A B~^ ?", "? B~^", "A^ A~0 B"] {
             assert_eq!(wins(tie), None, "{tie}");
         }
     }

@@ -6,7 +6,7 @@ use crate::db::digest::{Digest, Mark};
 use crate::net::call::{Call, CallAnswer};
 use crate::node::NodeHandle;
 use crate::node::shared::SharedState;
-use raft::{Index, Member, Suffrage};
+use raft::{Index, Member, Suffrage, Term};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -27,6 +27,8 @@ pub(super) struct Evidence {
     /// See [`has_last_hash`].
     has_hash: Option<bool>,
     is_metered: bool,
+    /// See [`super::Succession`].
+    pub predecessor: Option<(Term, String)>,
 }
 
 /// Whether this replica has its hash at the entry where its digest began. `false`: that entry was
@@ -38,7 +40,8 @@ fn has_last_hash(state: &SharedState) -> Option<bool> {
 }
 
 impl Evidence {
-    pub fn of(state: &SharedState, since: Index, index: Index) -> Evidence {
+    pub fn of(node: &NodeHandle, since: Index, index: Index) -> Evidence {
+        let state = node.shared();
         let first = state.digests.at(since).map(|digest| Mark { index: since, digest });
         let mut marks: Vec<_> = first.into_iter().chain(state.digests.upto(index)).collect();
         marks.sort_by_key(|mark| mark.index);
@@ -50,7 +53,15 @@ impl Evidence {
             sender: state.origin.sender(),
             has_hash: has_last_hash(state),
             is_metered,
+            predecessor: state.succession.before(node.term()),
         }
+    }
+
+    /// Whether the member has computed other results than the leader up to the mark `own`.
+    pub fn contradicts(&self, own: Mark) -> bool {
+        let last = self.marks.last().filter(|it| it.index == own.index);
+        last.and_then(|it| own.digest.agrees_with(it.digest))
+            .is_some_and(|agrees| !agrees || self.earlier != Some(own.digest.earlier))
     }
 
     pub fn encode(&self) -> CallAnswer {
@@ -60,6 +71,7 @@ impl Evidence {
             "sender": self.sender,
             "has_hash": self.has_hash,
             "metered": self.is_metered,
+            "predecessor": self.predecessor.as_ref().map(|(term, id)| json!([term.0, id])),
         });
         CallAnswer::Stream(answer.to_string().into_bytes())
     }
@@ -70,7 +82,9 @@ impl Evidence {
         let sender = answer["sender"].as_str().map(str::to_owned);
         let (has_hash, is_metered) = (answer["has_hash"].as_bool(), answer["metered"] == true);
         let (marks, earlier) = (Mark::from_json(&answer["digests"])?, answer["earlier"].as_u64());
-        Some(Evidence { marks, earlier, sender, has_hash, is_metered })
+        let (term, id) = (answer["predecessor"][0].as_u64(), answer["predecessor"][1].as_str());
+        let predecessor = term.map(Term).zip(id.map(str::to_owned));
+        Some(Evidence { marks, earlier, sender, has_hash, is_metered, predecessor })
     }
 }
 

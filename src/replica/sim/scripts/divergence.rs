@@ -192,6 +192,29 @@ fn a_leader_that_has_inherited_the_mismatch_is_outvoted() {
 }
 
 #[test]
+fn of_two_voters_the_one_that_led_during_the_write_wins_after_a_change_of_leader() {
+    for change in ["transfer", "the leader restarts", "the follower restarts"] {
+        let (mut world, leader, wrong) = cluster(Setup { verifies: true, ..Setup::voters(2) });
+        world.run_for(secs(3));
+        CHOSEN.set("follower_alters_a_value");
+        world.write(leader, "INSERT INTO t VALUES(7)");
+        world.await_replicas();
+        CHOSEN.set("");
+        assert!(!world.was_checked(leader) && world.local_rows(wrong) == [8]);
+        match change {
+            "transfer" => world.make_leader(wrong),
+            _ => {
+                let at = if change == "the leader restarts" { leader } else { wrong };
+                world.kill(at);
+                world.run_for(secs(5));
+                world.start(at);
+            }
+        }
+        assert_eq!(world.healed_rows(), [7], "{change}");
+    }
+}
+
+#[test]
 fn a_verdict_binds_a_replica_whose_hash_is_late() {
     let (mut world, [leader, wrong, _]) = trio();
     world.falsify(wrong);

@@ -1,0 +1,22 @@
+//! Which node led before the present leader. Its results are those that clients were told.
+
+use parking_lot::Mutex;
+use raft::Term;
+
+/// The last two leaders that this node has known since its start, the newer first.
+#[derive(Default)]
+pub struct Succession(Mutex<[Option<(Term, String)>; 2]>);
+
+impl Succession {
+    pub(super) fn note(&self, term: Term, leader: String) {
+        let mut leaders = self.0.lock();
+        if leaders[0].as_ref().is_none_or(|(newest, _)| *newest < term) {
+            leaders[1] = leaders[0].replace((term, leader));
+        }
+    }
+
+    /// The last known leader of a term before this one.
+    pub(super) fn before(&self, term: Term) -> Option<(Term, String)> {
+        self.0.lock().iter().flatten().find(|(led, _)| *led < term).cloned()
+    }
+}
