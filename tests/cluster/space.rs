@@ -11,10 +11,10 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The least that the server accepts.
-const FLAG: &str = "-disk-min-free=33554432";
+pub(super) const FLAG: &str = "-disk-min-free=33554432";
 /// Half of that.
 const RESERVE_BYTES: u64 = 16 << 20;
-const DISK_BYTES: u64 = 128 << 20;
+pub(super) const DISK_BYTES: u64 = 128 << 20;
 /// So the load has no queued writes, which wait for room.
 const WRITERS: u64 = 3;
 const FILLER_BYTES: usize = 20_000;
@@ -49,23 +49,23 @@ fn fill(node: &Node, first_round: u64) -> Round {
     panic!("the disk is never short for long");
 }
 
-fn free_bytes(disk: &Path) -> u64 {
+pub(super) fn free_bytes(disk: &Path) -> u64 {
     let left = rustix::fs::statvfs(disk).expect("it is mounted");
     left.f_bavail * left.f_frsize
 }
 
 /// Another program takes this much more of a disk.
-fn take(disk: &Path, bytes: u64) {
+pub(super) fn take(disk: &Path, bytes: u64) {
     let file = File::options().create(true).append(true).open(disk.join("of-another-program"));
     // It fails if the node has taken some of it.
     let _ = file.expect("a file can be made").write_all(&vec![1; bytes as usize]);
 }
 
-fn take_the_rest(disk: &Path) {
+pub(super) fn take_the_rest(disk: &Path) {
     take(disk, free_bytes(disk));
 }
 
-fn accepts(node: &Node, body: &str) -> bool {
+pub(super) fn accepts(node: &Node, body: &str) -> bool {
     let reply = node.client().with_timeout(Duration::from_secs(5)).post("/db/execute", body);
     reply.is_ok_and(|reply| reply.status == 200 && !reply.text().contains("\"error\""))
 }
@@ -176,13 +176,13 @@ fn two_full_disks_of_three_refuse_growth_until_rows_are_deleted() {
 }
 
 #[test]
-fn a_write_that_needs_more_than_the_disk_waits_for_room() {
+fn below_level_6_a_write_that_needs_more_than_the_disk_waits_for_room() {
     const ROWS: u64 = 20_000;
     let mut group = Group::plan("space-large");
     let Some(disk) = SmallDisk::mount_at(&group.data(0), DISK_BYTES) else {
         return println!("left out: this user may not mount a small disk");
     };
-    group.add(&[FLAG]);
+    group.add(&[FLAG, "-feature-level-max=5"]);
     group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(0)"]"#);
     let large = format!(
         "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < {ROWS}) \
@@ -191,7 +191,7 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
     let body = serde_json::json!([large]).to_string();
     // Its outcome is not known: the log holds it, and there is no room for the rows.
     group.node(0).execute_in_background(&body);
-    group.node(0).wait_for_log("this node restarts by itself");
+    group.node(0).wait_for_alarms("needs at least");
     let count = |group: &Group| {
         let reply =
             group.node(0).client().post("/db/query?level=none", r#"["SELECT count(*) FROM t"]"#);
@@ -200,9 +200,13 @@ fn a_write_that_needs_more_than_the_disk_waits_for_room() {
     assert_eq!(count(&group), Some(1), "it still answers reads");
     group.node(0).wait_raised("applier_stopped");
     disk.resize(1 << 30);
-    poll("the write after a start", LIMIT, || (count(&group)? == ROWS + 1).then_some(()));
-    group.node(0).wait_for_log("the disk has space again: restarting");
+    poll("the write", LIMIT, || (count(&group)? == ROWS + 1).then_some(()));
     group.node(0).wait_cleared("applier_stopped");
+    assert!(!group.node(0).log().contains("restarting"));
+    let vacuum = |group: &Group| group.node(0).client().post("/db/execute", r#"["VACUUM"]"#);
+    disk.resize(400 << 20);
+    let reply = vacuum(&group).expect("an answer");
+    assert!(reply.status == 507 && reply.text().contains("VACUUM needs"), "{}", reply.text());
     assert!(
         group.nodes[0].as_mut().expect("it runs").try_exit().is_none(),
         "it is the same process"
@@ -257,7 +261,9 @@ fn temporary_files_that_fill_a_disk_do_not_end_the_process() {
     let Some(disk) = SmallDisk::mount_at(&dir.path().join("scratch"), 8 << 20) else {
         return println!("left out: this user may not mount a small disk");
     };
-    let launch = Launch::new(&dir.path().join("n1"), &[]).env("SQLITE_TMPDIR", disk.path());
+    // A later level refuses the write (`space_writes`).
+    let launch = Launch::new(&dir.path().join("n1"), &["-feature-level-max=5"]);
+    let launch = launch.env("SQLITE_TMPDIR", disk.path());
     let mut node = launch.start();
     node.execute(r#"["CREATE TABLE t(x)"]"#);
     let rows = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 5000)";
@@ -273,8 +279,6 @@ fn temporary_files_that_fill_a_disk_do_not_end_the_process() {
     };
     assert_eq!(count(&node), Some(serde_json::Value::Null), "it still answers reads");
     disk.resize(1 << 30);
-    poll("the write after a start", LIMIT, || {
-        (count(&node)? == serde_json::json!([[10_004]])).then_some(())
-    });
+    poll("the write", LIMIT, || (count(&node)? == serde_json::json!([[10_004]])).then_some(()));
     assert!(node.try_exit().is_none(), "it is the same process");
 }

@@ -1,7 +1,8 @@
-//! The leader's decision about a long statement (feature level 4), and its bytes. Pure functions.
+//! The leader's decision about a long statement (feature level 4) or a large transaction (level 6),
+//! and its bytes. Pure functions.
 //!
 //! Layout (integers little-endian): entry u64, statement u32, ending u8 (0 done, 1 cancelled,
-//! 2 timed out).
+//! 2 timed out, 3 no space, 4 fits).
 
 use super::DecodeError;
 use super::bytes::Input;
@@ -23,11 +24,23 @@ pub enum Ending {
     Cancelled = 1,
     /// It has run for longer than `-db-write-timeout`.
     TimedOut = 2,
+    /// The disks have no room for its transaction, so it does not run. The number 0 stands for the
+    /// whole entry, unless that holds queued writes.
+    NoSpace = 3,
+    /// It says nothing about this statement. The transactions that end before it may commit.
+    Fits = 4,
 }
 
 impl Ending {
     pub fn from_code(code: u8) -> Option<Ending> {
-        [Ending::Done, Ending::Cancelled, Ending::TimedOut].into_iter().find(|it| *it as u8 == code)
+        let all =
+            [Ending::Done, Ending::Cancelled, Ending::TimedOut, Ending::NoSpace, Ending::Fits];
+        all.into_iter().find(|it| *it as u8 == code)
+    }
+
+    /// The statement fails, so a replay must know the decision.
+    pub fn cancels(self) -> bool {
+        !matches!(self, Ending::Done | Ending::Fits)
     }
 }
 
@@ -40,6 +53,20 @@ pub struct Decision {
 }
 
 impl Decision {
+    /// The transactions that end before this statement may commit.
+    pub fn fits_to(&self) -> Option<StatementId> {
+        let is_applied = self.ending == Ending::Done && self.statement.number == u32::MAX;
+        (is_applied || matches!(self.ending, Ending::Fits | Ending::NoSpace))
+            .then_some(self.statement)
+    }
+
+    /// Whether replicas may have committed this statement, so that it is too late for
+    /// [`Ending::NoSpace`]. A cancellation stops some of them before their transaction is large.
+    pub fn rules_out_refusal(&self, of: StatementId) -> bool {
+        self.fits_to() > Some(of)
+            || self.ending.cancels() && self.statement.entry == of.entry && self.statement >= of
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.statement.entry.0.to_le_bytes());
         out.extend_from_slice(&self.statement.number.to_le_bytes());

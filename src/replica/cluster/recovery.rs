@@ -140,6 +140,11 @@ fn keep_log(
         quarantine.begin(&format!("{BEHIND}{by}"));
         return Ok(());
     }
+    if quarantine.is_vacated() {
+        let text = "this node cannot be recovered from: a snapshot was replacing its database in \
+                    place. Recover from another node, or restore a backup";
+        return Err(std::io::Error::other(text).into());
+    }
     // A majority of the voters has every acknowledged write. A single node may be an old copy.
     let lost = voters(former).filter(|voter| !survey.survivors.contains(&voter.id)).count();
     let may_lose_writes = 2 * lost >= voters(former).count() || survey.survivors.len() == 1;

@@ -8,7 +8,7 @@
 use super::machine::lock_table::Pass;
 use super::machine::read::check_ready;
 use super::{Coordinator, Error, ReportStatus, access, activity, backup, decision_requests};
-use super::{backup_now, delegated_read, fleet, log_fetch, peer_users, readiness};
+use super::{backup_now, delegated_read, fleet, log_fetch, peer_users, readiness, rooms};
 use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{FeatureLevel, codec};
@@ -113,6 +113,9 @@ impl Service for Inbound {
                 let fleet = serde_json::Value::from(fleet::own(&self.coordinator));
                 reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
             }
+            Call::Activity(request) if request.starts_with(rooms::PREFIX) => {
+                reply.send(rooms::answer(&self.coordinator, from, &request[rooms::PREFIX.len()..]));
+            }
             Call::Activity(request) => {
                 activity::serve(&self.coordinator, &self.access, &call.callers, &request, reply)
             }
@@ -200,7 +203,10 @@ impl Service for Inbound {
     ) -> Result<Vec<u8>, String> {
         let node =
             self.coordinator.replica.member().ok_or_else(|| Error::StoreNotOpen.to_string())?;
-        snapshot_in::receive(node, &self.coordinator.settings.data_dir, &from, &header, source)
+        let dir = &self.coordinator.settings.data_dir;
+        snapshot_in::receive_confirming(node, dir, &from, &header, source, &|snapshot, source| {
+            rooms::others_have(&self.coordinator, snapshot, source)
+        })
     }
 
     fn fetch(

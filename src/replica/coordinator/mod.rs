@@ -45,6 +45,7 @@ pub mod relay;
 mod replica;
 pub(crate) mod request_options;
 mod restart;
+mod rooms;
 mod services;
 mod session;
 pub mod space;

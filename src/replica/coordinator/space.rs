@@ -6,8 +6,10 @@
 //!
 //! Followers that are short of space say so to the leader (`Call::ShortOfSpace`). If one of them
 //! gets full nevertheless, it stops taking entries until it has space (`node::space`).
+//! A node whose applier waits for space counts as short.
 
 use super::Coordinator;
+use super::rooms::Reporter;
 use super::status::Service;
 use crate::net::NetHandle;
 use crate::net::call::Call;
@@ -56,6 +58,7 @@ impl SpaceWatch {
             net,
             own_id,
             reported: None,
+            reporter: Reporter::default(),
             handed_over: None,
             before: DiskState::Ample,
         };
@@ -78,6 +81,7 @@ struct Watcher {
     own_id: NodeId,
     /// When the leader was last notified that this node is short of space.
     reported: Option<Instant>,
+    reporter: Reporter,
     /// When this node last tried to hand the leadership over.
     handed_over: Option<Instant>,
     before: DiskState,
@@ -103,11 +107,13 @@ impl Watcher {
                 log::debug!(target: "store", "the reserve on the disk cannot be changed: {error}");
             }
             self.log_change(level);
+            let is_short = level >= DiskState::Low || self.node.shared().space.stall().is_some();
             match self.node.is_leader() {
-                true => self.lead(level),
+                true => self.lead(is_short),
                 false => {
                     self.node.shared().space.refuse(None);
-                    self.report(level);
+                    self.report(is_short);
+                    self.reporter.report(&self.node, &self.net);
                 }
             }
             pause = if level == DiskState::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
@@ -125,7 +131,7 @@ impl Watcher {
         }
     }
 
-    fn lead(&mut self, level: DiskState) {
+    fn lead(&mut self, is_short: bool) {
         let space = &self.node.shared().space;
         let short = space.short_peers();
         let voters: Vec<NodeId> = self
@@ -135,10 +141,18 @@ impl Watcher {
             .filter(|member| member.suffrage == Suffrage::Voter)
             .map(|member| member.id)
             .collect();
-        let is_short = level >= DiskState::Low;
         match verdict(&self.own_id, is_short, &voters, &short) {
             Verdict::Accept => space.refuse(None),
-            Verdict::Refuse => space.refuse(Some(refusal(&self.node, is_short, &short))),
+            Verdict::Refuse => {
+                space.refuse(Some(refusal(&self.node, is_short, &short)));
+                // Any voter that still applies the log can at least serve deletes.
+                if space.stall().is_some() {
+                    let rooms = &self.node.shared().rooms;
+                    let is_stalled = |id: &NodeId| rooms.of(&id.0).is_none_or(|it| it.is_stalled);
+                    let stalled: Vec<_> = short.into_iter().filter(is_stalled).collect();
+                    self.hand_over(&stalled);
+                }
+            }
             Verdict::HandOver => {
                 space.refuse(Some(refusal(&self.node, true, &[])));
                 self.hand_over(&short);
@@ -171,9 +185,8 @@ impl Watcher {
         );
     }
 
-    fn report(&mut self, level: DiskState) {
-        if level < DiskState::Low || self.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL)
-        {
+    fn report(&mut self, is_short: bool) {
+        if !is_short || self.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
             return;
         }
         if let Some((_, leader)) = self.node.known_leader() {
@@ -213,7 +226,11 @@ fn refusal(node: &NodeHandle, is_short: bool, short: &[NodeId]) -> String {
         (true, false) => format!("the leader and of {}", names.join(" and ")),
         (false, _) => names.join(" and "),
     };
-    let min = friendly(node.shared().space.disk().min_bytes());
+    let space = &node.shared().space;
+    if let Some(stall) = space.stall() {
+        return format!("the disk of {whose} is nearly full, and {stall}");
+    }
+    let min = friendly(space.disk().min_bytes());
     format!(
         "the disk of {whose} is nearly full: only reads and deletes are accepted until {min} are free (-disk-min-free)"
     )
@@ -223,6 +240,12 @@ fn refusal(node: &NodeHandle, is_short: bool, short: &[NodeId]) -> String {
 pub(super) fn shortage(node: &NodeHandle) -> Option<String> {
     let space = &node.shared().space;
     let (free, min) = (friendly(space.free_bytes()), friendly(space.disk().min_bytes()));
+    if let Some(free) = space.short_log_disk().filter(|_| space.level() >= DiskState::Low) {
+        return Some(format!(
+            "the disk of the Raft log is nearly full: {} are free",
+            friendly(free)
+        ));
+    }
     match space.level() {
         DiskState::Ample | DiskState::Tight => None,
         DiskState::Low => Some(format!(
@@ -249,6 +272,8 @@ impl Service for DiskService {
             "free": space.free_bytes(),
             "min_free": space.disk().min_bytes(),
             "refuses": space.refusal(),
+            "room": space.room().map(|room| room.bytes()),
+            "room_of_voters": self.0.shared().rooms_of_voters(),
             "state": space.level().name(),
         })
     }

@@ -2,8 +2,8 @@
 //! tasks, and carries out their effects.
 //!
 //! It waits only for its inbox, the disk, the log's sync (`early_apply`), the decision about a long
-//! statement, and capacity in the inbox of the raft thread. The only foreign code that it runs are
-//! short completions, which must return at once.
+//! statement or a large write, and capacity in the inbox of the raft thread. The only foreign code
+//! that it runs are short completions, which must return at once.
 
 pub use super::applier::{ApplierInput, Committed, CompactionPolicy};
 
@@ -27,6 +27,9 @@ use std::time::{Duration, Instant};
 
 /// Inputs from the raft thread that may wait here. The raft thread keeps the rest and goes on.
 pub const APPLIER_INBOX_MAX: usize = 64;
+
+/// Between two looks at the disk while the applier waits for space.
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct ApplierThread {
     applier: Applier,
@@ -79,6 +82,12 @@ impl ApplierThread {
     pub fn run(mut self) {
         let mut first = None;
         while let Some(wake) = self.step(first) {
+            if self.applier.is_stalled() {
+                // It may have no capacity for another input.
+                self.state.applying.await_news(STALL_POLL_INTERVAL);
+                first = None;
+                continue;
+            }
             first = match self.inbox.recv_deadline(wake) {
                 Ok(input) => Some(input),
                 Err(Quiet::Timeout) => None,
@@ -116,7 +125,10 @@ impl ApplierThread {
         self.state.is_applying.store(false, Ordering::Relaxed);
         // The raft thread may also wait for capacity in this inbox.
         wake_raft(&self.state, &self.raft_tx);
-        Some(self.applier.schedule.due_at())
+        let (now, due_at) = (clock::now(), self.applier.schedule.due_at());
+        let trim_at = self.applier.watch_wal(now);
+        self.carry_out(now);
+        Some(trim_at.map_or(due_at, |at| at.min(due_at)))
     }
 
     fn carry_out(&mut self, began: Instant) {

@@ -4,6 +4,7 @@ use super::diverged_database::Repair;
 use super::quarantine::Quarantine;
 use super::space::Disk;
 use crate::db::transfer::swap::dir_of;
+use crate::db::transfer::writer::{INCOMING_FILE, discard};
 use crate::db::{Fatal, Incoming, Item, Writer, WriterOptions};
 use raft::{ClusterId, LogId};
 use std::ops::{Deref, DerefMut};
@@ -17,12 +18,15 @@ pub struct Database {
     disk: Disk,
     /// It has acknowledged no write, so nothing is lost when it is replaced.
     is_edge: bool,
+    /// The next replacement is a placeholder.
+    is_vacating: bool,
 }
 
 impl Database {
     pub fn new(writer: Writer, options: WriterOptions) -> Self {
         let path = writer.path().to_owned();
-        Database { writer: Some(writer), path, options, disk: Disk::default(), is_edge: false }
+        let (writer, disk) = (Some(writer), Disk::default());
+        Database { writer, path, options, disk, is_edge: false, is_vacating: false }
     }
 
     /// Unlike the writer's, it is known after a failed exchange too.
@@ -56,7 +60,15 @@ impl Database {
         let repair = self.repair().or_else(|| Some(Repair::new(dir_of(&self.path), &damage?)));
         let mut repair = repair.filter(|_| !self.is_edge);
         let writer = self.writer.take().expect("an exchange that failed was the last");
-        let keep = || repair.iter_mut().for_each(|repair| repair.keep(&self.disk));
+        let is_vacating = std::mem::take(&mut self.is_vacating);
+        let keep = || {
+            repair.iter_mut().for_each(|repair| repair.keep(&self.disk));
+            let dir = dir_of(&self.path);
+            // Without the old pages, all of the snapshot is sent.
+            if is_vacating && discard(dir).is_ok() {
+                let _ = std::fs::rename(&self.path, dir.join(INCOMING_FILE));
+            }
+        };
         self.writer = Some(writer.replace_after(incoming, &self.options, keep)?);
         if let Some(repair) = repair {
             repair.finish();
@@ -64,11 +76,17 @@ impl Database {
         Ok(())
     }
 
+    /// What must replace this database next, so that its file becomes the incoming snapshot.
+    pub(super) fn begin_vacating(&mut self) -> Result<Incoming, Fatal> {
+        self.placeholder().inspect(|_| self.is_vacating = true)
+    }
+
     /// `None`: nothing is lost if this database is replaced. It goes by the mark on disk, so that
     /// it also holds for a load that a start replays.
     fn repair(&self) -> Option<Repair> {
         let dir = dir_of(self.path());
         let why = match Quarantine::open(dir) {
+            Ok(quarantine) if quarantine.is_vacated() => return None,
             Ok(quarantine) => quarantine.why()?,
             Err(error) => format!("it may have diverged: {error}"),
         };

@@ -16,7 +16,9 @@ use crate::db::applying::Applying;
 use crate::db::digest::Mark;
 use crate::db::transfer::swap;
 use crate::db::transfer::writer::INCOMING_FILE;
-use crate::db::{Fatal, Incoming, Item, SnapshotReader, Supervised, Writer, WriterOptions};
+use crate::db::{
+    Fatal, Incoming, Item, Shortage, SnapshotReader, Supervised, Writer, WriterOptions,
+};
 use crate::db::{checksums, extensions};
 use crate::sys::clock;
 use raft::{ClusterId, Entry, LogId};
@@ -25,18 +27,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// After this time an entry is tried again even if the room on the disk seems too small.
+const SHORTAGE_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub struct EdgeReplica {
     database: Database,
     handle: NodeHandle,
     level_max: FeatureLevel,
     scrub: JoinHandle<()>,
+    /// Why the next entry could not be applied, and when.
+    shortage: Option<(Shortage, Instant)>,
 }
 
 /// Why no more entries were applied.
 enum Halt {
-    /// This program or its flags cannot apply the next one.
+    /// This program, its flags or its disk cannot apply the next one.
     Unfit(String),
     Failed(Fatal),
 }
@@ -111,7 +118,7 @@ impl EdgeReplica {
         drop(status);
         state.applier.caught_up.store(true, Ordering::Release);
         state.copy.hashes.begin_at(applied.index);
-        let readers = open_readers(&mut database, options);
+        let readers = open_readers(&mut database, options, &state.space);
         // Nobody receives from this inbox, so whatever needs Raft fails at once.
         let (raft_tx, _) = inbox(1);
         let handle = NodeHandle { raft_tx, state, readers, apply_timeout: options.apply_timeout };
@@ -119,7 +126,7 @@ impl EdgeReplica {
         let scrub =
             spawn_critical("scrub", move || scrub::run(&scrubbed)).map_err(|it| text(&it))?;
         log::info!(target: "store", "the database of this edge replica holds index {applied}");
-        Ok(Some(EdgeReplica { database, handle, level_max, scrub }))
+        Ok(Some(EdgeReplica { database, handle, level_max, scrub, shortage: None }))
     }
 
     pub fn handle(&self) -> &NodeHandle {
@@ -189,6 +196,16 @@ impl EdgeReplica {
         skipped: &[LogId],
         digests: &[Mark],
     ) -> Result<(), Halt> {
+        if let Some((shortage, since)) = self.shortage {
+            self.handle.state.end_transfers_for_room();
+            self.database.truncate_wal()?;
+            let lacks =
+                self.handle.state.space.room().is_some_and(|it| it.spare() < shortage.bytes);
+            // An attempt would only fill the disk again.
+            if lacks && !shortage.is_elsewhere && clock::since(since) < SHORTAGE_TIME_MAX {
+                return Err(Halt::Unfit(shortage.to_string()));
+            }
+        }
         let mut batch = Vec::new();
         for entry in entries {
             let item = self.decode(entry).map_err(Halt::Unfit);
@@ -203,6 +220,8 @@ impl EdgeReplica {
                 continue;
             }
             let item = item?;
+            self.database.has_room_for(entry.id.index, &item)?;
+            self.check_room()?;
             if let Some(incoming) = self.database.take_load(entry.id, &item)? {
                 self.exchange(incoming);
                 continue;
@@ -246,9 +265,15 @@ impl EdgeReplica {
             batch.drain(..applied);
             self.compare(digests);
             self.publish();
+            self.check_room()?;
             self.database.tidy_up(self.handle.state.copy.pins.is_any())?;
         }
         Ok(())
+    }
+
+    fn check_room(&mut self) -> Result<(), Halt> {
+        self.shortage = self.database.take_shortage().map(|shortage| (shortage, clock::now()));
+        self.shortage.map_or(Ok(()), |(shortage, _)| Err(Halt::Unfit(shortage.to_string())))
     }
 
     fn compare(&self, expected: &[Mark]) {
@@ -277,6 +302,7 @@ impl EdgeReplica {
     }
 
     fn exchange(&mut self, incoming: Incoming) {
+        self.shortage = None;
         let NodeHandle { state, readers, .. } = &self.handle;
         if let Err(fatal) = state.exchange(&mut self.database, readers, incoming) {
             self.stop(&fatal);

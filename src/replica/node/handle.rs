@@ -4,7 +4,7 @@ use super::consensus::ReceivedSnapshot;
 use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
 use super::shared::SharedState;
-use crate::command::{Action, Command, codec};
+use crate::command::{Action, Command, FeatureLevel, codec};
 use crate::db::{self, Outcome, Readers};
 use crate::sys::{clock, oneshot};
 use crossbeam_channel::{Receiver, SendTimeoutError};
@@ -171,6 +171,13 @@ impl NodeHandle {
 
     fn propose_payload(&self, payload: Vec<u8>, done: ApplyDone) {
         if let Some(why) = self.state.damage_refusal() {
+            return done(Err(NodeError::NoSpace(why)));
+        }
+        // Later levels decide at its position in the log.
+        if self.level() < FeatureLevel::SIXTH
+            && begins_with_vacuum(&payload)
+            && let Err(why) = self.check_room_for_vacuum()
+        {
             return done(Err(NodeError::NoSpace(why)));
         }
         if payload.len() > PAYLOAD_BYTES_MAX {
@@ -376,4 +383,10 @@ impl NodeHandle {
             Err(SendTimeoutError::Disconnected(input)) => input.refuse(NodeError::Stopped),
         }
     }
+}
+
+/// Few commands have the word near their beginning, and only those are decoded.
+fn begins_with_vacuum(payload: &[u8]) -> bool {
+    payload.windows(6).take(1024).any(|word| word.eq_ignore_ascii_case(b"vacuum"))
+        && Command::decode(payload).is_ok_and(|command| db::begins_with_vacuum(&command.action))
 }

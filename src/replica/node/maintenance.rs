@@ -2,11 +2,13 @@
 //! run at the same position in the log on every node. It also sees to it that the list of changes
 //! is as the flags want it, and closes idle read connections. Only the leader proposes something.
 
-use super::NodeHandle;
 use super::applier_thread::now_us;
 use super::change_list::for_receiver;
+use super::{NodeError, NodeHandle};
 use crate::command::{Action, FeatureLevel, KeepChanges};
+use crate::db::TEXT_NO_SPACE;
 use crate::db::changes::{self, Delivery};
+use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
 use raft::Index;
@@ -93,6 +95,9 @@ fn run(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Receiver<()>) {
         for (job, ran) in &mut jobs {
             let Some(interval) = job.interval(options) else { continue };
             let wait = job.due_in(node, interval, *ran);
+            if matches!(job, Job::Vacuum) && !(wait.is_zero() && node.is_leader()) {
+                node.shared().alarms.clear(Alarm::VacuumSkipped, "");
+            }
             sleep = sleep.min(if !wait.is_zero() {
                 wait
             } else if !node.is_leader() {
@@ -133,14 +138,37 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
 
 /// Whether the action was done. Does not wait for that if the node stops.
 fn propose(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> bool {
+    try_action(node, action, stop_rx) == Ok(true)
+}
+
+/// The same, but a lack of disk space is an error.
+fn try_action(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> Result<bool, String> {
     let applied = node.submit(action);
     select! {
-        recv(applied) -> applied => {
-            matches!(applied, Ok(Ok(entry)) if entry.outcome.request_error.is_none())
-        }
+        recv(applied) -> applied => match applied.map(|it| it.map(|entry| entry.outcome.request_error)) {
+            Ok(Err(NodeError::NoSpace(why))) => Err(why),
+            Ok(Ok(Some(why))) if why.starts_with(TEXT_NO_SPACE) => Err(why),
+            applied => Ok(applied == Ok(Ok(None))),
+        },
         // The next start checks whether it was done.
-        recv(stop_rx) -> _ => false,
+        recv(stop_rx) -> _ => Ok(false),
     }
+}
+
+fn vacuum(node: &NodeHandle, stop_rx: &Receiver<()>) -> bool {
+    let alarms = &node.shared().alarms;
+    let tried =
+        node.check_room_for_vacuum().and_then(|()| try_action(node, Action::Vacuum, stop_rx));
+    match &tried {
+        Ok(_) => alarms.clear(Alarm::VacuumSkipped, ""),
+        Err(why) => {
+            let text = format!("the scheduled VACUUM is skipped: {why}");
+            if alarms.raise(Alarm::VacuumSkipped, "", &text) {
+                log::warn!(target: "store", "{text}");
+            }
+        }
+    }
+    tried == Ok(true)
 }
 
 #[derive(Clone, Copy)]
@@ -177,15 +205,15 @@ impl Job {
     }
 
     fn run(self, node: &NodeHandle, stop_rx: &Receiver<()>) -> bool {
-        let action = match self {
-            Job::Vacuum => Action::Vacuum,
+        let started = Instant::now();
+        let done = match self {
+            Job::Vacuum => vacuum(node, stop_rx),
             Job::Optimize => {
                 let first = node.shared().applier.last_optimize_us.load(Ordering::Relaxed) == 0;
-                Action::Optimize { mask: if first { OPTIMIZE_MASK_FIRST } else { OPTIMIZE_MASK } }
+                let mask = if first { OPTIMIZE_MASK_FIRST } else { OPTIMIZE_MASK };
+                propose(node, Action::Optimize { mask }, stop_rx)
             }
         };
-        let started = Instant::now();
-        let done = propose(node, action, stop_rx);
         if !done && matches!(stop_rx.try_recv(), Err(TryRecvError::Disconnected)) {
             return false;
         }

@@ -197,7 +197,7 @@ enum TransferError {
     Database(#[from] Fatal),
     #[error("the peer sent no list of the pages that it needs")]
     BadReply,
-    #[error("the node is stopping, or its database is being replaced")]
+    #[error("the node is stopping, its database is being replaced, or its disk needs the space")]
     Replaced,
     #[error("the thread of the snapshot panicked")]
     Panicked,

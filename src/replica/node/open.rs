@@ -253,7 +253,11 @@ pub(crate) fn assemble(
     {
         state.copy.hashes.remember(index, hash);
     }
-    let readers = open_readers(&mut writer, &options);
+    let readers = open_readers(&mut writer, &options, &state.space);
+    // The files of the start may need the space.
+    if state.space.room().is_some_and(|room| room.free() < room.min_bytes()) {
+        writer.trim_wal().or_else(|fatal| if fatal.is_damage() { Ok(()) } else { Err(fatal) })?;
+    }
     let note = CrashNote::open(&options.data_dir, writer.applied().id.index, found.last.index)?;
     let bounds = LogBounds {
         purged_to: found.first,
@@ -300,7 +304,11 @@ pub(crate) fn assemble(
     Ok(Parts { handle, raft, wal, applier, groups })
 }
 
-pub(super) fn open_readers(writer: &mut Writer, options: &NodeOptions) -> Arc<Readers> {
+pub(super) fn open_readers(
+    writer: &mut Writer,
+    options: &NodeOptions,
+    space: &Space,
+) -> Arc<Readers> {
     let readers = Arc::new(Readers::open(
         writer.path(),
         ReaderOptions {
@@ -314,6 +322,7 @@ pub(super) fn open_readers(writer: &mut Writer, options: &NodeOptions) -> Arc<Re
     let spill =
         crate::db::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
     readers.overlays().use_spill(spill);
+    space.room().into_iter().for_each(|room| readers.use_room(Arc::clone(room)));
     writer.attach_readers(Arc::clone(&readers));
     readers
 }

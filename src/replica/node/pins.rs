@@ -70,13 +70,18 @@ impl Pins {
     /// are lent.
     pub fn clear(&self) {
         self.cancel();
-        let lent = std::mem::take(&mut *self.lent.lock());
-        for lent in lent.iter().filter_map(Weak::upgrade) {
-            drop(lent.held.lock().take());
-        }
+        self.take_back();
         let mut count = self.count.lock();
         while *count > 0 {
             self.ended.wait(&mut count);
+        }
+    }
+
+    /// Ends the snapshots that are lent.
+    pub(super) fn take_back(&self) {
+        let lent = std::mem::take(&mut *self.lent.lock());
+        for lent in lent.iter().filter_map(Weak::upgrade) {
+            drop(lent.held.lock().take());
         }
     }
 

@@ -22,6 +22,9 @@ const MARK_FORMAT: &str = "\n(format 1)";
 pub(super) const HASH_FILE: &str = "database-hash";
 /// How the mark begins if a verdict is its reason. The index follows.
 const OUTVOTED: &str = "the database differs from the majority's at index ";
+/// The mark of a replica that has given its database up for a snapshot (`snapshot_room`).
+pub(super) const VACATED: &str =
+    "the disk has no room for a second database, so a snapshot is replacing this one in place";
 /// This program writes no larger file.
 const FILE_BYTES_MAX: u64 = 4096;
 
@@ -78,6 +81,11 @@ impl Quarantine {
         self.on.load(Ordering::Acquire)
     }
 
+    /// The database may be a placeholder. Only a snapshot ends that.
+    pub(crate) fn is_vacated(&self) -> bool {
+        self.is_marked() && *self.why.lock() == VACATED
+    }
+
     pub(crate) fn outvote(&self, index: Index) {
         self.begin(&format!("{OUTVOTED}{index}"));
     }
@@ -100,6 +108,9 @@ impl Quarantine {
     /// This node's replica is wrong, so the node serves nothing until it has a new one. Ends the
     /// process if the mark cannot be written.
     pub fn begin(&self, why: &str) {
+        if self.is_vacated() {
+            return;
+        }
         log::error!(target: "store", "{why}: this node serves nothing from its replica until it has a fresh snapshot from the leader");
         why.clone_into(&mut self.why.lock());
         self.on.store(true, Ordering::Release);

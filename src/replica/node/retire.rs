@@ -1,5 +1,6 @@
 //! Moves the log and the database of a node that does not run into a directory beside them, and
-//! back again.
+//! back again. A log on a disk of its own stays there, in a directory inside `raft-wal`, to which
+//! the other one has a link.
 
 use super::open::{DATABASE_FILE, WAL_DIR};
 use super::quarantine::HASH_FILE;
@@ -8,7 +9,7 @@ use crate::sys::durable;
 use crate::sys::files::{if_found, remove_if_there};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::unix::fs::{MetadataExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -88,6 +89,7 @@ pub fn put_back(data_dir: &Path, aside: &Aside) -> io::Result<()> {
 /// Moves what [`set_aside`] or [`put_back`] has not moved yet, if it was begun.
 pub(super) fn finish(data_dir: &Path) -> io::Result<()> {
     if let Some(target) = marked_dir(data_dir, MARK_FILE)? {
+        keep_log_on_its_disk(data_dir, &target)?;
         move_files(data_dir, &target, &[], data_dir)?;
         durable::remove(data_dir, MARK_FILE)?;
     }
@@ -99,10 +101,25 @@ pub(super) fn finish(data_dir: &Path) -> io::Result<()> {
         remove_if_there(&log.join("LOCK"))?;
         remove_if_there(&source.join(diverged_database::REASON_FILE))?;
         // They stay if somebody has put other files there.
-        let _ = (fs::remove_dir(log), fs::remove_dir(source));
+        let _ = log.canonicalize().and_then(fs::remove_dir).and_then(|()| remove_if_there(&log));
+        let _ = fs::remove_dir(source);
         durable::remove(data_dir, BACK_MARK_FILE)?;
     }
     Ok(())
+}
+
+/// Files cannot be renamed from one file system to another.
+fn keep_log_on_its_disk(data_dir: &Path, target: &Path) -> io::Result<()> {
+    let (log, link) = (data_dir.join(WAL_DIR), target.join(WAL_DIR));
+    if log.metadata()?.dev() == data_dir.metadata()?.dev() || link.is_symlink() {
+        return Ok(());
+    }
+    // An earlier release may have left it, empty.
+    if_found(fs::remove_dir(&link))?;
+    let name = target.file_name().unwrap_or_default();
+    fs::create_dir_all(log.join(name))?;
+    fs::create_dir_all(target)?;
+    symlink(Path::new("..").join(WAL_DIR).join(name), link)
 }
 
 /// The directory that a mark names, if the mark is there.

@@ -9,6 +9,8 @@ use super::pins::Pins;
 use super::quarantine::Quarantine;
 use super::replica_mismatch::ReplicaMismatch;
 use super::result_mismatch::ResultMismatch;
+use super::rooms::Rooms;
+use super::snapshot_room::Errand;
 use super::state::NodeState;
 use super::upgrade::UpgradeState;
 use super::verify::{Agreement, Digests, Hashes, LastRepair, Origin, Succession};
@@ -76,6 +78,9 @@ pub struct SharedState {
     pub applying: Arc<Applying>,
     /// The lowest index from which the log before the start was searched for cancellations.
     pub cancellations_from: Mutex<Option<Index>>,
+    pub(crate) rooms: Rooms,
+    /// What the applier does for an incoming snapshot when it next makes the database durable.
+    pub(crate) errand: Mutex<Option<Errand>>,
     /// Any thread registers what it does for a client.
     pub activity: Arc<Registry>,
 }

@@ -8,6 +8,7 @@ use super::NodeHandle;
 use super::consensus::ReceivedSnapshot;
 use super::open::DATABASE_FILE;
 use super::pins::Lent;
+use super::snapshot_room::{Confirm, make_room};
 use crate::db::delta::{self, HASH_BYTES, Needed};
 use crate::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use crate::net::SnapshotSource;
@@ -44,6 +45,18 @@ pub fn receive(
     header: &[u8],
     source: &mut dyn SnapshotSource,
 ) -> Result<Vec<u8>, String> {
+    receive_confirming(node, data_dir, from, header, source, &|_, _| false)
+}
+
+/// The same, but the database may be given up for the snapshot (`snapshot_room`).
+pub(crate) fn receive_confirming(
+    node: &NodeHandle,
+    data_dir: &Path,
+    from: &NodeId,
+    header: &[u8],
+    source: &mut dyn SnapshotSource,
+    confirm: Confirm<'_>,
+) -> Result<Vec<u8>, String> {
     // This thread ends with the connection.
     crate::sys::machine::threads::work_in_background();
     let Some(_one) = RECEIVING.try_lock_for(KEEP_ALIVE_INTERVAL) else {
@@ -60,6 +73,7 @@ pub fn receive(
     let membership = Membership::decode(&meta.membership).map_err(|error| error.to_string())?;
     let snapshot =
         SnapshotMeta { last: meta.applied, membership_index: meta.membership_index, membership };
+    make_room(node, data_dir, &meta, source, confirm)?;
     let io = |error: io::Error| error.to_string();
     let mut target = SnapshotWriter::over_leftovers(data_dir, &meta).map_err(io)?;
     let here_bytes = target.pages() * u64::from(meta.page_bytes);

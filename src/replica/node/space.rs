@@ -1,6 +1,6 @@
 //! What a node does when the disk of its data directory gets full.
 //!
-//! A write that finds the disk full cannot be answered: other nodes may have applied it already. So
+//! A small write that finds the disk full cannot be refused: other nodes may have applied it. So
 //! the cluster must stop growing while there is still space for the log, for SQLite's `-wal` file
 //! and for deletes. `-disk-min-free` is that space. The levels are parts of it:
 //!
@@ -12,14 +12,16 @@
 //! | below a quarter | `Full` | as a follower, takes no more entries. Raft sends them again later |
 //!
 //! Pages that deletes have freed inside the database count as free, because new rows take them. So
-//! a cluster that is full of its own data goes on after a delete. Pages that are still to be moved
-//! from the `-wal` file into the database do not count as free.
+//! a cluster that is full of its own data goes on after a delete. So does what the `-wal` file and
+//! the open transaction will give back (`db::Room`). A log on a disk of its own has these levels
+//! too, and the worse one counts.
 //!
-//! If a write finds the disk full nevertheless, its thread waits here until there is space, and
-//! starts the program again. A node whose process ended would be started by its supervisor, and
-//! end, again and again. The same happens if SQLite's temporary files have filled a disk.
+//! An applier without room rolls back and waits (`applier::stall`). If the log finds the disk full,
+//! its thread waits here until there is space, and starts the program again. A node whose process
+//! ended would be started by its supervisor, and end, again and again.
 
-use crate::db::{FileSpace, Readers};
+use super::open::{DATABASE_FILE, WAL_DIR};
+use crate::db::{FileSpace, Readers, Room};
 use crate::sys::machine::disk;
 use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -29,9 +31,10 @@ use rustix::fs::{FallocateFlags, fallocate};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 pub(crate) use super::disk_state::DiskState;
@@ -77,6 +80,32 @@ impl Disk {
         disk::free_bytes(&self.dir).ok()
     }
 
+    /// The disk of the log, if that is another one. It may be small, because it holds nothing else.
+    pub(super) fn of_log(&self) -> Option<Disk> {
+        let dir = self.dir.join(WAL_DIR);
+        if dir.metadata().ok()?.dev() == self.dir.metadata().ok()?.dev() {
+            return None;
+        }
+        let size = rustix::fs::statvfs(&dir).ok()?;
+        let min_bytes = self.min_bytes.min(size.f_blocks.saturating_mul(size.f_frsize) / 4);
+        Some(Disk { dir, min_bytes })
+    }
+
+    /// This disk or that of the log, if it has less than this part of its minimum.
+    fn below(&self, divisor: u64) -> Option<Disk> {
+        let is_below =
+            |it: &Disk| it.free_bytes().is_some_and(|free| free < it.min_bytes / divisor);
+        [Some(self.clone()), self.of_log()].into_iter().flatten().find(is_below)
+    }
+
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.dir.join(RESERVE_FILE).metadata().map_or(0, |file| file.len())
+    }
+
+    pub(super) fn release_reserve(&self) {
+        let _ = fs::remove_file(self.dir.join(RESERVE_FILE));
+    }
+
     /// The level that follows `before`. It gets better only when there is an eighth more space than
     /// it needs, so that it does not change all the time. `free` is without what the database owes.
     fn level(&self, before: DiskState, free: u64, reusable: u64) -> DiskState {
@@ -93,6 +122,14 @@ impl Disk {
             DiskState::Tight
         } else {
             DiskState::Ample
+        }
+    }
+
+    /// The same if `spare` bytes will be free soon. The log can use only those that are free now.
+    fn level_with(&self, before: DiskState, free: u64, spare: u64, reusable: u64) -> DiskState {
+        match self.level(before, free, reusable) {
+            DiskState::Full => DiskState::Full,
+            _ => self.level(before, spare.max(free), reusable),
         }
     }
 
@@ -128,11 +165,17 @@ impl Disk {
 /// What the threads of the node know of the disk. The thread `disk` writes it.
 pub struct Space {
     disk: Disk,
+    /// `None` without a minimum.
+    room: Option<Arc<Room>>,
     free_bytes: AtomicU64,
     level: AtomicU8,
+    /// The level and the free bytes of the log's own disk.
+    log_disk: Mutex<Option<(DiskState, u64)>>,
+    /// Why the applier waits for space, unless the leader can still refuse that write.
+    stall: Mutex<Option<String>>,
     /// Other nodes that are short of space, and when they last said so.
     short: Mutex<BTreeMap<NodeId, Instant>>,
-    /// Wakes the thread `disk` when another node gets short of space.
+    /// Wakes the thread `disk` when this node or another gets short of space.
     heard: (Sender<()>, Receiver<()>),
     refuses: AtomicBool,
     refusal: Mutex<String>,
@@ -148,12 +191,17 @@ impl Default for Space {
 impl Space {
     pub fn new(disk: Disk) -> Space {
         let free = disk.free_bytes().unwrap_or(u64::MAX);
+        let heard = bounded(1);
+        let room = || Room::new(&disk.dir.join(DATABASE_FILE), disk.min_bytes, heard.0.clone());
         Space {
+            room: (disk.min_bytes > 0).then(room).map(Arc::new),
             disk,
+            log_disk: Mutex::default(),
+            stall: Mutex::default(),
             free_bytes: AtomicU64::new(free),
             level: AtomicU8::default(),
             short: Mutex::default(),
-            heard: bounded(1),
+            heard,
             refuses: AtomicBool::default(),
             refusal: Mutex::default(),
         }
@@ -161,6 +209,28 @@ impl Space {
 
     pub fn disk(&self) -> &Disk {
         &self.disk
+    }
+
+    /// The one measure for all that needs much space.
+    pub(crate) fn room(&self) -> Option<&Arc<Room>> {
+        self.room.as_ref()
+    }
+
+    /// The free bytes of the log's own disk, if that is the one that is short of space.
+    pub(crate) fn short_log_disk(&self) -> Option<u64> {
+        let (level, free) = (*self.log_disk.lock())?;
+        (level >= self.level()).then_some(free)
+    }
+
+    pub(crate) fn stall(&self) -> Option<String> {
+        self.stall.lock().clone()
+    }
+
+    pub(super) fn set_stall(&self, why: Option<String>) {
+        let is_stalled = why.is_some();
+        if std::mem::replace(&mut *self.stall.lock(), why).is_some() != is_stalled {
+            let _ = self.heard.0.try_send(());
+        }
     }
 
     /// At the last poll, without what the database file will still take.
@@ -179,8 +249,15 @@ impl Space {
             true => readers.file_space().unwrap_or_default(),
             false => FileSpace::default(),
         };
+        let spare = self.room().map_or(free, |room| room.spare()).saturating_sub(space.owed);
         let free = free.saturating_sub(space.owed);
-        let level = self.disk.level(self.level(), free, space.reusable);
+        let log_disk = self.disk.of_log().and_then(|disk| {
+            let before = self.log_disk.lock().unwrap_or_default().0;
+            disk.free_bytes().map(|free| (disk.level(before, free, 0), free))
+        });
+        *self.log_disk.lock() = log_disk;
+        let level = self.disk.level_with(self.level(), free, spare, space.reusable);
+        let level = level.max(log_disk.unwrap_or_default().0);
         self.free_bytes.store(free, Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
         level
@@ -241,17 +318,18 @@ pub fn watch_for_end(disk: Disk) {
 
 /// Whether the disk is full, so that a write has probably failed because of that.
 pub fn is_used_up() -> bool {
-    DISK.get().is_some_and(|disk| disk.free_bytes().is_some_and(|free| free < disk.min_bytes / 8))
+    DISK.get().is_some_and(|disk| disk.below(8).is_some())
 }
 
 /// Whether the disk has less space than a new start waits for.
 pub(crate) fn lacks_space() -> bool {
-    DISK.get().is_some_and(|disk| disk.free_bytes().is_some_and(|free| free < disk.min_bytes))
+    DISK.get().is_some_and(|disk| disk.below(1).is_some())
 }
 
-/// Whether the disk has space for files that are not needed yet. A failed write stops the node.
+/// Whether the log's disk has space for files that are not needed yet. A failed write stops the node.
 pub(super) fn has_spare_space() -> bool {
-    DISK.get().is_none_or(|disk| disk.free_bytes().is_none_or(|free| free / 2 >= disk.min_bytes))
+    let disk = DISK.get().map(|disk| disk.of_log().unwrap_or_else(|| disk.clone()));
+    disk.is_none_or(|disk| disk.free_bytes().is_none_or(|free| free / 2 >= disk.min_bytes))
 }
 
 /// Waits until a full disk has space, and starts the program again, in this process. For a thread
@@ -260,11 +338,12 @@ pub(super) fn has_spare_space() -> bool {
 pub fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
     let Some(disk) = DISK.get() else { return };
     let mut pause = Duration::ZERO;
-    if lacks_space() {
+    let full = disk.below(8).or_else(|| disk.below(1));
+    if let Some(full) = &full {
         log::error!(
             target: "ferrolite",
-            "the disk of {} is full: when {} are free, this node restarts by itself",
-            disk.dir.display(), friendly(disk.min_bytes)
+            "the disk of {} is full: when space is freed, this node restarts by itself",
+            full.dir.display()
         );
     } else {
         pause = SCRATCH_PAUSE;
@@ -276,7 +355,16 @@ pub fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
         );
     }
     let began = Instant::now();
-    while began.elapsed() < pause || lacks_space() {
+    // The node's own data may leave less than the minimum, and only a running node can delete it.
+    let mut least = u64::MAX;
+    let mut is_full = || {
+        let Some((disk, free)) = full.as_ref().and_then(|it| Some((it, it.free_bytes()?))) else {
+            return false;
+        };
+        least = least.min(free);
+        free < disk.min_bytes.min((least + disk.min_bytes / 8).max(disk.min_bytes / 4))
+    };
+    while began.elapsed() < pause || is_full() {
         if ends(FULL_POLL_INTERVAL) {
             return;
         }
@@ -328,6 +416,12 @@ mod tests {
         assert_eq!(level(40), DiskState::Tight);
         assert_eq!(level(29), DiskState::Low);
         assert_eq!(disk().level(DiskState::Low, 40 * MB, 49 * MB), DiskState::Low);
+    }
+
+    #[test]
+    fn what_a_transaction_will_give_back_counts_unless_the_log_has_no_space() {
+        let level = |free| disk().level_with(DiskState::Tight, free * MB, 200 * MB, 0);
+        assert_eq!((level(40), level(19)), (DiskState::Tight, DiskState::Full));
     }
 
     #[test]

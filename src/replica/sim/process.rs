@@ -237,9 +237,13 @@ impl Process {
     /// The applier cannot block here. It puts a long statement down, which seems to run until this
     /// is called, and then to wait for its decision.
     fn advance_long_statement(&self) -> Instant {
-        match self.applying().open_case().expect("the applier waits for it") {
-            case if case.has_ended => self.applying().send_reminder(case.statement.entry),
-            _ => self.applying().end_statement(),
+        match self.applying().open_case() {
+            Some(case) if case.has_ended => self.applying().send_reminder(case.statement.entry),
+            Some(_) => self.applying().end_statement(),
+            None => {
+                let case = self.applying().open_space_case().expect("the applier waits for it");
+                self.applying().send_reminder(case.commit.entry);
+            }
         }
         clock::now() + REMINDER_INTERVAL
     }

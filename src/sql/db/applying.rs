@@ -6,8 +6,12 @@
 //! done, and the leader may log that it is cancelled instead (`node::consensus::decisions`).
 //! From level 5 on, inner steps count too, and so do some of an entry's short statements, which
 //! serve as cancellation points. `apply::supervision` is the applier's side, and has these rules.
+//!
+//! From level 6 on, a large transaction also waits for a decision before it commits
+//! (`apply::large`). That is a case of its own: a statement that is done may still be refused.
 
 use super::slow::beginning;
+use super::sqlite::room;
 use crate::command::{Decision, Ending, RequestId, StatementId};
 use crate::sys::clock;
 use parking_lot::{Condvar, Mutex};
@@ -29,6 +33,10 @@ const SQL_BYTES_MAX: usize = 1024;
 
 /// How often a replica reminds the leader that it waits for a decision.
 pub const REMINDER_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A transaction may be just large here and just small on the leader, so the first reminder about
+/// it comes early.
+const FIRST_SPACE_REMINDER: Duration = Duration::from_millis(100);
 
 /// What a request to cancel, or a timeout, refers to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +79,28 @@ pub struct OpenCase {
     pub is_late: bool,
     /// When `-db-write-timeout` is over.
     pub deadline: Option<Instant>,
+}
+
+/// A transaction that waits for the leader's word on disk space, or for space.
+#[derive(Clone, Copy, Debug)]
+pub struct SpaceCase {
+    /// The statement after it.
+    pub commit: StatementId,
+    /// The statement that a refusal would name. `None`: it cannot be refused.
+    pub refusal: Option<StatementId>,
+    /// It needs at least so much space.
+    pub bytes: u64,
+    /// Every replica waits for the decision. Otherwise there must be no other replica.
+    pub is_large: bool,
+    /// It is rolled back, because this node has no room. Otherwise only its COMMIT is left.
+    pub is_short: bool,
+}
+
+/// What is decided about the space for an entry when it begins.
+#[derive(Default)]
+pub(super) struct Refusals {
+    pub statements: Vec<u32>,
+    pub fits_to: Option<StatementId>,
 }
 
 /// What the applier does after it has put an entry down.
@@ -137,9 +167,30 @@ struct State {
     obsolete_to: Index,
     /// It stays so until a snapshot is installed, even if the decision comes after all.
     is_discarding: bool,
+    /// Transactions that end before this statement may commit.
+    fits_to: Option<StatementId>,
+    space_case: Option<SpaceCase>,
+    /// The last case, for the answer to its client.
+    needed: (Index, u64),
+    /// Something was refused that the applier may have run already. It must begin anew.
+    is_stale: bool,
 }
 
 impl State {
+    fn fits(&self, commit: StatementId) -> bool {
+        Some(commit) <= self.fits_to
+    }
+
+    /// The case, if it needs a decision.
+    fn open_space_case(&self) -> Option<SpaceCase> {
+        let case = self.space_case.filter(|it| !self.is_stale && !self.fits(it.commit))?;
+        let refusal = case.refusal.filter(|id| {
+            self.fits_to <= Some(*id)
+                && !self.cancellations.iter().any(|it| it.rules_out_refusal(*id))
+        });
+        (refusal.is_some() || !case.is_short).then_some(SpaceCase { refusal, ..case })
+    }
+
     fn ending(&self, id: StatementId) -> Option<Ending> {
         let cancellation = self.cancellations.iter().rev().find(|it| it.statement == id);
         cancellation.map(|it| it.ending).or((Some(id) <= self.decided_to).then_some(Ending::Done))
@@ -174,8 +225,11 @@ impl State {
     }
 
     fn next(&mut self) -> Next {
-        let undecided = self.suspended.filter(|id| self.ending(*id).is_none());
-        self.is_discarding |= undecided.is_some_and(|id| id.entry <= self.obsolete_to);
+        let prepared = self.open_space_case().filter(|it| !it.is_short).map(|it| it.commit);
+        let undecided =
+            self.suspended.filter(|id| !self.is_stale && self.ending(*id).is_none()).or(prepared);
+        let stalled = self.space_case.filter(|it| it.is_short).map(|it| it.commit);
+        self.is_discarding |= undecided.or(stalled).is_some_and(|id| id.entry <= self.obsolete_to);
         match undecided {
             _ if self.is_discarding => Next::Discard,
             Some(_) => Next::Wait,
@@ -211,13 +265,27 @@ impl Applying {
         self.is_replay
     }
 
-    pub(super) fn entry_begins(&self, id: LogId, request: Option<&RequestId>, terms: Terms) {
+    /// The applier begins anew from what is committed.
+    pub(super) fn attempt_begins(&self) {
+        let mut state = self.state.lock();
+        (state.is_stale, state.suspended, state.space_case) = (false, None, None);
+    }
+
+    pub(super) fn entry_begins(
+        &self,
+        id: LogId,
+        request: Option<&RequestId>,
+        terms: Terms,
+    ) -> Refusals {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.entry, id) != id {
             state.entry_since = state.long_of_entry().map(|it| it.entry_since);
         }
         (state.terms, state.running) = (terms, None);
         state.request = request.cloned();
+        let refusals = state.cancellations.iter().filter(|it| it.ending == Ending::NoSpace);
+        let statements = refusals.map(|it| it.statement).filter(|it| it.entry == id.index);
+        Refusals { statements: statements.map(|it| it.number).collect(), fits_to: state.fits_to }
     }
 
     /// Shows an entry whose work is no SQL, and cannot be cancelled.
@@ -252,7 +320,7 @@ impl Applying {
         self.wake_raft.get().inspect(|wake| wake(()));
     }
 
-    /// The decision about a long statement, or else whether its entry is obsolete.
+    /// The decision about a long statement, or else whether its entry must be put down.
     pub(super) fn poll(&self, id: StatementId) -> Result<Ending, bool> {
         #[cfg(any(test, feature = "testing"))]
         if self
@@ -263,26 +331,82 @@ impl Applying {
             return Err(false);
         }
         let state = self.state.lock();
-        state.ending(id).ok_or(id.entry <= state.obsolete_to)
+        let ending = state.ending(id).filter(|_| !state.is_stale);
+        ending.ok_or(state.is_stale || id.entry <= state.obsolete_to)
     }
 
     /// Waits for the decision about a long statement that has ended. `None`: none will come.
     pub(super) fn await_ending(&self, id: StatementId) -> Option<Ending> {
         // The simulator has one thread. There the statement seems to run until `end_statement`.
         if self.is_replay || clock::is_simulated() {
-            return self.state.lock().ending(id);
+            let state = self.state.lock();
+            return state.ending(id).filter(|_| !state.is_stale);
         }
         self.end_statement();
+        self.await_decision(id.entry, REMINDER_INTERVAL, |state| state.ending(id))
+    }
+
+    fn await_decision<T>(
+        &self,
+        entry: Index,
+        mut pause: Duration,
+        decision: impl Fn(&State) -> Option<T>,
+    ) -> Option<T> {
         loop {
             let mut state = self.state.lock();
-            let is_open = |it: &mut State| it.ending(id).is_none() && id.entry > it.obsolete_to;
-            self.changed.wait_while_for(&mut state, is_open, REMINDER_INTERVAL);
+            let is_open =
+                |it: &mut State| !it.is_stale && decision(it).is_none() && entry > it.obsolete_to;
+            self.changed.wait_while_for(&mut state, is_open, pause);
             if !is_open(&mut state) {
-                return state.ending(id);
+                return decision(&state).filter(|_| !state.is_stale);
             }
             drop(state);
-            self.send_reminder(id.entry);
+            if pause == REMINDER_INTERVAL && room::starves_log() {
+                return None;
+            }
+            self.send_reminder(entry);
+            pause = REMINDER_INTERVAL.min(2 * pause);
         }
+    }
+
+    /// Waits until a large transaction may commit. False: it must not.
+    pub(super) fn await_fit(&self, case: SpaceCase) -> bool {
+        self.open(case);
+        let fits = |state: &State| (state.fits(case.commit) && !state.is_stale).then_some(());
+        if clock::is_simulated() {
+            return fits(&self.state.lock()).is_some();
+        }
+        let fits = self.await_decision(case.commit.entry, FIRST_SPACE_REMINDER, fits).is_some();
+        let mut state = self.state.lock();
+        // If a snapshot has ended the wait, the entries are discarded from now on.
+        state.next();
+        state.space_case = None;
+        fits
+    }
+
+    /// Shows the case to the raft thread, until the applier begins anew.
+    pub fn open(&self, case: SpaceCase) {
+        let mut state = self.state.lock();
+        (state.space_case, state.needed) = (Some(case), (case.commit.entry, case.bytes));
+        self.is_eventful.store(true, Ordering::Release);
+        drop(state);
+        self.wake_raft.get().inspect(|wake| wake(()));
+    }
+
+    /// Whether an entry was refused since the applier has begun with it.
+    pub fn is_stale(&self) -> bool {
+        self.state.lock().is_stale
+    }
+
+    /// Waits for any decision, or for a snapshot or a stop.
+    pub fn await_news(&self, timeout: Duration) {
+        self.changed.wait_for(&mut self.state.lock(), timeout);
+    }
+
+    /// The space that this node has found the entry to need.
+    pub fn needed_for(&self, entry: Index) -> Option<u64> {
+        let (last, bytes) = self.state.lock().needed;
+        (last == entry).then_some(bytes)
     }
 
     pub fn send_reminder(&self, entry: Index) {
@@ -309,7 +433,8 @@ impl Applying {
         let mut state = self.state.lock();
         if state.next() == Next::Apply {
             (state.running, state.suspended) = (None, None);
-            self.is_eventful.store(state.reminded.is_some(), Ordering::Release);
+            let is_eventful = state.reminded.is_some() || state.space_case.is_some();
+            self.is_eventful.store(is_eventful, Ordering::Release);
         }
         if state.unwanted.is_some() {
             self.changed.notify_all();
@@ -320,6 +445,7 @@ impl Applying {
     pub fn snapshot_installed(&self) {
         let mut state = self.state.lock();
         (state.running, state.suspended, state.is_discarding) = (None, None, false);
+        state.space_case = None;
     }
 }
 
@@ -364,7 +490,7 @@ impl Applying {
 
     pub fn open_case(&self) -> Option<OpenCase> {
         let state = self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock())?;
-        let running = state.undecided()?;
+        let running = state.undecided().filter(|_| !state.is_stale)?;
         let since =
             state.terms.timeout.filter(|_| running.is_cancellable).map(|scope| match scope {
                 Scope::Statement => running.since,
@@ -380,12 +506,21 @@ impl Applying {
         })
     }
 
+    pub fn open_space_case(&self) -> Option<SpaceCase> {
+        self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock().open_space_case())?
+    }
+
     /// These decisions are final.
     pub fn decided(&self, decisions: impl IntoIterator<Item = Decision>) {
         let mut state = self.state.lock();
         for decision in decisions {
-            state.decided_to = state.decided_to.max(Some(decision.statement));
-            if decision.ending != Ending::Done && !state.cancellations.contains(&decision) {
+            let Decision { statement, ending } = decision;
+            state.fits_to = state.fits_to.max(decision.fits_to());
+            if ending != Ending::Fits {
+                state.decided_to = state.decided_to.max(Some(statement));
+            }
+            if ending.cancels() && !state.cancellations.contains(&decision) {
+                state.is_stale |= ending == Ending::NoSpace && statement.entry <= state.entry.index;
                 state.cancellations.push(decision);
             }
         }

@@ -36,7 +36,7 @@
 //! schema finds the old one: this connection, the readers, and the node after a restart.
 
 use crate::db::sqlite::{
-    Message, SqliteError, code, disk_failed, forget_disk_failure, is_lock_refused, memory,
+    Message, SqliteError, code, disk_failed, forget_disk_failure, is_lock_refused, memory, room,
     temporary_files_fill_disk,
 };
 use raft::Index;
@@ -79,7 +79,7 @@ impl Fatal {
         Fatal { is_setup: true, ..Fatal::new(text).with_advice("nothing is lost") }
     }
 
-    /// A long statement will get no decision now (`apply::supervision`).
+    /// A long statement or a large transaction will get no decision now (`apply::supervision`).
     pub(super) fn undecided() -> Fatal {
         Fatal { is_undecided: true, ..Fatal::new("a long statement has no decision") }
     }
@@ -303,6 +303,7 @@ fn machine_failed() -> bool {
 /// Forgets recorded failures. Call it before entries are applied.
 pub(super) fn forget_failures() {
     forget_disk_failure();
+    room::forget_shortfall();
     memory::forget_refusal();
 }
 

@@ -43,6 +43,15 @@ pub fn statements_may_grow(statements: &[Statement]) -> bool {
     statements.iter().any(any_grows)
 }
 
+/// Whether the first thing that the action does is a VACUUM.
+pub fn begins_with_vacuum(action: &Action) -> bool {
+    let first = match action {
+        Action::Batch(batch) => batch.steps.first().map(|step| &step.statement),
+        _ => action.request().and_then(|request| request.statements.first()),
+    };
+    first.and_then(|first| verb(&first.sql)).is_some_and(|verb| verb.is("vacuum"))
+}
+
 fn any_grows(string: &Statement) -> bool {
     split::each(&string.sql).any(grows)
 }

@@ -5,6 +5,7 @@
 //! | `writer` | the one connection that writes: the interface for the applier thread |
 //! | `apply` | applies log entries; its `mod.rs` explains the flow |
 //! | `applying` | the statement that is being applied, and whether a long one may commit |
+//! | `shortage` | what the writer does when the disk has no room for a write |
 //! | `read` | the pool of read-only connections for clients' reads |
 //! | `session` | the private overlays on which open transactions run |
 //! | `spill` | the memory budget of those transactions, and the file to which they spill |
@@ -48,6 +49,7 @@ pub mod policy;
 pub mod quote;
 mod read;
 pub mod session;
+mod shortage;
 pub mod slow;
 mod snapshot;
 pub mod spill;
@@ -69,10 +71,11 @@ pub use crate::command::Outcome;
 pub use crate::released::*;
 pub use apply::client_keys::KeyRetention;
 pub use apply::item::Item;
+pub use apply::large::TEXT_NO_SPACE;
 pub(crate) use apply::statement::{TEXT_MEMORY, TEXT_TOO_LARGE};
 pub use apply::supervision::Supervised;
 pub use fatal::Fatal;
-pub use growth::{may_grow, statements_may_grow};
+pub use growth::{begins_with_vacuum, may_grow, statements_may_grow};
 pub use hash::{HashSource, LogicalHash};
 pub use own_table::extensions::InForce;
 pub use policy::grants::{Restriction, is_refusal};
@@ -80,8 +83,10 @@ pub use policy::pragma::is_disallowed_pragma;
 pub use read::pool::{LongRead, ReadError, ReaderOptions, Readers};
 pub use read::reader::TEXT_READ_CANCELLED;
 pub(crate) use read::reader::TEXT_READ_MEMORY;
+pub use shortage::Shortage;
 pub use snapshot::{check_integrity, check_pages, last_write};
 pub use sqlite::pace;
+pub use sqlite::room::Room;
 pub use status::{DbStatus, FileSpace};
 pub use structure::check_structure;
 pub use transfer::delta;

@@ -4,6 +4,7 @@ use crate::command::ValueRef;
 use crate::db::read::pool::{ReadError, Readers};
 use crate::db::sqlite::{Connection, SqliteError, Step};
 use crate::db::transfer::swap::with_suffix;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
@@ -38,7 +39,7 @@ pub struct DbStatus {
 pub struct FileSpace {
     /// Pages that the database does not use. New rows take them before the file grows.
     pub reusable: u64,
-    /// The file will grow by this when the pages of the `-wal` file are moved into it.
+    /// What moving the pages of the `-wal` file into the file takes, beyond what is allocated.
     pub owed: u64,
 }
 
@@ -74,8 +75,19 @@ impl Readers {
             let (free, all) = (count("PRAGMA freelist_count")?, count("PRAGMA page_count")?);
             Ok((free * page_bytes, all * page_bytes))
         })?;
-        let file_bytes = std::fs::metadata(self.path()).map_or(needed, |file| file.len());
+        let file = std::fs::metadata(self.path());
+        let file_bytes = file.map_or(needed, |file| file.len().max(file.blocks() * 512));
         Ok(FileSpace { reusable, owed: needed.saturating_sub(file_bytes) })
+    }
+
+    /// The bytes of the pages that are in use. Blocks for a connection of the pool.
+    #[doc(hidden)]
+    pub fn used_bytes(&self) -> Result<u64, ReadError> {
+        self.ask(|connection| {
+            let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
+            let pages = count("PRAGMA page_count")?.saturating_sub(count("PRAGMA freelist_count")?);
+            Ok(pages * count("PRAGMA page_size")?)
+        })
     }
 
     /// Everything that `/status` says of the database. `pragmas_rw` are those of the writer's

@@ -18,7 +18,8 @@ use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, Record};
 use crate::db::policy::clock;
 use crate::db::read::pool::Readers;
-use crate::db::sqlite::{self, Access, Connection};
+use crate::db::shortage::Shortage;
+use crate::db::sqlite::{self, Access, Connection, room};
 use crate::db::{build, limits, status};
 use raft::{ClusterId, Index, LogId};
 use std::path::{Path, PathBuf};
@@ -57,6 +58,9 @@ pub struct Writer {
     /// Why entries that need extensions of SQLite cannot be applied here.
     lack: Option<String>,
     squashing: Squashing,
+    pub(super) shortage: Option<Shortage>,
+    /// The entry, and its committed statements, that was last tried again with an empty WAL.
+    pub(super) retried: Option<(Index, u64)>,
 }
 
 impl Writer {
@@ -94,7 +98,8 @@ impl Writer {
         let applier = Applier::open(connection, found, options.cluster, options.foreign_keys)
             .map_err(within)?;
         let lack = extensions::lack(&applier.extensions.in_force.extensions);
-        Ok(Writer { path: path.to_owned(), applier, lack, squashing: Squashing::new() })
+        let (path, squashing) = (path.to_owned(), Squashing::new());
+        Ok(Writer { path, applier, lack, squashing, shortage: None, retried: None })
     }
 
     /// The database file.
@@ -202,6 +207,7 @@ impl Writer {
     ///
     /// While clients wait (`Supervised`), it may apply only the first entries, and gives their
     /// outcomes: it returns before an entry that may take long, and at an undecided statement.
+    /// If its readers know the room on the disk, it also does when that runs out.
     #[doc(hidden)]
     pub fn apply_batch_when(
         &mut self,
@@ -215,16 +221,23 @@ impl Writer {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));
             }
             let expected = outcomes.len() + part.len();
-            match group::apply_batch(&mut self.applier, part, &mut outcomes, await_durable) {
-                Err(fatal) if fatal.is_undecided() => {
+            let applied = group::apply_batch(&mut self.applier, part, &mut outcomes, await_durable);
+            match (applied, room::shortfall()) {
+                (Err(_), Some(shortfall)) => {
+                    await_durable();
+                    self.recover_from(shortfall)?;
+                    outcomes.truncate((self.applied().id.index.0 - before.0) as usize);
+                }
+                (Err(fatal), None) if fatal.is_undecided() => {
                     // As after a crash, only what is committed remains.
                     let deviation = self.applier.deviation;
                     self.applier.roll_back()?;
                     self.reconnect()?;
                     self.applier.deviation = deviation;
+                    self.trim_wal()?;
                     outcomes.truncate((self.applied().id.index.0 - before.0) as usize);
                 }
-                applied => applied?,
+                (applied, _) => applied?,
             }
             if outcomes.len() < expected {
                 break;

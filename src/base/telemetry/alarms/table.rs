@@ -76,8 +76,8 @@ alarms! {
             [needs a backup](integrity.md#on-a-single-node).";
     ApplierStopped("applier_stopped", "store", None)
         "A write needs more space than the disk, or that of SQLite's temporary files, has. The \
-         node applies nothing."
-        => "[Free space](operations.md#a-full-disk). The node then restarts itself.";
+         node applies nothing. The alarm says how many bytes it needs."
+        => "[Free space](operations.md#a-full-disk). The node then goes on by itself.";
     EntryWithheld("entry_withheld", "store", None)
         "A [log entry has crashed this node](operations.md#a-log-entry-that-crashes-the-node) \
          repeatedly. It applies nothing until the nodes have decided about the entry."
@@ -112,6 +112,14 @@ alarms! {
         "The disk of this node, or those of a quorum, are nearly full. Writes that add data are \
          refused."
         => "Free or add space, or delete rows.";
+    SnapshotSpace("snapshot_space", "disk", Some(Duration::from_secs(30)))
+        "This node needs a snapshot, and its disk has no room for it. The alarm says how many \
+         bytes it needs."
+        => "[Free or add space](operations.md#a-full-disk). The leader tries again by itself.";
+    VacuumSkipped("vacuum_skipped", "disk", None)
+        "The `VACUUM` of `-auto-vacuum-int` is due, and the disks have no room for it."
+        => "[Free or add space](operations.md#a-full-disk), or remove the flag. The leader keeps \
+            trying.";
     DiskStalled("disk_stalled", "disk", None)
         "A sync of the log hangs, so this node has given up leadership."
         => "Check the disk.";

@@ -9,6 +9,7 @@
 use super::{Destination, ElectionWait, retry_at};
 use crate::command::{Action, Command, Outcome, Repeat, RequestId, codec};
 use crate::coordinator::{Error, Written, access};
+use crate::db::TEXT_NO_SPACE;
 use crate::net::CallError;
 use crate::net::call::{CallAnswer, FailureKind};
 use crate::node::NodeError;
@@ -253,6 +254,7 @@ impl Write {
 pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
     match (outcome.request_error, outcome.repeat) {
         (Some(why), Repeat::Expired) => Err(Error::OutcomeUnknown { why, key: None }),
+        (Some(text), _) if text.starts_with(TEXT_NO_SPACE) => Err(Error::NoSpace(text)),
         (Some(text), _) => Err(Error::Request(text)),
         (None, repeat) => {
             // A repeat changed nothing. The write that it repeats has its own position in the log.

@@ -3,8 +3,9 @@
 use super::admission::Entrance;
 use super::{QueueOptions, Queued, Waiter};
 use crate::auth::{Callers, Operation};
-use crate::command::Request;
+use crate::command::{Request, StatementResult};
 use crate::coordinator::{Coordinator, Error, RequestOptions, ServeWrites, Written};
+use crate::db::TEXT_NO_SPACE;
 use crate::telemetry::alarms::Alarm;
 use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
@@ -205,7 +206,8 @@ impl QueueThread {
 
     fn settle(&mut self, answer: Result<Written, Error>) {
         match answer {
-            Ok(_) => {
+            Ok(written) => {
+                self.report_refused(&written.results);
                 vars::http::QUEUED_EXECUTIONS_OK.add(self.under_way as u64);
                 self.finish();
             }
@@ -219,6 +221,28 @@ impl QueueThread {
                 self.stage = Stage::Retry { at: Instant::now() };
             }
             Err(error) => self.drop_batch(&error),
+        }
+    }
+
+    /// Tells of the requests for which the disks had no room. They must not be tried again: that
+    /// would hold up the deletes behind them.
+    fn report_refused(&mut self, results: &[StatementResult]) {
+        let is_refusal = |it: &StatementResult| matches!(it, StatementResult::Error { text, .. } if text == TEXT_NO_SPACE);
+        if !results.iter().any(is_refusal) {
+            return;
+        }
+        let text = format!("a queued write was dropped: {TEXT_NO_SPACE}");
+        log::error!(target: "http", "{text}");
+        let mut results = results.iter();
+        for queued in &mut self.batch[..self.under_way] {
+            let count = queued.statements.iter().filter(|it| !it.sql.is_empty()).count();
+            let refusals = results.by_ref().take(count).filter(|it| is_refusal(it)).count();
+            if refusals > 0 || self.options.transaction {
+                match queued.waiter.take() {
+                    Some(waiter) => (waiter.done)(Err(Error::NoSpace(TEXT_NO_SPACE.to_owned()))),
+                    None => _ = self.coordinator.board().raise(Alarm::QueueDropped, "", &text),
+                }
+            }
         }
     }
 

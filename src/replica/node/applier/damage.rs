@@ -95,7 +95,7 @@ impl Applier {
     }
 
     /// Both now and at the entry that is being applied.
-    fn is_alone(&self) -> bool {
+    pub(super) fn is_alone(&self) -> bool {
         let then = self.writer.membership().ok().and_then(|it| Membership::decode(&it).ok());
         then.is_some_and(|it| it.members().len() == 1) && self.state.raft.members.lock().len() == 1
     }

@@ -7,6 +7,7 @@ mod damaged_wal;
 mod input;
 mod schedule;
 mod showing;
+mod stall;
 
 pub use input::{ApplierInput, Committed};
 pub use schedule::CompactionPolicy;
@@ -28,6 +29,7 @@ use crate::telemetry::alarms::Alarm;
 use crate::telemetry::{metrics, vars};
 use raft::{Index, LogId};
 use schedule::Batch;
+use stall::Stall;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -82,6 +84,10 @@ pub(crate) struct Applier {
     singly_to: Index,
     /// The damaged pages at the last look at the `-wal` file.
     wal_checked_for: Vec<u32>,
+    /// Set until the entry for which the disk had no room is applied.
+    stall: Option<Stall>,
+    /// When the length of the `-wal` file is checked next.
+    trim_at: Option<Instant>,
 }
 
 impl Applier {
@@ -94,6 +100,8 @@ impl Applier {
     ) -> Applier {
         let schedule = Schedule::new(policy, note.careful_to(), state.facts.started.0);
         Applier {
+            stall: None,
+            trim_at: Some(state.facts.started.0),
             schedule,
             effects: Vec::new(),
             writer,
@@ -109,16 +117,19 @@ impl Applier {
     pub fn next_task(&mut self, now: Instant) -> Option<Task> {
         match self.state.applying.next() {
             _ if self.state.damage.is_halted() => self.discard(),
+            Next::Apply if self.stays_stalled(now) => return None,
             Next::Apply => {}
             Next::Wait => return None,
             Next::Discard => self.discard(),
         }
+        self.schedule.disk = self.state.space.level();
         let task = self.schedule.next(now, self.writer.applied().id.index)?;
         let is_sync = matches!(task, Task::MakeDurable { done: None, .. });
         (!(is_sync && self.state.damage.is_halted())).then_some(task)
     }
 
     fn discard(&mut self) {
+        self.end_stall();
         let answer =
             |done: ApplyDone| Effect::Answer(Box::new(|| done(Err(NodeError::LeadershipLost))));
         self.effects.extend(self.schedule.discard().map(answer));
@@ -137,6 +148,7 @@ impl Applier {
                 self.state.is_applying.store(true, Ordering::Relaxed);
                 self.apply(batch, now, await_log);
                 self.state.applying.task_ended();
+                self.expect_long_wal(now);
             }
             Task::Skip(committed) => {
                 await_log();
@@ -151,7 +163,10 @@ impl Applier {
                 self.owes_caught_up = true
             }
             Task::CaughtUp => self.effects.push(Effect::CaughtUp),
-            Task::MakeDurable { trailing, done } => self.make_durable(trailing, done),
+            Task::MakeDurable { trailing, done } => {
+                self.run_errand();
+                self.make_durable(trailing, done);
+            }
             Task::Stop => unreachable!("the driver calls `close`"),
         }
     }
@@ -168,10 +183,15 @@ impl Applier {
         }
         let count = if items[0].0.index <= self.singly_to { 1 } else { items.len() };
         let (last, item) = &items[count - 1];
-        let applied = self.exchange_for(*last, item).and_then(|is_exchanged| match is_exchanged {
-            true => Ok(vec![Outcome::default()]),
-            false => self.apply_items(&items[..count], now, await_log),
-        });
+        let applied = match self.writer.has_room_for(last.index, item) {
+            Ok(true) => {
+                self.exchange_for(*last, item).and_then(|is_exchanged| match is_exchanged {
+                    true => Ok(vec![Outcome::default()]),
+                    false => self.apply_items(&items[..count], now, await_log),
+                })
+            }
+            has_room => has_room.map(|_| Vec::new()),
+        };
         let outcomes = match applied {
             Ok(outcomes) => outcomes,
             Err(fatal) => {
@@ -179,13 +199,18 @@ impl Applier {
                 return self.batch_failed(Batch { items, waiters }, &fatal);
             }
         };
+        match self.writer.take_shortage().zip(waiters.get(outcomes.len())) {
+            Some((shortage, waiter)) => self.begin_stall(shortage, waiter.is_some()),
+            None => self.note_progress(),
+        }
         if outcomes.len() < items.len() {
             let at = outcomes.len();
             self.schedule
                 .put_back(Batch { items: items.split_off(at), waiters: waiters.split_off(at) });
         }
-        for ((outcome, waiter), (id, _)) in outcomes.into_iter().zip(waiters).zip(&items) {
+        for ((mut outcome, waiter), (id, _)) in outcomes.into_iter().zip(waiters).zip(&items) {
             if let Some((done, since)) = waiter {
+                self.explain_refusal(id.index, &mut outcome);
                 let applied = AppliedEntry { id: *id, outcome };
                 self.effects.push(Effect::Applied { done, applied, since });
             }
@@ -394,6 +419,9 @@ impl Applier {
     fn make_durable(&mut self, trailing: Option<u64>, done: Option<SnapshotDone>) {
         let is_new = !self.schedule.is_durable_to(self.writer.applied().id.index);
         let durable = is_new.then(|| self.commit_full()).flatten();
+        if is_new && durable.is_none() {
+            self.schedule.postpone_sync();
+        }
         if let Some(durable) = durable {
             self.schedule.made_durable(durable.index);
             *self.state.database_size.lock() = (durable.index, database_bytes(self.writer.path()));
@@ -406,12 +434,18 @@ impl Applier {
         }
     }
 
-    /// `None`: the applier has halted.
+    /// `None`: the applier has halted, or the disk is full.
     fn commit_full(&mut self) -> Option<LogId> {
         if self.state.damage.is_halted() {
             return None;
         }
-        self.writer.commit_full().inspect_err(|fatal| self.halt_or_stop(fatal)).ok()
+        let committed = self.writer.commit_full();
+        if let Err(fatal) = &committed
+            && !self.survives(fatal)
+        {
+            self.halt_or_stop(fatal);
+        }
+        committed.ok()
     }
 
     pub fn close(mut self) {

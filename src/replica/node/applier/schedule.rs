@@ -5,6 +5,7 @@ use super::{ApplierInput, Committed};
 use crate::command::Action;
 use crate::db::Item;
 use crate::node::consensus::ReceivedSnapshot;
+use crate::node::disk_state::DiskState;
 use crate::node::handle::{ApplyDone, SnapshotDone};
 use raft::{Index, LogId};
 use std::collections::VecDeque;
@@ -77,6 +78,8 @@ pub(crate) struct Schedule {
     /// The last entry whose result in the database survives a power cut.
     durable: Index,
     bytes_since_durable: u64,
+    /// With little space, the log is dropped sooner.
+    pub disk: DiskState,
     check_at: Instant,
 }
 
@@ -94,6 +97,7 @@ impl Schedule {
             is_untidy: false,
             durable: Index(0),
             bytes_since_durable: 0,
+            disk: DiskState::Ample,
         }
     }
 
@@ -126,6 +130,13 @@ impl Schedule {
         begun.map(|(done, _)| done).chain(self.entries.drain(..).filter_map(|it| it.done))
     }
 
+    /// Gives the clients of the entries that wait. The entries stay.
+    pub fn take_clients(&mut self) -> impl Iterator<Item = ApplyDone> {
+        let begun = self.rest.iter_mut().flat_map(|rest| &mut rest.waiters);
+        let begun = begun.filter_map(|waiter| waiter.take().map(|(done, _)| done));
+        begun.chain(self.entries.iter_mut().filter_map(|it| it.done.take()))
+    }
+
     #[cfg(test)]
     pub fn has_rest(&self) -> bool {
         self.rest.is_some()
@@ -138,6 +149,11 @@ impl Schedule {
     /// The database survives a power cut up to here, and holds nothing more.
     pub fn made_durable(&mut self, index: Index) {
         (self.durable, self.bytes_since_durable) = (index, 0);
+    }
+
+    /// The database could not be made durable. The next attempt waits for more entries.
+    pub fn postpone_sync(&mut self) {
+        self.bytes_since_durable = 0;
     }
 
     /// When a task may be due without a new input.
@@ -179,7 +195,12 @@ impl Schedule {
         }
         let CompactionPolicy { entries: entries_max, log_bytes, .. } = self.policy;
         let is_enough = entries >= entries_max || (log_bytes > 0 && bytes >= log_bytes);
-        entries > 0 && (bytes >= UNCOMPACTED_BYTES_MAX || (is_due && is_enough))
+        let bytes_max = match self.disk {
+            DiskState::Ample => UNCOMPACTED_BYTES_MAX,
+            DiskState::Tight => UNCOMPACTED_BYTES_MAX / 8,
+            DiskState::Low | DiskState::Full => UNCOMPACTED_BYTES_MAX / 64,
+        };
+        entries > 0 && (bytes >= bytes_max || (is_due && is_enough))
     }
 
     fn task_for(&mut self, first: LogId) -> Task {

@@ -58,6 +58,13 @@ impl SharedState {
         pinned
     }
 
+    /// Ends the snapshots for other nodes if they hold a `-wal` file whose space the disk needs.
+    pub(in crate::node) fn end_transfers_for_room(&self) {
+        if self.space.room().is_some_and(|room| room.wants_reads_ended()) {
+            self.copy.pins.take_back();
+        }
+    }
+
     /// Replaces the database. Running reads finish first, new ones wait.
     ///
     /// # Errors

@@ -3,13 +3,19 @@
 //! The leader logs "done" when the statement has ended in its own applier, and "cancelled" if that
 //! is wanted before. It logs nothing about a statement that its log has decided already, so each
 //! has one decision. A new leader meets the open cases when its applier reaches them.
+//!
+//! A large transaction fits if the leader has prepared it and a quorum has room for it. A leader
+//! without room hands over if a quorum has more, and refuses it otherwise.
 
 use super::Consensus;
 use crate::command::{Action, Command, Decision, Ending, StatementId, codec};
-use crate::db::applying::OpenCase;
+use crate::db::applying::{OpenCase, SpaceCase};
 use crate::sys::mutant::mutant;
-use raft::{Append, Entry, Index};
-use std::time::Instant;
+use raft::{Append, Entry, Index, NodeId};
+use std::time::{Duration, Instant};
+
+/// How long a leader without room waits for its successor before it refuses the write.
+const HAND_OVER_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
 struct Logged {
@@ -25,6 +31,8 @@ pub(crate) struct Decisions {
     in_log: Vec<Logged>,
     /// When the open case times out.
     pub(super) due_at: Option<Instant>,
+    /// The write for which this node has last tried to hand the leadership over, and when.
+    handed_over: Option<(StatementId, Instant)>,
 }
 
 impl Decisions {
@@ -69,8 +77,13 @@ impl Consensus {
         let applying = &self.state.applying;
         let (case, reminder) = (applying.open_case(), applying.take_reminder());
         self.skips.decisions.due_at = None;
-        if !self.replica.is_leader() {
+        // After a refusal the applier begins anew, and has other cases.
+        let is_refusing = self.skips.decisions.all().any(|it| it.ending == Ending::NoSpace);
+        if !self.replica.is_leader() || is_refusing {
             return;
+        }
+        if let Some(case) = applying.open_space_case() {
+            self.decide_space(case);
         }
         // On a replica with another release of SQLite, a statement may be long that was short here.
         if let Some(entry) = reminder {
@@ -90,19 +103,63 @@ impl Consensus {
         }
     }
 
+    fn decide_space(&mut self, case: SpaceCase) {
+        let SpaceCase { commit, refusal, bytes, is_large, is_short } = case;
+        let decisions = &self.skips.decisions;
+        if decisions.all().any(|it| it.fits_to() >= Some(commit)) {
+            return;
+        }
+        let is_alone = self.replica.membership().is_some_and(|(_, it)| it.members().len() == 1);
+        let refusal = refusal.filter(|id| !decisions.all().any(|it| it.rules_out_refusal(*id)));
+        let (statement, lack) = match refusal {
+            // Its applier must hear that it is not refused, as a node has joined meanwhile.
+            Some(_) if !is_large && !is_alone => (commit, None),
+            Some(id) if is_short && self.hands_over(id, bytes) => return,
+            Some(id) if is_short => (id, Some("this node has no room for it".to_owned())),
+            None if is_short => return,
+            Some(id) => {
+                self.state.lack_of_quorum(bytes).map_or((commit, None), |it| (id, Some(it)))
+            }
+            None => (commit, None),
+        };
+        let ending = if lack.is_some() { Ending::NoSpace } else { Ending::Fits };
+        if self.propose_decision(Decision { statement, ending })
+            && let Some(lack) = lack
+        {
+            let entry = statement.entry;
+            log::warn!(target: "store", "the write of log entry {entry} is refused: it needs at least {bytes} bytes of disk space, and {lack}");
+        }
+    }
+
+    /// Whether another node is about to lead and to decide.
+    fn hands_over(&mut self, id: StatementId, bytes: u64) -> bool {
+        let now = self.now.at;
+        if let Some((_, since)) = self.skips.decisions.handed_over.filter(|it| it.0 == id) {
+            return now < since + HAND_OVER_TIME_MAX;
+        }
+        let Some(next) = self.state.roomier_voter(bytes) else { return false };
+        log::warn!(target: "store", "node {next} has more room on its disk for log entry {}", id.entry);
+        self.skips.decisions.handed_over = Some((id, now));
+        self.transfer(Some(NodeId(next.as_str().into())), Box::new(drop));
+        true
+    }
+
     /// It passes the writes that wait, because they wait for it. During a transfer of the
     /// leadership it is refused, and a later round tries again.
     fn log_decision(&mut self, statement: StatementId, ending: Ending) {
         if self.skips.decisions.all().any(|it| it.statement >= statement) {
             return;
         }
-        let action = Action::Decide(Decision { statement, ending });
-        let mut payload = Command::encode_unstamped(&action, None);
-        self.stamp(&mut payload);
-        if self.replica.propose_reserved(payload.into()).is_ok() && ending != Ending::Done {
+        if self.propose_decision(Decision { statement, ending }) && ending != Ending::Done {
             let StatementId { entry, number } = statement;
             let why = if ending == Ending::TimedOut { "-db-write-timeout" } else { "a request" };
             log::warn!(target: "store", "{why} cancels statement {number} of log entry {entry}");
         }
+    }
+
+    fn propose_decision(&mut self, decision: Decision) -> bool {
+        let mut payload = Command::encode_unstamped(&Action::Decide(decision), None);
+        self.stamp(&mut payload);
+        self.replica.propose_reserved(payload.into()).is_ok()
     }
 }

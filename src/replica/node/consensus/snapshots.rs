@@ -18,6 +18,9 @@ const EXTRA_TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
 const TRANSFERS_MAX: usize = 16;
 /// Between two attempts to send a snapshot to the same peer.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// After so many failures in a row the interval grows, as for a peer whose disk is too small.
+const FAILURES_AT_ONCE: u32 = 4;
+const TRANSFER_RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// After a snapshot, the log is kept for the peer. But if the peer makes no progress for this time,
 /// the log is dropped.
@@ -36,6 +39,8 @@ pub(super) struct Snapshots {
     catching_up: BTreeMap<NodeId, CatchUp>,
     /// Peers to which a snapshot could not be sent, and the time until which they wait.
     resting: BTreeMap<NodeId, Instant>,
+    /// The failures since the last snapshot that a peer has installed.
+    failures: BTreeMap<NodeId, u32>,
     extra_transfer_from: Instant,
     /// The snapshot that is being installed is from a read replica (`damage::from_replica`).
     is_from_replica: bool,
@@ -48,6 +53,7 @@ impl Snapshots {
             transfers_wanted: BTreeMap::new(),
             catching_up: BTreeMap::new(),
             resting: BTreeMap::new(),
+            failures: BTreeMap::new(),
             extra_transfer_from: now,
             is_from_replica: false,
         }
@@ -151,14 +157,20 @@ impl Consensus {
             Ok(last) => {
                 log::info!(target: "store", "node {peer} has installed a snapshot of the database up to {last}");
                 self.replica.snapshot_sent(&peer, last);
+                self.snapshots.failures.remove(&peer);
                 self.snapshots.catching_up.insert(peer, CatchUp::new(last.index, self.now.at));
                 self.state.signals.verify_wanted.store(true, Ordering::Release);
             }
             Err(error) => {
                 log::warn!(target: "store", "failed to send a snapshot of the database to node {peer}: {error}");
                 self.replica.snapshot_failed(&peer);
+                let failures = self.snapshots.failures.entry(peer.clone()).or_default();
+                *failures = failures.saturating_add(1);
+                let pause =
+                    TRANSFER_RETRY_INTERVAL * failures.saturating_sub(FAILURES_AT_ONCE).max(1);
                 // The replica asks again when it hears from the peer.
-                self.snapshots.resting.insert(peer, self.now.at + TRANSFER_RETRY_INTERVAL);
+                let from = self.now.at + pause.min(TRANSFER_RETRY_INTERVAL_MAX);
+                self.snapshots.resting.insert(peer, from);
             }
         }
     }

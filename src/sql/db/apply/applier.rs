@@ -8,6 +8,7 @@ use crate::db::apply::changes::Changes as ChangeList;
 use crate::db::apply::checkpoints::{Checkpoints, WAL_BYTES_KEPT};
 use crate::db::apply::counters::{Counters, Saved};
 use crate::db::apply::disk_limit;
+use crate::db::apply::large::{self, Large};
 use crate::db::apply::load_parts::LoadParts;
 use crate::db::apply::observer::Observer;
 use crate::db::apply::observers::Observers;
@@ -61,7 +62,10 @@ pub struct Applier {
     /// See [`Writer::expect_wait`](crate::db::Writer::expect_wait).
     pub(crate) expects_wait: bool,
     /// This entry is known to need transactions of its own.
-    pub(super) needs_alone: Option<LogId>,
+    pub(crate) needs_alone: Option<LogId>,
+    /// Entries up to here share no transaction, because the disk has little room.
+    pub(crate) singly_to: Index,
+    pub(crate) large: Large,
     /// Foreign keys of a client's table point to our own table; see
     /// [`Applier::with_foreign_keys_off`].
     own_table_is_parent: bool,
@@ -306,6 +310,8 @@ impl Applier {
             largest_rowids: Default::default(),
             expects_wait: false,
             needs_alone: None,
+            singly_to: Index(0),
+            large: Large::default(),
             own_table_is_parent: connection
                 .query_integer(names_own_table.as_str())
                 .map_err(failed)?
@@ -520,6 +526,7 @@ impl Applier {
         }
         self.record.write(&self.connection)?;
         wait();
+        large::before_commit(self)?;
         if let Some(text) = try_run(&mut self.statements.commit, doing)? {
             self.roll_back()?;
             return Ok(Some(text));
@@ -527,6 +534,7 @@ impl Applier {
         self.has_begun = false;
         self.savepoints = 0;
         disk_limit::reset_transaction();
+        self.large.committed(self.record.progress.statements > 0);
         self.observers.committed(&self.connection)?;
         // Virtual tables may have written with the commit. After a crash nobody would know of it.
         self.restore_counters(&before);

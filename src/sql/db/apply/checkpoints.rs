@@ -8,6 +8,9 @@
 //! disk space matters more than the read. Concurrent transactions that have written give their
 //! snapshots up instead.
 //!
+//! On a disk with little room, the file is truncated long before that, and reads that prevent it
+//! are ended before writes have to be refused.
+//!
 //! Under heavy writes, another thread moves most pages (`checkpointer`), and the applier only the
 //! last ones.
 //!
@@ -15,11 +18,12 @@
 
 use crate::db::apply::checkpointer::Checkpointer;
 use crate::db::apply::observer::Observer;
-use crate::db::fatal::Fatal;
+use crate::db::fatal::{self, Fatal};
 use crate::db::own_table;
 use crate::db::policy::context;
 use crate::db::read::pool::Readers;
-use crate::db::sqlite::Connection;
+use crate::db::sqlite::room::{Metered, Room};
+use crate::db::sqlite::{Connection, SqliteError};
 use crate::sys::clock;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -66,6 +70,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// If the WAL is far too large, reads that have run for longer than this are interrupted.
 const READ_TIME_GRANTED: Duration = Duration::from_secs(10);
+/// The same if the disk needs the space.
+const READ_TIME_PRESSED: Duration = Duration::from_secs(1);
+/// Pages between two looks at the disk.
+const ROOM_INTERVAL_PAGES: u32 = 256;
 
 pub struct Checkpoints {
     /// Page size of the database.
@@ -78,6 +86,10 @@ pub struct Checkpoints {
     pub background: Checkpointer,
     /// When the WAL last reached `MOVE_PAGES`.
     filled_at: Option<Instant>,
+    /// The size in pages at the last look at the disk.
+    room_checked_at: u32,
+    /// Reads have prevented a truncation, so writes do not wait for the next before this time.
+    truncate_at: Option<Instant>,
 }
 
 /// What was tried since the WAL last started from the beginning.
@@ -131,6 +143,8 @@ impl Checkpoints {
             is_pinned: false,
             background: Checkpointer::default(),
             filled_at: None,
+            room_checked_at: 0,
+            truncate_at: None,
         }
     }
 
@@ -147,7 +161,77 @@ impl Checkpoints {
     /// See [`Writer::tidy_up`](crate::db::Writer::tidy_up).
     pub fn tidy_up(&mut self, connection: &Connection, is_pinned: bool) -> Result<(), Fatal> {
         self.is_pinned = is_pinned;
-        self.keep_wal_small(connection, self.wal_pages())
+        if self.wal_pages().abs_diff(self.room_checked_at) >= ROOM_INTERVAL_PAGES {
+            self.trim(connection)?;
+        }
+        let kept = self.keep_wal_small(connection, self.wal_pages());
+        self.unless_full(kept)
+    }
+
+    pub fn room(&self) -> Option<&Arc<Room>> {
+        self.readers.as_ref()?.room()
+    }
+
+    /// Measures the transactions of the connection, and keeps them within the room on the disk.
+    pub(super) fn meter(&self, connection: &Connection) -> Metered {
+        Metered::begin(connection, self.page_bytes, self.room().cloned())
+    }
+
+    /// Some file systems need space to overwrite. The WAL keeps the pages until there is some.
+    fn unless_full<T: Default>(&self, result: Result<T, Fatal>) -> Result<T, Fatal> {
+        match result {
+            Err(it) if it.is_of_full_disk() && self.room().is_some_and(|it| it.is_used_up()) => {
+                fatal::forget_failures();
+                Ok(T::default())
+            }
+            result => result,
+        }
+    }
+
+    /// Truncates the WAL if it takes space that the disk is short of.
+    pub fn trim(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        if let Some(room) = self.room().cloned() {
+            if room.free() / 4 >= room.min_bytes() || !room.has_long_wal() {
+                room.set_wal_held(false);
+                self.truncate_at = None;
+            } else if self.truncate_at.is_none_or(|at| clock::now() >= at) {
+                self.truncate(connection)?;
+            }
+        }
+        self.room_checked_at = self.wal_pages();
+        Ok(())
+    }
+
+    /// Empties the WAL and gives its space back. False: reads have prevented that.
+    pub fn truncate(&mut self, connection: &Connection) -> Result<bool, Fatal> {
+        let Some((readers, room)) = self.readers.clone().zip(self.room().cloned()) else {
+            return Ok(false);
+        };
+        self.background.finish()?;
+        let attempt = |wait| {
+            checkpoint(connection)?;
+            let _held = readers.hold_off();
+            let done = readers.overlays().releasing_snapshots(|| truncate(connection, wait));
+            done.map_err(|error| Fatal::sqlite("truncating the -wal file", &error))
+        };
+        let is_long = self.is_pinned || readers.oldest_read().is_some_and(|it| it > LONG_READ_TIME);
+        let mut done =
+            self.unless_full(attempt(if is_long { Duration::ZERO } else { HOLD_TIME }))?;
+        if !done
+            && room.is_pressed()
+            && let ended @ 1.. = readers.interrupt_older_than(READ_TIME_PRESSED)
+        {
+            log::warn!(target: "store", "the disk needs the space of the -wal file: {ended} long reads were ended");
+            done = self.unless_full(attempt(HOLD_TIME))?;
+        }
+        room.set_wal_held(!done);
+        readers.set_wal_large(!done);
+        self.truncate_at = (!done).then(|| clock::now() + READ_TIME_PRESSED);
+        if done {
+            self.attempts = Attempts::default();
+            context::with(|c| c.wal_pages.set(0));
+        }
+        Ok(done)
     }
 
     fn wal_pages(&self) -> u32 {
@@ -157,7 +241,7 @@ impl Checkpoints {
 
     fn keep_wal_small(&mut self, connection: &Connection, pages: u32) -> Result<(), Fatal> {
         if let Some(readers) = &self.readers {
-            readers.set_wal_large(pages >= ALARM_PAGES);
+            readers.set_wal_large(pages >= ALARM_PAGES || self.truncate_at.is_some());
             if pages < ALARM_PAGES {
                 readers.set_wal_held_outside(false);
             }
@@ -265,10 +349,25 @@ impl Observer for Checkpoints {
     /// One long entry may commit many times before [`Checkpoints::tidy_up`] is called.
     fn committed(&mut self, connection: &Connection) -> Result<(), Fatal> {
         match self.wal_pages() {
-            pages if pages >= WITHIN_ENTRY_PAGES => self.keep_wal_small(connection, pages),
+            pages if pages >= WITHIN_ENTRY_PAGES => {
+                let kept = self.keep_wal_small(connection, pages);
+                self.unless_full(kept)
+            }
             _ => Ok(()),
         }
     }
+}
+
+fn truncate(connection: &Connection, wait: Duration) -> Result<bool, SqliteError> {
+    let done = match connection.checkpoint_restart(wait, 0) {
+        Ok(true) => connection.checkpoint_truncate(),
+        other => other,
+    };
+    connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
+    if matches!(done, Ok(true)) {
+        connection.release_allocation();
+    }
+    done
 }
 
 /// See [`Writer::checkpoint`](crate::db::Writer::checkpoint).

@@ -10,7 +10,7 @@ use crate::db::apply::request::{RequestRun, staged_script};
 use crate::db::apply::result::Applied;
 use crate::db::apply::schema::may_fail_partly;
 use crate::db::apply::session::{batch, commit};
-use crate::db::apply::{counters, disk_limit, maintenance, sequences, supervision};
+use crate::db::apply::{counters, disk_limit, large, maintenance, sequences, supervision};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, EntryProgress};
@@ -73,6 +73,7 @@ impl Entry<'_> {
         let _restriction = Restriction::to(command.grants());
         let (db, id) = (&mut *self.db, self.id);
         let applied = match &command.action {
+            _ if db.large.refuses_entry() => Some(large::refuse(db, command)?),
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 RequestRun::new(db, id, command, request, false).run_in_group()?
             }
@@ -190,8 +191,8 @@ impl Entry<'_> {
         // request again under the same key.
         if let (Some(command), How::Applied(lost)) = (command, how)
             && request.is_some_and(|request| request.is_from_client())
-            && !applied.is_cancelled
-            && self.has_only_failed(command, applied, lost)?
+            && (applied.is_refused
+                || !applied.is_cancelled && self.has_only_failed(command, applied, lost)?)
         {
             request = None;
         }
@@ -253,6 +254,10 @@ impl Entry<'_> {
         let _restriction = Restriction::to(command.grants());
         let (db, id) = (&mut *self.db, self.id);
         Ok(match &command.action {
+            _ if db.large.refuses_entry() => {
+                db.begin()?;
+                large::refuse(db, command)?
+            }
             Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
                 RequestRun::new(db, id, command, request, true).run_alone()?
             }
@@ -328,7 +333,8 @@ impl Entry<'_> {
     /// Sets the clock and the state of the connection to what the entry may know.
     fn start(&mut self, command: &Command, is_alone: bool) -> Result<(), Fatal> {
         let (id, progress) = (self.id, self.db.record.progress);
-        supervision::entry_begins(id, command, self.db.rules);
+        let refusals = supervision::entry_begins(id, command, self.db.rules);
+        large::entry_begins(self.db, id, command, is_alone, refusals);
         self.note_time(command.unix_time_us);
         // A request that writes no row answers the numbers of the write before it, by any user.
         if command.grants().is_some() && progress.statements == 0 {

@@ -5,7 +5,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::disk_limit;
 use crate::db::apply::entry::Entry;
 use crate::db::apply::item::Item;
-use crate::db::apply::supervision;
+use crate::db::apply::{large, supervision};
 use crate::db::fatal::{self, Fatal};
 use crate::sys::clock;
 use raft::LogId;
@@ -46,6 +46,7 @@ pub(crate) fn apply_batch(
         expected = expected.next();
         db.check_follows_at(*id, expected)?;
     }
+    let _metered = db.observers.checkpoints.meter(&db.connection);
     db.in_context(|db| Groups { db, outcomes, await_durable }.apply_all(entries))
 }
 
@@ -68,6 +69,11 @@ impl Groups<'_> {
             let is_begun = self.db.record.progress.statements > 0;
             let (together, next) = if is_begun || self.db.needs_alone == Some(*first) {
                 (0, Next::Alone)
+            } else if first.index <= self.db.singly_to {
+                self.apply_together(&rest[..1]).map(|(done, next)| match done {
+                    0 => (0, next),
+                    _ => (done, Next::More),
+                })?
             } else {
                 self.apply_together(rest)?
             };
@@ -104,10 +110,13 @@ impl Groups<'_> {
             self.db.begin()?;
             let (mut done, mut rows) = (0, 0);
             for (id, item) in &entries[..upto] {
-                let outcome = Entry { db: self.db, id: *id }
-                    .apply_in_group(item)
-                    .map_err(|fatal| fatal.at_entry(id.index))?;
-                if disk_limit::was_passed() {
+                let may_split = round == 0 && self.db.rules.asks_for_room;
+                self.db.large.join(*id, done == 0, may_split);
+                let outcome = Entry { db: self.db, id: *id }.apply_in_group(item);
+                let must_split = large::must_split();
+                large::group_ends();
+                let outcome = outcome.map_err(|fatal| fatal.at_entry(id.index))?;
+                if disk_limit::was_passed() || must_split {
                     // The count includes the entries before it, so it is tried as the first.
                     next = if done > 0 { Next::More } else { Next::Alone };
                     break;
@@ -122,7 +131,9 @@ impl Groups<'_> {
                 self.outcomes.push(outcome);
                 done += 1;
                 if done < upto
-                    && (rows > ROW_BYTES_MAX || clock::since(began) >= TRANSACTION_TIME_MAX)
+                    && (rows > ROW_BYTES_MAX
+                        || may_split && large::is_half_full()
+                        || clock::since(began) >= TRANSACTION_TIME_MAX)
                 {
                     (upto, next) = (done, Next::More);
                     break;
@@ -142,6 +153,7 @@ impl Groups<'_> {
             self.outcomes.truncate(first);
             upto = done;
             if upto == 0 {
+                self.db.large.leave_group();
                 return Ok((0, Next::Alone));
             }
         }
@@ -156,7 +168,10 @@ impl Groups<'_> {
         self.db.record = before;
         self.outcomes.truncate(first);
         match suspect {
-            Some(0) => Ok((0, Next::Alone)),
+            Some(0) => {
+                self.db.large.leave_group();
+                Ok((0, Next::Alone))
+            }
             Some(before_it) => self.apply_together(&entries[..before_it]),
             None => Err(Fatal::new(format!("entries from {} cannot be committed", entries[0].0))),
         }

@@ -3,7 +3,7 @@
 use crate::command::Outcome;
 use crate::db::apply::applier::Applier;
 use crate::db::apply::schema::StatementInfo;
-use crate::db::apply::supervision;
+use crate::db::apply::{large, supervision};
 use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::catalogue;
 use crate::db::tables::TableSet;
@@ -59,6 +59,7 @@ pub(super) fn apply_optimize(db: &mut Applier, mask: u32) -> Result<Outcome, Fat
 /// If the content makes it fail (a virtual table, for example), it does so on every node alike.
 pub(super) fn apply_vacuum(db: &mut Applier) -> Result<Outcome, Fatal> {
     supervision::show("VACUUM", 0);
+    large::before_vacuum(db, u64::MAX)?;
     db.observers.written.add(TableSet::ALL);
     let request_error = refusal("rebuilding the database", db.connection.execute("VACUUM"))?;
     if request_error.is_none() {

@@ -51,6 +51,7 @@ pub(super) mod entry;
 mod entry_changes;
 pub(super) mod group;
 pub mod item;
+pub(super) mod large;
 pub mod load_parts;
 mod maintenance;
 mod observer;

@@ -78,6 +78,8 @@ pub(crate) struct Applied {
     pub has_local_result: bool,
     /// It keeps its key although it may only have failed: a resent attempt may wait behind it.
     pub is_cancelled: bool,
+    /// The disks had no room for it, so its client may use the key again.
+    pub is_refused: bool,
 }
 
 impl From<Outcome> for Applied {

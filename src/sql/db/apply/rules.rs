@@ -56,6 +56,8 @@ pub(crate) struct Rules {
     pub resets_connection: bool,
     /// FTS5's `secure-delete` does not corrupt the index.
     pub corrects_secure_delete: bool,
+    /// A large transaction commits only when the leader has found room for it (`large`).
+    pub asks_for_room: bool,
     /// `EXPLAIN ALTER TABLE` may compile the checks that `ALTER TABLE` itself may.
     pub explains_alterations: bool,
 }
@@ -85,6 +87,7 @@ impl Rules {
             digests_values: sixth,
             resets_connection: sixth && !mutant!("connection_remembers"),
             corrects_secure_delete: sixth,
+            asks_for_room: sixth,
             explains_alterations: sixth,
         }
     }

@@ -16,7 +16,7 @@
 //! Steps do not show how much a statement writes: `disk_limit` has the limit for that.
 
 use crate::db::apply::disk_limit::{self, Bytes, bytes_max};
-use crate::db::apply::supervision;
+use crate::db::apply::{large, supervision};
 use crate::db::fatal::Fatal;
 use crate::db::policy::{context, work};
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
@@ -157,6 +157,7 @@ fn count(is_own: bool) -> bool {
             && cancel::is_work_unwanted();
         let exceeded = left < STEPS_PER_PORTION
             || disk_limit::is_passed(c)
+            || large::must_split()
             || is_unwanted
             || supervision::count(is_own);
         c.steps_exceeded.set(exceeded);

@@ -10,8 +10,9 @@
 use crate::command::{Action, Command, Ending, StatementId};
 use crate::db::apply::rules::Rules;
 use crate::db::apply::step_budget::STEPS_PER_PORTION;
-use crate::db::applying::{Applying, Scope, Terms, long_steps};
+use crate::db::applying::{Applying, Refusals, Scope, SpaceCase, Terms, long_steps};
 use crate::db::fatal::Fatal;
+use crate::db::sqlite::room;
 use raft::LogId;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -132,6 +133,7 @@ pub struct Supervised(());
 
 impl Supervised {
     pub fn by(applying: &Arc<Applying>) -> Supervised {
+        applying.attempt_begins();
         APPLYING.set(Some(Arc::clone(applying)));
         Supervised(())
     }
@@ -153,7 +155,7 @@ pub fn has_clients() -> bool {
     with(|applying| !applying.is_replay()) == Some(true)
 }
 
-pub(super) fn entry_begins(id: LogId, command: &Command, rules: Rules) {
+pub(super) fn entry_begins(id: LogId, command: &Command, rules: Rules) -> Refusals {
     let is_load = matches!(command.action, Action::Script(_) | Action::LoadScript(_));
     let cancellation = if rules.cancels_all_work { Scope::Entry } else { Scope::Statement };
     let timeout = match command.action.request() {
@@ -166,7 +168,12 @@ pub(super) fn entry_begins(id: LogId, command: &Command, rules: Rules) {
     let weight = if is_load { statement_steps().div_ceil(10) } else { statement_steps() };
     WEIGHT.set((cancellation == Scope::Entry).then_some(weight));
     let terms = Terms { cancellation, timeout };
-    with(|applying| applying.entry_begins(id, command.request.as_ref(), terms));
+    with(|applying| applying.entry_begins(id, command.request.as_ref(), terms)).unwrap_or_default()
+}
+
+/// Waits until a large transaction may commit. False: the entry must be put down.
+pub(super) fn await_fit(case: SpaceCase) -> bool {
+    with(|applying| applying.await_fit(case)) != Some(false)
 }
 
 /// Work begins that cannot be cancelled.
@@ -209,12 +216,15 @@ pub fn statement_ended(runs_again: bool) -> Result<Ending, Fatal> {
         return Ok(Ending::Done);
     }
     let ending = match (is_abandoned, runs_again) {
+        _ if room::shortfall().is_some() => None,
         (true, _) => None,
         (false, true) => Some(Ending::Done),
         (false, false) => with(|applying| applying.await_ending(id)).flatten(),
     };
     ending.ok_or_else(|| {
-        with(|applying| applying.suspend(id));
+        if room::shortfall().is_none() {
+            with(|applying| applying.suspend(id));
+        }
         Fatal::undecided()
     })
 }

@@ -16,6 +16,7 @@ use crate::command::{
 use crate::db::policy::pragma::is_disallowed_pragma;
 use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::session::overlays::Overlays;
+use crate::db::sqlite::room::Room;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError, read_files};
 use crate::db::tables::{TableClock, TableSet};
 use crate::sys::descriptors::{self, Descriptors};
@@ -24,8 +25,8 @@ use crate::telemetry::vars::db as vars;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// This many idle connections always stay open.
@@ -125,6 +126,7 @@ pub struct Readers {
     written: TableClock,
     is_wal_large: AtomicBool,
     is_wal_held_outside: AtomicBool,
+    room: OnceLock<Arc<Room>>,
     overlays: Overlays,
 }
 
@@ -182,12 +184,23 @@ impl Readers {
             written: TableClock::default(),
             is_wal_large: AtomicBool::new(false),
             is_wal_held_outside: AtomicBool::new(false),
+            room: OnceLock::new(),
             overlays: Overlays::default(),
         }
     }
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// From now on the writer respects the room on this disk, and may end reads for it.
+    #[doc(hidden)]
+    pub fn use_room(&self, room: Arc<Room>) {
+        let _ = self.room.set(room);
+    }
+
+    pub(in crate::db) fn room(&self) -> Option<&Arc<Room>> {
+        self.room.get()
     }
 
     /// Whether long reads have let the WAL grow so much that they should end soon.

@@ -232,6 +232,10 @@ u32 ferrolite_page_writes(sqlite3 *db) {
         + (temp ? sqlite3BtreePager(temp)->nFerroliteWrite : 0);
 }
 
+u32 ferrolite_changed_pages(sqlite3 *db) {
+    return sqlite3BtreePager(db->aDb[0].pBt)->nFerroliteChange;
+}
+
 int ferrolite_writes_virtual(sqlite3 *db) {
     return db->nVTrans > 0;
 }

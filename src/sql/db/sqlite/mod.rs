@@ -23,6 +23,7 @@ pub(crate) mod pages;
 mod patched;
 pub(crate) mod read_files;
 mod resets;
+pub(crate) mod room;
 mod rowid_hook;
 mod statement;
 pub(crate) mod sums;

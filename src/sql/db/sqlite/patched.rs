@@ -14,6 +14,7 @@ unsafe extern "C" {
     fn ferrolite_correct_secure_delete(db: *mut sqlite3);
     fn ferrolite_flags(db: *mut sqlite3) -> u64;
     fn ferrolite_page_writes(db: *mut sqlite3) -> u32;
+    pub(super) fn ferrolite_changed_pages(db: *mut sqlite3) -> u32;
     fn ferrolite_writes_virtual(db: *mut sqlite3) -> c_int;
     fn ferrolite_runs_write(db: *mut sqlite3) -> c_int;
     fn ferrolite_take_command(db: *mut sqlite3) -> c_int;

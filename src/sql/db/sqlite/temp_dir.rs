@@ -8,21 +8,28 @@ use rusqlite::ffi;
 use std::ffi::CString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::sync::OnceLock;
+
+static CHOSEN: OnceLock<PathBuf> = OnceLock::new();
 
 /// Uses `dir`, unless the environment names a writable directory. Call it before any SQL runs.
 /// Only the first call counts.
 pub fn keep_temporary_files_in(dir: &Path) {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
+    CHOSEN.get_or_init(|| {
         let named = ["SQLITE_TMPDIR", "TMPDIR"].into_iter().find_map(writable_dir);
         let chosen = named.unwrap_or_else(|| dir.to_owned());
-        if let Ok(chosen) = CString::new(chosen.into_os_string().into_vec()) {
+        if let Ok(chosen) = CString::new(chosen.clone().into_os_string().into_vec()) {
             // SAFETY: no statement runs yet. Only `PRAGMA temp_store_directory` would free the
             // text, and the authorizer refuses it.
             unsafe { ffi::sqlite3_temp_directory = chosen.into_raw() };
         }
+        chosen
     });
+}
+
+/// `None`: SQLite chooses it.
+pub(super) fn temporary_dir() -> Option<&'static Path> {
+    CHOSEN.get().map(PathBuf::as_path)
 }
 
 fn writable_dir(variable: &str) -> Option<PathBuf> {

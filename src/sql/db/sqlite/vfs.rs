@@ -1,15 +1,17 @@
-//! The VFS of `sums` with another clock. It also records failures of the disk, and counts what is
-//! written. And the `localtime` of the whole process.
+//! The VFS of `sums` with another clock. It also records failures of the disk, and counts and
+//! limits what is written (`room`). And the `localtime` of the whole process.
 //!
 //! Registered once for the process. SQLite calls it on each thread that runs SQL.
 
+use super::room;
 use super::writeback::Written;
 use parking_lot::Mutex;
 use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};
 use std::sync::OnceLock;
-use std::{mem, ptr};
+use std::sync::atomic::Ordering;
+use std::{mem, ptr, slice};
 
 /// The Julian day number of the Unix epoch, in milliseconds. SQLite's clock counts Julian days.
 const UNIX_EPOCH_JULIAN_MS: i64 = 210_866_760_000_000;
@@ -127,9 +129,6 @@ fn bytes_for_writeback(offset: u64, bytes: c_int) -> Option<c_int> {
 /// Counts a write to a file that is not the database.
 fn count_write(file: &mut Written, offset: u64, bytes: u64) {
     BYTES_WRITTEN.set(BYTES_WRITTEN.get() + bytes);
-    if file.is_subjournal {
-        return;
-    }
     if file.is_temporary {
         return resize_temporary(file, file.temporary_bytes.max(offset + bytes));
     }
@@ -140,8 +139,14 @@ fn count_write(file: &mut Written, offset: u64, bytes: u64) {
 
 fn resize_temporary(file: &mut Written, bytes: u64) {
     let (before, file_before) = (OCCUPIED.get(), mem::replace(&mut file.temporary_bytes, bytes));
-    let temporary_bytes = (before.temporary_bytes + bytes).saturating_sub(file_before);
-    OCCUPIED.set(Occupied { temporary_bytes, ..before });
+    if bytes == file_before {
+        return;
+    }
+    room::note_resize(file.is_subjournal, file_before, bytes);
+    if !file.is_subjournal {
+        let temporary_bytes = (before.temporary_bytes + bytes).saturating_sub(file_before);
+        OCCUPIED.set(Occupied { temporary_bytes, ..before });
+    }
 }
 
 /// The number of bytes that this thread has written to WALs and temporary files since it began.
@@ -193,6 +198,9 @@ fn record_failure(rc: c_int) -> c_int {
     };
     if failed {
         DISK_FAILED.set(true);
+    }
+    if matches!(rc, ffi::SQLITE_FULL | ffi::SQLITE_IOERR_SHMSIZE) {
+        room::note_refusal(false);
     }
     rc
 }
@@ -312,14 +320,19 @@ unsafe extern "C" fn write(
     // SAFETY: SQLite calls this on an open file of ours that no other thread uses. `watched` has
     // only replaced methods that existed.
     unsafe {
-        let rc = original(file).xWrite.expect("it was replaced")(file, data, bytes, offset);
         let mut due = Some(bytes);
         if !written(file).is_database {
             due = bytes_for_writeback(offset as u64, bytes);
             count_write(written(file), offset as u64, bytes as u64);
+            let content = slice::from_raw_parts(data.cast(), bytes as usize);
+            if !room::admit_write(written(file), offset as u64, content) {
+                return record_failure(ffi::SQLITE_FULL);
+            }
         }
+        let rc = original(file).xWrite.expect("it was replaced")(file, data, bytes, offset);
         if rc == ffi::SQLITE_FULL && written(file).is_temporary {
             TEMPORARY_FULL.set(true);
+            room::note_refusal(true);
         }
         let is_refused = |bytes| written(file).add(offset, bytes).is_err();
         record_failure(match rc == ffi::SQLITE_OK && due.is_some_and(is_refused) {
@@ -334,7 +347,12 @@ unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, bytes: i64) -> c_int
     unsafe {
         let written = written(file);
         resize_temporary(written, written.temporary_bytes.min(bytes as u64));
-        record_failure(original(file).xTruncate.expect("it was replaced")(file, bytes))
+        let is_database = written.is_database;
+        let rc = original(file).xTruncate.expect("it was replaced")(file, bytes);
+        if is_database {
+            room::TRUNCATIONS.fetch_add(1, Ordering::Relaxed);
+        }
+        record_failure(rc)
     }
 }
 

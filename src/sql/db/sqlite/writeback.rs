@@ -38,7 +38,7 @@ pub(crate) fn is_paced() -> bool {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Written {
     /// None: no hints for this file.
-    descriptor: Option<c_int>,
+    pub descriptor: Option<c_int>,
     /// The database file itself, into which pages come from the WAL.
     pub is_database: bool,
     /// A temporary file, such as that of a large sort.
@@ -47,6 +47,8 @@ pub(super) struct Written {
     pub is_subjournal: bool,
     /// The size of a temporary file.
     pub temporary_bytes: u64,
+    /// The bytes that the database has on the disk, and `room::TRUNCATIONS` at that time.
+    pub allocated: (u64, u64),
     first: i64,
     end: i64,
     /// Below 0 while hints are delayed.
@@ -61,6 +63,7 @@ impl Written {
         is_temporary: false,
         is_subjournal: false,
         temporary_bytes: 0,
+        allocated: (0, 0),
         first: i64::MAX,
         end: 0,
         bytes: 0,

@@ -1,6 +1,7 @@
 //! Snapshots of the whole database, from one node to another.
 
 pub mod delta;
+mod placeholder;
 mod progress;
 pub mod reader;
 pub mod swap;

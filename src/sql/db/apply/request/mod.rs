@@ -160,6 +160,7 @@ impl<'a> RequestRun<'a> {
             has_local_result: self.scope.has_local_result,
             is_cancelled: self.scope.used.is_cancelled()
                 && (self.db.rules.knows_effects || !self.is_staged()),
+            is_refused: false,
         })
     }
 

@@ -39,7 +39,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::counters::{self, Saved};
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::schema::{self, StatementInfo};
-use crate::db::apply::{maintenance, supervision, temporary_objects};
+use crate::db::apply::{large, maintenance, supervision, temporary_objects};
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::db::policy::context;
@@ -95,6 +95,9 @@ impl Core<'_> {
             return legacy::run(self, compiled);
         }
         let meta = &compiled.meta;
+        if self.db.large.refuses_statement(self.scope.statements - 1) {
+            return self.refuse(meta);
+        }
         self.scope.has_local_result |= meta.is_local && self.scope.policy.answers_rows(meta);
         let ran = match self.scope.is_alone {
             true => self.run_alone(compiled)?,
@@ -104,6 +107,16 @@ impl Core<'_> {
             self.add_to_digest(&compiled.meta);
         }
         Ok(ran)
+    }
+
+    /// The leader has found no room for the transaction that this statement begins.
+    fn refuse(&mut self, meta: &StatementInfo) -> Result<Ran, Fatal> {
+        if !self.scope.is_alone {
+            return Ok(Ran::NeedsAlone);
+        }
+        let before = self.db.save_counters();
+        self.scope.changes = 0;
+        self.undo_cancelled(Ending::NoSpace, &before).map(|text| self.failed(text, meta))
     }
 
     /// Adds what the statement has written to the digest and the row hash, unless it is undone:
@@ -138,7 +151,7 @@ impl Core<'_> {
 
     /// The common case, which has no savepoint and gives up if it would need one.
     fn run_in_group(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
-        if compiled.meta.needs_own_transaction() {
+        if compiled.meta.needs_own_transaction() || large::must_split() {
             return Ok(Ran::NeedsAlone);
         }
         let executed = self.execute(compiled)?;
@@ -171,6 +184,7 @@ impl Core<'_> {
             if ending != Ending::Done {
                 return self.undo_cancelled(ending, &before).map(|text| self.failed(text, meta));
             }
+            large::before_vacuum(self.db, self.scope.statements)?;
         }
         let has_savepoint = self.needs_savepoint(compiled);
         if has_savepoint && let Some(text) = self.db.try_set_savepoint()? {
@@ -275,7 +289,12 @@ impl Core<'_> {
         self.db.restore_counters(before);
         self.scope.used.cancel();
         self.scope.sqlite_code = Some(code::SQLITE_INTERRUPT);
-        Ok(if ending == Ending::TimedOut { TEXT_TIMED_OUT } else { TEXT_CANCELLED }.to_owned())
+        let text = match ending {
+            Ending::TimedOut => TEXT_TIMED_OUT,
+            Ending::NoSpace => large::TEXT_NO_SPACE,
+            _ => TEXT_CANCELLED,
+        };
+        Ok(text.to_owned())
     }
 
     /// Gives the text for the client if the error is the client's. The open transaction may be

@@ -1,0 +1,129 @@
+//! What nodes tell and ask each other about the room on their disks (`node::rooms`).
+//!
+//! The messages travel as `Call::Activity`: a prefix, and JSON with new keys only. They go only to
+//! builds that know feature level 6, which the handshake tells. Nodes trust each other with them.
+
+use super::leader::Route;
+use super::{Coordinator, Error, ReportStatus};
+use crate::command::FeatureLevel;
+use crate::db::SnapshotHeader;
+use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, not_ready, refused};
+use crate::net::{NetHandle, SnapshotSource};
+use crate::node::NodeHandle;
+use crate::node::rooms::RoomReport;
+use raft::{Membership, NodeId, Suffrage};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+pub(super) const PREFIX: &str = "room ";
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Between two reports of a room that has hardly changed.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// A voter may apply the snapshot's last entry a moment after the leader.
+const CONFIRM_ATTEMPTS: u32 = 3;
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(200);
+
+fn call(message: &Value) -> Call {
+    Call::Activity(format!("{PREFIX}{message}"))
+}
+
+fn understands(net: &NetHandle, id: &str) -> bool {
+    let profile = net.builds().of(&NodeId(id.into()));
+    profile.is_some_and(|it| it.level_newest >= FeatureLevel::SIXTH)
+}
+
+/// Tells the leader the room of this voter. Thread `disk`.
+#[derive(Default)]
+pub(super) struct Reporter {
+    last: Option<(raft::Term, RoomReport, Instant)>,
+}
+
+impl Reporter {
+    pub fn report(&mut self, node: &NodeHandle, net: &NetHandle) {
+        let (state, term) = (node.shared(), node.term());
+        let Some(((id, address), room)) = node.known_leader().zip(state.space.room()) else {
+            return;
+        };
+        let now = RoomReport { bytes: room.bytes(), is_stalled: state.space.stall().is_some() };
+        let is_known = self.last.is_some_and(|(told_in, told, at)| {
+            (told_in, told.is_stalled) == (term, now.is_stalled)
+                && told.bytes.abs_diff(now.bytes) <= told.bytes / 16
+                && at.elapsed() < REPORT_INTERVAL
+        });
+        if !is_known && state.raft.status.lock().voter && understands(net, &id) {
+            self.last = Some((term, now, Instant::now()));
+            let report = json!({"has": now.bytes, "stalled": now.is_stalled});
+            // A lost report is followed by the next one.
+            net.call(&address, call(&report), CALL_TIMEOUT, Box::new(drop));
+        }
+    }
+}
+
+/// Answers another node. `message` follows the prefix.
+pub(super) fn answer(coordinator: &Coordinator, from: Option<NodeId>, message: &str) -> CallAnswer {
+    let Some(node) = coordinator.replica.member() else { return not_ready("store not open") };
+    let message: Value = serde_json::from_str(message).unwrap_or_default();
+    if let Some((bytes, from)) = message["has"].as_u64().zip(from) {
+        let is_stalled = message["stalled"] == true;
+        node.shared().rooms.hear(&from.0, RoomReport { bytes, is_stalled });
+        return CallAnswer::Done;
+    }
+    if let Some(bytes) = message["load"].as_u64() {
+        let refusal = |text| CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text });
+        return node.check_room("the load", bytes).map_or_else(refusal, |()| CallAnswer::Done);
+    }
+    let Some(index) = message["applied"].as_u64() else { return refused("unknown question") };
+    let is_sound = message["node"] == coordinator.settings.node_id.as_str()
+        && !node.is_quarantined()
+        && !node.shared().damage.is_proven();
+    if is_sound && node.applied().0 >= index { CallAnswer::Done } else { not_ready("not applied") }
+}
+
+/// Fails unless the leader and a quorum have room for a load that needs so many bytes. Blocks.
+pub(super) fn check_load(coordinator: &Coordinator, bytes: u64) -> Result<(), Error> {
+    let checked = match coordinator.route() {
+        Ok(Route::Here(node)) => node.check_room("the load", bytes),
+        _ => match ask_leader(coordinator, &json!({"load": bytes})) {
+            Some(CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text })) => Err(text),
+            // The parts find out whether there is a leader.
+            _ => Ok(()),
+        },
+    };
+    checked.map_err(Error::NoSpace)
+}
+
+fn ask_leader(coordinator: &Coordinator, message: &Value) -> Option<CallAnswer> {
+    let net = coordinator.parts.net.get()?;
+    let (_, address) = coordinator.leader().filter(|(id, _)| understands(net, id))?;
+    net.call_wait(&address, call(message), CALL_TIMEOUT).ok()
+}
+
+/// Whether a quorum of other voters is healthy and has applied all that the snapshot holds. Blocks.
+/// An earlier release refuses the question, and so does not count.
+pub(super) fn others_have(
+    coordinator: &Coordinator,
+    snapshot: &SnapshotHeader,
+    source: &mut dyn SnapshotSource,
+) -> bool {
+    let (Some(net), Ok(membership)) =
+        (coordinator.parts.net.get(), Membership::decode(&snapshot.membership))
+    else {
+        return false;
+    };
+    let voters = || membership.members().iter().filter(|it| it.suffrage == Suffrage::Voter);
+    let others = voters().filter(|it| *it.id.0 != *coordinator.settings.node_id);
+    let confirming = others.filter(|voter| {
+        let question = json!({"applied": snapshot.applied.index.0, "node": &*voter.id.0});
+        (0..CONFIRM_ATTEMPTS).any(|attempt| {
+            std::thread::sleep(CONFIRM_INTERVAL * attempt);
+            source.keep_alive();
+            matches!(
+                net.call_wait(&voter.address, call(&question), CALL_TIMEOUT),
+                Ok(CallAnswer::Done)
+            )
+        })
+    });
+    let quorum = voters().count() / 2 + 1;
+    confirming.take(quorum).count() == quorum
+}

@@ -1,0 +1,182 @@
+//! What the applier does about the disk. Without room for the next entry it has rolled back, and
+//! waits until there is more or the leader refuses the entry. The log goes on meanwhile.
+
+use super::{Applier, Effect};
+use crate::command::{Outcome, StatementId};
+use crate::db::applying::{REMINDER_INTERVAL, SpaceCase};
+use crate::db::{Fatal, Shortage, TEXT_NO_SPACE};
+use crate::node::crash_note::blame_machine;
+use crate::node::handle::{ApplyDone, NodeError};
+use crate::node::snapshot_room::Errand;
+use crate::sys::clock;
+use crate::sys::mutant::mutant;
+use crate::telemetry::alarms::Alarm;
+use raft::Index;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Between two attempts. It doubles, because each may fill the disk again.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// After this time it tries again even if the room seems too small.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Between two looks at a long `-wal` file.
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
+const WAL_HEADER_BYTES: u64 = 32;
+
+pub(super) struct Stall {
+    shortage: Shortage,
+    /// When the last attempt has failed. `None`: the next is under way.
+    since: Option<Instant>,
+    pause: Duration,
+    /// The leader could still refuse the entry at that time.
+    was_open: bool,
+    remind_at: Instant,
+    is_durable: bool,
+}
+
+impl Applier {
+    pub fn is_stalled(&self) -> bool {
+        self.stall.as_ref().is_some_and(|stall| stall.since.is_some())
+    }
+
+    /// The entry is the first of those that wait. `has_client`: its answer is awaited here.
+    pub(super) fn begin_stall(&mut self, shortage: Shortage, has_client: bool) {
+        let Shortage { entry, bytes, refusal, is_large, is_queued, .. } = shortage;
+        blame_machine();
+        // No other replica can have applied it, and nobody has heard of its result.
+        let is_private = || {
+            !is_queued && self.is_alone() && (has_client || !self.note.may_be_acknowledged(entry))
+        };
+        let refusal = refusal.filter(|_| is_large || is_private());
+        let commit = StatementId { entry, number: u32::MAX };
+        let applying = &self.state.applying;
+        applying.open(SpaceCase { commit, refusal, bytes, is_large, is_short: true });
+        let was_open = applying.open_space_case().is_some() || applying.is_stale();
+        let text = format!("nothing is applied: {shortage}");
+        let before = self.stall.take().filter(|it| it.shortage.entry == entry);
+        if before.is_none() {
+            log::warn!(target: "store", "{text}");
+        }
+        self.state.space.set_stall((!was_open).then(|| text.clone()));
+        self.state.alarms.raise(Alarm::ApplierStopped, "", text);
+        let now = clock::now();
+        self.stall = Some(Stall {
+            shortage,
+            since: Some(now),
+            pause: before.map_or(PAUSE_MIN, |it| PAUSE_MAX.min(2 * it.pause)),
+            was_open,
+            remind_at: now + REMINDER_INTERVAL,
+            is_durable: was_open,
+        });
+    }
+
+    /// Whether the applier must wait further.
+    pub(super) fn stays_stalled(&mut self, now: Instant) -> bool {
+        let Some(stall) = &mut self.stall else { return false };
+        let Some(since) = stall.since else { return false };
+        let (applying, Shortage { entry, bytes, is_elsewhere, is_large, .. }) =
+            (&self.state.applying, stall.shortage);
+        let is_open = applying.open_space_case().is_some();
+        let has_room =
+            || is_elsewhere || self.state.space.room().is_none_or(|it| it.spare() >= bytes);
+        // A small transaction would commit without waiting for a refusal that is on its way.
+        let may_retry = now >= since + stall.pause
+            && (is_large || !is_open)
+            && (now >= since + WAIT_MAX || has_room());
+        if may_retry || stall.was_open && !is_open || applying.is_stale() {
+            stall.since = None;
+            return false;
+        }
+        if is_open && now >= stall.remind_at {
+            stall.remind_at = now + REMINDER_INTERVAL;
+            applying.send_reminder(entry);
+        }
+        if !std::mem::replace(&mut stall.is_durable, true) {
+            // So that the log before it can be dropped.
+            self.make_durable(None, None);
+        }
+        if !is_open && !self.state.raft.is_leader.load(Ordering::Acquire) {
+            // Other nodes apply their entries long before this one.
+            let answer =
+                |done: ApplyDone| Effect::Answer(Box::new(|| done(Err(NodeError::LeadershipLost))));
+            self.effects.extend(self.schedule.take_clients().map(answer));
+        }
+        true
+    }
+
+    pub(super) fn end_stall(&mut self) {
+        if self.stall.take().is_some() {
+            self.state.space.set_stall(None);
+            self.state.alarms.clear(Alarm::ApplierStopped, "");
+        }
+    }
+
+    /// Call it after entries were applied without a shortage.
+    pub(super) fn note_progress(&mut self) {
+        let applied = self.writer.applied().id.index;
+        if self.stall.as_ref().is_some_and(|stall| stall.shortage.entry <= applied) {
+            self.end_stall();
+        }
+    }
+
+    /// Tells the client of a refused write how much it needs. Each node has its own number, so the
+    /// stored outcome has none.
+    pub(super) fn explain_refusal(&self, entry: Index, outcome: &mut Outcome) {
+        if let Some(text) = outcome.request_error.as_mut().filter(|it| *it == TEXT_NO_SPACE)
+            && let Some(bytes) = self.state.applying.needed_for(entry)
+        {
+            *text += &format!(": it needs at least {bytes} bytes");
+        }
+    }
+
+    /// Truncates a long `-wal` file on a tight disk, also while nothing is written. Gives the time
+    /// of the next look.
+    pub fn watch_wal(&mut self, now: Instant) -> Option<Instant> {
+        let room = self.state.space.room()?.clone();
+        if self.trim_at.is_some_and(|at| now >= at) && !self.state.damage.is_proven() {
+            self.state.end_transfers_for_room();
+            let trimmed = match self.is_stalled() && room.wal_bytes() > WAL_HEADER_BYTES {
+                true => self.writer.truncate_wal().map(drop),
+                false => self.writer.trim_wal(),
+            };
+            trimmed.unwrap_or_else(|fatal| self.after_tidy(Err(fatal)));
+            self.trim_at = (self.is_stalled() || room.has_long_wal()).then(|| now + TRIM_INTERVAL);
+        }
+        self.trim_at.filter(|at| *at > now)
+    }
+
+    /// The `-wal` file may have grown.
+    pub(super) fn expect_long_wal(&mut self, now: Instant) {
+        self.trim_at.get_or_insert(now + TRIM_INTERVAL);
+    }
+
+    /// Whether the failure is one that space will end. The writer can go on then.
+    pub(super) fn survives(&mut self, fatal: &Fatal) -> bool {
+        fatal.is_of_full_disk()
+            && self.state.space.room().is_some_and(|room| room.is_used_up())
+            && self.writer.start_over().is_ok()
+    }
+
+    /// See `snapshot_room`.
+    pub(super) fn run_errand(&mut self) {
+        let errand = self.state.errand.lock().take();
+        let may_vacate =
+            self.state.copy.quarantine.is_vacated() || mutant!("patch_without_quarantine");
+        match errand {
+            Some(Errand::TruncateWal) if !self.state.damage.is_proven() => {
+                let truncated = self.writer.truncate_wal().map(drop);
+                truncated.unwrap_or_else(|fatal| self.halt_or_stop(&fatal));
+            }
+            Some(Errand::Vacate) if may_vacate => match self.writer.begin_vacating() {
+                Ok(placeholder) => {
+                    self.exchange(placeholder);
+                    // Nobody may get a snapshot of the placeholder.
+                    self.state.copy.pins.cancel();
+                }
+                Err(fatal) => log::error!(target: "store", "{fatal}"),
+            },
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! What the leader knows of the room on the disks of the voters (`coordinator::rooms`). Any thread.
+//!
+//! A voter that has not reported, such as one of an earlier release, counts as having room.
+
+use super::NodeHandle;
+use super::shared::SharedState;
+use crate::sys::clock;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+const REPORT_VALID: Duration = Duration::from_secs(30);
+/// A voter that has been silent for longer applies nothing, whatever room it has.
+const CONTACT_MS_MAX: u64 = 3000;
+/// Only a voter with so much more room is worth a transfer of the leadership.
+const ADVANTAGE_BYTES_MIN: u64 = 16 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RoomReport {
+    /// See [`Room::bytes`](crate::db::Room::bytes).
+    pub bytes: u64,
+    /// Its applier waits for space.
+    pub is_stalled: bool,
+}
+
+#[derive(Default)]
+pub struct Rooms(Mutex<BTreeMap<String, (RoomReport, Instant)>>);
+
+impl Rooms {
+    pub fn hear(&self, id: &str, report: RoomReport) {
+        let mut reports = self.0.lock();
+        reports.retain(|_, (_, at)| clock::since(*at) < REPORT_VALID);
+        reports.insert(id.to_owned(), (report, clock::now()));
+    }
+
+    pub fn of(&self, id: &str) -> Option<RoomReport> {
+        let (report, at) = *self.0.lock().get(id)?;
+        (clock::since(at) < REPORT_VALID).then_some(report)
+    }
+}
+
+/// Another voter.
+struct Voter {
+    id: String,
+    room: Option<u64>,
+    is_in_contact: bool,
+}
+
+/// The voters that lack the bytes, if there is no quorum without them. The leader has the room.
+fn lacking(others: &[Voter], bytes: u64) -> Vec<&Voter> {
+    let lacks = |voter: &&Voter| voter.room.is_some_and(|room| room < bytes);
+    let able = others.iter().filter(|it| it.is_in_contact && !lacks(it)).count();
+    let has_quorum = 2 * (able + 1) > others.len() + 1;
+    others.iter().filter(|it| !has_quorum && lacks(it)).collect()
+}
+
+/// The voter with the most room, if a quorum has the bytes and clearly more than `own`.
+fn roomiest(others: &[Voter], own: u64, bytes: u64) -> Option<&Voter> {
+    let least = Some(bytes.max(own + ADVANTAGE_BYTES_MIN.max(own / 4)));
+    let able = || others.iter().filter(|it| it.is_in_contact && it.room >= least);
+    able().max_by_key(|it| it.room).filter(|_| 2 * able().count() > others.len() + 1)
+}
+
+impl SharedState {
+    fn other_voters(&self) -> Vec<Voter> {
+        let peers = self.raft.peers.lock();
+        let voters = peers.iter().filter(|peer| peer.voter).map(|peer| Voter {
+            id: peer.id.clone(),
+            room: self.rooms.of(&peer.id).map(|it| if it.is_stalled { 0 } else { it.bytes }),
+            is_in_contact: peer.last_contact_ms < CONTACT_MS_MAX,
+        });
+        voters.collect()
+    }
+
+    /// As they have told this leader.
+    pub(crate) fn rooms_of_voters(&self) -> BTreeMap<String, u64> {
+        self.other_voters().into_iter().filter_map(|it| Some((it.id, it.room?))).collect()
+    }
+
+    /// Which other voters keep a quorum from having room for so many bytes. `None`: it has.
+    pub(super) fn lack_of_quorum(&self, bytes: u64) -> Option<String> {
+        let others = self.other_voters();
+        let text = |it: &&Voter| format!("node {} has room for {}", it.id, it.room.unwrap_or(0));
+        let lacks: Vec<_> = lacking(&others, bytes).iter().map(text).collect();
+        (!lacks.is_empty()).then(|| lacks.join(" and "))
+    }
+
+    /// Who should lead, if this leader has no room for so many bytes.
+    pub(super) fn roomier_voter(&self, bytes: u64) -> Option<String> {
+        let own = self.space.room()?.bytes();
+        roomiest(&self.other_voters(), own, bytes).map(|voter| voter.id.clone())
+    }
+}
+
+impl NodeHandle {
+    /// Fails unless this leader and a quorum have room for so many bytes. `what` needs them.
+    pub(crate) fn check_room(&self, what: &str, bytes: u64) -> Result<(), String> {
+        let own = self.state.space.room().map(|room| room.bytes()).filter(|own| *own < bytes);
+        let own = own.map(|own| format!("the leader has room for {own}"));
+        match own.or_else(|| self.state.lack_of_quorum(bytes)) {
+            Some(lack) => Err(format!("{what} needs {bytes} bytes of disk space, and {lack}")),
+            None => Ok(()),
+        }
+    }
+
+    /// The same for a VACUUM. Blocks for a connection.
+    pub(super) fn check_room_for_vacuum(&self) -> Result<(), String> {
+        let Some(room) = self.state.space.room().filter(|_| self.is_leader()) else {
+            return Ok(());
+        };
+        let used = self.readers.used_bytes().unwrap_or(0);
+        self.check_room("VACUUM", room.needed_for_vacuum(used))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// A room of 0 stands for no report, and one of 1 for a voter that is silent.
+    fn voters(rooms: &[u64]) -> Vec<Voter> {
+        let voter = |room: &u64| Voter {
+            id: room.to_string(),
+            room: (*room > 1).then_some(room * MIB),
+            is_in_contact: *room != 1,
+        };
+        rooms.iter().map(voter).collect()
+    }
+
+    #[test]
+    fn a_write_is_refused_only_if_known_rooms_leave_no_quorum() {
+        let count = |rooms: &[u64]| lacking(&voters(rooms), 50 * MIB).len();
+        assert_eq!([count(&[]), count(&[40, 60]), count(&[40, 0]), count(&[1, 1])], [0; 4]);
+        assert_eq!([count(&[40]), count(&[40, 30]), count(&[40, 1])], [1, 2, 1]);
+    }
+
+    #[test]
+    fn a_leader_hands_over_only_to_a_quorum_with_clearly_more_room() {
+        let next =
+            |rooms: &[u64]| roomiest(&voters(rooms), 100 * MIB, 110 * MIB).map(|it| it.id.clone());
+        assert_eq!(next(&[200, 300]).as_deref(), Some("300"));
+        for rooms in [&[][..], &[300], &[300, 120], &[300, 0], &[300, 1]] {
+            assert_eq!(next(rooms), None, "{rooms:?}");
+        }
+    }
+}

@@ -1,0 +1,467 @@
+//! How much room the disk of a data directory has, and how much of it the applier's transaction
+//! takes. The writer's VFS asks here before it writes.
+//!
+//! A transaction fails before the disk is full, so that the Raft log can go on. It must leave an
+//! eighth of `-disk-min-free`, or a half while the leader can still refuse it (`apply::large`). The
+//! growth of the database file is allocated before the commit, so a checkpoint needs no space.
+//!
+//! The disk is asked once for each megabyte, and not for each write.
+
+use super::temp_dir::temporary_dir;
+use super::vfs::{occupied, written};
+use super::writeback::Written;
+use super::{Connection, patched};
+use crate::sys::machine::disk::free_bytes;
+use crate::sys::mutant::mutant;
+use crossbeam_channel::Sender;
+use rusqlite::ffi;
+use rustix::fd::BorrowedFd;
+use rustix::fs::{FallocateFlags, fallocate, fstat, ftruncate};
+use rustix::io::Errno;
+use std::cell::{Cell, RefCell};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+const STEP_BYTES: u64 = 1 << 20;
+/// The database may always grow by so little, because even a delete is recorded in it.
+const SMALL_GROWTH_BYTES: u64 = 256 << 10;
+const FRAME_HEADER_BYTES: usize = 24;
+
+/// A transaction that may have taken more than this is large. Part of feature level 6.
+pub(crate) const LARGE_BYTES: u64 = 4 << 20;
+/// One that has certainly taken more than this is large on every replica.
+const REFUSABLE_BYTES: u64 = 10 << 20;
+
+/// Counts truncations of databases. They free what was allocated behind the end of the file.
+pub(super) static TRUNCATIONS: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    static METER: RefCell<Option<Meter>> = const { RefCell::new(None) };
+    static SHORTFALL: Cell<Option<Shortfall>> = const { Cell::new(None) };
+}
+
+/// The disk of a database. Any thread.
+pub struct Room {
+    dir: PathBuf,
+    wal: PathBuf,
+    min_bytes: u64,
+    /// What the open transaction has taken outside of the `-wal` file.
+    borrowed: AtomicU64,
+    is_wal_held: AtomicBool,
+    has_temporary_files: OnceLock<bool>,
+    /// Gets a message when the applier takes space from a disk that has little.
+    watcher: Sender<()>,
+}
+
+impl Room {
+    /// `min_bytes` is `-disk-min-free`.
+    pub fn new(database: &Path, min_bytes: u64, watcher: Sender<()>) -> Room {
+        let mut wal = database.to_owned();
+        wal.as_mut_os_string().push("-wal");
+        Room {
+            dir: database.with_file_name("."),
+            wal,
+            min_bytes,
+            borrowed: AtomicU64::new(0),
+            is_wal_held: AtomicBool::new(false),
+            has_temporary_files: OnceLock::new(),
+            watcher,
+        }
+    }
+
+    pub fn min_bytes(&self) -> u64 {
+        self.min_bytes
+    }
+
+    /// What the file system says. If it cannot tell, there is no limit.
+    pub fn free(&self) -> u64 {
+        free_bytes(&self.dir).unwrap_or(u64::MAX / 2)
+    }
+
+    /// What is free once the open transaction is rolled back and the `-wal` file is truncated.
+    pub fn spare(&self) -> u64 {
+        let returns = || {
+            let wal = if self.is_wal_held.load(Relaxed) { 0 } else { self.wal_bytes() };
+            wal + self.borrowed.load(Relaxed)
+        };
+        // A transaction may begin or end in between.
+        let (before, free) = (returns(), self.free());
+        free + before.max(returns())
+    }
+
+    /// The room for a large write.
+    pub fn bytes(&self) -> u64 {
+        self.spare().saturating_sub(self.min_bytes / 2)
+    }
+
+    /// Whether a write has probably failed because the disk is full.
+    pub fn is_used_up(&self) -> bool {
+        self.free() < self.min_bytes / 8
+    }
+
+    pub fn wal_bytes(&self) -> u64 {
+        self.wal.metadata().map_or(0, |file| file.len())
+    }
+
+    /// Whether the `-wal` file is large enough to be worth truncating.
+    pub fn has_long_wal(&self) -> bool {
+        self.wal_bytes() > self.min_bytes / 8
+    }
+
+    /// Whether the disk needs the space of the `-wal` file more than reads need its content.
+    pub(crate) fn is_pressed(&self) -> bool {
+        self.wal_bytes() > self.min_bytes / 4 && self.free() < self.min_bytes / 2 * 3
+    }
+
+    /// Whether long reads must end, because they prevent the truncation.
+    pub fn wants_reads_ended(&self) -> bool {
+        self.is_wal_held.load(Relaxed) && self.is_pressed()
+    }
+
+    pub(crate) fn set_wal_held(&self, is_held: bool) {
+        if self.is_wal_held.swap(is_held, Relaxed) != is_held {
+            let _ = self.watcher.try_send(());
+        }
+    }
+
+    /// What a VACUUM needs here if the pages in use have `used` bytes: it writes them to a
+    /// temporary file, and then to the `-wal` file.
+    pub fn needed_for_vacuum(&self, used: u64) -> u64 {
+        let copy = used + used / 100;
+        if self.has_temporary_files() { 2 * copy } else { copy }
+    }
+
+    /// Whether SQLite's temporary files are on this disk.
+    fn has_temporary_files(&self) -> bool {
+        let device = |dir: &Path| dir.metadata().ok().map(|it| it.dev());
+        *self
+            .has_temporary_files
+            .get_or_init(|| temporary_dir().and_then(device) == device(&self.dir))
+    }
+
+    fn wake_watcher(&self, free: u64) {
+        if free / 2 < self.min_bytes {
+            let _ = self.watcher.try_send(());
+        }
+    }
+}
+
+/// Why the transaction on this thread cannot go on.
+#[derive(Clone, Copy)]
+pub(crate) struct Shortfall {
+    /// The free space that it needs at least.
+    pub bytes: u64,
+    /// It is the disk of the temporary files, and that is not the database's.
+    pub is_elsewhere: bool,
+    pub is_refusable: bool,
+    /// The part of the `-wal` file that earlier transactions have left.
+    pub earlier_wal_bytes: u64,
+}
+
+/// What a transaction has taken at most so far. A rollback does not lower it, because another
+/// replica may have run out of room before it came to that rollback.
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    /// SQLite's count of changed pages at the beginning.
+    pages_before: u32,
+    wal_written: u64,
+    wal_peak: u64,
+    /// Temporary files without journals of savepoints, whose size differs between replicas.
+    temporary: Peak,
+    /// All temporary files.
+    scratch: Peak,
+    growth: u64,
+    /// Of a VACUUM that has not begun.
+    announced: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Peak {
+    now: u64,
+    most: u64,
+}
+
+impl Peak {
+    fn change(&mut self, before: u64, after: u64) {
+        self.now = (self.now + after).saturating_sub(before);
+        self.most = self.most.max(self.now);
+    }
+}
+
+struct Meter {
+    db: *mut ffi::sqlite3,
+    file: Option<*mut ffi::sqlite3_file>,
+    page_bytes: u64,
+    /// `None`: nothing is refused or allocated.
+    room: Option<Arc<Room>>,
+    is_undecided: bool,
+    usage: Usage,
+}
+
+impl Meter {
+    fn pages(&self) -> u32 {
+        // SAFETY: the connection outlives the meter, and belongs to this thread.
+        unsafe { patched::ferrolite_changed_pages(self.db) }
+    }
+
+    /// A page that has spilled from the cache may count again.
+    fn changed_bytes_max(&self) -> u64 {
+        u64::from(self.pages().wrapping_sub(self.usage.pages_before)) * self.page_bytes
+    }
+
+    fn changed_bytes_min(&self) -> u64 {
+        let in_cache = self.changed_bytes_max().saturating_sub(self.usage.wal_written);
+        in_cache.max(self.usage.wal_peak).max(occupied().wal_bytes())
+    }
+
+    fn is_refusable(&self) -> bool {
+        let Usage { temporary, announced, .. } = self.usage;
+        self.changed_bytes_min() + temporary.most + announced > REFUSABLE_BYTES
+    }
+
+    fn bytes(&self) -> u64 {
+        self.changed_bytes_min() + self.usage.scratch.most + self.usage.growth
+    }
+
+    fn floor(&self, room: &Room) -> u64 {
+        room.min_bytes / if self.is_undecided && self.is_refusable() { 2 } else { 8 }
+    }
+
+    fn show_borrowed(&self) {
+        if let Some(room) = &self.room {
+            let Usage { scratch, growth, .. } = self.usage;
+            let here = if scratch.now > 0 && room.has_temporary_files() { scratch.now } else { 0 };
+            room.borrowed.store(here + growth, Relaxed);
+        }
+    }
+
+    /// Records that `more` bytes were not there. Always false.
+    fn fail(&self, room: &Room, more: u64, is_elsewhere: bool) -> bool {
+        let here = if room.has_temporary_files() { 0 } else { self.usage.scratch.most };
+        let shortfall = Shortfall {
+            bytes: match is_elsewhere {
+                true => self.usage.scratch.most + more,
+                false => self.bytes() - here + more + self.floor(room),
+            },
+            is_elsewhere,
+            is_refusable: self.is_refusable(),
+            earlier_wal_bytes: room.wal_bytes().saturating_sub(occupied().wal_bytes()),
+        };
+        SHORTFALL.set(SHORTFALL.get().or(Some(shortfall)));
+        false
+    }
+
+    /// Whether a file that ends here may grow by another step.
+    fn admit_step(&mut self, is_temporary: bool, end: u64) -> bool {
+        self.usage.wal_peak = self.usage.wal_peak.max(occupied().wal_bytes());
+        let Some(room) = self.room.as_deref() else { return true };
+        if is_temporary && !room.has_temporary_files() {
+            return true;
+        }
+        let free = room.free();
+        room.wake_watcher(free);
+        free >= self.floor(room) + STEP_BYTES
+            || !is_temporary && room.wal_bytes() >= end + STEP_BYTES
+            || self.fail(room, STEP_BYTES, false)
+    }
+
+    /// Whether the database file can take so many bytes. Its size stays.
+    fn allocate(&mut self, bytes: u64) -> bool {
+        // SAFETY: the file is open, and no call of SQLite on this thread is using it.
+        let Some(file) = self.file.map(|file| unsafe { written(file) }) else { return true };
+        let truncations = TRUNCATIONS.load(Relaxed);
+        let allocated = if file.allocated.1 == truncations { file.allocated.0 } else { 0 };
+        if bytes <= allocated || mutant!("growth_not_allocated") {
+            return true;
+        }
+        let (Some(room), Some(descriptor)) = (self.room.clone(), file.descriptor) else {
+            return true;
+        };
+        // SAFETY: the file is open.
+        let descriptor = unsafe { BorrowedFd::borrow_raw(descriptor) };
+        let Ok(status) = fstat(descriptor) else { return true };
+        let mut end = allocated.max(status.st_size as u64);
+        if end < bytes {
+            let growth = bytes.saturating_sub(end.max(status.st_blocks as u64 * 512));
+            let (free, from) = (room.free(), end);
+            self.usage.growth += growth;
+            if growth > SMALL_GROWTH_BYTES && free < self.floor(&room) + growth {
+                return self.fail(&room, 0, false);
+            }
+            self.show_borrowed();
+            end = if free > room.min_bytes + growth { bytes + STEP_BYTES } else { bytes };
+            // A file system that cannot allocate is not asked again before the next step.
+            if fallocate(descriptor, FallocateFlags::KEEP_SIZE, from, end - from)
+                == Err(Errno::NOSPC)
+            {
+                return self.fail(&room, 0, false);
+            }
+        }
+        file.allocated = (end, truncations);
+        true
+    }
+
+    fn restart(&mut self) {
+        let has_grown = self.usage.growth > 0;
+        self.usage = Usage { pages_before: self.pages(), ..Usage::default() };
+        self.show_borrowed();
+        if let Some(room) = self.room.as_deref().filter(|_| has_grown) {
+            room.wake_watcher(room.free());
+        }
+    }
+}
+
+fn with<T>(act: impl FnOnce(&mut Meter) -> T) -> Option<T> {
+    METER.with_borrow_mut(|meter| meter.as_mut().map(act))
+}
+
+/// The transactions of a connection are measured until this is dropped. The connection must
+/// outlive it, and must be the only one with the writer's VFS that this thread uses meanwhile.
+pub(crate) struct Metered(());
+
+impl Metered {
+    pub fn begin(connection: &Connection, page_bytes: u32, room: Option<Arc<Room>>) -> Metered {
+        let (db, file) = (connection.db, connection.file(ffi::SQLITE_FCNTL_FILE_POINTER));
+        let (page_bytes, usage) = (page_bytes.into(), Usage::default());
+        let mut meter = Meter { db, file, page_bytes, room, is_undecided: false, usage };
+        meter.restart();
+        METER.set(Some(meter));
+        Metered(())
+    }
+}
+
+impl Drop for Metered {
+    fn drop(&mut self) {
+        if let Some(Meter { room: Some(room), .. }) = METER.take() {
+            room.borrowed.store(0, Relaxed);
+        }
+    }
+}
+
+/// Counts from here on.
+pub(crate) fn restart() {
+    with(Meter::restart);
+}
+
+/// Says whether the leader can still refuse the transaction.
+pub(crate) fn set_undecided(is_undecided: bool) {
+    with(|meter| meter.is_undecided = is_undecided);
+}
+
+/// The changed pages and temporary files of the transaction have at most this size.
+pub(crate) fn bytes_max() -> u64 {
+    with(|it| it.changed_bytes_max() + it.usage.temporary.most + it.usage.announced).unwrap_or(0)
+}
+
+/// The disk space that the transaction needs at least, and whether it may be refused for its size.
+pub(crate) fn need() -> (u64, bool) {
+    with(|meter| (meter.bytes(), meter.is_refusable())).unwrap_or_default()
+}
+
+/// Allocates for a database of so many pages. False: see [`shortfall`].
+pub(crate) fn allocate(pages: u64) -> bool {
+    with(|meter| meter.allocate(pages * meter.page_bytes)) != Some(false)
+}
+
+/// A VACUUM of so many used pages is about to begin. Gives the space that it needs, and records a
+/// [`shortfall`] if it can be refused for that.
+pub(crate) fn announce_vacuum(pages: u64) -> u64 {
+    let announce = |meter: &mut Meter| {
+        let used = pages * meter.page_bytes;
+        meter.usage.announced = 2 * used;
+        let Some(room) = meter.room.as_deref() else { return 2 * used };
+        let needed = room.needed_for_vacuum(used);
+        let elsewhere = temporary_dir().filter(|_| !room.has_temporary_files());
+        if meter.is_undecided && meter.is_refusable() {
+            if room.bytes() < needed {
+                meter.fail(room, needed, false);
+            } else if elsewhere.and_then(|dir| free_bytes(dir).ok()).is_some_and(|it| it < needed) {
+                meter.fail(room, needed, true);
+            }
+        }
+        needed
+    };
+    with(announce).unwrap_or(0)
+}
+
+/// Records a [`shortfall`] if the transaction holds space without which this node takes no log
+/// entries. The decision that it waits for could not arrive.
+pub(crate) fn starves_log() -> bool {
+    let starves = |meter: &mut Meter| {
+        let room = meter.room.as_deref()?;
+        let is_full = room.free() < room.min_bytes / 3;
+        (is_full && meter.bytes() > STEP_BYTES).then(|| meter.fail(room, 0, false))
+    };
+    with(starves).flatten().is_some()
+}
+
+/// Set if a transaction on this thread has run out of room since [`forget_shortfall`].
+pub(crate) fn shortfall() -> Option<Shortfall> {
+    SHORTFALL.get()
+}
+
+pub(crate) fn forget_shortfall() {
+    SHORTFALL.set(None);
+}
+
+/// Whether these bytes may be written to a file that is not the database.
+pub(super) fn admit_write(file: &Written, offset: u64, bytes: &[u8]) -> bool {
+    let end = offset + bytes.len() as u64;
+    let admit = |meter: &mut Meter| {
+        if !file.is_temporary {
+            meter.usage.wal_written += bytes.len() as u64;
+            // The frame that commits has the new size of the database.
+            if let Ok([_, _, _, _, a, b, c, d, ..]) = <[u8; FRAME_HEADER_BYTES]>::try_from(bytes)
+                && let pages @ 1.. = u32::from_be_bytes([a, b, c, d])
+                && !meter.allocate(u64::from(pages) * meter.page_bytes)
+            {
+                return false;
+            }
+        }
+        offset / STEP_BYTES == end / STEP_BYTES || meter.admit_step(file.is_temporary, end)
+    };
+    with(admit) != Some(false)
+}
+
+/// A temporary file has another size.
+pub(super) fn note_resize(is_subjournal: bool, before: u64, after: u64) {
+    with(|meter| {
+        meter.usage.scratch.change(before, after);
+        if !is_subjournal {
+            meter.usage.temporary.change(before, after);
+        }
+        meter.show_borrowed();
+    });
+}
+
+/// The system has refused a write for lack of space. If the disk does not look full, the cause is
+/// unknown, and waiting would not help.
+pub(super) fn note_refusal(is_temporary: bool) {
+    with(|meter| {
+        let Some(room) = meter.room.as_deref() else { return };
+        let is_elsewhere = is_temporary && !room.has_temporary_files();
+        if is_elsewhere || room.is_used_up() {
+            meter.fail(room, STEP_BYTES, is_elsewhere);
+        }
+    });
+}
+
+impl Connection {
+    /// Gives back what is allocated behind the end of the database file. The WAL must be empty,
+    /// and the connection must use the writer's VFS.
+    pub(crate) fn release_allocation(&self) {
+        let file = self.file(ffi::SQLITE_FCNTL_FILE_POINTER);
+        // SAFETY: our VFS has opened the file, and only this thread uses it.
+        let Some(descriptor) = file.and_then(|file| unsafe { written(file) }.descriptor) else {
+            return;
+        };
+        // SAFETY: the file is open.
+        let descriptor = unsafe { BorrowedFd::borrow_raw(descriptor) };
+        if let Ok(status) = fstat(descriptor) {
+            let _ = ftruncate(descriptor, status.st_size as u64);
+            TRUNCATIONS.fetch_add(1, Relaxed);
+        }
+    }
+}

@@ -1,0 +1,365 @@
+//! Writes, loads and snapshots that need more than a disk has. Prevents: a node that only a larger
+//! disk can help; a refused write that some replica has applied; a transfer without end.
+
+use super::space::{DISK_BYTES, FLAG, accepts, free_bytes, take, take_the_rest};
+use crate::support::fault::SmallDisk;
+use crate::support::group::{Group, LIMIT, applied, local_rows, status};
+use crate::support::http::Reply;
+use crate::support::{Launch, Node, TempDir, poll};
+use serde_json::json;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+const SMALL: &str = r#"["INSERT INTO t(kind, body) VALUES(1, 'small')"]"#;
+/// Stands for the table where replicas are compared.
+const ROWS: &str = "(SELECT count(*), sum(id), sum(kind), sum(length(body)) FROM t)";
+const SCHEMA: &str = r#"["CREATE TABLE t(id INTEGER PRIMARY KEY, kind, body)"]"#;
+const LEFT_OUT: &str = "left out: this user may not mount a small disk";
+
+/// Two rows fill a page.
+fn insert(mib: u64) -> String {
+    format!(
+        "INSERT INTO t(kind, body) WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s \
+         LIMIT {}) SELECT i % 2, zeroblob(2000) FROM s",
+        mib * 512
+    )
+}
+
+fn post(node: &Node, path: &str, sql: &[&str]) -> Reply {
+    let mut client = node.client().with_timeout(LIMIT);
+    client.post(path, &json!(sql).to_string()).expect("the node answers")
+}
+
+fn write(node: &Node, sql: &str) {
+    let reply = post(node, "/db/execute", &[sql]);
+    assert!(reply.status == 200 && !reply.text().contains("error"), "{sql}: {}", reply.text());
+}
+
+fn fill(node: &Node, mib: u64) {
+    node.execute(SCHEMA);
+    (0..mib / 5).for_each(|_| write(node, &insert(5)));
+}
+
+fn assert_refused(reply: &Reply) {
+    assert!(reply.status == 507 && reply.text().contains("bytes"), "{}", reply.text());
+}
+
+/// Voters with these disks, of which 0 is a large one. `None`: they cannot be mounted.
+fn cluster(name: &str, sizes: &[u64], flags: &[&str]) -> Option<(Vec<SmallDisk>, Group)> {
+    let mut group = Group::plan(name);
+    let small = sizes.iter().enumerate().filter(|(_, bytes)| **bytes > 0);
+    let disks = small.map(|(at, bytes)| SmallDisk::mount_at(&group.data(at), *bytes));
+    let disks = disks.collect::<Option<_>>()?;
+    for _ in sizes {
+        group.add(&[&[FLAG], flags].concat());
+    }
+    group.wait_voters(sizes.len());
+    Some((disks, group))
+}
+
+/// Leaves so much free, as if the `-wal` file were empty.
+fn leave(disk: &Path, bytes: u64) {
+    let _ = std::fs::remove_file(disk.join("disk-reserve"));
+    let wal = disk.join("db.sqlite-wal").metadata().map_or(0, |file| file.len());
+    take(disk, (free_bytes(disk) + wal).saturating_sub(bytes));
+}
+
+fn wait_for_reports(leader: &Node) {
+    let count = || status(leader, "disk.room_of_voters").as_object().map(|it| it.len());
+    poll("the rooms of both followers", LIMIT, || (count() == Some(2)).then_some(()));
+}
+
+fn edge(dir: &Path, source: &Node) -> Node {
+    Node::start(dir, &[FLAG, &format!("-follow=http://127.0.0.1:{}", source.port())])
+}
+
+fn wait_equal(node: &Node, other: &Node) {
+    let expected = local_rows(other, ROWS);
+    poll("equal rows", LIMIT, || (local_rows(node, ROWS) == expected).then_some(()));
+}
+
+#[test]
+fn writes_that_are_too_large_fail_and_change_nothing() {
+    let Some((disks, mut group)) = cluster("room-single", &[DISK_BYTES], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    fill(node, 50);
+    node.execute(r#"["CREATE VIRTUAL TABLE words USING fts5(text)"]"#);
+    let edge = edge(&group.data(7), node);
+    leave(disks[0].path(), 48 << 20);
+    let before = local_rows(node, ROWS);
+    for sql in [
+        &insert(60),
+        "DELETE FROM t WHERE kind = 0",
+        "UPDATE t SET kind = kind + 2",
+        "CREATE INDEX by_body ON t(body)",
+        "CREATE TABLE twin AS SELECT * FROM t",
+        "INSERT INTO words SELECT printf('%.2000c', '.') FROM t",
+        "VACUUM",
+    ] {
+        assert_refused(&post(node, "/db/execute", &[sql]));
+        assert_eq!(local_rows(node, ROWS), before, "{sql}");
+    }
+    assert_eq!(
+        node.number("SELECT count(*) FROM sqlite_schema WHERE name IN ('by_body', 'twin')"),
+        0
+    );
+    node.execute(SMALL);
+    write(node, "DELETE FROM t WHERE kind = 0 AND id < 3000");
+
+    // What is committed stays, and what follows does not run.
+    let parts = ["CREATE TABLE first(x)", &insert(60), "CREATE TABLE last(x)"];
+    let results = &post(node, "/db/execute", &parts).json()["results"];
+    assert!(results[0]["error"].is_null() && results[2]["error"].is_string(), "{results}");
+    assert!(results[1]["error"].as_str().is_some_and(|it| it.contains("no room")), "{results}");
+
+    assert_eq!(post(node, "/db/execute?queue&wait", &[&insert(60)]).status, 507);
+    assert_eq!(post(node, "/db/execute?queue", &[&insert(60)]).status, 200);
+    let after = post(node, "/db/execute?queue&wait", &["INSERT INTO t(kind) VALUES(7)"]);
+    assert_eq!((after.status, node.number("SELECT count(*) FROM t WHERE kind = 7")), (200, 1));
+    node.wait_raised("queue_dropped");
+
+    // The key is not used up.
+    let keyed = |node: &Node| {
+        let body = json!([insert(60)]).to_string();
+        let mut client = node.client().with_timeout(LIMIT);
+        let headers = [("Idempotency-Key", "k"), ("Content-Type", "application/json")];
+        client.call("POST", "/db/execute", &headers, body.as_bytes()).expect("an answer")
+    };
+    assert_refused(&keyed(node));
+    wait_equal(&edge, node);
+    group.kill(0);
+    group.restart(0);
+    let node = group.node(0);
+    disks[0].resize(1 << 30);
+    let rows = node.number("SELECT count(*) FROM t");
+    assert_eq!((keyed(node).status, keyed(node).status), (200, 200));
+    assert_eq!(node.number("SELECT count(*) FROM t"), rows + 60 * 512);
+    wait_equal(&edge, node);
+    assert_eq!(edge.has_alarm("quarantine"), Some(false));
+}
+
+#[test]
+fn a_single_node_refuses_even_a_small_write_that_it_has_no_room_for() {
+    let Some((disks, group)) = cluster("room-small", &[DISK_BYTES], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    fill(node, 20);
+    let disk = disks[0].path();
+    poll("a refused delete", LIMIT, || {
+        leave(disk, 6 << 20);
+        let before = local_rows(node, ROWS);
+        let reply = post(
+            node,
+            "/db/execute",
+            &["DELETE FROM t WHERE id IN (SELECT id FROM t WHERE kind = 0 LIMIT 1500)"],
+        );
+        (reply.status == 507).then(|| assert_eq!(local_rows(node, ROWS), before))
+    });
+    write(node, "DELETE FROM t WHERE id = 1");
+}
+
+#[test]
+fn growth_is_allocated_before_the_commit() {
+    let Some((disks, mut group)) = cluster("room-growth", &[1 << 30], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    fill(group.node(0), 10);
+    let bytes = group.node(0).number("SELECT page_count * 4096 FROM pragma_page_count") as u64;
+    let file = disks[0].path().join("db.sqlite").metadata().expect("it is there");
+    assert!(file.len() < bytes && file.blocks() * 512 >= bytes, "{file:?} for {bytes}");
+    // The last checkpoint needs no space.
+    disks[0].resize(64 << 20);
+    take_the_rest(disks[0].path());
+    group.stop(0);
+    assert_eq!(disks[0].path().join("db.sqlite").metadata().expect("it is there").len(), bytes);
+}
+
+#[test]
+fn a_write_for_which_no_quorum_has_room_is_refused_everywhere() {
+    let Some((_disks, group)) = cluster("room-quorum", &[0, DISK_BYTES, DISK_BYTES], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    fill(group.node(0), 5);
+    wait_for_reports(group.node(0));
+    let before = local_rows(group.node(0), ROWS);
+    for at in [0, 1] {
+        assert_refused(&post(group.node(at), "/db/execute", &[&insert(70)]));
+    }
+    let file = group.data(7);
+    let rows = "CREATE TABLE loaded AS SELECT zeroblob(10000000) FROM (VALUES(1), (2), (3))";
+    rusqlite::Connection::open(&file).and_then(|it| it.execute_batch(rows)).expect("a database");
+    let (headers, bytes) = ([("Content-Type", "application/octet-stream")], std::fs::read(file));
+    let mut client = group.node(0).client().with_timeout(LIMIT);
+    let reply = client.call("POST", "/db/load", &headers, &bytes.expect("it is there"));
+    assert_refused(&reply.expect("an answer"));
+    assert_eq!(local_rows(group.node(0), ROWS), before);
+    poll("a small write", LIMIT, || accepts(group.node(2), SMALL).then_some(()));
+    group.assert_equal_copies(&[ROWS]);
+}
+
+#[test]
+fn a_leader_without_room_hands_over_and_catches_up_when_it_has_some() {
+    let Some((disks, group)) = cluster("room-leader", &[DISK_BYTES, 0, 0], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    fill(group.node(0), 5);
+    wait_for_reports(group.node(0));
+    write(group.node(1), &insert(70));
+    assert_ne!(group.leader(), 0);
+    group.node(0).wait_for_alarms("needs at least");
+    group.node(1).execute(SMALL);
+    let logged = |at| status(group.node(at), "store.raft.last_log_index").as_u64();
+    poll("the log to be stored", LIMIT, || (logged(0) == logged(1)).then_some(()));
+    assert!(applied(group.node(0)) < applied(group.node(1)));
+    disks[0].resize(1 << 30);
+    group.assert_equal_copies(&[ROWS]);
+    group.node(0).wait_cleared("applier_stopped");
+    assert!(!group.node(0).log().contains("restarting"));
+}
+
+#[test]
+fn an_edge_replica_without_room_says_how_much_it_needs() {
+    let dir = TempDir::new("room-edge");
+    let Some(disk) = SmallDisk::mount_at(&dir.path().join("edge"), 64 << 20) else {
+        return println!("{LEFT_OUT}");
+    };
+    let source = Node::start(&dir.path().join("source"), &[]);
+    fill(&source, 5);
+    let edge = edge(disk.path(), &source);
+    wait_equal(&edge, &source);
+    let before = local_rows(&edge, ROWS);
+    write(&source, &insert(40));
+    edge.wait_for_alarms("needs at least");
+    assert_eq!(local_rows(&edge, ROWS), before);
+    disk.resize(1 << 30);
+    wait_equal(&edge, &source);
+    edge.wait_cleared("edge_stopped");
+}
+
+#[test]
+fn a_scheduled_vacuum_waits_for_room_with_an_alarm() {
+    let Some((disks, mut group)) = cluster("room-vacuum", &[DISK_BYTES], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    fill(group.node(0), 50);
+    group.stop(0);
+    group.replan(0, &[FLAG, "-auto-vacuum-int=1s"]);
+    group.restart(0);
+    let node = group.node(0);
+    node.wait_raised("vacuum_skipped");
+    node.wait_for_alarms("VACUUM needs");
+    node.execute(SMALL);
+    disks[0].resize(1 << 30);
+    node.wait_for_log("database vacuumed");
+    node.wait_cleared("vacuum_skipped");
+}
+
+#[test]
+fn temporary_files_that_fill_their_own_disk_fail_the_write() {
+    let dir = TempDir::new("room-scratch");
+    let Some(disk) = SmallDisk::mount_at(&dir.path().join("scratch"), 16 << 20) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = Launch::new(&dir.path().join("n1"), &[]).env("SQLITE_TMPDIR", disk.path()).start();
+    fill(&node, 25);
+    for sql in ["CREATE INDEX by_body ON t(body)", "VACUUM"] {
+        assert_refused(&post(&node, "/db/execute", &[sql]));
+    }
+    node.execute(SMALL);
+}
+
+#[test]
+fn a_long_read_is_ended_before_its_wal_fills_the_disk() {
+    let Some((_disks, group)) = cluster("room-reader", &[DISK_BYTES], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    fill(node, 5);
+    let endless =
+        "WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s) SELECT count(*) FROM t, s";
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| post(node, "/db/query?db_timeout=80s&timeout=80s", &[endless]));
+        let update = json!(["UPDATE t SET kind = kind + 1 WHERE id < 1500"]).to_string();
+        poll("the read to be ended", LIMIT, || {
+            accepts(node, &update);
+            reader.is_finished().then_some(())
+        });
+    });
+    node.wait_for_log("the disk needs the space of the -wal file");
+    poll("a write", LIMIT, || accepts(node, SMALL).then_some(()));
+}
+
+#[test]
+fn a_snapshot_replaces_the_database_in_place_only_behind_a_quorum() {
+    let Some((disks, mut group)) = cluster("room-snapshot", &[0, 0, 1 << 30], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    fill(group.node(0), 50);
+    group.assert_equal_copies(&[ROWS]);
+    group.stop(2);
+    disks[0].resize(DISK_BYTES);
+    leave(disks[0].path(), 40 << 20);
+    let filler = "x".repeat(300_000);
+    (0..30).for_each(|_| {
+        write(group.node(0), &format!("UPDATE t SET kind = kind + length('{filler}') WHERE id = 1"))
+    });
+    group.node(0).client().post("/snapshot?trailing_logs=1", "").expect("an answer");
+
+    group.stop(1);
+    // Without the second voter, the leader would hold the only database.
+    group.spawn(2);
+    group.node(2).wait_raised("snapshot_space");
+    group.node(2).wait_for_alarms("needs at least");
+    assert_eq!(group.node(2).has_alarm("quarantine"), Some(false));
+    let file = || disks[0].path().join("db.sqlite").metadata().expect("it is there").ino();
+    let old_file = file();
+
+    group.restart(1);
+    group.assert_equal_copies(&[ROWS]);
+    group.node(2).wait_for_log("replacing this one in place");
+    assert_eq!(file(), old_file);
+    for alarm in ["quarantine", "snapshot_space", "repaired"] {
+        group.node(2).wait_cleared(alarm);
+    }
+    group.node(2).execute(SMALL);
+    group.stop(2);
+    group.restart(2);
+    group.assert_equal_copies(&[ROWS]);
+}
+
+#[test]
+fn the_disk_of_the_log_is_watched_too() {
+    let mut group = Group::plan("room-log");
+    let Some(disk) = SmallDisk::mount_at(&group.data(0).join("raft-wal"), 64 << 20) else {
+        return println!("{LEFT_OUT}");
+    };
+    group.add(&[FLAG]);
+    let node = group.node(0);
+    node.execute(SCHEMA);
+    // More than the disk holds, so the log must be dropped in time.
+    let long = json!([format!("INSERT INTO t(kind) VALUES(length('{}'))", "x".repeat(1 << 20))]);
+    for _ in 0..80 {
+        poll("a write", LIMIT, || accepts(node, &long.to_string()).then_some(()));
+    }
+    poll("the node to see it", LIMIT, || {
+        take(disk.path(), free_bytes(disk.path()).saturating_sub(10 << 20));
+        status(node, "disk.refuses").is_string().then_some(())
+    });
+    node.wait_for_alarms("the disk of the Raft log");
+    assert_eq!(post(node, "/db/execute", &["INSERT INTO t(kind) VALUES(1)"]).status, 507);
+    write(node, "DELETE FROM t WHERE id = 1");
+    std::fs::remove_file(disk.path().join("of-another-program")).expect("it is there");
+    poll("a write", LIMIT, || accepts(node, SMALL).then_some(()));
+    assert!(!node.log().contains("cannot be written"), "{}", node.log());
+
+    group.stop(0);
+    let aside = ferrolite::node::set_aside(&group.data(0), "damaged").expect("it is moved");
+    let has_segments = |dir: &Path| {
+        let mut files = std::fs::read_dir(dir).expect("a directory").flatten();
+        files.any(|file| file.path().extension().is_some_and(|it| it == "wal"))
+    };
+    assert!(has_segments(&aside.join("raft-wal")) && !has_segments(disk.path()));
+}
