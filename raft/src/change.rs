@@ -89,7 +89,7 @@ impl Replica {
             self.memberships.current_index() <= self.commit || mutant!("two_changes_at_once");
         let term_settled =
             self.commit >= leader.term_start || mutant!("change_before_the_term_commits");
-        change_settled && term_settled && !self.disk_stalled()
+        change_settled && term_settled && !self.disk_holds_others_back()
     }
 
     fn append_membership(&mut self, membership: Membership) -> LogId {

@@ -29,6 +29,8 @@ pub(crate) struct Clock {
     pub(crate) election_due_ms: u64,
     /// When the leader of the current term was last heard.
     pub(crate) leader_heard_ms: u64,
+    /// Until then, the votes of the last election may still be on their way to other disks.
+    votes_due_ms: u64,
     random: Random,
     /// How many of the next elections use a short timeout. The leader is probably gone, so a split
     /// or early vote should be repeated soon.
@@ -46,6 +48,7 @@ impl Clock {
             started: false,
             election_due_ms: u64::MAX,
             leader_heard_ms: 0,
+            votes_due_ms: 0,
             random: Random::new(config.seed),
             quick_elections: 0,
         }
@@ -75,7 +78,24 @@ impl Clock {
     pub(crate) fn heard_leader(&mut self, timing: &Timing) {
         self.leader_heard_ms = self.now_ms;
         self.quick_elections = 0;
+        self.votes_due_ms = 0;
         self.reset_election(timing);
+    }
+
+    /// This node has needed the time since `since_ms` to save its term and vote. The other voters
+    /// get twice as long.
+    pub(crate) fn saved_vote(&mut self, since_ms: u64) {
+        self.votes_due_ms = self.now_ms.saturating_add(2 * (self.now_ms - since_ms));
+    }
+
+    /// Whether it is too early for another election. Then that is put off.
+    pub(crate) fn wait_for_votes(&mut self, timing: &Timing) -> bool {
+        let left_ms = self.votes_due_ms.saturating_sub(self.now_ms);
+        if left_ms > 0 {
+            let spread = self.random.next_u64() % left_ms.min(timing.election_timeout_ms);
+            self.election_due_ms = self.votes_due_ms.saturating_add(spread);
+        }
+        left_ms > 0
     }
 
     /// Draws a new timeout, between 1 and 1.5 election timeouts, or a shorter one after the loss of

@@ -47,7 +47,7 @@ pub struct Timing {
     /// A leader that hears from no quorum for this long steps down (check quorum).
     pub leader_lease_ms: u64,
     /// A leader whose disk has not finished a write for this long steps down, even if it can still
-    /// send heartbeats.
+    /// send heartbeats. It stays if the disks of the other voters are slow too.
     pub disk_stall_ms: u64,
     /// How long a leader may wait before it tells followers of a new commit index, when it has
     /// nothing else to send to them.

@@ -147,7 +147,8 @@ pub struct RoleChange {
 /// A problem that an operator should know of. The simulator also checks for these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Alarm {
-    /// This leader's disk did not finish a write in `Timing::disk_stall_ms`. The node steps down.
+    /// This leader's disk did not finish a write in `Timing::disk_stall_ms`. The node steps down,
+    /// unless the disks of the other voters are slow too.
     DiskStalled,
     /// A peer no longer has entries that it had acknowledged: its data was rolled back, or the end
     /// of its log was damaged. The leader sends them again.

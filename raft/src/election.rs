@@ -2,6 +2,7 @@
 
 use crate::config::TERM_MAX;
 use crate::effects::Alarm;
+use crate::membership::Membership;
 use crate::message::Message;
 use crate::quorum::Tally;
 use crate::replica::{PeerIdentity, Replica, StepError};
@@ -43,9 +44,17 @@ impl Replica {
         if self.clock.now_ms < self.clock.election_due_ms {
             return;
         }
+        if self.clock.wait_for_votes(&self.config.timing) {
+            return;
+        }
         self.clock.reset_election(&self.config.timing);
-        if self.may_campaign() {
+        // Until the term and the vote are on disk, the last election has not even begun.
+        let is_saved = self.wal_progress.hard_state_is_durable();
+        if is_saved && self.may_campaign() {
             self.campaign();
+            return;
+        }
+        if !is_saved && matches!(self.role, Role::Candidate(_)) {
             return;
         }
         if self.leader_is_pausing() {
@@ -81,7 +90,10 @@ impl Replica {
         self.clock.reset_election(&self.config.timing);
         let mut poll = Votes::default();
         poll.record(&self.config.id, true);
-        self.role = Role::PreCandidate(poll);
+        if let Role::Candidate(votes) = std::mem::replace(&mut self.role, Role::PreCandidate(poll))
+        {
+            self.overdue_votes = Some(votes);
+        }
         let message = Message::PreVote { term: Term(self.hard.term.0 + 1), last: self.log.last() };
         self.send_to_voters(&message);
     }
@@ -97,6 +109,7 @@ impl Replica {
         let me = self.config.id.clone();
         self.set_hard_state(term, Some(me));
         self.role = Role::Candidate(Votes::default());
+        self.overdue_votes = None;
         if mutant!("own_vote_before_sync") {
             self.on_hard_state_durable();
         }
@@ -143,7 +156,7 @@ impl Replica {
         }
     }
 
-    /// Ends a candidacy. Votes that arrive later do not count.
+    /// Ends a candidacy. Votes that arrive later do not count, unless they are `overdue_votes`.
     pub(crate) fn abandon_candidacy(&mut self) {
         assert!(!self.is_leader(), "a leader steps down");
         self.role = Role::Follower(FollowerState::default());
@@ -166,6 +179,7 @@ impl Replica {
 
     /// Becomes a follower in `term`, of `leader` if it is known.
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<&PeerIdentity>) {
+        self.overdue_votes = None;
         if term > self.hard.term {
             self.set_hard_state(term, None);
         } else if let (Role::Follower(following), Some(leader)) = (&self.role, leader)
@@ -299,7 +313,10 @@ impl Replica {
 
     pub(crate) fn on_pre_vote(&mut self, sender: &PeerIdentity, term: Term, last: LogId) {
         self.interrupt_pause(&sender.id);
+        // An answer that waits for the disk would be out of date, and depose the winner of the
+        // election for which this node is saving its vote.
         let granted = term > self.hard.term
+            && self.wal_progress.hard_state_is_durable()
             && self.is_up_to_date(last)
             && !self.protects_other_leader(sender);
         // A refusal carries this node's own term, so that a candidate with an old term learns the
@@ -356,6 +373,15 @@ impl Replica {
         if let Role::Candidate(poll) = &mut self.role {
             poll.record(&sender.id, granted);
             self.count_votes();
+        } else if let Some(mut poll) = self.overdue_votes.take() {
+            poll.record(&sender.id, granted);
+            let wins = |it: &Arc<Membership>| poll.tally(it) == Tally::Won;
+            if self.memberships.current().is_some_and(wins) && self.may_campaign() {
+                self.role = Role::Candidate(poll);
+                self.count_votes();
+            } else {
+                self.overdue_votes = Some(poll);
+            }
         }
         Ok(())
     }
@@ -378,27 +404,22 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether the oldest write to the log has been waiting for longer than
-    /// `Timing::disk_stall_ms`.
-    pub(crate) fn disk_stalled(&self) -> bool {
-        if mutant!("disk_stall_ignored") {
-            return false;
-        }
-        let limit_ms = self.config.timing.disk_stall_ms;
-        self.wal_progress
-            .waiting_since_ms()
-            .is_some_and(|since_ms| self.clock.now_ms - since_ms >= limit_ms)
-    }
-
     /// Steps down if no quorum answers (check quorum; thesis, section 6.2), or if this node's own
-    /// disk hangs. Nobody else could notice the second case, because the heartbeats would go on.
+    /// disk hangs while others work. Nobody else could notice the second case, because the
+    /// heartbeats would go on.
     pub(crate) fn check_quorum_and_disk(&mut self) {
         if self.is_sole_voter() {
             // A single voter has no successor.
             return;
         }
-        if self.disk_stalled() {
+        let stalled_ms = self.wal_progress.waiting_since_ms().filter(|_| self.disk_stalled());
+        if let Role::Leader(leader) = &mut self.role
+            && stalled_ms.is_some()
+            && std::mem::replace(&mut leader.stalled_ms, stalled_ms) != stalled_ms
+        {
             self.alarm(Alarm::DiskStalled);
+        }
+        if self.disk_holds_others_back() {
             self.nominate_successor(self.commit);
             self.step_down();
         } else if !self.quorum_is_active() && !mutant!("no_check_quorum") {

@@ -38,6 +38,7 @@ mod replication;
 mod role;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
+mod slow_disk;
 mod snapshot;
 mod transfer;
 pub mod types;

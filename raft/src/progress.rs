@@ -10,6 +10,7 @@
 
 use crate::bandwidth::PeerBandwidth;
 use crate::membership::{Member, Suffrage};
+use crate::slow_disk::PeerSyncs;
 use crate::{Incarnation, Index, NodeId};
 use std::collections::VecDeque;
 
@@ -50,6 +51,7 @@ pub(crate) struct PeerProgress {
     /// The peer was removed, but is kept until it knows that.
     pub(crate) removal: Option<Removal>,
     pub(crate) bandwidth: PeerBandwidth,
+    pub(crate) syncs: PeerSyncs,
 }
 
 /// What was heard from a peer and when.
@@ -112,6 +114,7 @@ impl PeerProgress {
             catch_up: CatchUp { goal: last, began_ms: now_ms },
             removal: None,
             bandwidth: PeerBandwidth::default(),
+            syncs: PeerSyncs::default(),
         }
     }
 

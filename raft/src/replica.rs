@@ -10,7 +10,7 @@
 //! all their proposals go to each peer in one message and to disk in one append.
 //!
 //! The other methods are in files by topic: `election`, `follower`, `replication`, `reads`,
-//! `transfer`, `change`, `snapshot`, `contacts`, `bandwidth`.
+//! `transfer`, `change`, `snapshot`, `contacts`, `bandwidth`, `slow_disk`.
 
 use crate::apply_progress::ApplyProgress;
 use crate::bandwidth::BandwidthOptions;
@@ -21,7 +21,7 @@ use crate::effects::{Alarm, Append, Effects, LogRange, RoleChange, RoleKind};
 use crate::log::{RaftLog, entry_bytes};
 use crate::membership::{Membership, MembershipError, MembershipHistory};
 use crate::message::{Envelope, Message};
-use crate::role::{FollowerState, Role};
+use crate::role::{FollowerState, Role, Votes};
 use crate::wal_progress::WalProgress;
 use crate::{Entry, EntryKind, HardState, Index, LogId, NodeId, Term};
 use std::sync::Arc;
@@ -219,6 +219,9 @@ pub struct Replica {
     pub(crate) log: RaftLog,
     pub(crate) memberships: MembershipHistory,
     pub(crate) role: Role,
+    /// The votes of this term so far, if this node's candidacy has timed out and no leader is known.
+    /// Voters with slow disks may still elect it.
+    pub(crate) overdue_votes: Option<Votes>,
     pub(crate) clock: Clock,
     pub(crate) commit: Index,
     pub(crate) apply_progress: ApplyProgress,
@@ -287,6 +290,7 @@ impl Replica {
             log,
             memberships,
             role: Role::Follower(FollowerState::default()),
+            overdue_votes: None,
             clock,
             // Applied entries are committed. The leader tells what else is.
             commit: applied,
@@ -471,9 +475,13 @@ impl Replica {
     /// the replica believes.
     pub fn durable(&mut self, seq: u64, last: LogId) {
         let before = self.wal_progress.durable();
+        let saving_since_ms = self.wal_progress.hard_state_since_ms();
         self.wal_progress.reported(seq, last);
         assert!(self.wal_progress.durable() >= before, "what is durable stays durable");
         if self.wal_progress.hard_state_is_durable() {
+            if let Some(since_ms) = saving_since_ms {
+                self.clock.saved_vote(since_ms);
+            }
             self.out.release_held();
             self.on_hard_state_durable();
         }

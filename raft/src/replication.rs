@@ -29,6 +29,7 @@ impl LeaderState {
             reads: Reads::default(),
             transfer: None,
             declined: None,
+            stalled_ms: None,
         }
     }
 
@@ -286,6 +287,7 @@ impl Replica {
         peer.answers.round = peer.answers.round.max(round);
         peer.bandwidth.asked_ms = None;
         peer.accept(accepted, now_ms);
+        peer.syncs.hear(accepted, peer.matched, now_ms, resend_ms);
         if accepted >= peer.matched {
             peer.answers.denials = 0;
         }

@@ -85,4 +85,6 @@ pub(crate) struct LeaderState {
     pub(crate) transfer: Option<Transfer>,
     /// The target of the last transfer that failed; the next one prefers another voter.
     pub(crate) declined: Option<NodeId>,
+    /// When the last append was issued for which `Alarm::DiskStalled` was raised.
+    pub(crate) stalled_ms: Option<u64>,
 }

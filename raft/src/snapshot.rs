@@ -158,6 +158,7 @@ impl Replica {
     /// Ends a candidacy. Votes that are still under way must not make a node leader while its state
     /// machine is being replaced.
     fn give_up_candidacy(&mut self) {
+        self.overdue_votes = None;
         if matches!(self.role, Role::PreCandidate(_) | Role::Candidate(_)) {
             self.abandon_candidacy();
         }

@@ -37,7 +37,7 @@ struct Pending {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HardStage {
     Changed,
-    Issued { seq: u64 },
+    Issued { seq: u64, issued_ms: u64 },
     Durable,
 }
 
@@ -78,6 +78,11 @@ impl WalProgress {
         self.hard == HardStage::Durable
     }
 
+    /// When the newest term and vote were issued, unless they are on disk.
+    pub(crate) fn hard_state_since_ms(&self) -> Option<u64> {
+        if let HardStage::Issued { issued_ms, .. } = self.hard { Some(issued_ms) } else { None }
+    }
+
     /// The entries after `index` were removed in memory.
     pub(crate) fn truncated_after(&mut self, index: Index) {
         if index < self.issued {
@@ -114,7 +119,7 @@ impl WalProgress {
         self.seq_issued += 1;
         let seq = self.seq_issued;
         if hard_state {
-            self.hard = HardStage::Issued { seq };
+            self.hard = HardStage::Issued { seq, issued_ms: now_ms };
         }
         let first = self.issued.next();
         self.issued = last.index;
@@ -157,7 +162,7 @@ impl WalProgress {
             self.durable = self.durable.min(self.issued);
         }
         assert!(self.durable <= self.issued, "nothing is durable that was not handed over");
-        if let HardStage::Issued { seq: hard_seq } = self.hard
+        if let HardStage::Issued { seq: hard_seq, .. } = self.hard
             && hard_seq <= seq
         {
             self.hard = HardStage::Durable;

@@ -109,6 +109,8 @@ pub(super) struct Node {
     pub(super) clock: NodeClock,
     pub(super) paused_until_us: u64,
     pub(super) hangs_until_us: u64,
+    /// When its log was last seen to be slow.
+    was_slow_us: Option<u64>,
     pub(super) slow_sync: Slow,
     pub(super) slow_apply: Slow,
     pub(super) process: Option<Process>,
@@ -231,6 +233,7 @@ impl Node {
             },
             paused_until_us: 0,
             hangs_until_us: 0,
+            was_slow_us: None,
             slow_sync: Slow::default(),
             slow_apply: Slow::default(),
             process: None,
@@ -594,16 +597,31 @@ impl World {
         }
     }
 
+    fn check_disk(&mut self, at: usize) {
+        let (node, now_us) = (&mut self.nodes[at], self.now_us);
+        let Some(process) = &node.process else { return };
+        let waiting_us = process.log.waiting_us(node.clock.local_us(now_us));
+        if waiting_us >= promises::DISK_SLOW_US {
+            node.was_slow_us = Some(now_us);
+        }
+        // The leader hears of it later, and its clock may be fast.
+        let since_us = now_us.saturating_sub(waiting_us + promises::DISK_HANG_US_MAX / 2);
+        let is_slow = |id: &NodeId| self.nodes[self.index_of(id)].was_slow_us >= Some(since_us);
+        if let Some(replica) = self.replica(at) {
+            promises::check_disk(replica, waiting_us, is_slow);
+        }
+    }
+
     /// Runs the checks on a node after its iteration.
     fn check_node(&mut self, at: usize) {
         self.check_commit(at);
         changes::check_in_force(&self.nodes[at]);
+        self.check_disk(at);
         let node = &mut self.nodes[at];
         let Some(process) = &mut node.process else { return };
         let replica = &process.replica;
         self.checks.monotonic.after_iteration(at, node.run, replica, node.shadow.durable.hard.term);
         memory::check(replica);
-        promises::check_disk(replica, process.log.waiting_us(node.clock.local_us(self.now_us)));
         if replica.role() == RoleKind::Leader && process.led_term != Some(replica.term()) {
             process.led_term = Some(replica.term());
             let term = replica.term();

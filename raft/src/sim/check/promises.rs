@@ -98,8 +98,26 @@ pub(in crate::sim) fn check_commit_rule(replica: &Replica, rose: bool) {
 /// others.
 pub(in crate::sim) const DISK_HANG_US_MAX: u64 = 2_000_000;
 
-pub(in crate::sim) fn check_disk(replica: &Replica, waiting_us: u64) {
-    if replica.is_leader() && waiting_us > DISK_HANG_US_MAX && !replica.is_sole_voter() {
+/// A log that has waited for so long is slow.
+pub(in crate::sim) const DISK_SLOW_US: u64 = 80_000;
+
+/// `is_slow`: whether the log of a node was slow too during that wait. The leader may stay only if
+/// that leaves no quorum of fast voters.
+pub(in crate::sim) fn check_disk(
+    replica: &Replica,
+    waiting_us: u64,
+    is_slow: impl Fn(&NodeId) -> bool,
+) {
+    let has_no_successor = |(_, membership): (Index, &Arc<Membership>)| {
+        let others = membership.voters().filter(|voter| voter.id != *replica.id());
+        let (slow, fast): (Vec<_>, Vec<_>) = others.partition(|voter| is_slow(&voter.id));
+        !slow.is_empty() && fast.len() < membership.quorum()
+    };
+    if replica.is_leader()
+        && waiting_us > DISK_HANG_US_MAX
+        && !replica.is_sole_voter()
+        && !replica.membership().is_some_and(has_no_successor)
+    {
         violated(
             "dead disks are noticed",
             format!("{} leads though its log hangs for {waiting_us} us", replica.id()),

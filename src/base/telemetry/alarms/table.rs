@@ -121,7 +121,8 @@ alarms! {
         => "[Free or add space](operations.md#a-full-disk), or remove the flag. The leader keeps \
             trying.";
     DiskStalled("disk_stalled", "disk", None)
-        "A sync of the log hangs, so this node has given up leadership."
+        "A sync of the leader's log takes longer than an election timeout. The node gives up \
+         leadership, unless the disks of the others are slow too."
         => "Check the disk.";
     IdempotencyKeys("idempotency_keys", "idempotency", None)
         "[Idempotency keys](using.md#retention-of-keys) are kept for less than 24 hours, so a late \

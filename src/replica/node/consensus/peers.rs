@@ -248,7 +248,9 @@ fn alarm_text(alarm: &raft::Alarm) -> String {
     use raft::Alarm;
     match alarm {
         Alarm::DiskStalled => {
-            "the disk of the log made no progress for too long: stepping down as leader".to_owned()
+            "the disk of the log made no progress for too long: stepping down as leader, unless \
+             the disks of the other voters are slow too"
+                .to_owned()
         }
         Alarm::PeerLostEntries { peer, acknowledged, has } => format!(
             "node {peer} had acknowledged the log up to {acknowledged} and then held it only up to \

@@ -16,5 +16,6 @@ mod readiness;
 mod reads;
 mod reaping;
 mod recovery;
+mod slow_disks;
 mod validation;
 mod write_lock;
