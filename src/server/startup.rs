@@ -100,7 +100,15 @@ impl Startup<'_> {
             }
             None => {}
         }
-        let (recovered, incarnation) = settle(dir, &name, &mut store, &mut formation, exists)?;
+        let (mut recovered, incarnation) = settle(dir, &name, &mut store, &mut formation, exists)?;
+        let mut restore = self.restore;
+        if let Some(alone) = restore
+            && self.restores_alone(&mut store)?
+        {
+            self.coordinator.restores();
+            alone.run_alone(dir, &mut store, &self.cluster.canceller()).map_err(Error::msg)?;
+            (recovered, restore) = (store.recovered().context(FAILED)?, None);
+        }
         if self.restore.is_none()
             && empty_start::is_recorded(dir)
             && !store.holds_writes().context(FAILED)?
@@ -108,7 +116,7 @@ impl Startup<'_> {
             empty_start::forget_restore(dir).context(FAILED)?;
         }
         self.share_origin(store.cluster());
-        if self.restore.is_none() {
+        if restore.is_none() {
             self.share_empty_start(store.cluster());
         }
         let upgrade =
@@ -144,7 +152,7 @@ impl Startup<'_> {
         first_start::load(dir, &self.coordinator.apart(node.handle()), &node.handle(), &cancel)
             .map_err(Error::msg)
             .context(FAILED)?;
-        if let Some(restore) = self.restore {
+        if let Some(restore) = restore {
             // The other nodes of a new cluster must find it first: without them, nothing can be
             // committed.
             self.coordinator.prepares(node.handle());
@@ -162,6 +170,14 @@ impl Startup<'_> {
         self.coordinator.attach_node(node.handle());
         self.cluster.attach(Arc::new(node.handle()), &formation);
         Ok(node)
+    }
+
+    /// Whether no other node can need the restore from the log, and nothing else is to be loaded.
+    fn restores_alone(&self, store: &mut Store) -> Result<bool> {
+        let cluster = &self.config.cluster;
+        let seeks_peers = !cluster.join.is_empty() || cluster.disco.is_some();
+        let is_imported = self.config.data_dir.join(first_start::DATABASE_FILE).exists();
+        Ok(!seeks_peers && !is_imported && store.is_new_and_alone().context(FAILED)?)
     }
 
     /// The backups of a restored cluster must say that they replace older ones, whichever member

@@ -7,4 +7,5 @@ mod disk_faults;
 mod loads;
 mod releases;
 mod restore;
+mod restore_space;
 mod set_back;

@@ -50,7 +50,7 @@ impl Joiner {
         self.ask_target(cx, 1, 0)
     }
 
-    fn ask_target(self, cx: &Context, round: usize, index: usize) -> Step<Joined> {
+    fn ask_target(mut self, cx: &Context, round: usize, index: usize) -> Step<Joined> {
         let Some(target) = self.targets.get(index).filter(|_| round <= self.attempts) else {
             return self.end_round(cx, round);
         };
@@ -64,6 +64,10 @@ impl Joiner {
             }
             Err(why) => {
                 log::warn!(target: TARGET, "{}", join_failure_text(cx, &self.targets[index], &why));
+                // The answer is still open, as during a long restore. That uses up no attempt.
+                if matches!(&why, RequestError::Failed(it) if it.kind == FailureKind::Unknown) {
+                    self.attempts = self.attempts.saturating_add(1);
+                }
                 self.ask_target(cx, round, index + 1)
             }
         })

@@ -181,6 +181,10 @@ impl Service for Inbound {
             {
                 reply.send(refused(TEXT_UNLOGGED_FAILURES));
             }
+            Call::Join(_) if self.coordinator.replica.is_restoring() => {
+                let text = "the node is restoring a backup, and takes members afterwards".into();
+                reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::Unknown, text }));
+            }
             probe @ Call::Fate { .. } if probe == readiness::PROBE => {
                 self.read_index(ReadLevel::Weak, false, reply)
             }

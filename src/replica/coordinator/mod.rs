@@ -287,6 +287,12 @@ impl Coordinator {
         self.replica.recover(cluster, log_end);
     }
 
+    /// Until the store is open, nodes that want to join are told to wait.
+    #[doc(hidden)]
+    pub fn restores(&self) {
+        self.replica.restore();
+    }
+
     /// The node takes part in its cluster, but serves nobody until it is attached.
     pub fn prepares(&self, node: NodeHandle) {
         self.replica.prepare(node);

@@ -28,6 +28,8 @@ pub struct LocalReplica {
     preparing: OnceLock<NodeHandle>,
     /// The node has no data and searches for its cluster.
     seeking: AtomicBool,
+    /// The node restores a backup before it opens its store.
+    restoring: AtomicBool,
     /// Why the store stays closed.
     barred: Mutex<Option<String>>,
     /// The log from which an operator recovers this node, for other nodes that are recovered too.
@@ -45,6 +47,7 @@ impl LocalReplica {
             node: OnceLock::new(),
             preparing: OnceLock::new(),
             seeking: AtomicBool::new(false),
+            restoring: AtomicBool::new(false),
             barred: Mutex::default(),
             recovering: Mutex::default(),
             term: OnceLock::new(),
@@ -79,6 +82,14 @@ impl LocalReplica {
     /// Whether the start waits for an operator, or for a cluster.
     pub(super) fn is_held_up(&self) -> bool {
         self.barred.lock().is_some() || self.seeking.load(Ordering::Acquire)
+    }
+
+    pub(super) fn restore(&self) {
+        self.restoring.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_restoring(&self) -> bool {
+        self.restoring.load(Ordering::Acquire) && self.member().is_none()
     }
 
     pub(super) fn recovering(&self) -> Option<(ClusterId, LogId)> {

@@ -357,6 +357,30 @@ impl Store {
         Ok(self.writer.applied().changed == Index(0) && self.inventory()?.is_blank())
     }
 
+    /// Whether this node is the only member of its cluster, and has never run. So no backup and no
+    /// edge replica expects its log to go on.
+    #[doc(hidden)]
+    pub fn is_new_and_alone(&mut self) -> Result<bool, OpenError> {
+        if self.found.first != self.found.last || self.writer.applied().created_us != 0 {
+            return Ok(false);
+        }
+        let inventory = self.inventory()?;
+        let ids = inventory.members.iter().map(|member| &*member.id.0);
+        Ok(inventory.is_blank() && ids.eq([self.options.node_id.as_str()]))
+    }
+
+    /// Replaces the database by the file of [`Writer::adopt`]. The log continues behind it, and
+    /// after a crash the replica sees to that. Only if [`Store::is_new_and_alone`].
+    #[doc(hidden)]
+    pub fn adopt(&mut self) -> Result<(), OpenError> {
+        let incoming = self.writer.adopt().map_err(|error| OpenError::Setup(error.to_string()))?;
+        let id = incoming.applied();
+        self.writer.replace_with(incoming)?;
+        self.wal.reset_to(id)?;
+        (self.found.first, self.found.last) = (id, id);
+        Ok(())
+    }
+
     fn apply_all(&mut self) -> Result<(), OpenError> {
         self.apply_up_to(self.found.last.index)
     }

@@ -11,7 +11,7 @@ pub use crate::backup::periodic::{RestoreSettings, objects, settings, trial};
 impl Restore {
     /// Restores periodic backups only.
     pub fn read(path: &Path) -> Result<Restore, String> {
-        Ok(Restore::new(path, |location, keys, dir, cancel| {
+        Ok(Restore::new(path, |location, keys, (dir, _), cancel| {
             let (storage, name) = location.open_object(cancel)?;
             let survey = Survey::take(&*storage, &name)?;
             let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);

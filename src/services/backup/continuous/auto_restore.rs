@@ -4,16 +4,18 @@ use super::catalog::{BadObjects, Moment};
 use super::inventory::{Choice, Inventory, Wanted};
 use super::recovery::recover;
 use super::segment::Segment;
+use super::unpack::unpack;
 use crate::backup::destination::RestoreError;
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::lineage::Origin;
-use crate::backup::periodic::{Restore, download};
+use crate::backup::periodic::{Purpose, Restore, download};
 use crate::backup::restore_test::Fetched;
 use crate::backup::storage::{Location, Storage, TRANSFER_TIME_MAX};
 use crate::backup::work_dir::{self, WorkDir};
 use crate::db::changes::ForkPoint;
+use crate::db::load::adopted_file;
 use crate::node::epoch::Forks;
 use crate::node::open::DATABASE_FILE;
 use crate::sys::cancel::Cancel;
@@ -83,7 +85,7 @@ fn try_keys(storage: &dyn Storage, name: &str, keys: &Keys) -> Result<(), KeyErr
 fn fetch(
     location: &Location,
     keys: &Keys,
-    dir: &Path,
+    (dir, purpose): (&Path, Purpose),
     cancel: &Cancel,
 ) -> Result<(Fetched, Origin, Forks), BackupError> {
     let inventory = Inventory::find(location, keys, cancel)?;
@@ -93,31 +95,38 @@ fn fetch(
     let (choice, mut end) = (inventory.choose(&Wanted::NEWEST)?, Index(0));
     let fetched = match choice {
         Choice::Continuous(cluster, _) => {
-            let (fetched, index) = replayed(&inventory, cluster, dir)?;
+            let (fetched, index) = replayed(&inventory, cluster, dir, purpose)?;
             end = index;
             fetched
         }
         Choice::Periodic(periodic, backup) => {
             log::info!(target: "downloader", "restoring the backup {}", backup.entry.name);
             work_dir::clear(dir).context(dir.display())?;
-            match periodic.merged(
-                backup,
-                dir,
-                &|line| log::warn!(target: "downloader", "{line}"),
-            )? {
-                Some(merged) => merged,
-                None => download(&*periodic.storage, keys, &backup.entry.name, dir)?,
+            let warn = &|line: &str| log::warn!(target: "downloader", "{line}");
+            if purpose == Purpose::Adoption {
+                unpack(periodic, backup, dir, warn)?;
+                open(&adopted_file(dir))?
+            } else if let Some(merged) = periodic.merged(backup, dir, warn)? {
+                merged
+            } else {
+                download(&*periodic.storage, keys, &backup.entry.name, dir)?
             }
         }
     };
     Ok((fetched, inventory.origin(), inventory.fork_point(&choice, end)))
 }
 
-/// The newest state as a database file, which is loaded like a periodic backup, and its index.
+fn open(path: &Path) -> Result<Fetched, BackupError> {
+    let file = File::open(path).context(path.display())?;
+    Ok(Fetched { bytes: file.metadata().context(path.display())?.len(), file })
+}
+
+/// The newest state as a database file, which is taken like a periodic backup, and its index.
 fn replayed(
     inventory: &Inventory,
     cluster: ClusterId,
     dir: &Path,
+    purpose: Purpose,
 ) -> Result<(Fetched, Index), BackupError> {
     let shown = &dir.display();
     let work = work_dir::clear(dir).and_then(|()| WorkDir::create(dir)).context(shown)?;
@@ -130,8 +139,12 @@ fn replayed(
     let index = replay.applied().index;
     drop(replay);
     let path = work.path.join(DATABASE_FILE);
-    let file = File::open(&path).context(shown)?;
+    let fetched = open(&path)?;
     // The work directory frees the blocks of every file that it still holds.
-    std::fs::remove_file(&path).context(shown)?;
-    Ok((Fetched { bytes: file.metadata().context(shown)?.len(), file }, index))
+    match purpose {
+        Purpose::Load => std::fs::remove_file(&path),
+        Purpose::Adoption => std::fs::rename(&path, adopted_file(dir)),
+    }
+    .context(shown)?;
+    Ok((fetched, index))
 }

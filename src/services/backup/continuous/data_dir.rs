@@ -8,10 +8,7 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::files::holds_only;
 use crate::backup::lineage::{ORIGIN_FILE, Origin};
-use crate::command::Command;
-use crate::db::load::{LoadSource, Staging, Upload};
-use crate::db::{Item, Writer, WriterOptions, extensions};
-use crate::node::applier_thread::now_us;
+use crate::db::{Writer, WriterOptions};
 use crate::node::database::Database;
 use crate::node::epoch::{Cause, Epoch, Forks};
 use crate::node::open::{DATABASE_FILE, WAL_DIR, create_durably};
@@ -19,7 +16,7 @@ use crate::sys::files::{if_found, remove_if_there};
 use crate::sys::random;
 use raft::disk::FsDisk;
 use raft::wal::{Batch, Wal, WalOptions};
-use raft::{ClusterId, HardState, Index, LogId, Term};
+use raft::{ClusterId, HardState, LogId};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -134,30 +131,16 @@ fn create_log(dir: &Path, cluster: ClusterId, applied: LogId) -> Result<(), Back
     create().map_err(BackupError::other)
 }
 
-/// Makes a database of a SQLite file or a dump, with the checks that hold for files of clients.
-/// The file goes through the same entries as `/db/load` writes.
+/// Makes a database of the SQLite file or the dump that was unpacked into `dir`, with the checks
+/// that hold for files of clients.
 ///
 /// # Errors
 /// The file is no sound database, or the machine failed.
-pub fn of_file(file: File, dir: &Path) -> Result<Database, BackupError> {
-    let bytes = file.metadata().context("the file cannot be read")?.len();
-    let source = LoadSource::File { file, bytes }.into_database(dir, &extensions::offered());
-    let mut upload =
-        Upload::check(source.map_err(BackupError::other)?).map_err(BackupError::other)?;
-    upload.check_free_space(dir, 0).map_err(BackupError::other)?;
+pub fn adopt(dir: &Path) -> Result<Database, BackupError> {
     let options = WriterOptions { foreign_keys: false, cluster: ClusterId(1) };
     let writer = Writer::open(&dir.join(DATABASE_FILE), &options).map_err(fatal)?;
     let mut database = Database::new(writer, options);
-    let mut staging = Staging::new(1);
-    let mut apply = |action| {
-        let id = LogId { term: Term(1), index: database.applied().id.index.next() };
-        let command = Command { unix_time_us: now_us(), seed: 0, action, request: None };
-        database.apply(id, Item::Command(command)).map_err(fatal)
-    };
-    while let Some(chunk) = upload.next_chunk().map_err(BackupError::other)? {
-        apply(staging.chunk(chunk))?;
-    }
-    apply(staging.file())?;
-    assert!(database.applied().id.index > Index(1), "a database has at least one part");
+    let incoming = database.adopt().map_err(BackupError::other)?;
+    database.replace_with(incoming).map_err(fatal)?;
     Ok(database)
 }

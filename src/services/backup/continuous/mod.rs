@@ -47,6 +47,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod unpack;
 mod verify;
 
 use crate::node::applier_thread::now_us;

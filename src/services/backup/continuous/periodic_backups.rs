@@ -3,7 +3,7 @@
 use super::table;
 use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
-use crate::backup::journals;
+use crate::backup::journals::{self, Merged};
 use crate::backup::lineage::Timeline;
 use crate::backup::periodic::survey::{PeriodicBackup, Survey};
 use crate::backup::periodic::{self, objects};
@@ -64,6 +64,18 @@ impl PeriodicBackups {
         dir: &Path,
         warn: &dyn Fn(&str),
     ) -> Result<Option<Fetched>, BackupError> {
+        let Some(merged) = self.merge(backup, dir, warn)? else { return Ok(None) };
+        let file = merged.into_file()?;
+        Ok(Some(Fetched { bytes: file.metadata()?.len(), file }))
+    }
+
+    /// The same as a file with a name.
+    pub(super) fn merge(
+        &self,
+        backup: &PeriodicBackup,
+        dir: &Path,
+        warn: &dyn Fn(&str),
+    ) -> Result<Option<Merged>, BackupError> {
         let name = &backup.entry.name;
         let merged = match &self.path {
             // A node has made it, in one file. What lies beside it belongs to an earlier one.
@@ -74,8 +86,7 @@ impl PeriodicBackups {
         };
         let Some(merged) = merged.context(name)? else { return Ok(None) };
         merged.warning.as_deref().into_iter().for_each(warn);
-        let file = merged.into_file()?;
-        Ok(Some(Fetched { bytes: file.metadata()?.len(), file }))
+        Ok(Some(merged))
     }
 
     /// If the location names one backup with its time: the timelines of all beside it.

@@ -3,25 +3,21 @@
 use super::base::Description;
 use super::catalog::{Backups, BadObjects, Catalog, Moment, NoPlan, Plan, Point, Reason};
 use super::clock_regression::{self, Found};
-use super::data_dir::of_file;
+use super::data_dir::adopt;
 use super::inventory::{Choice, Inventory};
 use super::name::{BaseName, PAGES};
-use super::periodic_backups::PeriodicBackups;
 use super::progress::Meter;
 use super::replay::{self, Replay};
+use super::unpack::unpack;
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
-use crate::backup::storage::TRANSFER_TIME_MAX;
 use crate::db::LogicalHash;
-use crate::db::load::unpacked_stream;
 use crate::node::database::Database;
-use crate::sys::machine::disk;
 use crate::text::size::friendly;
 use crate::text::time;
 use raft::{ClusterId, LogId};
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -48,11 +44,8 @@ pub fn of_choice(
         Choice::Periodic(periodic, backup) => {
             let name = &backup.entry.name;
             report(&format!("Restoring the backup {name} ({})", friendly(backup.entry.bytes)));
-            let file = match periodic.merged(backup, dir, report)? {
-                Some(merged) => merged.file,
-                None => unpack(periodic, name, dir).context(name)?,
-            };
-            let database = of_file(file, dir)?;
+            unpack(periodic, backup, dir, report)?;
+            let database = adopt(dir)?;
             Ok(Recovered { database, what: name.clone(), difference: None })
         }
         Choice::Continuous(cluster, history) => {
@@ -66,15 +59,6 @@ pub fn of_choice(
             Ok(Recovered { database: replay.database, what, difference })
         }
     }
-}
-
-/// Writes the object to a file, decrypted and decompressed. Unlike a download by a node, it may
-/// fill the disk.
-fn unpack(periodic: &PeriodicBackups, name: &str, dir: &Path) -> io::Result<File> {
-    let mut file = disk::unnamed_file(dir)?;
-    let content = periodic.keys.decrypt(periodic.storage.get(name, TRANSFER_TIME_MAX)?)?;
-    io::copy(&mut unpacked_stream(content)?, &mut file)?;
-    Ok(file)
 }
 
 /// Replays the continuous backups of a cluster, or of one `history` of it, into `dir`.

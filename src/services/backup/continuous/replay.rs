@@ -9,6 +9,7 @@ use super::catalog::{self, Moment, Plan};
 use super::checks::{Checks, foreign_engine};
 use super::name::EntryHash;
 use super::segment::{OBJECT_BYTES_MAX, Segment, Stored, time_after};
+use super::unpack::{free_bytes, lack_of_space};
 use crate::backup::destination::{Destination, RestoreError, fatal, on_disk};
 use crate::command::{Action, Command, codec};
 use crate::db::applying::Applying;
@@ -73,12 +74,17 @@ impl Replay {
         let description = Description::fetch(destination, name)?;
         let compressed = description.bytes();
         let all = description.meta.bytes().max(1);
-        let mut reported = 0;
+        let (mut reported, free) = (0, free_bytes(dir));
         let incoming = base::restore(destination, name, &description, dir, Pace::Full, |bytes| {
             let done = u128::from(compressed) * u128::from(bytes) / u128::from(all);
             let done = u64::try_from(done).unwrap_or(compressed);
             progress(done - reported);
             reported = done;
+        });
+        // Not beforehand: the file system may compress.
+        let incoming = incoming.map_err(|error| match (error, lack_of_space(all, free)) {
+            (RestoreError::Failed(_), Some(text)) => RestoreError::Failed(text),
+            (error, _) => error,
         })?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;

@@ -6,7 +6,7 @@ use crate::backup::restore_test::Fetched;
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use crate::db::load::unpacked_stream;
 use crate::sys::machine::unnamed::UnnamedFile;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -25,11 +25,30 @@ pub(crate) fn fetch(
     timeout: Duration,
 ) -> Result<Fetched, Error> {
     let local = |error: io::Error| Error::new(ErrorKind::Temporary, error);
-    let whole = keys.decrypt(storage.get(name, timeout)?).and_then(unpacked_stream);
-    let whole = whole.map_err(remote)?;
+    let whole = open(storage, keys, name, timeout)?;
     let mut output = UnnamedFile::new(dir).map_err(local)?;
     read_chunks(whole, CHUNK_BYTES, remote, |chunk| output.write_all(chunk).map_err(local))?;
     Ok(Fetched { file: output.file, bytes: output.bytes })
+}
+
+/// Gives the same bytes to `take`.
+pub(crate) fn fetch_with(
+    storage: &dyn Storage,
+    keys: &Keys,
+    name: &str,
+    timeout: Duration,
+    take: impl FnMut(&[u8]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    read_chunks(open(storage, keys, name, timeout)?, CHUNK_BYTES, remote, take)
+}
+
+fn open(
+    storage: &dyn Storage,
+    keys: &Keys,
+    name: &str,
+    timeout: Duration,
+) -> Result<Box<dyn Read>, Error> {
+    keys.decrypt(storage.get(name, timeout)?).and_then(unpacked_stream).map_err(remote)
 }
 
 /// The stream has broken, or its content cannot be read.

@@ -20,9 +20,9 @@ mod service;
 pub mod settings;
 pub(crate) mod survey;
 
-pub(crate) use fetch::fetch;
+pub(crate) use fetch::{fetch, fetch_with};
 pub use restore::Restore;
-pub(crate) use restore::download;
+pub(crate) use restore::{DOWNLOAD_TIME_MAX, DOWNLOADS_MAX, Purpose, download};
 pub use service::{Backups, Plan};
 pub use settings::{BackupSettings, Keep, RestoreSettings};
 

@@ -3,6 +3,7 @@
 //! Up to the end, nobody else reaches the node: it answers clients and other nodes that the store
 //! is not open. So nobody can write to the empty database, and a node that could not be restored
 //! never looks healthy. The leader loads the backup through the log, and the others wait for it.
+//! A node that is alone adopts the file before it runs, which needs far less disk space.
 //! After a crash, the next start begins again, unless the load was applied.
 
 use super::settings::{IfMissing, RestoreSettings, read_keys};
@@ -20,13 +21,15 @@ use crate::backup::task;
 use crate::coordinator::{
     Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic, is_dump,
 };
-use crate::node::NodeHandle;
+use crate::db::load;
 use crate::node::epoch::{Cause, Epoch, Forks};
+use crate::node::{NodeHandle, Store};
 use crate::sys::cancel::Cancel;
 use crate::sys::durable;
 use crate::sys::oneshot;
 use crate::telemetry::vars;
 use crate::text::duration;
+use raft::ClusterId;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -40,12 +43,23 @@ const LEADER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The limit for each step of the load that waits for other nodes.
 const STEP_TIME_MAX: Duration = Duration::from_secs(30);
 /// Without a limit by the operator. A silent connection ends much earlier.
-const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A download that cannot be resumed begins again.
-const DOWNLOADS_MAX: u32 = 3;
+pub(crate) const DOWNLOADS_MAX: u32 = 3;
+
+const STOPPED: &str = "stopped before the auto-restore: the next start does it";
 
 /// Makes a database file in a directory of the newest state at a location.
-type Fetch = fn(&Location, &Keys, &Path, &Cancel) -> Result<(Fetched, Origin, Forks), BackupError>;
+type Fetch = fn(&Location, &Keys, (&Path, Purpose), &Cancel) -> Result<Download, BackupError>;
+type Download = (Fetched, Origin, Forks);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The file has no name.
+    Load,
+    /// It is the `adopted_file` of the directory.
+    Adoption,
+}
 
 /// The `-auto-restore` of a starting node.
 pub struct Restore {
@@ -116,7 +130,7 @@ impl Restore {
                 );
                 // This node may come to lead before the cluster has made its first backup.
                 if is_new && has_data() && !may_stay_empty {
-                    note(&Origin::default(), Forks::new(), dir, node)?;
+                    note(&Origin::default(), Forks::new(), dir, node.shared().facts.cluster)?;
                 }
                 if !may_stay_empty {
                     empty_start::record(dir, false).context(dir.display())?;
@@ -132,62 +146,93 @@ impl Restore {
                 let opened = self.settings.location.open_directory(cancel);
                 opened.context("failed to create storage client")?;
                 match self.restore(dir, coordinator, node, cancel) {
-                    Ok(Outcome::Restored) => {
-                        vars::store::NUM_AUTO_RESTORES.add(1);
-                        return Ok(());
-                    }
                     Ok(Outcome::Overtaken) => continue,
-                    Ok(Outcome::NoBackup) => {
-                        durable::remove(dir, ORIGIN_FILE).context(dir.display())?;
-                        let location = &self.settings.location;
-                        log::info!(target: "rqlited", "there is no backup at {location}, starting empty");
-                        return Ok(());
-                    }
                     Err(_) if cancel.is_cancelled() => {}
                     // Another node leads now, and restores.
                     Err(error) if !node.is_leader() => {
                         log::warn!(target: "store", "{error}");
                     }
-                    Err(error) => {
-                        vars::store::NUM_AUTO_RESTORES_FAILED.add(1);
-                        // With the right key, the next start restores everything.
-                        if !self.settings.continue_on_failure || error.is_key() {
-                            return Err(error.into());
-                        }
-                        // An empty cluster replaces nothing.
-                        durable::remove(dir, ORIGIN_FILE).map_err(|error| error.to_string())?;
-                        log::error!(
-                            target: "rqlited", "{error}, continuing with node startup anyway"
-                        );
-                        return Ok(());
-                    }
+                    outcome => return self.conclude(dir, outcome),
                 }
             }
             if cancel.sleep(POLL_INTERVAL) {
-                return Err("stopped before the auto-restore: the next start does it".to_owned());
+                return Err(STOPPED.to_owned());
             }
         }
     }
 
-    fn restore(
+    /// Takes the place of [`Restore::run`] for a new store that is the only member of its cluster.
+    /// Not for a restore of [`Restore::read`].
+    #[doc(hidden)]
+    pub fn run_alone(&self, dir: &Path, store: &mut Store, cancel: &Cancel) -> Result<(), String> {
+        empty_start::record(dir, true).context(dir.display())?;
+        let opened = self.settings.location.open_directory(cancel);
+        opened.context("failed to create storage client")?;
+        let outcome = self.adopt(dir, store, cancel);
+        load::discard(dir).context(dir.display())?;
+        match outcome {
+            Err(_) if cancel.is_cancelled() => Err(STOPPED.to_owned()),
+            outcome => self.conclude(dir, outcome),
+        }
+    }
+
+    fn adopt(
         &self,
         dir: &Path,
-        coordinator: &Coordinator,
-        node: &NodeHandle,
+        store: &mut Store,
         cancel: &Cancel,
     ) -> Result<Outcome, BackupError> {
+        let Some((_, origin, forks)) = self.download(dir, Purpose::Adoption, cancel)? else {
+            return Ok(Outcome::NoBackup);
+        };
+        let cluster = store.cluster();
+        self.install(dir, cluster, (origin, forks), || store.adopt().map_err(BackupError::other))
+    }
+
+    /// Whether the node may start after its own attempt.
+    fn conclude(&self, dir: &Path, outcome: Result<Outcome, BackupError>) -> Result<(), String> {
+        match outcome {
+            Ok(Outcome::Restored) => vars::store::NUM_AUTO_RESTORES.add(1),
+            Ok(Outcome::Overtaken) => {}
+            Ok(Outcome::NoBackup) => {
+                durable::remove(dir, ORIGIN_FILE).context(dir.display())?;
+                let location = &self.settings.location;
+                log::info!(target: "rqlited", "there is no backup at {location}, starting empty");
+            }
+            Err(error) => {
+                vars::store::NUM_AUTO_RESTORES_FAILED.add(1);
+                // With the right key, the next start restores everything.
+                if !self.settings.continue_on_failure || error.is_key() {
+                    return Err(error.into());
+                }
+                // An empty cluster replaces nothing.
+                durable::remove(dir, ORIGIN_FILE).map_err(|error| error.to_string())?;
+                log::error!(target: "rqlited", "{error}, continuing with node startup anyway");
+            }
+        }
+        Ok(())
+    }
+
+    /// `None`: there is no backup, and the operator permits that.
+    fn download(
+        &self,
+        dir: &Path,
+        purpose: Purpose,
+        cancel: &Cancel,
+    ) -> Result<Option<Download>, BackupError> {
         let location = &self.settings.location;
         log::info!(target: "rqlited", "auto-restore requested, initiating download");
         let began = Instant::now();
-        let fetch =
-            |location: &Location, end: &Cancel| (self.fetch)(location, &self.keys, dir, end);
+        let fetch = |location: &Location, end: &Cancel| {
+            (self.fetch)(location, &self.keys, (dir, purpose), end)
+        };
         let fetched = self.within(DOWNLOAD_TIME_MAX, cancel, fetch);
         if let (Err(error), Some(if_missing)) = (&fetched, &self.if_missing)
             && if_missing.permits(error)
         {
-            return Ok(Outcome::NoBackup);
+            return Ok(None);
         }
-        let (fetched, mut origin, forks) = fetched
+        let (fetched, origin, forks) = fetched
             .inspect_err(|_| vars::downloader::NUM_DOWNLOADS_FAIL.add(1))
             .context("failed to download auto-restore file")?;
         vars::downloader::NUM_DOWNLOADS_OK.add(1);
@@ -202,6 +247,19 @@ impl Restore {
                 "failed to preload auto-restore data: file {location} is not a valid SQLite file"
             )));
         }
+        Ok(Some((fetched, origin, forks)))
+    }
+
+    fn restore(
+        &self,
+        dir: &Path,
+        coordinator: &Coordinator,
+        node: &NodeHandle,
+        cancel: &Cancel,
+    ) -> Result<Outcome, BackupError> {
+        let Some((fetched, origin, forks)) = self.download(dir, Purpose::Load, cancel)? else {
+            return Ok(Outcome::NoBackup);
+        };
         // Another node may have led during the download, and served. After this check, nobody has
         // written as long as the term lasts, and the load ends with the term.
         apply_committed(node)?;
@@ -211,15 +269,27 @@ impl Restore {
         if node.shared().applier.changed_index.load(Ordering::Acquire) > 0 {
             return Ok(Outcome::Overtaken);
         }
+        let cluster = node.shared().facts.cluster;
+        self.install(dir, cluster, (origin, forks), || load(&loader, fetched, cancel))
+    }
+
+    /// Records where the data come from, and lets `replace` put them in place.
+    fn install(
+        &self,
+        dir: &Path,
+        cluster: ClusterId,
+        (mut origin, forks): (Origin, Forks),
+        replace: impl FnOnce() -> Result<(), BackupError>,
+    ) -> Result<Outcome, BackupError> {
+        let location = &self.settings.location;
         log::info!(target: "store", "this node is now leader, auto-restoring from {location}");
         // A cluster that is still empty may find its own backups. It is not its own ancestor.
-        let own = origin.0.remove(&node.shared().facts.cluster.to_string());
+        let own = origin.0.remove(&cluster.to_string());
         let has_ancestor = own.is_none() || !origin.0.is_empty();
         if has_ancestor {
-            note(&origin, forks, dir, node)?;
+            note(&origin, forks, dir, cluster)?;
         }
-        load(&loader, fetched, cancel)
-            .context(format_args!("failed to auto-restore from {location}"))?;
+        replace().context(format_args!("failed to auto-restore from {location}"))?;
         if has_ancestor {
             empty_start::record(dir, false).context(dir.display())?;
         }
@@ -269,8 +339,8 @@ pub(crate) fn download(
     retry(DOWNLOADS_MAX, fetch, |error| error.may_pass()).context(name)
 }
 
-fn note(origin: &Origin, forks: Forks, dir: &Path, node: &NodeHandle) -> Result<(), BackupError> {
-    let epoch = origin.epoch(node.shared().facts.cluster, Cause::AutoRestore);
+fn note(origin: &Origin, forks: Forks, dir: &Path, cluster: ClusterId) -> Result<(), BackupError> {
+    let epoch = origin.epoch(cluster, Cause::AutoRestore);
     let written = Epoch { forks, ..epoch }.write(dir);
     written.context(dir.join(ORIGIN_FILE).display())
 }

@@ -18,7 +18,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 /// The name of the file, in the directory of the database.
-const FILE: &str = "db.sqlite.loaded";
+pub(super) const FILE: &str = "db.sqlite.loaded";
 /// Bytes between two syncs. The Raft log waits for the same disk, and must not wait until a large
 /// file is written completely.
 const SYNC_BYTES: usize = 8 * 1024 * 1024;
@@ -32,7 +32,7 @@ pub fn discard(dir: &Path) -> io::Result<()> {
     remove(dir, super::dump_file::FILE)
 }
 
-fn remove(dir: &Path, name: &str) -> io::Result<()> {
+pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
     let path = dir.join(name);
     remove_database(&path).map_err(crate::sys::access::naming(&path))
 }
@@ -103,7 +103,12 @@ impl Writer {
 
     /// Adds our own table to the loaded database, with everything that does not belong to the
     /// replaced data.
-    fn add_own_table(&mut self, path: &Path, id: LogId, command: &Command) -> Result<(), Fatal> {
+    pub(super) fn add_own_table(
+        &mut self,
+        path: &Path,
+        id: LogId,
+        command: &Command,
+    ) -> Result<(), Fatal> {
         let failed = |error| Fatal::sqlite("opening the loaded database", &error);
         // Our VFS writes in portions. The keys of clients may take a gigabyte, and one sync of that
         // would hold up the Raft log.

@@ -18,7 +18,10 @@
 //! Large SQL takes the same way in parts (`sections`), but its last entry runs it on the database
 //! (`apply::request`). Where a backup in SQL must replace the database, it is first made into
 //! a file (`dump_file`).
+//!
+//! A restore on a single node needs no log: it adopts the file where it lies (`adopt`).
 
+mod adopt;
 mod assemble;
 mod curl_damage;
 mod dump_file;
@@ -35,6 +38,7 @@ pub mod upload;
 
 #[doc(hidden)]
 pub use crate::released::load::*;
+pub use adopt::adopted_file;
 pub use assemble::discard;
 pub use curl_damage::{ADVICE as ADVICE_JOINED, is_joined_database, is_joined_text};
 pub use dump_file::is_dump;

@@ -68,6 +68,11 @@ impl<'a> Sections<'a> {
         Sections { section_bytes, ..self }
     }
 
+    /// So much of the source is not read again.
+    pub(super) fn offset(&self) -> u64 {
+        self.offset
+    }
+
     /// `None` at the end.
     ///
     /// # Errors
