@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::operate::play::{Played, Setting, play};
 use crate::operate::shrink::{contains, shrink};
 use crate::operate::text::{line, parse};
-use crate::operate::{Failure, Step, histories, life, members};
+use crate::operate::{Failure, Step, histories, life, members, space};
 use crate::report::{Report, spread_ms};
 use serde_json::json;
 use std::ops::Range;
@@ -66,21 +66,23 @@ pub fn main(args: &mut Args) -> Result<Report, String> {
     let about = args.take("about", "members".to_owned())?;
     report.set("about", about.as_str());
     match about.as_str() {
-        "members" => operate::<members::Step>(args, report),
-        "life" => operate::<life::Step>(args, report),
-        "histories" => operate::<histories::Step>(args, report),
-        other => Err(format!("--about {other:?}: members, life or histories")),
+        "members" => operate::<members::Step>(args, "fast", report),
+        "life" => operate::<life::Step>(args, "fast", report),
+        "histories" => operate::<histories::Step>(args, "fast", report),
+        // Large writes keep the processors busy.
+        "space" => operate::<space::Step>(args, "default", report),
+        other => Err(format!("--about {other:?}: members, life, histories or space")),
     }
 }
 
-fn operate<S: Step>(args: &mut Args, mut report: Report) -> Result<Report, String> {
+fn operate<S: Step>(args: &mut Args, timings: &str, mut report: Report) -> Result<Report, String> {
     let dir = args.take(
         "dir",
         std::env::temp_dir().join(format!("ferrolite-operate-{}", std::process::id())),
     )?;
     // The nodes run in the directory of their sequence, so the path must be absolute.
     let server = std::path::absolute(args.server()?).map_err(|e| e.to_string())?;
-    let setting = Setting { server, flags: args.flags_or("fast")? };
+    let setting = Setting { server, flags: args.flags_or(timings)? };
     report.set("flags", setting.flags.clone());
     let seed: u64 = args.take("seed", 1)?;
     let steps: String = args.take("steps", String::new())?;

@@ -2,8 +2,8 @@
 //!
 //! The framework makes a sequence from a seed with [`dice`], writes and reads it as [`text`], runs
 //! it ([`play`]), and finds the fewest steps that still fail ([`shrink`]). Each of [`members`],
-//! [`life`] and [`histories`] gives it a kind of [`Step`], and a [`World`] that carries those out
-//! and judges the result.
+//! [`life`], [`histories`] and [`space`] gives it a kind of [`Step`], and a [`World`] that carries
+//! those out and judges the result.
 
 mod dice;
 pub(crate) mod histories;
@@ -11,6 +11,7 @@ pub(crate) mod life;
 pub(crate) mod members;
 pub(crate) mod play;
 pub(crate) mod shrink;
+pub(crate) mod space;
 pub(crate) mod text;
 
 use play::Site;

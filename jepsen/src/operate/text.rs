@@ -36,7 +36,7 @@ pub(super) fn nodes(list: &str, count: usize) -> Result<Vec<usize>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{histories, life, members};
+    use super::super::{histories, life, members, space};
     use super::*;
 
     /// Checks the sequences of many seeds, and returns a checksum of their text.
@@ -64,10 +64,11 @@ mod tests {
                 "write n1",
                 "form n1 soon",
             ]),
+            repeat::<space::Step>(&["disk n1", "disk n5 8", "fill much"]),
         ];
         assert_eq!(
             checksums,
-            [22372934628955, 249348961003258, 85073346056386],
+            [22372934628955, 249348961003258, 85073346056386, 100875075622667],
             "a plan has changed: so have the seeds that the README names"
         );
     }

@@ -1,0 +1,92 @@
+//! A file system in memory whose size can be changed. Only the thread of its sequence and the
+//! processes that it starts see it, so it disappears with them.
+
+use crate::operator::run;
+use std::ffi::CString;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+pub(super) const MIB: u64 = 1 << 20;
+/// No sequence fills that.
+const AMPLE_BYTES: u64 = 2048 * MIB;
+const FOREIGN_FILE: &str = "of-another-program";
+
+/// Gives this thread mounts of its own.
+pub(super) fn isolate() -> Result<(), String> {
+    // SAFETY: a plain system call.
+    if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
+        return Err(format!("{}: run it as root, or under unshare -r", io::Error::last_os_error()));
+    }
+    run(Command::new("mount").args(["--make-rprivate", "/"])).map(drop)
+}
+
+pub(super) struct Disk(PathBuf);
+
+impl Disk {
+    pub(super) fn mount(path: PathBuf) -> Result<Disk, String> {
+        fs::create_dir_all(&path).map_err(|error| error.to_string())?;
+        let size = format!("size={AMPLE_BYTES}");
+        run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "disk"]).arg(&path))?;
+        Ok(Disk(path))
+    }
+
+    /// Its size, and what is free of it.
+    pub(super) fn bytes(&self) -> (u64, u64) {
+        let path = CString::new(self.0.as_os_str().as_bytes()).expect("a path has no NUL");
+        // SAFETY: zero is valid for every field.
+        let mut disk: libc::statvfs = unsafe { std::mem::zeroed() };
+        // SAFETY: the pointers are to values on this stack.
+        assert_eq!(unsafe { libc::statvfs(path.as_ptr(), &raw mut disk) }, 0, "it is mounted");
+        [disk.f_blocks, disk.f_bavail].map(|blocks| blocks as u64 * disk.f_frsize as u64).into()
+    }
+
+    /// Makes it so small that at most `free` bytes are left.
+    pub(super) fn shrink(&self, free: u64) -> Result<(), String> {
+        let (size, free_now) = self.bytes();
+        self.resize(size - free_now.saturating_sub(free))
+    }
+
+    pub(super) fn enlarge(&self) -> Result<(), String> {
+        self.resize(AMPLE_BYTES)
+    }
+
+    fn resize(&self, bytes: u64) -> Result<(), String> {
+        let option = format!("remount,size={bytes}");
+        run(Command::new("mount").args(["-o", &option]).arg(&self.0)).map(drop)
+    }
+
+    /// Another program takes all but `free` bytes.
+    pub(super) fn occupy(&self, free: u64) {
+        let Ok(file) = File::options().create(true).append(true).open(self.0.join(FOREIGN_FILE))
+        else {
+            return;
+        };
+        let taken = file.metadata().map_or(0, |file| file.len());
+        // The node may take some of it first.
+        for _ in 0..10 {
+            let more = self.bytes().1.saturating_sub(free) as libc::off_t;
+            // SAFETY: the file is open.
+            if unsafe { libc::fallocate(file.as_raw_fd(), 0, taken as libc::off_t, more) } == 0 {
+                break;
+            }
+        }
+    }
+
+    pub(super) fn is_occupied(&self) -> bool {
+        self.0.join(FOREIGN_FILE).exists()
+    }
+
+    pub(super) fn vacate(&self) {
+        let _ = fs::remove_file(self.0.join(FOREIGN_FILE));
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let _ = run(Command::new("umount").arg("-l").arg(&self.0));
+    }
+}

@@ -1,0 +1,174 @@
+//! What must hold after each step, and at the end.
+
+use super::disk::Disk;
+use super::ledger::{Answer, Write};
+use super::step::EDGE;
+use super::world::{LIMIT, World};
+use crate::client::{ask, succeeded};
+use crate::cluster::retry;
+use crate::operate::{Failure, because, failure};
+use crate::operator;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+/// A node that fills and empties its disk in a loop has an alarm now and then. That is not enough.
+const ALARM_TIME_MIN: Duration = Duration::from_secs(2);
+/// More than so many restarts, or transfers that fill the disk, are a loop.
+const REPEATS_MAX: usize = 2;
+
+impl World {
+    fn applied(&self, at: usize) -> Option<u64> {
+        let machine = Some(&self.machines[at]).filter(|machine| machine.runs())?;
+        if at == EDGE { machine.status("edge.applied_index")?.as_u64() } else { machine.applied() }
+    }
+
+    fn newest_applied(&self) -> Option<u64> {
+        self.nodes.iter().filter_map(|at| self.applied(*at)).max()
+    }
+
+    /// Whether all voters run, and no other program holds space.
+    pub(super) fn is_calm(&self) -> bool {
+        self.nodes.iter().all(|at| *at == EDGE || self.machines[*at].runs())
+            && !self.disks.values().any(Disk::is_occupied)
+    }
+
+    fn alarms(&self, at: usize) -> Vec<String> {
+        let alarms = self.machines[at].status("alarms").unwrap_or_default();
+        alarms.as_array().into_iter().flatten().map(ToString::to_string).collect()
+    }
+
+    fn describe(&self, at: usize) -> String {
+        let (machine, applied) = (&self.machines[at], self.applied(at));
+        let (alarms, log) = (self.alarms(at).join(", "), machine.last_words());
+        format!("\n  {} has applied {applied:?}, alarms [{alarms}], log {log}", machine.name)
+    }
+
+    pub(super) fn judge(&mut self) -> Result<(), Failure> {
+        let judged = self.judge_progress();
+        // This explains more than what follows from it.
+        self.judge_processes().and(judged)
+    }
+
+    fn judge_progress(&mut self) -> Result<(), Failure> {
+        let is_calm = self.is_calm();
+        let index = if is_calm { self.delete_a_row()? } else { self.newest_applied().unwrap_or(0) };
+        for at in self.nodes.clone() {
+            if self.machines[at].runs() {
+                self.is_stalled[at] = !self.catches_up(at, index, is_calm)?;
+                if is_calm && !self.is_stalled[at] {
+                    self.check_content(at, false)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_content(&self, at: usize, all: bool) -> Result<(), Failure> {
+        let machine = &self.machines[at];
+        // A node that has just started, or has installed a snapshot, may not serve yet.
+        retry(LIMIT, || match self.ledger.check(&machine.name, machine.client(LIMIT), all) {
+            Err(failure) if failure.kind == "a read fails" => Err(failure),
+            checked => Ok(checked),
+        })?
+    }
+
+    fn delete_a_row(&mut self) -> Result<u64, Failure> {
+        let delete = json!(self.ledger.begin(Write::SmallDelete));
+        let answer = retry(LIMIT, || {
+            ask(&mut self.client(LIMIT / 6), "/db/execute?raft_index", &delete, None)
+        });
+        match answer.map(|answer| answer["raft_index"].as_u64()) {
+            Ok(Some(index)) => {
+                self.ledger.answered(Answer::Acknowledged);
+                Ok(index)
+            }
+            other => {
+                let nodes: String = self.voters().into_iter().map(|at| self.describe(at)).collect();
+                failure("a small DELETE does not get through", format!("{other:?}{nodes}"))
+            }
+        }
+    }
+
+    /// False: it stays behind, and says so.
+    fn catches_up(&self, at: usize, index: u64, is_calm: bool) -> Result<bool, Failure> {
+        let mut silent_at = Instant::now();
+        let mut time_min = if self.is_stalled[at] { Duration::ZERO } else { ALARM_TIME_MIN };
+        let outcome = retry(LIMIT, || match self.applied(at) {
+            Some(applied) if applied >= index => Ok(true),
+            // A node that cannot start has only its log.
+            None if !is_calm && self.machines[at].log().contains("restarts by itself") => Ok(false),
+            _ if self.alarms(at).is_empty() => {
+                (silent_at, time_min) = (Instant::now(), ALARM_TIME_MIN);
+                Err(())
+            }
+            _ => (silent_at.elapsed() >= time_min).then_some(false).ok_or(()),
+        });
+        let text = || format!("the others are at {index}{}", self.describe(at));
+        outcome.or_else(|()| failure("a stalled node has no alarm", text()))
+    }
+
+    fn judge_processes(&mut self) -> Result<(), Failure> {
+        for at in self.nodes.clone() {
+            if let Some(status) = self.machines[at].ended() {
+                return failure("a node ended", format!("{status}{}", self.describe(at)));
+            }
+            let machine = &self.machines[at];
+            let restarts = machine.logged(&["ferrolite starting"]).len();
+            if restarts > self.starts[at] + REPEATS_MAX {
+                return failure("a node restarts in a loop", self.describe(at));
+            }
+            let is_transfer = |line: &&String| line.contains("snapshot");
+            let failed = machine.logged(&["No space left"]).iter().filter(is_transfer).count();
+            if failed > REPEATS_MAX * self.starts.iter().sum::<usize>() {
+                return failure("snapshots fill a disk in a loop", self.describe(at));
+            }
+        }
+        Ok(())
+    }
+
+    /// With enough space, all nodes catch up by themselves, and the backups are complete.
+    pub(super) fn judge_with_ample_disks(&mut self) -> Result<(), Failure> {
+        self.disks
+            .values()
+            .try_for_each(Disk::enlarge)
+            .map_err(because("a disk cannot be resized"))?;
+        let index = self.delete_a_row()?;
+        for &at in &self.nodes {
+            retry(2 * LIMIT, || (self.applied(at) >= Some(index)).then_some(()).ok_or(()))
+                .or_else(|()| failure("a node with space stays behind", self.describe(at)))?;
+            self.check_content(at, true)?;
+        }
+        if self.voters().len() > 1 {
+            let report = retry(LIMIT, || {
+                let report = succeeded(self.client(LIMIT).post("/verify", ""))?.json();
+                let is_whole = report["missing"].as_array().is_some_and(Vec::is_empty);
+                if is_whole { Ok(report) } else { Err(report.to_string()) }
+            });
+            let report = report.map_err(because("the replicas cannot be compared"))?;
+            if report["equal"] != true {
+                return failure("the hashes differ", report.to_string());
+            }
+        }
+        // A repair would hide that a replica has differed.
+        for &at in &self.nodes {
+            let names = ["\"repaired\"", "\"replicas_differ\"", "\"deviation\"", "\"damaged\""];
+            if self.alarms(at).iter().any(|alarm| names.iter().any(|name| alarm.contains(name))) {
+                return failure("a replica was wrong", self.describe(at));
+            }
+        }
+        self.judge_processes()?;
+        let Some(configuration) = &self.backups else { return Ok(()) };
+        let saved = || {
+            self.machines.iter().filter(|it| it.runs()).filter_map(|it| it.backed_up(true)).max()
+        };
+        retry(3 * LIMIT, || (saved() >= Some(index)).then_some(()).ok_or(())).or_else(|()| {
+            failure(
+                "no backup is made",
+                String::from_iter(self.voters().into_iter().map(|at| self.describe(at))),
+            )
+        })?;
+        let restored = operator::rehearse(&self.site.setting.server, configuration, &[])
+            .map_err(because("a restore fails"))?;
+        self.ledger.check("the restored node", restored.members[0].client(LIMIT), true)
+    }
+}

@@ -1,0 +1,126 @@
+//! The writes and their answers. Each write also deletes a token of its own, because a full cluster
+//! takes only deletes. So the tokens tell which were applied, and those tell the rest of the content.
+
+use super::disk::MIB;
+use crate::client::{ask, rows};
+use crate::http::Client;
+use crate::operate::{Failure, because, failure};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Two rows fill a page.
+const ROW_BYTES: u64 = 1900;
+const ROWS_PER_MIB: u64 = MIB / 2048;
+const TOKENS: u64 = 1000;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Write {
+    /// So many MiB of rows.
+    Insert(u64),
+    /// Every row.
+    Update,
+    /// Every second row, which changes every page.
+    Delete,
+    /// So many hundred documents, with a merge of the whole index.
+    Text(u64),
+    /// Only its token.
+    SmallDelete,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    Acknowledged,
+    Refused,
+    Unknown,
+}
+
+/// The token of a write is its position.
+#[derive(Default)]
+pub(super) struct Ledger(pub(super) Vec<(Write, Answer)>);
+
+fn numbers(count: u64) -> String {
+    format!("WITH RECURSIVE s(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM s LIMIT {count})")
+}
+
+impl Ledger {
+    pub(super) fn schema() -> [String; 4] {
+        [
+            "CREATE TABLE rows(id INTEGER PRIMARY KEY, version INT, body)".into(),
+            "CREATE VIRTUAL TABLE texts USING fts5(body)".into(),
+            "CREATE TABLE tokens(id INTEGER PRIMARY KEY)".into(),
+            format!("INSERT INTO tokens {} SELECT i FROM s", numbers(TOKENS)),
+        ]
+    }
+
+    /// Notes a write, and returns its statements.
+    pub(super) fn begin(&mut self, write: Write) -> Vec<String> {
+        let token = self.0.len() as u64;
+        assert!(token < TOKENS, "a sequence is short");
+        self.0.push((write, Answer::Unknown));
+        let mut statements = match write {
+            Write::Insert(mib) => vec![format!(
+                "INSERT INTO rows {} SELECT {} + i, 0, zeroblob({ROW_BYTES}) FROM s",
+                numbers(mib * ROWS_PER_MIB),
+                token * MIB
+            )],
+            Write::Update => vec!["UPDATE rows SET version = version + 1".into()],
+            Write::Delete => vec![format!("DELETE FROM rows WHERE id % 2 = {}", token % 2)],
+            Write::Text(hundreds) => vec![
+                format!(
+                    "INSERT INTO texts {} SELECT replace(hex(randomblob(1000)), 'A', ' ') FROM s",
+                    numbers(hundreds * 100)
+                ),
+                "INSERT INTO texts(texts) VALUES('optimize')".into(),
+            ],
+            Write::SmallDelete => Vec::new(),
+        };
+        statements.push(format!("DELETE FROM tokens WHERE id = {token}"));
+        statements
+    }
+
+    pub(super) fn answered(&mut self, answer: Answer) {
+        self.0.last_mut().expect("a write has begun").1 = answer;
+    }
+
+    /// Checks a replica that has applied the last write. With `content`, all rows are read.
+    pub(super) fn check(&self, name: &str, mut node: Client, content: bool) -> Result<(), Failure> {
+        let mut read = |sql: &str| {
+            let answer = ask(&mut node, "/db/query?level=none", &json!([sql]), None);
+            let answer = answer.map_err(|outcome| format!("{name}: {outcome:?}"));
+            let values = rows(&answer.map_err(because("a read fails"))?).concat();
+            Ok::<_, Failure>(Vec::from_iter(values.iter().map(|it| it.as_u64().unwrap_or(0))))
+        };
+        let left = BTreeSet::from_iter(read("SELECT id FROM tokens")?);
+        let (mut versions, mut texts) = (BTreeMap::<u64, u64>::new(), 0);
+        for (token, &(write, answer)) in (0..).zip(&self.0) {
+            let text = || format!("{name}: write {token}, {write:?}");
+            match (answer, left.contains(&token)) {
+                (Answer::Acknowledged, true) => return failure("a write is lost", text()),
+                (Answer::Refused, false) => return failure("a refused write is applied", text()),
+                (_, false) if content => match write {
+                    Write::Insert(mib) => {
+                        versions.extend((0..mib * ROWS_PER_MIB).map(|i| (token * MIB + i, 0)))
+                    }
+                    Write::Update => versions.values_mut().for_each(|version| *version += 1),
+                    Write::Delete => versions.retain(|id, _| id % 2 != token % 2),
+                    Write::Text(hundreds) => texts += hundreds * 100,
+                    Write::SmallDelete => {}
+                },
+                _ => {}
+            }
+        }
+        if !content {
+            return Ok(());
+        }
+        let expected =
+            [versions.len() as u64, versions.keys().sum(), versions.values().sum(), texts];
+        match read(
+            "SELECT count(*), sum(id), sum(version), (SELECT count(*) FROM texts) FROM rows",
+        )? {
+            found if found == expected => Ok(()),
+            found => {
+                failure("a write is half applied", format!("{name}: {found:?}, not {expected:?}"))
+            }
+        }
+    }
+}
