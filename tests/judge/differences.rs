@@ -3,11 +3,13 @@
 //!
 //! 1. **Unpredictable values.** Random numbers, the time, `rootpage`, EXPLAIN, PRAGMAs that
 //!    describe the node, and the rowids after the largest one or after a concurrent transaction.
-//!    `PRAGMA optimize` considers all tables. `optimize()` in a query fails on a read connection.
+//!    `PRAGMA optimize` considers all tables. `optimize()` in a query fails on a read connection,
+//!    and EXPLAIN compiles no foreign keys there.
 //! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and
 //!    ours less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
 //! 3. **The schema** is read again, and virtual tables are connected again, after each transaction
-//!    and after DDL that fails. Virtual tables are connected before DDL.
+//!    and after DDL that fails. Virtual tables are connected before DDL. A batch is one transaction.
+//!    A second `optimize()` in a transaction fails only on a table that has stayed connected.
 //! 4. **Refusals.** ATTACH, tables that describe the node in a write, indexes on shadow tables, and
 //!    in a request a PRAGMA that would have no effect. A request runs nothing that may rely on a
 //!    refused statement. A COMMIT fails if a deferred violation remains, even where SQLite lets the
@@ -68,7 +70,8 @@ pub fn is_same_content(found: &Part, expected: &Answer) -> bool {
 
 /// Runs the call on the database at `path`. `None`: (1, 2, 9) it has used an unpredictable value.
 pub fn expect(path: &Path, call: &Call, foreign_keys: bool) -> Option<Vec<Answer>> {
-    let before = call.route.is_hrana().then(|| std::fs::read(path).expect("a database"));
+    // There is no file before the first call.
+    let before = call.route.is_hrana().then(|| std::fs::read(path).unwrap_or_default());
     let mut outlasting = Vec::new();
     loop {
         match attempt(path, call, foreign_keys, &outlasting) {
@@ -178,7 +181,8 @@ impl Client {
         let is_unknown = describes_node(sql) // (1)
  || sql.starts_with("SELECT 'seen', * FROM noise") // (1)
             || sql == "SELECT total_changes()" && self.has_virtual; // (2)
-        let answer = self.stock.run_counted(sql, is_ddl);
+        let is_explained = sql.starts_with("EXPLAIN") && !self.route.is_session();
+        let answer = self.stock.run_counted(sql, is_ddl || is_explained);
         if has_savepoint {
             if answer.is_failure() {
                 self.stock.run("ROLLBACK TO ours"); // (3)
@@ -192,9 +196,19 @@ impl Client {
             self.route.is_session() || matches!(self.route, Route::Request | Route::AtomicRequest);
         self.is_unknown |= sql == "PRAGMA optimize" // (1)
             || sql.starts_with("SELECT optimize(") && may_be_read // (1)
+            || sql.starts_with("SELECT optimize(") && answer.meets(&Answer::failed("SQL logic error")) // (3)
             || sql.contains("secure-delete") && self.meets_bug();
         match answer {
             Answer::Done(_) if is_unknown => Answer::Any,
+            // (1)
+            Answer::Failed(text)
+                if is_unknown
+                    && (text.contains("foreign key mismatch")
+                        || text.contains("no such table: main.")
+                            && sql.starts_with("EXPLAIN DROP")) =>
+            {
+                Answer::Any
+            }
             Answer::Done(done) => Answer::Done(self.reported(done)),
             failed => failed,
         }
@@ -225,7 +239,7 @@ impl Client {
         self.has_virtual
             && starts_with_any(
                 sql,
-                &["INSERT", "WITH", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER"],
+                &["INSERT", "WITH", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER", "EXPLAIN"],
             )
             && self.stock.finds(OWNER)
             && (sql.contains("INDEX") && sql.contains("ON g_content(")
@@ -295,8 +309,8 @@ impl<'a> Request<'a> {
             self.client.stock.run("BEGIN");
         }
         let (all, mut position) = (call.statements().collect::<Vec<_>>(), 0);
-        let only_reads = call.route == Route::AtomicRequest
-            && all.iter().all(|sql| starts_with_any(sql, &["SELECT", "EXPLAIN"]));
+        let only_reads =
+            call.route == Route::AtomicRequest && call.units().iter().all(|it| self.only_reads(it));
         for unit in call.units() {
             let mut answer = Answer::DONE;
             for (at, sql) in unit.iter().enumerate() {
@@ -318,6 +332,14 @@ impl<'a> Request<'a> {
             }
         }
         self.finish()
+    }
+
+    /// (6) What follows a query that cannot be compiled never runs.
+    fn only_reads(&self, unit: &[&str]) -> bool {
+        let reads = |sql: &&str| starts_with_any(sql, &["SELECT", "EXPLAIN"]);
+        let fails = |sql: &&str| self.client.stock.run(&format!("EXPLAIN {sql}")).is_failure();
+        unit.iter().all(reads)
+            || unit[0].starts_with("SELECT") && unit.iter().take_while(|it| reads(it)).any(fails)
     }
 
     fn finish(mut self) -> Vec<Answer> {
@@ -514,12 +536,19 @@ impl Session<'_> {
             let part = &all[from..from + closed.max(1)];
             let has_temporary = part.iter().any(|sql| sql.starts_with("CREATE TEMP"));
             let before = has_temporary.then(|| std::fs::read(self.path).expect("a database"));
-            let mut settled = from;
+            let (mut settled, mut has_ddl, mut is_tainted) = (from, false, false);
             for sql in part {
                 if goes_on(&answers) {
                     answers.push(self.statement(sql, closed == 0));
                 }
-                self.client.reload_schema();
+                // (3) SQLite reads the schema again when it undoes a statement after a change of it.
+                let has_failed = answers.last().is_some_and(Answer::is_failure);
+                is_tainted |= starts_with_any(sql, &["CREATE", "DROP", "ALTER", "EXPLAIN"]);
+                let reconnects = self.client.has_virtual && !is_tainted;
+                if closed == 0 || reconnects || has_ddl && has_failed {
+                    self.client.reload_schema();
+                }
+                has_ddl |= !has_failed && starts_with_any(sql, &["CREATE", "DROP", "ALTER"]);
                 if !self.client.stock.in_transaction() {
                     settled = answers.len();
                 }

@@ -84,8 +84,8 @@ mod tests {
     use super::*;
 
     /// One word for each member, the leader first: its hash (`?` for none), then `r` for a read
-    /// replica, `!` if it deviates, `~` if it differed before, `^` if it led before, and the position
-    /// of its sender.
+    /// replica, `!` if it deviates, `~` if it differed before, `^` if it led before, and the
+    /// position of its sender.
     fn wins(members: &str) -> Option<char> {
         let ballot = |(at, word): (usize, &str)| Ballot {
             id: at.to_string(),
