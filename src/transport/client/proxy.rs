@@ -55,10 +55,10 @@ impl Proxies {
     pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Proxies {
         let find = |name: &str| {
             let both = [name.to_ascii_lowercase(), name.to_owned()];
-            let found = both
+            let mut found = both
                 .into_iter()
-                .find_map(|name| variable(&name).map(|value| (name, value.trim().to_owned())));
-            found.filter(|(_, value)| !value.is_empty())
+                .filter_map(|name| variable(&name).map(|value| (name, value.trim().to_owned())));
+            found.find(|(_, value)| !value.is_empty())
         };
         let proxy = |name: &str| {
             let (name, value) = find(name).or_else(|| find("ALL_PROXY"))?;
@@ -199,6 +199,18 @@ mod tests {
             Some(("p".to_owned(), 80))
         );
         assert_eq!(choose(&Proxies::none(), "http://a/"), None);
+    }
+
+    #[test]
+    fn an_empty_variable_does_not_hide_the_one_in_capitals() {
+        let all = proxies(&[
+            ("http_proxy", ""),
+            ("HTTP_PROXY", "p"),
+            ("no_proxy", ""),
+            ("NO_PROXY", "a"),
+        ]);
+        assert_eq!(choose(&all, "http://a/"), None);
+        assert_eq!(choose(&all, "http://b/"), Some(("p".to_owned(), 80)));
     }
 
     #[test]
