@@ -256,7 +256,7 @@ fn read_entry(
     for name in member.roles {
         role.add(roles.get(&*name).ok_or_else(|| error(format!("there is no role {name:?}")))?);
     }
-    if role.tables.is_some() && role.grants().is_none() {
+    if !role.tables.is_empty() && !role.is_restricted() {
         warn("its grants on tables limit nothing, because it may query and execute");
     }
     let expires = user.expires.filter(|text| !text.eq_ignore_ascii_case("never"));

@@ -24,7 +24,6 @@ pub use caller::{CREDENTIAL_BYTES_MAX, Callers, Credentials};
 pub use file::{CredentialFile, FileError};
 pub use operation::Operation;
 
-use crate::command::Grants;
 use crate::config::TransactionMode;
 use crate::sys::{clock, random};
 use attempts::Attempts;
@@ -32,7 +31,7 @@ use memory::{Finding, Memory};
 use names::Refusal;
 use parking_lot::{Mutex, RwLock};
 use password::{Password, PasswordHash};
-use roles::Role;
+use roles::{Combinations, LazyGrants, Role};
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -152,6 +151,9 @@ impl Permissions {
 /// Most clients whose passwords wait to be checked against a slow hash. Each blocks a worker of the
 /// HTTP engine, which has 64 unless `-http-workers` says otherwise.
 const WAITING_MAX: usize = 48;
+/// An edge replica joins that queue only while it is shorter than this. A whole fleet returns at
+/// once, and asks again by itself.
+const WAITING_MAX_FOR_EDGES: usize = 6;
 /// When a client should retry if the queue is full.
 const BUSY_WAIT: Duration = Duration::from_secs(1);
 
@@ -172,7 +174,7 @@ struct User {
     proven: OnceLock<blake3::Hash>,
     permissions: Permissions,
     /// With those of everybody.
-    grants: Option<Arc<Grants>>,
+    grants: Option<Arc<LazyGrants>>,
     /// Its own entry has the permission `changes`, and no grants.
     sees_all_changes: bool,
     /// Microseconds since the Unix epoch.
@@ -189,7 +191,7 @@ enum Secret {
 /// The users of one version of the file.
 struct Users {
     everybody: Permissions,
-    everybodys_grants: Option<Arc<Grants>>,
+    everybodys_grants: Option<Arc<LazyGrants>>,
     /// The names that have had grants in any version since the start. Requests that were admitted
     /// by grants may outlast them; those of all other users need no second check.
     ever_restricted: HashSet<String>,
@@ -338,6 +340,9 @@ impl AccessControl {
         // The grants of everybody are not for a wrong password: they would hide it from its client.
         let own = match caller.is_anonymous() {
             true => Ok(Some(Permissions::default())),
+            false if needed == Permissions::REPLICATE => {
+                guard.authenticate_within(caller, origin, WAITING_MAX_FOR_EDGES)
+            }
             false => guard.authenticate(caller, origin),
         };
         match own {
@@ -398,12 +403,22 @@ impl Guard {
         caller: &Credentials,
         origin: Option<Origin>,
     ) -> Result<Finding, Duration> {
+        self.authenticate_within(caller, origin, WAITING_MAX)
+    }
+
+    /// The same for a client that does not wait for a slow hash behind `waiting_max` others.
+    fn authenticate_within(
+        &self,
+        caller: &Credentials,
+        origin: Option<Origin>,
+        waiting_max: usize,
+    ) -> Result<Finding, Duration> {
         let has_expired = || {
             let users = self.users.read();
             let expires_us = users.named.get(caller.username()).and_then(|user| user.expires_us);
             expires_us.is_some_and(|at| at <= clock::wall_us())
         };
-        let finding = self.check_password(caller, origin)?;
+        let finding = self.check_password(caller, origin, waiting_max)?;
         if finding.is_some_and(|own| own.has(Permissions::EXPIRING)) && has_expired() {
             self.audit(caller, origin, Refusal::Expired);
             return Ok(None);
@@ -415,6 +430,7 @@ impl Guard {
         &self,
         caller: &Credentials,
         origin: Option<Origin>,
+        waiting_max: usize,
     ) -> Result<Finding, Duration> {
         let (users, fingerprint) = {
             let users = self.users.read();
@@ -437,12 +453,19 @@ impl Guard {
         };
         let is_client = origin.is_some_and(|origin| !origin.is_node());
         self.may_guess(attempts, caller, origin)?;
-        let finding = match users.compare_plain(caller) {
+        let proven = users.compare_proven(caller, &self.key);
+        // A guess that the fast comparison refutes counts at once, or many could be made together.
+        // It still takes the time of a slow hash.
+        let is_counted = proven == Some(None);
+        if let Some(origin) = origin.filter(|_| is_counted) {
+            attempts.failed(origin, caller.username(), Instant::now());
+        }
+        let finding = match users.compare_plain(caller).or(proven.flatten()) {
             Some(permissions) => Some(permissions),
             None => match users.slow_hash_for(caller) {
                 None => None,
                 Some(hash) => {
-                    let _slot = self.waiting_slot(is_client)?;
+                    let _slot = self.waiting_slot(is_client, waiting_max)?;
                     let permit = if is_client { &self.client_permit } else { &self.node_permit };
                     let _permit = permit.lock();
                     // The same client may have sent several requests at the same time.
@@ -450,7 +473,9 @@ impl Guard {
                     if let Some(finding) = users.memory.recall(&fingerprint, now) {
                         return Ok(finding);
                     }
-                    self.may_guess(attempts, caller, origin)?;
+                    if !is_counted {
+                        self.may_guess(attempts, caller, origin)?;
+                    }
                     let fits = hash.fits(caller.password());
                     users
                         .named
@@ -465,7 +490,9 @@ impl Guard {
         if finding.is_none()
             && let Some(origin) = origin
         {
-            attempts.failed(origin, caller.username(), now);
+            if !is_counted {
+                attempts.failed(origin, caller.username(), now);
+            }
             self.audit(caller, Some(origin), Refusal::Credentials);
         }
         users.memory.remember(fingerprint, finding, now);
@@ -485,10 +512,14 @@ impl Guard {
     }
 
     /// Other nodes always get a slot: they have one connection each.
-    fn waiting_slot(&self, is_client: bool) -> Result<WaitingSlot<'_>, Duration> {
+    fn waiting_slot(
+        &self,
+        is_client: bool,
+        waiting_max: usize,
+    ) -> Result<WaitingSlot<'_>, Duration> {
         let slot = WaitingSlot(&self.waiting);
         let before = self.waiting.fetch_add(1, Ordering::Relaxed);
-        if is_client && before >= WAITING_MAX { Err(BUSY_WAIT) } else { Ok(slot) }
+        if is_client && before >= waiting_max { Err(BUSY_WAIT) } else { Ok(slot) }
     }
 }
 
@@ -511,14 +542,14 @@ impl Users {
         // If two entries have the same name, the later one is valid.
         let everybody = file.entries.iter().rfind(|entry| entry.username == EVERYBODY);
         let common = everybody.map(|entry| entry.role.clone()).unwrap_or_default();
-        let mut distinct = HashSet::new();
+        let mut combinations = Combinations::default();
         let mut resolve = |own: &Role| {
             let mut role = common.clone();
             role.add(own);
-            let Some(grants) = role.grants().map(Arc::new) else { return (own.permissions, None) };
-            // Thousands of devices may have the same role.
-            distinct.insert(Arc::clone(&grants));
-            (own.permissions.with(Permissions::GRANTED), distinct.get(&grants).cloned())
+            match combinations.grants(role) {
+                None => (own.permissions, None),
+                grants => (own.permissions.with(Permissions::GRANTED), grants),
+            }
         };
         let (permissions, everybodys_grants) = resolve(&common);
         let mut users = Users {
@@ -547,7 +578,7 @@ impl Users {
                 permissions = permissions.with(Permissions::EXPIRING);
             }
             users.ever_restricted.extend(grants.iter().map(|_| entry.username.clone()));
-            let sees_all_changes = entry.role.tables.is_none()
+            let sees_all_changes = entry.role.tables.is_empty()
                 && permissions.include(Permissions::of(&[Permission::Changes]));
             let user = User {
                 sees_all_changes,
@@ -874,6 +905,38 @@ mod tests {
             .replace(&CredentialFile::parse(file.as_bytes()).expect("valid"))
             .expect("random numbers");
         assert_eq!(check("a", Origin::of_node(address)), Verdict::Permitted);
+    }
+
+    #[test]
+    fn edge_replicas_leave_room_in_the_queue_and_need_one_slow_hash_each() {
+        let access = AccessControl::of(&mixed()).expect("random numbers");
+        let waiting = &access.guard.as_ref().expect("on").waiting;
+        let check = |password: &str, address| {
+            access.check(&caller("ann", password), client(address), &[Permission::Query])
+        };
+        waiting.store(WAITING_MAX_FOR_EDGES, Ordering::Relaxed);
+        let verdict = access.check_replicate(&caller("ann", "ann"), client("10.0.0.1"));
+        assert_eq!(
+            (verdict, check("ann", "10.0.0.1")),
+            (Verdict::Later(BUSY_WAIT), Verdict::Permitted)
+        );
+
+        waiting.store(WAITING_MAX, Ordering::Relaxed);
+        assert_eq!(check("ann", "10.0.0.2"), Verdict::Permitted);
+        // A full queue gives no free guesses.
+        (0..10).for_each(|guess| _ = check(&guess.to_string(), "10.0.0.3"));
+        assert!(matches!(check("ann", "10.0.0.3"), Verdict::Later(_)));
+    }
+
+    #[test]
+    fn users_with_the_same_roles_share_their_grants() {
+        let access = access(
+            r#"[{"role": "r", "tables": {"t": ["read"]}}, {"username": "a", "password": "p", "roles": ["r"]},
+                {"username": "b", "password": "p", "roles": ["r"]}]"#,
+        );
+        let [a, b] =
+            ["a", "b"].map(|name| access.grants_on_changes(&caller(name, "p")).expect("a role"));
+        assert!(Arc::ptr_eq(&a, &b));
     }
 
     #[test]

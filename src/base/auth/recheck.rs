@@ -1,6 +1,6 @@
 //! After a reload, every open connection is checked again. With thousands of hashed passwords that
 //! would take minutes, in which a removed user stays in. So the new users inherit what needs no
-//! slow hash.
+//! slow hash. For the same reason, a fleet's next requests need none.
 
 use super::memory::Finding;
 use super::{Credentials, Secret, User, Users};
@@ -34,10 +34,20 @@ impl Users {
         caller: &Credentials,
         key: &[u8; blake3::KEY_LEN],
     ) -> Option<Finding> {
-        let Some(user) = self.named.get(caller.username()) else {
-            return self.removed.contains(caller.username()).then_some(None);
-        };
-        let is_right = *user.proven.get()? == blake3::keyed_hash(key, caller.password().as_bytes());
-        is_right.then_some(Some(user.permissions))
+        if self.removed.contains(caller.username()) {
+            return Some(None);
+        }
+        self.compare_proven(caller, key).filter(Option::is_some)
+    }
+
+    /// Compares with the password that the slow hash has accepted. `None`: it has accepted none.
+    pub(super) fn compare_proven(
+        &self,
+        caller: &Credentials,
+        key: &[u8; blake3::KEY_LEN],
+    ) -> Option<Finding> {
+        let given = blake3::keyed_hash(key, caller.password().as_bytes());
+        let user = self.named.get(caller.username())?;
+        Some((*user.proven.get()? == given).then_some(user.permissions))
     }
 }

@@ -10,14 +10,49 @@ use super::{AccessControl, Callers, Credentials, Operation, Permission, Permissi
 use crate::command::{Grants, Right, TableRights};
 use crate::text::lint::is_comment;
 use serde_json::{Map, Value};
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
 
 /// What a role gives, or a user's entry with all its roles.
 #[derive(Clone, Default)]
 pub(super) struct Role {
     pub permissions: Permissions,
-    /// `None`: there is no key `tables`.
-    pub tables: Option<TableRights>,
+    /// One for each key `tables`. Thousands of users may share them.
+    pub tables: Vec<Arc<TableRights>>,
+}
+
+/// The grants of one combination of roles. They are merged when a user first needs them.
+pub(super) struct LazyGrants {
+    role: Role,
+    merged: OnceLock<Arc<Grants>>,
+}
+
+impl LazyGrants {
+    pub fn get(&self) -> Arc<Grants> {
+        let merge = || {
+            let mut tables = TableRights::default();
+            self.role.tables.iter().for_each(|more| tables.add(more));
+            let [reads, writes] = self.role.may_query_and_execute();
+            Arc::new(Grants::new(tables, reads, writes))
+        };
+        Arc::clone(self.merged.get_or_init(merge))
+    }
+}
+
+/// Gives all users with the same roles the same grants.
+#[derive(Default)]
+pub(super) struct Combinations(HashMap<(Vec<*const TableRights>, [bool; 2]), Arc<LazyGrants>>);
+
+impl Combinations {
+    /// `None`: the permissions alone say what the user may do.
+    pub fn grants(&mut self, role: Role) -> Option<Arc<LazyGrants>> {
+        if !role.is_restricted() {
+            return None;
+        }
+        let key = (role.tables.iter().map(Arc::as_ptr).collect(), role.may_query_and_execute());
+        let new = || Arc::new(LazyGrants { role, merged: OnceLock::new() });
+        Some(Arc::clone(self.0.entry(key).or_insert_with(new)))
+    }
 }
 
 impl Role {
@@ -40,9 +75,7 @@ impl Role {
                         role.permissions = role.permissions.with(more);
                     }
                 }
-                "tables" => {
-                    role.add(&Role { tables: Some(read_tables(value)?), ..Role::default() })
-                }
+                "tables" => role.tables.push(Arc::new(read_tables(value)?)),
                 _ if is_comment(key) => {}
                 _ => {
                     return Err(format!("{key:?} is unknown; the keys are role, perms and tables"));
@@ -54,17 +87,17 @@ impl Role {
 
     pub fn add(&mut self, other: &Role) {
         self.permissions = self.permissions.with(other.permissions);
-        if let Some(tables) = &other.tables {
-            self.tables.get_or_insert_default().add(tables);
-        }
+        self.tables.extend_from_slice(&other.tables);
     }
 
-    /// `None`: the permissions alone say what the user may do.
-    pub fn grants(&self) -> Option<Grants> {
-        let has = |permission| self.permissions.include(Permissions::of(&[permission]));
-        let (reads, writes) = (has(Permission::Query), has(Permission::Execute));
-        let tables = self.tables.clone().filter(|_| !(reads && writes))?;
-        Some(Grants::new(tables, reads, writes))
+    /// Whether grants on tables limit what the user may do.
+    pub fn is_restricted(&self) -> bool {
+        !self.tables.is_empty() && self.may_query_and_execute().contains(&false)
+    }
+
+    fn may_query_and_execute(&self) -> [bool; 2] {
+        [Permission::Query, Permission::Execute]
+            .map(|permission| self.permissions.include(Permissions::of(&[permission])))
     }
 }
 
@@ -129,9 +162,9 @@ impl AccessControl {
             let user = users.named.get(caller.username()).filter(|_| is_known);
             match user {
                 Some(user) if users.everybody.with(user.permissions).include(needed) => Ok(None),
-                Some(user) => user.grants.clone().map(Some).ok_or(Unauthorized),
+                Some(user) => Ok(Some(user.grants.as_ref().ok_or(Unauthorized)?.get())),
                 None if caller.is_anonymous() => {
-                    users.everybodys_grants.clone().map(Some).ok_or(Unauthorized)
+                    Ok(Some(users.everybodys_grants.as_ref().ok_or(Unauthorized)?.get()))
                 }
                 None => Err(Unauthorized),
             }
@@ -157,13 +190,14 @@ impl AccessControl {
     pub fn grants_on_changes(&self, caller: &Credentials) -> Option<Arc<Grants>> {
         let guard = self.guard.as_ref()?;
         let users = Arc::clone(&guard.users.read());
-        match (users.named.get(caller.username()), &users.everybodys_grants) {
+        let grants = match (users.named.get(caller.username()), &users.everybodys_grants) {
             // A name alone can only take rights away.
             (Some(user), common) if common.is_none() || guard.is_known(caller) => {
-                user.grants.clone().filter(|_| !user.sees_all_changes)
+                user.grants.as_ref().filter(|_| !user.sees_all_changes)
             }
-            (_, common) => common.clone(),
-        }
+            (_, common) => common.as_ref(),
+        };
+        grants.map(|it| it.get())
     }
 
     /// Stands for the user to whom an idempotency key belongs. All callers who are no user count as
