@@ -84,8 +84,9 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
     if is_dry && !has_database() {
         return Ok(print(&format!("{:12}{owner}\n{:12}none\n{listing}", "node", "database")));
     }
+    let damage = damage(&dir.join(DATABASE_FILE))?;
     let held = inventory::inspect(dir, &lock).inspect_err(|_| _ = print(&listing))?;
-    let mut text = describe(dir, &owner, &held) + &listing;
+    let mut text = describe(dir, &owner, &held) + &damage + &listing;
     if !is_dry {
         if held.is_blank() {
             open::refuse_empty_start(dir)?;
@@ -101,6 +102,18 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
         );
     }
     Ok(print(&text))
+}
+
+/// Reads every page. Empty if none is damaged.
+fn damage(database: &Path) -> Result<String> {
+    let pages = db::checksums::scan_closed(database)?;
+    Ok(db::checksums::report(database, &pages).map_or_else(String::new, |found| {
+        format!(
+            "{:12}{found}\n\nThis database is damaged, and no other node can copy it. If another \
+             node is intact, recover that one instead.\n",
+            "damaged"
+        )
+    }))
 }
 
 /// Returns the text for the operator.

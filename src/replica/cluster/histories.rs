@@ -127,7 +127,9 @@ impl<'a> View<'a, '_> {
         // A node that was removed stays out, until it is started with `-join`.
         let is_wanted = own.members.iter().any(|it| it.id == *me)
             || own.files.is_some() && settings.seeks_peers();
-        let can_join = is_wanted && other.leader.is_some() && !other.has_id(me);
+        // It may have the last sound copy, and would get none in its place.
+        let is_spare = other.is_damaged && own.is_replica(settings);
+        let can_join = is_wanted && other.leader.is_some() && !other.has_id(me) && !is_spare;
         Some(match own.is_replica(settings) {
             is_replica if can_join && (is_replica || is_expected) => Verdict::Follow(other),
             true => Verdict::Serve,

@@ -5,13 +5,14 @@
 //! question = {"entry": index or null, "conflict": the caller's address or null,
 //!             "clone": the caller's id and address, or null}
 //! answer   = {"address", "epoch", "leader", "voters", "replicas", "seeks", "blank", "outlived_by",
-//!             "entry"}
+//!             "damaged", "entry"}
 //!            only the first two while the store is closed
 //! ```
 //!
 //! Earlier releases refuse the call. Of them, only `Call::Meta` is known.
 
 use super::step::{Context, Step, ask_all, read_entry};
+use crate::db::checksums;
 use crate::net::call::{Call, CallAnswer, NodeInfo};
 use crate::net::handshake::{clone_text, printable};
 use crate::node::epoch::{Epoch, Mark, parse_cluster};
@@ -40,6 +41,8 @@ pub(super) struct Neighbour {
     pub seeks: bool,
     /// Its database holds no write yet.
     pub is_blank: bool,
+    /// Its database is damaged, so it can send no snapshot.
+    pub is_damaged: bool,
     /// The ancestors whose leader it has seen go on without it.
     pub outlived_by: Vec<ClusterId>,
     /// Its entry at the index in the question.
@@ -60,6 +63,7 @@ impl Neighbour {
             replicas: ids("replicas"),
             seeks: answer["seeks"] == true,
             is_blank: answer["blank"] == true,
+            is_damaged: answer["damaged"] == true,
             outlived_by: outlived_by.filter_map(parse_cluster).collect(),
             entry: answer["entry"].as_str().and_then(Mark::parse),
             address,
@@ -182,6 +186,10 @@ impl Context<'_> {
         answer["leader"] = json!(own.leader);
         answer["seeks"] = json!(own.seeks(&self.settings));
         answer["blank"] = json!(!self.holds_writes());
+        if let Some(node) = self.watched.get().map(|watched| &watched.node) {
+            let has_bad_pages = !checksums::damaged_pages(node.readers().path()).is_empty();
+            answer["damaged"] = json!(has_bad_pages || node.shared().damage.is_proven());
+        }
         let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
         answer["outlived_by"] = ancestors.map(ToString::to_string).collect();
         let entry = request["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));

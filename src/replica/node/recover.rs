@@ -15,7 +15,7 @@ use crate::command::{Command, FeatureLevel, codec};
 use crate::db::Supervised;
 use crate::db::applying::Applying;
 use crate::db::changes::{ForkPoint, Wanted};
-use crate::db::{Fatal, Item, Writer, WriterOptions};
+use crate::db::{Fatal, Item, Writer, WriterOptions, checksums};
 use crate::sys::random;
 use raft::wal::{Batch, Wal, WalError, WalOptions};
 use raft::{
@@ -436,6 +436,8 @@ impl Store {
             return Ok(());
         }
         self.apply_all()?;
+        // Read replicas keep their data while this node knows that its own is damaged.
+        checksums::scrub(self.writer.path(), &mut |_| true)?;
         let applied = self.writer.force_membership(&membership.encode())?;
         if applied.index > self.found.first.index {
             self.wal.reset_to(applied)?;

@@ -28,6 +28,10 @@ const ADVICE_MEMBER: &str = "This node repairs itself as soon as a healthy node 
 const ADVICE_ALONE: &str = "No other voter can repair it, and old backups are kept. Stop the node, \
      run ferrolite restore BACKUP NEW_DIRECTORY on a healthy disk, and start it there. Without a \
      backup, GET /db/backup?fmt=sql&noleader saves what can be read";
+const ADVICE_INDEX: &str = "No other voter can repair it, but only indexes are damaged, so GET \
+     /db/backup?fmt=sql&noleader saves every row. Load that dump into a new node on a healthy disk";
+const ADVICE_EDGE: &str = "An edge replica that is up to date has all rows too: its GET /db/backup \
+     can be loaded into a new node";
 const ADVICE_REPLICA: &str = "This node repairs itself as soon as it reaches a read replica with an identical, intact \
      database";
 
@@ -77,6 +81,13 @@ impl Found {
             false => format!("the checksum is wrong in {}", names.join(", ")),
         };
         Some(format!("the database file is damaged, so its disk may be failing: {what}"))
+    }
+
+    /// Whether all tables are known to be intact.
+    fn is_in_indexes(&self) -> bool {
+        let is_index =
+            |page| matches!(self.owners.get(page), Some(Some(it)) if it.starts_with("index "));
+        !self.pages.is_empty() && self.flaw.is_none() && self.pages.iter().all(is_index)
     }
 }
 
@@ -172,12 +183,18 @@ impl SharedState {
     /// What is damaged, and what to do about it.
     pub(crate) fn damage_report(&self) -> Option<String> {
         let finding = self.damage.finding()?;
+        let is_in_indexes = self.damage.found.lock().is_in_indexes();
+        let alone = match (is_in_indexes, self.is_followed.load(Ordering::Relaxed)) {
+            (true, _) => ADVICE_INDEX.to_owned(),
+            (false, true) => format!("{ADVICE_ALONE}. {ADVICE_EDGE}"),
+            (false, false) => ADVICE_ALONE.to_owned(),
+        };
         Some(match self.has_other_voters() {
             true => format!("{finding}. {ADVICE_MEMBER}"),
             false if self.raft.members.lock().len() > 1 => {
-                format!("{finding}. {ADVICE_REPLICA}. Otherwise: {ADVICE_ALONE}")
+                format!("{finding}. {ADVICE_REPLICA}. Otherwise: {alone}")
             }
-            false => format!("{finding}. {ADVICE_ALONE}"),
+            false => format!("{finding}. {alone}"),
         })
     }
 
