@@ -60,6 +60,7 @@ pub(super) struct Parts {
 pub(super) struct HttpApi {
     pub engine: Engine,
     pub streams: Arc<Streams>,
+    pub coordinator: Arc<Coordinator>,
     queue: QueueHandle,
     queue_thread: JoinHandle<()>,
     pub following: Following,
@@ -97,7 +98,8 @@ impl HttpApi {
         ferrolite_api::http::revocation::start(access, coordinator, engine.executor())
             .context("failed to start the thread for removed users")?;
         log::info!(target: "http", "service listening on {}", config.http.addr);
-        Ok(HttpApi { engine, streams, queue, queue_thread, following })
+        let coordinator = Arc::clone(coordinator);
+        Ok(HttpApi { engine, streams, coordinator, queue, queue_thread, following })
     }
 
     /// Takes no new requests, finishes those under way, and writes the queued writes. Gives the

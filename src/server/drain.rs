@@ -1,6 +1,7 @@
 //! Moves the clients to other nodes before a stop, so that no request fails
 //! (`-http-shutdown-delay`). Runs on the main thread.
 
+use super::api::HttpApi;
 use super::{Server, hands_over};
 use crossbeam_channel::{TryRecvError, bounded};
 use ferrolite_base::config::Config;
@@ -10,39 +11,53 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Server {
+impl HttpApi {
     /// Each wait after `delay` takes `-http-shutdown-timeout` at most. `skip` ends them all.
-    pub(super) fn drain(&self, config: &Config, delay: Duration, skip: &Cancel) {
+    /// `hand_over` runs first, until the given time at most.
+    pub(super) fn drain(
+        &self,
+        config: &Config,
+        delay: Duration,
+        skip: &Cancel,
+        hand_over: impl FnOnce(Instant),
+    ) {
         let (began, timeout) = (Instant::now(), config.http.shutdown_timeout);
-        self.core.api.engine.end_keep_alive();
-        self.core.coordinator.restart.begin_drain();
+        self.engine.end_keep_alive();
+        self.coordinator.restart.begin_drain();
         log::info!(
             target: "http",
             "/readyz fails from now on, and the node serves for another {delay:?} (-http-shutdown-delay). A second signal skips that"
         );
-        if hands_over(config) {
-            self.hand_over_between_transactions(began + delay + timeout, skip);
-        }
+        hand_over(began + delay + timeout);
         skip.sleep(delay.saturating_sub(began.elapsed()));
 
         // The clients of these transactions may know no other node, so the port stays open.
-        let open = self.core.api.streams.held();
+        let open = self.streams.held();
         if !open.is_empty() {
             log::info!(target: "http", "the port stays open for {} transactions", open.len());
         }
-        poll(began + delay + timeout, skip, || self.core.api.streams.held().is_disjoint(&open));
+        poll(began + delay + timeout, skip, || self.streams.held().is_disjoint(&open));
 
         // A proxy without health checks brings new transactions until it is refused. Other nodes
         // forward the rest of their requests.
         log::info!(target: "http", "closing the HTTP port");
-        self.core.api.engine.close_port();
-        let is_drained =
-            || self.core.api.engine.is_drained() && self.core.api.streams.held().is_empty();
+        self.engine.close_port();
+        let is_drained = || self.engine.is_drained() && self.streams.held().is_empty();
         if !poll(Instant::now() + timeout, skip, is_drained) {
             let why =
                 if skip.is_cancelled() { "a second signal" } else { "-http-shutdown-timeout" };
             log::warn!(target: "http", "{why} has ended the wait for open transactions and requests");
         }
+    }
+}
+
+impl Server {
+    pub(super) fn drain(&self, config: &Config, delay: Duration, skip: &Cancel) {
+        self.core.api.drain(config, delay, skip, |until| {
+            if hands_over(config) {
+                self.hand_over_between_transactions(until, skip);
+            }
+        });
     }
 
     /// A change of the leader takes the write lock from its holder, whose commit may then conflict.

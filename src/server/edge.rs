@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 pub(super) struct EdgeServer {
-    api: HttpApi,
+    pub api: HttpApi,
     follower: Follower,
     slow_log: Arc<Mutex<Option<SlowLog>>>,
     timer: Timer,
@@ -70,8 +70,8 @@ impl EdgeServer {
             .map_or(FeatureLevel::NEWEST, |level| FeatureLevel(level).min(FeatureLevel::NEWEST));
         let options: NodeOptions = node_options(config, false);
         let settings = (options, level_max, config.metered_link);
-        let follower =
-            Follower::start(upstream, settings, &coordinator, Arc::clone(&source), serve);
+        let parts = (Arc::clone(&source), following.hub());
+        let follower = Follower::start(upstream, settings, &coordinator, parts, serve);
         let follower = follower.map_err(Error::msg).context("failed to open store")?;
 
         let discovery = disco::open(config, reloader).map_err(Error::msg)?;

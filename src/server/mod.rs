@@ -99,6 +99,9 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
         }
         systemd::stopping();
+        if let Some(delay) = config.shutdown_delay {
+            server.api.drain(config, delay, &events.second_signal, |_| ());
+        }
         server.stop(config);
         return Ok(());
     }

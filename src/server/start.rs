@@ -66,6 +66,7 @@ pub(super) fn start(
     report_to(events, &cluster);
     let following = api::following()?;
     let source = Source::new(&coordinator, &config.data_dir, &config.node_id, true);
+    source.adopt(config.adopted.clone());
     let parts =
         api::Parts { listeners, access, https, discovery, following, source: Arc::clone(&source) };
     let api = HttpApi::start(config, launch, reloader, &coordinator, parts)?;

@@ -306,7 +306,10 @@ impl Handler for Front {
             Some(path) if router::takes_database(&path) => {
                 file_bytes_max(&self.api.config.data_dir)
             }
-            Some(path) if path == router::IMPORT || path == SNAPSHOT_PATH => SCRATCH_BYTES_MAX,
+            Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
+            Some(path) if path == SNAPSHOT_PATH => {
+                self.services.as_ref().map_or(0, |it| it.source.hashes_bytes_max())
+            }
             _ => 0,
         })
     }

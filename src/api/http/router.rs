@@ -218,7 +218,7 @@ static ROUTES: &[Route] = &[
     route(TRANSACTIONS, Prefix, POST, &[], streams::unavailable).typed(JSON).measured(&TRANSACTION),
     route(ACTIVITY, Exact, GET_DELETE, &[], activity::unavailable).typed(JSON),
     route(ACTIVITY_ID, Prefix, DELETE, &[], activity::unavailable).typed(JSON),
-    route(LOG_PATH, Exact, GET, &[], edge::unavailable),
+    route(LOG_PATH, Exact, GET_POST, &[], edge::unavailable),
     route(SNAPSHOT_PATH, Exact, GET_POST, &[], edge::unavailable),
     route("/v2/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
     route("/v3/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),

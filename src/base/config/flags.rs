@@ -174,6 +174,9 @@ pub const FLAGS: &[Flag] = &{
 /// The table. It is sorted by name, because [`find`] searches it by bisection.
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[
+    ours("adopt-edges", List, Cluster,
+        "Tell the edge replicas of the clusters with these IDs to replace their data with this cluster's. Give it to every member.")
+        .takes("ID,..."),
     row("auth", Text(""), Http, Active,
         "Path of the JSON file that names users, passwords or their hashes (see ferrolite hash-password), and permissions. \
         It is reloaded when it changes. Empty: no authentication.").takes(FILE).common(),
@@ -411,6 +414,7 @@ mod tests {
         assert_eq!(
             ours,
             [
+                "adopt-edges",
                 "busy-poll",
                 "changes-age",
                 "changes-size",

@@ -1,18 +1,19 @@
-//! The flags of an edge replica.
+//! The flags of an edge replica, and the one with which a cluster adopts them.
 
 use super::flags::FLAGS;
 use super::{CertificateFiles, RawFlags, certificate_files, path};
+use raft::ClusterId;
 use std::path::PathBuf;
 
 /// Flags that begin like this ask for something that only a member does.
 const OF_MEMBERS: [&str; 14] = [
+    "adopt-edges",
     "auto-backup",
     "auto-restore",
     "bootstrap-expect",
     "cdc-config",
     "cluster-key",
     "disco-",
-    "http-shutdown-delay",
     "join",
     "node-ca-cert",
     "node-cert",
@@ -31,6 +32,16 @@ pub struct Follow {
     pub certificate: Option<CertificateFiles>,
     /// `-node-id`, if it is given.
     pub name: Option<String>,
+}
+
+/// `-adopt-edges`. The error is a value that is no cluster ID.
+pub(super) fn adopted(raw: &RawFlags) -> Result<Vec<ClusterId>, &str> {
+    let mut clusters = Vec::new();
+    for text in raw.list("adopt-edges").iter().map(|it| it.trim()) {
+        let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
+        clusters.push(ClusterId(id.ok_or(text)?));
+    }
+    Ok(clusters)
 }
 
 impl Follow {
@@ -55,6 +66,11 @@ impl Follow {
                 .find(|flag| starts.iter().any(|start| flag.name.starts_with(start)))
                 .map(|it| it.name)
         };
+        if let Err(text) = adopted(raw) {
+            return Some(format!(
+                "-adopt-edges takes cluster IDs of 32 hexadecimal digits, as GET /edges shows them, not {text:?}"
+            ));
+        }
         let Some(follow) = Follow::from_flags(raw) else {
             return changed(&["follow-"]).map(|flag| format!("-{flag} needs -follow"));
         };

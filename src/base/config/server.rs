@@ -2,6 +2,7 @@
 
 use super::{Config, Follow, RawFlags, TransactionMode, duration, interval, unless_zero};
 use crate::text::size;
+use raft::ClusterId;
 use std::ops::Deref;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ pub struct ServerConfig {
     pub base: Config,
     /// `None`: the node is a member, and no edge replica.
     pub follow: Option<Follow>,
+    /// `-adopt-edges`.
+    pub adopted: Vec<ClusterId>,
     /// `-metered-link`.
     pub metered_link: bool,
     /// `-feature-level-max`. `None`: the level is not held.
@@ -37,6 +40,7 @@ impl ServerConfig {
         ServerConfig {
             base,
             follow: Follow::from_flags(raw),
+            adopted: super::follow::adopted(raw).unwrap_or_default(),
             metered_link: raw.bool("metered-link"),
             level_max: unless_zero(raw.uint("feature-level-max")),
             busy_poll: duration(raw.duration_ns("busy-poll")),

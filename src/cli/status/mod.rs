@@ -1,5 +1,6 @@
 //! `ferrolite status`: the state of a cluster on one screen. `survey` asks, `report` concludes.
 
+mod fleet;
 mod report;
 mod survey;
 

@@ -1,5 +1,6 @@
 //! What `ferrolite status` concludes from the answers, as JSON and as text. It asks nothing.
 
+use super::fleet;
 use super::survey::{Member, Survey};
 use ferrolite_base::text::time::parse_us;
 use ferrolite_base::text::{columns, duration, escape_controls};
@@ -17,6 +18,8 @@ pub(super) struct Report {
     members: Vec<MemberState>,
     /// The part `edge` of `/status`, if the node is an edge replica.
     edge: Option<Value>,
+    /// The edge replicas that follow the cluster, as `GET /edges` lists them.
+    edges: Vec<Value>,
     /// `None`: the leader could not be asked.
     backups: Option<Vec<Backup>>,
     alarms: Vec<Alarm>,
@@ -104,7 +107,7 @@ impl Member {
 }
 
 impl Report {
-    pub fn of(Survey { own, members }: &Survey) -> Report {
+    pub fn of(Survey { own, members, edges }: &Survey) -> Report {
         let leader =
             members.iter().find(|it| it.entry["leader"] == true && it.entry["reachable"] == true);
         let states: Vec<_> = members.iter().map(|member| member.state(leader)).collect();
@@ -141,6 +144,7 @@ impl Report {
             feature_level: own["upgrade"]["level"].as_u64(),
             members: states,
             edge,
+            edges: edges.clone(),
             backups: leader.and_then(Member::known_status).map(backups_of),
             alarms,
             unknown,
@@ -196,7 +200,10 @@ impl Report {
         for Alarm { node, name, detail } in &self.alarms {
             line("Alarm", &format!("{node}: {name}: {detail}"))?;
         }
-        if self.ok { line("Alarms", "none") } else { Ok(()) }
+        if self.ok {
+            line("Alarms", "none")?;
+        }
+        fleet::write(&self.edges, out)
     }
 }
 
@@ -220,7 +227,8 @@ mod tests {
             "continuous_backups": {"sent_time": "1970-01-01T00:00:00Z"},
         });
         let members = vec![member("a", true, Some(Ok(own.clone()))), other];
-        let (report, mut text) = (Report::of(&Survey { own, members }), String::new());
+        let (report, mut text) =
+            (Report::of(&Survey { own, members, edges: Vec::new() }), String::new());
         report.write(&mut text).unwrap();
         (serde_json::to_value(report).unwrap(), text)
     }

@@ -11,6 +11,8 @@ pub(super) struct Survey {
     /// `/status` of the node that was named.
     pub own: Value,
     pub members: Vec<Member>,
+    /// The list of `/edges`. Empty if the node gives none.
+    pub edges: Vec<Value>,
 }
 
 pub(super) struct Member {
@@ -35,8 +37,10 @@ pub(super) fn take(url: &str, access: Access, timeout: Duration) -> Result<Surve
 
     let own = asker.get(&base, "/status")?;
     ensure!(own["build"].is_object(), "{base} does not answer as a node does");
+    let fleet = asker.get(&base, "/edges").unwrap_or_default();
+    let edges = fleet["edges"].as_array().cloned().unwrap_or_default();
     if own["edge"].is_object() {
-        return Ok(Survey { own, members: Vec::new() });
+        return Ok(Survey { own, members: Vec::new(), edges });
     }
     // The node must give up on a member before this command gives up on the node.
     let wait_ms = timeout.as_millis() / 2;
@@ -58,7 +62,7 @@ pub(super) fn take(url: &str, access: Access, timeout: Duration) -> Result<Surve
             .map(|(entry, status)| Member { entry, status })
             .collect()
     });
-    Ok(Survey { own, members })
+    Ok(Survey { own, members, edges })
 }
 
 impl Asker {

@@ -73,7 +73,11 @@ pub trait ServeReads {
 impl ServeReads for Coordinator {
     fn only_reads(&self, request: &Request) -> Result<bool, Error> {
         Self::check_statements(&request.statements)?;
-        self.replica.node()?.readers().only_reads(request, None).map_err(Error::from)
+        let readers = self.replica.node()?.readers();
+        Ok(match self.replica.is_edge() {
+            true => readers.only_reads_or_fails(request)?,
+            false => readers.only_reads(request, None)?,
+        })
     }
 
     fn permit_read(&self, options: &RequestOptions, done: PermitDone) {

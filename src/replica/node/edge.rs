@@ -11,7 +11,7 @@ use super::inbox::inbox;
 use super::open::{DATABASE_FILE, NodeOptions, open_readers, shared_state};
 use super::spawn::{spawn_critical, stop_process};
 use super::verify::spawn_hash;
-use crate::command::{Action, Command, Decision, Extensions, FeatureLevel};
+use crate::command::{Action, Decision, Extensions, FeatureLevel};
 use crate::db::applying::Applying;
 use crate::db::digest::Mark;
 use crate::db::transfer::swap;
@@ -155,13 +155,14 @@ impl EdgeReplica {
     }
 
     /// Applies the entries that follow the applied one, with what the source knows of them.
+    /// `skipped` says how many statements it has kept of each entry that it has skipped.
     ///
     /// # Errors
     /// Why the rest of them cannot be applied until a person helps. Reads go on.
     pub fn apply(
         &mut self,
         entries: &[Entry],
-        skipped: &[LogId],
+        skipped: &[(LogId, u64)],
         cancelled: &[Decision],
         digests: &[Mark],
     ) -> Result<(), String> {
@@ -193,7 +194,7 @@ impl EdgeReplica {
     fn apply_all(
         &mut self,
         entries: &[Entry],
-        skipped: &[LogId],
+        skipped: &[(LogId, u64)],
         digests: &[Mark],
     ) -> Result<(), Halt> {
         if let Some((shortage, since)) = self.shortage {
@@ -209,13 +210,13 @@ impl EdgeReplica {
         let mut batch = Vec::new();
         for entry in entries {
             let item = self.decode(entry).map_err(Halt::Unfit);
-            let is_skipped = skipped.contains(&entry.id);
-            if is_skipped || item.as_ref().map_or(true, Item::may_exchange) {
+            let kept = skipped.iter().find(|(id, _)| *id == entry.id).map(|(_, kept)| *kept);
+            if kept.is_some() || item.as_ref().map_or(true, Item::may_exchange) {
                 self.commit(&mut batch, digests)?;
             }
-            if is_skipped {
+            if let Some(kept) = kept {
                 self.database.sync_commits()?;
-                self.database.skip(entry.id, Command::decode(&entry.payload).ok().as_ref())?;
+                self.database.skip_after(entry.id, Item::decode(entry).ok().as_ref(), kept)?;
                 self.publish();
                 continue;
             }
@@ -287,9 +288,9 @@ impl EdgeReplica {
         }
     }
 
-    /// Replaces the database with a snapshot of this cluster.
+    /// Replaces the database with a snapshot of this cluster, which may be of another history.
     pub fn install(&mut self, incoming: Incoming, cluster: ClusterId) {
-        if cluster != self.cluster() {
+        if cluster != self.cluster() || incoming.applied().index < self.applied().index {
             self.handle.state.applier.applied.begin_again(incoming.applied().index);
             self.handle.state.raft.leader_heard_ms.store(0, Ordering::Relaxed);
         }

@@ -23,7 +23,8 @@ use std::path::Path;
 /// The file in the data directory. A cluster that was neither restored nor recovered has none.
 pub const FILE: &str = "backup-origin";
 const FILE_BYTES_MAX: u64 = 64 * 1024;
-/// The metadata of a backup has capacity for no more.
+/// The metadata of a backup has capacity for few more. The oldest ancestor comes on top: it shows
+/// that two epochs are related, however many lie between them.
 pub const ANCESTORS_MAX: usize = 16;
 /// A log may grow by 100,000 entries a second, on average since its start.
 const US_PER_INDEX: i64 = 10;
@@ -54,6 +55,12 @@ pub fn descent(ancestors: &Ancestors, cluster: &str, last_write: u64) -> Descent
         Some(known) if last_write <= *known => Descent::Complete,
         Some(_) => Descent::Forked,
     }
+}
+
+/// The first of these clusters that held a write. Indexes rise from each epoch to the next.
+pub fn oldest<'a>(clusters: impl Iterator<Item = (&'a String, &'a u64)>) -> Option<(String, u64)> {
+    let (id, index) = clusters.filter(|(_, index)| **index > 0).min_by_key(|(_, index)| **index)?;
+    Some((id.clone(), *index))
 }
 
 /// A cluster that began with the data of another one.
@@ -95,13 +102,14 @@ impl Epoch {
         let (mut ancestors, mut forks) =
             earlier.map(|it| (it.ancestors, it.forks)).unwrap_or_default();
         let fork = ancestors.remove(&parent.to_string()).unwrap_or(fork.0);
-        // Indexes rise from each epoch to the next.
+        let root = oldest(ancestors.iter()).and_then(|(id, _)| ancestors.remove_entry(&id));
         while ancestors.len() >= ANCESTORS_MAX {
             let oldest = ancestors.iter().min_by_key(|(_, index)| **index);
             let oldest = oldest.expect("there are many").0.clone();
             ancestors.remove(&oldest);
             forks.remove(&oldest);
         }
+        ancestors.extend(root);
         ancestors.insert(parent.to_string(), fork);
         forks.entry(parent.to_string()).or_insert((fork, Some(start.term.0)));
         Epoch {
@@ -324,6 +332,7 @@ mod tests {
         assert_eq!(epoch.descent(ClusterId(20), at(2, 199)), Descent::Forked, "a later leader");
         assert_eq!([descent(20, 200), descent(20, 201)], [Descent::Complete, Descent::Forked]);
         assert_eq!([descent(5, 50), descent(4, 0)], [Descent::Complete, Descent::Unrelated]);
+        assert_eq!(descent(1, 10), Descent::Complete, "the oldest one is never forgotten");
         for cause in [epoch.cause, Cause::Restore, Cause::AutoRestore] {
             let epoch = Epoch { cause, ..epoch.clone() };
             assert_eq!(Epoch::from_json(&epoch.to_json()), Some(epoch));

@@ -428,6 +428,7 @@ pub(super) fn shared_state(
         change_list: ChangeList::new(writer.delivery()),
         key_retention: writer.key_retention().into(),
         lost_indexes: writer.lost_indexes()?.into(),
+        kept_statements: writer.kept_statements()?.into(),
         origin: super::verify::Origin::open(&options.data_dir),
         ..SharedState::default()
     })

@@ -67,6 +67,8 @@ pub struct SharedState {
     /// The row hashes that belong to the validator's last verdicts. `RaftInput::Validated` is a
     /// released item, so it cannot carry them. Only one group is validated at a time.
     pub(crate) validated_rows: Mutex<Vec<Option<u64>>>,
+    /// See `Writer::kept_statements`. The applier writes it before `applier.skipped`.
+    pub kept_statements: Mutex<Vec<(raft::Index, u64)>>,
     pub origin: Origin,
     pub(crate) succession: Succession,
     pub last_repair: LastRepair,

@@ -41,6 +41,9 @@ const RETRY_TIME: Duration = Duration::from_millis(100);
 /// How many entries a reader may be ahead of a replica's applied index.
 const REPLICA_LAG_MAX: u64 = 1 << 24;
 
+/// An edge replica that is older than this does not know how far its cluster has come.
+const EDGE_AGE_MAX: Duration = Duration::from_secs(60);
+
 /// Whether `cursor` belongs to another cluster than the one whose leader has committed `commit`.
 pub fn is_foreign(cursor: Cursor, commit: Index) -> bool {
     epoch::is_of_later_epoch(cursor.index, commit)
@@ -84,6 +87,8 @@ pub struct Follower {
     number: u64,
     /// Everything up to here was seen.
     cursor: Cursor,
+    /// [`Hub::history`] when it began.
+    history: u64,
 }
 
 /// The meeting point of the applier and the followers of the change stream. Any thread.
@@ -94,6 +99,9 @@ pub struct Hub {
     followers: AtomicU64,
     /// How many there are.
     live: AtomicU32,
+    /// Rises when an edge replica moves to a history that does not continue the one before.
+    history: AtomicU64,
+    is_on_edge: AtomicBool,
     /// Wakes the thread.
     poke_tx: Sender<()>,
     is_stopping: AtomicBool,
@@ -137,6 +145,14 @@ impl Follower {
     #[doc(hidden)]
     pub fn cursor(&self) -> Cursor {
         self.cursor
+    }
+
+    /// Whether what it has seen belongs to a history that this replica has left. Then it gives the
+    /// index at which the replica is now.
+    #[doc(hidden)]
+    pub fn is_abandoned(&self) -> Option<Index> {
+        let is_left = self.hub.history.load(Ordering::Acquire) != self.history;
+        self.hub.node.get().filter(|_| is_left).map(NodeHandle::applied)
     }
 
     /// Goes back to a position, to see what follows it again.
@@ -193,6 +209,8 @@ impl Hub {
             recent: Mutex::default(),
             followers: AtomicU64::new(0),
             live: AtomicU32::new(0),
+            history: AtomicU64::new(0),
+            is_on_edge: AtomicBool::new(false),
             poke_tx,
             is_stopping: AtomicBool::new(false),
         }
@@ -204,13 +222,36 @@ impl Hub {
         self.poke();
     }
 
+    pub(crate) fn serve_edge_replica(&self) {
+        self.is_on_edge.store(true, Ordering::Relaxed);
+    }
+
+    /// The edge replica has moved to another history, whose indexes may be lower. If that
+    /// `continues` the one before, its own list of changes tells the followers what has happened.
+    pub(crate) fn change_history(&self, continues: bool) {
+        if !continues {
+            self.history.fetch_add(1, Ordering::AcqRel);
+            let followers = self.recent.lock().forget();
+            followers.into_iter().for_each(|wake| wake());
+        }
+        self.poke();
+    }
+
+    /// On an edge replica that hears a leader: the index that it has applied.
+    #[doc(hidden)]
+    pub fn end_on_edge(&self) -> Option<Index> {
+        let node = self.node.get().filter(|_| self.is_on_edge.load(Ordering::Relaxed))?;
+        node.shared().leader_silence().filter(|it| *it < EDGE_AGE_MAX).map(|_| node.applied())
+    }
+
     /// Follows the changes behind `cursor`; `None`: those from now on. Gives nothing if this node
     /// has no database yet.
     pub fn follow(self: &Arc<Self>, cursor: Option<Cursor>) -> Option<Follower> {
+        let history = self.history.load(Ordering::Acquire);
         let cursor = cursor.unwrap_or(Cursor::behind(self.node.get()?.applied()));
         let number = self.followers.fetch_add(1, Ordering::Relaxed);
         self.live.fetch_add(1, Ordering::Relaxed);
-        Some(Follower { hub: Arc::clone(self), number, cursor })
+        Some(Follower { hub: Arc::clone(self), number, cursor, history })
     }
 
     /// Whether `cursor` is so far ahead of the applied index that it may belong to another cluster.

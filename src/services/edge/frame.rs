@@ -19,6 +19,8 @@ pub(super) const HEARTBEAT: u8 = b'B';
 pub(super) const GONE: u8 = b'G';
 /// The log has another entry at the requested index.
 pub(super) const DIFFERS: u8 = b'X';
+/// The clusters whose edge replicas this one adopts, 16 bytes each. It begins an answer.
+pub(super) const ADOPTED: u8 = b'A';
 /// A [`Description`].
 pub(super) const DESCRIPTION: u8 = b'H';
 /// Compressed with zstd: for each page, its number u32 from 0, and its bytes.
@@ -51,6 +53,14 @@ pub(super) fn read(input: &mut impl Read) -> io::Result<Option<(u8, Vec<u8>)>> {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     Ok(Some((kind[0], payload)))
+}
+
+pub(super) fn encode_clusters(clusters: &[ClusterId]) -> Vec<u8> {
+    clusters.iter().flat_map(|cluster| cluster.0.to_le_bytes()).collect()
+}
+
+pub(super) fn decode_clusters(bytes: &[u8]) -> Vec<ClusterId> {
+    bytes.as_chunks().0.iter().map(|it| ClusterId(u128::from_le_bytes(*it))).collect()
 }
 
 /// Says that the leader had committed nothing behind `index` at some moment. That moment is given
@@ -95,6 +105,10 @@ pub(super) struct Description {
     pub hash: Option<EntryHash>,
     pub page_bytes: u32,
     pub pages: u64,
+    /// As [`Heartbeat::age`]. Release 0.4.0 does not tell.
+    pub leader_age: Option<Option<Duration>>,
+    /// The clusters whose edge replicas it adopts.
+    pub adopted: Vec<ClusterId>,
 }
 
 impl Description {
@@ -108,6 +122,8 @@ impl Description {
             "hash": self.hash.map(EntryHash::text),
             "page_bytes": self.page_bytes,
             "pages": self.pages,
+            "leader_age_us": self.leader_age.flatten().map(|age| age.as_micros() as u64),
+            "adopted": Vec::from_iter(self.adopted.iter().map(ClusterId::to_string)),
         });
         value.to_string().into_bytes()
     }
@@ -116,6 +132,7 @@ impl Description {
         let value: Value = serde_json::from_slice(bytes).ok()?;
         let extensions = hex::decode(value["extensions"].as_str()?).ok()?;
         let page_bytes = value["page_bytes"].as_u64().filter(|it| (512..=65_536).contains(it))?;
+        let adopted = value["adopted"].as_array().into_iter().flatten();
         Some(Description {
             cluster: parse_cluster(&value["cluster"])?,
             epoch: Epoch::from_json(&value["epoch"]),
@@ -125,6 +142,8 @@ impl Description {
             hash: value["hash"].as_str().and_then(EntryHash::parse),
             page_bytes: page_bytes.try_into().ok()?,
             pages: value["pages"].as_u64()?,
+            leader_age: value.get("leader_age_us").map(|it| it.as_u64().map(Duration::from_micros)),
+            adopted: adopted.filter_map(parse_cluster).collect(),
         })
     }
 }

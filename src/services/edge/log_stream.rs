@@ -3,8 +3,9 @@
 //! An answer ends after a while, and the follower asks again. So each request is also its report,
 //! and a device that has vanished holds nothing for long.
 
+use super::Report;
 use super::encoded::Encoded;
-use super::fleet::{Presence, Report};
+use super::fleet::Presence;
 use super::frame::{self, Heartbeat};
 use super::recent::{self, Found};
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
@@ -32,6 +33,8 @@ struct LogStream {
     at: Mark,
     /// A segment, and how much of it is sent.
     sending: Option<(Arc<Encoded>, usize)>,
+    /// Until the first frame, which names them.
+    adopted: Vec<ClusterId>,
     is_metered: bool,
     began: Instant,
     beat_due: Instant,
@@ -43,7 +46,7 @@ impl Source {
         let (node, began) = (self.node()?, clock::boot_now());
         self.keep_segments(node);
         let Report { cluster, at, is_metered, .. } = report;
-        let presence = self.fleet.enter(report, node.applied());
+        let presence = self.fleet.enter(report, self.cluster(), node.applied());
         let source = Arc::clone(self);
         let (sending, beat_due) = (None, began);
         Ok(Box::new(LogStream {
@@ -52,6 +55,7 @@ impl Source {
             cluster,
             at,
             sending,
+            adopted: self.adopted(),
             is_metered,
             began,
             beat_due,
@@ -69,6 +73,13 @@ impl Frames for LogStream {
         let Ok(node) = source.node() else { return Step::End };
         if source.cluster() != self.cluster {
             return end_with(out, frame::GONE);
+        }
+        if !self.adopted.is_empty() {
+            frame::put(
+                out,
+                frame::ADOPTED,
+                &frame::encode_clusters(&std::mem::take(&mut self.adopted)),
+            );
         }
         let (now, (interval, duration)) = (clock::boot_now(), pace(self.is_metered));
         if now >= self.began + duration {

@@ -1,5 +1,6 @@
 //! The file that says that a data directory is an edge replica's, and whom it follows.
 
+use super::rivals::Own;
 use crate::node::epoch::{EntryHash, Epoch, Mark, parse_cluster};
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::{durable, random};
@@ -71,23 +72,10 @@ impl Marker {
         self.write().map(|()| true)
     }
 
-    /// The own cluster, unless this replica may go on with `cluster`, which has this epoch. It may
-    /// go on with a successor, and with another attempt at the same restore, but not go back.
-    pub fn objection(&self, cluster: ClusterId, epoch: Option<&Epoch>) -> Option<ClusterId> {
-        let own = self.cluster.filter(|own| *own != cluster)?;
-        let own_epoch = Epoch::read(&self.dir, own);
-        // Nobody has decided that the cluster before `-auto-restore` is lost, so that one prevails.
-        if own_epoch.as_ref().is_some_and(|it| !it.is_decided() && it.descends_from(cluster)) {
-            return None;
-        }
-        let is_sibling = |other: &Epoch| {
-            own_epoch.as_ref().is_some_and(|it| {
-                !it.descends_from(cluster)
-                    && it.ancestors.keys().any(|key| other.ancestors.contains_key(key))
-            })
-        };
-        let is_related = epoch.is_some_and(|it| it.descends_from(own) || is_sibling(it));
-        (!is_related || self.left.contains(&cluster)).then_some(own)
+    /// `None` before the first snapshot.
+    pub fn own(&self) -> Option<Own> {
+        let (cluster, epoch, left) = (self.cluster?, Epoch::read_any(&self.dir), self.left.clone());
+        Some(Own { cluster, epoch, left, index: self.reached_in(cluster).unwrap_or_default() })
     }
 
     /// Call it after the commit. It is not synced, because it only serves additional checks.

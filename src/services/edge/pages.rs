@@ -4,6 +4,8 @@
 //! sends the pages that the follower lacks, each piece as it is at its moment. The second takes the
 //! hashes of all its pages, and finds those that differ in one snapshot. They wait in a file.
 
+use super::Report;
+use super::fleet::Presence;
 use super::frame::{self, Description};
 use super::recent;
 use super::scans::ScanPermit;
@@ -83,6 +85,9 @@ impl Source {
             true => recent::mark_at(node, meta.applied.index),
             false => self.recent.end().filter(|end| end.id == meta.applied),
         };
+        self.page_bytes.store(meta.page_bytes, Ordering::Relaxed);
+        // A relay may have moved since the snapshot was taken, and knows only of its new leader.
+        let age = self.contact.newest(node, self.has_log).1;
         let description = Description {
             cluster: meta.cluster,
             epoch: Epoch::read(&self.dir, meta.cluster),
@@ -92,6 +97,8 @@ impl Source {
             hash: last.and_then(|last| last.hash),
             page_bytes: meta.page_bytes,
             pages: meta.pages,
+            leader_age: Some(age.filter(|_| self.cluster() == meta.cluster)),
+            adopted: self.adopted(),
         };
         let mut out = Vec::new();
         frame::put(&mut out, frame::DESCRIPTION, &description.encode());
@@ -99,10 +106,16 @@ impl Source {
     }
 
     /// Describes the database, and sends its pages from page `from` on.
-    pub fn pages(self: &Arc<Self>, from: u64) -> Result<Box<dyn Frames>, Unavailable> {
+    pub fn pages(
+        self: &Arc<Self>,
+        from: u64,
+        report: Option<Report>,
+    ) -> Result<Box<dyn Frames>, Unavailable> {
+        let applied = self.node()?.applied();
+        let _presence = report.map(|it| self.fleet.enter(it, self.cluster(), applied));
         let meta = self.snapshot()?.source.meta().clone();
         let description = self.describe(self.node()?, &meta);
-        Ok(Box::new(Rest { source: Arc::clone(self), description, meta, next: from }))
+        Ok(Box::new(Rest { source: Arc::clone(self), description, meta, next: from, _presence }))
     }
 
     /// Sends what differs from pages with these hashes. `key` is that of the hashes.
@@ -168,6 +181,7 @@ struct Rest {
     description: Vec<u8>,
     meta: SnapshotHeader,
     next: u64,
+    _presence: Option<Presence>,
 }
 
 impl Rest {

@@ -3,8 +3,9 @@
 use crate::coordinator::{EdgeView, Service};
 use crate::node::NodeHandle;
 use parking_lot::Mutex;
-use raft::Index;
+use raft::{ClusterId, Index};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct Progress(pub Mutex<State>);
@@ -18,11 +19,29 @@ pub(super) struct State {
     /// The last trouble that needs a person, until the replica has caught up again.
     pub alarm: Option<String>,
     pub is_connected: bool,
+    pub cluster: Option<ClusterId>,
+    /// The thread `scout` has found a cluster to move to, at the source with this position.
+    pub better_source: Option<(usize, ClusterId)>,
     pub source_index: Index,
     pub received_bytes: u64,
     pub snapshots: u64,
     /// How many pages of how many are there, during a snapshot.
     pub pages: Option<(u64, u64)>,
+}
+
+impl Progress {
+    /// The alarm for a replica that has not been up to date for `span`, unless it has another one
+    /// that says why. `uptime` counts if it never was.
+    pub fn offline(&self, span: Duration, uptime: Duration) -> Option<String> {
+        let state = self.0.lock();
+        let age = state.node.as_ref().and_then(|it| it.shared().leader_silence()).unwrap_or(uptime);
+        let is_copying = state.is_connected && state.pages.is_some();
+        (age >= span && state.alarm.is_none() && !is_copying).then(|| {
+            let why = state.error.as_deref().filter(|_| !state.is_connected);
+            let why = why.unwrap_or("it is behind its source, or that hears no leader");
+            format!("this replica has not been up to date for {} s: {why}", age.as_secs())
+        })
+    }
 }
 
 impl Service for Progress {
@@ -35,6 +54,7 @@ impl Service for Progress {
         let age_ms = state.node.as_ref().and_then(|node| node.shared().leader_heard());
         json!({
             "source": state.source,
+            "cluster": state.cluster.map(|it| it.to_string()),
             "state": match (state.pages, state.is_connected, &state.alarm) {
                 (Some(_), true, _) => "snapshot",
                 (_, _, Some(_)) => "stopped",

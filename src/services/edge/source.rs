@@ -6,13 +6,15 @@ use super::recent::Recent;
 use super::scans::Scans;
 use crate::changes::Wake;
 use crate::coordinator::{Coordinator, Service};
+use crate::db::delta::HASH_BYTES;
 use crate::node::NodeHandle;
+use crate::node::open::DATABASE_FILE;
 use crate::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
 use raft::ClusterId;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -48,6 +50,10 @@ pub struct Source {
     node: OnceLock<NodeHandle>,
     /// An edge replica may come to follow another cluster while it runs.
     cluster: Mutex<ClusterId>,
+    /// `-adopt-edges`. A relay passes on what its source has said.
+    adopted: Mutex<Vec<ClusterId>>,
+    /// As last described, or the least that is possible.
+    pub(super) page_bytes: AtomicU32,
     /// An edge replica has no log but `recent`.
     pub(super) has_log: bool,
     pub(super) contact: Arc<Contact>,
@@ -67,6 +73,8 @@ impl Source {
             dir: dir.to_owned(),
             node: OnceLock::new(),
             cluster: Mutex::default(),
+            adopted: Mutex::default(),
+            page_bytes: AtomicU32::new(512),
             has_log,
             contact: Contact::new(coordinator),
             recent: Recent::default(),
@@ -84,6 +92,23 @@ impl Source {
     pub fn attach(&self, node: NodeHandle) {
         self.set_cluster(node.shared().facts.cluster);
         let _ = self.node.set(node);
+    }
+
+    /// Tells the edge replicas of these clusters to follow this one.
+    pub fn adopt(&self, clusters: Vec<ClusterId>) {
+        *self.adopted.lock() = clusters;
+    }
+
+    pub(super) fn adopted(&self) -> Vec<ClusterId> {
+        self.adopted.lock().clone()
+    }
+
+    /// The size of a follower's list of pages, with a margin: it may have asked another source first.
+    pub fn hashes_bytes_max(&self) -> u64 {
+        let size = |suffix| self.dir.join(format!("{DATABASE_FILE}{suffix}")).metadata();
+        let bytes: u64 = ["", "-wal"].into_iter().flat_map(size).map(|file| file.len()).sum();
+        let pages = bytes / u64::from(self.page_bytes.load(Ordering::Relaxed));
+        (pages + pages / 8) * HASH_BYTES as u64
     }
 
     pub(super) fn cluster(&self) -> ClusterId {

@@ -22,6 +22,8 @@ const SCAN_ATTEMPTS: u32 = 5;
 pub(super) enum Trouble {
     /// It passes by itself.
     Offline(String),
+    /// The same, but a source has answered. Another one behind the same URL may do better.
+    Declined(String),
     /// It needs a person.
     Stopped(String),
 }
@@ -38,6 +40,7 @@ impl From<client::Error> for Trouble {
             ErrorKind::Status(413) => Trouble::Stopped(format!(
                 "{error}: a proxy must allow bodies of 0.2 % of the size of the database"
             )),
+            ErrorKind::Status(503) => Trouble::Declined(error.to_string()),
             ErrorKind::Status(408 | 429) => Trouble::Offline(error.to_string()),
             ErrorKind::Status(300..=499) | ErrorKind::Invalid | ErrorKind::Tls => {
                 Trouble::Stopped(error.to_string())
@@ -47,6 +50,7 @@ impl From<client::Error> for Trouble {
     }
 }
 
+#[derive(Clone)]
 pub struct Upstream {
     settings: Follow,
     is_metered: bool,
@@ -76,7 +80,15 @@ impl Upstream {
 
     /// The next request goes to the next source, with the certificates as they are then.
     pub(super) fn rotate(&mut self) {
-        (self.current, self.client) = ((self.current + 1) % self.sources(), None);
+        self.turn_to((self.current + 1) % self.sources());
+    }
+
+    pub(super) fn reconnect(&mut self) {
+        self.client = None;
+    }
+
+    pub(super) fn turn_to(&mut self, source: usize) {
+        (self.current, self.client) = (source, None);
     }
 
     fn credentials(&self) -> Result<Option<(String, String)>, String> {
@@ -113,14 +125,30 @@ impl Upstream {
     }
 
     pub(super) fn get(&mut self, path: &str) -> Result<Answer, Trouble> {
+        let client = self.kept_client()?;
+        self.send(client.get(&format!("{}{path}", self.url())).attempts(1))
+    }
+
+    /// As `get`, with a body that the source can do without. Release 0.4.0 takes none here, and a
+    /// proxy may take only a smaller one.
+    pub(super) fn get_with(&mut self, path: &str, body: Option<&[u8]>) -> Result<Answer, Trouble> {
+        let Some(body) = body else { return self.get(path) };
+        let client = self.kept_client()?;
+        let request = client.post(&format!("{}{path}", self.url())).body(body);
+        match self.send(request.repeatable().attempts(1)) {
+            Err(Trouble::Stopped(_)) => self.get(path),
+            answer => answer,
+        }
+    }
+
+    fn kept_client(&mut self) -> Result<Client, Trouble> {
         let client = match self.client.clone() {
             Some(client) => client,
             None => {
                 self.connect(pace(self.is_metered).0 + SILENCE_MAX).map_err(Trouble::Stopped)?
             }
         };
-        self.client = Some(client.clone());
-        self.send(client.get(&format!("{}{path}", self.url())).attempts(1))
+        Ok(self.client.insert(client).clone())
     }
 
     pub(super) fn post(&self, path: &str, body: &[u8]) -> Result<Answer, Trouble> {

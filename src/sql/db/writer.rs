@@ -335,6 +335,32 @@ impl Writer {
         Entry { db: &mut self.applier, id }.skip(command)
     }
 
+    /// Repeats what another node has done: it has committed `kept` statements of the entry, and has
+    /// then skipped the rest.
+    #[doc(hidden)]
+    pub fn skip_after(&mut self, id: LogId, item: Option<&Item>, kept: u64) -> Result<(), Fatal> {
+        let item = item.and_then(|item| item.open(id).ok());
+        if let Some(item) = item.as_deref()
+            && self.applier.record.progress.statements < kept
+        {
+            self.applier.statements_max = Some(kept);
+            let applied = Entry { db: &mut self.applier, id }.apply_alone(item);
+            self.applier.statements_max = None;
+            match applied {
+                Err(_) if self.applier.record.progress.statements >= kept => self.start_over()?,
+                // A comparison of the digests shows that this replica differs.
+                applied => return applied.map(drop),
+            }
+        }
+        self.skip(id, item.as_deref().and_then(Item::command)).map(drop)
+    }
+
+    /// The last skipped entries of which statements were kept, each with their number.
+    #[doc(hidden)]
+    pub fn kept_statements(&self) -> Result<Vec<(Index, u64)>, Fatal> {
+        record::read_kept(self.connection())
+    }
+
     /// Whether this entry was skipped here. Only the last skipped entries are known.
     pub fn has_skipped(&self, id: LogId) -> Result<bool, Fatal> {
         Ok(self.skipped()?.contains(&id))

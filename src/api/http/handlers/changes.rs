@@ -72,8 +72,10 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
         return reply.send(answer);
     };
     // The id is from another cluster, or this node still waits for a snapshot. The leader can tell.
+    let hub = Arc::clone(&api.changes);
     let judge = move |leader: Result<NodeReport, _>| {
-        reply.send(match leader.map_or(0, |leader| leader.commit_index) {
+        let end = leader.ok().map(|leader| leader.commit_index);
+        reply.send(match end.or(hub.end_on_edge().map(|end| end.0)).unwrap_or(0) {
             0 => reply::text_error(503, TEXT_BEHIND),
             end if is_foreign(cursor, Index(end)) => reply::text_error(410, foreign(cursor, end)),
             _ => answer,
@@ -245,7 +247,11 @@ impl Source for Changes {
             return FeedStep::Piece;
         }
         let bell = bell.clone();
-        match self.follower.next(Box::new(move || bell.ring())) {
+        let next = self.follower.next(Box::new(move || bell.ring()));
+        if let Some(applied) = self.follower.is_abandoned() {
+            return end(out, &foreign(self.follower.cursor(), applied.0));
+        }
+        match next {
             Next::Changes(changes) => {
                 self.is_new = false;
                 for listed in &changes {

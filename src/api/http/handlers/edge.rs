@@ -23,21 +23,25 @@ pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
 /// What an edge replica asks for.
 enum Asked {
     Log(Report),
-    /// From this page on.
-    Pages(u64),
+    /// From this page on. Release 0.4.0 sends no report here.
+    Pages(u64, Option<Report>),
     /// The pages that differ from the hashes in the body, which have this key. It takes a scan.
     Differences(u128),
 }
 
 fn asked(path: &str, call: &ApiCall) -> Result<Asked, &'static str> {
     let query: HashMap<String, String> = params::pairs(&call.request.query).collect();
+    let report = Report::parse(&query, call.caller.username(), call.request.peer.ip());
     if path == LOG_PATH {
-        let report = Report::parse(&query, call.caller.username(), call.request.peer.ip());
-        return report.map(Asked::Log).ok_or("cluster and after must name an entry of the log");
+        let mut report = report.ok_or("cluster and after must name an entry of the log")?;
+        if let Body::Memory(followers) = &call.request.body {
+            report.read_followers(followers);
+        }
+        return Ok(Asked::Log(report));
     }
     if call.request.method == "GET" {
         let from = query.get("from").map_or(Ok(u64::MAX), |from| from.parse());
-        return from.map(Asked::Pages).map_err(|_| "from must be the number of a page");
+        return Ok(Asked::Pages(from.map_err(|_| "from must be the number of a page")?, report));
     }
     let key = query.get("key").and_then(|key| u128::from_str_radix(key, 16).ok());
     key.map(Asked::Differences).ok_or("key must be the hexadecimal key of the hashes")
@@ -47,7 +51,7 @@ pub(crate) fn serve(source: &Arc<Source>, path: &str, call: ApiCall, reply: ApiR
     match asked(path, &call) {
         Err(invalid) => reply.send(reply::text_error(400, invalid)),
         Ok(Asked::Log(report)) => reply.send(answer(source.log(report))),
-        Ok(Asked::Pages(from)) => reply.send(answer(source.pages(from))),
+        Ok(Asked::Pages(from, report)) => reply.send(answer(source.pages(from, report))),
         Ok(Asked::Differences(key)) => {
             let (own, body_bytes) = (Arc::clone(source), call.request.body.len());
             let scan = move |permit| answer(differences(&own, permit, key, &call));

@@ -42,7 +42,8 @@ alarms! {
         => "Follow the advice in the alarm, then start the node again.";
     OtherHistory("other_history", "cluster", None)
         "A node that this one is configured to join, or that lists this one as a member, has a \
-         different history of the database. Clients may be reading and writing both."
+         different history of the database. Clients may be reading and writing both. On an edge \
+         replica: its sources lead to two histories, and both have a leader."
         => "[Decide which history to keep](recovery.md#two-histories), and let the nodes of the \
             other one join it.";
     EdgeStopped("edge_stopped", "edge", None)
@@ -50,9 +51,13 @@ alarms! {
          refused, the source has another history, or it lacks a feature level, an extension or \
          disk space. It goes on serving the data that it has."
         => "Do what the alarm says. The replica tries again by itself.";
+    EdgeOffline("edge_offline", "edge", None)
+        "This edge replica has not been up to date for a minute, or for 15 minutes on a metered \
+         link. It goes on serving the data that it has."
+        => "Check its network, its relays, and that the cluster has a leader.";
     Quarantine("quarantine", "store", None)
-        "This replica differs from the others or is damaged. It serves nothing until it has a \
-         snapshot from the leader."
+        "This replica differs from the others or is damaged. The node serves nothing from it \
+         until it has a snapshot from the leader."
         => "The node repairs itself if it reaches a healthy leader. Otherwise [restore a \
             backup](backups.md).";
     Repaired("repaired", "store", None)

@@ -405,6 +405,8 @@ impl Applier {
     }
 
     fn show_skipped(&self) {
+        let kept = self.writer.kept_statements().unwrap_or_else(|fatal| self.stop(&fatal));
+        *self.state.kept_statements.lock() = kept;
         let skipped = self.writer.skipped().unwrap_or_else(|fatal| self.stop(&fatal));
         *self.state.applier.skipped.lock() = skipped;
     }

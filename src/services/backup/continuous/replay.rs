@@ -11,7 +11,7 @@ use super::name::EntryHash;
 use super::segment::{OBJECT_BYTES_MAX, Segment, Stored, time_after};
 use super::unpack::{free_bytes, lack_of_space};
 use crate::backup::destination::{Destination, RestoreError, fatal, on_disk};
-use crate::command::{Action, Command, codec};
+use crate::command::{Action, codec};
 use crate::db::applying::Applying;
 use crate::db::{Item, LogicalHash, Supervised, Writer, WriterOptions};
 use crate::node::database::Database;
@@ -194,7 +194,7 @@ impl Replay {
             {
                 self.checks.note_foreign(entry.id.index, engine);
             }
-            self.add(&entry, head.skipped.contains(&entry.id))?;
+            self.add(&entry, head.skips().iter().find(|it| it.0 == entry.id).map(|it| it.1))?;
             if let Some(hash) = hashes.get(&entry.id) {
                 self.flush()?;
                 self.checks.compute(&self.database).map_err(fatal)?;
@@ -204,11 +204,12 @@ impl Replay {
         Ok(false)
     }
 
-    fn add(&mut self, entry: &Entry, is_skipped: bool) -> Result<(), RestoreError> {
-        if is_skipped {
+    /// `kept`: the entry was skipped after so many statements.
+    fn add(&mut self, entry: &Entry, kept: Option<u64>) -> Result<(), RestoreError> {
+        if let Some(kept) = kept {
             self.flush()?;
-            let command = Command::decode(&entry.payload).ok();
-            self.database.skip(entry.id, command.as_ref()).map_err(fatal)?;
+            let item = Item::decode(entry).ok();
+            self.database.skip_after(entry.id, item.as_ref(), kept).map_err(fatal)?;
             self.checks.note_skipped(entry.id.index);
             self.checks.compare_digests(self.database.digests());
             return Ok(());

@@ -48,6 +48,8 @@ pub struct Head {
     pub fingerprint: Fingerprint,
     /// Entries that were not applied but failed, as the cluster or its operator has decided.
     pub skipped: Vec<LogId>,
+    /// How many statements of such an entry were committed before, if any were.
+    pub(crate) kept: Vec<(Index, u64)>,
     /// The statements that were cancelled. The decisions themselves may be in later segments.
     pub(crate) cancelled: Vec<Decision>,
     /// The result digests that the cluster had after some of the entries.
@@ -57,6 +59,14 @@ pub struct Head {
     pub(crate) trail: Vec<u32>,
     /// See `history::writer`.
     pub writer: Option<String>,
+}
+
+impl Head {
+    /// The skipped entries, each with the number of its statements that were kept.
+    pub(crate) fn skips(&self) -> Vec<(LogId, u64)> {
+        let kept = |id: &LogId| self.kept.iter().find(|it| it.0 == id.index).map_or(0, |it| it.1);
+        self.skipped.iter().map(|id| (*id, kept(id))).collect()
+    }
 }
 
 /// Collects entries.
@@ -102,6 +112,9 @@ impl Builder {
             "digests": Mark::to_json(&head.digests),
             "writer": head.writer,
         });
+        if !head.kept.is_empty() {
+            line["kept"] = head.kept.iter().map(|(index, kept)| json!([index.0, kept])).collect();
+        }
         if !head.trail.is_empty() {
             let bytes: Vec<u8> = head.trail.iter().flat_map(|it| it.to_le_bytes()).collect();
             line["trail"] = BASE64_STANDARD.encode(bytes).into();
@@ -300,6 +313,7 @@ fn parse_head(head: &Value) -> Option<Head> {
             StatementId { entry: Index(number(0)?), number: number(1)?.try_into().ok()? };
         Some(Decision { statement, ending: Ending::from_code(number(2)?.try_into().ok()?)? })
     };
+    let kept = |it: &Value| Some((Index(it[0].as_u64()?), it[1].as_u64()?));
     let cancelled = match head.get("cancelled") {
         Some(cancelled) => cancelled.as_array()?.iter().map(decision).collect::<Option<_>>()?,
         None => Vec::new(),
@@ -313,6 +327,7 @@ fn parse_head(head: &Value) -> Option<Head> {
         before_hash,
         fingerprint: Fingerprint::from_json(head.get("rules")?)?,
         skipped: head.get("skipped")?.as_array()?.iter().map(id).collect::<Option<_>>()?,
+        kept: head["kept"].as_array().into_iter().flatten().map(kept).collect::<Option<_>>()?,
         cancelled,
         digests: head.get("digests").map_or(Some(Vec::new()), Mark::from_json)?,
         trail: {
@@ -412,6 +427,7 @@ mod tests {
             before_hash: Some(EntryHash(5)),
             fingerprint,
             skipped,
+            kept: vec![(Index(9), 2)],
             cancelled: Vec::new(),
             digests: Vec::new(),
             trail: vec![7, u32::MAX],
@@ -426,7 +442,7 @@ mod tests {
         let segment = Segment::open(&name, object).unwrap_or_else(|error| panic!("{error}"));
         let read: Result<Vec<_>, _> = segment.entries().expect("zstd").collect();
         assert_eq!(read, Ok(entries()));
-        assert_eq!(segment.head.skipped, [id(9, 3)]);
+        assert_eq!(segment.head.skips(), [(id(9, 3), 2)]);
         assert_eq!(segment.head.before_hash, Some(EntryHash(5)));
         assert!(segment.head.fingerprint.foreign_keys);
     }

@@ -186,6 +186,7 @@ fn send(
         before_hash: earlier.map(EntryHash::of),
         fingerprint: fingerprint(),
         skipped,
+        kept: replica.database.kept_statements().expect("it can be read"),
         writer: None,
     };
     let object = encrypted(&name, builder.finish(&head).expect("memory"), &destination.keys);

@@ -61,6 +61,8 @@ pub struct Applier {
     pub(crate) largest_rowids: LargestRowids,
     /// See [`Writer::expect_wait`](crate::db::Writer::expect_wait).
     pub(crate) expects_wait: bool,
+    /// The entry ends as by a crash once so many of its statements are committed.
+    pub(crate) statements_max: Option<u64>,
     /// This entry is known to need transactions of its own.
     pub(crate) needs_alone: Option<LogId>,
     /// Entries up to here share no transaction, because the disk has little room.
@@ -309,6 +311,7 @@ impl Applier {
             digests: Vec::new(),
             largest_rowids: Default::default(),
             expects_wait: false,
+            statements_max: None,
             needs_alone: None,
             singly_to: Index(0),
             large: Large::default(),

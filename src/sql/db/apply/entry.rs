@@ -307,12 +307,15 @@ impl Entry<'_> {
             outcome = self.db.answer_repeat(command)?;
         }
         let outcome = outcome.unwrap_or_else(|| Outcome::error(TEXT_SKIPPED, Repeat::First));
-        let is_begun = self.db.record.progress.statements > 0;
+        let kept = self.db.record.progress.statements;
         let applied = Applied::from(outcome);
         self.note_change(command, &applied);
         self.db.with_foreign_keys_off(|applier| {
-            if is_begun {
+            if kept > 0 {
                 applier.observers.partial_results.remove_all_rows()?;
+                if applier.rules.records_kept_statements {
+                    record::write_kept(&applier.connection, id.index, kept)?;
+                }
             }
             record::write_skipped(&applier.connection, id)
         })?;

@@ -60,6 +60,8 @@ pub(crate) struct Rules {
     pub asks_for_room: bool,
     /// `EXPLAIN ALTER TABLE` may compile the checks that `ALTER TABLE` itself may.
     pub explains_alterations: bool,
+    /// A skipped entry records how many of its statements were committed before.
+    pub records_kept_statements: bool,
 }
 
 impl Rules {
@@ -89,6 +91,7 @@ impl Rules {
             corrects_secure_delete: sixth,
             asks_for_room: sixth,
             explains_alterations: sixth,
+            records_kept_statements: sixth,
         }
     }
 }

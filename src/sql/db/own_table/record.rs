@@ -16,6 +16,8 @@
 //! - 10: see `own_table::settings`. 11 and the rows from 2^52 on: see `apply::client_keys`.
 //! - 12 is the result digest (`db::digest`), from feature level 5 on. It is overwritten like row 1.
 //!   The content hash leaves it out, so that equal content clears a mismatch of digests.
+//! - 13 lists the last skipped entries of which statements were kept (index u64, their number u64
+//!   each), from feature level 6 on.
 //! - 20: see `own_table::lost_indexes`.
 //! - 256 to 511: see `own_table::rowid_marks`.
 
@@ -45,6 +47,7 @@ pub const ROWS_OF_THIS_NODE: [i64; 4] =
 pub const ROW_TRIMMED: i64 = 5;
 pub const TRIMMED_BYTES: usize = 16;
 const ROW_SKIPPED: i64 = 7;
+const ROW_KEPT: i64 = 13;
 /// More entries are never under discussion at the same time.
 const SKIPPED_MAX: usize = 64;
 
@@ -369,6 +372,23 @@ pub fn write_skipped(connection: &Connection, id: LogId) -> Result<(), Fatal> {
         ids[ids.len().saturating_sub(SKIPPED_MAX)..].iter().flat_map(|id| encode_id(*id)).collect();
     let mut put = own_table::prepare_put(connection)?;
     own_table::write_row(&mut put, ROW_SKIPPED, &bytes, "recording a skipped entry")
+}
+
+/// The last skipped entries that had committed statements, each with their number.
+pub fn read_kept(connection: &Connection) -> Result<Vec<(Index, u64)>, Fatal> {
+    let bytes = read_row(connection, ROW_KEPT)?.unwrap_or_default();
+    let numbers: Vec<u64> = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+    Ok(numbers.as_chunks().0.iter().map(|&[index, kept]| (Index(index), kept)).collect())
+}
+
+/// Adds one of them, inside the open transaction.
+pub fn write_kept(connection: &Connection, index: Index, statements: u64) -> Result<(), Fatal> {
+    let mut all = read_kept(connection)?;
+    all.push((index, statements));
+    let last = all[all.len().saturating_sub(SKIPPED_MAX)..].iter();
+    let bytes: Vec<u8> = last.flat_map(|it| [it.0.0, it.1]).flat_map(u64::to_le_bytes).collect();
+    let mut put = own_table::prepare_put(connection)?;
+    own_table::write_row(&mut put, ROW_KEPT, &bytes, "recording a skipped entry")
 }
 
 /// Marks the database as copied up to this entry.

@@ -323,6 +323,12 @@ impl Readers {
         Ok(lease.reader().only_reads(request))
     }
 
+    /// The same on an edge replica, which answers a mistyped read with its error.
+    #[doc(hidden)]
+    pub fn only_reads_or_fails(&self, request: &Request) -> Result<bool, ReadError> {
+        Ok(self.lend(self.deadline(None))?.reader().only_reads_or_fails(request))
+    }
+
     /// The tables on which the answers of a request depend. If that is not clear, or not known now:
     /// all tables.
     pub fn tables_read(&self, request: &Request) -> TableSet {

@@ -352,18 +352,31 @@ impl Reader {
     /// still end the request, and the later reads would not be answered. The same holds for a
     /// SELECT that needs much memory to prepare.
     pub fn only_reads(&mut self, request: &Request) -> bool {
+        self.classify(request, |sql| {
+            let is_large = memory::is_budget_exceeded();
+            (request.transaction || is_large) && tokens::leading(sql) == Leading::Select
+        })
+    }
+
+    /// The same where there is no log to tell why a statement fails. One that cannot be prepared
+    /// counts as a read, unless its verb is that of a write.
+    pub fn only_reads_or_fails(&mut self, request: &Request) -> bool {
+        const WRITES: [&str; 9] = [
+            "insert", "update", "delete", "replace", "create", "drop", "alter", "analyze",
+            "reindex",
+        ];
+        let writes = |verb: tokens::Token<'_>| WRITES.iter().any(|it| verb.is(it));
+        self.classify(request, |sql| !tokens::verb(sql).is_some_and(writes))
+    }
+
+    /// `is_read` judges the statements that cannot be prepared.
+    fn classify(&mut self, request: &Request, is_read: impl Fn(&str) -> bool) -> bool {
         let only_reads = self.begin().is_ok()
             && request.statements.iter().all(|statement| {
                 let mut parts = std::mem::take(&mut self.parts);
                 let _budget = self.small_budget();
-                let is_known = match self.prepare(&statement.sql, &mut parts, true) {
-                    Ok(()) => true,
-                    Err(_) => {
-                        let is_large = memory::is_budget_exceeded();
-                        (request.transaction || is_large)
-                            && tokens::leading(&statement.sql) == Leading::Select
-                    }
-                };
+                let is_known = self.prepare(&statement.sql, &mut parts, true).is_ok()
+                    || is_read(&statement.sql);
                 let only_reads = is_known
                     && parts.iter().all(|part| {
                         part.meta.is_read

@@ -7,7 +7,8 @@ import { poll } from "./watch.js";
 
 /**
  * @typedef {{ name: string, version: string, source: string, connected: boolean,
- *   lag_entries: number, last_contact_seconds: number }} Edge
+ *   lag_entries: number, last_contact_seconds: number, state?: string,
+ *   alarms?: { name: string, detail: string }[], followers?: Edge[] }} Edge
  * @typedef {{ edges: Edge[], unreachable?: string[] }} Fleet
  * @typedef {{ state: keyof typeof STATES, source: string, error: string | null,
  *   applied_index: number, source_index: number, age_seconds: number | null,
@@ -18,7 +19,7 @@ import { poll } from "./watch.js";
 const FLEET_PERIOD_MS = 5000;
 /** The search finds the others. */
 const ROWS_MAX = 100;
-const HEADINGS = ["Name", "Version", "Source", "State", "Lag", "Last contact"];
+const HEADINGS = ["Name", "Version", "Source", "State", "Lag", "Last contact", "Alarms"];
 const NAME_ORDER = new Intl.Collator("en", { numeric: true });
 const STATES = {
   following: ["good", "follows its source."],
@@ -58,7 +59,8 @@ export function watchFleet(section) {
   section.replaceChildren(title, summary, search, grid, notes);
 
   const draw = () => {
-    const { edges, unreachable = [] } = fleet;
+    const { unreachable = [] } = fleet;
+    const edges = withFollowers(fleet.edges);
     const wanted = search.value.trim().toLowerCase();
     const found = edges.filter(({ name, version, source }) =>
       [name, version, source].some((text) => `${text}`.toLowerCase().includes(wanted)),
@@ -66,7 +68,10 @@ export function watchFleet(section) {
     const omitted = found.length - ROWS_MAX;
     const away = edges.filter((edge) => !edge.connected).length;
     section.hidden = edges.length === 0;
-    summary.textContent = `${count(edges.length - away)} connected, ${count(away)} away.`;
+    const troubled = edges.filter(isTroubled).length;
+    summary.textContent =
+      `${count(edges.length - away)} connected, ${count(away)} away.` +
+      (troubled > 0 ? ` ${count(troubled)} with an alarm.` : "");
     body.replaceChildren(...found.sort(worstFirst).slice(0, ROWS_MAX).map(rowOf));
     notes.replaceChildren(
       ...[
@@ -92,12 +97,27 @@ export function watchFleet(section) {
 }
 
 /**
- * Those that are away come first, and then those that lag most.
+ * With those that follow through relays.
+ * @param {Edge[]} edges
+ * @returns {Edge[]}
+ */
+function withFollowers(edges) {
+  return edges.flatMap((edge) => [edge, ...withFollowers(edge.followers ?? [])]);
+}
+
+/** @param {Edge} edge */
+function isTroubled({ state, alarms = [] }) {
+  return state === "stopped" || alarms.length > 0;
+}
+
+/**
+ * Those with an alarm come first, then those that are away, and then those that lag most.
  * @param {Edge} a
  * @param {Edge} b
  */
 function worstFirst(a, b) {
   return (
+    Number(isTroubled(b)) - Number(isTroubled(a)) ||
     Number(a.connected) - Number(b.connected) ||
     b.lag_entries - a.lag_entries ||
     NAME_ORDER.compare(a.name, b.name)
@@ -105,14 +125,20 @@ function worstFirst(a, b) {
 }
 
 /** @param {Edge} edge */
-function rowOf({ name, version, source, connected, lag_entries, last_contact_seconds }) {
+function rowOf(edge) {
+  const { name, version, source, connected, lag_entries, last_contact_seconds } = edge;
+  const { state = "following", alarms = [] } = edge;
+  let shown = state === "following" ? "connected" : state;
+  if (!connected && state !== "stopped") shown = "away";
+  const details = alarms.map((alarm) => `${alarm.name}: ${alarm.detail}`).join("\n");
   return h(
     "tr",
     {},
     [name, version, source].map((text) => h("td", { title: text }, text)),
-    h("td", { class: connected ? null : "problem" }, connected ? "connected" : "away"),
+    h("td", { class: shown === "away" || shown === "stopped" ? "problem" : null }, shown),
     h("td", { class: "number" }, entries(lag_entries)),
     h("td", {}, secondsAgo(last_contact_seconds)),
+    h("td", { class: "problem", title: details }, details),
   );
 }
 

@@ -142,6 +142,8 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
         Err(error) => return unreadable(error),
     };
     let skipped = node.shared().applier.skipped.lock().clone();
+    let mut kept = node.shared().kept_statements.lock().clone();
+    kept.retain(|(index, _)| (first..=last.index).contains(index));
     let is_here = |id: &LogId| (first..=last.index).contains(&id.index);
     let (digests, range) = (&node.shared().digests, LogRange { first, last: last.index });
     // An edge replica applies whole segments, so the last digest is enough for it.
@@ -160,6 +162,7 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
         before_hash: after.hash,
         fingerprint: fingerprint.clone(),
         skipped: skipped.into_iter().filter(is_here).collect(),
+        kept,
         cancelled,
         digests: digests.within(range),
         trail: trail.iter().map(|digest| digest.value as u32).collect(),

@@ -114,6 +114,9 @@ impl RequestRun<'_> {
         let refused = db.try_commit("committing a statement")?;
         if refused.is_none() {
             self.has_committed = has_committed;
+            if db.statements_max.is_some_and(|max| scope.statements >= max) {
+                return Err(Fatal::new("the rest of the request is skipped"));
+            }
         }
         #[cfg(test)]
         if refused.is_none() {

@@ -1,20 +1,25 @@
 //! The thread `follow` of an edge replica: asks a source for the log or for a snapshot, applies
 //! what arrives, and turns to the next source when something fails.
 
+mod snapshot;
+
 use super::download::Download;
 use super::encoded::Encoded;
-use super::frame::{self, Description, Heartbeat};
+use super::frame::{self, Heartbeat};
 use super::log_stream::pace;
 use super::marker::Marker;
 use super::progress::Progress;
+use super::report::{Edge, EdgeAlarm, FOLLOWING, STOPPED};
+use super::rivals::Rivals;
+use super::scout::Scout;
 use super::upstream::{Trouble, Upstream};
-use super::{LOG_PATH, Report, SNAPSHOT_PATH, Source};
+use super::{LOG_PATH, Report, Source};
 use crate::backup::continuous::Segment;
+use crate::changes::Hub;
 use crate::client::Answer;
 use crate::command::FeatureLevel;
 use crate::config::build_info;
 use crate::coordinator::Coordinator;
-use crate::db::{Incoming, SnapshotHeader};
 use crate::node::edge::{self, EdgeReplica};
 use crate::node::epoch::{EntryHash, Mark};
 use crate::node::spawn::spawn_critical;
@@ -22,10 +27,10 @@ use crate::node::{NodeHandle, NodeOptions};
 use crate::sys::cancel::Cancel;
 use crate::sys::{clock, random};
 use crate::telemetry::alarms::Alarm;
-use raft::Index;
+use raft::{ClusterId, Index, LogId};
 use std::collections::VecDeque;
 use std::io::Read;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -39,13 +44,16 @@ const SOURCE_AGE_MAX: Duration = Duration::from_secs(5);
 /// pages that differ are fetched instead, because that transfer can be resumed.
 const STALLS_MAX: u32 = 3;
 const STALL_BYTES_MIN: u64 = 64 * 1024;
+/// So long a replica may be out of date without an alarm.
+const OFFLINE_MAX: Duration = Duration::from_secs(60);
+const METERED_OFFLINE_MAX: Duration = Duration::from_secs(900);
 /// Heartbeats that wait until their index is applied.
 const HEARTBEATS_MAX: usize = 16;
 
-/// The running thread.
+/// The running threads.
 pub struct Follower {
     cancel: Cancel,
-    join: JoinHandle<()>,
+    threads: [JoinHandle<()>; 2],
 }
 
 impl Follower {
@@ -57,7 +65,7 @@ impl Follower {
         upstream: Upstream,
         (options, level_max, is_metered): (NodeOptions, FeatureLevel, bool),
         coordinator: &Coordinator,
-        source: Arc<Source>,
+        (source, hub): (Arc<Source>, Arc<Hub>),
         serve: Box<dyn Fn(NodeHandle) + Send>,
     ) -> Result<Follower, String> {
         let marker = Marker::open(&options.data_dir).map_err(|error| error.to_string())?;
@@ -65,6 +73,16 @@ impl Follower {
         upstream.url().clone_into(&mut progress.0.lock().source);
         coordinator.replica.attach_edge(Arc::clone(&progress) as _);
         coordinator.services.show(Arc::clone(&progress) as _, Alarm::EdgeStopped);
+        hub.serve_edge_replica();
+        let rivals = Arc::new(Rivals::new(is_metered));
+        marker.own().into_iter().for_each(|own| rivals.set_own(own));
+        watch_alarms(coordinator, &progress, &rivals, is_metered);
+        let scout = Scout {
+            upstream: upstream.clone(),
+            rivals: Arc::clone(&rivals),
+            progress: Arc::clone(&progress),
+            is_metered,
+        };
         let (replica, hash, heartbeats) = (None, None, VecDeque::new());
         let mut thread = Following {
             upstream,
@@ -72,26 +90,44 @@ impl Follower {
             level_max,
             is_metered,
             marker,
+            rivals,
             source,
+            hub,
+            coordinator: Arc::downgrade(&coordinator.shared_self()),
             serve,
             progress,
             replica,
             hash,
             heartbeats,
             is_log_gone: false,
+            is_rewinding: false,
             stalls: 0,
             may_have_download: true,
             pause: PAUSE_MIN,
         };
         thread.open()?;
-        let join = spawn_critical("follow", move || thread.run()).map_err(|it| it.to_string())?;
-        Ok(Follower { cancel, join })
+        let follow = spawn_critical("follow", move || thread.run()).map_err(|it| it.to_string())?;
+        let scout = spawn_critical("scout", move || scout.run()).map_err(|it| it.to_string())?;
+        Ok(Follower { cancel, threads: [follow, scout] })
     }
 
     pub fn stop(self) {
         self.cancel.cancel();
-        let _ = self.join.join();
+        self.threads.into_iter().for_each(|thread| drop(thread.join()));
     }
+}
+
+fn watch_alarms(
+    coordinator: &Coordinator,
+    progress: &Arc<Progress>,
+    rivals: &Arc<Rivals>,
+    is_metered: bool,
+) {
+    let (progress, rivals, began) = (Arc::clone(progress), Arc::clone(rivals), clock::boot_now());
+    let span = if is_metered { METERED_OFFLINE_MAX } else { OFFLINE_MAX };
+    let board = coordinator.board();
+    board.watch(Alarm::EdgeOffline, move || progress.offline(span, clock::boot_now() - began));
+    board.watch(Alarm::OtherHistory, move || rivals.alarm(clock::boot_now()));
 }
 
 struct Following {
@@ -100,7 +136,10 @@ struct Following {
     level_max: FeatureLevel,
     is_metered: bool,
     marker: Marker,
+    rivals: Arc<Rivals>,
     source: Arc<Source>,
+    hub: Arc<Hub>,
+    coordinator: Weak<Coordinator>,
     serve: Box<dyn Fn(NodeHandle) + Send>,
     progress: Arc<Progress>,
     replica: Option<EdgeReplica>,
@@ -109,6 +148,8 @@ struct Following {
     /// Each index, with the moment at which the leader had nothing newer.
     heartbeats: VecDeque<(Index, Instant)>,
     is_log_gone: bool,
+    /// The source is an old copy of the cluster, and an operator has ordered to follow it.
+    is_rewinding: bool,
     stalls: u32,
     /// Part of a snapshot may be on disk, which is of no use once the log has caught up.
     may_have_download: bool,
@@ -117,10 +158,6 @@ struct Following {
 
 fn broken(error: impl ToString) -> Trouble {
     Trouble::Offline(error.to_string())
-}
-
-fn on_disk(error: impl std::fmt::Display) -> Trouble {
-    Trouble::Stopped(format!("a snapshot cannot be stored: {error}"))
 }
 
 fn invalid() -> Trouble {
@@ -160,21 +197,30 @@ impl Following {
         if self.marker.follow(cluster).map_err(|error| error.to_string())? {
             self.heartbeats.clear();
         }
+        self.progress.0.lock().cluster = Some(cluster);
+        self.marker.own().into_iter().for_each(|own| self.rivals.set_own(own));
         Ok(())
     }
 
     fn run(mut self) {
         let mut failures = 0;
         while !self.upstream.cancel.is_cancelled() {
+            let better_source = self.progress.0.lock().better_source.take();
+            if let Some((source, _)) = better_source {
+                self.upstream.turn_to(source);
+            }
             self.upstream.url().clone_into(&mut self.progress.0.lock().source);
+            let wanted = better_source.map(|(_, cluster)| cluster);
             let result = match &self.replica {
+                _ if wanted.is_some() => self.take_snapshot(wanted),
                 Some(replica) if !self.is_log_gone && !replica.needs_repair() => self.follow_log(),
-                _ => self.take_snapshot(),
+                _ => self.take_snapshot(None),
             };
             if let Err(trouble) = result {
                 self.report(trouble);
                 // The next source may still have the log.
                 self.is_log_gone = self.stalls >= STALLS_MAX && !self.is_log_gone;
+                self.is_rewinding = false;
                 self.upstream.rotate();
                 failures += 1;
                 if failures % self.upstream.sources() == 0 {
@@ -193,12 +239,36 @@ impl Following {
             Trouble::Stopped(_) if state.alarm.replace(text.clone()).as_ref() != Some(&text) => {
                 log::error!(target: "edge", "{} cannot be followed: {text}", state.source);
             }
-            Trouble::Offline(_) if was_connected || state.error.is_none() => {
+            Trouble::Offline(_) | Trouble::Declined(_)
+                if was_connected || state.error.is_none() =>
+            {
                 log::warn!(target: "edge", "no contact with the source: {text}");
             }
             _ => {}
         }
         state.error = Some(text);
+    }
+
+    fn own_report(&mut self) -> Report {
+        let (cluster, at) = match self.replica {
+            Some(_) => (self.replica().cluster(), self.mark()),
+            None => (ClusterId::default(), Mark::unhashed(LogId::default())),
+        };
+        let raised = self.coordinator.upgrade().map(|it| it.raised()).unwrap_or_default();
+        let alarms = raised
+            .into_iter()
+            .map(|it| EdgeAlarm { name: it.alarm.row().name.to_owned(), detail: it.detail });
+        let is_stopped = self.progress.0.lock().alarm.is_some();
+        let edge = Edge {
+            id: self.marker.id.clone(),
+            name: self.options.node_id.clone(),
+            version: build_info::VERSION.to_owned(),
+            below: self.source.fleet.below(),
+            state: if is_stopped { STOPPED } else { FOLLOWING }.to_owned(),
+            alarms: alarms.collect(),
+            ..Edge::default()
+        };
+        Report { cluster, at, is_metered: self.is_metered, edge }
     }
 
     fn rest(&mut self) {
@@ -222,8 +292,6 @@ impl Following {
         Ok(frame)
     }
 
-    // ---- the log
-
     fn replica(&mut self) -> &mut EdgeReplica {
         self.replica.as_mut().expect("the log is followed only with a database")
     }
@@ -234,24 +302,28 @@ impl Following {
 
     /// Follows one answer to its end.
     fn follow_log(&mut self) -> Result<(), Trouble> {
-        let report = Report {
-            cluster: self.replica().cluster(),
-            at: self.mark(),
-            id: self.marker.id.clone(),
-            name: self.options.node_id.clone(),
-            version: build_info::VERSION.to_owned(),
-            is_metered: self.is_metered,
-            below: self.source.fleet.below(),
-            client: None,
-        };
+        let mut report = self.own_report();
+        report.edge.followers = self.source.fleet.edges();
+        let (path, body) = (format!("{LOG_PATH}?{}", report.query()), report.body());
         let (asked, began) = (clock::boot_now(), Instant::now());
-        let mut answer = self.upstream.get(&format!("{LOG_PATH}?{}", report.query()))?;
+        let mut answer = self.upstream.get_with(&path, body.as_deref())?;
         let (mut is_source_behind, began_at) = (false, report.at.id.index);
+        let (mut adopted, mut is_first) = (Vec::new(), true);
+        let mut is_report_outdated =
+            report.edge.alarms.iter().any(|it| it.name == Alarm::EdgeOffline.row().name);
+        is_report_outdated |= report.edge.state == STOPPED;
         while let Some((kind, payload)) = self.next_log_frame(&mut answer)? {
+            if kind == frame::ADOPTED {
+                adopted = frame::decode_clusters(&payload);
+            } else if kind != frame::GONE && std::mem::take(&mut is_first) {
+                self.adopt(std::mem::take(&mut adopted));
+            }
             match kind {
                 frame::SEGMENT => {
                     self.stalls = 0;
-                    self.apply(payload)?;
+                    if !self.apply(payload)? {
+                        return self.meet_old_copy();
+                    }
                 }
                 frame::HEARTBEAT => {
                     let heartbeat = Heartbeat::decode(&payload).ok_or_else(invalid)?;
@@ -263,11 +335,16 @@ impl Following {
                     }
                 }
                 frame::GONE => self.is_log_gone = true,
-                frame::DIFFERS => return Err(self.other_history()),
+                frame::DIFFERS => return self.meet_old_copy(),
                 _ => {}
             }
-            self.note_freshness();
-            if self.replica().needs_repair() {
+            let is_fresh = self.note_freshness();
+            let is_called_away = self.progress.0.lock().better_source.is_some();
+            if self.replica().needs_repair() || is_called_away {
+                return Ok(());
+            }
+            // The next report of a metered link would come minutes later.
+            if is_fresh && is_report_outdated && self.is_metered {
                 return Ok(());
             }
         }
@@ -278,7 +355,7 @@ impl Following {
             _ if self.is_log_gone => {}
             // A source that is about to stop ends its answers at once.
             time if time < PAUSE_MIN => return Err(broken("the source has ended its answer")),
-            time if is_source_behind && time > SOURCE_AGE_MAX => return Err(self.other_history()),
+            time if is_source_behind && time > SOURCE_AGE_MAX => return self.meet_old_copy(),
             // Behind a single URL, a new connection may lead to another member.
             _ if is_stuck => self.upstream.rotate(),
             _ => {}
@@ -293,15 +370,27 @@ impl Following {
         frame
     }
 
-    fn other_history(&mut self) -> Trouble {
-        Trouble::Stopped(format!(
-            "its log lacks the entry that this replica has applied at index {}, as after the \
-             return of an old copy of its directory. To follow it, start with an empty directory",
-            self.replica().applied().index
-        ))
+    fn adopt(&self, clusters: Vec<ClusterId>) {
+        self.source.adopt(clusters.clone());
+        self.rivals.set_adopted(clusters);
     }
 
-    fn apply(&mut self, bytes: Vec<u8>) -> Result<(), Trouble> {
+    /// The source has the ID of this replica's cluster, but another log.
+    fn meet_old_copy(&mut self) -> Result<(), Trouble> {
+        let (cluster, index) = (self.replica().cluster(), self.replica().applied().index);
+        if self.source.adopted().contains(&cluster) {
+            (self.is_log_gone, self.is_rewinding) = (true, true);
+            return Ok(());
+        }
+        Err(Trouble::Stopped(format!(
+            "its log lacks the entry that this replica has applied at index {index}, as after the \
+             return of an old copy of its directory. To follow it, start its members with \
+             -adopt-edges={cluster}"
+        )))
+    }
+
+    /// False: the segment belongs to another log.
+    fn apply(&mut self, bytes: Vec<u8>) -> Result<bool, Trouble> {
         let segment = Segment::open_unnamed(bytes).map_err(broken)?;
         let (head, at) = (&segment.head, self.mark());
         let before = Mark { id: head.name.before, hash: head.before_hash };
@@ -312,23 +401,23 @@ impl Following {
         let mut entries = entries.map_err(broken)?;
         let known = entries.partition_point(|entry| entry.id.index <= at.id.index);
         if entries[..known].last().map_or(before, Mark::of).contradicts(at) {
-            return Err(self.other_history());
+            return Ok(false);
         }
         entries.drain(..known);
-        let applied = self.replica().apply(&entries, &head.skipped, &head.cancelled, &head.digests);
+        let applied = self.replica().apply(&entries, &head.skips(), &head.cancelled, &head.digests);
         if self.replica().applied() != head.name.last || self.replica().needs_repair() {
             let last = self.replica().applied();
             let hash = entries.iter().find(|entry| entry.id == last).map(EntryHash::of);
             self.begin_at_replica(hash.or(at.hash.filter(|_| at.id == last)))
                 .map_err(Trouble::Stopped)?;
-            return applied.map_err(Trouble::Stopped);
+            return applied.map(|()| true).map_err(Trouble::Stopped);
         }
         self.hash = Some(head.name.hash);
         self.marker.note_position(Mark { id: head.name.last, hash: self.hash });
         let name = head.name.clone();
         let encoded = Encoded::new(self.replica().handle(), &name, segment.into_bytes());
         self.source.recent.push(encoded);
-        applied.map_err(Trouble::Stopped)
+        applied.map(|()| true).map_err(Trouble::Stopped)
     }
 
     fn hear(&mut self, Heartbeat { index, sent_after, age }: Heartbeat, asked: Instant) {
@@ -336,17 +425,19 @@ impl Following {
         // The source cannot have got the request before it was sent.
         let sent = (asked + sent_after).min(clock::boot_now());
         if let Some(moment) = age.and_then(|age| sent.checked_sub(age)) {
+            self.rivals.hear_own(index, moment);
             self.heartbeats.retain(|(earlier, _)| *earlier < index);
             self.heartbeats.truncate(HEARTBEATS_MAX - 1);
             self.heartbeats.push_back((index, moment));
         }
     }
 
-    fn note_freshness(&mut self) {
+    /// True: it has applied all that a heartbeat has named.
+    fn note_freshness(&mut self) -> bool {
         if self.replica().needs_repair() {
-            return;
+            return false;
         }
-        let applied = self.replica().applied().index;
+        let (applied, waiting) = (self.replica().applied().index, self.heartbeats.len());
         while let Some((_, moment)) = self.heartbeats.pop_front_if(|(index, _)| *index <= applied) {
             self.replica().note_fresh_at(moment);
             self.pause = PAUSE_MIN;
@@ -359,117 +450,13 @@ impl Following {
                 log::info!(target: "edge", "following {} again", state.source);
             }
         }
-    }
-
-    // ---- snapshots
-
-    /// Goes on as long as the source answers, until a snapshot is installed.
-    fn take_snapshot(&mut self) -> Result<(), Trouble> {
-        let dir = self.options.data_dir.clone();
-        let mut answer = self.upstream.get(SNAPSHOT_PATH)?;
-        let mut description = self.read_description(&mut answer)?;
-        self.next_frame(&mut answer)?;
-        let bytes = description.pages * u64::from(description.page_bytes);
-        Download::check_space(&dir, bytes, self.options.disk_free_min).map_err(on_disk)?;
-        self.may_have_download = true;
-        let Description { index, pages, .. } = description;
-        if self.progress.0.lock().pages.is_none() {
-            log::info!(target: "edge", "taking a snapshot of {pages} pages, at about index {index}");
-        }
-        loop {
-            let download = Download::open(&dir, description.page_bytes).map_err(on_disk)?;
-            let from = download.pages().map_err(on_disk)?;
-            self.progress.0.lock().pages = Some((from.min(description.pages), description.pages));
-            if from < description.pages {
-                let answer = self.upstream.get(&format!("{SNAPSHOT_PATH}?from={from}"))?;
-                self.receive(answer, &download, &mut description)?;
-            }
-            let key = random::u128().map_err(on_disk)?;
-            let hashes = download.hashes(key, description.pages).map_err(on_disk)?;
-            let answer = self.upstream.post(&format!("{SNAPSHOT_PATH}?key={key:x}"), &hashes)?;
-            if let Some((checksum, meta)) = self.receive(answer, &download, &mut description)? {
-                if (meta.cluster, meta.applied.index) != (description.cluster, description.index) {
-                    return Err(invalid());
-                }
-                return self
-                    .install(download.finish(&meta, checksum).map_err(on_disk)?, &description);
-            }
-            self.upstream.cancel.sleep(PAUSE_MIN);
-        }
-    }
-
-    /// Reads the first frame of an answer, and fails unless this replica may become that database.
-    fn read_description(&self, answer: &mut Answer) -> Result<Description, Trouble> {
-        let frame = self.next_frame(answer)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
-        let found = frame.and_then(|(_, it)| Description::decode(&it)).ok_or_else(invalid)?;
-        if let Some(own) = self.marker.objection(found.cluster, found.epoch.as_ref()) {
-            return Err(Trouble::Stopped(format!(
-                "it belongs to cluster {}, which is not cluster {own} and was not restored or \
-                 recovered from it. To follow it, start with an empty directory",
-                found.cluster
-            )));
-        }
-        // Below it, `-fk` is not in the log. A new cluster is there for a moment.
-        if found.level < FeatureLevel::SECOND {
-            return Err(broken("edge replicas need a cluster at feature level 2 or higher"));
-        }
-        edge::check_level(found.level, self.level_max).map_err(Trouble::Stopped)?;
-        edge::check_extensions(found.extensions.as_ref().ok_or_else(invalid)?)
-            .map_err(Trouble::Stopped)?;
-        let same = self.replica.as_ref().filter(|replica| replica.cluster() == found.cluster);
-        match same.map(|it| it.applied().index).max(self.marker.reached_in(found.cluster)) {
-            Some(own) if found.index < own => Err(broken("the source is behind this replica")),
-            _ => Ok(found),
-        }
-    }
-
-    /// Stores the pages of an answer. Gives checksum and header if they complete a snapshot.
-    fn receive(
-        &self,
-        mut answer: Answer,
-        download: &Download<'_>,
-        description: &mut Description,
-    ) -> Result<Option<([u8; 32], SnapshotHeader)>, Trouble> {
-        *description = self.read_description(&mut answer)?;
-        if description.page_bytes != download.page_bytes {
-            return Ok(None);
-        }
-        while let Some((kind, payload)) = self.next_frame(&mut answer)? {
-            if kind == frame::PAGES {
-                let end = download.store(&payload, description.pages).map_err(on_disk)?;
-                self.progress.0.lock().pages = Some((end, description.pages));
-            } else if kind == frame::END {
-                let (checksum, header) = payload.split_first_chunk().ok_or_else(invalid)?;
-                return Ok(Some((*checksum, SnapshotHeader::decode(header).ok_or_else(invalid)?)));
-            }
-        }
-        Ok(None)
-    }
-
-    fn install(&mut self, incoming: Incoming, description: &Description) -> Result<(), Trouble> {
-        let (dir, applied) = (&self.options.data_dir, incoming.applied());
-        // Those that follow this replica must be able to tell a successor from a stranger too.
-        description.epoch.iter().try_for_each(|epoch| epoch.write(dir)).map_err(on_disk)?;
-        match &mut self.replica {
-            Some(replica) => replica.install(incoming, description.cluster),
-            None => {
-                edge::place(incoming, dir).map_err(on_disk)?;
-                self.open().map_err(Trouble::Stopped)?;
-                self.replica.as_ref().ok_or_else(|| on_disk("it is damaged"))?;
-            }
-        }
-        self.begin_at_replica(description.hash).map_err(Trouble::Stopped)?;
-        log::info!(target: "edge", "installed a snapshot up to {applied}");
-        (self.is_log_gone, self.stalls) = (false, 0);
-        let mut state = self.progress.0.lock();
-        (state.pages, state.snapshots) = (None, state.snapshots + 1);
-        Ok(())
+        self.heartbeats.len() < waiting
     }
 }
 
 impl Trouble {
     fn to_text(&self) -> String {
-        let (Trouble::Offline(text) | Trouble::Stopped(text)) = self;
+        let (Trouble::Offline(text) | Trouble::Declined(text) | Trouble::Stopped(text)) = self;
         text.clone()
     }
 }

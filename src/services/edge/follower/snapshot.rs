@@ -1,0 +1,226 @@
+//! How the thread `follow` takes a snapshot, which may be of another history.
+
+use super::{Following, PAUSE_MIN, SOURCE_AGE_MAX, broken, invalid};
+use crate::client::Answer;
+use crate::command::FeatureLevel;
+use crate::db::{Incoming, SnapshotHeader};
+use crate::edge::SNAPSHOT_PATH;
+use crate::edge::download::Download;
+use crate::edge::frame::{self, Description};
+use crate::edge::log_stream::pace;
+use crate::edge::report::{FOLLOWING, SNAPSHOT};
+use crate::edge::rivals::Verdict;
+use crate::edge::upstream::{Trouble, Upstream};
+use crate::node::edge::{self, EdgeReplica};
+use crate::node::epoch;
+use crate::sys::{clock, durable, random};
+use raft::ClusterId;
+use std::time::Instant;
+
+/// Behind a load balancer, so often a request for a snapshot tries to reach a source that fits.
+const ATTEMPTS_MAX: u32 = 4;
+
+fn on_disk(error: impl std::fmt::Display) -> Trouble {
+    Trouble::Stopped(format!("a snapshot cannot be stored: {error}"))
+}
+
+impl Following {
+    /// Goes on as long as the source answers, until a snapshot is installed.
+    pub(super) fn take_snapshot(&mut self, wanted: Option<ClusterId>) -> Result<(), Trouble> {
+        let dir = self.options.data_dir.clone();
+        let mut report = self.own_report();
+        if report.edge.state == FOLLOWING {
+            SNAPSHOT.clone_into(&mut report.edge.state);
+        }
+        // A relay has just reported its followers, which this report would replace.
+        let query = if self.is_log_gone { String::new() } else { format!("?{}", report.query()) };
+        let mut description = self.insist(|this| {
+            let asked = clock::boot_now();
+            let mut answer = this.upstream.get(&format!("{SNAPSHOT_PATH}{query}"))?;
+            let found = this.read_description(&mut answer, wanted)?;
+            this.next_frame(&mut answer)?;
+            this.check_history(&found, asked)?;
+            this.check_fitness(&found).map(|()| found)
+        })?;
+        SNAPSHOT.clone_into(&mut report.edge.state);
+        let bytes = description.pages * u64::from(description.page_bytes);
+        Download::check_space(&dir, bytes, self.options.disk_free_min).map_err(on_disk)?;
+        self.may_have_download = true;
+        let Description { index, pages, .. } = description;
+        if self.progress.0.lock().pages.is_none() {
+            log::info!(target: "edge", "taking a snapshot of {pages} pages, at about index {index}");
+        }
+        loop {
+            let download = Download::open(&dir, description.page_bytes).map_err(on_disk)?;
+            let from = download.pages().map_err(on_disk)?;
+            self.progress.0.lock().pages = Some((from.min(description.pages), description.pages));
+            if from < description.pages {
+                let path = format!("{SNAPSHOT_PATH}?from={from}&{}", report.query());
+                self.fetch(&download, &mut description, |upstream| upstream.get(&path))?;
+            }
+            let key = random::u128().map_err(on_disk)?;
+            let hashes = download.hashes(key, description.pages).map_err(on_disk)?;
+            let path = format!("{SNAPSHOT_PATH}?key={key:x}");
+            let ask = |upstream: &mut Upstream| upstream.post(&path, &hashes);
+            if let Some((checksum, meta)) = self.fetch(&download, &mut description, ask)? {
+                if (meta.cluster, meta.applied.index) != (description.cluster, description.index) {
+                    return Err(invalid());
+                }
+                return self
+                    .install(download.finish(&meta, checksum).map_err(on_disk)?, &description);
+            }
+            self.upstream.cancel.sleep(PAUSE_MIN);
+        }
+    }
+
+    /// Repeats a request on new connections while sources decline it.
+    fn insist<T>(
+        &mut self,
+        mut ask: impl FnMut(&mut Self) -> Result<T, Trouble>,
+    ) -> Result<T, Trouble> {
+        for _ in 1..ATTEMPTS_MAX {
+            match ask(self) {
+                Err(Trouble::Declined(_)) => self.upstream.reconnect(),
+                answer => return answer,
+            }
+        }
+        ask(self)
+    }
+
+    /// Reads the first frame of an answer, which must be of the `wanted` cluster if there is one.
+    fn read_description(
+        &self,
+        answer: &mut Answer,
+        wanted: Option<ClusterId>,
+    ) -> Result<Description, Trouble> {
+        let frame = self.next_frame(answer)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
+        let found = frame.and_then(|(_, it)| Description::decode(&it)).ok_or_else(invalid)?;
+        match wanted.filter(|it| *it != found.cluster) {
+            Some(wanted) => {
+                Err(Trouble::Declined(format!("it no longer leads to cluster {wanted}")))
+            }
+            None => Ok(found),
+        }
+    }
+
+    /// Fails unless this replica may follow that history.
+    fn check_history(&mut self, found: &Description, asked: Instant) -> Result<(), Trouble> {
+        let verdict = self.rivals.judge(found, self.upstream.url(), asked);
+        let (other, own) =
+            (found.cluster, self.rivals.with_own(|own| own.cluster).unwrap_or_default());
+        let outranked = || {
+            format!(
+                "it belongs to cluster {other}, and this replica's cluster {own} takes precedence. \
+                 It moves there if the leader of its own stays silent"
+            )
+        };
+        if matches!(verdict, Verdict::Outranked(_)) {
+            // Its own cluster gets many chances to answer.
+            self.pause = self.pause.min(2 * pace(self.is_metered).0);
+        }
+        match verdict {
+            Verdict::Follow => Ok(()),
+            Verdict::Unproven => Err(Trouble::Declined(format!(
+                "it belongs to cluster {other}, and has not heard from a leader of that lately"
+            ))),
+            Verdict::Outranked(false) => Err(broken(outranked())),
+            Verdict::Outranked(true) => Err(Trouble::Stopped(outranked())),
+            Verdict::Stranger => Err(Trouble::Stopped(format!(
+                "it belongs to cluster {other}, which is not cluster {own} and was not restored or \
+                 recovered from it. To follow it, start its members with -adopt-edges={own}"
+            ))),
+        }
+    }
+
+    /// Fails unless this replica can become that database.
+    fn check_fitness(&self, found: &Description) -> Result<(), Trouble> {
+        // Below it, `-fk` is not in the log. A new cluster is there for a moment.
+        if found.level < FeatureLevel::SECOND {
+            return Err(broken("edge replicas need a cluster at feature level 2 or higher"));
+        }
+        edge::check_level(found.level, self.level_max).map_err(Trouble::Stopped)?;
+        edge::check_extensions(found.extensions.as_ref().ok_or_else(invalid)?)
+            .map_err(Trouble::Stopped)?;
+        let same = self.replica.as_ref().filter(|replica| replica.cluster() == found.cluster);
+        let age_max = SOURCE_AGE_MAX + pace(self.is_metered).0;
+        let is_ordered_back = found.adopted.contains(&found.cluster)
+            && found.leader_age.flatten().is_some_and(|age| age < age_max);
+        // Without a sound database it follows no log, which would show an old copy for what it is.
+        let may_go_back =
+            is_ordered_back && (self.is_rewinding || same.is_none_or(EdgeReplica::needs_repair));
+        let own = same.map(|it| it.applied().index).max(self.marker.reached_in(found.cluster));
+        match !may_go_back && own.is_some_and(|own| found.index < own || self.is_rewinding) {
+            true => Err(Trouble::Declined("the source is behind this replica".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    /// Asks for pages, and stores them. Gives checksum and header if they complete a snapshot.
+    fn fetch(
+        &mut self,
+        download: &Download<'_>,
+        description: &mut Description,
+        ask: impl Fn(&mut Upstream) -> Result<Answer, Trouble>,
+    ) -> Result<Option<([u8; 32], SnapshotHeader)>, Trouble> {
+        let (wanted, mut answer) = (Some(description.cluster), None);
+        *description = self.insist(|this| {
+            let answer = answer.insert(ask(&mut this.upstream)?);
+            let found = this.read_description(answer, wanted)?;
+            this.check_fitness(&found).map(|()| found)
+        })?;
+        let mut answer = answer.expect("it has a description");
+        if description.page_bytes != download.page_bytes {
+            return Ok(None);
+        }
+        while let Some((kind, payload)) = self.next_frame(&mut answer)? {
+            if kind == frame::PAGES {
+                let end = download.store(&payload, description.pages).map_err(on_disk)?;
+                self.progress.0.lock().pages = Some((end, description.pages));
+            } else if kind == frame::END {
+                let (checksum, header) = payload.split_first_chunk().ok_or_else(invalid)?;
+                return Ok(Some((*checksum, SnapshotHeader::decode(header).ok_or_else(invalid)?)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn install(&mut self, incoming: Incoming, description: &Description) -> Result<(), Trouble> {
+        let (dir, applied) = (&self.options.data_dir, incoming.applied());
+        // Those that follow this replica must be able to tell a successor from a stranger too.
+        description.epoch.iter().try_for_each(|epoch| epoch.write(dir)).map_err(on_disk)?;
+        let moved = self.rivals.with_own(|own| {
+            let is_same = own.cluster == description.cluster
+                && applied.index >= self.marker.reached_in(own.cluster).unwrap_or_default();
+            (!is_same || self.is_rewinding).then(|| {
+                (
+                    own.cluster,
+                    own.cluster != description.cluster && own.is_continued_by(description),
+                )
+            })
+        });
+        match &mut self.replica {
+            Some(replica) => replica.install(incoming, description.cluster),
+            None => {
+                edge::place(incoming, dir).map_err(on_disk)?;
+                self.open().map_err(Trouble::Stopped)?;
+                self.replica.as_ref().ok_or_else(|| on_disk("it is damaged"))?;
+            }
+        }
+        if let Some((from, continues)) = moved.flatten() {
+            log::warn!(target: "edge", "this replica has left a history of cluster {from} for one of cluster {}", description.cluster);
+            self.hub.change_history(continues);
+            self.heartbeats.clear();
+            self.pause = PAUSE_MIN;
+            if description.epoch.is_none() {
+                durable::remove(&self.options.data_dir, epoch::FILE).map_err(on_disk)?;
+            }
+        }
+        self.begin_at_replica(description.hash).map_err(Trouble::Stopped)?;
+        self.adopt(description.adopted.clone());
+        log::info!(target: "edge", "installed a snapshot up to {applied}");
+        (self.is_log_gone, self.is_rewinding, self.stalls) = (false, false, 0);
+        let mut state = self.progress.0.lock();
+        (state.pages, state.better_source, state.snapshots) = (None, None, state.snapshots + 1);
+        Ok(())
+    }
+}
