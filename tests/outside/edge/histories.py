@@ -163,14 +163,17 @@ def a_recovery_that_loses_writes(world: World) -> None:
     spare.start()
     world.all_equal(device)
     # The lost machine returns with the history that was given up, and is the only source that answers.
-    content = device.content()
     spare.kill()
+    device.setbacks_allowed = 1
     main.start()
     transfers(main, 20)
-    device.stops()
-    expect(device.content() == content, "the device has returned to the history before the recovery")
+    wait("the device says why it waits", lambda: "takes precedence" in (device.edge()["error"] or ""))
+    world.members = [main]
+    world.all_equal(device)
     main.kill()
+    device.setbacks_allowed = 1
     spare.start()
+    world.members = [spare]
     world.all_equal(device)
 
 

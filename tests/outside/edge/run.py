@@ -25,7 +25,7 @@ from pynode import ERRORS
 from pyscript import arguments, folder_in_memory
 from world import STORIES, Device, LeftOut, World
 
-CHAPTERS = ["networks", "outages", "histories", "serving", "freshness", "space"]
+CHAPTERS = ["networks", "outages", "histories", "serving", "freshness", "space", "fleet"]
 
 
 def evidence(world: World) -> str:
