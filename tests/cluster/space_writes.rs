@@ -162,6 +162,25 @@ fn a_single_node_refuses_even_a_small_write_that_it_has_no_room_for() {
 }
 
 #[test]
+fn a_sort_of_a_read_fails_before_the_disk_is_full() {
+    let Some((disks, group)) = cluster("room-sort", &[DISK_BYTES], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    fill(node, 20);
+    let sort =
+        ["SELECT sum(length(body)) FROM (SELECT body FROM t ORDER BY -id LIMIT -1 OFFSET 1)"];
+    let sorts = || !post(node, "/db/query?level=none", &sort).text().contains("disk is full");
+    assert!(sorts());
+    // That would be enough for the sort, but not for the log too.
+    poll("a refused sort", LIMIT, || {
+        take(disks[0].path(), free_bytes(disks[0].path()).saturating_sub(26 << 20));
+        (!sorts()).then_some(())
+    });
+    write(node, "DELETE FROM t WHERE id = 1");
+}
+
+#[test]
 fn growth_is_allocated_before_the_commit() {
     let Some((disks, mut group)) = cluster("room-growth", &[1 << 30], &[]) else {
         return println!("{LEFT_OUT}");

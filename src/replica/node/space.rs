@@ -326,7 +326,7 @@ pub(crate) fn lacks_space() -> bool {
     DISK.get().is_some_and(|disk| disk.below(1).is_some())
 }
 
-/// Whether the log's disk has space for files that are not needed yet. A failed write stops the node.
+/// Whether the log's disk has space for files that are not needed yet. A failed write is fatal.
 pub(super) fn has_spare_space() -> bool {
     let disk = DISK.get().map(|disk| disk.of_log().unwrap_or_else(|| disk.clone()));
     disk.is_none_or(|disk| disk.free_bytes().is_none_or(|free| free / 2 >= disk.min_bytes))

@@ -72,7 +72,7 @@ impl Writer {
         Ok(())
     }
 
-    /// False, with a shortage, if this entry makes a file of a load and the disk has no room for it.
+    /// False, with a shortage, if this entry makes a file of a load and the disk has no room.
     #[doc(hidden)]
     pub fn has_room_for(&mut self, entry: Index, item: &Item) -> Result<bool, Fatal> {
         let Some(Action::LoadCommit(commit)) = item.command().map(|it| &it.action) else {

@@ -8,7 +8,6 @@ use crate::db::{Fatal, Shortage, TEXT_NO_SPACE};
 use crate::node::crash_note::blame_machine;
 use crate::node::handle::{ApplyDone, NodeError};
 use crate::node::snapshot_room::Errand;
-use crate::sys::clock;
 use crate::sys::mutant::mutant;
 use crate::telemetry::alarms::Alarm;
 use raft::Index;
@@ -26,18 +25,20 @@ const WAL_HEADER_BYTES: u64 = 32;
 
 pub(super) struct Stall {
     shortage: Shortage,
-    /// When the last attempt has failed. `None`: the next is under way.
+    /// Otherwise the next attempt is under way.
+    is_waiting: bool,
+    /// The first look at the time after the last attempt.
     since: Option<Instant>,
     pause: Duration,
     /// The leader could still refuse the entry at that time.
     was_open: bool,
-    remind_at: Instant,
+    remind_at: Option<Instant>,
     is_durable: bool,
 }
 
 impl Applier {
     pub fn is_stalled(&self) -> bool {
-        self.stall.as_ref().is_some_and(|stall| stall.since.is_some())
+        self.stall.as_ref().is_some_and(|stall| stall.is_waiting)
     }
 
     /// The entry is the first of those that wait. `has_client`: its answer is awaited here.
@@ -60,21 +61,21 @@ impl Applier {
         }
         self.state.space.set_stall((!was_open).then(|| text.clone()));
         self.state.alarms.raise(Alarm::ApplierStopped, "", text);
-        let now = clock::now();
         self.stall = Some(Stall {
             shortage,
-            since: Some(now),
+            is_waiting: true,
+            since: None,
             pause: before.map_or(PAUSE_MIN, |it| PAUSE_MAX.min(2 * it.pause)),
             was_open,
-            remind_at: now + REMINDER_INTERVAL,
+            remind_at: None,
             is_durable: was_open,
         });
     }
 
     /// Whether the applier must wait further.
     pub(super) fn stays_stalled(&mut self, now: Instant) -> bool {
-        let Some(stall) = &mut self.stall else { return false };
-        let Some(since) = stall.since else { return false };
+        let Some(stall) = self.stall.as_mut().filter(|it| it.is_waiting) else { return false };
+        let since = *stall.since.get_or_insert(now);
         let (applying, Shortage { entry, bytes, is_elsewhere, is_large, .. }) =
             (&self.state.applying, stall.shortage);
         let is_open = applying.open_space_case().is_some();
@@ -85,11 +86,11 @@ impl Applier {
             && (is_large || !is_open)
             && (now >= since + WAIT_MAX || has_room());
         if may_retry || stall.was_open && !is_open || applying.is_stale() {
-            stall.since = None;
+            stall.is_waiting = false;
             return false;
         }
-        if is_open && now >= stall.remind_at {
-            stall.remind_at = now + REMINDER_INTERVAL;
+        if is_open && now >= stall.remind_at.unwrap_or(since + REMINDER_INTERVAL) {
+            stall.remind_at = Some(now + REMINDER_INTERVAL);
             applying.send_reminder(entry);
         }
         if !std::mem::replace(&mut stall.is_durable, true) {

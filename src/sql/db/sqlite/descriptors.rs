@@ -5,7 +5,7 @@
 //! hold hundreds of them for ever. Sharing is safe, because SQLite reads with `pread`, and the
 //! locks belong to the process anyway.
 
-use super::read_files;
+use super::{read_files, room};
 use parking_lot::Mutex;
 use rusqlite::ffi;
 use std::cell::Cell;
@@ -14,6 +14,7 @@ use std::sync::Once;
 use std::{mem, ptr};
 
 type Open = unsafe extern "C" fn(*const c_char, c_int, c_int) -> c_int;
+type Write = unsafe extern "C" fn(c_int, *const libc::c_void, usize, i64) -> isize;
 type Close = unsafe extern "C" fn(c_int) -> c_int;
 /// How SQLite passes every system call.
 type AnyCall = unsafe extern "C" fn();
@@ -40,7 +41,7 @@ pub fn sharing_descriptors<T>(open: impl FnOnce() -> T) -> T {
     opened
 }
 
-/// Replaces two system calls of SQLite. To be called before a connection is opened.
+/// Replaces some system calls of SQLite. To be called before a connection is opened.
 pub(super) fn install() {
     static INSTALLED: Once = Once::new();
     // SAFETY: no connection is open yet. SQLite casts each function back to the type that it has
@@ -51,10 +52,24 @@ pub(super) fn install() {
         for (name, call) in [
             (c"close", mem::transmute::<Close, AnyCall>(close)),
             (c"open", mem::transmute::<Open, AnyCall>(open)),
+            (c"pwrite", mem::transmute::<Write, AnyCall>(write)),
+            (c"pwrite64", mem::transmute::<Write, AnyCall>(write)),
         ] {
             assert_eq!(set(vfs, name.as_ptr(), Some(call)), ffi::SQLITE_OK, "SQLite uses {name:?}");
         }
     });
+}
+
+unsafe extern "C" fn write(file: c_int, data: *const libc::c_void, bytes: usize, at: i64) -> isize {
+    let is_admitted = room::admit_write_of_read(at as u64, bytes, || read_files::is_open(file));
+    // SAFETY: these are SQLite's arguments for this very call. `errno` belongs to this thread.
+    unsafe {
+        if !is_admitted {
+            *libc::__errno_location() = libc::ENOSPC;
+            return -1;
+        }
+        libc::pwrite64(file, data, bytes, at)
+    }
 }
 
 unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: c_int) -> c_int {

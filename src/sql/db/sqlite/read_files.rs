@@ -35,6 +35,11 @@ pub(super) fn open_counted(flags: c_int, open: impl FnOnce() -> c_int) -> c_int 
     })
 }
 
+/// Whether it is a temporary file of a read on this thread.
+pub(super) fn is_open(descriptor: c_int) -> bool {
+    OPEN.try_with(|files| files.borrow().iter().any(|file| file.0 == descriptor)) == Ok(true)
+}
+
 pub(super) fn note_close(descriptor: c_int) {
     // A connection may be closed while its thread ends.
     let _ = OPEN.try_with(|files| files.borrow_mut().retain(|file| file.0 != descriptor));

@@ -37,6 +37,9 @@ const REFUSABLE_BYTES: u64 = 10 << 20;
 /// Counts truncations of databases. They free what was allocated behind the end of the file.
 pub(super) static TRUNCATIONS: AtomicU64 = AtomicU64::new(0);
 
+/// The first disk of this process, for the temporary files of reads.
+static OF_READS: OnceLock<Room> = OnceLock::new();
+
 thread_local! {
     static METER: RefCell<Option<Meter>> = const { RefCell::new(None) };
     static SHORTFALL: Cell<Option<Shortfall>> = const { Cell::new(None) };
@@ -58,6 +61,11 @@ pub struct Room {
 impl Room {
     /// `min_bytes` is `-disk-min-free`.
     pub fn new(database: &Path, min_bytes: u64, watcher: Sender<()>) -> Room {
+        OF_READS.get_or_init(|| Room::of(database, min_bytes, watcher.clone()));
+        Room::of(database, min_bytes, watcher)
+    }
+
+    fn of(database: &Path, min_bytes: u64, watcher: Sender<()>) -> Room {
         let mut wal = database.to_owned();
         wal.as_mut_os_string().push("-wal");
         Room {
@@ -86,9 +94,12 @@ impl Room {
             let wal = if self.is_wal_held.load(Relaxed) { 0 } else { self.wal_bytes() };
             wal + self.borrowed.load(Relaxed)
         };
-        // A transaction may begin or end in between.
-        let (before, free) = (returns(), self.free());
-        free + before.max(returns())
+        // A transaction may end in between, and its space must not count twice.
+        let measure = || (returns(), self.free(), returns());
+        let (before, free, after) = measure();
+        let (before, free, after) =
+            if before > after + STEP_BYTES { measure() } else { (before, free, after) };
+        free + before.max(after)
     }
 
     /// The room for a large write.
@@ -172,7 +183,10 @@ struct Usage {
     temporary: Peak,
     /// All temporary files.
     scratch: Peak,
+    /// What was allocated for the database.
     growth: u64,
+    /// What the database gains. A transaction that was rolled back may have allocated it here.
+    gain: u64,
     /// Of a VACUUM that has not begun.
     announced: u64,
 }
@@ -303,6 +317,20 @@ impl Meter {
         true
     }
 
+    /// The transaction leaves a database of so many bytes.
+    fn note_size(&mut self, bytes: u64, is_commit: bool) {
+        // SAFETY: the file is open, and no call of SQLite on this thread is using it.
+        let Some(file) = self.file.map(|file| unsafe { written(file) }) else { return };
+        if is_commit {
+            file.committed = bytes;
+        } else if let Some(descriptor) = file.descriptor {
+            // SAFETY: the file is open.
+            let status = fstat(unsafe { BorrowedFd::borrow_raw(descriptor) });
+            let before = status.map_or(bytes, |it| file.committed.max(it.st_size as u64));
+            self.usage.gain = bytes.saturating_sub(before);
+        }
+    }
+
     fn restart(&mut self) {
         let has_grown = self.usage.growth > 0;
         self.usage = Usage { pages_before: self.pages(), ..Usage::default() };
@@ -355,13 +383,16 @@ pub(crate) fn bytes_max() -> u64 {
     with(|it| it.changed_bytes_max() + it.usage.temporary.most + it.usage.announced).unwrap_or(0)
 }
 
-/// The disk space that the transaction needs at least, and whether it may be refused for its size.
+/// The disk space that the transaction needs at least on a replica, and whether it may be refused
+/// for its size.
 pub(crate) fn need() -> (u64, bool) {
-    with(|meter| (meter.bytes(), meter.is_refusable())).unwrap_or_default()
+    let bytes = |it: &Meter| it.bytes() + it.usage.gain.saturating_sub(it.usage.growth);
+    with(|meter| (bytes(meter), meter.is_refusable())).unwrap_or_default()
 }
 
 /// Allocates for a database of so many pages. False: see [`shortfall`].
 pub(crate) fn allocate(pages: u64) -> bool {
+    with(|meter| meter.note_size(pages * meter.page_bytes, false));
     with(|meter| meter.allocate(pages * meter.page_bytes)) != Some(false)
 }
 
@@ -415,14 +446,31 @@ pub(super) fn admit_write(file: &Written, offset: u64, bytes: &[u8]) -> bool {
             // The frame that commits has the new size of the database.
             if let Ok([_, _, _, _, a, b, c, d, ..]) = <[u8; FRAME_HEADER_BYTES]>::try_from(bytes)
                 && let pages @ 1.. = u32::from_be_bytes([a, b, c, d])
-                && !meter.allocate(u64::from(pages) * meter.page_bytes)
             {
-                return false;
+                let size = u64::from(pages) * meter.page_bytes;
+                if !meter.allocate(size) {
+                    return false;
+                }
+                meter.note_size(size, true);
             }
         }
         offset / STEP_BYTES == end / STEP_BYTES || meter.admit_step(file.is_temporary, end)
     };
     with(admit) != Some(false)
+}
+
+/// Whether these bytes may be written to a file. A temporary file of a read must leave the space
+/// without which the node takes no log entries.
+pub(super) fn admit_write_of_read(
+    offset: u64,
+    bytes: usize,
+    is_of_read: impl Fn() -> bool,
+) -> bool {
+    let is_full =
+        |room: &Room| room.has_temporary_files() && room.free() < room.min_bytes / 3 + STEP_BYTES;
+    offset / STEP_BYTES == (offset + bytes as u64) / STEP_BYTES
+        || !is_of_read()
+        || !OF_READS.get().is_some_and(is_full)
 }
 
 /// A temporary file has another size.

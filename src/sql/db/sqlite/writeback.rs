@@ -49,6 +49,8 @@ pub(super) struct Written {
     pub temporary_bytes: u64,
     /// The bytes that the database has on the disk, and `room::TRUNCATIONS` at that time.
     pub allocated: (u64, u64),
+    /// The size of the database after the last commit. 0: there was none.
+    pub committed: u64,
     first: i64,
     end: i64,
     /// Below 0 while hints are delayed.
@@ -64,6 +66,7 @@ impl Written {
         is_subjournal: false,
         temporary_bytes: 0,
         allocated: (0, 0),
+        committed: 0,
         first: i64::MAX,
         end: 0,
         bytes: 0,
