@@ -5,6 +5,7 @@ use super::inbox::InboxSender;
 use super::pins::Lent;
 use super::raft_peers::PeerNetwork;
 use super::raft_thread::RaftInput;
+use super::snapshot_room::TEXT_NO_ROOM;
 use super::state::NodeState;
 use crate::db::delta::{self, HASH_BYTES, Needed};
 use crate::db::{Fatal, SnapshotHeader, SnapshotReader};
@@ -112,6 +113,11 @@ impl Transfer {
         loop {
             match self.attempt(&source, &meta) {
                 Ok(()) => return Ok(last),
+                Err(TransferError::Connection(NetError::Failed(text)))
+                    if text.starts_with(TEXT_NO_ROOM) =>
+                {
+                    return Err(NetError::Failed(text).into());
+                }
                 Err(TransferError::Connection(error)) if attempt < ATTEMPTS_MAX => {
                     log::warn!(target: "store", "the snapshot to node {} was interrupted, resuming it: {error}", self.peer);
                 }

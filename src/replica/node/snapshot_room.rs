@@ -20,6 +20,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
+/// The beginning of a refusal. The sender does not resume such a snapshot.
+pub(super) const TEXT_NO_ROOM: &str = "the disk has no room for a snapshot";
+
 /// The applier may be busy with a long write. The next snapshot finds its errand done.
 const ERRAND_SECONDS_MAX: u32 = 10;
 
@@ -85,7 +88,7 @@ pub(super) fn make_room(
 
 fn refuse(node: &NodeHandle, meta: &SnapshotHeader, lacks: u64, more: &str) -> String {
     let text = format!(
-        "the disk has no room for a snapshot of {} bytes: it needs at least {lacks} bytes more{more}",
+        "{TEXT_NO_ROOM} of {} bytes: it needs at least {lacks} bytes more{more}",
         meta.bytes()
     );
     node.shared().alarms.raise(Alarm::SnapshotSpace, "", &text);
