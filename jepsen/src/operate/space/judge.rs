@@ -1,6 +1,6 @@
 //! What must hold after each step, and at the end.
 
-use super::disk::Disk;
+use super::disk::{Disk, MIB};
 use super::ledger::{Answer, Write};
 use super::step::EDGE;
 use super::world::{LIMIT, World};
@@ -11,7 +11,9 @@ use crate::operator;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// A node that fills and empties its disk in a loop has an alarm now and then. That is not enough.
+const DELETE_LIMIT: Duration = Duration::from_secs(30);
+/// A stalled node has an alarm, and leaves its disk alone, for so long. One that fills and empties
+/// it in a loop has an alarm too, now and then.
 const ALARM_TIME_MIN: Duration = Duration::from_secs(2);
 /// More than so many restarts, or transfers that fill the disk, are a loop.
 const REPEATS_MAX: usize = 2;
@@ -74,8 +76,8 @@ impl World {
 
     fn delete_a_row(&mut self) -> Result<u64, Failure> {
         let delete = json!(self.ledger.begin(Write::SmallDelete));
-        let answer = retry(LIMIT, || {
-            ask(&mut self.client(LIMIT / 6), "/db/execute?raft_index", &delete, None)
+        let answer = retry(DELETE_LIMIT, || {
+            ask(&mut self.client(DELETE_LIMIT / 6), "/db/execute?raft_index", &delete, None)
         });
         match answer.map(|answer| answer["raft_index"].as_u64()) {
             Ok(Some(index)) => {
@@ -91,20 +93,23 @@ impl World {
 
     /// False: it stays behind, and says so.
     fn catches_up(&self, at: usize, index: u64, is_calm: bool) -> Result<bool, Failure> {
-        let mut silent_at = Instant::now();
+        let (mut since, mut free) = (Instant::now(), self.disks[&(at, false)].bytes().1);
         let mut time_min = if self.is_stalled[at] { Duration::ZERO } else { ALARM_TIME_MIN };
-        let outcome = retry(LIMIT, || match self.applied(at) {
-            Some(applied) if applied >= index => Ok(true),
-            // A node that cannot start has only its log.
-            None if !is_calm && self.machines[at].log().contains("restarts by itself") => Ok(false),
-            _ if self.alarms(at).is_empty() => {
-                (silent_at, time_min) = (Instant::now(), ALARM_TIME_MIN);
-                Err(())
-            }
-            _ => (silent_at.elapsed() >= time_min).then_some(false).ok_or(()),
-        });
+        let outcome =
+            retry(LIMIT, || match (self.applied(at), self.disks[&(at, false)].bytes().1) {
+                (Some(applied), _) if applied >= index => Ok(Ok(true)),
+                // A node that cannot start has only its log.
+                (None, _) if !is_calm && self.machines[at].log().contains("restarts by itself") => {
+                    Ok(Ok(false))
+                }
+                (_, now) if now.abs_diff(free) > MIB || self.alarms(at).is_empty() => {
+                    (since, free, time_min) = (Instant::now(), now, ALARM_TIME_MIN);
+                    self.judge_loops().err().map(Err).ok_or(())
+                }
+                _ => (since.elapsed() >= time_min).then_some(Ok(false)).ok_or(()),
+            });
         let text = || format!("the others are at {index}{}", self.describe(at));
-        outcome.or_else(|()| failure("a stalled node has no alarm", text()))
+        outcome.unwrap_or_else(|()| failure("a stalled node has no steady alarm", text()))
     }
 
     fn judge_processes(&mut self) -> Result<(), Failure> {
@@ -112,6 +117,12 @@ impl World {
             if let Some(status) = self.machines[at].ended() {
                 return failure("a node ended", format!("{status}{}", self.describe(at)));
             }
+        }
+        self.judge_loops()
+    }
+
+    fn judge_loops(&self) -> Result<(), Failure> {
+        for &at in &self.nodes {
             let machine = &self.machines[at];
             let restarts = machine.logged(&["ferrolite starting"]).len();
             if restarts > self.starts[at] + REPEATS_MAX {
@@ -119,7 +130,7 @@ impl World {
             }
             let is_transfer = |line: &&String| line.contains("snapshot");
             let failed = machine.logged(&["No space left"]).iter().filter(is_transfer).count();
-            if failed > REPEATS_MAX * self.starts.iter().sum::<usize>() {
+            if failed > REPEATS_MAX + self.starts.iter().sum::<usize>() {
                 return failure("snapshots fill a disk in a loop", self.describe(at));
             }
         }
@@ -134,13 +145,13 @@ impl World {
             .map_err(because("a disk cannot be resized"))?;
         let index = self.delete_a_row()?;
         for &at in &self.nodes {
-            retry(2 * LIMIT, || (self.applied(at) >= Some(index)).then_some(()).ok_or(()))
+            retry(LIMIT, || (self.applied(at) >= Some(index)).then_some(()).ok_or(()))
                 .or_else(|()| failure("a node with space stays behind", self.describe(at)))?;
             self.check_content(at, true)?;
         }
         if self.voters().len() > 1 {
             let report = retry(LIMIT, || {
-                let report = succeeded(self.client(LIMIT).post("/verify", ""))?.json();
+                let report = succeeded(self.client(LIMIT).post("/verify?timeout=100s", ""))?.json();
                 let is_whole = report["missing"].as_array().is_some_and(Vec::is_empty);
                 if is_whole { Ok(report) } else { Err(report.to_string()) }
             });
@@ -161,7 +172,7 @@ impl World {
         let saved = || {
             self.machines.iter().filter(|it| it.runs()).filter_map(|it| it.backed_up(true)).max()
         };
-        retry(3 * LIMIT, || (saved() >= Some(index)).then_some(()).ok_or(())).or_else(|()| {
+        retry(LIMIT, || (saved() >= Some(index)).then_some(()).ok_or(())).or_else(|()| {
             failure(
                 "no backup is made",
                 String::from_iter(self.voters().into_iter().map(|at| self.describe(at))),

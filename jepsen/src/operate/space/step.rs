@@ -147,6 +147,10 @@ impl operate::Step for Step {
             };
             steps.push(step);
         }
+        // By now, a second copy of the database often does not fit.
+        if three && dice.one_in(3) {
+            steps.extend([Step::Kill(dice.pick(&nodes)), Step::Compact]);
+        }
         steps
     }
 }

@@ -19,8 +19,8 @@ use std::rc::Rc;
 use std::thread::sleep;
 use std::time::Duration;
 
-/// For everything that must happen.
-pub(super) const LIMIT: Duration = Duration::from_secs(30);
+/// For what must happen. Transfers and hashes give way to all other work of the machine.
+pub(super) const LIMIT: Duration = Duration::from_secs(120);
 /// After that, the outcome of a write is unknown.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// A transaction that is too small to be cancelled must fit into `-disk-min-free`.
@@ -117,7 +117,7 @@ impl operate::World<Step> for World {
             Step::Load => {
                 if let Ok(backup) = succeeded(self.client(PATIENCE).get("/db/backup")) {
                     // It must have ended before the next write, which it would undo.
-                    let _ = self.send("/db/load?timeout=5s", &backup.body, 4 * LIMIT);
+                    let _ = self.send("/db/load?timeout=5s", &backup.body, LIMIT);
                 }
             }
             Step::Compact => self.compact(),
@@ -177,6 +177,7 @@ impl World {
         let line = self.machines[at].start(&mut self.site.program(), &flags);
         self.site.note(line);
         self.starts[at] += 1;
+        self.is_stalled[at] = false;
     }
 
     fn start_all(&mut self) {
