@@ -70,8 +70,9 @@ fn check(source: &Path, mib: u64) {
             "{source:?}: {text}"
         );
         assert!(at_start || !dir.exists(), "{source:?}");
+        // A node keeps its empty log, of two segments.
         let probe = disk.path().join("probe");
-        std::fs::write(&probe, vec![0; 16 * MIB as usize]).expect("nothing large is left");
+        std::fs::write(&probe, vec![0; 14 * MIB as usize]).expect("nothing large is left");
         std::fs::remove_file(probe).expect("it is there");
 
         disk.resize(mib * MIB);

@@ -87,7 +87,7 @@ impl Target {
         let on_disk = "the restored files cannot be saved";
         let cluster = ClusterId(random::u128().context(on_disk)?);
         let applied = database.begin_cluster(cluster).map_err(fatal)?;
-        database.checkpoint().map_err(fatal)?;
+        database.checkpoint_for_stop().map_err(fatal)?;
         drop(database);
         let work = self.work_dir();
         create_log(&work.join(WAL_DIR), cluster, applied)

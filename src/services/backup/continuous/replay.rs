@@ -13,6 +13,7 @@ use super::unpack::{free_bytes, lack_of_space};
 use crate::backup::destination::{Destination, RestoreError, fatal, on_disk};
 use crate::command::{Action, codec};
 use crate::db::applying::Applying;
+use crate::db::transfer::swap::{dir_of, with_suffix};
 use crate::db::{Item, LogicalHash, Supervised, Writer, WriterOptions};
 use crate::node::database::Database;
 use crate::node::open::DATABASE_FILE;
@@ -27,6 +28,11 @@ pub use crate::released::backup::continuous_replay::*;
 /// One transaction takes at most this many entries, and at most this many bytes.
 const BATCH_ENTRIES_MAX: usize = 1024;
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// A short entry may write much, and the `-wal` file holds a whole batch. So a batch has one entry
+/// for so much free space.
+const FREE_BYTES_PER_ENTRY: u64 = 64 * 1024 * 1024;
+/// With less than that, a `-wal` file of this size is emptied.
+const TIGHT_WAL_BYTES: u64 = 2 * 1024 * 1024;
 
 /// Hears how many bytes of the objects have been read.
 pub type Progress<'a> = &'a mut dyn FnMut(u64);
@@ -241,8 +247,15 @@ impl Replay {
     fn flush(&mut self) -> Result<(), RestoreError> {
         self.batch_bytes = 0;
         let batch = std::mem::take(&mut self.batch);
-        if !batch.is_empty() {
-            self.database.apply_batch(&batch).map_err(fatal)?;
+        let (mut rest, wal) = (&batch[..], with_suffix(self.database.path(), "-wal"));
+        while !rest.is_empty() {
+            let fitting = free_bytes(dir_of(&wal)) / FREE_BYTES_PER_ENTRY;
+            if fitting == 0 && wal.metadata().is_ok_and(|file| file.len() >= TIGHT_WAL_BYTES) {
+                self.database.checkpoint_for_stop().map_err(fatal)?;
+            }
+            let part;
+            (part, rest) = rest.split_at(fitting.clamp(1, rest.len() as u64) as usize);
+            self.database.apply_batch(part).map_err(fatal)?;
             self.checks.compare_digests(self.database.digests());
             self.database.tidy_up(false).map_err(fatal)?;
         }

@@ -15,7 +15,7 @@ use std::path::Path;
 
 const HEADER_BYTES: usize = 100;
 
-/// Makes the [`adopted_file`] of `dir`. Unlike a download by a node that runs, it may fill the disk.
+/// Makes the [`adopted_file`] of `dir`. Unlike a download by a running node, it may fill the disk.
 pub fn unpack(
     periodic: &PeriodicBackups,
     backup: &PeriodicBackup,
