@@ -207,9 +207,14 @@ impl Machine {
     /// The flags with which `ferrolite restore` gives the state at a log index of this node. An
     /// index means something only within one cluster.
     pub(crate) fn moment_flags(&self, index: u64) -> [String; 2] {
+        [format!("-cluster={}", self.cluster_id()), format!("-to-index={index}")]
+    }
+
+    /// The ID of the cluster of a member.
+    pub(crate) fn cluster_id(&self) -> String {
         let identity = fs::read_to_string(self.dir.join("node-identity")).unwrap_or_default();
         let id = identity.lines().find_map(|line| line.strip_prefix("cluster "));
-        [format!("-cluster={}", id.unwrap_or_default()), format!("-to-index={index}")]
+        id.unwrap_or_default().to_owned()
     }
 
     pub(crate) fn http_address(&self) -> SocketAddr {

@@ -68,7 +68,7 @@ mod tests {
         ];
         assert_eq!(
             checksums,
-            [22372934628955, 249348961003258, 85073346056386, 207973161505960],
+            [22372934628955, 249348961003258, 146126966419696, 207973161505960],
             "a plan has changed: so have the seeds that the README names"
         );
     }

@@ -198,6 +198,9 @@ impl World {
             self.set_join(at, &[], false);
         }
         self.succeed(&[at], rows, ancestors);
+        if step.has(Word::File) {
+            self.model.begin_family();
+        }
         if is_trial {
             self.begin_trial(Trial { at, node, has_original: true });
         }

@@ -22,6 +22,7 @@ impl World {
     /// Starts a node once without cluster flags, and stops it.
     fn first_boot(&mut self, at: usize, writes: bool) -> Result<usize, Failure> {
         let history = self.model.begin(&[at], Rows::new(), Vec::new());
+        self.model.begin_family();
         self.start(at, &[]);
         // It knows no other node, and none knows it.
         self.model.histories[history].has_met = false;

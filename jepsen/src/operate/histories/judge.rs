@@ -54,6 +54,7 @@ impl World {
 
     /// Asks all running nodes, and fails for what may not happen even for a moment.
     fn observe(&mut self, unserved: &mut BTreeMap<usize, (u32, Instant)>) -> Result<(), Failure> {
+        self.watch_fleet()?;
         self.views.clear();
         for at in 0..=CLONE {
             self.note_end(at)?;

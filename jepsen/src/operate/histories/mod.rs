@@ -3,9 +3,10 @@
 //! directory. [`step`] has the steps and [`plan`] makes sequences of them. [`world`] carries them
 //! out, with [`forks`], [`backups`] and [`mistakes`]. [`model`] knows which node holds which
 //! history, and [`judge`] compares that with each node's [`view`]. [`untouched`] checks that the
-//! remedies harm no healthy node.
+//! remedies harm no healthy node. [`fleet`] adds edge replicas.
 
 mod backups;
+mod fleet;
 mod forks;
 mod judge;
 mod mistakes;

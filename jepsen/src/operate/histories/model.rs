@@ -18,6 +18,8 @@ pub(super) struct History {
     pub(super) voters: BTreeSet<usize>,
     /// The histories that it is known to replace.
     pub(super) ancestors: Vec<usize>,
+    /// The first of the histories from which restores and recoveries lead to it.
+    pub(super) family: usize,
     /// One of its nodes has run at the same time as a node of another history.
     pub(super) has_met: bool,
     /// Its only voter was put back to an old copy.
@@ -64,10 +66,17 @@ pub(super) struct Model {
 impl Model {
     /// Begins a history on these nodes, and returns its number.
     pub(super) fn begin(&mut self, nodes: &[usize], rows: Rows, ancestors: Vec<usize>) -> usize {
-        self.histories.push(History { rows, ancestors, ..History::default() });
+        let family = self.histories.get(self.production).map_or(0, |it| it.family);
+        self.histories.push(History { rows, ancestors, family, ..History::default() });
         let history = self.histories.len() - 1;
         nodes.iter().for_each(|at| self.admit(*at, history));
         history
+    }
+
+    /// The newest history is a stranger to all before it.
+    pub(super) fn begin_family(&mut self) {
+        let newest = self.histories.len() - 1;
+        self.histories[newest].family = newest;
     }
 
     pub(super) fn admit(&mut self, at: usize, history: usize) {
@@ -79,6 +88,11 @@ impl Model {
 
     pub(super) fn current(&self) -> &History {
         &self.histories[self.production]
+    }
+
+    /// Production, if it was rolled back.
+    pub(super) fn rollback(&self) -> Option<usize> {
+        self.current().is_rolled_back.then_some(self.production)
     }
 
     /// A history and its ancestors.

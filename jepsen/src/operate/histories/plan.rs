@@ -1,7 +1,8 @@
 //! Makes a sequence from a seed: a cluster is formed, and then meets with one or two accidents or
 //! mistakes, or with a partition, among writes, restarts and kills. After each, the operator
-//! follows the advice of the nodes.
+//! follows the advice of the nodes. The fleet has dice of its own, with which it may add a round.
 
+use super::fleet;
 use super::step::{NODES, Step, Verb, Word};
 use crate::operate::dice::Dice;
 
@@ -14,12 +15,24 @@ struct Plan {
     continuous: bool,
 }
 
+/// More than the 16 ancestors that an epoch of release 0.4.0 names.
+const LONG_ABSENCE: (u64, u64) = (17, 20);
+
 pub(crate) fn sequence(seed: u64) -> Vec<Step> {
+    let (mut plan, formed) = cluster(seed);
+    plan.dice = Dice::new(!seed);
+    let absence = plan.round_for_fleet();
+    fleet::plan::interleave(plan.dice, &plan.steps, formed, absence)
+}
+
+/// The steps without a fleet, and how many of them form the cluster.
+fn cluster(seed: u64) -> (Plan, usize) {
     let mut dice = Dice::new(seed);
     let continuous = dice.below(5) < 2;
     let mut plan =
         Plan { dice, steps: Vec::new(), voters: Vec::new(), replicas: Vec::new(), continuous };
     let is_plain = plan.form();
+    let formed = plan.steps.len();
     let is_alone = plan.voters.len() + plan.replicas.len() == 1;
     let is_cut = is_plain && !is_alone && plan.dice.one_in(7);
     let rounds = if is_cut { 1 } else { plan.dice.between(1, 2) - u64::from(!is_plain) };
@@ -36,10 +49,41 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
     if continuous {
         plan.add(Verb::Rehearse, &[]);
     }
-    plan.steps
+    (plan, formed)
 }
 
 impl Plan {
+    /// May add what is hard for devices, and rare otherwise. If that is a long series of epochs,
+    /// returns where it begins.
+    fn round_for_fleet(&mut self) -> Option<usize> {
+        let (from, only) = (self.steps.len(), (self.voters.len() == 1).then(|| self.voters[0]));
+        let is_long = only.is_some() && self.dice.one_in(3);
+        match (only, self.dispensable()) {
+            (Some(at), _) if is_long => self.many_epochs(at),
+            (Some(_), _) if self.continuous => self.auto_restore(),
+            (_, Some(at)) if self.dice.one_in(5) => {
+                self.add(Verb::Recover, &[at]);
+                self.call_off(at);
+            }
+            _ => return None,
+        }
+        self.add(Verb::Advice, &[]);
+        is_long.then_some(from)
+    }
+
+    fn many_epochs(&mut self, at: usize) {
+        for count in 1..=self.dice.between(LONG_ABSENCE.0, LONG_ABSENCE.1) {
+            let restores = self.continuous && self.dice.one_in(4);
+            self.add(if restores { Verb::Restore } else { Verb::Recover }, &[at]);
+            self.word(Word::Bare, 1);
+            // Read replicas are not promised to follow from so far behind.
+            if count % 8 == 0 {
+                self.add(Verb::Write, &[]);
+                self.add(Verb::Advice, &[]);
+            }
+        }
+    }
+
     fn add(&mut self, verb: Verb, nodes: &[usize]) {
         self.steps.push(Step { verb, nodes: nodes.to_vec(), words: Vec::new() });
     }
@@ -363,5 +407,23 @@ impl Plan {
             self.voters.push(at);
             self.noise();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operate::text::line;
+
+    #[test]
+    fn the_fleet_leaves_the_steps_of_the_cluster_as_they_are() {
+        let mut checksum = 0u64;
+        for seed in 0..3000 {
+            let (steps, mut all) = (cluster(seed).0.steps, sequence(seed).into_iter());
+            assert!(steps.iter().all(|step| all.any(|it| it == *step)), "seed {seed}");
+            let add = |sum, byte| (sum * 31 + u64::from(byte)) % (1 << 48);
+            checksum = line(&steps).bytes().fold(checksum, add);
+        }
+        assert_eq!(checksum, 85073346056386, "the README names seeds for release 0.3.0");
     }
 }

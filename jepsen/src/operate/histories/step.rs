@@ -38,6 +38,13 @@ named! {
         Cut = "cut",
         Heal = "heal",
         Advice = "advice",
+        Edge = "edge",
+        Off = "off",
+        On = "on",
+        Late = "late",
+        Linger = "linger",
+        Follow = "follow",
+        Adopt = "adopt",
     }
 }
 
@@ -58,6 +65,14 @@ named! {
         Trial = "trial",
         Cancelled = "cancelled",
         Together = "together",
+        R1 = "r1",
+        R2 = "r2",
+        D1 = "d1",
+        D2 = "d2",
+        Relayed = "relayed",
+        Reversed = "reversed",
+        PerConnection = "per-connection",
+        PerRequest = "per-request",
     }
 }
 
@@ -65,6 +80,12 @@ impl Verb {
     fn needs_nodes(self) -> bool {
         use Verb::*;
         !matches!(self, Write | Download | Rehearse | CallOff | Stage | Heal | Advice)
+            && !self.is_of_fleet()
+    }
+
+    pub(super) fn is_of_fleet(self) -> bool {
+        use Verb::*;
+        matches!(self, Edge | Off | On | Late | Linger | Follow | Adopt)
     }
 }
 

@@ -63,7 +63,7 @@ impl View {
     }
 }
 
-fn read(client: &mut Client, path: &str) -> Result<Rows, String> {
+pub(super) fn read(client: &mut Client, path: &str) -> Result<Rows, String> {
     match ask(client, path, &json!(["SELECT group_concat(key) FROM rows"]), None) {
         Ok(answer) => Ok(keys(&answer["results"][0])),
         // Nothing was written yet.

@@ -1,6 +1,7 @@
 //! Carries out each step as an operator would. This file has the everyday steps. There is one
 //! client, so every acknowledged row is known.
 
+use super::fleet::Fleet;
 use super::forks::Copied;
 use super::judge::Views;
 use super::mistakes::Trial;
@@ -39,6 +40,7 @@ pub(crate) struct World {
     pub(super) untouched: BTreeMap<usize, BTreeSet<PathBuf>>,
     /// What was written to strangers and to clones of the whole cluster.
     pub(super) foreign_rows: Rows,
+    pub(super) fleet: Fleet,
     network: Arc<Network>,
     /// The key of the last write.
     pub(super) key: u64,
@@ -70,6 +72,7 @@ impl operate::World<Step> for World {
             trial: None,
             untouched: BTreeMap::new(),
             foreign_rows: Rows::new(),
+            fleet: Fleet::new(steps),
             network,
             key: 0,
         })
@@ -116,6 +119,7 @@ impl operate::World<Step> for World {
             Verb::Cut => self.cut(&step.nodes),
             Verb::Heal => {}
             Verb::Advice => self.follow_advice()?,
+            _ => self.take_fleet_step(step)?,
         }
         self.settle_rollback()?;
         self.await_removals()?;
@@ -133,7 +137,7 @@ impl operate::World<Step> for World {
             let alarm = if view.alarms.is_empty() { "" } else { " with an alarm" };
             format!("{} {serves} {:?}{alarm}", name(*at), self.model.nodes[*at].rows)
         };
-        self.views.iter().map(state).collect::<Vec<_>>().join("; ")
+        self.views.iter().map(state).chain(self.fleet.state()).collect::<Vec<_>>().join("; ")
     }
 }
 
@@ -144,7 +148,7 @@ impl World {
             Verb::Write | Verb::Start | Verb::Promote => true,
             Verb::Stop | Verb::Kill => self.model.promoted_members().is_empty(),
             Verb::Recover => step.nodes.iter().all(|at| !self.model.nodes[*at].is_cut),
-            _ => false,
+            verb => verb.is_of_fleet() && verb != Verb::Adopt,
         }
     }
 
@@ -262,6 +266,7 @@ impl World {
     pub(super) fn insert(&mut self, at: usize) -> Result<Option<u64>, Failure> {
         self.key += 1;
         let history = self.model.nodes[at].history.expect("a running node has a history");
+        self.fleet.origins.insert(self.key, self.model.histories[history].family);
         let must = self.model.must_serve(history);
         let limit = if must { LIMIT } else { Duration::ZERO };
         let (rows, index) = match retry(limit, || view::insert(&self.machines[at], self.key)) {
