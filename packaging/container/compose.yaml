@@ -1,4 +1,5 @@
 # Three nodes on localhost:4001, 4003 and 4005. Build the image first: see docs/install.md.
+# `--profile replica` adds a read replica on 4007, and `--profile edge` an edge replica on 4009.
 name: ferrolite
 
 x-container: &container
@@ -43,9 +44,32 @@ services:
     hostname: node3
     ports: ["127.0.0.1:${FERROLITE_PORT_3:-4005}:4001"]
     volumes: ["data3:/rqlite/file", "key:/etc/ferrolite:ro"]
+  replica:
+    <<: *node
+    profiles: [replica]
+    hostname: replica
+    command:
+      - -raft-non-voter
+      - -join=node1:4002,node2:4002,node3:4002
+      - -cluster-key=/etc/ferrolite/cluster.key
+    ports: ["127.0.0.1:${FERROLITE_PORT_REPLICA:-4007}:4001"]
+    volumes: ["replica:/rqlite/file", "key:/etc/ferrolite:ro"]
+  # With FERROLITE_FOLLOW, `up edge` runs it alone, as a device of another cluster.
+  edge:
+    <<: *container
+    profiles: [edge]
+    hostname: ${FERROLITE_EDGE_NAME:-edge}
+    command: ["-follow=${FERROLITE_FOLLOW:-http://node1:4001,http://node2:4001,http://node3:4001}"]
+    environment: [FERROLITE_FOLLOW_CREDENTIALS]
+    restart: unless-stopped
+    stop_grace_period: 30s
+    ports: ["127.0.0.1:${FERROLITE_PORT_EDGE:-4009}:4001"]
+    volumes: ["edge:/rqlite/file"]
 
 volumes:
   key:
   data1:
   data2:
   data3:
+  replica:
+  edge:

@@ -171,6 +171,8 @@ class Values(Case):
             "auth: {users: [{username: a, permissions: [all]}]}": "permissions",
             "auth: {users: [{username: a, password: 123456789012345678901}]}": "put it in quotes",
             "podAnnotations: {version: 1.10}": "put it in quotes",
+            "follow: {urls: [db.example.com]}": "urls",
+            "{follow: {urls: [http://db]}, readReplicas: 1}": "all pods are edge replicas",
         }.items():
             self.assertIn(text, self.template(values, status=1))
 
@@ -243,6 +245,11 @@ class Chart(Case):
         self.validate(*PLAIN.glob("*.yaml"))
         for file in PLAIN.glob("*.yaml"):
             self.assertEqual(file.read_text(), (self.dir / file.name).read_text(), "run render.sh")
+
+    def test_edge_replicas_need_no_secret_and_keep_their_volumes(self) -> None:
+        manifests = self.render({"follow": {"urls": ["https://db.example.com"]}})
+        self.assertIn("volumeClaimTemplates", manifests)
+        self.assertNotIn("voter", manifests)
 
     def test_wrong_values_are_explained(self):
         for values, text in {

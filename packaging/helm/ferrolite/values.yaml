@@ -12,6 +12,16 @@ replicas: 3
 # Nodes without a vote and without a persistent volume, behind the service NAME-read.
 readReplicas: 0
 
+# Makes this release a set of `replicas` edge replicas of another cluster, without voters: see docs/edge-replicas.md.
+# It then needs no clusterKey and no auth.joinAs.
+follow:
+  # Such as [https://db.example.com]. Decide before the first start: a volume of a voter cannot be reused.
+  urls: []
+  # USER:PASSWORD of a user with the permission replicate there.
+  credentials: ""
+  # Or a Secret with the entry follow.secret.
+  existingSecret: ""
+
 # Encrypts the traffic between nodes. Set one of the two.
 clusterKey:
   # The output of `ferrolite key`: --set-file clusterKey.value=cluster.key

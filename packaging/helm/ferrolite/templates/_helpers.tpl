@@ -31,7 +31,9 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{/* Does that wherever Kubernetes or the node needs text. Each template calls it first. */}}
 {{- define "ferrolite.normalize" -}}
 {{- with .Values -}}
-  {{- range list .image .clusterKey .auth .tls .backup .restore .persistence (get (.backup.config | default dict) "sub") (get (.restore.config | default dict) "sub") -}}
+  {{- /* With --reuse-values, the values of an older chart lack the key. */ -}}
+  {{- $_ := set . "follow" (.follow | default dict) -}}
+  {{- range list .image .follow .clusterKey .auth .tls .backup .restore .persistence (get (.backup.config | default dict) "sub") (get (.restore.config | default dict) "sub") -}}
     {{- include "ferrolite.textIn" (list .) -}}
   {{- end -}}
   {{- range $map := list .podAnnotations .nodeSelector .service.annotations -}}
@@ -73,6 +75,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "ferrolite.files" -}}
 {{- $files := dict -}}
 {{- with .Values.clusterKey.value }}{{ $_ := set $files "cluster.key" . }}{{ end -}}
+{{- with .Values.follow.credentials }}{{ $_ := set $files "follow.secret" . }}{{ end -}}
 {{- with .Values.backup.config }}{{ $_ := set $files "backup.json" (toJson .) }}{{ end -}}
 {{- with .Values.restore.config }}{{ $_ := set $files "restore.json" (toJson .) }}{{ end -}}
 {{- with .Values.auth.users -}}
@@ -90,7 +93,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "ferrolite.secrets" -}}
 {{- $own := include "ferrolite.files" . | fromJson -}}
 {{- $secrets := dict -}}
-{{- $sections := dict "cluster.key" "clusterKey" "users.json" "auth" "backup.json" "backup" "restore.json" "restore" "tls.crt" "tls" "tls.key" "tls" -}}
+{{- $sections := dict "cluster.key" "clusterKey" "follow.secret" "follow" "users.json" "auth" "backup.json" "backup" "restore.json" "restore" "tls.crt" "tls" "tls.key" "tls" -}}
 {{- range $file, $section := $sections -}}
   {{- $existing := (get $.Values $section).existingSecret -}}
   {{- if and $existing (hasKey $own $file) -}}
@@ -99,12 +102,17 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
     {{- $_ := set $secrets $file (default (include "ferrolite.name" $) $existing) -}}
   {{- end -}}
 {{- end -}}
-{{- if not (hasKey $secrets "cluster.key") -}}
+{{- if .Values.follow.urls -}}
+  {{- if or (int .Values.readReplicas) (hasKey $secrets "backup.json") (hasKey $secrets "restore.json") .Values.extraVoterArgs -}}
+    {{- fail "with follow.urls all pods are edge replicas: readReplicas, backup, restore and extraVoterArgs belong to the cluster that they follow" -}}
+  {{- end -}}
+  {{- $secrets = omit $secrets "cluster.key" -}}
+{{- else if not (hasKey $secrets "cluster.key") -}}
   {{- fail "the nodes need a key: run `ferrolite key > cluster.key` and pass --set-file clusterKey.value=cluster.key, or set clusterKey.existingSecret" -}}
 {{- end -}}
 {{- toJson $secrets -}}
 {{- end }}
 
 {{- define "ferrolite.roles" -}}
-voter{{ if int .Values.readReplicas }} reader{{ end }}
+{{ if .Values.follow.urls }}edge{{ else }}voter{{ if int .Values.readReplicas }} reader{{ end }}{{ end }}
 {{- end }}

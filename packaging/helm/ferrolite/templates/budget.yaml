@@ -1,3 +1,4 @@
+{{- include "ferrolite.normalize" . -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -9,4 +10,4 @@ spec:
   selector:
     matchLabels:
       {{- include "ferrolite.labels" . | nindent 6 }}
-      app.kubernetes.io/component: voter
+      app.kubernetes.io/component: {{ include "ferrolite.roles" . | splitList " " | first }}

@@ -1,6 +1,6 @@
 {{- include "ferrolite.normalize" . }}
 {{- range $role := include "ferrolite.roles" . | splitList " " }}
-{{- $name := print (include "ferrolite.name" $) (ternary "" "-read" (eq $role "voter")) }}
+{{- $name := print (include "ferrolite.name" $) (ternary "-read" "" (eq $role "reader")) }}
 ---
 apiVersion: v1
 kind: Service
@@ -38,5 +38,7 @@ spec:
     app.kubernetes.io/component: {{ $role }}
   ports:
     - {name: api, port: 4001}
+    {{- if ne $role "edge" }}
     - {name: raft, port: 4002}
+    {{- end }}
 {{- end }}

@@ -4,15 +4,19 @@
 {{- $domain := print "$(POD_NAMESPACE).svc." .Values.clusterDomain }}
 {{- $scheme := ternary "HTTPS" "HTTP" (hasKey $secrets "tls.crt") }}
 {{- if lt (int .Values.replicas) 1 }}{{ fail "replicas must be a number, at least 1" }}{{ end }}
-{{- include "ferrolite.guardQuorum" . }}
+{{- $follows := not (empty .Values.follow.urls) }}
+{{- if not $follows }}{{ include "ferrolite.guardQuorum" . }}{{ end }}
 {{- /* With `sync`, a rolling update waits until the node has caught up. A restart does not help a node that has no leader. */}}
 {{- $ready := dict "httpGet" (dict "path" "/readyz?sync&timeout=4s" "port" "api" "scheme" $scheme) "periodSeconds" 5 "timeoutSeconds" 5 }}
 {{- $alive := dict "httpGet" (dict "path" "/readyz?noleader" "port" "api" "scheme" $scheme) "timeoutSeconds" 5 "failureThreshold" 6 }}
+{{- /* An edge replica serves without its source, and its first snapshot may take long. */}}
+{{- if $follows }}{{ $_ := set $ready.httpGet "path" "/readyz" }}{{ $_ = set $alive.httpGet "path" "/version" }}{{ end }}
 {{- /* With --reuse-values, the values of an older chart lack the key. */}}
 {{- $delay := ternary .Values.shutdownDelaySeconds 5 (hasKey .Values "shutdownDelaySeconds") | int }}
 {{- range $role := include "ferrolite.roles" . | splitList " " }}
 {{- $votes := eq $role "voter" }}
-{{- $name := print $cluster (ternary "" "-read" $votes) }}
+{{- $reads := eq $role "reader" }}
+{{- $name := print $cluster (ternary "-read" "" $reads) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -21,7 +25,7 @@ metadata:
   labels:
     {{- include "ferrolite.labels" $ | nindent 4 }}
 spec:
-  replicas: {{ ternary $.Values.replicas $.Values.readReplicas $votes | int }}
+  replicas: {{ ternary $.Values.readReplicas $.Values.replicas $reads | int }}
   serviceName: {{ $name }}-headless
   # No pod is ready before a quorum runs.
   podManagementPolicy: Parallel
@@ -76,11 +80,18 @@ spec:
           args:
             - -node-id=$(POD_NAME)
             - -http-adv-addr=$(POD_NAME).{{ $name }}-headless.{{ $domain }}:4001
+            {{- if $follows }}
+            - {{ join "," $.Values.follow.urls | print "-follow=" | quote }}
+            {{- if hasKey $secrets "follow.secret" }}
+            - -follow-credentials=/etc/ferrolite/follow.secret
+            {{- end }}
+            {{- else }}
             - -raft-adv-addr=$(POD_NAME).{{ $name }}-headless.{{ $domain }}:4002
             - -cluster-key=/etc/ferrolite/cluster.key
             - -disco-mode=dns
             - '-disco-config={"name":"{{ $cluster }}-headless.{{ $domain }}"}'
             - -raft-reap-read-only-node-timeout=24h
+            {{- end }}
             {{- if $delay }}
             - -http-shutdown-delay={{ $delay }}s
             {{- end }}
@@ -92,13 +103,15 @@ spec:
             {{- if hasKey $secrets "restore.json" }}
             - -auto-restore=/etc/ferrolite/restore.json
             {{- end }}
-            {{- else }}
+            {{- else if $reads }}
             - -raft-non-voter
             - -raft-cluster-remove-shutdown
             {{- end }}
             {{- if hasKey $secrets "users.json" }}
             - -auth=/etc/ferrolite/users.json
+            {{- if not $follows }}
             - {{ required "with users, auth.joinAs must name the one as whom nodes join" $.Values.auth.joinAs | print "-join-as=" | quote }}
+            {{- end }}
             {{- end }}
             {{- if hasKey $secrets "tls.crt" }}
             - -http-cert=/etc/ferrolite/tls.crt
@@ -118,7 +131,9 @@ spec:
           {{- end }}
           ports:
             - {name: api, containerPort: 4001}
+            {{- if not $follows }}
             - {name: raft, containerPort: 4002}
+            {{- end }}
           readinessProbe:
             {{- include "ferrolite.probe" (list $ready $.Values.readinessProbe) | nindent 12 }}
           livenessProbe:
@@ -145,14 +160,14 @@ spec:
         - name: secrets
           projected:
             defaultMode: 288 # 0440
-            sources:
+            sources:{{ if not $secrets }} []{{ end }}
               {{- range $file, $secret := ternary $secrets (omit $secrets "backup.json" "restore.json") $votes }}
               - secret:
                   name: {{ quote $secret }}
                   items: [{key: {{ $file }}, path: {{ $file }}}]
               {{- end }}
         {{- with $.Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
-  {{- if not $votes }}
+  {{- if $reads }}
         - name: data
           emptyDir: {}
   {{- else }}
