@@ -108,7 +108,10 @@ pub fn run(
         if compares_content || follows_changes || is_retried || has(Check::Reads) {
             trial.content = trial.content.read_again(trial.cluster, node)?;
         }
-        if has(Check::Reads) {
+        // A follower that lags has the leader run its reads, and its file may lack the last write.
+        if has(Check::Reads) && reads::check(&trial.cluster.database(node), &trial.content).is_err()
+        {
+            trial.cluster.settle()?;
             reads::check(&trial.cluster.database(node), &trial.content)?;
         }
         if at < predictable {
