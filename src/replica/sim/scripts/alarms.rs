@@ -95,8 +95,8 @@ fn two_leaders_lasts_a_day() {
 #[test]
 fn alarms_about_events_end_after_their_time() {
     use Alarm::{
-        ChangesLost, Deviation, EntrySkipped, PeerSetBack, QueueDropped, TwoLeaders, TwoProcesses,
-        UpgradeCheck, VerdictVoided, WriteLockQueue,
+        ChangesLost, Deviation, EntrySkipped, PeerSetBack, QueueDropped, SnapshotSpace, TwoLeaders,
+        TwoProcesses, UpgradeCheck, VerdictVoided, WriteLockQueue,
     };
     let all = [
         ChangesLost,
@@ -104,6 +104,7 @@ fn alarms_about_events_end_after_their_time() {
         EntrySkipped,
         PeerSetBack,
         QueueDropped,
+        SnapshotSpace,
         TwoLeaders,
         TwoProcesses,
         UpgradeCheck,
