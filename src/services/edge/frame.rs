@@ -15,7 +15,8 @@ use std::time::Duration;
 pub(super) const SEGMENT: u8 = b'S';
 /// A [`Heartbeat`].
 pub(super) const HEARTBEAT: u8 = b'B';
-/// The log does not go on from the requested entry: take a snapshot.
+/// The log does not go on from the requested entry: take a snapshot. If that is because the source
+/// belongs to another cluster, the payload is its ID.
 pub(super) const GONE: u8 = b'G';
 /// The log has another entry at the requested index.
 pub(super) const DIFFERS: u8 = b'X';

@@ -72,7 +72,8 @@ impl Frames for LogStream {
         let source = Arc::clone(&self.source);
         let Ok(node) = source.node() else { return Step::End };
         if source.cluster() != self.cluster {
-            return end_with(out, frame::GONE);
+            frame::put(out, frame::GONE, &frame::encode_clusters(&[source.cluster()]));
+            return Step::End;
         }
         if !self.adopted.is_empty() {
             frame::put(

@@ -100,6 +100,7 @@ impl Follower {
             hash,
             heartbeats,
             is_log_gone: false,
+            other_cluster: None,
             is_rewinding: false,
             stalls: 0,
             may_have_download: true,
@@ -148,6 +149,8 @@ struct Following {
     /// Each index, with the moment at which the leader had nothing newer.
     heartbeats: VecDeque<(Index, Instant)>,
     is_log_gone: bool,
+    /// The source has just said that it belongs to this one.
+    other_cluster: Option<ClusterId>,
     /// The source is an old copy of the cluster, and an operator has ordered to follow it.
     is_rewinding: bool,
     stalls: u32,
@@ -210,7 +213,10 @@ impl Following {
                 self.upstream.turn_to(source);
             }
             self.upstream.url().clone_into(&mut self.progress.0.lock().source);
-            let wanted = better_source.map(|(_, cluster)| cluster);
+            // It may have moved since.
+            let own = self.replica.as_ref().map(EdgeReplica::cluster);
+            let wanted = better_source.map(|(_, cluster)| cluster).or(self.other_cluster.take());
+            let wanted = wanted.filter(|cluster| Some(*cluster) != own);
             let result = match &self.replica {
                 _ if wanted.is_some() => self.take_snapshot(wanted),
                 Some(replica) if !self.is_log_gone && !replica.needs_repair() => self.follow_log(),
@@ -281,7 +287,8 @@ impl Following {
     fn next_frame(&self, answer: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
         let frame = frame::read(answer).map_err(broken)?;
         // A source that only describes itself may still refuse all else.
-        if let Some((_, payload)) = frame.as_ref().filter(|(kind, _)| *kind != frame::DESCRIPTION) {
+        let describes = |kind: &u8| [frame::DESCRIPTION, frame::GONE].contains(kind);
+        if let Some((_, payload)) = frame.as_ref().filter(|(kind, _)| !describes(kind)) {
             let mut state = self.progress.0.lock();
             state.received_bytes += payload.len() as u64;
             if !std::mem::replace(&mut state.is_connected, true) && state.alarm.is_none() {
@@ -334,7 +341,10 @@ impl Following {
                         self.hear(heartbeat, asked);
                     }
                 }
-                frame::GONE => self.is_log_gone = true,
+                frame::GONE => {
+                    self.is_log_gone = true;
+                    self.other_cluster = frame::decode_clusters(&payload).pop();
+                }
                 frame::DIFFERS => return self.meet_old_copy(),
                 _ => {}
             }
