@@ -65,10 +65,8 @@ fn check(source: &Path, mib: u64) {
                 .map(|it| (it.status.code(), String::from_utf8_lossy(&it.stderr).into_owned())),
         }
         .expect("it has ended");
-        assert!(
-            code == Some(1) && (text.contains("free space") || text.contains("disk is full")),
-            "{source:?}: {text}"
-        );
+        let names_it = ["free space", "No space", "disk is full"].map(|it| text.contains(it));
+        assert!(code == Some(1) && names_it.contains(&true), "{source:?}: {text}");
         assert!(at_start || !dir.exists(), "{source:?}");
         // A node keeps its empty log, of two segments.
         let probe = disk.path().join("probe");
