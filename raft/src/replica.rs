@@ -219,8 +219,8 @@ pub struct Replica {
     pub(crate) log: RaftLog,
     pub(crate) memberships: MembershipHistory,
     pub(crate) role: Role,
-    /// The votes of this term so far, if this node's candidacy has timed out and no leader is known.
-    /// Voters with slow disks may still elect it.
+    /// The votes of this term so far, if this node's candidacy has timed out and no leader is
+    /// known. Voters with slow disks may still elect it.
     pub(crate) overdue_votes: Option<Votes>,
     pub(crate) clock: Clock,
     pub(crate) commit: Index,
@@ -477,6 +477,7 @@ impl Replica {
         let before = self.wal_progress.durable();
         let saving_since_ms = self.wal_progress.hard_state_since_ms();
         self.wal_progress.reported(seq, last);
+        self.clock.synced_ms = self.clock.now_ms;
         assert!(self.wal_progress.durable() >= before, "what is durable stays durable");
         if self.wal_progress.hard_state_is_durable() {
             if let Some(since_ms) = saving_since_ms {

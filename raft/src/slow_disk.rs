@@ -9,9 +9,9 @@ use crate::Index;
 use crate::replica::Replica;
 use crate::role::Role;
 
-/// A leader gives way if its disk takes so many times as long as those of the others. On equal
-/// disks, one append may already take twice as long as another, because it waits for a running sync.
-const SLOWER_MAX: u64 = 4;
+/// A leader gives way if its sync takes so many times as long as those of the others. The syncs of
+/// one busy disk already vary by a good part of that.
+const SLOWER_MAX: u64 = 6;
 
 /// What the leader has seen of the syncs of one peer.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl PeerSyncs {
     pub(crate) fn hear(&mut self, accepted: Index, matched: Index, now_ms: u64, interval_ms: u64) {
         self.open.take_if(|(index, _)| *index <= matched || *index > accepted);
         if std::mem::replace(&mut self.matched, matched) < matched {
-            self.longest_ms -= self.longest_ms.div_ceil(4);
+            self.longest_ms -= self.longest_ms.div_ceil(8);
         }
         if accepted <= matched {
             return;
@@ -81,6 +81,7 @@ impl Replica {
             .collect();
         others.sort_unstable();
         let quorum_ms = others.get(membership.quorum() - 1).or(others.last());
-        now_ms - since_ms >= SLOWER_MAX * quorum_ms.unwrap_or(&0)
+        // The append may have waited for the sync before, which the times of the peers leave out.
+        now_ms - since_ms.max(self.clock.synced_ms) >= SLOWER_MAX * quorum_ms.unwrap_or(&0)
     }
 }

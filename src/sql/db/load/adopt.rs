@@ -21,8 +21,8 @@ pub fn adopted_file(dir: &Path) -> PathBuf {
 }
 
 impl Writer {
-    /// Prepares the [`adopted_file`], a database or a dump, for [`Writer::replace_with`]. It becomes
-    /// a snapshot at the index after the applied one.
+    /// Prepares the [`adopted_file`], a database or a dump, for [`Writer::replace_with`]. It
+    /// becomes a snapshot at the index after the applied one.
     ///
     /// # Errors
     /// The file is no sound database, or the machine failed. It is removed then.
