@@ -271,7 +271,10 @@ impl Read {
         node: &SharedState,
     ) -> Step {
         if let (Err(Error::FsmTimeout { .. }), Some((index, until))) = (&applied, self.awaited) {
-            if node.is_applying.load(Ordering::Relaxed) || node.copy.quarantine.is_on() {
+            // Entries that have arrived may be waiting for a slow disk.
+            let has_arrived = node.raft.status.lock().last_log_index >= index.0;
+            let is_busy = has_arrived || node.is_applying.load(Ordering::Relaxed);
+            if is_busy || node.copy.quarantine.is_on() {
                 let permit = self.permit.take().unwrap_or_default();
                 return Step::Finish(Ok(ReadPermit { raft_index: Some(index), ..permit }));
             }

@@ -15,13 +15,14 @@ fn slow_down(world: &mut World, leader: usize, distances: &[usize], sync_time: D
     }
 }
 
-/// Sends a write and a read to `at` every half second. All must succeed.
+/// Sends a write to `at` and a read to the leader every half second. All must succeed. A follower
+/// that waits for its disk leaves its reads to the leader, which the simulator cannot do.
 fn serve(world: &mut World, at: usize, time: Duration, case: &str) {
     let (end, patient) = (world.now + time, within(secs(3600), Consistency::Weak));
-    let mut writes = Vec::new();
+    let (leader, mut writes) = (world.await_leader(), Vec::new());
     while world.now < end {
         writes.push(world.execute(at, &["INSERT INTO t VALUES(1)"], patient.clone()));
-        let read = world.query(at, "SELECT 1", within(secs(1), Consistency::Weak));
+        let read = world.query(leader, "SELECT 1", within(secs(1), Consistency::Weak));
         world.wait(read).expect(case);
         world.run_for(ms(500));
     }
