@@ -222,6 +222,18 @@ static int ferrolite_replaces_entry(Fts5Index *index, const u8 *size) {
     return *size & 1;
 }
 
+// An entry with the delete flag says that older segments have the row too. A merge in SQLite 3.54
+// forgets that if a newer entry hides it, and a secure delete of that one brings the old row back.
+static void ferrolite_hide_entry(Fts5SegIter *newer, Fts5SegIter *older) {
+    if (older->bDel || older->bFerroliteHidesDel) newer->bFerroliteHidesDel = 1;
+    older->bFerroliteHidesDel = 0;
+}
+
+static void ferrolite_inherit_delete(Fts5Index *index, Fts5SegIter *merged) {
+    if (merged->bFerroliteHidesDel && index->pConfig->db->ferrolite.bSoundDeletes) merged->bDel = 1;
+    merged->bFerroliteHidesDel = 0;
+}
+
 u64 ferrolite_flags(sqlite3 *db) {
     return db->flags;
 }
