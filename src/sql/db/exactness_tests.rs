@@ -6,9 +6,12 @@ use super::session::overlays::{OpenOverlay, Start};
 use super::session::validation::Validation;
 use super::sqlite::{Access, Connection};
 use super::tests::{Node, execute, request, show, transaction};
-use super::{LogicalHash, ReaderOptions, Readers, hash};
-use crate::command::{Action, Commit, FeatureLevel, SessionState, Settings, Statement};
+use super::{Item, LogicalHash, ReaderOptions, Readers, hash};
+use crate::command::{
+    Action, Command, Commit, FeatureLevel, RequestId, SessionState, Settings, Statement,
+};
 use crate::sys::mutant::CHOSEN;
+use raft::{Index, LogId, Term};
 use std::sync::Arc;
 
 const SHOP: [&str; 6] = [
@@ -317,6 +320,17 @@ fn secure_delete_corrupts_no_index_and_old_logs_replay_as_they_did() {
             secure,
             "DELETE FROM f WHERE b = 'b'",
         ],
+        [
+            "CREATE VIRTUAL TABLE f USING fts5(b);
+             INSERT INTO f(f, rank) VALUES('pgsz', 32); INSERT INTO f(f, rank) VALUES('usermerge', 2)",
+            "INSERT INTO f VALUES('a'), ('a'), ('a');
+             INSERT INTO f VALUES(hex(zeroblob(99))), ('b c d e f g h');
+             INSERT INTO f(f) VALUES('optimize')",
+            "DELETE FROM f WHERE rowid = 2; INSERT INTO f(rowid, b) VALUES(2, 'a');
+             INSERT INTO f(f, rank) VALUES('merge', 1)",
+            secure,
+            "DELETE FROM f WHERE rowid = 2",
+        ],
     ];
     let search =
         request(&["SELECT rowid FROM f('a') UNION ALL SELECT rowid FROM f('a') WHERE rowid > 100"]);
@@ -339,4 +353,31 @@ fn a_new_column_of_a_strict_table_can_be_explained_from_level_6_on() {
         show(&node.one(execute(&["EXPLAIN ALTER TABLE s ADD COLUMN b INT"]))).concat()
     });
     assert!(old.contains("disallowed pragma") && !new.contains("disallowed"), "{old}, {new}");
+}
+
+#[test]
+fn a_crash_keeps_the_rows_that_a_string_has_from_before_its_rollback() {
+    let sql =
+        "BEGIN; INSERT INTO t VALUES(1) RETURNING a; ROLLBACK; INSERT INTO t VALUES(2); VACUUM";
+    let [whole, resumed] = [0, 4].map(|statement| {
+        let mut node = replica();
+        node.execute(&["CREATE TABLE t(a)"]);
+        let id = LogId { term: Term(1), index: node.writer.applied().id.index.next() };
+        let action = execute(&[sql]);
+        let request = Some(RequestId::from_client(b"key", Index(0), &action).unwrap());
+        let entry =
+            [(id, Item::Command(Command { unix_time_us: 1 << 51, seed: 1, action, request }))];
+        let outcomes = node
+            .crash_after(statement, &entry)
+            .or_else(|_| node.restart().writer.apply_batch(&entry));
+        show(&outcomes.unwrap()[0])
+    });
+    assert_eq!([&whole[0], &resumed[0]], ["a: 1"; 2]);
+}
+
+#[test]
+fn a_statement_about_triggers_is_a_write_even_if_it_would_change_nothing() {
+    let readers = with_readers(&mut replica());
+    let request = super::tests::request_of(&["DROP TRIGGER IF EXISTS absent"]);
+    assert!(!readers.only_reads(&request, None).unwrap());
 }

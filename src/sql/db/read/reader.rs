@@ -379,7 +379,9 @@ impl Reader {
                     || is_read(&statement.sql);
                 let only_reads = is_known
                     && parts.iter().all(|part| {
+                        // `DROP TRIGGER IF EXISTS` only reads where this replica has none.
                         part.meta.is_read
+                            && !tokens::begins_with(part.statement.sql(), &["create", "drop"])
                             && !part.meta.facts.acts_if_logged
                             && !part.meta.facts.is_control
                     });

@@ -7,7 +7,7 @@ use super::RequestRun;
 use crate::command::{Outcome, StatementResult};
 use crate::db::apply::disk_limit::{self, Bytes};
 use crate::db::apply::partial_results::{self, Carried, Resumed, Within};
-use crate::db::apply::result::Ran;
+use crate::db::apply::result::{PendingRows, Ran, Rows};
 use crate::db::apply::statement::{Compiled, Core};
 use crate::db::apply::{counters, temporary_pages};
 use crate::db::fatal::Fatal;
@@ -82,6 +82,16 @@ impl RequestRun<'_> {
     /// rolls back and gives SQLite's message.
     pub fn commit_statement(&mut self, ran: &Ran) -> Result<Option<String>, Fatal> {
         let (db, scope) = (&mut *self.db, &self.scope);
+        // The string still answers the rows of a transaction that was rolled back.
+        let earlier = match (&self.string.rows, ran) {
+            (PendingRows::Kept(Rows { columns, rows }), Ran::Done(None))
+                if self.string.has_unrecorded_rows && !columns.is_empty() =>
+            {
+                Some(Ran::Done(Some(Rows { columns: columns.clone(), rows: rows.clone() })))
+            }
+            _ => None,
+        };
+        let ran = earlier.as_ref().unwrap_or(ran);
         let has_committed = self.has_committed || scope.has_effects;
         let carried = Carried {
             changes: scope.changes,
@@ -113,7 +123,7 @@ impl RequestRun<'_> {
         };
         let refused = db.try_commit("committing a statement")?;
         if refused.is_none() {
-            self.has_committed = has_committed;
+            (self.has_committed, self.string.has_unrecorded_rows) = (has_committed, false);
             if db.statements_max.is_some_and(|max| scope.statements >= max) {
                 return Err(Fatal::new("the rest of the request is skipped"));
             }

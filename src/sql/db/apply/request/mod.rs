@@ -58,6 +58,8 @@ struct StringRun {
     position: Position,
     /// The rows that it will answer if no later statement has any.
     rows: PendingRows,
+    /// They come from a transaction that no commit has followed.
+    has_unrecorded_rows: bool,
 }
 
 impl<'a> RequestRun<'a> {

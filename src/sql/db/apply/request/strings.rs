@@ -136,6 +136,7 @@ impl RequestRun<'_> {
                     return Ok(failed(TEXT_ROLLED_BACK.to_owned(), false));
                 }
                 Ran::Done(rows) => {
+                    self.string.has_unrecorded_rows |= rows.is_some() && self.in_transaction();
                     self.string.rows = std::mem::take(&mut self.string.rows).then(rows)
                 }
                 Ran::Failed { text, is_read, .. } => return Ok(failed(text, is_read)),
