@@ -26,7 +26,8 @@
 //!    A transaction that outlasts its batch is no part of it. If an error has left it open, and the
 //!    batch has older temporary objects, it is rolled back as in (5).
 //! 8. **DROP TABLE** in a session never changes the rows of another table. Its transaction commits
-//!    only without new orphans, and without any if it had violated a foreign key before.
+//!    only without new orphans, and without any if it had violated a foreign key before. An
+//!    old orphan whose own key has changed may count as new.
 //! 9. **A bug of SQLite** can corrupt an FTS5 table that has `secure-delete`. We have patched
 //!    it, so such a table is only verified (`reads`).
 
@@ -236,13 +237,20 @@ impl Client {
                 .iter()
                 .any(|row| opcodes.contains(&row[1]))
         };
+        let does_nothing = || {
+            let name =
+                sql.strip_prefix("CREATE INDEX IF NOT EXISTS ").and_then(|it| it.split(' ').next());
+            name.is_some_and(|it| {
+                self.stock.finds(&format!("SELECT 1 FROM sqlite_master WHERE name = '{it}'"))
+            })
+        };
         self.has_virtual
             && starts_with_any(
                 sql,
                 &["INSERT", "WITH", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER", "EXPLAIN"],
             )
             && self.stock.finds(OWNER)
-            && (sql.contains("INDEX") && sql.contains("ON g_content(")
+            && (sql.contains("INDEX") && sql.contains("ON g_content(") && !does_nothing()
                 || self.stock.finds(INDEX) && writes_virtual())
     }
 
@@ -336,7 +344,8 @@ impl<'a> Request<'a> {
 
     /// (6) What follows a query that cannot be compiled never runs.
     fn only_reads(&self, unit: &[&str]) -> bool {
-        let reads = |sql: &&str| starts_with_any(sql, &["SELECT", "EXPLAIN"]);
+        let reads =
+            |sql: &&str| starts_with_any(sql, &["SELECT", "EXPLAIN", "PRAGMA foreign_keys"]);
         let fails = |sql: &&str| self.client.stock.run(&format!("EXPLAIN {sql}")).is_failure();
         unit.iter().all(reads)
             || unit[0].starts_with("SELECT") && unit.iter().take_while(|it| reads(it)).any(fails)
@@ -581,6 +590,9 @@ impl Session<'_> {
             self.has_failed_commit = is_interactive && matches!(sql, "COMMIT" | "END");
             return if sql == "ROLLBACK" { Answer::DONE } else { Answer::failed("is rolled back") };
         }
+        // (8)
+        self.client.is_unknown |= sql.contains("SET id = ")
+            && self.orphans.as_ref().is_some_and(|(_, old)| !old.is_empty());
         let stock = &self.client.stock;
         let (verb, name) = sql.rsplit_once(' ').unwrap_or((sql, ""));
         let depth = self.savepoints.iter().rposition(|it| it == name);

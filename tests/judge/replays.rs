@@ -264,10 +264,16 @@ fn digest(path: &Path) -> Option<Vec<u8>> {
 }
 
 fn difference(reference: &Path, other: &Path) -> String {
-    use ferrolite::db::sqlite::{Access, Connection};
+    use ferrolite::db::sqlite::Access;
     let [reference, other] = [reference, other].map(|path| {
-        let connection = Connection::open(path, Access::ReadOnly, None).expect("a database");
-        ferrolite::db::dump::logical_dump(&connection).expect("a dump") + "the end"
+        let connection = ferrolite::db::sqlite::Connection::open(path, Access::ReadOnly, None);
+        let dump = ferrolite::db::dump::logical_dump(&connection.expect("a database"));
+        // The first rows differ between nodes.
+        let sql = "SELECT group_concat(id || ' ' || quote(value), char(10)) FROM sqlite_ferrolite WHERE id > 4";
+        let reserved: String = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
+            .and_then(|it| it.query_row(sql, [], |row| row.get(0)))
+            .expect("a database");
+        format!("{}rows of the reserved table\n{reserved}\nthe end", dump.expect("a dump"))
     });
     let mut part = "the schema";
     for (reference, other) in reference.lines().zip(other.lines()) {
@@ -276,5 +282,5 @@ fn difference(reference: &Path, other: &Path) -> String {
         }
         part = reference.strip_prefix("rows ").unwrap_or(part);
     }
-    "only the reserved table differs".to_owned()
+    "only the first rows of the reserved table differ".to_owned()
 }
