@@ -550,7 +550,7 @@ impl Session<'_> {
                 if goes_on(&answers) {
                     answers.push(self.statement(sql, closed == 0));
                 }
-                // (3) SQLite reads the schema again when it undoes a statement after a change of it.
+                // (3) SQLite reloads a changed schema when it undoes a statement.
                 let has_failed = answers.last().is_some_and(Answer::is_failure);
                 is_tainted |= starts_with_any(sql, &["CREATE", "DROP", "ALTER", "EXPLAIN"]);
                 let reconnects = self.client.has_virtual && !is_tainted;

@@ -2,10 +2,10 @@
 //!
 //! Every member and every edge replica is a [`Source`]. It serves the applied log (`log_stream`,
 //! from the segments in `recent`) and the pages of its database (`pages`, in the order of
-//! `scans`), and knows who follows it (`fleet`, from each one's `report`). On the device, the thread
-//! of `follower` asks for both (`upstream`), puts snapshots together (`download`), and hands the
-//! results to `node::edge`. `rivals` decides which history it follows, of those that it and `scout`
-//! find. `frame` has the bytes on the wire.
+//! `scans`), and knows who follows it (`fleet`, from each one's `report`). On the device, the
+//! thread of `follower` asks for both (`upstream`), puts snapshots together (`download`), and hands
+//! the results to `node::edge`. `rivals` decides which history it follows, of those that it and
+//! `scout` find. `frame` has the bytes on the wire.
 //!
 //! A source trusts its followers with nothing. It gives none a thread, keeps no log for them, and
 //! holds a read transaction only while it computes, never while it waits.

@@ -1,5 +1,5 @@
-//! What an edge replica says of itself and of those that follow it. Nothing in it is trusted, so all
-//! of it has a limit. No IO.
+//! What an edge replica says of itself and of those that follow it. Nothing in it is trusted, so
+//! all of it has a limit. No IO.
 
 use crate::node::epoch::Mark;
 use crate::text::percent;
@@ -84,7 +84,7 @@ impl Edge {
         self.followers.iter().map(|it| 1 + it.listed_below()).sum()
     }
 
-    /// What it has said of its followers is `seconds` old. Without its connection, theirs is unknown.
+    /// What it has said of its followers is `seconds` old. They count as away while it is.
     pub fn age_followers(&mut self, seconds: f64) {
         for follower in &mut self.followers {
             follower.last_contact_seconds += seconds;

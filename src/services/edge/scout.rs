@@ -39,7 +39,7 @@ impl Scout {
             // Without a connection, the other thread asks one source after the other.
             if now >= last + pause && self.progress.0.lock().is_connected {
                 self.visit_sources(is_restless);
-                // In step with the other thread, a load balancer would give each always the same source.
+                // Threads that are in step would each get the same source from a load balancer.
                 last = clock::boot_now()
                     + pause.mul_f64((random::u64().unwrap_or(0) % 100) as f64 / 200.0);
                 pause = (2 * pause).min(if is_restless { in_unrest } else { longest });

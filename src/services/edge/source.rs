@@ -103,7 +103,7 @@ impl Source {
         self.adopted.lock().clone()
     }
 
-    /// The size of a follower's list of pages, with a margin: it may have asked another source first.
+    /// The size of a follower's list of pages, with a margin for sources that lag.
     pub fn hashes_bytes_max(&self) -> u64 {
         let size = |suffix| self.dir.join(format!("{DATABASE_FILE}{suffix}")).metadata();
         let bytes: u64 = ["", "-wal"].into_iter().flat_map(size).map(|file| file.len()).sum();

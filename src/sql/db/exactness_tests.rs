@@ -377,7 +377,8 @@ fn a_crash_keeps_the_rows_that_a_string_has_from_before_its_rollback() {
 
 #[test]
 fn a_statement_about_triggers_is_a_write_even_if_it_would_change_nothing() {
-    let readers = with_readers(&mut replica());
+    let mut node = replica();
+    let readers = with_readers(&mut node);
     let request = super::tests::request_of(&["DROP TRIGGER IF EXISTS absent"]);
     assert!(!readers.only_reads(&request, None).unwrap());
 }
