@@ -41,7 +41,8 @@ impl Disk {
         let mut disk: libc::statvfs = unsafe { std::mem::zeroed() };
         // SAFETY: the pointers are to values on this stack.
         assert_eq!(unsafe { libc::statvfs(path.as_ptr(), &raw mut disk) }, 0, "it is mounted");
-        [disk.f_blocks, disk.f_bavail].map(|blocks| blocks as u64 * disk.f_frsize as u64).into()
+        let bytes = |blocks| (u128::from(blocks) * u128::from(disk.f_frsize)) as u64;
+        (bytes(disk.f_blocks), bytes(disk.f_bavail))
     }
 
     /// Makes it so small that at most `free` bytes are left.
