@@ -199,17 +199,13 @@ impl Client {
             || sql.starts_with("SELECT optimize(") && may_be_read // (1)
             || sql.starts_with("SELECT optimize(") && answer.meets(&Answer::failed("SQL logic error")) // (3)
             || sql.contains("secure-delete") && self.meets_bug();
+        // (1)
+        self.is_unknown |= sql.starts_with("EXPLAIN")
+            && ["foreign key mismatch", "no such table: main."]
+                .iter()
+                .any(|it| answer.meets(&Answer::failed(it)));
         match answer {
             Answer::Done(_) if is_unknown => Answer::Any,
-            // (1)
-            Answer::Failed(text)
-                if is_unknown
-                    && (text.contains("foreign key mismatch")
-                        || text.contains("no such table: main.")
-                            && sql.starts_with("EXPLAIN DROP")) =>
-            {
-                Answer::Any
-            }
             Answer::Done(done) => Answer::Done(self.reported(done)),
             failed => failed,
         }
@@ -344,8 +340,10 @@ impl<'a> Request<'a> {
 
     /// (6) What follows a query that cannot be compiled never runs.
     fn only_reads(&self, unit: &[&str]) -> bool {
-        let reads =
-            |sql: &&str| starts_with_any(sql, &["SELECT", "EXPLAIN", "PRAGMA foreign_keys"]);
+        let reads = |sql: &&str| {
+            starts_with_any(sql, &["SELECT", "EXPLAIN", "PRAGMA foreign_keys"])
+                || sql.starts_with("PRAGMA") && !sql.contains('=')
+        };
         let fails = |sql: &&str| self.client.stock.run(&format!("EXPLAIN {sql}")).is_failure();
         unit.iter().all(reads)
             || unit[0].starts_with("SELECT") && unit.iter().take_while(|it| reads(it)).any(fails)
@@ -552,12 +550,16 @@ impl Session<'_> {
                 }
                 // (3) SQLite reloads a changed schema when it undoes a statement.
                 let has_failed = answers.last().is_some_and(Answer::is_failure);
-                is_tainted |= starts_with_any(sql, &["CREATE", "DROP", "ALTER", "EXPLAIN"]);
+                let is_ddl = starts_with_any(sql, &["CREATE", "DROP", "ALTER", "ANALYZE"]);
+                is_tainted |= is_ddl || sql.starts_with("EXPLAIN");
+                // (3) Whether the planner then sees edited statistics depends on how far DDL came.
+                self.client.is_unknown |=
+                    is_ddl && has_failed && part.iter().any(|it| it.contains("sqlite_stat"));
                 let reconnects = self.client.has_virtual && !is_tainted;
                 if closed == 0 || reconnects || has_ddl && has_failed {
                     self.client.reload_schema();
                 }
-                has_ddl |= !has_failed && starts_with_any(sql, &["CREATE", "DROP", "ALTER"]);
+                has_ddl |= is_ddl && !has_failed;
                 if !self.client.stock.in_transaction() {
                     settled = answers.len();
                 }
