@@ -30,11 +30,14 @@ pub struct Memory {
     key: [u8; blake3::KEY_LEN],
     right: RwLock<HashMap<Fingerprint, (Permissions, Instant)>>,
     wrong: RwLock<HashMap<Fingerprint, ((), Instant)>>,
+    /// The guesses that were counted before their slow hash.
+    counted: RwLock<HashMap<Fingerprint, ((), Instant)>>,
 }
 
 impl Memory {
     pub fn new(key: [u8; blake3::KEY_LEN]) -> Memory {
-        Memory { key, right: RwLock::default(), wrong: RwLock::default() }
+        let (right, wrong, counted) = Default::default();
+        Memory { key, right, wrong, counted }
     }
 
     pub fn fingerprint(&self, caller: &Credentials, origin: Option<Origin>) -> Fingerprint {
@@ -58,10 +61,15 @@ impl Memory {
         wrong.get(of).filter(|(_, until)| now < *until).map(|_| None)
     }
 
+    /// False: the same guess was counted lately.
+    pub fn is_new_guess(&self, of: Fingerprint, now: Instant) -> bool {
+        put(&self.counted, of, ((), now + WRONG_TIME), now).is_none_or(|(_, until)| until <= now)
+    }
+
     pub fn remember(&self, of: Fingerprint, finding: Finding, now: Instant) {
         match finding {
-            Some(permissions) => put(&self.right, of, (permissions, now + RIGHT_TIME), now),
-            None => put(&self.wrong, of, ((), now + WRONG_TIME), now),
+            Some(permissions) => _ = put(&self.right, of, (permissions, now + RIGHT_TIME), now),
+            None => _ = put(&self.wrong, of, ((), now + WRONG_TIME), now),
         }
     }
 }
@@ -71,7 +79,7 @@ fn put<T>(
     key: Fingerprint,
     value: (T, Instant),
     now: Instant,
-) {
+) -> Option<(T, Instant)> {
     let mut map = map.write();
     if map.len() >= ENTRIES_MAX {
         map.retain(|_, (_, until)| now < *until);
@@ -81,7 +89,7 @@ fn put<T>(
     {
         map.remove(&any);
     }
-    map.insert(key, value);
+    map.insert(key, value)
 }
 
 #[cfg(test)]

@@ -457,7 +457,9 @@ impl Guard {
         // A guess that the fast comparison refutes counts at once, or many could be made together.
         // It still takes the time of a slow hash.
         let is_counted = proven == Some(None);
-        if let Some(origin) = origin.filter(|_| is_counted) {
+        if let Some(origin) = origin.filter(|_| is_counted)
+            && users.memory.is_new_guess(fingerprint, Instant::now())
+        {
             attempts.failed(origin, caller.username(), Instant::now());
         }
         let finding = match users.compare_plain(caller).or(proven.flatten()) {
@@ -923,7 +925,9 @@ mod tests {
 
         waiting.store(WAITING_MAX, Ordering::Relaxed);
         assert_eq!(check("ann", "10.0.0.2"), Verdict::Permitted);
-        // A full queue gives no free guesses.
+        // An old password counts once, but a full queue gives no free guesses.
+        (0..20).for_each(|_| _ = check("old", "10.0.0.4"));
+        assert_eq!(check("ann", "10.0.0.4"), Verdict::Permitted);
         (0..10).for_each(|guess| _ = check(&guess.to_string(), "10.0.0.3"));
         assert!(matches!(check("ann", "10.0.0.3"), Verdict::Later(_)));
     }
