@@ -5,6 +5,7 @@
 
 use super::recent::kept_bytes_max;
 use crate::backup::continuous::{self, SegmentName};
+use crate::db::skipped_max;
 use crate::db::transfer::swap::dir_of;
 use crate::node::NodeHandle;
 use crate::node::epoch::Mark;
@@ -52,6 +53,12 @@ impl Encoded {
 
     /// `None`: the log of this member does not go on from there.
     pub fn cut(node: &NodeHandle, after: Mark, upto: Index) -> Option<Arc<Encoded>> {
+        // A follower would apply an entry that was skipped here and is no longer listed.
+        let skipped = node.shared().applier.skipped.lock();
+        if skipped.len() >= skipped_max(node.level()) && after.id.index.next() < skipped[0].index {
+            return None;
+        }
+        drop(skipped);
         let (name, bytes) = continuous::segment_after(node, after, upto, SEGMENT_BYTES)?;
         Some(Encoded::new(node, &name, bytes))
     }

@@ -78,6 +78,7 @@ pub use fatal::Fatal;
 pub use growth::{begins_with_vacuum, may_grow, statements_may_grow};
 pub use hash::{HashSource, LogicalHash};
 pub use own_table::extensions::InForce;
+pub use own_table::record::skipped_max;
 pub use policy::grants::{Restriction, is_refusal};
 pub use policy::pragma::is_disallowed_pragma;
 pub use read::pool::{LongRead, ReadError, ReaderOptions, Readers};

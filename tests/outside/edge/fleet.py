@@ -177,14 +177,19 @@ def a_bad_page_at_the_hub_stays_there(world: World) -> None:
     source.write("CREATE TABLE notes (n)")
     backed_up_write(world, source, backups)
     world.all_equal(relay, van)
+    relay.terminate()
     flip_a_bit(source, "ballast")
     source.start()
     bad = "UPDATE ballast SET data = length(data || '')"
     for statements in (["INSERT INTO notes VALUES (random())", bad, "INSERT INTO notes VALUES (0)"], [bad],
                        [f"INSERT INTO notes VALUES (2); BEGIN; INSERT INTO notes VALUES (0); COMMIT; BEGIN; DELETE FROM notes; {bad}; COMMIT"]):
         expect(b"damaged" in (answer := source.call("POST", "/db/execute", statements)[1]), f"the write has not failed: {answer!r}")
+    for _ in range(70):
+        wait("the write fails in the log", lambda: source.call("POST", "/db/execute", [bad])[0] == 200)
+    wait("the hub takes writes", lambda: source.write(*TRANSFER))
     source.terminate()
     source.start()
+    relay.start()
     index = backed_up_write(world, source, backups)
     restored = Server(world, "restored", [])
     world.command("restore", str(backups), restored.data)

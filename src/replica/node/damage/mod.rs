@@ -21,7 +21,7 @@ use std::thread::Thread;
 
 /// Finding the table of a page may read the whole file, so only the first pages are named.
 const NAMED_PAGES_MAX: usize = 4;
-/// The database lists the last 64 failed entries, and the archive must see each of them there.
+/// The database lists at least 64 failed entries, and the archive must see each of them there.
 pub(super) const UNARCHIVED_SKIPS_MAX: usize = 64;
 
 const ADVICE_MEMBER: &str = "This node repairs itself as soon as a healthy node leads";

@@ -317,7 +317,7 @@ impl Entry<'_> {
                     record::write_kept(&applier.connection, id.index, kept)?;
                 }
             }
-            record::write_skipped(&applier.connection, id)
+            record::write_skipped(&applier.connection, id, applier.record.level)
         })?;
         self.end(command, &applied, How::Skipped)?;
         self.db.record.progress = EntryProgress::default();

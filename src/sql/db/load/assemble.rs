@@ -149,7 +149,7 @@ impl Writer {
         self.applier.extensions.in_force.write(&connection)?;
         own_table::settings::write(&connection, self.settings())?;
         for skipped in record::read_skipped(self.connection())? {
-            record::write_skipped(&connection, skipped)?;
+            record::write_skipped(&connection, skipped, record.level)?;
         }
         if record.level >= FeatureLevel::SIXTH {
             own_table::lost_indexes::add(&connection, &self.lost_indexes()?)?;

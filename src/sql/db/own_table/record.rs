@@ -48,8 +48,6 @@ pub const ROW_TRIMMED: i64 = 5;
 pub const TRIMMED_BYTES: usize = 16;
 const ROW_SKIPPED: i64 = 7;
 const ROW_KEPT: i64 = 13;
-/// More entries are never under discussion at the same time.
-const SKIPPED_MAX: usize = 64;
 
 const ADVICE_FOREIGN: &str = "another program made this file: move it out of the data directory, start the node again, and \
                               write what is in it through the HTTP API";
@@ -355,6 +353,11 @@ fn encode_id(id: LogId) -> [u8; 16] {
     bytes
 }
 
+/// How many skipped entries are listed. An edge replica that was away needs all that it has missed.
+pub fn skipped_max(level: FeatureLevel) -> usize {
+    if level >= FeatureLevel::SIXTH { 4096 } else { 64 }
+}
+
 /// The last skipped entries, oldest first.
 pub fn read_skipped(connection: &Connection) -> Result<Vec<LogId>, Fatal> {
     let bytes = read_row(connection, ROW_SKIPPED)?.unwrap_or_default();
@@ -365,11 +368,13 @@ pub fn read_skipped(connection: &Connection) -> Result<Vec<LogId>, Fatal> {
 }
 
 /// Adds a skipped entry, inside the open transaction.
-pub fn write_skipped(connection: &Connection, id: LogId) -> Result<(), Fatal> {
+pub fn write_skipped(connection: &Connection, id: LogId, level: FeatureLevel) -> Result<(), Fatal> {
     let mut ids = read_skipped(connection)?;
     ids.push(id);
-    let bytes: Vec<u8> =
-        ids[ids.len().saturating_sub(SKIPPED_MAX)..].iter().flat_map(|id| encode_id(*id)).collect();
+    let bytes: Vec<u8> = ids[ids.len().saturating_sub(skipped_max(level))..]
+        .iter()
+        .flat_map(|id| encode_id(*id))
+        .collect();
     let mut put = own_table::prepare_put(connection)?;
     own_table::write_row(&mut put, ROW_SKIPPED, &bytes, "recording a skipped entry")
 }
@@ -385,7 +390,7 @@ pub fn read_kept(connection: &Connection) -> Result<Vec<(Index, u64)>, Fatal> {
 pub fn write_kept(connection: &Connection, index: Index, statements: u64) -> Result<(), Fatal> {
     let mut all = read_kept(connection)?;
     all.push((index, statements));
-    let last = all[all.len().saturating_sub(SKIPPED_MAX)..].iter();
+    let last = all[all.len().saturating_sub(skipped_max(FeatureLevel::SIXTH))..].iter();
     let bytes: Vec<u8> = last.flat_map(|it| [it.0.0, it.1]).flat_map(u64::to_le_bytes).collect();
     let mut put = own_table::prepare_put(connection)?;
     own_table::write_row(&mut put, ROW_KEPT, &bytes, "recording a skipped entry")
