@@ -175,7 +175,8 @@ pub const FLAGS: &[Flag] = &{
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[
     ours("adopt-edges", List, Cluster,
-        "Tell the edge replicas of the clusters with these IDs to replace their data with this cluster's. Give it to every member.")
+        "Tell the edge replicas of the clusters with these IDs to replace their data with this cluster's. Give it to every member. \
+        After the return of an old copy of this cluster, give the word own.")
         .takes("ID,..."),
     row("auth", Text(""), Http, Active,
         "Path of the JSON file that names users, passwords or their hashes (see ferrolite hash-password), and permissions. \

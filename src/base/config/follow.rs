@@ -34,11 +34,12 @@ pub struct Follow {
     pub name: Option<String>,
 }
 
-/// `-adopt-edges`. The error is a value that is no cluster ID.
+/// `-adopt-edges`, in which the ID 0 stands for `own`. The error is a value that is no cluster ID.
 pub(super) fn adopted(raw: &RawFlags) -> Result<Vec<ClusterId>, &str> {
     let mut clusters = Vec::new();
     for text in raw.list("adopt-edges").iter().map(|it| it.trim()) {
         let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
+        let id = id.or((text == "own").then_some(0));
         clusters.push(ClusterId(id.ok_or(text)?));
     }
     Ok(clusters)
@@ -68,7 +69,7 @@ impl Follow {
         };
         if let Err(text) = adopted(raw) {
             return Some(format!(
-                "-adopt-edges takes cluster IDs of 32 hexadecimal digits, as GET /edges shows them, not {text:?}"
+                "-adopt-edges takes cluster IDs of 32 hexadecimal digits, as GET /edges shows them, or \"own\", not {text:?}"
             ));
         }
         let Some(follow) = Follow::from_flags(raw) else {

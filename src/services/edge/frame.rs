@@ -73,14 +73,22 @@ pub(super) struct Heartbeat {
     pub sent_after: Duration,
     /// How old the knowledge was then. `None`: the source has never heard of a leader.
     pub age: Option<Duration>,
+    /// A metered link lies between the source and the leader, so its knowledge is seldom renewed.
+    pub is_metered: bool,
 }
 
 impl Heartbeat {
-    /// Index u64, then both times in milliseconds as u32; the largest number stands for `None`.
+    /// Index u64, then both times in milliseconds as u32; the largest number stands for `None`. One
+    /// more byte follows if it is metered.
     pub fn encode(self) -> Vec<u8> {
         let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let times = [ms(self.sent_after), self.age.map_or(u32::MAX, ms)].map(u32::to_le_bytes);
-        [&self.index.0.to_le_bytes(), times.as_flattened()].concat()
+        [
+            &self.index.0.to_le_bytes(),
+            times.as_flattened(),
+            if self.is_metered { &[1] } else { &[] },
+        ]
+        .concat()
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Heartbeat> {
@@ -88,7 +96,12 @@ impl Heartbeat {
         let (index, sent_after, age) = (input.u64().ok()?, input.u32().ok()?, input.u32().ok()?);
         let time = |ms| Duration::from_millis(u64::from(ms));
         let age = (age != u32::MAX).then(|| time(age));
-        Some(Heartbeat { index: Index(index), sent_after: time(sent_after), age })
+        Some(Heartbeat {
+            index: Index(index),
+            sent_after: time(sent_after),
+            age,
+            is_metered: input.u8() == Ok(1),
+        })
     }
 }
 
@@ -155,7 +168,12 @@ mod tests {
 
     #[test]
     fn a_frame_that_is_cut_off_is_an_error() {
-        let beat = Heartbeat { index: Index(7), sent_after: Duration::from_millis(3), age: None };
+        let beat = Heartbeat {
+            index: Index(7),
+            sent_after: Duration::from_millis(3),
+            age: None,
+            is_metered: true,
+        };
         let mut bytes = Vec::new();
         put(&mut bytes, HEARTBEAT, &beat.encode());
         let (kind, payload) = read(&mut &bytes[..]).unwrap().unwrap();

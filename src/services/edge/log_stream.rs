@@ -14,6 +14,7 @@ use crate::node::epoch::Mark;
 use crate::sys::clock;
 use raft::ClusterId;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// The time between two heartbeats, and that of an answer.
@@ -87,11 +88,12 @@ impl Frames for LogStream {
             return Step::End;
         }
         if now >= self.beat_due {
+            let is_metered = source.is_metered.load(Ordering::Relaxed);
             let (index, age) = source.contact.newest(node, source.has_log);
             frame::put(
                 out,
                 frame::HEARTBEAT,
-                &Heartbeat { index, sent_after: now - self.began, age }.encode(),
+                &Heartbeat { index, sent_after: now - self.began, age, is_metered }.encode(),
             );
             // The member is asking the leader now, so one more heartbeat follows soon.
             let is_old = source.has_log && age.is_none_or(|age| age > 2 * pace(false).0);

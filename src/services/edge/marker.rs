@@ -25,6 +25,10 @@ pub(super) struct Marker {
     cluster: Option<ClusterId>,
     /// The clusters that it has followed before.
     left: Vec<ClusterId>,
+    /// The clusters whose edge replicas its own adopts.
+    pub adopted: Vec<ClusterId>,
+    /// It has gone back to an old copy of its cluster, whose abandoned log a relay may still have.
+    pub has_rewound: bool,
     dir: PathBuf,
     position: File,
 }
@@ -45,6 +49,13 @@ impl Marker {
                 .flatten()
                 .filter_map(parse_cluster)
                 .collect(),
+            adopted: value["adopted"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(parse_cluster)
+                .collect(),
+            has_rewound: value["rewound"] == true,
             dir: dir.to_owned(),
             position: options.open(dir.join(POSITION_FILE))?,
         };
@@ -54,10 +65,12 @@ impl Marker {
         Ok(marker)
     }
 
-    fn write(&self) -> io::Result<()> {
+    pub fn write(&self) -> io::Result<()> {
         let cluster = self.cluster.map(|cluster| cluster.to_string());
         let left: Vec<String> = self.left.iter().map(ClusterId::to_string).collect();
-        let value = json!({"format": 1, "id": self.id, "cluster": cluster, "left": left});
+        let mut value = json!({"format": 1, "id": self.id, "cluster": cluster, "left": left});
+        value["adopted"] = self.adopted.iter().take(LEFT_MAX).map(ClusterId::to_string).collect();
+        value["rewound"] = self.has_rewound.into();
         durable::replace_sealed(&self.dir, FILE, &value.to_string())
     }
 
@@ -67,6 +80,7 @@ impl Marker {
         if before == Some(cluster) {
             return Ok(false);
         }
+        self.has_rewound = false;
         self.left.extend(before);
         self.left.drain(..self.left.len().saturating_sub(LEFT_MAX));
         self.write().map(|()| true)

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// How long the own leader may be silent while another is heard, beyond two heartbeats.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The same before the first move to a cluster that `-auto-restore` has made of the own one.
-const PATIENCE_FOR_SUCCESSOR: Duration = Duration::from_secs(2);
+const PATIENCE_FOR_SUCCESSOR: Duration = Duration::from_secs(1);
 
 /// The history of the database.
 pub(super) struct Own {
@@ -93,6 +93,8 @@ struct State {
     own: Option<Own>,
     /// The leader of the own history.
     heard: Option<Instant>,
+    /// The news of that leader come through a metered link of a relay.
+    is_paced: bool,
     /// The clusters whose edge replicas the own one adopts.
     adopted: Vec<ClusterId>,
     rivals: HashMap<ClusterId, Rival>,
@@ -121,6 +123,19 @@ impl Rivals {
         self.state.lock().adopted = adopted;
     }
 
+    pub fn set_paced(&self, is_paced: bool) {
+        self.state.lock().is_paced = is_paced;
+    }
+
+    /// The time between two pieces of news of the own leader.
+    pub fn interval(&self) -> Duration {
+        pace(self.is_metered || self.state.lock().is_paced).0
+    }
+
+    pub fn own_heard(&self) -> Option<Instant> {
+        self.state.lock().heard
+    }
+
     /// The leader of the own history was at this index at this moment.
     pub fn hear_own(&self, index: Index, moment: Instant) {
         let mut state = self.state.lock();
@@ -130,6 +145,7 @@ impl Rivals {
 
     /// Judges what the source at `url` has answered to a request that was sent at `asked`.
     pub fn judge(&self, found: &Description, url: &str, asked: Instant) -> Verdict {
+        let heartbeats = 2 * self.interval();
         let state = &mut *self.state.lock();
         let heard = found.leader_age.flatten().and_then(|age| asked.checked_sub(age));
         let Some(own) = state.own.as_ref().filter(|own| own.cluster != found.cluster) else {
@@ -156,17 +172,18 @@ impl Rivals {
             Rival { met: asked, seen: asked, heard: None, url: String::new() }
         });
         rival.seen = rival.seen.max(asked);
-        let patience = PATIENCE + 2 * pace(self.is_metered).0;
+        let patience = PATIENCE + heartbeats;
         let Some(heard) = heard.filter(|it| *it >= rival.met && asked < *it + patience) else {
             return Verdict::Unproven;
         };
         (rival.heard, rival.url) = (rival.heard.max(Some(heard)), url.to_owned());
         let own_heard = state.heard.map_or(rival.met, |it| it.max(rival.met));
         let outlived = heard.saturating_duration_since(own_heard);
-        let patience = if is_new_successor { PATIENCE_FOR_SUCCESSOR } else { patience };
+        let patience =
+            if is_new_successor { PATIENCE_FOR_SUCCESSOR + heartbeats } else { patience };
         match goes_first || outlived >= patience {
             true => Verdict::Follow,
-            false => Verdict::Outranked(outlived >= PATIENCE_FOR_SUCCESSOR),
+            false => Verdict::Outranked(outlived >= PATIENCE_FOR_SUCCESSOR + heartbeats),
         }
     }
 
@@ -177,9 +194,10 @@ impl Rivals {
 
     /// The count of events, and whether there is reason to look for other histories often.
     pub fn unrest(&self, now: Instant) -> (u64, bool) {
+        let silence_max = 6 * self.interval();
         let state = self.state.lock();
         let has_rivals = state.rivals.values().any(|rival| now < rival.seen + self.memory());
-        let is_silent = state.heard.is_none_or(|at| now > at + 6 * pace(self.is_metered).0);
+        let is_silent = state.heard.is_none_or(|at| now > at + silence_max);
         (state.events, state.own.is_some() && (has_rivals || is_silent))
     }
 
@@ -289,6 +307,16 @@ mod tests {
         let verdicts = [9000, 9005, 9011].map(|second| device.sees(&old, second));
         assert_eq!(verdicts, [Outranked(false), Outranked(true), Follow]);
         assert_eq!(device.0.alarm(device.at(9011)), None);
+    }
+
+    #[test]
+    fn behind_a_metered_relay_the_own_leader_may_be_silent_for_longer() {
+        for other in [restored(1, &[]), history(3, Cause::AutoRestore, &[1, 2])] {
+            let device = Device::on(restored(2, &[1]));
+            device.0.set_paced(true);
+            (0..90).for_each(|second| assert_eq!(device.sees(&other, second), Outranked(false)));
+            assert_eq!(device.sees(&other, 100), Follow);
+        }
     }
 
     #[test]

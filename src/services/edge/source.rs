@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use raft::ClusterId;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -52,6 +52,8 @@ pub struct Source {
     cluster: Mutex<ClusterId>,
     /// `-adopt-edges`. A relay passes on what its source has said.
     adopted: Mutex<Vec<ClusterId>>,
+    /// It hears of the leader through a metered link.
+    pub(super) is_metered: AtomicBool,
     /// As last described, or the least that is possible.
     pub(super) page_bytes: AtomicU32,
     /// An edge replica has no log but `recent`.
@@ -74,6 +76,7 @@ impl Source {
             node: OnceLock::new(),
             cluster: Mutex::default(),
             adopted: Mutex::default(),
+            is_metered: AtomicBool::new(false),
             page_bytes: AtomicU32::new(512),
             has_log,
             contact: Contact::new(coordinator),
@@ -99,8 +102,15 @@ impl Source {
         *self.adopted.lock() = clusters;
     }
 
+    /// A cluster without a write adopts nobody: its data may be yet to come, and devices keep no copy.
     pub(super) fn adopted(&self) -> Vec<ClusterId> {
-        self.adopted.lock().clone()
+        let is_blank =
+            |node: &NodeHandle| node.shared().applier.changed_index.load(Ordering::Relaxed) == 0;
+        if self.node.get().is_some_and(is_blank) {
+            return Vec::new();
+        }
+        let (own, adopted) = (self.cluster(), self.adopted.lock());
+        adopted.iter().map(|it| if *it == ClusterId::default() { own } else { *it }).collect()
     }
 
     /// The size of a follower's list of pages, with a margin for sources that lag.

@@ -160,12 +160,37 @@ def a_stranger_adopts_the_fleet_when_its_operator_says_so(world: World) -> None:
 @story
 def an_old_copy_adopts_the_fleet_when_its_operator_says_so(world: World) -> None:
     relay, link, copy = with_an_old_copy(world, 30)
-    van = world.device("till", relay.url)
-    world.all_equal(relay, van)
+    uplink = Link(link.target)
+    late = world.device("late", uplink.url)
+    van = world.device("till", f"{relay.url},{late.url}")
+    world.all_equal(relay, late, van)
+    late.terminate()
+    uplink.cut()
     may_go_back(relay, van)
-    adopt(world, copy, relay.edge()["cluster"])
+    adopt(world, copy, "own")
     link.lead_to(copy.port)
     world.all_equal(relay, van)
+    # This relay has kept the abandoned log.
+    relay.kill()
+    late.start()
+    wait("the device refuses it", lambda: "lately" in (van.edge()["error"] or ""))
+    relay.start()
+    world.all_equal(relay, van)
+
+
+@story
+def an_empty_cluster_adopts_nobody(world: World) -> None:
+    [source] = world.cluster()
+    link = Link(source.port)
+    van = world.device("van", link.url)
+    world.all_equal(van)
+    new = Server(world, "new", [f"-adopt-edges={van.edge()['cluster']}"])
+    new.start()
+    link.lead_to(new.port)
+    van.stops()
+    new.ask("/db/load", van.call("GET", "/db/backup")[1])
+    world.members = [new]
+    world.all_equal(van)
 
 
 @story

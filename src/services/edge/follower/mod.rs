@@ -30,6 +30,7 @@ use crate::telemetry::alarms::Alarm;
 use raft::{ClusterId, Index, LogId};
 use std::collections::VecDeque;
 use std::io::Read;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -76,6 +77,8 @@ impl Follower {
         hub.serve_edge_replica();
         let rivals = Arc::new(Rivals::new(is_metered));
         marker.own().into_iter().for_each(|own| rivals.set_own(own));
+        rivals.set_adopted(marker.adopted.clone());
+        source.is_metered.store(is_metered, Ordering::Relaxed);
         watch_alarms(coordinator, &progress, &rivals, is_metered);
         let scout = Scout {
             upstream: upstream.clone(),
@@ -334,6 +337,10 @@ impl Following {
                 }
                 frame::HEARTBEAT => {
                     let heartbeat = Heartbeat::decode(&payload).ok_or_else(invalid)?;
+                    self.rivals.set_paced(heartbeat.is_metered);
+                    self.source
+                        .is_metered
+                        .store(self.is_metered || heartbeat.is_metered, Ordering::Relaxed);
                     // What this replica had before it asked, the leader must have had afterwards.
                     let is_new = heartbeat.age.is_some_and(|age| age < heartbeat.sent_after);
                     is_source_behind = is_new && heartbeat.index < began_at;
@@ -380,7 +387,12 @@ impl Following {
         frame
     }
 
-    fn adopt(&self, clusters: Vec<ClusterId>) {
+    fn adopt(&mut self, clusters: Vec<ClusterId>) {
+        if self.marker.adopted != clusters {
+            self.marker.adopted.clone_from(&clusters);
+            // Without it, only a restart may lead it to an adopted cluster for a moment.
+            let _ = self.marker.write();
+        }
         self.source.adopt(clusters.clone());
         self.rivals.set_adopted(clusters);
     }
@@ -388,14 +400,14 @@ impl Following {
     /// The source has the ID of this replica's cluster, but another log.
     fn meet_old_copy(&mut self) -> Result<(), Trouble> {
         let (cluster, index) = (self.replica().cluster(), self.replica().applied().index);
-        if self.source.adopted().contains(&cluster) {
+        if self.marker.adopted.contains(&cluster) {
             (self.is_log_gone, self.is_rewinding) = (true, true);
             return Ok(());
         }
         Err(Trouble::Stopped(format!(
             "its log lacks the entry that this replica has applied at index {index}, as after the \
              return of an old copy of its directory. To follow it, start its members with \
-             -adopt-edges={cluster}"
+             -adopt-edges=own"
         )))
     }
 
@@ -430,7 +442,7 @@ impl Following {
         applied.map(|()| true).map_err(Trouble::Stopped)
     }
 
-    fn hear(&mut self, Heartbeat { index, sent_after, age }: Heartbeat, asked: Instant) {
+    fn hear(&mut self, Heartbeat { index, sent_after, age, .. }: Heartbeat, asked: Instant) {
         self.progress.0.lock().source_index = index;
         // The source cannot have got the request before it was sent.
         let sent = (asked + sent_after).min(clock::boot_now());

@@ -11,11 +11,11 @@ use crate::edge::log_stream::pace;
 use crate::edge::report::{FOLLOWING, SNAPSHOT};
 use crate::edge::rivals::Verdict;
 use crate::edge::upstream::{Trouble, Upstream};
-use crate::node::edge::{self, EdgeReplica};
+use crate::node::edge;
 use crate::node::epoch;
 use crate::sys::{clock, durable, random};
 use raft::ClusterId;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Behind a load balancer, so often a request for a snapshot tries to reach a source that fits.
 const ATTEMPTS_MAX: u32 = 4;
@@ -142,12 +142,20 @@ impl Following {
         edge::check_extensions(found.extensions.as_ref().ok_or_else(invalid)?)
             .map_err(Trouble::Stopped)?;
         let same = self.replica.as_ref().filter(|replica| replica.cluster() == found.cluster);
-        let age_max = SOURCE_AGE_MAX + pace(self.is_metered).0;
-        let is_ordered_back = found.adopted.contains(&found.cluster)
-            && found.leader_age.flatten().is_some_and(|age| age < age_max);
+        let age_max = SOURCE_AGE_MAX + self.rivals.interval();
+        let is_within =
+            |span: Duration| found.leader_age.flatten().is_some_and(|age| age < span + age_max);
+        // A relay that is late may have a log which its cluster has abandoned.
+        let own_age =
+            self.rivals.own_heard().map(|at| clock::boot_now().saturating_duration_since(at));
+        let age_allowed = own_age.or(self.marker.has_rewound.then_some(Duration::ZERO));
+        let is_sound = same.is_some_and(|it| !it.needs_repair());
+        if is_sound && found.leader_age.is_some() && age_allowed.is_some_and(|it| !is_within(it)) {
+            return Err(Trouble::Declined("it has not heard from the leader lately".to_owned()));
+        }
+        let is_ordered_back = found.adopted.contains(&found.cluster) && is_within(Duration::ZERO);
         // Without a sound database it follows no log, which would show an old copy for what it is.
-        let may_go_back =
-            is_ordered_back && (self.is_rewinding || same.is_none_or(EdgeReplica::needs_repair));
+        let may_go_back = is_ordered_back && (self.is_rewinding || !is_sound);
         let own = same.map(|it| it.applied().index).max(self.marker.reached_in(found.cluster));
         match !may_go_back && own.is_some_and(|own| found.index < own || self.is_rewinding) {
             true => Err(Trouble::Declined("the source is behind this replica".to_owned())),
@@ -209,6 +217,8 @@ impl Following {
         if let Some((from, continues)) = moved.flatten() {
             log::warn!(target: "edge", "this replica has left a history of cluster {from} for one of cluster {}", description.cluster);
             self.hub.change_history(continues);
+            self.marker.has_rewound = from == description.cluster;
+            self.marker.write().map_err(on_disk)?;
             self.heartbeats.clear();
             self.pause = PAUSE_MIN;
             if description.epoch.is_none() {
