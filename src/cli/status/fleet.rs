@@ -36,7 +36,7 @@ pub(super) fn write(edges: &[Value], out: &mut String) -> fmt::Result {
     let away = all.len() - connected;
     writeln!(
         out,
-        "\nEdge replicas: {connected} connected, {away} away; {troubled} with an alarm\n"
+        "\nEdge replicas: {connected} connected, {away} away; {troubled} stopped or with an alarm\n"
     )?;
 
     let shown = &all[..all.len().min(ROWS_MAX)];
@@ -44,7 +44,9 @@ pub(super) fn write(edges: &[Value], out: &mut String) -> fmt::Result {
         let is_away = edge["connected"] != true && edge["state"] != "stopped";
         let state = if is_away { "away".to_owned() } else { text(&edge["state"]) };
         let silence = edge["last_contact_seconds"].as_f64().unwrap_or_default();
-        let (lag, contact) = (edge["lag_entries"].to_string(), format!("{silence:.0}s ago"));
+        // The indexes of another cluster cannot be compared.
+        let lag = edge.get("cluster").map_or(edge["lag_entries"].to_string(), |_| "-".to_owned());
+        let contact = format!("{silence:.0}s ago");
         [text(&edge["name"]), text(&edge["source"]), state, lag, contact]
     };
     let rows: Vec<_> = shown.iter().map(row).collect();

@@ -54,13 +54,43 @@ struct Gathering {
     done: Option<Box<dyn FnOnce(Value) + Send>>,
 }
 
+fn silence(edge: &Value) -> f64 {
+    edge["last_contact_seconds"].as_f64().unwrap_or(f64::MAX)
+}
+
+/// Each relay has users of its own, so the user is no part of it.
+fn device(edge: &Value) -> [String; 2] {
+    ["name", "id"].map(|key| edge[key].to_string())
+}
+
+fn note_latest(edges: &[Value], latest: &mut BTreeMap<[String; 2], f64>) {
+    for edge in edges {
+        let known = latest.entry(device(edge)).or_insert(f64::MAX);
+        *known = known.min(silence(edge));
+        note_latest(edge["followers"].as_array().map_or(&[], Vec::as_slice), latest);
+    }
+}
+
+/// Removes the entries of devices that have since reported to another relay.
+fn remove_moved(edges: &mut Vec<Value>, latest: &BTreeMap<[String; 2], f64>) {
+    edges.retain_mut(|edge| {
+        let followers = edge.get_mut("followers").and_then(Value::as_array_mut);
+        let has_followers = followers.is_some_and(|followers| {
+            remove_moved(followers, latest);
+            !followers.is_empty()
+        });
+        has_followers || edge["connected"] == true || silence(edge) <= latest[&device(edge)]
+    });
+}
+
 impl Drop for Gathering {
     fn drop(&mut self) {
-        let silence = |edge: &Value| edge["last_contact_seconds"].as_f64().unwrap_or(f64::MAX);
         self.edges.sort_by(|a, b| silence(b).total_cmp(&silence(a)));
         let key = |edge: &Value| ["name", "user", "id"].map(|key| edge[key].to_string());
         let newest: BTreeMap<_, _> = self.edges.drain(..).map(|edge| (key(&edge), edge)).collect();
-        let edges: Vec<Value> = newest.into_values().collect();
+        let (mut edges, mut latest) = (Vec::from_iter(newest.into_values()), BTreeMap::new());
+        note_latest(&edges, &mut latest);
+        remove_moved(&mut edges, &latest);
         self.unreachable.sort();
         if let Some(done) = self.done.take() {
             done(json!({"edges": edges, "unreachable": self.unreachable}));

@@ -281,7 +281,18 @@ def the_hub_shows_a_stopped_device_behind_a_relay(world: World) -> None:
     expect(source.listed("relay")["state"] == "following", "the relay is not listed as sound")
     status = [world.server, "status", "-user", "admin:secret", source.url]
     text = subprocess.run(status, capture_output=True, text=True, timeout=WAIT_S, check=False).stdout
-    expect("1 with an alarm" in text and "old: edge_stopped: " in text and "upgrade it" in text, f"ferrolite status prints:\n{text}")
+    expect("1 stopped or with an alarm" in text and "old: edge_stopped: " in text and "upgrade it" in text, f"ferrolite status prints:\n{text}")
+
+
+@story
+def a_device_that_has_changed_its_relay_is_listed_once(world: World) -> None:
+    [source] = world.cluster()
+    relay = world.device("relay", source.url)
+    link = Link(source.port)
+    world.device("van", link.url)
+    source.listed("van")
+    link.lead_to(relay.port)
+    wait("it is listed only below the relay", lambda: list(fleet := source.fleet()) == ["relay"] and fleet["relay"].get("followers"))
 
 
 @long_story

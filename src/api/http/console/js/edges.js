@@ -7,7 +7,7 @@ import { poll } from "./watch.js";
 
 /**
  * @typedef {{ name: string, version: string, source: string, connected: boolean,
- *   lag_entries: number, last_contact_seconds: number, state?: string,
+ *   lag_entries: number, last_contact_seconds: number, state?: string, cluster?: string,
  *   alarms?: { name: string, detail: string }[], followers?: Edge[] }} Edge
  * @typedef {{ edges: Edge[], unreachable?: string[] }} Fleet
  * @typedef {{ state: keyof typeof STATES, source: string, error: string | null,
@@ -71,7 +71,7 @@ export function watchFleet(section) {
     const troubled = edges.filter(isTroubled).length;
     summary.textContent =
       `${count(edges.length - away)} connected, ${count(away)} away.` +
-      (troubled > 0 ? ` ${count(troubled)} with an alarm.` : "");
+      (troubled > 0 ? ` ${count(troubled)} stopped or with an alarm.` : "");
     body.replaceChildren(...found.sort(worstFirst).slice(0, ROWS_MAX).map(rowOf));
     notes.replaceChildren(
       ...[
@@ -136,7 +136,7 @@ function rowOf(edge) {
     {},
     [name, version, source].map((text) => h("td", { title: text }, text)),
     h("td", { class: shown === "away" || shown === "stopped" ? "problem" : null }, shown),
-    h("td", { class: "number" }, entries(lag_entries)),
+    h("td", { class: "number" }, edge.cluster ? "other history" : entries(lag_entries)),
     h("td", {}, secondsAgo(last_contact_seconds)),
     h("td", { class: "problem", title: details }, details),
   );
