@@ -382,3 +382,14 @@ fn a_statement_about_triggers_is_a_write_even_if_it_would_change_nothing() {
     let request = super::tests::request_of(&["DROP TRIGGER IF EXISTS absent"]);
     assert!(!readers.only_reads(&request, None).unwrap());
 }
+
+#[test]
+fn a_full_text_table_that_cannot_store_its_rows_fails_the_write_and_ends_no_node() {
+    let options = "content='', contentless_unindexed=1, locale=1";
+    for level in [FeatureLevel::FIFTH, FeatureLevel::SIXTH] {
+        let mut node = replica_at(level);
+        node.execute(&[&format!("CREATE VIRTUAL TABLE f USING fts5(a UNINDEXED, b, {options})")]);
+        let results = node.execute(&["INSERT INTO f VALUES(5, 'green')", "CREATE TABLE t(a)"]);
+        assert!(results[0].contains("malformed") && !results[1].contains("error"), "{results:?}");
+    }
+}
