@@ -204,6 +204,10 @@ impl Client {
             && ["foreign key mismatch", "no such table: main."]
                 .iter()
                 .any(|it| answer.meets(&Answer::failed(it)));
+        // (4, 6) A request with a PRAGMA that cannot be compiled is a write.
+        self.is_unknown |= self.route == Route::AtomicRequest
+            && sql.starts_with("PRAGMA foreign_key_check")
+            && answer.is_failure();
         match answer {
             Answer::Done(_) if is_unknown => Answer::Any,
             Answer::Done(done) => Answer::Done(self.reported(done)),
