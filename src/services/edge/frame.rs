@@ -83,12 +83,8 @@ impl Heartbeat {
     pub fn encode(self) -> Vec<u8> {
         let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let times = [ms(self.sent_after), self.age.map_or(u32::MAX, ms)].map(u32::to_le_bytes);
-        [
-            &self.index.0.to_le_bytes(),
-            times.as_flattened(),
-            if self.is_metered { &[1] } else { &[] },
-        ]
-        .concat()
+        let flag: &[u8] = if self.is_metered { &[1] } else { &[] };
+        [&self.index.0.to_le_bytes(), times.as_flattened(), flag].concat()
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Heartbeat> {

@@ -172,15 +172,14 @@ impl Rivals {
             Rival { met: asked, seen: asked, heard: None, url: String::new() }
         });
         rival.seen = rival.seen.max(asked);
-        let patience = PATIENCE + heartbeats;
-        let Some(heard) = heard.filter(|it| *it >= rival.met && asked < *it + patience) else {
+        let Some(heard) = heard.filter(|it| *it >= rival.met) else {
             return Verdict::Unproven;
         };
         (rival.heard, rival.url) = (rival.heard.max(Some(heard)), url.to_owned());
         let own_heard = state.heard.map_or(rival.met, |it| it.max(rival.met));
         let outlived = heard.saturating_duration_since(own_heard);
         let patience =
-            if is_new_successor { PATIENCE_FOR_SUCCESSOR + heartbeats } else { patience };
+            heartbeats + if is_new_successor { PATIENCE_FOR_SUCCESSOR } else { PATIENCE };
         match goes_first || outlived >= patience {
             true => Verdict::Follow,
             false => Verdict::Outranked(outlived >= PATIENCE_FOR_SUCCESSOR + heartbeats),
@@ -276,7 +275,7 @@ mod tests {
         }
         let never = Description { leader_age: Some(None), ..old.clone() };
         assert_eq!(device.sees(&never, 30), Unproven);
-        assert_eq!(device.sees(&aged(&old, 1), 31), Follow);
+        assert_eq!(device.sees(&aged(&old, 30), 31), Follow, "relays may be slow");
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl Source {
         *self.adopted.lock() = clusters;
     }
 
-    /// A cluster without a write adopts nobody: its data may be yet to come, and devices keep no copy.
+    /// A cluster without a write adopts nobody: devices keep no copy of their data.
     pub(super) fn adopted(&self) -> Vec<ClusterId> {
         let is_blank =
             |node: &NodeHandle| node.shared().applier.changed_index.load(Ordering::Relaxed) == 0;

@@ -196,15 +196,10 @@ impl Following {
         let (dir, applied) = (&self.options.data_dir, incoming.applied());
         // Those that follow this replica must be able to tell a successor from a stranger too.
         description.epoch.iter().try_for_each(|epoch| epoch.write(dir)).map_err(on_disk)?;
-        let moved = self.rivals.with_own(|own| {
-            let is_same = own.cluster == description.cluster
-                && applied.index >= self.marker.reached_in(own.cluster).unwrap_or_default();
-            (!is_same || self.is_rewinding).then(|| {
-                (
-                    own.cluster,
-                    own.cluster != description.cluster && own.is_continued_by(description),
-                )
-            })
+        // Behind a relay, only the order shows that this may be an old copy of the own cluster.
+        let moved = self.rivals.with_own(|own| match own.cluster == description.cluster {
+            true => description.adopted.contains(&own.cluster).then_some((own.cluster, false)),
+            false => Some((own.cluster, own.is_continued_by(description))),
         });
         match &mut self.replica {
             Some(replica) => replica.install(incoming, description.cluster),
