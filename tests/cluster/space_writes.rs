@@ -382,3 +382,61 @@ fn the_disk_of_the_log_is_watched_too() {
     };
     assert!(has_segments(&aside.join("raft-wal")) && !has_segments(disk.path()));
 }
+
+/// Sends `last` behind statements that commit, with and without a key, and checks their results.
+/// Gives the results from that of `last` on.
+fn results_behind_commits(node: &Node, last: &[&str]) -> [Vec<serde_json::Value>; 2] {
+    write(node, "CREATE TABLE IF NOT EXISTS marks(x UNIQUE)");
+    let key = format!("key-{}", last.len());
+    [&[][..], &[("Idempotency-Key", key.as_str())]].map(|key| {
+        write(node, "DELETE FROM marks");
+        let first = [
+            "BEGIN",
+            "INSERT INTO marks VALUES(1)",
+            "COMMIT",
+            "INSERT INTO marks VALUES(1)",
+            // That is too long for a stored outcome.
+            "SELECT hex(zeroblob(500000))",
+            "INSERT INTO marks VALUES(2) RETURNING x",
+        ];
+        let body = json!([&first[..], last].concat()).to_string();
+        let headers = [key, &[("Content-Type", "application/json")]].concat();
+        let mut client = node.client().with_timeout(LIMIT);
+        let reply = client.call("POST", "/db/request", &headers, body.as_bytes());
+        let answer = reply.expect("an answer").json();
+        let results = answer["results"].as_array().expect("results");
+        assert_eq!(results.len(), first.len() + last.len(), "{key:?}");
+        assert!(results[3]["error"].as_str().is_some_and(|it| it.contains("UNIQUE")), "{key:?}");
+        assert_eq!(results[4]["values"][0][0].as_str().map(str::len), Some(1_000_000), "{key:?}");
+        assert_eq!(results[5]["values"], json!([[2]]), "{key:?}");
+        results[first.len()..].to_vec()
+    })
+}
+
+#[test]
+fn a_request_that_runs_out_of_room_keeps_its_earlier_results() {
+    let Some((_disks, group)) = cluster("room-results", &[68 << 20], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    fill(node, 15);
+    for results in results_behind_commits(node, &[&insert(60), "DELETE FROM marks"]) {
+        assert!(results[0]["error"].as_str().is_some_and(|it| it.contains("no room")));
+        assert!(results[1]["error"].is_string(), "{results:?}");
+    }
+    // Each fits only into a `-wal` file that the earlier ones have left.
+    for results in results_behind_commits(node, &["UPDATE t SET kind = kind + 2"; 4]) {
+        assert!(results.iter().all(|it| it["rows_affected"] == 15 * 512), "{results:?}");
+    }
+}
+
+#[test]
+fn a_request_that_times_out_keeps_its_earlier_results() {
+    let dir = TempDir::new("room-timeout");
+    let node = Node::start(dir.path(), &["-db-write-timeout=1s"]);
+    let endless = "INSERT INTO marks WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 \
+                   FROM s) SELECT count(*) FROM s";
+    for results in results_behind_commits(&node, &[endless]) {
+        assert!(results[0]["error"].is_string(), "{results:?}");
+    }
+}

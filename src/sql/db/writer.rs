@@ -280,7 +280,11 @@ impl Writer {
         let connection = connect(&self.path).map_err(within)?;
         let found = Record::read(&connection, cluster).map_err(within)?;
         let foreign_keys = self.applier.pragmas.foreign_keys_usually;
-        self.applier = Applier::open(connection, found, cluster, foreign_keys).map_err(within)?;
+        let mut applier =
+            Applier::open(connection, found, cluster, foreign_keys).map_err(within)?;
+        applier.observers.partial_results.remembered =
+            std::mem::take(&mut self.applier.observers.partial_results.remembered);
+        self.applier = applier;
         self.lack = extensions::lack(&self.applier.extensions.in_force.extensions);
         if let Some(readers) = readers {
             self.attach_readers(readers);

@@ -246,6 +246,7 @@ impl Entry<'_> {
                 return Err(Fatal::new(format!("committing entry {id}: {text}")));
             }
         }
+        self.db.observers.partial_results.forget();
         Ok(applied.outcome)
     }
 

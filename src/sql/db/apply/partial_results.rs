@@ -4,7 +4,8 @@
 //! Each commit of a statement adds a row to the reserved table. The commit that ends the entry
 //! removes these rows. They tell where in the request to continue. (Statements that are done are
 //! not even compiled again: after they have run, they may no longer compile.) For an entry with a
-//! request id, they also hold the results for the client.
+//! request id, they also hold the results for the client. An entry that is only put down, as for
+//! lack of space, still has its client, so all of its results stay in memory too.
 //!
 //! The format of a row, integers little-endian: number of strings that ended since the last row
 //! u32, whether their results are kept u8: 0 no, 1 yes (then: length u32 and an outcome that holds
@@ -23,6 +24,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use raft::Index;
 use raft::bytes::Reader;
 
 /// The rows below are those of `temporary_pages`, and are removed together with these.
@@ -45,6 +47,20 @@ pub struct PartialResults {
     /// The row for the statement that has just ended: its number and value. It is written with the
     /// next commit.
     next_row: Option<(i64, Vec<u8>)>,
+    /// The rows of that statement. `None`: it has failed.
+    next_rows: Option<Option<Rows>>,
+    pub remembered: Remembered,
+}
+
+/// The results of an unfinished entry up to its last commit. They outlive the connection, and
+/// decide nothing that is stored: other replicas may not have them.
+#[derive(Default)]
+pub struct Remembered {
+    /// The entry, and the number of its statements that are done.
+    upto: (Index, u64),
+    results: Vec<StatementResult>,
+    /// Those of the string that has begun.
+    rows: PendingRows,
 }
 
 /// What is missing of an entry's results, because it was too large to be kept across a crash.
@@ -63,6 +79,8 @@ pub enum Lost {
 struct EntryResults {
     /// The entry has a request id, so its results may be asked for after a crash.
     keeps_results: bool,
+    /// It is a request that commits statement by statement.
+    remembers: bool,
     lost: Lost,
     /// Strings that have ended since the last row, and their results.
     strings: u32,
@@ -133,7 +151,21 @@ impl PartialResults {
             delete: own_table::prepare(connection, &delete)?,
             of_entry: EntryResults::default(),
             next_row: None,
+            next_rows: None,
+            remembered: Remembered::default(),
         })
+    }
+
+    /// Completes what the rows say, if this process has committed them.
+    pub fn recall(&mut self, resumed: &mut Resumed) {
+        let (remembered, Some(within)) = (&mut self.remembered, &mut resumed.within) else {
+            return;
+        };
+        if remembered.upto.1 > 0 {
+            (resumed.results, within.rows) = (remembered.results.clone(), remembered.rows.clone());
+        } else {
+            (remembered.results, remembered.rows) = (resumed.results.clone(), within.rows.clone());
+        }
     }
 
     /// The entry that runs was begun before a crash, and its rows were read.
@@ -157,6 +189,11 @@ impl PartialResults {
         self.of_entry.results.len()
     }
 
+    /// Frees the results of an entry that is applied.
+    pub fn forget(&mut self) {
+        (self.remembered, self.of_entry.results) = Default::default();
+    }
+
     /// The gathered results from a position on, to correct them.
     pub fn results_from(&mut self, position: usize) -> impl Iterator<Item = &mut StatementResult> {
         self.of_entry.results.iter_mut().skip(position)
@@ -165,7 +202,7 @@ impl PartialResults {
     /// A string has ended, with this result if it has one.
     pub fn string_ended(&mut self, result: Option<&StatementResult>) {
         self.of_entry.strings += 1;
-        if self.of_entry.keeps_results {
+        if self.of_entry.remembers {
             self.of_entry.results.extend(result.cloned());
         }
     }
@@ -183,6 +220,10 @@ impl PartialResults {
         let mut row = carried.map(Carried::encode).unwrap_or_default();
         row.extend(self.of_entry.row(ran, position, result_bytes));
         self.next_row = Some((id, row));
+        self.next_rows = match ran {
+            Ran::Done(rows) if self.of_entry.remembers => Some(rows.clone()),
+            _ => None,
+        };
     }
 
     /// Removes all rows of the entry inside the open transaction, if any were committed.
@@ -198,10 +239,13 @@ impl PartialResults {
 
 impl Observer for PartialResults {
     fn entry_began(&mut self, _: &Connection, entry: &EntryStart<'_>) -> Result<(), Fatal> {
-        let is_repeatable = entry.is_alone && entry.command.request.is_some();
-        let keeps_results = is_repeatable
+        let remembers = entry.is_alone
             && entry.command.action.request().is_some_and(|request| !request.transaction);
-        self.of_entry = EntryResults { keeps_results, ..EntryResults::default() };
+        let keeps_results = remembers && entry.command.request.is_some();
+        self.of_entry = EntryResults { keeps_results, remembers, ..EntryResults::default() };
+        if self.remembered.upto != (entry.index, entry.progress.statements) {
+            self.remembered = Remembered { upto: (entry.index, 0), ..Remembered::default() };
+        }
         Ok(())
     }
 
@@ -211,16 +255,21 @@ impl Observer for PartialResults {
     }
 
     fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {
-        if self.next_row.take().is_some() {
+        if let Some((id, _)) = self.next_row.take() {
+            let remembered = &mut self.remembered;
+            remembered.upto.1 = id.unsigned_abs();
+            remembered.results.append(&mut self.of_entry.results);
+            let before = std::mem::take(&mut remembered.rows);
+            let before = if self.of_entry.strings == 0 { before } else { PendingRows::None };
+            remembered.rows = self.next_rows.take().map(|it| before.then(it)).unwrap_or_default();
             self.of_entry.strings = 0;
-            self.of_entry.results.clear();
             self.of_entry.is_written = true;
         }
         Ok(())
     }
 
     fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
-        self.next_row = None;
+        (self.next_row, self.next_rows) = (None, None);
         Ok(())
     }
 }
@@ -240,7 +289,7 @@ impl EntryResults {
                 out.push(RESULTS_KEPT);
                 put_bytes(&mut out, &outcome);
             }
-            None if self.results.iter().all(StatementResult::is_error) => {
+            None if !self.keeps_results || self.results.iter().all(StatementResult::is_error) => {
                 out.push(RESULTS_LOST_ERRORS);
             }
             None => out.push(RESULTS_LOST),

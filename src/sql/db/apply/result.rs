@@ -3,7 +3,7 @@
 use crate::command::{Column, Outcome, StatementResult, Value};
 
 /// The rows of a statement that has columns.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Rows {
     pub columns: Vec<Column>,
     pub rows: Vec<Vec<Value>>,
@@ -41,7 +41,7 @@ pub enum End {
 }
 
 /// The rows that a string will answer if no later statement of it has any.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub enum PendingRows {
     #[default]
     None,

@@ -156,7 +156,8 @@ impl RequestRun<'_> {
 
     /// Gives how many of the request's strings were done before a crash, and their results.
     pub fn skip_done(&mut self) -> Result<(usize, Outcome), Fatal> {
-        let Some(resumed) = self.resume()? else { return Ok((0, Outcome::default())) };
+        let Some(mut resumed) = self.resume()? else { return Ok((0, Outcome::default())) };
+        self.db.observers.partial_results.recall(&mut resumed);
         let (mut done, mut results) = (resumed.strings, resumed.results);
         self.db.observers.partial_results.resume(resumed.lost);
         match resumed.within {
