@@ -440,3 +440,21 @@ fn a_request_that_times_out_keeps_its_earlier_results() {
         assert!(results[0]["error"].is_string(), "{results:?}");
     }
 }
+
+#[test]
+fn concurrent_writes_of_a_medium_size_leave_room_for_a_delete() {
+    let Some((_disks, group)) = cluster("room-crowd", &[96 << 20; 3], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    fill(node, 5);
+    let statuses: Vec<_> = std::thread::scope(|scope| {
+        let send = || post(node, "/db/execute?timeout=80s", &[&insert(4)]).status;
+        let clients: Vec<_> = (0..30).map(|_| scope.spawn(send)).collect();
+        clients.into_iter().map(|client| client.join().expect("an answer")).collect()
+    });
+    assert!(statuses.contains(&200) && statuses.contains(&507), "{statuses:?}");
+    let delete = r#"["DELETE FROM t WHERE id = 1"]"#;
+    poll("a delete", LIMIT, || accepts(node, delete).then_some(()));
+    group.assert_equal_copies(&[ROWS]);
+}

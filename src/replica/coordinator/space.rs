@@ -102,6 +102,7 @@ impl Watcher {
                 default(pause) => {}
             }
             let space = &self.node.shared().space;
+            let applied = self.node.shared().applier.applied.get();
             let level = space.poll(self.node.readers());
             if let Err(error) = space.disk().keep_reserve(space.free_bytes(), level) {
                 log::debug!(target: "store", "the reserve on the disk cannot be changed: {error}");
@@ -115,6 +116,11 @@ impl Watcher {
                     self.report(is_short);
                     self.reporter.report(&self.node, &self.net);
                 }
+            }
+            // After the verdict, so that a write that has waited meets it.
+            let state = self.node.shared();
+            if state.space.note_room(applied, state.room_of_quorum()) {
+                state.applying.wake_raft.get().inspect(|wake| wake(()));
             }
             pause = if level == DiskState::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
         }

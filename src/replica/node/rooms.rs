@@ -77,6 +77,15 @@ impl SharedState {
         self.other_voters().into_iter().filter_map(|it| Some((it.id, it.room?))).collect()
     }
 
+    /// The room that this leader and a quorum have at least.
+    pub(crate) fn room_of_quorum(&self) -> u64 {
+        let voters = self.other_voters();
+        let mut rooms: Vec<u64> = voters.iter().map(|it| it.room.unwrap_or(u64::MAX)).collect();
+        rooms.sort_unstable();
+        let own = self.space.room().map_or(u64::MAX, |room| room.bytes());
+        rooms.get(rooms.len() / 2).map_or(own, |room| own.min(*room))
+    }
+
     /// Which other voters keep a quorum from having room for so many bytes. `None`: it has.
     pub(super) fn lack_of_quorum(&self, bytes: u64) -> Option<String> {
         let others = self.other_voters();

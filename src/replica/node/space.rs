@@ -6,7 +6,7 @@
 //!
 //! | free | level | what the node does |
 //! |---|---|---|
-//! | below 4 times | `Tight` | keeps less of its log, and a reserve: a file that it can delete |
+//! | below 4 times | `Tight` | keeps less of its log and a reserve, and proposes few writes at once |
 //! | below | `Low` | as the leader, refuses what makes the database larger (`coordinator::space`) |
 //! | below a half | `Low` | deletes the reserve |
 //! | below a quarter | `Full` | as a follower, takes no more entries. Raft sends them again later |
@@ -26,7 +26,7 @@ use crate::sys::machine::disk;
 use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
-use raft::NodeId;
+use raft::{Index, NodeId};
 use rustix::fs::{FallocateFlags, fallocate};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -54,6 +54,9 @@ const FULL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// If the disk has space again at once, a statement has used it for temporary files. The next
 /// attempt comes after this time.
 const SCRATCH_PAUSE: Duration = Duration::from_secs(10);
+
+/// What a write may take that is too small to be refused: in the `-wal` file and in the database.
+const SMALL_WRITE_BYTES_MAX: u64 = 20 << 20;
 
 /// The disk of this process, for [`is_used_up`].
 static DISK: OnceLock<Disk> = OnceLock::new();
@@ -179,6 +182,8 @@ pub struct Space {
     heard: (Sender<()>, Receiver<()>),
     refuses: AtomicBool,
     refusal: Mutex<String>,
+    /// The entries up to this index fit, whatever they write. `u64::MAX`: there is much room.
+    fits_to: AtomicU64,
 }
 
 /// A disk that is never short.
@@ -204,6 +209,7 @@ impl Space {
             heard,
             refuses: AtomicBool::default(),
             refusal: Mutex::default(),
+            fits_to: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -296,6 +302,26 @@ impl Space {
             *self.refusal.lock() = why;
         }
         self.refuses.store(refuses, Ordering::Release);
+    }
+
+    /// A quorum had so much room when `applied` was applied. True: more entries fit than before.
+    pub(crate) fn note_room(&self, applied: Index, room: u64) -> bool {
+        let above_min = room.saturating_sub(self.disk.min_bytes / 2);
+        let fits_to = match above_min.saturating_add(self.disk.min_bytes) < self.disk.tight_bytes()
+        {
+            true => applied.0 + (above_min / SMALL_WRITE_BYTES_MAX).max(1),
+            false => u64::MAX,
+        };
+        self.fits_to.swap(fits_to, Ordering::AcqRel) < fits_to
+    }
+
+    /// Whether a write is known to fit at this index. If not, the disk is polled.
+    pub(crate) fn admits(&self, index: Index) -> bool {
+        let fits = index.0 <= self.fits_to.load(Ordering::Acquire);
+        if !fits {
+            let _ = self.heard.0.try_send(());
+        }
+        fits
     }
 
     /// Why this leader refuses what makes the database larger. Costs a load of an atomic while

@@ -7,10 +7,14 @@
 //! sync on each node, a message to each follower, and a wake-up of each thread on its way. Under
 //! load that is most of the cost of a write. A client that writes alone never waits, and no client
 //! waits longer than `GATHER_MAX`.
+//!
+//! A small write cannot be refused once it is in the log. So on tight disks, only as many are
+//! proposed as would fit at their largest, and the others wait until the disk is measured again.
 
 use super::{Consensus, Effects};
 use crate::command::{Action, Command, codec};
 use crate::db::changes::Delivery;
+use crate::db::may_grow;
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
 use crate::telemetry::metrics;
 use raft::{Index, ProposeError};
@@ -35,6 +39,9 @@ const TOGETHER_MIN: usize = 2;
 /// How long writes wait for the write lock if they take the capacity of others, who wait for
 /// `-raft-apply-timeout` only.
 pub const CROWDED_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// If the disk is not measured, because reads hold all connections, writes go on at this interval.
+const MEASURE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Proposals {
@@ -230,6 +237,18 @@ impl Consensus {
                 self.proposals.held.insert(at, held);
                 break;
             }
+            if self.replica.is_leader() && !is_urgent && codec::is_write(&held.payload) {
+                // In this order, because the verdict about the room is published first.
+                let has_room = self.has_room_for_write();
+                if let Some(why) = self.refusal_of(&held.payload) {
+                    self.effects.answer(held.done, Err(NodeError::NoSpace(why)));
+                    continue;
+                }
+                if !has_room {
+                    self.proposals.held.insert(at, held);
+                    break;
+                }
+            }
             let Err(held) = self.take_commit(held) else { continue };
             if self.replica.is_leader() && self.commits.holds_back(&held.payload) {
                 self.proposals.behind_window.push_back(held);
@@ -238,6 +257,21 @@ impl Consensus {
                 break;
             }
         }
+    }
+
+    fn has_room_for_write(&self) -> bool {
+        let last = self.replica.last().index;
+        let is_overdue = |batch: &Batch| self.now.at >= batch.sent + MEASURE_WAIT_MAX;
+        self.state.space.admits(last.next())
+            || self.replica.applied_index() >= last
+                && self.proposals.batch.as_ref().is_none_or(is_overdue)
+    }
+
+    /// The disks may have got short of space while the write has waited.
+    fn refusal_of(&self, payload: &[u8]) -> Option<String> {
+        let why = self.state.space.refusal()?;
+        let action = Command::decode(payload).ok()?.action;
+        may_grow(&action).then_some(why)
     }
 
     /// Returns the index of the entry. The entries of one round are one batch.
