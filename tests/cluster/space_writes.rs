@@ -114,7 +114,9 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
     assert!(results[0]["error"].is_null() && results[2]["error"].is_string(), "{results}");
     assert!(results[1]["error"].as_str().is_some_and(|it| it.contains("no room")), "{results}");
 
-    assert_eq!(post(node, "/db/execute?queue&wait", &[&insert(60)]).status, 507);
+    let reply = post(node, "/db/execute?queue&wait", &["CREATE TABLE queued(x)", &insert(60)]);
+    assert!(reply.status == 507 && reply.text().contains("committed before"), "{}", reply.text());
+    assert_eq!(node.number("SELECT count(*) FROM queued"), 0);
     assert_eq!(post(node, "/db/execute?queue", &[&insert(60)]).status, 200);
     let after = post(node, "/db/execute?queue&wait", &["INSERT INTO t(kind) VALUES(7)"]);
     assert_eq!((after.status, node.number("SELECT count(*) FROM t WHERE kind = 7")), (200, 1));

@@ -21,6 +21,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// lost. So an attempt must last longer than any outage.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(3600);
 
+/// Without `-write-queue-tx`, the statements of a request commit one by one.
+const TEXT_STATEMENT_REFUSED: &str = "the disk has no room for a statement of the queued write: \
+                                      only what was committed before that statement stays";
+
 /// How long a node that stops tries to write what is in the queue.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -231,7 +235,8 @@ impl QueueThread {
         if !results.iter().any(is_refusal) {
             return;
         }
-        let text = format!("a queued write was dropped: {TEXT_NO_SPACE}");
+        let why = if self.options.transaction { TEXT_NO_SPACE } else { TEXT_STATEMENT_REFUSED };
+        let text = format!("a queued write was dropped: {why}");
         log::error!(target: "http", "{text}");
         let mut results = results.iter();
         for queued in &mut self.batch[..self.under_way] {
@@ -239,7 +244,7 @@ impl QueueThread {
             let refusals = results.by_ref().take(count).filter(|it| is_refusal(it)).count();
             if refusals > 0 || self.options.transaction {
                 match queued.waiter.take() {
-                    Some(waiter) => (waiter.done)(Err(Error::NoSpace(TEXT_NO_SPACE.to_owned()))),
+                    Some(waiter) => (waiter.done)(Err(Error::NoSpace(why.to_owned()))),
                     None => _ = self.coordinator.board().raise(Alarm::QueueDropped, "", &text),
                 }
             }
