@@ -334,11 +334,18 @@ impl Archiver {
     /// Sends what is missing. Tries it once at least, and waits for nothing after `until`. `None`:
     /// this node does not lead, or stops.
     fn send_until(&mut self, until: Instant) -> Option<Result<(), BackupError>> {
+        // The cause may be gone, so a missing base backup is tried again at once.
+        if let Some(known) = self.known.as_mut().filter(|known| known.is_broken)
+            && known.base_problem.take().is_some()
+        {
+            known.next_base = Instant::now();
+        }
         while self.node.is_leader() {
             let sent = if self.leads() { self.send_all() } else { Ok(false) };
             let Ok(false) = sent else { return Some(sent.map(drop)) };
-            let problem = self.known.as_ref().and_then(|known| known.base_problem.clone());
-            if Instant::now() >= until {
+            let broken = self.known.as_ref().filter(|known| known.is_broken);
+            let problem = broken.and_then(|known| known.base_problem.clone());
+            if problem.is_some() || Instant::now() >= until {
                 let why =
                     problem.unwrap_or("there is no base backup yet to which they belong".into());
                 return Some(Err(Failed(why)));
