@@ -556,9 +556,11 @@ impl Session<'_> {
                 let has_failed = answers.last().is_some_and(Answer::is_failure);
                 let is_ddl = starts_with_any(sql, &["CREATE", "DROP", "ALTER", "ANALYZE"]);
                 is_tainted |= is_ddl || sql.starts_with("EXPLAIN");
-                // (3) Whether the planner then sees edited statistics depends on how far DDL came.
-                self.client.is_unknown |=
-                    is_ddl && has_failed && part.iter().any(|it| it.contains("sqlite_stat"));
+                // (3) Which statistics the planner then sees depends on how far the DDL came.
+                let has_statistics = part.iter().any(|it| it.contains("sqlite_stat"))
+                    || part.iter().any(|it| it.starts_with("ANALYZE"))
+                        && part.iter().any(|it| it.starts_with("ROLLBACK"));
+                self.client.is_unknown |= is_ddl && has_failed && has_statistics;
                 let reconnects = self.client.has_virtual && !is_tainted;
                 if closed == 0 || reconnects || has_ddl && has_failed {
                     self.client.reload_schema();
