@@ -117,8 +117,14 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
     let reply = post(node, "/db/execute?queue&wait", &["CREATE TABLE queued(x)", &insert(60)]);
     assert!(reply.status == 507 && reply.text().contains("committed before"), "{}", reply.text());
     assert_eq!(node.number("SELECT count(*) FROM queued"), 0);
-    assert_eq!(post(node, "/db/execute?queue", &[&insert(60)]).status, 200);
-    let after = post(node, "/db/execute?queue&wait", &["INSERT INTO t(kind) VALUES(7)"]);
+    // While a large write runs, the disk may count as short, and nothing is queued.
+    let queue = |path: &str, sql: &str| {
+        poll("a place in the queue", LIMIT, || {
+            Some(post(node, path, &[sql])).filter(|reply| !reply.text().contains("nearly full"))
+        })
+    };
+    assert_eq!(queue("/db/execute?queue", &insert(60)).status, 200);
+    let after = queue("/db/execute?queue&wait", "INSERT INTO t(kind) VALUES(7)");
     assert_eq!((after.status, node.number("SELECT count(*) FROM t WHERE kind = 7")), (200, 1));
     node.wait_raised("queue_dropped");
 
