@@ -543,3 +543,18 @@ fn a_backup_on_command_says_at_once_that_its_base_has_no_room() {
     disks[0].resize(1 << 30);
     assert_eq!(back_up().status, 200);
 }
+
+#[test]
+fn a_vacuum_on_a_tight_disk_gives_its_space_back() {
+    let Some((disks, group)) = cluster("room-shrink", &[DISK_BYTES], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    fill(node, 30);
+    write(node, "DELETE FROM t");
+    let size = |name: &str| disks[0].path().join(name).metadata().expect("it is there").len();
+    poll("a short -wal file", LIMIT, || (size("db.sqlite-wal") <= 4 << 20).then_some(()));
+    assert!(size("db.sqlite") > 20 << 20);
+    write(node, "VACUUM");
+    poll("a small file", LIMIT, || (size("db.sqlite") < 1 << 20).then_some(()));
+}

@@ -88,6 +88,8 @@ pub(crate) struct Applier {
     stall: Option<Stall>,
     /// When the length of the `-wal` file is checked next.
     trim_at: Option<Instant>,
+    /// The time of the last VACUUM whose space was given back.
+    shrunk_us: i64,
 }
 
 impl Applier {
@@ -102,6 +104,7 @@ impl Applier {
         Applier {
             stall: None,
             trim_at: Some(state.facts.started.0),
+            shrunk_us: 0,
             schedule,
             effects: Vec::new(),
             writer,

@@ -137,12 +137,20 @@ impl Applier {
         let room = self.state.space.room()?.clone();
         if self.trim_at.is_some_and(|at| now >= at) && !self.state.damage.is_proven() {
             self.state.end_transfers_for_room();
-            let trimmed = match self.is_stalled() && room.wal_bytes() > WAL_HEADER_BYTES {
-                true => self.writer.truncate_wal().map(drop),
-                false => self.writer.trim_wal(),
-            };
+            // After a VACUUM, only a checkpoint shrinks the database file.
+            let vacuum_us = self.writer.applied().vacuum_us;
+            let must_shrink = vacuum_us != self.shrunk_us && room.free() / 4 < room.min_bytes();
+            let trimmed =
+                match must_shrink || self.is_stalled() && room.wal_bytes() > WAL_HEADER_BYTES {
+                    true => self.writer.truncate_wal().map(|is_done| {
+                        self.shrunk_us = if is_done { vacuum_us } else { self.shrunk_us };
+                    }),
+                    false => self.writer.trim_wal(),
+                };
             trimmed.unwrap_or_else(|fatal| self.after_tidy(Err(fatal)));
-            self.trim_at = (self.is_stalled() || room.has_long_wal()).then(|| now + TRIM_INTERVAL);
+            let is_left = must_shrink && vacuum_us != self.shrunk_us;
+            self.trim_at =
+                (is_left || self.is_stalled() || room.has_long_wal()).then(|| now + TRIM_INTERVAL);
         }
         self.trim_at.filter(|at| *at > now)
     }
