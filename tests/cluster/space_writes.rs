@@ -558,3 +558,17 @@ fn a_vacuum_on_a_tight_disk_gives_its_space_back() {
     write(node, "VACUUM");
     poll("a small file", LIMIT, || (size("db.sqlite") < 1 << 20).then_some(()));
 }
+
+#[test]
+fn a_long_request_is_refused_before_it_fills_the_log() {
+    let Some((_disks, group)) = cluster("room-body", &[0, 48 << 20, 48 << 20], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    node.execute(SCHEMA);
+    wait_for_reports(node);
+    let row = format!("INSERT INTO t(body) VALUES('{}')", "x".repeat(900_000));
+    assert_refused(&post(node, "/db/execute?transaction", &[row.as_str(); 45]));
+    node.execute(SMALL);
+    group.assert_equal_copies(&[ROWS]);
+}

@@ -4,7 +4,7 @@ use super::consensus::ReceivedSnapshot;
 use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
 use super::shared::SharedState;
-use crate::command::{Action, Command, FeatureLevel, codec};
+use crate::command::{Action, Command, FeatureLevel, Tag, codec};
 use crate::db::{self, Outcome, Readers};
 use crate::sys::{clock, oneshot};
 use crossbeam_channel::{Receiver, SendTimeoutError};
@@ -21,6 +21,8 @@ const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Payloads up to this size are not counted: the number of connections bounds them.
 const SMALL_PAYLOAD_BYTES: usize = 4 * 1024;
+/// A write of more bytes gets into the log only if a quorum has room for it.
+const LARGE_PAYLOAD_BYTES: usize = 4 * 1024 * 1024;
 /// Bytes that larger payloads may have together, from the proposal to the answer.
 const PROPOSED_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// While payloads of more bytes than this wait, there may be no capacity for the largest commit.
@@ -183,6 +185,15 @@ impl NodeHandle {
         if payload.len() > PAYLOAD_BYTES_MAX {
             let error = NodeError::TooLarge { bytes: payload.len(), bytes_max: PAYLOAD_BYTES_MAX };
             return done(Err(error));
+        }
+        // It goes to the log, the `-wal` file and the database. Followers that the first of these
+        // has filled would not even take its refusal.
+        if payload.len() > LARGE_PAYLOAD_BYTES
+            && Tag::peek(&payload).is_some_and(Tag::has_sql)
+            && self.is_leader()
+            && let Err(why) = self.check_room("the write", 3 * payload.len() as u64)
+        {
+            return done(Err(NodeError::NoSpace(why)));
         }
         if payload.len() <= SMALL_PAYLOAD_BYTES {
             return self.send(RaftInput::Propose { payload, done });
