@@ -3,6 +3,7 @@
 import json
 import signal
 import subprocess
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
@@ -43,10 +44,26 @@ def adopt(world: World, source: Server, cluster: str) -> None:
     source.start()
 
 
+def has_answered(link: Link, received: int) -> bool:
+    return link.received > received
+
+
+def has_empty_wal(server: Server) -> bool:
+    """The server is stopped. If its WAL holds pages, it is started and stopped for another checkpoint."""
+    wal = Path(server.data, "db.sqlite-wal")
+    if not wal.exists() or wal.stat().st_size < PAGE_BYTES:
+        return True
+    server.start()
+    server.terminate()
+    return False
+
+
 def flip_a_bit(server: Server, name: str) -> None:
     """In a leaf of this table or index. The server is stopped afterwards."""
     [[page]] = server.rows(f"SELECT pageno FROM dbstat WHERE name = '{name}' AND pagetype = 'leaf' LIMIT 1 OFFSET 1", "level=none")
     server.terminate()
+    # A backup can prevent the last checkpoint, and a copy in the WAL would hide the bad page.
+    wait("the WAL is empty", partial(has_empty_wal, server))
     file = Path(server.data, "db.sqlite")
     data = bytearray(file.read_bytes())
     data[page * PAGE_BYTES - 100] ^= 1
@@ -100,7 +117,8 @@ def a_late_relay_takes_nobody_back(world: World) -> None:
     [source] = world.cluster(1, "-auto-backup", str(backups))
     uplink = Link(source.port)
     first, late = world.device("first", source.url), world.device("late", uplink.url)
-    van = world.device("van", f"{first.url},{late.url}")
+    to_late = Link(late.port)
+    van = world.device("van", f"{first.url},{to_late.url}")
     backed_up_write(world, source, backups)
     world.all_equal(first, late, van)
     uplink.cut()
@@ -112,10 +130,11 @@ def a_late_relay_takes_nobody_back(world: World) -> None:
     world.all_equal(first, van)
     van.setbacks_allowed = 0
     first.kill()
-    wait("the van has asked the late relay", lambda: "has not heard from a leader" in (van.edge()["error"] or ""))
+    for _ in range(3):
+        wait("the late relay answers the van", partial(has_answered, to_late, to_late.received))
+    expect(van.edge()["snapshots"] == 2, "the van has gone back")
     uplink.allow()
     world.all_equal(late, van)
-    expect(van.edge()["snapshots"] == 2, "the van has gone back meanwhile")
 
 
 @long_story
@@ -209,8 +228,6 @@ def a_bad_page_at_the_hub_stays_there(world: World) -> None:
     for statements in (["INSERT INTO notes VALUES (random())", bad, "INSERT INTO notes VALUES (0)"], [bad],
                        [f"INSERT INTO notes VALUES (2); BEGIN; INSERT INTO notes VALUES (0); COMMIT; BEGIN; DELETE FROM notes; {bad}; COMMIT"]):
         expect(b"damaged" in (answer := source.call("POST", "/db/execute", statements)[1]), f"the write has not failed: {answer!r}")
-    for _ in range(70):
-        wait("the write fails in the log", lambda: source.call("POST", "/db/execute", [bad])[0] == 200)
     wait("the hub takes writes", lambda: source.write(*TRANSFER))
     source.terminate()
     source.start()
@@ -225,6 +242,25 @@ def a_bad_page_at_the_hub_stays_there(world: World) -> None:
         expect(len(kept) == 3 and server.rows("SELECT n FROM notes") == kept, f"{server.name} lacks rows of {kept}")
     expect(van.call("GET", "/db/backup")[0] == 200 and van.edge()["snapshots"] == 1, "the device is in quarantine")
     expect("An edge replica" in source.alarms()["damaged"], "the alarm does not say that the devices have all rows")
+
+
+@story
+def a_device_returns_after_seventy_writes_have_failed_on_a_bad_page(world: World) -> None:
+    [source] = world.cluster(1, ballast_kb=300)
+    van = world.device("van", source.url)
+    source.write("CREATE TABLE notes (n)")
+    world.all_equal(van)
+    van.terminate()
+    flip_a_bit(source, "ballast")
+    source.start()
+    for n in range(70):
+        status, answer = source.call("POST", "/db/execute", [f"INSERT INTO notes VALUES ({n})", "UPDATE ballast SET data = length(data || '')"])
+        expect(status == 200 and b"damaged" in answer, f"the write has not failed in the log: {answer!r}")
+    source.terminate()
+    source.start()
+    van.start()
+    van.catches_up(source.write("INSERT INTO notes VALUES (70)"))
+    expect(van.rows("SELECT count(*) FROM notes") == [[71]] and van.call("GET", "/db/backup")[0] == 200, "the device lacks rows")
 
 
 @story
