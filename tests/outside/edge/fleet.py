@@ -73,7 +73,13 @@ def flip_a_bit(server: Server, name: str) -> None:
 @story
 def a_recovery_is_called_off(world: World) -> None:
     changes = ("-changes-size", "32MB")
-    main, spare = with_a_spare(world, *changes)
+    main, spare = with_a_spare(world)
+    # A cluster that records changes from its start takes its indexes from the clock. Those of a
+    # recovery that follows within seconds are too close to tell them from replication lag.
+    main.terminate()
+    main.flags = [*main.flags, *changes]
+    main.start()
+    spare.catches_up(main.write(*TRANSFER))
     van = world.device("van", f"{main.url},{spare.url}")
     till = world.device("till", van.url)
     main.kill()
@@ -91,7 +97,7 @@ def a_recovery_is_called_off(world: World) -> None:
     expect(live.next()["results"][0]["values"] == [[0]], "the live query has missed the move")
     expect("read the tables again" in json.dumps(told := stream.next()), f"the change stream reports {told}")
     world.all_equal(van, till)
-    expect(till.call("GET", f"/db/changes?since={abandoned}")[0] == 410, "an ID of the abandoned history is not refused")
+    expect(Events(caller(till), f"since={abandoned}").response.status == 410, "an ID of the abandoned history is not refused")
     stream = Events(caller(till), "tables=ballast")
     main.write("INSERT INTO ballast(data) VALUES ('kept')")
     expect(stream.next()["op"] == "INSERT" and live.next()["results"][0]["values"] == [[1]], "the first write after the move is missed")
