@@ -78,6 +78,12 @@ fn wait_equal(node: &Node, other: &Node) {
     poll("equal rows", LIMIT, || (local_rows(node, ROWS) == expected).then_some(()));
 }
 
+/// While a large write runs and just after it, the disk may count as low. No write begins then.
+fn admitted(mut send: impl FnMut() -> Reply) -> Reply {
+    let is_admitted = |reply: &Reply| !reply.text().contains("only reads and deletes");
+    poll("a disk that is not low", LIMIT, || Some(send()).filter(is_admitted))
+}
+
 #[test]
 fn writes_that_are_too_large_fail_and_change_nothing() {
     let Some((disks, mut group)) = cluster("room-single", &[DISK_BYTES], &[]) else {
@@ -88,6 +94,7 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
     node.execute(r#"["CREATE VIRTUAL TABLE words USING fts5(text)"]"#);
     let edge = edge(&group.data(7), node);
     leave(disks[0].path(), 48 << 20);
+    let post = |node: &Node, path: &str, sql: &[&str]| admitted(|| post(node, path, sql));
     let before = local_rows(node, ROWS);
     for sql in [
         &insert(60),
@@ -105,7 +112,7 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
         node.number("SELECT count(*) FROM sqlite_schema WHERE name IN ('by_body', 'twin')"),
         0
     );
-    node.execute(SMALL);
+    poll("a small write", LIMIT, || accepts(node, SMALL).then_some(()));
     write(node, "DELETE FROM t WHERE kind = 0 AND id < 3000");
 
     // What is committed stays, and what follows does not run.
@@ -117,14 +124,8 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
     let reply = post(node, "/db/execute?queue&wait", &["CREATE TABLE queued(x)", &insert(60)]);
     assert!(reply.status == 507 && reply.text().contains("committed before"), "{}", reply.text());
     assert_eq!(node.number("SELECT count(*) FROM queued"), 0);
-    // While a large write runs, the disk may count as short, and nothing is queued.
-    let queue = |path: &str, sql: &str| {
-        poll("a place in the queue", LIMIT, || {
-            Some(post(node, path, &[sql])).filter(|reply| !reply.text().contains("nearly full"))
-        })
-    };
-    assert_eq!(queue("/db/execute?queue", &insert(60)).status, 200);
-    let after = queue("/db/execute?queue&wait", "INSERT INTO t(kind) VALUES(7)");
+    assert_eq!(post(node, "/db/execute?queue", &[&insert(60)]).status, 200);
+    let after = post(node, "/db/execute?queue&wait", &["INSERT INTO t(kind) VALUES(7)"]);
     assert_eq!((after.status, node.number("SELECT count(*) FROM t WHERE kind = 7")), (200, 1));
     node.wait_raised("queue_dropped");
 
@@ -133,7 +134,9 @@ fn writes_that_are_too_large_fail_and_change_nothing() {
         let body = json!([insert(60)]).to_string();
         let mut client = node.client().with_timeout(LIMIT);
         let headers = [("Idempotency-Key", "k"), ("Content-Type", "application/json")];
-        client.call("POST", "/db/execute", &headers, body.as_bytes()).expect("an answer")
+        admitted(|| {
+            client.call("POST", "/db/execute", &headers, body.as_bytes()).expect("an answer")
+        })
     };
     assert_refused(&keyed(node));
     wait_equal(&edge, node);
