@@ -470,6 +470,62 @@ fn concurrent_writes_of_a_medium_size_leave_room_for_a_delete() {
     group.assert_equal_copies(&[ROWS]);
 }
 
+/// Three voters that refuse inserts, with 30 MiB of rows of which a delete frees no page.
+fn full_cluster(name: &str, flags: &[&str]) -> Option<(Vec<SmallDisk>, Group)> {
+    let (disks, group) = cluster(name, &[1 << 30; 3], flags)?;
+    let node = group.node(0);
+    fill(node, 60);
+    group.assert_equal_copies(&[ROWS]);
+    for (at, disk) in disks.iter().enumerate() {
+        let used = (1 << 30) - free_bytes(disk.path());
+        disk.resize((used + (60 << 20)).next_multiple_of(1 << 20));
+        poll("a truncated -wal file", LIMIT, || {
+            let wal = disk.path().join("db.sqlite-wal").metadata().map_or(0, |file| file.len());
+            (wal <= 4 << 20 && status(group.node(at), "disk.state") == "tight").then_some(())
+        });
+    }
+    poll("a refusal", LIMIT, || {
+        disks.iter().for_each(|disk| leave(disk.path(), 28 << 20));
+        status(group.node(group.leader()), "disk.refuses").is_string().then_some(())
+    });
+    Some((disks, group))
+}
+
+/// Deletes every other row of the 0.8 MB with this number.
+fn scattered_delete(part: u64) -> String {
+    format!("DELETE FROM t WHERE kind = 0 AND id BETWEEN {} AND {}", part * 400, part * 400 + 399)
+}
+
+#[test]
+fn deletes_do_not_fill_the_disks_with_the_change_stream() {
+    let Some((_disks, group)) = full_cluster("room-changes", &["-changes-size=256MB"]) else {
+        return println!("{LEFT_OUT}");
+    };
+    for part in 0..77 {
+        let delete = json!([scattered_delete(part)]).to_string();
+        poll("a delete", LIMIT, || accepts(group.node(0), &delete).then_some(()));
+    }
+    assert_eq!(group.node(0).number("SELECT count(*) FROM t WHERE kind = 0"), 0);
+    group.assert_equal_copies(&[ROWS]);
+}
+
+#[test]
+fn deletes_are_refused_before_the_backlog_of_a_webhook_stops_the_log() {
+    // It never answers.
+    let receiver = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let flag = format!("-cdc-config=http://{}/", receiver.local_addr().expect("an address"));
+    let Some((_disks, group)) = full_cluster("room-backlog", &[&flag]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let mut replies =
+        (0..77).map(|part| post(group.node(0), "/db/execute", &[&scattered_delete(part)]));
+    let refusal = replies.find(|reply| reply.status == 507).expect("a refusal");
+    assert!(refusal.text().contains("webhook"), "{}", refusal.text());
+    let read = post(group.node(0), "/db/query?level=strong", &["SELECT count(*) FROM t"]);
+    assert!(read.status == 200 && !read.text().contains("error"), "{}", read.text());
+    assert!((0..3).all(|at| status(group.node(at), "disk.state") != "full"));
+}
+
 #[test]
 fn a_backup_on_command_says_at_once_that_its_base_has_no_room() {
     let dir = TempDir::new("room-backup");

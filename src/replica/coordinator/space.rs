@@ -7,10 +7,16 @@
 //! Followers that are short of space say so to the leader (`Call::ShortOfSpace`). If one of them
 //! gets full nevertheless, it stops taking entries until it has space (`node::space`).
 //! A node whose applier waits for space counts as short.
+//!
+//! The list of changes holds deleted rows, so it must stop growing too. Changes that wait for the
+//! webhook cannot be dropped: deletes are refused before they take the space of the log, which the
+//! cluster needs to record that the webhook has got them.
 
 use super::Coordinator;
 use super::rooms::Reporter;
 use super::status::Service;
+use crate::command::{Action, KeepChanges};
+use crate::db::changes;
 use crate::net::NetHandle;
 use crate::net::call::Call;
 use crate::node::NodeHandle;
@@ -22,6 +28,7 @@ use raft::{NodeId, Suffrage};
 use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -36,6 +43,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
 /// A voter that has answered in this time may become the leader.
 const CONTACT_MS_MAX: u64 = 1000;
+
+const TEXT_BACKLOG: &str = "the disk is nearly full of changes that wait for the webhook: even \
+                            deletes are refused until it accepts them, or -cdc-config is off";
 
 /// The running thread.
 pub struct SpaceWatch {
@@ -60,6 +70,7 @@ impl SpaceWatch {
             reported: None,
             reporter: Reporter::default(),
             handed_over: None,
+            limiting: Arc::default(),
             before: DiskState::Ample,
         };
         let join = Builder::new()
@@ -84,6 +95,8 @@ struct Watcher {
     reporter: Reporter,
     /// When this node last tried to hand the leadership over.
     handed_over: Option<Instant>,
+    /// Shared with a proposal that limits the list of changes, until that is answered.
+    limiting: Arc<()>,
     before: DiskState,
 }
 
@@ -147,10 +160,16 @@ impl Watcher {
             .filter(|member| member.suffrage == Suffrage::Voter)
             .map(|member| member.id)
             .collect();
-        match verdict(&self.own_id, is_short, &voters, &short) {
+        let verdict = verdict(&self.own_id, is_short, &voters, &short);
+        let deletes_grow = verdict == Verdict::Refuse && !self.limit_changes();
+        space.deletes_grow.store(deletes_grow, Ordering::Relaxed);
+        match verdict {
             Verdict::Accept => space.refuse(None),
             Verdict::Refuse => {
-                space.refuse(Some(refusal(&self.node, is_short, &short)));
+                space.refuse(Some(match deletes_grow {
+                    true => TEXT_BACKLOG.to_owned(),
+                    false => refusal(&self.node, is_short, &short),
+                }));
                 // Any voter that still applies the log can at least serve deletes.
                 if space.stall().is_some() {
                     let rooms = &self.node.shared().rooms;
@@ -164,6 +183,26 @@ impl Watcher {
                 self.hand_over(&short);
             }
         }
+    }
+
+    /// Keeps the list of changes at about its size. False: it grows nevertheless, and has no room.
+    fn limit_changes(&self) -> bool {
+        let (state, readers) = (self.node.shared(), self.node.readers());
+        let Ok(Some(kept)) = changes::kept(readers) else { return true };
+        let Ok(bytes) = changes::kept_bytes(readers) else { return true };
+        let slack = state.space.disk().min_bytes() / 8;
+        if kept.limits.bytes_max > bytes + slack && Arc::strong_count(&self.limiting) == 1 {
+            let limits = KeepChanges { bytes_max: bytes + slack / 2, ..kept.limits };
+            let size = friendly(limits.bytes_max);
+            log::warn!(target: "store", "the disk is nearly full: the change stream keeps only {size}");
+            let limiting = Arc::clone(&self.limiting);
+            self.node.propose(Action::KeepChanges(limits), Box::new(move |_| drop(limiting)));
+        }
+        let has_backlog =
+            kept.sent.is_some() && bytes > kept.limits.bytes_max.saturating_add(slack);
+        !has_backlog
+            || state.room_of_quorum() > 0
+            || readers.file_space().is_ok_and(|file| file.reusable > slack)
     }
 
     /// Hands the leadership to the voter that has most of the log and enough space.

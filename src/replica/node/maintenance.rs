@@ -120,7 +120,12 @@ fn keeps_changes(node: &NodeHandle, options: MaintenanceOptions, stop_rx: &Recei
     let wait = kept.is_some_and(|kept| kept.sent.is_some());
     let is_stuck = wait && options.receiver == ReceiverOfChanges::Unknown;
     node.shared().changes_stuck.store(is_stuck, Ordering::Relaxed);
-    let missing = match options.changes.map(|it| if is_stuck { for_receiver(it) } else { it }) {
+    // While the disks are short of space, the list has a lower limit (`coordinator::space`).
+    let is_short = kept.is_some() && node.shared().space.refusal().is_some();
+    let bytes_max = if is_short { limits.bytes_max } else { u64::MAX };
+    let wanted =
+        options.changes.map(|it| KeepChanges { bytes_max: it.bytes_max.min(bytes_max), ..it });
+    let missing = match wanted.map(|it| if is_stuck { for_receiver(it) } else { it }) {
         Some(wanted) if wanted != limits => Action::KeepChanges(wanted),
         _ if wait && options.receiver == ReceiverOfChanges::Gone => {
             // If a receiver comes back, it must learn what it has missed.

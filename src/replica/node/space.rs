@@ -182,6 +182,8 @@ pub struct Space {
     heard: (Sender<()>, Receiver<()>),
     refuses: AtomicBool,
     refusal: Mutex<String>,
+    /// While it refuses what makes the database larger, deletes are among that.
+    pub(crate) deletes_grow: AtomicBool,
     /// The entries up to this index fit, whatever they write. `u64::MAX`: there is much room.
     fits_to: AtomicU64,
 }
@@ -209,6 +211,7 @@ impl Space {
             heard,
             refuses: AtomicBool::default(),
             refusal: Mutex::default(),
+            deletes_grow: AtomicBool::default(),
             fits_to: AtomicU64::new(u64::MAX),
         }
     }

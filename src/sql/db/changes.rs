@@ -137,6 +137,12 @@ pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
     }))
 }
 
+/// The size of the changes that are kept.
+#[doc(hidden)]
+pub fn kept_bytes(readers: &Readers) -> Result<u64, ReadError> {
+    Ok(readers.ask(Setting::read)?.map_or(0, |setting| setting.bytes))
+}
+
 /// The tables whose rows `VACUUM` may renumber. With a primary key, they keep their rowids.
 pub fn tables_without_key(readers: &Readers) -> Result<Vec<String>, ReadError> {
     readers.ask(|connection| {

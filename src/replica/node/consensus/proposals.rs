@@ -12,13 +12,14 @@
 //! proposed as would fit at their largest, and the others wait until the disk is measured again.
 
 use super::{Consensus, Effects};
-use crate::command::{Action, Command, codec};
+use crate::command::{Action, Command, Tag, codec};
 use crate::db::changes::Delivery;
 use crate::db::may_grow;
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
 use crate::telemetry::metrics;
 use raft::{Index, ProposeError};
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Proposals that may wait here. More are refused. Each belongs to an open connection, so a node
@@ -271,7 +272,8 @@ impl Consensus {
     fn refusal_of(&self, payload: &[u8]) -> Option<String> {
         let why = self.state.space.refusal()?;
         let action = Command::decode(payload).ok()?.action;
-        may_grow(&action).then_some(why)
+        let deletes_grow = self.state.space.deletes_grow.load(Ordering::Relaxed);
+        (may_grow(&action) || deletes_grow && Tag::of(&action).has_sql()).then_some(why)
     }
 
     /// Returns the index of the entry. The entries of one round are one batch.
