@@ -369,6 +369,8 @@ fn the_disk_of_the_log_is_watched_too() {
     group.add(&[FLAG]);
     let node = group.node(0);
     node.execute(SCHEMA);
+    let row = format!("INSERT INTO t(body) VALUES('{}')", "x".repeat(900_000));
+    assert_refused(&post(node, "/db/execute?transaction", &[row.as_str(); 70]));
     // More than the disk holds, so the log must be dropped in time.
     let long = json!([format!("INSERT INTO t(kind) VALUES(length('{}'))", "x".repeat(1 << 20))]);
     for _ in 0..80 {
@@ -573,5 +575,14 @@ fn a_long_request_is_refused_before_it_fills_the_log() {
     let row = format!("INSERT INTO t(body) VALUES('{}')", "x".repeat(900_000));
     assert_refused(&post(node, "/db/execute?transaction", &[row.as_str(); 45]));
     node.execute(SMALL);
+    // This one fits into the logs but not into the databases, and the logs must give its space back.
+    assert_refused(&post(node, "/db/execute?transaction", &[row.as_str(); 20]));
+    poll("a small write", LIMIT, || accepts(node, SMALL).then_some(()));
+    // This one needs no more than its place in the logs.
+    let delete = format!("DELETE FROM t WHERE body = '{}'", "x".repeat(900_000));
+    poll("a long delete", LIMIT, || {
+        (post(node, "/db/execute?transaction", &[delete.as_str(); 14]).status == 200).then_some(())
+    });
+    poll("a small write", LIMIT, || accepts(node, SMALL).then_some(()));
     group.assert_equal_copies(&[ROWS]);
 }

@@ -71,7 +71,10 @@ impl Wal {
 
     /// Writes one record. Starts a new segment if the current one is full.
     fn put(&mut self, record: &Record<'_>, hard_state: Option<&HardState>) -> Result<(), WalError> {
-        if !self.writer.fits(record.payload.len() as u64) {
+        // The newest segment is never dropped, so that of a large record takes no further one.
+        let is_for_one = self.writer.len_bytes() > self.options.segment_bytes
+            && self.writer.end() > self.options.segment_bytes;
+        if is_for_one || !self.writer.fits(record.payload.len() as u64) {
             self.roll(self.state.last, false, record_bytes(record.payload.len() as u64))?;
         }
         if self.reopened {

@@ -42,18 +42,19 @@ pub(super) struct Reporter {
 impl Reporter {
     pub fn report(&mut self, node: &NodeHandle, net: &NetHandle) {
         let (state, term) = (node.shared(), node.term());
-        let Some(((id, address), room)) = node.known_leader().zip(state.space.room()) else {
+        let Some(((id, address), now)) = node.known_leader().zip(state.space.report()) else {
             return;
         };
-        let now = RoomReport { bytes: room.bytes(), is_stalled: state.space.stall().is_some() };
+        let is_near = |told: u64, now: u64| told.abs_diff(now) <= told / 16;
         let is_known = self.last.is_some_and(|(told_in, told, at)| {
             (told_in, told.is_stalled) == (term, now.is_stalled)
-                && told.bytes.abs_diff(now.bytes) <= told.bytes / 16
+                && is_near(told.bytes, now.bytes)
+                && is_near(told.log_bytes, now.log_bytes)
                 && at.elapsed() < REPORT_INTERVAL
         });
         if !is_known && state.raft.status.lock().voter && understands(net, &id) {
             self.last = Some((term, now, Instant::now()));
-            let report = json!({"has": now.bytes, "stalled": now.is_stalled});
+            let report = json!({"has": now.bytes, "log": now.log_bytes, "stalled": now.is_stalled});
             // A lost report is followed by the next one.
             net.call(&address, call(&report), CALL_TIMEOUT, Box::new(drop));
         }
@@ -66,7 +67,8 @@ pub(super) fn answer(coordinator: &Coordinator, from: Option<NodeId>, message: &
     let message: Value = serde_json::from_str(message).unwrap_or_default();
     if let Some((bytes, from)) = message["has"].as_u64().zip(from) {
         let is_stalled = message["stalled"] == true;
-        node.shared().rooms.hear(&from.0, RoomReport { bytes, is_stalled });
+        let log_bytes = message["log"].as_u64().unwrap_or(bytes);
+        node.shared().rooms.hear(&from.0, RoomReport { bytes, log_bytes, is_stalled });
         return CallAnswer::Done;
     }
     if let Some(bytes) = message["load"].as_u64() {

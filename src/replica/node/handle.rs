@@ -21,7 +21,7 @@ const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Payloads up to this size are not counted: the number of connections bounds them.
 const SMALL_PAYLOAD_BYTES: usize = 4 * 1024;
-/// A write of more bytes gets into the log only if a quorum has room for it.
+/// A write of more bytes gets into the log only if the logs of a quorum have room for it.
 const LARGE_PAYLOAD_BYTES: usize = 4 * 1024 * 1024;
 /// Bytes that larger payloads may have together, from the proposal to the answer.
 const PROPOSED_BYTES_MAX: usize = 24 * 1024 * 1024;
@@ -186,12 +186,11 @@ impl NodeHandle {
             let error = NodeError::TooLarge { bytes: payload.len(), bytes_max: PAYLOAD_BYTES_MAX };
             return done(Err(error));
         }
-        // It goes to the log, the `-wal` file and the database. Followers that the first of these
-        // has filled would not even take its refusal.
+        // Followers whose log it has filled would not even take its refusal.
         if payload.len() > LARGE_PAYLOAD_BYTES
             && Tag::peek(&payload).is_some_and(Tag::has_sql)
             && self.is_leader()
-            && let Err(why) = self.check_room("the write", 3 * payload.len() as u64)
+            && let Err(why) = self.check_room_for_entry(payload.len() as u64)
         {
             return done(Err(NodeError::NoSpace(why)));
         }

@@ -19,9 +19,24 @@ const ADVANTAGE_BYTES_MIN: u64 = 16 << 20;
 pub struct RoomReport {
     /// See [`Room::bytes`](crate::db::Room::bytes).
     pub bytes: u64,
+    /// The same for its log, which may have a disk of its own.
+    pub log_bytes: u64,
     /// Its applier waits for space.
     pub is_stalled: bool,
 }
+
+impl RoomReport {
+    fn for_database(self) -> u64 {
+        if self.is_stalled { 0 } else { self.bytes }
+    }
+
+    fn for_log(self) -> u64 {
+        self.log_bytes
+    }
+}
+
+/// Picks one of the numbers of a report.
+type Measure = fn(RoomReport) -> u64;
 
 #[derive(Default)]
 pub struct Rooms(Mutex<BTreeMap<String, (RoomReport, Instant)>>);
@@ -62,11 +77,11 @@ fn roomiest(others: &[Voter], own: u64, bytes: u64) -> Option<&Voter> {
 }
 
 impl SharedState {
-    fn other_voters(&self) -> Vec<Voter> {
+    fn other_voters(&self, measure: Measure) -> Vec<Voter> {
         let peers = self.raft.peers.lock();
         let voters = peers.iter().filter(|peer| peer.voter).map(|peer| Voter {
             id: peer.id.clone(),
-            room: self.rooms.of(&peer.id).map(|it| if it.is_stalled { 0 } else { it.bytes }),
+            room: self.rooms.of(&peer.id).map(measure),
             is_in_contact: peer.last_contact_ms < CONTACT_MS_MAX,
         });
         voters.collect()
@@ -74,12 +89,13 @@ impl SharedState {
 
     /// As they have told this leader.
     pub(crate) fn rooms_of_voters(&self) -> BTreeMap<String, u64> {
-        self.other_voters().into_iter().filter_map(|it| Some((it.id, it.room?))).collect()
+        let voters = self.other_voters(RoomReport::for_database);
+        voters.into_iter().filter_map(|it| Some((it.id, it.room?))).collect()
     }
 
     /// The room that this leader and a quorum have at least.
     pub(crate) fn room_of_quorum(&self) -> u64 {
-        let voters = self.other_voters();
+        let voters = self.other_voters(RoomReport::for_database);
         let mut rooms: Vec<u64> = voters.iter().map(|it| it.room.unwrap_or(u64::MAX)).collect();
         rooms.sort_unstable();
         let own = self.space.room().map_or(u64::MAX, |room| room.bytes());
@@ -88,7 +104,11 @@ impl SharedState {
 
     /// Which other voters keep a quorum from having room for so many bytes. `None`: it has.
     pub(super) fn lack_of_quorum(&self, bytes: u64) -> Option<String> {
-        let others = self.other_voters();
+        self.lack_by(RoomReport::for_database, bytes)
+    }
+
+    fn lack_by(&self, measure: Measure, bytes: u64) -> Option<String> {
+        let others = self.other_voters(measure);
         let text = |it: &&Voter| format!("node {} has room for {}", it.id, it.room.unwrap_or(0));
         let lacks: Vec<_> = lacking(&others, bytes).iter().map(text).collect();
         (!lacks.is_empty()).then(|| lacks.join(" and "))
@@ -97,16 +117,26 @@ impl SharedState {
     /// Who should lead, if this leader has no room for so many bytes.
     pub(super) fn roomier_voter(&self, bytes: u64) -> Option<String> {
         let own = self.space.room()?.bytes();
-        roomiest(&self.other_voters(), own, bytes).map(|voter| voter.id.clone())
+        let others = self.other_voters(RoomReport::for_database);
+        roomiest(&others, own, bytes).map(|voter| voter.id.clone())
     }
 }
 
 impl NodeHandle {
     /// Fails unless this leader and a quorum have room for so many bytes. `what` needs them.
     pub(crate) fn check_room(&self, what: &str, bytes: u64) -> Result<(), String> {
-        let own = self.state.space.room().map(|room| room.bytes()).filter(|own| *own < bytes);
+        self.check_by(RoomReport::for_database, what, bytes)
+    }
+
+    /// The same for a log entry.
+    pub(super) fn check_room_for_entry(&self, bytes: u64) -> Result<(), String> {
+        self.check_by(RoomReport::for_log, "the log entry of the write", bytes)
+    }
+
+    fn check_by(&self, measure: Measure, what: &str, bytes: u64) -> Result<(), String> {
+        let own = self.state.space.report().map(measure).filter(|own| *own < bytes);
         let own = own.map(|own| format!("the leader has room for {own}"));
-        match own.or_else(|| self.state.lack_of_quorum(bytes)) {
+        match own.or_else(|| self.state.lack_by(measure, bytes)) {
             Some(lack) => Err(format!("{what} needs {bytes} bytes of disk space, and {lack}")),
             None => Ok(()),
         }

@@ -21,6 +21,7 @@
 //! ended would be started by its supervisor, and end, again and again.
 
 use super::open::{DATABASE_FILE, WAL_DIR};
+use super::rooms::RoomReport;
 use crate::db::{FileSpace, Readers, Room};
 use crate::sys::machine::disk;
 use crate::text::size::friendly;
@@ -223,6 +224,14 @@ impl Space {
     /// The one measure for all that needs much space.
     pub(crate) fn room(&self) -> Option<&Arc<Room>> {
         self.room.as_ref()
+    }
+
+    /// What the leader needs to know of this node.
+    pub(crate) fn report(&self) -> Option<RoomReport> {
+        let bytes = self.room()?.bytes();
+        let of_log = |disk: Disk| Some(disk.free_bytes()?.saturating_sub(disk.min_bytes / 2));
+        let log_bytes = self.disk.of_log().and_then(of_log).unwrap_or(bytes);
+        Some(RoomReport { bytes, log_bytes, is_stalled: self.stall.lock().is_some() })
     }
 
     /// The free bytes of the log's own disk, if that is the one that is short of space.
