@@ -472,6 +472,24 @@ fn concurrent_writes_of_a_medium_size_leave_room_for_a_delete() {
     group.assert_equal_copies(&[ROWS]);
 }
 
+#[test]
+fn a_script_of_medium_transactions_leaves_room_for_a_delete() {
+    let Some((_disks, group)) = cluster("room-script", &[96 << 20; 3], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let (node, part) = (group.node(0), insert(1));
+    node.execute(SCHEMA);
+    wait_for_reports(node);
+    let reply = post(node, "/db/execute?timeout=80s", &["BEGIN", &part, "COMMIT"].repeat(100));
+    assert!(reply.text().contains("no room"), "{}", reply.text());
+    let done = reply.text().split("no room").next().expect("a text").matches("512}").count();
+    assert!(done > 10, "{}", reply.text());
+    let delete = r#"["DELETE FROM t WHERE id = 1"]"#;
+    poll("a delete", LIMIT, || accepts(node, delete).then_some(()));
+    assert_eq!((node.number("SELECT count(*) FROM t") + 1) % 512, 0, "whole transactions");
+    group.assert_equal_copies(&[ROWS]);
+}
+
 /// Three voters that refuse inserts, with 30 MiB of rows of which a delete frees no page.
 fn full_cluster(name: &str, flags: &[&str]) -> Option<(Vec<SmallDisk>, Group)> {
     let (disks, group) = cluster(name, &[1 << 30; 3], flags)?;

@@ -172,6 +172,8 @@ struct State {
     space_case: Option<SpaceCase>,
     /// The last case, for the answer to its client.
     needed: (Index, u64),
+    /// The first size of the database that was measured within this entry.
+    size: (LogId, u64),
     /// Something was refused that the applier may have run already. It must begin anew.
     is_stale: bool,
 }
@@ -382,6 +384,16 @@ impl Applying {
         state.next();
         state.space_case = None;
         fits
+    }
+
+    /// How much larger the database is than at the first call for this entry. A new attempt
+    /// continues the count.
+    pub(super) fn growth(&self, id: LogId, bytes: u64) -> u64 {
+        let size = &mut self.state.lock().size;
+        if size.0 != id {
+            *size = (id, bytes);
+        }
+        bytes.saturating_sub(size.1)
     }
 
     /// Shows the case to the raft thread, until the applier begins anew.

@@ -8,6 +8,9 @@
 //! Then the whole entry fails without running. If a part of it is committed, or if it holds the
 //! queued writes of several clients, only the first statement of the transaction does, and with it
 //! the rest of its request.
+//!
+//! Many smaller transactions of one entry can fill a disk too. So some of them wait as well
+//! ([`Large::point_bytes`]), and may be refused once the entry has added 10 MiB to the database.
 
 use crate::command::{Action, Code, Command, Commit, LoadScript, Outcome, Repeat, SqlError};
 use crate::command::{StatementId, Tag};
@@ -17,14 +20,18 @@ use crate::db::apply::supervision;
 use crate::db::applying::{Refusals, SpaceCase};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
-use crate::db::sqlite::room::{self, LARGE_BYTES};
+use crate::db::sqlite::room::{self, LARGE_BYTES, REFUSABLE_BYTES};
 use crate::sys::mutant::mutant;
 use raft::{Index, LogId};
 use std::cell::Cell;
+use std::ops::Range;
 
 /// The error of a refused write. Outcomes have no code for it, so this text is part of their
 /// format.
 pub const TEXT_NO_SPACE: &str = "the disk has no room for the write, and it has changed nothing";
+
+/// The thresholds of an entry's later transactions. Part of feature level 6.
+const POINT_BYTES: Range<u64> = 64 << 10..2 << 20;
 
 thread_local! {
     /// The running entry shares its transaction, and must leave it if that gets large.
@@ -108,6 +115,13 @@ impl Large {
         Some(StatementId { entry: subject.id.index, number })
     }
 
+    /// A transaction that follows another of its entry waits if it is larger than this. As with
+    /// cancellation points, a running sum would be lost in a crash.
+    fn point_bytes(&self) -> Option<u64> {
+        let first = self.first.filter(|_| self.subject.is_some_and(|it| it.is_begun))?;
+        Some(POINT_BYTES.start + supervision::spread(first, POINT_BYTES.end - POINT_BYTES.start))
+    }
+
     pub fn is_queued(&self) -> bool {
         self.subject.is_some_and(|it| it.is_queued)
     }
@@ -183,11 +197,16 @@ pub(super) fn refuse(db: &mut Applier, command: &Command) -> Result<Applied, Fat
 pub(super) fn before_commit(db: &mut Applier) -> Result<(), Fatal> {
     check_room()?;
     let Some(Subject { id, .. }) = db.large.subject else { return Ok(()) };
-    if !(db.large.was_large || is_large()) || !supervision::has_clients() {
+    let point = db.large.point_bytes().filter(|bytes| room::bytes_max() > *bytes);
+    if !(db.large.was_large || is_large() || point.is_some()) || !supervision::has_clients() {
         return Ok(());
     }
     db.connection.flush_cache().map_err(|error| Fatal::sqlite("writing a large write", &error))?;
-    room::allocate(own_table::number(&db.connection, "PRAGMA page_count")?);
+    let bytes = room::allocate(own_table::number(&db.connection, "PRAGMA page_count")?);
+    // After so much growth, no replica can have applied the entry in a group.
+    if let Some(point) = point.filter(|_| supervision::growth(id, bytes) > REFUSABLE_BYTES) {
+        room::refuse_above(point * REFUSABLE_BYTES / LARGE_BYTES);
+    }
     check_room()?;
     let next = match db.record.progress.statements {
         0 => u64::MAX,

@@ -120,12 +120,17 @@ impl Watch {
 
 /// With so many steps, the statement of this number is a cancellation point: it counts as long.
 ///
-/// Fibonacci hashing spreads these thresholds evenly up to [`point_distance`], so statements are
+/// These thresholds are spread evenly up to [`point_distance`], so statements are
 /// chosen in proportion to their steps. A running sum would do the same, but a replica that resumes
 /// the entry after a crash would have lost it.
 fn steps_to_point(number: u32) -> u64 {
+    spread(number, point_distance())
+}
+
+/// A value below `end`, by Fibonacci hashing.
+pub(super) fn spread(number: u32, end: u64) -> u64 {
     let fraction = number.wrapping_add(1).wrapping_mul(0x9e37_79b9);
-    (u64::from(fraction) * point_distance()) >> 32
+    (u64::from(fraction) * end) >> 32
 }
 
 /// Entries that this thread applies are supervised until the value is dropped.
@@ -174,6 +179,11 @@ pub(super) fn entry_begins(id: LogId, command: &Command, rules: Rules) -> Refusa
 /// Waits until a large transaction may commit. False: the entry must be put down.
 pub(super) fn await_fit(case: SpaceCase) -> bool {
     with(|applying| applying.await_fit(case)) != Some(false)
+}
+
+/// The entry has added at least so much to the database, which now has `bytes`.
+pub(super) fn growth(id: LogId, bytes: u64) -> u64 {
+    with(|applying| applying.growth(id, bytes)).unwrap_or(0)
 }
 
 /// Work begins that cannot be cancelled.

@@ -32,7 +32,7 @@ const FRAME_HEADER_BYTES: usize = 24;
 /// A transaction that may have taken more than this is large. Part of feature level 6.
 pub(crate) const LARGE_BYTES: u64 = 4 << 20;
 /// One that has certainly taken more than this is large on every replica.
-const REFUSABLE_BYTES: u64 = 10 << 20;
+pub(crate) const REFUSABLE_BYTES: u64 = 10 << 20;
 
 /// Counts truncations of databases. They free what was allocated behind the end of the file.
 pub(super) static TRUNCATIONS: AtomicU64 = AtomicU64::new(0);
@@ -189,6 +189,8 @@ struct Usage {
     gain: u64,
     /// Of a VACUUM that has not begun.
     announced: u64,
+    /// In place of [`REFUSABLE_BYTES`].
+    refusable_above: Option<u64>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -231,8 +233,9 @@ impl Meter {
     }
 
     fn is_refusable(&self) -> bool {
-        let Usage { temporary, announced, .. } = self.usage;
-        self.changed_bytes_min() + temporary.most + announced > REFUSABLE_BYTES
+        let Usage { temporary, announced, refusable_above, .. } = self.usage;
+        self.changed_bytes_min() + temporary.most + announced
+            > refusable_above.unwrap_or(REFUSABLE_BYTES)
     }
 
     fn bytes(&self) -> u64 {
@@ -390,10 +393,25 @@ pub(crate) fn need() -> (u64, bool) {
     with(|meter| (bytes(meter), meter.is_refusable())).unwrap_or_default()
 }
 
-/// Allocates for a database of so many pages. False: see [`shortfall`].
-pub(crate) fn allocate(pages: u64) -> bool {
-    with(|meter| meter.note_size(pages * meter.page_bytes, false));
-    with(|meter| meter.allocate(pages * meter.page_bytes)) != Some(false)
+/// Allocates for a database of so many pages, or records a [`shortfall`]. Gives its size in bytes.
+pub(crate) fn allocate(pages: u64) -> u64 {
+    let allocate = |meter: &mut Meter| {
+        let bytes = pages * meter.page_bytes;
+        meter.note_size(bytes, false);
+        meter.allocate(bytes);
+        bytes
+    };
+    with(allocate).unwrap_or(0)
+}
+
+/// Every replica waits for the decision about the transaction if it has more than so many bytes.
+/// Records a [`shortfall`] if it has then taken too much already.
+pub(crate) fn refuse_above(bytes: u64) {
+    with(|meter| {
+        meter.usage.refusable_above = Some(bytes);
+        let room = meter.room.as_deref().filter(|_| meter.is_refusable());
+        room.filter(|room| room.free() < meter.floor(room)).map(|room| meter.fail(room, 0, false))
+    });
 }
 
 /// A VACUUM of so many used pages is about to begin. Gives the space that it needs, and records a
