@@ -173,6 +173,30 @@ fn a_single_node_refuses_even_a_small_write_that_it_has_no_room_for() {
 }
 
 #[test]
+fn a_committed_write_gets_its_result_again_while_others_are_refused() {
+    let Some((disks, group)) = cluster("room-repeat", &[DISK_BYTES], &[]) else {
+        return println!("{LEFT_OUT}");
+    };
+    let node = group.node(0);
+    node.execute(SCHEMA);
+    let send = |key| {
+        let headers = [("Idempotency-Key", key), ("Content-Type", "application/json")];
+        let mut client = node.client().with_timeout(LIMIT);
+        let reply = client.call("POST", "/db/execute", &headers, SMALL.as_bytes());
+        reply.map(|reply| (reply.status, reply.text().to_string())).expect("an answer")
+    };
+    let first = send("first");
+    poll("a refusal", LIMIT, || {
+        leave(disks[0].path(), 28 << 20);
+        status(node, "disk.refuses").is_string().then_some(())
+    });
+    assert_eq!((send("first"), send("second").0), (first, 507));
+    disks[0].resize(1 << 30);
+    poll("the unused key", LIMIT, || (send("second").0 == 200).then_some(()));
+    assert_eq!(node.number("SELECT count(*) FROM t"), 2);
+}
+
+#[test]
 fn a_sort_of_a_read_fails_before_the_disk_is_full() {
     let Some((disks, group)) = cluster("room-sort", &[DISK_BYTES], &[]) else {
         return println!("{LEFT_OUT}");

@@ -4,7 +4,7 @@ use super::consensus::ReceivedSnapshot;
 use super::inbox::InboxSender;
 use super::raft_thread::RaftInput;
 use super::shared::SharedState;
-use crate::command::{Action, Command, FeatureLevel, Tag, codec};
+use crate::command::{Action, Command, FeatureLevel, Repeat, RequestId, Tag, codec};
 use crate::db::{self, Outcome, Readers};
 use crate::sys::{clock, oneshot};
 use crossbeam_channel::{Receiver, SendTimeoutError};
@@ -149,12 +149,32 @@ impl NodeHandle {
 
     /// The same with the encoded command. Every node must be able to decode it.
     pub fn propose_encoded(&self, payload: Vec<u8>, done: ApplyDone) {
-        let grows =
-            |payload: &[u8]| Command::decode(payload).is_ok_and(|c| db::may_grow(&c.action));
-        if let Some(why) = self.state.space.refusal().filter(|_| grows(&payload)) {
-            return done(Err(NodeError::NoSpace(why)));
+        if let Some(why) = self.state.space.refusal()
+            && let Ok(Command { action, request, .. }) = Command::decode(&payload)
+            && db::may_grow(&action)
+        {
+            return self.refuse_unless_repeated(request, why, done);
         }
         self.propose_payload(payload, done);
+    }
+
+    /// A write that is committed gets its result again, even if it would be refused now. A barrier
+    /// with its key asks the applier for that, unless the logs have no room left either.
+    fn refuse_unless_repeated(&self, request: Option<RequestId>, why: String, done: ApplyDone) {
+        let can_ask = self.level() >= FeatureLevel::SIXTH
+            && self.state.space.stall().is_none()
+            && self.state.room_of_quorum() > 0;
+        let Some(request) = request.filter(|id| can_ask && id.is_from_client()) else {
+            return done(Err(NodeError::NoSpace(why)));
+        };
+        let answer = move |applied: Result<AppliedEntry, NodeError>| match applied {
+            Ok(entry) if entry.outcome.repeat == Repeat::First => {
+                done(Err(NodeError::NoSpace(why)))
+            }
+            applied => done(applied),
+        };
+        let payload = Command::encode_unstamped(&Action::Barrier, Some(&request));
+        self.propose_payload(payload, Box::new(answer));
     }
 
     /// Puts the entry of a strong read through the log. A damaged only voter may refuse entries.

@@ -81,6 +81,10 @@ impl Entry<'_> {
                 batch::apply(db, id.index, command.seed, steps, false)?.map(Applied::from)
             }
             Action::Commit(steps) => commit::apply(db, id.index, steps, false)?,
+            // It stands for a refused write, whose key is not known and must stay unused.
+            Action::Barrier if db.rules.asks_for_room && command.request.is_some() => {
+                return large::refuse(db, command).map(Some);
+            }
             Action::Vacuum | Action::Optimize { .. } => None,
             Action::LoadScript(script) if db.observers.load_parts.has(&script.parts) => None,
             action => return Ok(Some(self.keep_records(action)?.into())),
