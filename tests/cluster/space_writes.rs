@@ -323,6 +323,11 @@ fn temporary_files_that_fill_their_own_disk_fail_the_write() {
         assert_refused(&post(&node, "/db/execute", &[sql]));
     }
     node.execute(SMALL);
+    drop(node);
+    disk.resize(4 << 20);
+    let node = Launch::new(&dir.path().join("n1"), &[]).env("SQLITE_TMPDIR", disk.path()).start();
+    write(&node, "CREATE INDEX by_body ON t(body)");
+    assert!(node.log().contains("SQLITE_TMPDIR is ignored"), "{}", node.log());
 }
 
 #[test]

@@ -3,7 +3,8 @@
 //! A write that cannot create one ends every replica. The directories of the system may be
 //! read-only or tiny, as in a container, but the data directory is always writable.
 
-use crate::sys::machine::disk::unnamed_file;
+use super::room::REFUSABLE_BYTES;
+use crate::sys::machine::disk::{free_bytes, unnamed_file};
 use rusqlite::ffi;
 use std::ffi::CString;
 use std::os::unix::ffi::OsStringExt;
@@ -36,6 +37,11 @@ fn writable_dir(variable: &str) -> Option<PathBuf> {
     let dir = PathBuf::from(std::env::var_os(variable).filter(|dir| !dir.is_empty())?);
     if let Err(error) = unnamed_file(&dir) {
         log::warn!(target: "store", "{variable} is ignored: {}: {error}", dir.display());
+        return None;
+    }
+    // A write that is too small to be refused would wait for that space on every replica.
+    if let Some(free) = free_bytes(&dir).ok().filter(|free| *free < REFUSABLE_BYTES) {
+        log::warn!(target: "store", "{variable} is ignored: {} has only {free} bytes free", dir.display());
         return None;
     }
     Some(dir)
