@@ -582,17 +582,16 @@ fn a_backup_on_command_says_at_once_that_its_base_has_no_room() {
     let settings = json!({"version": 1, "type": "file", "continuous": true, "sub": {"dir": store}});
     std::fs::write(&config, settings.to_string()).expect("it is written");
     let flag = format!("-auto-backup={}", config.display());
-    let Some((disks, group)) = cluster("room-base", &[DISK_BYTES], &[&flag]) else {
+    let Some((disks, group)) = cluster("room-base", &[33 << 20], &[&flag]) else {
         return println!("{LEFT_OUT}");
     };
-    group.node(0).execute(SCHEMA);
     let back_up = || {
         let mut client = group.node(0).client().with_timeout(LIMIT);
         client.post("/backups?timeout=1h", "").expect("an answer")
     };
     let reply = back_up();
     assert!(reply.status != 200 && reply.text().contains("no space"), "{}", reply.text());
-    disks[0].resize(1 << 30);
+    disks[0].resize(DISK_BYTES);
     assert_eq!(back_up().status, 200);
 }
 

@@ -23,7 +23,7 @@
 use super::open::{DATABASE_FILE, WAL_DIR};
 use super::rooms::RoomReport;
 use crate::db::{FileSpace, Readers, Room};
-use crate::sys::machine::disk;
+use crate::sys::machine::{disk, unnamed};
 use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
@@ -343,14 +343,15 @@ impl Space {
     }
 }
 
-/// Makes the disk known to [`is_used_up`], and gives up the reserve if the process would not have
-/// the space to start.
+/// Makes the disk known to [`is_used_up`] and to background work, and gives up the reserve if the
+/// process would not have the space to start.
 pub fn watch_for_end(disk: Disk) {
     if let Some(free) = disk.free_bytes().filter(|free| *free < disk.min_bytes / 2)
         && let Err(error) = disk.keep_reserve(free, DiskState::Low)
     {
         log::warn!(target: "store", "cannot release the reserved disk space: {error}");
     }
+    unnamed::protect(disk.min_bytes);
     let _ = DISK.set(disk);
 }
 

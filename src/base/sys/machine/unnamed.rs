@@ -5,9 +5,22 @@ use super::writeback::{PORTION_BYTES, Writeback};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The node must stop when its disk is full. So much stays free.
+/// So much stays free on the disk, unless a node has another minimum.
 pub const FREE_BYTES_MIN: u64 = 256 * 1024 * 1024;
+
+static MARGIN_BYTES: AtomicU64 = AtomicU64::new(FREE_BYTES_MIN);
+
+/// The node of this process refuses writes if less than `bytes` are free.
+pub fn protect(bytes: u64) {
+    MARGIN_BYTES.store(bytes.saturating_add(bytes / 4), Ordering::Relaxed);
+}
+
+/// What work in the background must leave free.
+pub fn margin_bytes() -> u64 {
+    MARGIN_BYTES.load(Ordering::Relaxed)
+}
 
 /// A file that disappears when it is closed. While it grows, it leaves space on the disk for the
 /// node, and the log need not wait long for its syncs.
@@ -49,7 +62,7 @@ impl Write for UnnamedFile<'_> {
 }
 
 fn check_space(dir: &Path) -> io::Result<()> {
-    if disk::free_bytes(dir)? >= FREE_BYTES_MIN {
+    if disk::free_bytes(dir)? >= margin_bytes() {
         return Ok(());
     }
     let text = format!("no space for a copy of the database in {}", dir.display());

@@ -21,7 +21,7 @@ use crate::db::{Incoming, LogicalHash, SnapshotHeader, SnapshotWriter, hash};
 use crate::node::local_snapshot::LocalSnapshot;
 use crate::sys::machine::disk;
 use crate::sys::machine::threads::give_way;
-use crate::sys::machine::unnamed::{FREE_BYTES_MIN, UnnamedFile};
+use crate::sys::machine::unnamed::{UnnamedFile, margin_bytes};
 use crate::sys::machine::writeback::free;
 use crate::sys::random;
 use crate::text::size::friendly;
@@ -343,7 +343,7 @@ pub fn test_restore(
     pace: Pace,
 ) -> Result<u64, RestoreError> {
     let description = Description::fetch(destination, name)?;
-    let needed = description.meta.bytes() + FREE_BYTES_MIN;
+    let needed = description.meta.bytes() + margin_bytes();
     if disk::free_bytes(dir).map_err(on_disk)? < needed {
         let (dir, needed) = (dir.display(), friendly(needed));
         let text =
