@@ -26,14 +26,22 @@ beside() {
     stage "$@" >"$logs/$1.log" 2>&1 &
     running[$1]=$!
 }
+# The logs of failed stages come last, where a reader looks first.
 finish() {
-    local name failed=0
+    local name failed=()
     for name in "${!running[@]}"; do
-        wait "${running[$name]}" || failed=1
-        cat "$logs/$name.log"
+        if wait "${running[$name]}"; then
+            cat "$logs/$name.log"
+        else
+            failed+=("$name")
+        fi
     done
     running=()
-    return "$failed"
+    for name in "${failed[@]}"; do
+        cat "$logs/$name.log"
+        echo "--- $name FAILED"
+    done
+    [ ${#failed[@]} -eq 0 ]
 }
 
 # Missing Debian packages need root. MinIO and Consul come from conda-forge.
