@@ -15,17 +15,24 @@ use crate::node::edge;
 use crate::node::epoch;
 use crate::sys::{clock, durable, random};
 use raft::ClusterId;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// Behind a load balancer, so often a request for a snapshot tries to reach a source that fits.
-const ATTEMPTS_MAX: u32 = 4;
+/// The count is drawn. With a fixed one, each round could begin at the same source that does not.
+const ATTEMPTS: Range<u64> = 3..6;
 
 fn on_disk(error: impl std::fmt::Display) -> Trouble {
     Trouble::Stopped(format!("a snapshot cannot be stored: {error}"))
 }
 
+fn has_left(cluster: ClusterId) -> Trouble {
+    Trouble::Declined(format!("it no longer leads to cluster {cluster}"))
+}
+
 impl Following {
-    /// Goes on as long as the source answers, until a snapshot is installed.
+    /// Goes on as long as the source answers, until a snapshot is installed. If another history is
+    /// `wanted`, any but the own one is considered.
     pub(super) fn take_snapshot(&mut self, wanted: Option<ClusterId>) -> Result<(), Trouble> {
         let dir = self.options.data_dir.clone();
         let mut report = self.own_report();
@@ -37,7 +44,13 @@ impl Following {
         let mut description = self.insist(|this| {
             let asked = clock::boot_now();
             let mut answer = this.upstream.get(&format!("{SNAPSHOT_PATH}{query}"))?;
-            let found = this.read_description(&mut answer, wanted)?;
+            let found = this.read_description(&mut answer, None)?;
+            let own = this.rivals.with_own(|own| own.cluster);
+            if let Some(wanted) = wanted.filter(|_| own == Some(found.cluster)) {
+                // Its own cluster is behind this URL too, so the next round comes soon.
+                this.pause = this.pause.min(2 * pace(this.is_metered).0);
+                return Err(has_left(wanted));
+            }
             this.next_frame(&mut answer)?;
             this.check_history(&found, asked)?;
             this.check_fitness(&found).map(|()| found)
@@ -78,7 +91,8 @@ impl Following {
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
-        for _ in 1..ATTEMPTS_MAX {
+        let more = random::u64().unwrap_or(0) % (ATTEMPTS.end - ATTEMPTS.start);
+        for _ in 1..ATTEMPTS.start + more {
             match ask(self) {
                 Err(Trouble::Declined(_)) => self.upstream.reconnect(),
                 answer => return answer,
@@ -95,12 +109,7 @@ impl Following {
     ) -> Result<Description, Trouble> {
         let frame = self.next_frame(answer)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
         let found = frame.and_then(|(_, it)| Description::decode(&it)).ok_or_else(invalid)?;
-        match wanted.filter(|it| *it != found.cluster) {
-            Some(wanted) => {
-                Err(Trouble::Declined(format!("it no longer leads to cluster {wanted}")))
-            }
-            None => Ok(found),
-        }
+        wanted.filter(|it| *it != found.cluster).map_or(Ok(found), |it| Err(has_left(it)))
     }
 
     /// Fails unless this replica may follow that history.
