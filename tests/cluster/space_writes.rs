@@ -572,7 +572,8 @@ fn deletes_are_refused_before_the_backlog_of_a_webhook_stops_the_log() {
     assert!(refusal.text().contains("webhook"), "{}", refusal.text());
     let read = post(group.node(0), "/db/query?level=strong", &["SELECT count(*) FROM t"]);
     assert!(read.status == 200 && !read.text().contains("error"), "{}", read.text());
-    assert!((0..3).all(|at| status(group.node(at), "disk.state") != "full"));
+    let takes_entries = |at| status(group.node(at), "disk.state") != "full";
+    poll("room for the logs", LIMIT, || (0..3).all(takes_entries).then_some(()));
 }
 
 #[test]

@@ -201,7 +201,7 @@ impl Watcher {
         let has_backlog =
             kept.sent.is_some() && bytes > kept.limits.bytes_max.saturating_add(slack);
         !has_backlog
-            || state.room_of_quorum() > 0
+            || state.room_of_quorum() > slack
             || readers.file_space().is_ok_and(|file| file.reusable > slack)
     }
 
