@@ -258,7 +258,7 @@ fn a_little_room_just_after_a_failed_write_does_not_end_the_process() {
 #[test]
 fn temporary_files_that_fill_a_disk_do_not_end_the_process() {
     let dir = TempDir::new("space-scratch");
-    let Some(disk) = SmallDisk::mount_at(&dir.path().join("scratch"), 8 << 20) else {
+    let Some(disk) = SmallDisk::mount_at(&dir.path().join("scratch"), 12 << 20) else {
         return println!("left out: this user may not mount a small disk");
     };
     // A later level refuses the write (`space_writes`).
