@@ -79,7 +79,13 @@ pub(super) fn answer(coordinator: &Coordinator, from: Option<NodeId>, message: &
     let is_sound = message["node"] == coordinator.settings.node_id.as_str()
         && !node.is_quarantined()
         && !node.shared().damage.is_proven();
-    if is_sound && node.applied().0 >= index { CallAnswer::Done } else { not_ready("not applied") }
+    // A node that waits for disk space loses nothing, and may wait until the caller is back.
+    let is_in_log = node.shared().space.stall().is_some()
+        && node.shared().raft.status.lock().commit_index >= index;
+    match is_sound && (node.applied().0 >= index || is_in_log) {
+        true => CallAnswer::Done,
+        false => not_ready("not applied"),
+    }
 }
 
 /// Fails unless the leader and a quorum have room for a load that needs so many bytes. Blocks.
@@ -101,7 +107,7 @@ fn ask_leader(coordinator: &Coordinator, message: &Value) -> Option<CallAnswer> 
     net.call_wait(&address, call(message), CALL_TIMEOUT).ok()
 }
 
-/// Whether a quorum of other voters is healthy and has applied all that the snapshot holds. Blocks.
+/// Whether a quorum of other voters is healthy and has all that the snapshot holds. Blocks.
 /// An earlier release refuses the question, and so does not count.
 pub(super) fn others_have(
     coordinator: &Coordinator,

@@ -4,7 +4,7 @@
 //! the replica goes into quarantine, a placeholder takes over for its database, and the old file
 //! becomes the incoming one, of which only the pages that differ are sent. Raft stays safe, because
 //! the node keeps its log, term and vote, and cannot be elected. No data is at risk, because a
-//! quorum of other voters has confirmed that it has applied all that the snapshot holds.
+//! quorum of other voters has confirmed that it has all that the snapshot holds.
 
 use super::NodeHandle;
 use super::open::DATABASE_FILE;
@@ -26,7 +26,7 @@ pub(super) const TEXT_NO_ROOM: &str = "the disk has no room for a snapshot";
 /// The applier may be busy with a long write. The next snapshot finds its errand done.
 const ERRAND_SECONDS_MAX: u32 = 10;
 
-/// Tells whether a quorum of other voters is healthy and has applied the snapshot's index.
+/// Tells whether a quorum of other voters is healthy and has the snapshot's index.
 pub(crate) type Confirm<'a> = &'a dyn Fn(&SnapshotHeader, &mut dyn SnapshotSource) -> bool;
 
 /// What only the applier can do for the room.
