@@ -344,6 +344,7 @@ def a_device_that_is_cut_off_for_a_minute_has_an_alarm(world: World) -> None:
     relay = world.device("relay", link.url)
     van = world.device("van", relay.url)
     world.all_equal(relay, van)
+    wait("both have heard of the leader", lambda: all(it.edge()["age_seconds"] is not None for it in (relay, van)))
     link.cut()
     for device in (relay, van):
         wait(f"{device.name} raises edge_offline", lambda it=device: "edge_offline" in it.alarms(), 60 + WAIT_S)
