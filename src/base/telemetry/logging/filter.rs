@@ -16,9 +16,12 @@ impl Filter {
     /// has no effect, and the error is returned too.
     pub fn new(raft: LevelFilter, rust_log: &str) -> (Filter, Option<ParseError>) {
         let (directives, text) = rust_log.split_at(rust_log.find('/').unwrap_or(rust_log.len()));
-        // The name of the crate stands for all of it, as in other Rust programs.
-        let directives = directives.split(',').map(|directive| match directive.trim() {
-            "ferrolite" => "trace",
+        // The name of the crate stands for all of it, as in other Rust programs. So it wins over
+        // the general level, and the last of two such levels counts.
+        let mut directives: Vec<&str> = directives.split(',').map(str::trim).collect();
+        directives.sort_by_key(|it| it.split('=').next() == Some("ferrolite"));
+        let directives = directives.into_iter().map(|directive| match directive {
+            "ferrolite" | "ferrolite=" => "trace",
             other => other.strip_prefix("ferrolite=").unwrap_or(other),
         });
         let directives: Vec<&str> = directives.collect();
@@ -110,6 +113,8 @@ mod tests {
             (Warn, "debug", "store", Debug),
             (Warn, "ferrolite=debug", "store", Debug),
             (Warn, "ferrolite", "store", Trace),
+            (Warn, "ferrolite=info,warn", "store", Info),
+            (Warn, "ferrolite=error, debug", "store", Error),
             (Warn, "ERROR", "raft", Error),
             (Warn, "info", "raft::wal", Info),
             (Debug, "warn", "raft", Debug),
