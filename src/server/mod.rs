@@ -94,7 +94,7 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
     space::watch_for_end(Disk::new(&config.data_dir, config.disk_free_min));
     if let Some(follow) = &config.follow {
         let server = EdgeServer::start(config, follow, launch, &reloader)?;
-        systemd::ready(&config.http.url());
+        systemd::ready(&local_url(config));
         if let Ok(Event::Signal(signal)) = events.rx.recv() {
             log::info!(target: "rqlited", "received signal \"{signal}\"");
         }
@@ -127,7 +127,7 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
             }
             started => started?,
         };
-        systemd::ready(&resolved.http.url());
+        systemd::ready(&local_url(&resolved));
         let mut watch = lan_address::Watch::new(config, &resolved);
         let event = events.wait(&mut watch);
         if let Event::Signal(signal) = event {
@@ -498,8 +498,13 @@ fn listen(addr: &str, flags: &str, what: &str) -> Result<Vec<TcpListener>> {
     }
 }
 
+/// The URL for a person on this machine. An address such as `:4001` has no host.
+fn local_url(config: &Config) -> String {
+    config.http.url().replacen("://:", "://localhost:", 1)
+}
+
 fn announce(config: &Config) {
-    let url = config.http.url();
+    let url = local_url(config);
     log::info!(target: "rqlited", "node HTTP API available at {url}");
     log::info!(target: "rqlited", "try it with: curl -G '{url}/db/query' --data-urlencode 'q=SELECT 1'");
     log::info!(target: "rqlited", "visit the console for this node at {url}/console/");

@@ -14,6 +14,10 @@ use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::{escape_controls, quote, suggest};
 use std::fmt;
 
+/// What other servers call the flag for their address, or for a part of it.
+const ADDRESS_WORDS: [&str; 8] =
+    ["port", "p", "http-port", "host", "listen", "bind", "addr", "address"];
+
 /// One row of `cli::COMMANDS`. Texts are wrapped when they are printed.
 pub(crate) struct Command {
     pub name: &'static str,
@@ -116,7 +120,9 @@ impl Command {
         match error {
             ParseError::NotDefined(word) => {
                 let of_node = FLAGS.iter().filter(|_| self.takes_node_flags).map(|it| it.name);
-                match suggest::meant(word, self.flags.iter().map(|it| it.name).chain(of_node)) {
+                let is_address = self.takes_node_flags && ADDRESS_WORDS.contains(&word.as_str());
+                let names = self.flags.iter().map(|it| it.name).chain(of_node);
+                match is_address.then_some("http-addr").or_else(|| suggest::meant(word, names)) {
                     Some(name) => format!(
                         "{text}
 Did you mean -{name}?"
