@@ -60,6 +60,8 @@ pub(crate) struct Rules {
     pub asks_for_room: bool,
     /// `EXPLAIN ALTER TABLE` may compile the checks that `ALTER TABLE` itself may.
     pub explains_alterations: bool,
+    /// `ALTER TABLE` does not answer the columns of the queries with which SQLite checks it.
+    pub hides_checks: bool,
     /// A skipped entry records how many of its statements were committed before.
     pub records_kept_statements: bool,
 }
@@ -91,6 +93,7 @@ impl Rules {
             corrects_secure_delete: sixth,
             asks_for_room: sixth,
             explains_alterations: sixth,
+            hides_checks: sixth,
             records_kept_statements: sixth,
         }
     }

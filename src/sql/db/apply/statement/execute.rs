@@ -142,7 +142,7 @@ impl Core<'_> {
                 _ => Authority::Running,
             });
             let _budget = (meta.leading != Leading::Vacuum).then(Budget::begin);
-            let step = || step_through(statement, scope, meta);
+            let step = || step_through(statement, scope, meta, db.rules.hides_checks);
             db.observers.sequences.choosing_rowids(connection, step)
         };
         let aftermath = stepped.is_err().then(|| statement.aftermath());
@@ -222,6 +222,7 @@ fn step_through(
     statement: &mut PreparedStatement,
     scope: &mut Scope,
     meta: &StatementInfo,
+    hides_checks: bool,
 ) -> Result<Stepped, SqliteError> {
     let mut collected = None;
     while statement.step_watched()? == Step::Row {
@@ -245,7 +246,8 @@ fn step_through(
         }
         rows.push(row);
     }
-    let has_shape = statement.column_count() > 0 || scope.policy.is_read(meta);
+    let is_check = || hides_checks && meta.leading == Leading::Alter;
+    let has_shape = statement.column_count() > 0 && !is_check() || scope.policy.is_read(meta);
     if !scope.policy.answers_rows(meta) || !has_shape {
         return Ok(Stepped::Rows(None));
     }
