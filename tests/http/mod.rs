@@ -2,6 +2,7 @@
 
 mod api;
 mod console;
+mod dry_run;
 mod hazards;
 mod hostile;
 mod https;

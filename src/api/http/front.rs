@@ -6,6 +6,7 @@
 
 use super::audit;
 use super::basic;
+use super::dry_run;
 use super::engine::config::SCRATCH_BYTES_MAX;
 use super::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
 use super::errors;
@@ -348,7 +349,10 @@ impl Handler for Front {
                     reply.audit = audit::Pending::of(access.audit(event, &caller, origin));
                 }
                 let api = self.api.clone();
-                let call = ApiCall { api, request, params, caller, started, turn: None };
+                let mut call = ApiCall { api, request, params, caller, started, turn: None };
+                if let Some(refusal) = dry_run::refusal(route, &mut call) {
+                    return reply.send(refusal);
+                }
                 match &self.services {
                     Some(services) => dispatch(services, route, call, reply),
                     None => (route.handle)(call, reply),

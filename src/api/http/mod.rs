@@ -3,7 +3,7 @@
 //! Reading order, which is also the order in which a request is processed:
 //! - `engine` reads requests from sockets and writes the answers.
 //! - `front` checks a request, with `basic` (credentials), `params` (the query string), `router`
-//!   (the table of paths) and `sites` (what pages of other sites may not do).
+//!   (the table of paths), `dry_run` and `sites` (what pages of other sites may not do).
 //! - `handlers` has one file for each endpoint. They read the body with `statements` and `scan`
 //!   (JSON), and `rewrite` is for `/db/sql`.
 //! - `streams` has the requests that belong together: transactions, and libSQL's protocol.
@@ -19,6 +19,7 @@
 
 mod audit;
 mod basic;
+mod dry_run;
 pub mod engine;
 mod errors;
 mod exact;
