@@ -45,6 +45,9 @@ pub fn written(call: &ApiCall, written: &Written) -> Response {
     for result in &written.results {
         result.emit(&mut writer).expect("a vector takes everything");
     }
+    if call.params.has(Flag::RaftIndex) {
+        writer.raft_index = written.raft_index.0;
+    }
     writer.finish(None).expect("a vector takes everything");
     let served_by = written.served_by.as_deref().unwrap_or(&call.api.config.http.adv_addr);
     reply::with(reply::json(bytes), headers::SERVED_BY, served_by)
@@ -63,13 +66,15 @@ struct Writer<'a> {
     /// Rows of the current statement; `None` outside of its rows.
     rows: Option<u64>,
     failure: Option<io::Error>,
+    /// Ends the answer, unless it is 0.
+    raft_index: u64,
 }
 
 impl<'a> Writer<'a> {
     fn new(out: &'a mut dyn Write, with_times: bool) -> Writer<'a> {
         let buffer = b"{\"results\":[".to_vec();
         let (sent, start, statements, rows, failure) = (0, None, 0, None, None);
-        Writer { out, buffer, sent, with_times, start, statements, rows, failure }
+        Writer { out, buffer, sent, with_times, start, statements, rows, failure, raft_index: 0 }
     }
 
     /// Ends the answer, perhaps with an error of the whole request.
@@ -81,6 +86,9 @@ impl<'a> Writer<'a> {
         if let Some(error) = error {
             self.buffer.extend_from_slice(b",\"error\":");
             json::write_string(&mut self.buffer, error.as_bytes());
+        }
+        if self.raft_index > 0 {
+            write!(self.buffer, ",\"raft_index\":{}", self.raft_index)?;
         }
         self.buffer.push(b'}');
         self.out.write_all(&self.buffer[self.sent..])
