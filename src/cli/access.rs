@@ -2,13 +2,22 @@
 //! share the flags, and `status` and the shell share the variables.
 
 use super::command::{Flag, Given, flag, switch};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::tls::CertificateFiles;
-use ferrolite_transport::client::{Target, TlsSettings};
+use ferrolite_transport::client::{Client, ClientSettings, Target, TlsSettings};
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
+use std::time::Duration;
 
-pub(super) const USER: Flag =
-    flag("user", "NAME:PASSWORD", "Credentials for basic authentication.")
-        .begins("Authentication and TLS");
+pub(super) const USER: Flag = flag(
+    "user",
+    "NAME[:PASSWORD]",
+    "Credentials for basic authentication. A missing password is asked for.",
+)
+.or(&["u"])
+.begins("Authentication and TLS");
 pub(super) const CA_CERT: Flag =
     flag("ca-cert", "FILE", "Trust only servers with a certificate of this CA.");
 pub(super) const CERT: Flag = flag("cert", "FILE", "The client certificate for mTLS. Needs -key.");
@@ -22,10 +31,49 @@ pub(crate) struct Access {
     pub tls: TlsSettings,
 }
 
-/// `what` names the text in the error, which must not quote a password.
+/// Reads `NAME:PASSWORD`, or asks for the password of `NAME`. `what` names the text in the error,
+/// which must not quote a password.
 pub(super) fn credentials(what: &str, text: &str) -> Result<(String, String)> {
-    let pair = text.split_once(':').with_context(|| format!("{what} must be NAME:PASSWORD"))?;
-    Ok((pair.0.to_owned(), pair.1.to_owned()))
+    ensure!(!text.is_empty(), "{what} must be NAME or NAME:PASSWORD");
+    let (name, password) = match text.split_once(':') {
+        Some((name, password)) => (name, password.to_owned()),
+        None => {
+            let failed = || {
+                format!(
+                    "{what} must be NAME:PASSWORD if there is no terminal to ask for the password"
+                )
+            };
+            (text, ask_password(text).ok().with_context(failed)?)
+        }
+    };
+    Ok((name.to_owned(), password))
+}
+
+/// Asks on the terminal, also if stdin is a script.
+fn ask_password(name: &str) -> io::Result<String> {
+    const CTRL_C: u8 = 3;
+    let mut terminal = match io::stdin().is_terminal() {
+        // The tests of flags must not wait for the person who runs them.
+        _ if cfg!(test) => return Err(io::ErrorKind::Unsupported.into()),
+        true => File::from(io::stdin().as_fd().try_clone_to_owned()?),
+        false => File::options().read(true).write(true).open("/dev/tty")?,
+    };
+    let before = tcgetattr(&terminal)?;
+    let mut hidden = before.clone();
+    // Ctrl-C ends the line instead of the process, which would leave the terminal without echo.
+    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
+    tcsetattr(&terminal, OptionalActions::Now, &hidden)?;
+    let _ = write!(terminal, "Password for {name}: ");
+    // A terminal gives one line at a time.
+    let mut line = [0; 4096];
+    let read = terminal.read(&mut line);
+    tcsetattr(&terminal, OptionalActions::Now, &before)?;
+    let _ = writeln!(terminal);
+    match &line[..read?] {
+        [.., CTRL_C] | [] => std::process::exit(130),
+        line => Ok(String::from_utf8_lossy(line).trim_end_matches(['\r', '\n']).to_owned()),
+    }
 }
 
 /// What the variables of the environment name. An empty one names nothing.
@@ -68,6 +116,40 @@ impl Access {
         target.credentials = target.credentials.take().or_else(|| self.credentials.clone());
         let prefix = target.uri.path().trim_end_matches('/').to_owned();
         Ok((target, prefix))
+    }
+
+    /// Posts a body of this length to a route, once. Gives the text of a response with status 200.
+    pub(super) fn post(
+        &self,
+        (url, route): (&str, &str),
+        body: Option<(&mut dyn Read, u64)>,
+        silence_max: Duration,
+    ) -> Result<String> {
+        let (Target { endpoint, credentials, .. }, prefix) = self.target(url)?;
+        let (base, tls) = (format!("{endpoint}{prefix}"), self.tls.clone());
+        let client = Client::new(ClientSettings { tls, silence_max, ..ClientSettings::default() })?;
+        let mut request = client.post(&format!("{base}{route}")).attempts(1).timeout(silence_max);
+        if let Some((name, password)) = &credentials {
+            request = request.basic(name, password);
+        }
+        if let Some((reader, length)) = body {
+            request = request.header("Content-Type", "text/plain").stream(reader, Some(length));
+        }
+        let answer = request.send()?;
+        let (status, text) = (answer.status(), answer.text()?);
+        let advice = advice(status, credentials.is_some());
+        ensure!(status == 200, "{base} answered with status {status}: {}{advice}", text.trim());
+        Ok(text)
+    }
+
+    /// As [`Access::of`], with the credentials of the environment if no flag has any.
+    pub(super) fn with_defaults(given: &Given) -> Result<Access> {
+        let mut access = Access::of(given)?;
+        let user = Defaults::of(|name| std::env::var(name).ok()).user;
+        if let (None, Some(user)) = (&access.credentials, user) {
+            access.credentials = Some(credentials(Defaults::USER, &user)?);
+        }
+        Ok(access)
     }
 
     pub fn of(given: &Given) -> Result<Access> {

@@ -1,8 +1,8 @@
-//! The command line of the shell: which node, which credentials, and what to run. Pure functions.
+//! The command line of the shell: which node, which credentials, and what to run.
 
 use super::editor::KEYWORDS;
 use super::format::Mode;
-use crate::cli::access::Defaults;
+use crate::cli::access::{self, Defaults};
 use crate::cli::command::{Command, flag, switch};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::ParseError;
@@ -29,8 +29,8 @@ pub(crate) const COMMAND: Command = Command {
         flag("scheme", "http|https", "Its scheme (default http).").or(&["s"]),
         flag("prefix", "PREFIX", "The path before every request (default /).").or(&["P"]),
         flag("alternatives", "HOST:PORT,...", "Other nodes, for failover.").or(&["a"]),
-        flag("user", "NAME:PASSWORD", "Credentials. Prefer the variable RQLITE_USER, which other users of \
-            the machine cannot see.").or(&["u"]),
+        flag("user", "NAME[:PASSWORD]", "Credentials. A missing password is asked for. In scripts, prefer the \
+            variable RQLITE_USER, which other users of the machine cannot see.").or(&["u"]),
         flag("ca-cert", "FILE", "Trust this CA bundle instead of the system's.").or(&["c"]),
         flag("client-cert", "FILE", "The client certificate for mTLS. Needs -k.").or(&["d"]),
         flag("client-key", "FILE", "The private key of the client certificate.").or(&["k"]),
@@ -201,14 +201,8 @@ pub fn parse(
             nodes.push(address(other, &scheme)?);
         }
     }
-    let user = match user.or(defaults.user).filter(|user| !user.is_empty()) {
-        None => None,
-        Some(user) => {
-            let (name, password) =
-                user.split_once(':').context("the user is given as NAME:PASSWORD")?;
-            Some((name.to_owned(), password.to_owned()))
-        }
-    };
+    let user = user.or(defaults.user).filter(|user| !user.is_empty());
+    let user = user.map(|user| access::credentials("the user", &user)).transpose()?;
     ensure!(certificate.is_some() == key.is_some(), "a client's certificate needs both -d and -k");
     let files = certificate.map(PathBuf::from).zip(key.map(PathBuf::from));
     let certificate = files.map(|(certificate, key)| CertificateFiles { certificate, key });

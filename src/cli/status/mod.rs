@@ -4,7 +4,7 @@ mod fleet;
 mod report;
 mod survey;
 
-use super::access::{self, Access, CA_CERT, CERT, Defaults, INSECURE, KEY, USER};
+use super::access::{Access, CA_CERT, CERT, Defaults, INSECURE, KEY, USER};
 use super::command::{Command, Given, flag, switch};
 use anyhow::{Context, Result, bail};
 use ferrolite_base::config::command_line::{FAILED, print, say};
@@ -50,10 +50,7 @@ pub(super) fn options(given: &Given, default: Duration) -> Result<(String, Acces
         [url] => url.clone(),
         _ => bail!("too many arguments: {} takes one URL", given.command.name),
     };
-    let mut access = Access::of(given)?;
-    if let (None, Some(user)) = (&access.credentials, defaults.user) {
-        access.credentials = Some(access::credentials(Defaults::USER, &user)?);
-    }
+    let access = Access::with_defaults(given)?;
     let timeout = |text| {
         let ns = duration::parse_setting_ns(text).ok().and_then(|ns| u64::try_from(ns).ok());
         ns.filter(|ns| *ns > 0)
