@@ -8,6 +8,7 @@
 //! | `script` | cuts text into statements and dot commands |
 //! | `session` | runs them; `commands` has the dot commands, `import` loads files into tables, `watch` shows changes |
 //! | `transaction` | a transaction that is begun at the prompt |
+//! | `rebuild` | recognises a script's transaction that rebuilds a table |
 //! | `spelling` | `BEGIN WORK` and the like |
 //! | `nodes` | the node that is asked, and others if it goes away |
 //! | `results`, `format`, `sanitize` | results: how they arrive, and how they are printed |
@@ -25,6 +26,7 @@ mod nodes;
 mod ordered_object;
 mod output;
 mod pragmas;
+mod rebuild;
 mod results;
 mod sanitize;
 mod script;

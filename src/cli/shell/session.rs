@@ -8,6 +8,7 @@ use super::lost_state::{self, LostState};
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::output::Output;
 use super::pragmas::{self, Pragmas};
+use super::rebuild;
 use super::results::{self, Done, Failure, Results, SqlError, Value};
 use super::sanitize::harmless;
 use super::script::Input;
@@ -27,6 +28,7 @@ use std::fmt;
 use std::io::{self, Write};
 
 const TEXT_NOT_BEGUN: &str = "not run, because the transaction failed to begin";
+const TEXT_NOTHING_KEPT: &str = " (nothing of the transaction was kept)";
 
 /// A node takes no more statements in a request.
 const STATEMENTS_MAX: usize = 250_000;
@@ -406,6 +408,7 @@ impl Session {
         match self.transaction.take() {
             Some(statements) if is_commit => match statements.len() {
                 0 => Ok(()),
+                1..=STATEMENTS_MAX if self.would_cascade(&statements) => self.rebuild(&statements),
                 1..=STATEMENTS_MAX => self.send(&statements, true),
                 count => bail!(self.explain(
                     &format!(
@@ -444,6 +447,43 @@ impl Session {
         }
         self.transaction = Some(Vec::new());
         Ok(())
+    }
+
+    /// Whether these statements rebuild a table with foreign keys on. In one request, its DROP
+    /// TABLE would run the actions of the rows that refer to it.
+    fn would_cascade(&mut self, statements: &[(String, u64)]) -> bool {
+        let texts = || statements.iter().map(|(sql, _)| sql.as_str());
+        let switches_off = |sql| pragmas::assignment(sql) == Some((PragmaSetting::ForeignKeys, 0));
+        if !rebuild::is_among(texts()) || texts().any(switches_off) {
+            return false;
+        }
+        let answer = self.ask_in_transaction(&["PRAGMA foreign_keys", "ROLLBACK"], "level=none");
+        let rows = answer.and_then(transaction::accepted).and_then(|it| results::rows(it, false));
+        let are_off = rows.is_ok_and(|rows| rows == [[Value::Number("0".to_owned())]]);
+        !are_off && self.nodes.is_ferrolite()
+    }
+
+    /// Runs a script's transaction as one of the prompt, but keeps nothing after an error.
+    fn rebuild(&mut self, statements: &[(String, u64)]) -> Result<()> {
+        let Some(open) = Transaction::begin(&mut self.nodes, "BEGIN EXCLUSIVE", &self.pragmas)?
+        else {
+            return self.send(statements, true);
+        };
+        let (options, texts) = (self.options(), Vec::from_iter(statements.iter().map(|it| &*it.0)));
+        let answer = open.send(&mut self.nodes, &options, json(&texts));
+        let had_failed = std::mem::take(&mut self.has_failed);
+        self.open = Some(open);
+        let shown = self.show(answer, statements, false, TEXT_NOTHING_KEPT);
+        // If results could not be printed, an error may be among those that were not read.
+        let is_complete = shown.is_ok() && !self.has_failed && !self.has_ended;
+        self.has_failed |= had_failed;
+        match self.open.take() {
+            Some(open) if is_complete => open.commit(&mut self.nodes),
+            open => {
+                open.into_iter().for_each(|open| open.roll_back(&mut self.nodes));
+                shown
+            }
+        }
     }
 
     /// Runs a script's transaction that ends with ROLLBACK, if it has something to show.
@@ -514,7 +554,7 @@ impl Session {
             }
             answer => answer,
         };
-        let end = if is_transaction { " (nothing of the transaction was kept)" } else { "" };
+        let end = if is_transaction { TEXT_NOTHING_KEPT } else { "" };
         self.show(answer, statements, prelude.is_some(), end)
     }
 

@@ -341,7 +341,7 @@ fn a_damaged_dump_stores_nothing_and_names_the_cause() {
         ("", dump.replace("UTF8", "SJIS"), "make the dump in UTF-8"),
         (
             "",
-            "SET NAMES utf8;\nINSERT INTO t VALUES (1),\n(now());".into(),
+            "SET NAMES utf8;\nINSERT INTO t VALUES (1),\n(rand());".into(),
             "line 3: this INSERT holds more",
         ),
         (

@@ -297,3 +297,12 @@ fn a_dry_run_refuses_what_the_import_would() {
     // Two digits are one byte.
     place.import_dump("dry_run", copy("bytea", &format!("\\\\x{large}")).as_bytes());
 }
+
+#[test]
+fn a_seed_script_gets_the_current_time_and_its_defaults() {
+    let place = Place::new();
+    let script = "CREATE TABLE t (id serial PRIMARY KEY, a text DEFAULT 'x', at timestamp DEFAULT now());\n\
+                  INSERT INTO t VALUES (DEFAULT, 'y', current_timestamp), (DEFAULT, DEFAULT, DEFAULT);\n";
+    assert_notes(&place.import_dump("", script.as_bytes()), &["the current time"]);
+    assert_eq!(place.list("SELECT id, a, at = datetime(at) FROM t"), "1|y|1\n2|x|1\n");
+}

@@ -423,3 +423,62 @@ fn a_user_may_do_what_the_permissions_say() {
         );
     }
 }
+
+#[test]
+fn a_rebuild_keeps_the_child_rows_as_at_the_prompt() {
+    let place = Place::with_flags(&["-fk"]);
+    place.node.execute(
+        r#"["CREATE TABLE orders(id INTEGER PRIMARY KEY, note)", "INSERT INTO orders VALUES(1, 'a'), (2, 'b')",
+            "CREATE TABLE items(o REFERENCES orders ON DELETE CASCADE)", "INSERT INTO items VALUES(1), (2), (2)"]"#,
+    );
+    let rebuild = |rows: &str, more: &str| {
+        let script = format!(
+            "BEGIN;\nCREATE TABLE fresh(id INTEGER PRIMARY KEY, note NOT NULL);\nINSERT INTO fresh SELECT * FROM {rows};\n\
+             DROP TABLE orders;\nALTER TABLE fresh RENAME TO orders;\n{more}\nCOMMIT;\n"
+        );
+        place.shell(&[], &script)
+    };
+    let is_rebuilt = || {
+        place.node.number("SELECT sql LIKE '%NOT NULL%' FROM sqlite_schema WHERE name = 'orders'")
+    };
+    for (rows, more, error) in
+        [("orders WHERE id = 1", "", "no parent"), ("orders", "DELETE FROM nothing;", "line 6")]
+    {
+        let outcome = rebuild(rows, more);
+        assert!(outcome.status == 1 && outcome.errors.contains(error), "{}", outcome.errors);
+        assert_eq!(is_rebuilt(), 0);
+    }
+    assert_eq!(rebuild("orders", "SELECT 'done';").out.matches("done").count(), 2);
+    assert_eq!((is_rebuilt(), place.node.number("SELECT count(*) FROM items")), (1, 3));
+    place.print(&[], "BEGIN;\nDROP TABLE orders;\nCOMMIT;\n");
+    assert_eq!(place.node.number("SELECT count(*) FROM items"), 0);
+}
+
+#[test]
+fn an_alteration_does_not_print_the_query_that_checks_it() {
+    let script = "CREATE TABLE t(a);\nALTER TABLE t ALTER COLUMN a SET NOT NULL;\nALTER TABLE t ADD CONSTRAINT c CHECK(a > 0);\n";
+    assert_eq!(Place::new().print(&["-csv"], script), "");
+}
+
+#[test]
+fn every_command_asks_for_a_missing_password() {
+    let place = Place::with_auth(
+        r#"[{"username": "*", "perms": ["ready"]}, {"username": "bob", "password": "s3: cret", "perms": ["all"]}]"#,
+    );
+    let url = place.url();
+    for (words, answer) in [
+        (&["shell", "-u", "bob", &url, "SELECT 6 * 7"][..], "42"),
+        (&["status", "-u", "bob", &url], "leader"),
+        (&["backup-now", "-user", "bob", &url], "-auto-backup"),
+    ] {
+        let mut command = place.command(Path::new(env!("CARGO_BIN_EXE_ferrolite")));
+        let mut terminal = super::terminal::Terminal::start(command.args(words), 100);
+        terminal.see("Password for bob: ");
+        terminal.keys("s3: cret\n");
+        assert!(!terminal.see(answer).contains("cret"));
+        let mut terminal = super::terminal::Terminal::start(&mut command, 100);
+        terminal.see("Password for bob: ");
+        terminal.keys("s\x03");
+        assert_eq!(terminal.end(), Some(130));
+    }
+}
