@@ -9,6 +9,7 @@ use ferrolite_services::backup::continuous::catalog::Moment;
 use ferrolite_services::backup::continuous::{RestoreOptions, Wanted, parse_cluster, restore};
 use raft::Index;
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(super) const CLUSTER: Flag =
     flag("cluster", "ID", "Which cluster, if the source has backups of several.");
@@ -48,8 +49,8 @@ pub(crate) const COMMAND: Command = Command {
         flag(
             "to-time",
             "TIME",
-            "The state at this time by the leader's clock, such as 2026-12-18T17:05:00Z. Without a \
-             time zone, it is local time.",
+            "The state at this time by the leader's clock, such as 2026-12-18T17:05:00Z, 20m or \
+             \"20 minutes ago\". Without a time zone, it is local time.",
         ),
         flag("to-index", "N", "The state at log index N."),
         CLUSTER,
@@ -90,6 +91,15 @@ pub(super) fn advise_on_owner(dir: &Path) {
     }
 }
 
+/// The time that a flag names, in microseconds since 1970.
+pub(super) fn moment_us(flag: &str, text: &str) -> Result<i64> {
+    let now_us = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros() as i64;
+    let time_us = time::parse_us(text).or_else(|| Some(now_us - time::parse_ago_us(text)?));
+    time_us.with_context(|| {
+        format!("-{flag} must be a time such as 2026-12-18T17:05:00Z, 20m or \"20 minutes ago\", not {text:?}")
+    })
+}
+
 /// The options, and the `N` operands, of which the first is the source.
 pub(super) fn options<'a, const N: usize>(
     given: &'a Given,
@@ -108,9 +118,7 @@ pub(super) fn options<'a, const N: usize>(
     let moments = given.line.flags.iter().filter(|(name, _)| name.starts_with("to-")).count();
     wanted.moment = match (given.value("to-time"), given.value("to-index")) {
         _ if moments > 1 => bail!("give only one -to-time or -to-index"),
-        (Some(text), _) => Moment::Time(time::parse_us(text).with_context(|| {
-            format!("-to-time must be a time such as 2026-12-18T17:05:00Z, not {text:?}")
-        })?),
+        (Some(text), _) => Moment::Time(moment_us("to-time", text)?),
         (_, Some(text)) => {
             let wrong = || format!("-to-index must be a log index, not {text:?}");
             Moment::Index(Index(text.parse().ok().with_context(wrong)?))

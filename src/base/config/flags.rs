@@ -182,12 +182,14 @@ pub const ROWS: &[Row] = &[
         "Path of the JSON file that names users, passwords or their hashes (see ferrolite hash-password), and permissions. \
         It is reloaded when it changes. Empty: no authentication.").takes(FILE).common(),
     row("auto-backup", Text(""), Services, Active,
-        "Path of the JSON file that configures periodic or continuous backups (point-in-time recovery): destination, interval, retention.")
+        "Path of the JSON file that configures periodic or continuous backups (point-in-time recovery): destination, interval, retention. \
+        A URL such as file:///var/backups/app or s3://bucket/path?keep=30d gives continuous backups without a file.")
         .takes(FILE).common(),
     row("auto-optimize-int", Duration(24 * HOUR), Sqlite, Active,
         "Time between automatic runs of PRAGMA optimize; 0 turns them off."),
     row("auto-restore", Text(""), Services, Active,
-        "Path of the JSON file that names the backup with which a new cluster begins. Nodes that have data ignore it.").takes(FILE),
+        "Path of the JSON file that names the backup with which a new cluster begins, or a URL as for -auto-backup. \
+        Nodes that have data ignore it.").takes(FILE),
     row("auto-vacuum-int", Duration(0), Sqlite, Active,
         "Time between automatic runs of VACUUM; 0 turns them off."),
     row("bootstrap-expect", Int(0), Cluster, Active,

@@ -1,8 +1,8 @@
 //! Times as text: RFC 3339 with up to nine digits, and the form of log lines; and the calendar that
 //! other modules share. These functions read the time zone of the machine, but never the clock.
 
-use jiff::SignedDuration;
 use jiff::civil::{DateTime, Time};
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const DAY_S: i64 = 86_400;
@@ -71,6 +71,13 @@ pub fn parse_us(text: &str) -> Option<i64> {
         _ => return None,
     };
     Some((local_s - offset_s) * 1_000_000 + i64::from(local.subsec_nanosecond() / 1000))
+}
+
+/// Reads how long ago something was, in microseconds: `20m`, `1h30m` or `20 minutes ago`.
+pub fn parse_ago_us(text: &str) -> Option<i64> {
+    let span: Span = text.trim().parse().ok().filter(|_| !text.starts_with('+'))?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    duration.as_micros().abs().try_into().ok()
 }
 
 fn rfc3339((time, offset_s): (DateTime, i64), digits: Digits) -> String {

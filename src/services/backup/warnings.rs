@@ -44,7 +44,8 @@ pub fn find(backup: Option<&str>, restore: Option<&str>, data_dir: &Path) -> Vec
 
 /// What a file loses to variables without a value, or leaves unused of the environment.
 pub fn of_destination(file: &Path) -> Vec<String> {
-    let text = read_text(file).unwrap_or_default();
+    let of_url = file.to_str().and_then(Location::configuration_of_url).and_then(Result::ok);
+    let text = of_url.or_else(|| read_text(file).ok()).unwrap_or_default();
     let mut warnings = omitted(&text, |name| std::env::var(name).ok());
     let location = parse_keys(&expand_env(&text)).and_then(|keys| Location::from_keys(&keys));
     warnings.extend(location.iter().flat_map(Location::unused_credentials));

@@ -81,12 +81,17 @@ struct RestoreKeys {
     timeout: Option<Time>,
 }
 
-/// Reads the file of the flag `-FLAG`, and puts the values of variables into its text.
+/// Reads the file of the flag `-FLAG`, and puts the values of variables into its text. A URL stands
+/// for a file too.
 pub(crate) fn read_file<T>(
     flag: &str,
     path: &Path,
     parse: impl FnOnce(&str) -> Result<T, SettingsError>,
 ) -> Result<T, SettingsError> {
+    if let Some(text) = path.to_str().and_then(Location::configuration_of_url) {
+        let parsed = text.and_then(|text| parse(&text));
+        return parsed.map_err(|error| SettingsError::within(format!("invalid {flag} URL"), error));
+    }
     let failed = |verb| format!("failed to {verb} {flag} file: {}", path.display());
     let text = read_text(path).map_err(|error| SettingsError::within(failed("read"), error))?;
     let parsed = expand_strictly(&text).and_then(|text| parse(&text));

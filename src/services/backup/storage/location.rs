@@ -76,6 +76,8 @@ impl Location {
     /// - `gs://bucket/path?endpoint=URL&credentials=FILE`
     /// - the path of a configuration file. Variables of the environment are replaced in it.
     ///
+    /// A URL may have the parameters `keep` and `lag` of `-auto-backup`, which mean nothing here.
+    ///
     /// # Errors
     /// What is wrong, without any value that may be secret.
     pub fn from_text(text: &str) -> Result<Location, String> {
@@ -86,12 +88,25 @@ impl Location {
             location.map_err(|error| SettingsError::within(text, error))
         };
         Ok(match text.split_once("://") {
-            Some(("file", path)) => from_path(path)?,
-            Some((scheme @ ("s3" | "gs"), rest)) => from_url(scheme, rest)?,
+            // A question mark may be part of the path.
+            Some(("file", path)) => match keys_of_url("file", path) {
+                Ok(_) => from_path(path.split('?').next().unwrap_or(path))?,
+                Err(_) => from_path(path)?,
+            },
+            Some((scheme @ ("s3" | "gs"), rest)) => {
+                Location::from_keys(&keys_of_url(scheme, rest)?)?
+            }
             Some((scheme, _)) => return Err(format!("{scheme}:// is not a supported storage")),
             None if Location::is_configuration(text) => from_file()?,
             None => from_path(text)?,
         })
+    }
+
+    /// The configuration of continuous backups that a URL stands for. `None`: it is no URL.
+    pub(crate) fn configuration_of_url(text: &str) -> Option<Result<String, SettingsError>> {
+        let (scheme, rest) =
+            text.split_once("://").filter(|it| ["file", "s3", "gs"].contains(&it.0))?;
+        Some(keys_of_url(scheme, rest).map(|keys| Value::Object(keys).to_string()))
     }
 
     /// Whether this names a configuration file. A mounted secret often has no suffix, but no kind
@@ -278,16 +293,21 @@ fn from_gcs_keys(sub: GcsKeys) -> Result<Location, SettingsError> {
     Ok(Location { service: Service::Gcs(settings), path: sub.name.trim_matches('/').to_owned() })
 }
 
-/// `rest`: what follows `s3://` or `gs://`.
-fn from_url(scheme: &str, rest: &str) -> Result<Location, SettingsError> {
+/// `rest`: what follows `file://`, `s3://` or `gs://`.
+fn keys_of_url(scheme: &str, rest: &str) -> Result<Object, SettingsError> {
     let invalid = |reason| Err(SettingsError::Invalid(reason));
     let (bucket_and_path, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (bucket, path) = bucket_and_path.split_once('/').unwrap_or((bucket_and_path, ""));
     if bucket.contains('@') || bucket.contains(':') && path.contains('@') {
         return invalid(format!("{scheme}:// takes no credentials before the bucket"));
     }
-    let path_key = if scheme == "s3" { "path" } else { "name" };
-    let mut sub = json!({"bucket": bucket, path_key: path});
+    let (kind, mut sub) = match scheme {
+        "file" => ("file", json!({"dir": bucket_and_path})),
+        "s3" => ("s3", json!({"bucket": bucket, "path": path})),
+        _ => ("gcs", json!({"bucket": bucket, "name": path})),
+    };
+    let mut keys =
+        Object::from_iter([("type".into(), kind.into()), ("continuous".into(), true.into())]);
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
         let value = percent::decode(value, false).ok();
@@ -295,7 +315,8 @@ fn from_url(scheme: &str, rest: &str) -> Result<Location, SettingsError> {
             return invalid(format!("{name:?} is not percent-encoded"));
         };
         match (scheme, name) {
-            (_, "endpoint") | ("s3", "region") => sub[name] = value.into(),
+            (_, "keep" | "lag") => drop(keys.insert(name.to_owned(), value.into())),
+            ("s3" | "gs", "endpoint") | ("s3", "region") => sub[name] = value.into(),
             ("s3", "path_style") => sub["force_path_style"] = (value != "false").into(),
             ("gs", "credentials") if !value.is_empty() => sub["credentials_path"] = value.into(),
             ("gs", "credentials") => return invalid(format!("{name:?} names no file")),
@@ -306,7 +327,8 @@ fn from_url(scheme: &str, rest: &str) -> Result<Location, SettingsError> {
     if scheme == "s3" && sub["force_path_style"].is_null() {
         sub["force_path_style"] = sub["endpoint"].is_string().into();
     }
-    if scheme == "s3" { from_s3_keys(read_sub(&sub)?) } else { from_gcs_keys(read_sub(&sub)?) }
+    keys.insert("sub".into(), sub);
+    Ok(keys)
 }
 
 #[cfg(test)]
