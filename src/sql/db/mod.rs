@@ -16,6 +16,7 @@
 //! | `own_table` | the reserved table: the applied entry, and how the table is hidden from clients |
 //! | [`backup`], [`load`] | the database as a file for clients, out and in |
 //! | `transfer` | the database as a snapshot for another node, out and in |
+//! | [`undo`] | the SQL that takes back the difference between two states |
 //! | `checksums` | finds pages that the disk has damaged |
 //! | [`hash`], `digest`, [`dump`] | comparing the databases of nodes |
 //! | [`tables`] | sets of tables, and when they were last written |
@@ -62,6 +63,7 @@ mod table_info;
 pub mod tables;
 pub mod tokens;
 pub mod transfer;
+pub mod undo;
 pub mod version;
 mod wal_damage;
 mod writer;

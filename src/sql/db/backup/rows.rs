@@ -5,8 +5,7 @@
 //! choose another one: clients may use it to identify rows, and a full-text index may refer to it.
 
 use super::{BUFFER_BYTES, MayGoOn};
-use crate::command::ValueRef;
-use crate::db::quote::identifier;
+use crate::db::quote::{Literals, identifier};
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use crate::db::table_info;
 use std::io::{self, BufWriter, Write};
@@ -26,8 +25,7 @@ pub(super) struct Rows<'a, 'o> {
     pub out: BufWriter<&'o mut (dyn Write + 'o)>,
     connection: &'a Connection,
     may_go_on: &'a MayGoOn,
-    /// Gives SQLite's own text for a floating-point number.
-    real: PreparedStatement,
+    literals: Literals,
 }
 
 /// The first part of the INSERT statements for a table.
@@ -44,8 +42,14 @@ impl<'a, 'o> Rows<'a, 'o> {
         may_go_on: &'a MayGoOn,
         out: &'o mut (dyn Write + 'o),
     ) -> Result<Rows<'a, 'o>, SqliteError> {
-        let real = connection.prepare_internal("SELECT quote(?1)")?;
-        Ok(Rows { out: BufWriter::with_capacity(BUFFER_BYTES, out), connection, may_go_on, real })
+        // A NUL would end the string, and sqlite3 omits a CR at the end of a line.
+        let literals = Literals::new(connection, b"\0\r")?;
+        Ok(Rows {
+            out: BufWriter::with_capacity(BUFFER_BYTES, out),
+            connection,
+            may_go_on,
+            literals,
+        })
     }
 
     /// Writes all rows of a table.
@@ -144,62 +148,8 @@ impl<'a, 'o> Rows<'a, 'o> {
             if column > first {
                 self.out.write_all(b",")?;
             }
-            self.value(row.column(column))?;
+            self.literals.write(&mut self.out, row.column(column))?;
         }
         self.out.write_all(b");\n")
-    }
-
-    /// Writes a value as `quote()` does, except for text that a SQL string cannot contain.
-    fn value(&mut self, value: ValueRef<'_>) -> io::Result<()> {
-        match value {
-            ValueRef::Null => self.out.write_all(b"NULL"),
-            ValueRef::Integer(i) => self.out.write_all(itoa::Buffer::new().format(i).as_bytes()),
-            // `quote()` omits this sign.
-            ValueRef::Real(r) if r == 0.0 && r.is_sign_negative() => self.out.write_all(b"-0.0"),
-            ValueRef::Real(_) => {
-                let quoted = self.real.bind(1, value).and_then(|()| self.real.step());
-                quoted.map_err(|error| io::Error::other(format!("writing a number: {error}")))?;
-                self.out.write_all(self.real.column_bytes(0))?;
-                self.real.reset();
-                Ok(())
-            }
-            // A NUL would end the string, sqlite3 omits a CR at the end of a line, and the body of
-            // a request must be UTF-8.
-            ValueRef::Text(bytes)
-                if memchr::memchr2(0, b'\r', bytes).is_some()
-                    || std::str::from_utf8(bytes).is_err() =>
-            {
-                self.out.write_all(b"CAST(")?;
-                self.blob(bytes)?;
-                self.out.write_all(b" AS TEXT)")
-            }
-            ValueRef::Text(bytes) => {
-                self.out.write_all(b"'")?;
-                for (number, piece) in bytes.split(|byte| *byte == b'\'').enumerate() {
-                    if number > 0 {
-                        self.out.write_all(b"''")?;
-                    }
-                    self.out.write_all(piece)?;
-                }
-                self.out.write_all(b"'")
-            }
-            ValueRef::Blob(bytes) => self.blob(bytes),
-        }
-    }
-
-    fn blob(&mut self, bytes: &[u8]) -> io::Result<()> {
-        const DIGITS: [u8; 16] = *b"0123456789ABCDEF";
-        self.out.write_all(b"X'")?;
-        for piece in bytes.chunks(512) {
-            let mut hex = [0; 1024];
-            for (byte, digits) in piece.iter().zip(hex.chunks_exact_mut(2)) {
-                digits.copy_from_slice(&[
-                    DIGITS[usize::from(byte >> 4)],
-                    DIGITS[usize::from(byte & 15)],
-                ]);
-            }
-            self.out.write_all(&hex[..2 * piece.len()])?;
-        }
-        self.out.write_all(b"'")
     }
 }
