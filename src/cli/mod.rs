@@ -12,11 +12,13 @@ pub(crate) mod hash_password;
 mod help;
 pub(crate) mod import;
 mod key;
+mod log;
 mod recover;
 pub(crate) mod restore;
 mod serve;
 pub mod shell;
 mod status;
+mod undo;
 pub(crate) mod verify;
 
 use anyhow::{Result, anyhow};
@@ -32,6 +34,8 @@ const COMMANDS: &[Command] = &[
     shell::COMMAND,
     status::COMMAND,
     restore::COMMAND,
+    log::COMMAND,
+    undo::COMMAND,
     recover::COMMAND,
     backups::COMMAND,
     backup_now::COMMAND,

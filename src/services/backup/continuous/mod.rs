@@ -4,7 +4,7 @@
 //! entries of the log after it give exactly the database that every node had at any later moment.
 //!
 //! - [`Archive`] starts the thread that sends both to a destination (`backup::storage`).
-//! - `list`, `verify` and `restore` do the work of the commands that read from there.
+//! - `list`, `verify`, `restore`, `log_listing` and `undo` serve the commands of those names.
 //!
 //! Reading order: `name` (what lies at the destination), `segment` and `base` (the objects),
 //! `archiver` (how they get there), `audit` and `idle_watch` (whether they stay), `inventory` and
@@ -29,6 +29,7 @@ mod forks;
 mod idle_watch;
 mod inventory;
 mod list;
+mod log_listing;
 mod move_history;
 mod name;
 mod output;
@@ -47,6 +48,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod undo;
 mod unpack;
 mod verify;
 
@@ -60,13 +62,16 @@ pub use data_dir::refusal;
 pub use fingerprint::History;
 pub use inventory::Wanted;
 pub use list::list;
+pub use log_listing::{ArchiveEnd, Logged, read_log};
 pub use move_history::set_aside;
 pub(crate) use name::SegmentName;
 pub use name::parse_cluster;
 pub use output::Output;
+pub use progress::Meter;
 pub use restore::{RestoreOptions, restore};
 pub(crate) use segment::{OBJECT_BYTES_MAX as SEGMENT_BYTES_MAX, Segment};
 pub(crate) use settings::Settings;
+pub use undo::{Undo, undo};
 pub use verify::verify;
 
 #[doc(hidden)]

@@ -37,6 +37,12 @@ impl Output {
         self.add("notes", text);
     }
 
+    /// The notes that a JSON report has gathered.
+    pub(super) fn into_notes(self) -> Vec<String> {
+        let notes = self.0.map(|report| report.into_inner()["notes"].take());
+        notes.and_then(|notes| serde_json::from_value(notes).ok()).unwrap_or_default()
+    }
+
     /// An object is damaged or missing.
     pub(super) fn problem(&self, text: impl Display) {
         self.add("problems", text);

@@ -1,6 +1,8 @@
 //! The progress that the commands show while they work.
 
+use crate::text::escape_controls;
 use crate::text::size::friendly;
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -16,21 +18,25 @@ pub struct Meter {
 
 impl Meter {
     pub fn new(all: u64) -> Meter {
-        Meter { all, done: 0, shown: None, is_watched: io::stdout().is_terminal() }
+        Meter { all, done: 0, shown: None, is_watched: io::stderr().is_terminal() }
     }
 
     pub fn add(&mut self, bytes: u64) {
         self.done += bytes;
+        let (done, all) = (self.done, self.all);
+        let percent = (done * 100 / all.max(1)).min(100);
+        self.show(format_args!("{percent:3} %  {} of {}", friendly(done), friendly(all)));
+    }
+
+    pub fn show(&mut self, text: impl Display) {
         if self.is_watched && self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS_INTERVAL) {
             self.shown = Some(Instant::now());
-            let percent = (self.done * 100 / self.all.max(1)).min(100);
-            let (done, all) = (friendly(self.done), friendly(self.all));
-            self.write(&format!("{percent:3} %  {done} of {all}"));
+            self.write(&escape_controls(&text.to_string(), &[]));
         }
     }
 
     fn write(&self, text: &str) {
-        let mut out = io::stdout().lock();
+        let mut out = io::stderr().lock();
         // Clears what was on the line.
         let _ = write!(out, "\r\x1b[K{text}").and_then(|()| out.flush());
     }

@@ -1,0 +1,145 @@
+//! `ferrolite log`: lists the writes in continuous backups.
+
+use super::command::{Command, Given, flag, switch};
+use super::restore::{CLUSTER, HISTORY, IDENTITY, SOURCE, moment_us, options};
+use ferrolite_base::command::{Parameter, Statement, Value};
+use ferrolite_base::config::command_line::print;
+use ferrolite_base::telemetry::logging::complain;
+use ferrolite_base::text::{escape_controls, time};
+use ferrolite_services::backup::continuous::{Logged, read_log};
+use ferrolite_sql::db::quote::literal;
+use serde_json::json;
+use std::fmt::Write;
+use std::ops::ControlFlow;
+
+/// The text shows so many statements of an entry, and so many characters of each.
+const STATEMENTS_MAX: usize = 10;
+const CHARS_MAX: usize = 500;
+
+pub(super) const COMMAND: Command = Command {
+    summary: "list the statements in continuous backups",
+    operands: "<source>",
+    about: "Lists the writes in continuous backups, each with its log index, time and SQL.",
+    examples: &[("Find a wrong statement", "-since 20m -match orders file:///var/backups/shop")],
+    flags: &[
+        flag("since", "TIME", "Only writes since this time, such as 20m or 2026-12-18T17:05:00Z."),
+        flag(
+            "match",
+            "TEXT",
+            "Only writes with this text in their SQL or parameters, in any case.",
+        ),
+        switch("json", "Print JSON, with all statements of each write in full."),
+        CLUSTER,
+        HISTORY,
+        IDENTITY,
+    ],
+    notes: &[
+        SOURCE,
+        "Statements that have failed are listed too. -match does not see what cascades and \
+         triggers have changed. ferrolite undo takes a write back.",
+    ],
+    ..Command::new("log", main)
+};
+
+fn main(given: &Given) -> i32 {
+    let since_us = given.value("since").map_or(Ok(i64::MIN), |text| moment_us("since", text));
+    let options = since_us.and_then(|since_us| Ok((options(given)?, since_us)));
+    given.run(options, |((source, [_]), since_us)| {
+        let (wanted, is_json) =
+            (given.value("match").unwrap_or("").to_lowercase(), given.has("json"));
+        let (mut count, mut status) = (0, 0);
+        let mut visit = |logged: Logged| {
+            if !logged.statements.iter().any(|it| matches(it, &wanted)) {
+                return ControlFlow::Continue(());
+            }
+            let separator = if count == 0 { "{\"entries\": [\n" } else { ",\n" };
+            count += 1;
+            status = print(&match is_json {
+                true => format!("{separator}{}", as_json(&logged)),
+                false => as_text(&logged, &wanted) + "\n",
+            });
+            if status == 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        let end = read_log(&source, since_us, &|line| complain(line), &mut visit)?;
+        let (index, time) = (end.index, time::utc_us(end.time_us));
+        if is_json {
+            let (beginning, end) = (
+                if count == 0 { "{\"entries\": [" } else { "\n" },
+                json!({"index": index, "time": time}),
+            );
+            return Ok(print(&format!("{beginning}], \"end\": {end}}}\n")));
+        }
+        let none = if count == 0 { "No write was found. " } else { "" };
+        complain(format_args!("{none}The archive ends with entry {index} of {time}."));
+        Ok(status)
+    })
+}
+
+fn matches(statement: &Statement, wanted: &str) -> bool {
+    let mut texts = statement.parameters.iter().map(|it| as_literal(&it.value));
+    let has = |text: &str| text.to_lowercase().contains(wanted);
+    wanted.is_empty() || has(&statement.sql) || texts.any(|text| has(&text.replace("''", "'")))
+}
+
+/// A line for each statement that has the `wanted` text.
+pub(super) fn as_text(logged: &Logged, wanted: &str) -> String {
+    let (index, time) = (logged.index, time::utc_us(logged.time_us / 1000 * 1000));
+    let head =
+        format!("{index}  {time:24}  {}", if logged.is_cancelled { "(cancelled) " } else { "" });
+    let shown = logged.statements.iter().filter(|it| matches(it, wanted)).take(STATEMENTS_MAX);
+    let mut lines = Vec::from_iter(shown.map(|statement| {
+        let words = Vec::from_iter(statement.sql.split_whitespace());
+        let value = |it: &Parameter| {
+            it.name.iter().map(|name| format!("{name}=")).collect::<String>()
+                + &as_literal(&it.value)
+        };
+        let values = Vec::from_iter(statement.parameters.iter().map(value)).join(", ");
+        let values = if values.is_empty() { values } else { format!("  [{}]", shortened(&values)) };
+        format!("{head}{}{values}", shortened(&words.join(" ")))
+    }));
+    let more = logged.statements.len() - lines.len();
+    lines.extend((more > 0).then(|| format!("{head}-- and {more} more in this entry")));
+    lines.join("\n")
+}
+
+fn shortened(text: &str) -> String {
+    let end = text.char_indices().nth(CHARS_MAX).map_or(text.len(), |(at, _)| at);
+    escape_controls(&text[..end], &[]).into_owned() + if end < text.len() { " ..." } else { "" }
+}
+
+fn as_literal(value: &Value) -> String {
+    match value {
+        Value::Null => "NULL".to_owned(),
+        Value::Integer(number) => number.to_string(),
+        Value::Real(number) => format!("{number:?}"),
+        Value::Text(bytes) => literal(&String::from_utf8_lossy(bytes)),
+        Value::Blob(bytes) => {
+            let digits = bytes.iter().fold(String::new(), |mut digits, byte| {
+                let _ = write!(digits, "{byte:02X}");
+                digits
+            });
+            format!("X'{digits}'")
+        }
+    }
+}
+
+/// Parameters have the form of a request.
+fn as_json(logged: &Logged) -> serde_json::Value {
+    let parameter = |Parameter { name, value }: &Parameter| {
+        let value = match value {
+            Value::Null => json!(null),
+            Value::Integer(number) => json!(number),
+            Value::Real(number) => json!(number),
+            Value::Text(bytes) => json!(String::from_utf8_lossy(bytes)),
+            Value::Blob(bytes) => json!(bytes),
+        };
+        name.as_ref().map_or(value.clone(), |name| json!({name: value}))
+    };
+    let statement = |it: &Statement| json!({"sql": it.sql, "parameters": Vec::from_iter(it.parameters.iter().map(parameter))});
+    json!({
+        "index": logged.index,
+        "time": time::utc_us(logged.time_us),
+        "cancelled": logged.is_cancelled,
+        "statements": Vec::from_iter(logged.statements.iter().map(statement)),
+    })
+}

@@ -1,0 +1,173 @@
+//! Reads the statements in the archived log, for `ferrolite log`. It replays nothing, so it cannot
+//! tell what they have changed, or whether they have failed.
+
+use super::catalog::{Backups, Moment, Segment};
+use super::inventory::{Choice, Inventory, Wanted};
+use super::output::Output;
+use super::restore::{RestoreOptions, find_with};
+use super::segment::{OBJECT_BYTES_MAX, Stored, time_after};
+use crate::backup::destination::RestoreError;
+use crate::backup::error::BackupError::{self, Failed};
+use crate::command::{Action, Command, Statement};
+use crate::text::size::friendly;
+use raft::{ClusterId, EntryKind, Index};
+use std::ops::{ControlFlow, RangeInclusive};
+
+/// A log entry that writes.
+pub struct Logged {
+    pub index: u64,
+    pub time_us: i64,
+    pub statements: Vec<Statement>,
+    /// The leader has cancelled or refused one of its statements, or the nodes have skipped it.
+    pub is_cancelled: bool,
+}
+
+/// The last entry in the archive.
+#[derive(Clone, Copy)]
+pub struct ArchiveEnd {
+    pub index: u64,
+    pub time_us: i64,
+}
+
+/// The continuous backups of one history.
+pub(super) struct Archived {
+    pub inventory: Inventory,
+    pub cluster: ClusterId,
+    pub backups: Backups,
+}
+
+impl Archived {
+    /// Finds those of the newest cluster, unless the options name another.
+    pub fn find(options: &RestoreOptions, report: &dyn Fn(&str)) -> Result<Archived, BackupError> {
+        let notes = Output::new(true);
+        let inventory = find_with(options, &notes);
+        notes.into_notes().iter().for_each(|note| report(note));
+        let inventory = inventory?;
+        let none = || {
+            let location = &inventory.location;
+            Failed(format!("{location} has no continuous backups, and only those hold the log"))
+        };
+        if inventory.catalog.clusters.is_empty() {
+            return Err(none());
+        }
+        // Unlike the newest state, a time never chooses a periodic backup.
+        let wanted = Wanted { moment: Moment::Time(i64::MAX), ..options.wanted.clone() };
+        let Choice::Continuous(cluster, history) = inventory.choose(&wanted)? else {
+            return Err(none());
+        };
+        let backups =
+            history.or(inventory.catalog.clusters.get(&cluster)).ok_or_else(none)?.clone();
+        Ok(Archived { inventory, cluster, backups })
+    }
+
+    pub fn end(&self) -> ArchiveEnd {
+        let bases = self.backups.bases.iter().map(|it| (it.name.applied, it.name.time_us));
+        let segments = self.backups.segments.iter().map(|it| (it.name.last, it.name.to_us));
+        let (last, time_us) = bases.chain(segments).max().unwrap_or_default();
+        ArchiveEnd { index: last.index.0, time_us }
+    }
+
+    /// Segments overlap, and a recovery may have abandoned the end of one. So this goes back from
+    /// the last entry, and gives each segment with the first index that a later one has.
+    fn segments(&self) -> Vec<(&Segment, Index)> {
+        let mut all = Vec::from_iter(&self.backups.segments);
+        all.sort_by_key(|it| std::cmp::Reverse(it.name.last));
+        let (mut chosen, mut end) = (Vec::new(), Index(u64::MAX));
+        for segment in all {
+            if segment.name.first() < end {
+                chosen.push((segment, std::mem::replace(&mut end, segment.name.first())));
+            }
+        }
+        chosen.reverse();
+        chosen
+    }
+
+    /// Visits the writes with these indexes that are not older than `since_us`, in log order.
+    pub fn read(
+        &self,
+        indexes: &RangeInclusive<u64>,
+        since_us: i64,
+        report: &dyn Fn(&str),
+        visit: &mut dyn FnMut(Logged) -> ControlFlow<()>,
+    ) -> Result<(), RestoreError> {
+        let (destination, mut next) = (&self.inventory.destination, None);
+        for (Segment { name, .. }, end) in self.segments() {
+            if name.from_us.max(name.to_us) < since_us
+                || name.last.index.0 < *indexes.start()
+                || name.first().0 > *indexes.end()
+            {
+                continue;
+            }
+            if let Some(next) = next.replace(name.last.index.next()).filter(|it| *it < name.first())
+            {
+                report(&format!(
+                    "Warning: the archive has no entries from {next} to {}.",
+                    name.before.index
+                ));
+            }
+            let object = destination.read(&name.text(), OBJECT_BYTES_MAX)?;
+            let segment = Stored::open(name, object)?.decrypt(&destination.keys)?;
+            let mut time_us = name.from_us;
+            for entry in segment.entries()? {
+                let (entry, head) = (entry?, &segment.head);
+                let index = entry.id.index;
+                time_us = time_after(time_us, &entry);
+                if entry.kind != EntryKind::Command
+                    || index >= end
+                    || time_us < since_us
+                    || !indexes.contains(&index.0)
+                {
+                    continue;
+                }
+                let statements = match Command::decode(&entry.payload) {
+                    Ok(command) => statements_of(command.action),
+                    Err(error) => comment(&format!("this release cannot read the entry: {error}")),
+                };
+                let is_cancelled = head.skipped.contains(&entry.id)
+                    || head.cancelled.iter().any(|it| it.statement.entry == index);
+                let logged = Logged { index: index.0, time_us, statements, is_cancelled };
+                if !logged.statements.is_empty() && visit(logged).is_break() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Visits the writes since a time, and tells where the archive ends. `report` takes warnings.
+pub fn read_log(
+    options: &RestoreOptions,
+    since_us: i64,
+    report: &dyn Fn(&str),
+    visit: &mut dyn FnMut(Logged) -> ControlFlow<()>,
+) -> Result<ArchiveEnd, BackupError> {
+    let archived = Archived::find(options, report)?;
+    archived.read(&(0..=u64::MAX), since_us, report, visit)?;
+    Ok(archived.end())
+}
+
+fn comment(text: &str) -> Vec<Statement> {
+    vec![Statement { sql: format!("-- {text}"), parameters: Vec::new() }]
+}
+
+fn statements_of(action: Action) -> Vec<Statement> {
+    match action {
+        Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
+            request.statements
+        }
+        Action::Batch(batch) => batch.steps.into_iter().map(|step| step.statement).collect(),
+        Action::Commit(commit) => {
+            let writes = commit.steps.into_iter().filter(|step| !step.is_read);
+            writes.map(|step| step.statement).collect()
+        }
+        Action::LoadScript(script) => {
+            comment(&format!("a load of {} of SQL", friendly(script.parts.bytes)))
+        }
+        Action::LoadCommit(load) => {
+            comment(&format!("a load of a database of {}", friendly(load.bytes)))
+        }
+        Action::Vacuum => comment("the scheduled VACUUM"),
+        _ => Vec::new(),
+    }
+}
