@@ -34,6 +34,8 @@ pub struct Reading {
     pub last_zero: Sighting,
     /// A last zero that a version hardly reaches, as in `3.50`.
     pub has_round_cents: bool,
+    /// A zero that lists of integers seldom have: `0,5`, `3,05`.
+    pub has_padding_zero: bool,
     /// Bit n: a number has n decimals.
     pub decimals: u32,
     pub is_decorated: bool,
@@ -59,6 +61,8 @@ pub struct Evidence {
     readings: [Reading; 2],
     /// Numbers whose value depends on the mark.
     pub ambiguous: Sighting,
+    /// A value such as `1,2,3` or `1.2.3` is no number with either mark.
+    pub has_list: bool,
     /// Numbers with the unit that was seen first.
     pub with_unit: Sighting,
     pub unit: String,
@@ -140,6 +144,8 @@ impl Evidence {
         } else {
             numbers = self.numbers(kind, text, line);
             if numbers.iter().all(Option::is_none) && !self.take_date(text, line) {
+                self.has_list |=
+                    text.split([',', '.']).all(|it| number::small_integer(it.trim()).is_some());
                 self.texts.add(line, text);
             }
         }
@@ -222,9 +228,11 @@ impl Reading {
             None => {
                 self.reals += 1;
                 self.decimals |= 1 << number.decimals.min(31);
+                self.has_padding_zero |= text.starts_with("0,") || text.contains(",0");
                 if number.decimals > 1 && text.ends_with('0') {
                     self.last_zero.add(line, text);
-                    self.has_round_cents |= !text.ends_with(".10") && !text.ends_with(".20");
+                    self.has_round_cents |=
+                        ![".10", ".20", ",10", ",20"].iter().any(|end| text.ends_with(end));
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Finds the separator and the quotes of CSV: it reads a sample in each dialect, and takes the one
 //! that gives the most regular table.
 
+use super::first_pass::Faults;
 use super::message::{Message, shown};
 use super::number::{is_number, small_integer};
 use super::options::{Named, Options, Quote};
@@ -26,6 +27,7 @@ pub fn detect(
     };
     let read = |reader: &mut TableReader, escapes: bool| {
         reader.dialect.escapes = escapes;
+        reader.dialect.only_nulls = seen.nulls && !seen.others && !options.is_null("\\N");
         reader.dialect.keeps_cr = seen.has_line_feeds;
         let found = separator.map_or_else(|| best_separator(reader, options, has_columns), Ok)?;
         Ok::<_, Message>((try_separator(reader, options, found), reader.dialect))
@@ -41,7 +43,7 @@ pub fn detect(
     let (sample, dialect) = chosen;
     reader.dialect = dialect;
     if options.quote.is_none() && dialect.quote == Quote::Single && !starts_quoted(&sample) {
-        let note = Message::new("the single quotes around some fields are removed");
+        let note = Message::new("the single quotes around some fields are removed").changing();
         reader.notes.push(note.hint("quote", "double", "keeps them"));
     }
     reader.dialect.trims = options.trim.unwrap_or_else(|| match dialect.separator {
@@ -58,6 +60,43 @@ pub fn detect(
         reader.notes.extend(unused_separator(&sample));
     }
     Ok(())
+}
+
+/// Sets another dialect, if rows behind the sample speak against the present one. `faults` are
+/// those of the whole file, or `None` if it could not be read.
+pub fn revise(
+    reader: &mut TableReader,
+    options: &Options,
+    faults: Option<&Faults>,
+) -> Result<bool, Message> {
+    let has = |fault: fn(&Faults) -> bool| faults.is_some_and(fault);
+    let is_broken = faults.is_none_or(|it| it.strays + it.ragged > 0);
+    let (old, is_open) = (reader.dialect, options.quote.is_none());
+    let may_keep_backslashes = options.escapes.is_none() && !old.only_nulls;
+    reader.dialect = match (old.quote, old.escapes) {
+        (Quote::None, true) if is_open && (is_broken || has(|it| it.has_doubled_quotes)) => {
+            Dialect { quote: Quote::Double, ..old }
+        }
+        (Quote::Double, true)
+            if may_keep_backslashes && is_broken && reader.backslashes()?.nulls =>
+        {
+            reader.notes.retain(|note| note.hints.iter().all(|hint| hint.option != "escapes"));
+            let note = Message::new("\\N is read as NULL, and other backslashes stay in the text");
+            reader.notes.push(note.changing().hint("escapes", "yes", "reads them as escapes"));
+            Dialect { only_nulls: true, ..old }
+        }
+        (Quote::Double, false) if is_open && is_broken && reader.backslashes()?.quotes => {
+            Dialect { quote: Quote::Backslash, ..old }
+        }
+        _ if old.quotes_all && has(|it| it.has_bare_null) => Dialect { quotes_all: false, ..old },
+        (Quote::Double, false)
+            if is_open && old.separator == Some(b'\t') && has(|it| it.has_joined_lines) =>
+        {
+            Dialect { quote: Quote::None, ..old }
+        }
+        _ => return Ok(false),
+    };
+    Ok(true)
 }
 
 /// Whether the file may come from a program that quotes no field, as most that write tabs do.
@@ -115,7 +154,7 @@ fn backslash_note(seen: &Backslashes, dialect: Dialect, options: &Options) -> Op
     let origin = "as from PostgreSQL's COPY or MySQL's INTO OUTFILE";
     if dialect.escapes {
         let text = format!("backslashes are read as escapes, {origin}, and \\N as NULL");
-        return Some(Message::new(text).hint("escapes", "no", "keeps them"));
+        return Some(Message::new(text).changing().hint("escapes", "no", "keeps them"));
     }
     let has_nulls = seen.nulls && !options.is_null("\\N");
     let note = Message::new(format!("backslashes stay in the text, but may be escapes, {origin}"))

@@ -103,6 +103,13 @@ pub struct Faults {
     /// Rows with another number of fields than the rest.
     pub ragged: u64,
     pub longest_row: usize,
+    /// Rows in which a field begins with a quote that does not enclose it.
+    pub strays: u64,
+    /// A field that was not read as quoted is spelled like `"a ""b"""`.
+    pub has_doubled_quotes: bool,
+    /// A field in quotes has a tab and a line end, so it may be parts of two rows.
+    pub has_joined_lines: bool,
+    pub has_bare_null: bool,
 }
 
 /// How the values of a column are written.
@@ -114,6 +121,8 @@ struct Quoting {
     has_stray: bool,
     /// A value in quotes has an escaped one.
     has_escaped: bool,
+    has_doubled: bool,
+    has_joined: bool,
 }
 
 impl Quoting {
@@ -121,9 +130,12 @@ impl Quoting {
         if cell.kind == Kind::Quoted {
             self.quoted += 1;
             self.has_escaped = self.has_escaped || cell.text.contains('"');
+            self.has_joined |= cell.text.contains('\n') && cell.text.contains('\t');
         } else if cell.kind == Kind::Bare {
             self.bare += 1;
             self.has_stray |= cell.text.starts_with('"');
+            let inner = cell.text.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+            self.has_doubled |= inner.is_some_and(|it| it.contains("\"\""));
         }
     }
 
@@ -152,6 +164,7 @@ pub struct Survey<'a> {
     /// The first of them whose quote begins a quotation.
     quotation_line: Option<u64>,
     quoting: Vec<Quoting>,
+    has_bare_null: bool,
     /// Without a header, rows that have another number of fields than those before.
     uneven: Sighting,
     stray_quotes: Sighting,
@@ -185,6 +198,7 @@ impl<'a> Survey<'a> {
             bare_quote_line: None,
             quotation_line: None,
             quoting: Vec::new(),
+            has_bare_null: false,
             uneven: Sighting::default(),
             stray_quotes: Sighting::default(),
             subtotals: Sighting::default(),
@@ -237,6 +251,10 @@ impl<'a> Survey<'a> {
             has_quotations: self.quotation_line.is_some(),
             ragged: self.ragged + self.uneven.count,
             longest_row: self.longest_row,
+            strays: self.stray_quotes.count,
+            has_doubled_quotes: self.quoting.iter().any(|it| it.has_doubled),
+            has_joined_lines: self.quoting.iter().any(|it| it.has_joined),
+            has_bare_null: self.has_bare_null,
         }
     }
 
@@ -346,7 +364,11 @@ impl<'a> Survey<'a> {
                 format!("footer {}", shown(first.label()))
             };
             let text = format!("the {what} is left out ({lines} below the table)");
-            self.notes.push(Message::at(first.line, text).hint("footer", 0, "imports it"));
+            self.notes.push(Message::at(first.line, text).changing().hint(
+                "footer",
+                0,
+                "imports it",
+            ));
         }
     }
 
@@ -356,6 +378,7 @@ impl<'a> Survey<'a> {
         let (found, line) = (record.len(), record.line);
         self.quoting.resize(self.quoting.len().max(found), Quoting::default());
         self.quoting.iter_mut().zip(record.cells()).for_each(|(column, cell)| column.add(cell));
+        self.has_bare_null |= record.has_bare_null && found > 1;
         if self.bare_quote_line.is_none() && record.has_bare_quote() {
             self.bare_quote_line = Some(line);
         }
@@ -393,24 +416,25 @@ impl<'a> Survey<'a> {
         self.ragged += 1;
         if self.ragged <= NAMED_LINES_MAX as u64 {
             let text = format!("expected {width} columns but found {found}: the rest is {rest}");
-            self.notes.push(Message::at(line, text));
+            self.notes.push(Message::at(line, text).changing());
         }
     }
 
     fn sum_up(&mut self, empty: &Sighting, filler: &Sighting) {
         if self.ragged > NAMED_LINES_MAX as u64 {
             let (many, few) = (self.too_wide.count, self.ragged - self.too_wide.count);
-            self.notes.push(Message::new(format!(
-                "in all, {many} rows have too many fields and {few} too few"
-            )));
+            self.notes.push(
+                Message::new(format!("in all, {many} rows have too many fields and {few} too few"))
+                    .changing(),
+            );
         }
         if self.uneven.any() && self.layout.width.is_none() {
             let text = "the rows differ in their number of fields: the shorter ones end with NULL";
-            self.notes.push(Message::at(self.uneven.line, text));
+            self.notes.push(Message::at(self.uneven.line, text).changing());
         }
         if empty.any() {
             let text = format!("{} left out", counted(empty.count, "empty row"));
-            self.notes.push(Message::at(empty.line, text).hint(
+            self.notes.push(Message::at(empty.line, text).changing().hint(
                 "empty_rows",
                 "yes",
                 "imports such rows",
@@ -420,7 +444,7 @@ impl<'a> Survey<'a> {
             let (sample, lines) = (shown(&filler.sample), counted(filler.count, "line"));
             let text =
                 format!("{sample} is left out as a ruler, comment or repeated header ({lines})");
-            self.notes.push(Message::at(filler.line, text).hint(
+            self.notes.push(Message::at(filler.line, text).changing().hint(
                 "empty_rows",
                 "yes",
                 "imports such lines",

@@ -104,6 +104,73 @@ fn escapes_are_read_where_the_file_shows_them() {
 }
 
 #[test]
+fn a_row_behind_the_sample_is_read_as_it_is_quoted() {
+    for (header, early, late, expected) in [
+        ("a,b", r#""x",\N"#, r#""The ""Old"" Mill",1"#, r#"('x',NULL)('The "Old" Mill',1)"#),
+        ("a,b", r#""x",\N"#, r#""""x"", y",1"#, r#"('x',NULL)('"x", y',1)"#),
+        ("a,b", r#""x",\N"#, r#""""a\n""",1"#, r#"('x',NULL)('"a\n"',1)"#),
+        ("a,b", r#""x",\N"#, r#""\"a\"",1"#, r#"('x',NULL)('"a"',1)"#),
+        ("a|b", r"x|\N", r#""a ""b"""|1"#, r#"('x',NULL)('a "b"',1)"#),
+        ("a|b", r"x|\N", r#""a|b"|1"#, "('x',NULL)('a|b',1)"),
+        ("a\tb", "x\t\\N", "\"a\"\t1", r#"('x',NULL)('"a"',1)"#),
+        ("a,b", r#""x",1"#, r#""a \"b\", c",2"#, r#"('x',1)('a "b", c',2)"#),
+        ("a,b", r#""x",1"#, r#""5\"",2"#, r#"('x',1)('5"',2)"#),
+        ("a,b", r#""x",1"#, r#""C:\",2"#, r"('x',1)('C:\',2)"),
+        ("a\tb", "x\t1", "\"y\t2\n12\"\t3", r#"('x',1)('"y',2)('12"',3)"#),
+        ("a\tb", "x\t1", "\"y\nz\"\t3", "('x',1)('y\nz',3)"),
+        (r#""a","b""#, r#""x","1""#, "\"\",\"2\"\n,\"3\"", "('x',1)('',2)(NULL,3)"),
+    ] {
+        let file = format!("{header}\n{}{late}\n", format!("{early}\n").repeat(400));
+        let (table, notes) = import(file.as_bytes(), "");
+        assert!(
+            table.ends_with(expected),
+            "{late}: {} {notes}",
+            &table[table.len().saturating_sub(60)..]
+        );
+    }
+    check(&[("a,b\n\"\"\"x\"\"\",\\N\ny,1\n", "", "a,b('\"x\"',NULL)('y',1)", "escapes=no")]);
+}
+
+#[test]
+fn a_list_or_a_version_does_not_decide_the_decimal_mark_of_another_column() {
+    let asks = "is ambiguous";
+    check(&[
+        ("a,b\n3,1.250\n\"4,10\",2\n\"4,1\",1.500\n", "", "", asks),
+        ("a,b\n\"1,2\",1.250\n\"3,4\",2.375\n", "", "", asks),
+        ("a,b\n\"4,10\",1.250\n\"7,12\",2.375\n", "type=a:text", "", asks),
+        ("a\tb\n1,2\t1,250\n3\t2,375\n", "", "", asks),
+        ("a;b\n4,10;1.250\n4,1;2.375\n", "", "", asks),
+        ("a;b\n4.10;1,250\n4.1;2,375\n", "", "", asks),
+        (
+            "a,b\n\"4,10\",1.250\n\"4,1\",2.375\n",
+            "decimal=point",
+            "a,b('4,10',1.25)('4,1',2.375)",
+            "TEXT",
+        ),
+        (
+            "a,b\n\"1,2\",1.250\n\"3,4\",2.375\n\"1,2,3\",1.500\n",
+            "",
+            "a,b('1,2',1.25)('3,4',2.375)('1,2,3',1.5)",
+            "TEXT",
+        ),
+        ("a,b\n\"0,1\",1.250\n\"4,10\",2.375\n", "", "", asks),
+        // Amounts still decide.
+        ("a,b\n\"3,50\",1.200\n\"12,75\",2.500\n", "", "a,b(3.5,1200)(12.75,2500)", "1200"),
+        ("a,b\n\"0,5\",1.200\n", "", "a,b(0.5,1200)", "1200"),
+        ("a,b\n\"2,5\",1.200\n3,15\n", "", "a,b(2.5,1200)(3,15)", "1200"),
+        ("a;b\n2,5;1.200\n", "", "a,b(2.5,1200)", "1200"),
+    ]);
+}
+
+#[test]
+fn the_notes_on_changed_values_come_first() {
+    let notes = import(b"a,b,c\n x,$1,31.01.2024\ny,$2,NA\n", "").1;
+    let places = ["is stored as 2024", "means no value", "keeps the spaces", "has a unit"];
+    let places = places.map(|part| notes.find(part).expect(part));
+    assert!(places.is_sorted(), "{notes}");
+}
+
+#[test]
 fn other_backslashes_stay() {
     for (value, note) in [
         (r"C:\Users\new", ""),

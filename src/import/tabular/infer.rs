@@ -5,7 +5,7 @@ use super::affinity::Affinity;
 use super::column::{Column, Conversion};
 use super::column_stats::Evidence;
 use super::date::{Date, Order};
-use super::layout::TableColumn;
+use super::layout::{self, TableColumn};
 use super::message::{Message, Sighting, counted, shown};
 use super::number::{self, Doubt, Mark};
 use super::options::{Named, Options, Type};
@@ -14,12 +14,16 @@ use std::cmp::Ordering;
 /// In columns with such a word in their name, `1.30` is not `1.3`.
 const VERSION_WORDS: [&str; 8] =
     ["version", "ver", "release", "firmware", "section", "chapter", "code", "id"];
+/// The weight of evidence with which one column decides the decimal mark of another.
+const CONVINCING: u8 = 2;
 
 pub struct Inference<'a> {
     options: &'a Options,
     separator: Option<u8>,
     /// What all columns that show it agree on.
     mark: Option<Mark>,
+    /// That of the best evidence for the mark.
+    weight: u8,
     order: Option<Order>,
     /// Amounts such as `(3.50)` show that `(1)` and `10-` are negative too.
     has_rare_minus: bool,
@@ -41,6 +45,32 @@ fn own_mark(seen: &Evidence) -> Option<Mark> {
         Ordering::Greater => Some(Mark::Comma),
         Ordering::Equal => None,
     }
+}
+
+/// The mark that a column shows, and how surely it has amounts, and not lists such as `4,10` or
+/// versions such as `4.10`.
+fn witness(seen: &Evidence) -> Option<(Mark, u8)> {
+    let mark = own_mark(seen)?;
+    let reading = seen.reading(mark);
+    let is_amount = reading.is_decorated || seen.with_unit.any();
+    let is_fixed = reading.decimals.is_power_of_two() && seen.small_integers == 0;
+    let has_cents = reading.has_round_cents || reading.proof.sample.ends_with(['5', '9']);
+    let weight = match mark {
+        _ if reading.proof.count <= reading.misfits.count => return None,
+        _ if is_amount => CONVINCING,
+        _ if seen.has_list && !reading.has_round_cents => return None,
+        // A program that writes 4,10 for 4.1 gives all numbers two decimals.
+        _ if reading.last_zero.any() && !reading.has_round_cents && !is_fixed => {
+            reading.has_padding_zero.into()
+        }
+        _ if reading.has_padding_zero => CONVINCING,
+        Mark::Point => CONVINCING,
+        Mark::Comma if is_fixed && reading.decimals > 0b10 && (has_cents || reading.reals > 4) => {
+            CONVINCING
+        }
+        Mark::Comma => 1,
+    };
+    Some((mark, weight))
 }
 
 /// The only order in which all dates are valid.
@@ -79,14 +109,20 @@ impl<'a> Inference<'a> {
         separator: Option<u8>,
         names: &[String],
         columns: &[Evidence],
+        existing: &[TableColumn],
     ) -> Self {
         let amounts = names.iter().zip(columns).filter(|(name, _)| !is_version_name(name));
-        let marks = amounts.filter_map(|(_, seen)| {
-            own_mark(seen)
-                .filter(|mark| seen.reading(*mark).proof.count > seen.reading(*mark).misfits.count)
+        let witnesses = amounts.filter_map(|(name, seen)| {
+            let declared = || affinity(&existing[layout::find(existing, name)?].type_name);
+            let is_text = options.type_of(name).or_else(declared) == Some(Type::Text);
+            let (mark, weight) = witness(seen)?;
+            // Semicolons separate the fields where commas stand before decimals.
+            let is_expected = (mark == Mark::Comma) == (separator == Some(b';'));
+            Some((mark, (weight + u8::from(is_expected)).saturating_sub(is_text.into())))
         });
+        let (marks, weights): (Vec<Mark>, Vec<u8>) = witnesses.unzip();
         let dates = columns.iter().filter(|seen| !seen.texts.any() && !seen.short_years.any());
-        let (mark, order) = (unanimous(marks), unanimous(dates.filter_map(own_order)));
+        let (mark, order) = (unanimous(marks.into_iter()), unanimous(dates.filter_map(own_order)));
         let has_rare_minus = columns.iter().any(|seen| {
             [Mark::Point, Mark::Comma].iter().any(|mark| seen.reading(*mark).has_rare_minus)
         });
@@ -94,6 +130,7 @@ impl<'a> Inference<'a> {
             options,
             separator,
             mark,
+            weight: weights.into_iter().max().unwrap_or(0),
             order,
             has_rare_minus,
             notes: Vec::new(),
@@ -143,7 +180,8 @@ impl<'a> Inference<'a> {
                 shown(name),
                 counted(*count, "row")
             );
-            self.notes.push(Message::at(*line, text).type_hint(name, "TEXT", "keeps it"));
+            self.notes
+                .push(Message::at(*line, text).changing().type_hint(name, "TEXT", "keeps it"));
         }
         let type_name = existing.map_or(kind.map_or("", Named::name), |column| &column.type_name);
         let column = Column {
@@ -166,7 +204,7 @@ impl<'a> Inference<'a> {
             && (value.count < reading.reals || seen.small_integers == 0);
         let Some(number) = number::parse(&value.sample, mark).filter(|_| !is_usual) else { return };
         let read = number.integer.map_or(format!("{:?}", number.real), |it| it.to_string());
-        let note = about(name, value, &format!("is read as the number {read}"));
+        let note = about(name, value, &format!("is read as the number {read}")).changing();
         self.notes.push(match is_new {
             true => note.type_hint(name, "TEXT", "keeps the text"),
             false => note,
@@ -181,16 +219,16 @@ impl<'a> Inference<'a> {
             && ["REAL", "FLOA", "DOUB"].iter().any(|word| type_name.contains(word))
         {
             let text = format!("may be rounded, since the column is {type_name}");
-            self.notes.push(about(name, &seen.reading(mark).wide, &text));
+            self.notes.push(about(name, &seen.reading(mark).wide, &text).changing());
         }
         if seen.booleans.any()
             && (column.conversion == Conversion::Text || seen.booleans.count < seen.values)
         {
             let text = format!("is stored as {}", u8::from(seen.booleans.sample == "true"));
-            self.notes.push(about(name, &seen.booleans, &text));
+            self.notes.push(about(name, &seen.booleans, &text).changing());
         }
         if seen.blobs.any() && type_name != "BLOB" && chosen != Some(Type::Text) {
-            let note = about(name, &seen.blobs, "is stored as a BLOB");
+            let note = about(name, &seen.blobs, "is stored as a BLOB").changing();
             self.notes.push(note.type_hint(name, "TEXT", "keeps the text"));
         }
         let is_text = matches!(column.conversion, Conversion::Text | Conversion::Untyped);
@@ -205,7 +243,7 @@ impl<'a> Inference<'a> {
         if seen.nulls.any() && column.is_required {
             let (name, rows) = (shown(name), counted(seen.nulls.count, "row"));
             let text = format!("column {name} is NOT NULL, and gets an empty text ({rows})");
-            self.notes.push(Message::at(seen.nulls.line, text));
+            self.notes.push(Message::at(seen.nulls.line, text).changing());
         }
     }
 
@@ -252,7 +290,8 @@ impl<'a> Inference<'a> {
             (&reading.last_zero, "may be a version")
         } else {
             if may_be_version && has_mixed_decimals {
-                let note = about(name, &reading.last_zero, "is a number, and loses its last zero");
+                let note = about(name, &reading.last_zero, "is a number, and loses its last zero")
+                    .changing();
                 self.notes.push(note.type_hint(name, "TEXT", "keeps it"));
             }
             return kind;
@@ -275,7 +314,7 @@ impl<'a> Inference<'a> {
             let amount = number::split_unit(&value.sample)
                 .map_or(value.sample.clone(), |(amount, _)| amount);
             let real = number::parse(&amount, mark).unwrap_or_default().real;
-            about(name, value, &format!("is read as {real}"))
+            about(name, value, &format!("is read as {real}")).changing()
         };
         let (reading, value) = (seen.reading(mark), &seen.ambiguous);
         let is_mixed =
@@ -290,7 +329,14 @@ impl<'a> Inference<'a> {
         let has_comma = value.sample.contains(',');
         let is_usual =
             if has_comma { self.separator == Some(b',') } else { self.separator != Some(b';') };
-        if is_mixed || self.mark.is_none() && !is_usual {
+        // Plain integers beside `1.200` speak for thousands too.
+        let is_convincing = self.weight + u8::from(seen.small_integers > 0) >= CONVINCING;
+        let is_open = match self.mark {
+            None => !is_usual,
+            Some(Mark::Point) => !is_usual && has_comma && !is_convincing,
+            Some(Mark::Comma) => !is_convincing,
+        };
+        if is_mixed || is_open {
             let obstacle =
                 about(name, value, "is ambiguous: the mark may stand before decimals or thousands")
                     .hint("decimal", "comma", "reads numbers like 1.234,5")
@@ -367,7 +413,7 @@ impl<'a> Inference<'a> {
             Some(order) => {
                 let value = if seen.ambiguous_dates.any() { &seen.ambiguous_dates } else { dates };
                 let iso = Date::parse(&value.sample).and_then(|date| date.iso(order))?;
-                let note = about(name, value, &format!("is stored as {iso}"));
+                let note = about(name, value, &format!("is stored as {iso}")).changing();
                 self.notes.push(note.hint("dates", "keep", "leaves dates as they are written"));
                 return Some(order);
             }

@@ -118,8 +118,11 @@ impl Layout {
             if let Some(title) = sample.records[..top].iter().find(|record| !record.is_blank()) {
                 let (lines, label) = (counted(top as u64, "line"), shown(title.label()));
                 let text = format!("the title {label} is left out ({lines} above the table)");
-                let note =
-                    Message::at(title.line, text).hint("skip", 0, "starts at the first line");
+                let note = Message::at(title.line, text).changing().hint(
+                    "skip",
+                    0,
+                    "starts at the first line",
+                );
                 // It may be the name of the one column, whose values have commas.
                 let may_be_name =
                     reader.dialect.separator == Some(b',') && top == 1 && title.len() == 1;
@@ -140,7 +143,11 @@ impl Layout {
             } else if options.header.is_none() && sample.has_units(top + 1) {
                 let units = &sample.records[top + 1];
                 let text = format!("a line of units such as {} is left out", shown(units.label()));
-                notes.push(Message::at(units.line, text).hint("header", 1, "makes it a row"));
+                notes.push(Message::at(units.line, text).changing().hint(
+                    "header",
+                    1,
+                    "makes it a row",
+                ));
                 layout.header = 2;
             } else if options.header.is_none()
                 && !likeness.is_likely

@@ -22,6 +22,8 @@ pub struct Message {
     pub hints: Vec<Hint>,
     /// The file exceeds a limit, which is no reason to read it in another way.
     pub is_limit: bool,
+    /// A note says that values, rows or names do not arrive as the file has them.
+    pub changes_data: bool,
 }
 
 /// An option, and the rest of a sentence that says what it does.
@@ -34,11 +36,21 @@ pub struct Hint {
 
 impl Message {
     pub fn new(text: impl Into<String>) -> Message {
-        Message { line: None, text: text.into(), hints: Vec::new(), is_limit: false }
+        Message {
+            line: None,
+            text: text.into(),
+            hints: Vec::new(),
+            is_limit: false,
+            changes_data: false,
+        }
     }
 
     pub fn at(line: u64, text: impl Into<String>) -> Message {
         Message { line: Some(line), ..Message::new(text) }
+    }
+
+    pub fn changing(self) -> Message {
+        Message { changes_data: true, ..self }
     }
 
     pub fn hint(
@@ -81,6 +93,11 @@ impl From<io::Error> for Message {
     fn from(error: io::Error) -> Message {
         Message::new(error.to_string())
     }
+}
+
+/// Puts the notes that matter most first. Both groups keep their order.
+pub fn changes_first(notes: &mut [Message]) {
+    notes.sort_by_key(|note| !note.changes_data);
 }
 
 /// The start of a value, in quotes and without control characters.

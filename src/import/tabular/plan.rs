@@ -6,7 +6,7 @@ use super::dialect;
 use super::first_pass::{Faults, Progress, Role, Survey, roles};
 use super::infer::{Inference, unanimous};
 use super::layout::{self, Layout, TableColumn};
-use super::message::{Message, TEXT_CHANGED, shown};
+use super::message::{Message, TEXT_CHANGED, changes_first, shown};
 use super::options::{Format, Named, Options, Quote, Type};
 use super::read::{Dialect, TableReader};
 use super::record::{Record, Visit};
@@ -47,8 +47,22 @@ impl Plan {
         if reader.format() == Format::Csv {
             dialect::detect(reader, &options, options.like_sqlite3 && existing.len() > 1)?;
         }
-        let (notes, dialect) = (reader.notes.clone(), reader.dialect);
-        let mut plan = Plan::decide(reader, options.clone(), table, existing, progress)?;
+        let (mut notes, mut dialect) = (reader.notes.clone(), reader.dialect);
+        let mut plan = Plan::decide(reader, options.clone(), table, existing, progress);
+        reader.notes = notes.clone();
+        if reader.format() == Format::Csv
+            && !plan.as_ref().is_err_and(|error| error.is_limit)
+            && dialect::revise(reader, &options, plan.as_ref().ok().map(|it| &it.faults))?
+        {
+            let revised = (reader.notes.clone(), reader.dialect);
+            match Plan::decide(reader, options.clone(), table, existing, progress) {
+                Ok(other) if other.faults.strays + other.faults.ragged == 0 => {
+                    (plan, (notes, dialect)) = (Ok(other), revised);
+                }
+                _ => reader.dialect = dialect,
+            }
+        }
+        let mut plan = plan?;
         // A program that quotes fields leaves no quotation bare, so the other quotes are text too.
         if let Some(line) = plan.faults.stray_quote_line
             && dialect::may_lack_quoting(reader, &options)
@@ -79,6 +93,7 @@ impl Plan {
             plan.refused = large.count();
             large.report(&plan.options, &mut plan.notes, &mut plan.obstacle);
         }
+        changes_first(&mut plan.notes);
         Ok(plan)
     }
 
@@ -105,7 +120,7 @@ impl Plan {
 
         let mut obstacle = too_wide(&survey, &layout, &options);
         let mut inference =
-            Inference::new(&options, reader.dialect.separator, &names, &survey.columns);
+            Inference::new(&options, reader.dialect.separator, &names, &survey.columns, existing);
         let mut columns: Vec<Column> = Vec::new();
         for (at, (name, seen)) in names.iter().zip(&survey.columns).enumerate() {
             let is_margin =

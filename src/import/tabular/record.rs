@@ -49,6 +49,8 @@ pub struct Record {
     pub has_stray_quote: bool,
     /// There are spaces before a field in quotes.
     pub has_padded_quote: bool,
+    /// A field of CSV is empty, and has no quotes.
+    pub has_bare_null: bool,
     /// A field is `\N`, so the record is a row even if it has no text.
     pub is_explicit: bool,
     text: String,
@@ -61,7 +63,7 @@ pub type Visit<'a> = dyn FnMut(&Record) -> Result<bool, Message> + 'a;
 impl Record {
     pub fn reset(&mut self, line: u64) {
         (self.line, self.has_stray_quote, self.has_padded_quote) = (line, false, false);
-        self.is_explicit = false;
+        (self.is_explicit, self.has_bare_null) = (false, false);
         self.text.clear();
         self.cells.clear();
     }

@@ -40,7 +40,7 @@ impl LargeRows {
         let message = Message::at(self.0.line, text);
         match (self.0.any(), options.keeps_going) {
             (false, _) => {}
-            (true, true) => notes.push(message),
+            (true, true) => notes.push(message.changing()),
             (true, false) => *stop = Some(message.hint("keep_going", "yes", "leaves out bad rows")),
         }
     }

@@ -25,6 +25,8 @@ pub struct Backslashes {
     /// Neither server writes such a one.
     pub foreign: bool,
     pub any: bool,
+    /// Not all of them are those of `\N`.
+    pub others: bool,
     /// The lines do not end with a bare CR.
     pub has_line_feeds: bool,
 }
@@ -62,6 +64,7 @@ impl Backslashes {
         match behind {
             [b'N', rest @ ..] if is_edge(before.last()) && is_edge(rest.first()) => {
                 self.nulls = true;
+                return;
             }
             [b'\\', b'x', a, b, ..] if a.is_ascii_hexdigit() && b.is_ascii_hexdigit() => {
                 self.doubled = true;
@@ -75,10 +78,11 @@ impl Backslashes {
             }
             [b'n' | b'r' | b't', ..] => self.letters = true,
             [b'b' | b'f' | b'v' | b'0', ..] => {}
-            [b'.', rest @ ..] if before.ends_with(b"\n") && is_edge(rest.first()) => {}
+            [b'.', rest @ ..] if before.ends_with(b"\n") && is_edge(rest.first()) => return,
             [b'"' | b'\'', ..] => self.quotes = true,
             [byte, ..] if DELIMITERS.contains(byte) => self.delimiters = true,
             _ => self.foreign = true,
         }
+        self.others = true;
     }
 }

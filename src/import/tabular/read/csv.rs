@@ -14,6 +14,8 @@ pub struct Dialect {
     pub quote: Quote,
     /// A backslash starts an escape, and only `\N` is NULL.
     pub escapes: bool,
+    /// Of the escapes there is only `\N`, so quotes are doubled as in any CSV.
+    pub only_nulls: bool,
     /// A CR without an LF is part of a field, since MySQL does not escape it.
     pub keeps_cr: bool,
     /// Spaces around a field without quotes are no part of it.
@@ -104,7 +106,7 @@ impl Dialect {
                             lines += line_ends(inner);
                             record.has_padded_quote |= open > at;
                             match has_escapes {
-                                true if self.escapes => push_decoded(record, inner)?,
+                                true if self.decodes() => push_decoded(record, inner)?,
                                 true => record.push(Kind::Quoted, &self.unescaped(inner, quote)),
                                 false if self.quotes_all && inner.is_empty() => {
                                     record.push(Kind::Null, "")
@@ -137,7 +139,9 @@ impl Dialect {
                 record.is_explicit |= field == "\\N";
                 match field {
                     "\\N" => record.push(Kind::Null, ""),
-                    _ if field.is_empty() || field.contains('\\') => push_decoded(record, field)?,
+                    _ if field.is_empty() || self.decodes() && field.contains('\\') => {
+                        push_decoded(record, field)?
+                    }
                     _ => record.push(Kind::Bare, field),
                 }
                 end = Some(stop);
@@ -146,7 +150,10 @@ impl Dialect {
                 let end = bytes[at..].iter().position(is_end).map_or(bytes.len(), |n| at + n);
                 let field = if self.trims { text[at..end].trim() } else { &text[at..end] };
                 match field.as_bytes() {
-                    [] => record.push(Kind::Null, ""),
+                    [] => {
+                        record.has_bare_null = true;
+                        record.push(Kind::Null, "");
+                    }
                     // Exports for Excel protect leading zeros in this way.
                     [b'=', b'"', digits @ .., b'"']
                         if self.quote != Quote::None
@@ -175,8 +182,8 @@ impl Dialect {
     fn escaped_end(self, bytes: &[u8], mut at: usize) -> usize {
         loop {
             at += match bytes[at..] {
-                [b'\\', b'\r', b'\n', ..] => 3,
-                [b'\\', _, ..] => 2,
+                [b'\\', b'\r', b'\n', ..] if self.decodes() => 3,
+                [b'\\', _, ..] if self.decodes() => 2,
                 [b'\r', next, ..] if self.keeps_cr && next != b'\n' => 1,
                 [] | [b'\r' | b'\n', ..] => return at,
                 [byte, ..] if Some(byte) == self.separator => return at,
@@ -185,8 +192,12 @@ impl Dialect {
         }
     }
 
+    fn decodes(self) -> bool {
+        self.escapes && !self.only_nulls
+    }
+
     fn escape(self, quote: u8) -> u8 {
-        if self.quote == Quote::Backslash || self.escapes { b'\\' } else { quote }
+        if self.quote == Quote::Backslash || self.decodes() { b'\\' } else { quote }
     }
 
     /// Where the quote at `open` is closed, and whether there are escapes before.

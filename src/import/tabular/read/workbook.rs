@@ -72,7 +72,10 @@ impl Workbook {
             notes.extend(workbook.uncomputed_formulas()?);
         }
         if features.merges >= MERGES_MAX {
-            notes.push(Message::new("many cells are merged: only the first of each has the value"));
+            notes.push(
+                Message::new("many cells are merged: only the first of each has the value")
+                    .changing(),
+            );
         } else if features.merges > 0 {
             notes.extend(workbook.merged_rows()?);
         }
@@ -93,7 +96,7 @@ impl Workbook {
         }
         let text = "the saved results of all formulas are empty or 0. If that is wrong, \
                     recalculate the workbook in a spreadsheet and save it";
-        Ok(first.map(|line| Message::at(line, text)))
+        Ok(first.map(|line| Message::at(line, text).changing()))
     }
 
     /// The value is not repeated, since a sum would count it several times.
@@ -104,7 +107,7 @@ impl Workbook {
         let text =
             format!("cells are merged over rows ({places}): the rows below the first have NULL");
         let first = ranges.iter().map(|range| u64::from(range.start.0) + 1).min();
-        Ok(first.map(|line| Message::at(line, text)))
+        Ok(first.map(|line| Message::at(line, text).changing()))
     }
 
     /// Visits empty rows too, so that lines are counted as in the spreadsheet.
