@@ -81,15 +81,37 @@ impl DefaultValue {
                     | "current_timestamp"
                     | "localtimestamp"
                     | "utc_timestamp"
+                    | "sysdate"
                     | "transaction_timestamp"
                     | "statement_timestamp"
                     | "clock_timestamp" => "CURRENT_TIMESTAMP",
-                    "current_date" | "curdate" => "CURRENT_DATE",
-                    "current_time" | "curtime" | "localtime" => "CURRENT_TIME",
+                    "current_date" | "curdate" | "utc_date" => "CURRENT_DATE",
+                    "current_time" | "curtime" | "localtime" | "utc_time" => "CURRENT_TIME",
                     "gen_random_uuid" | "uuid_generate_v4" | "uuidv4" | "uuid" => UUID,
                     _ => return None,
                 }))
             }
+        }
+    }
+
+    /// If the expression is the current date, time or both, its format for `strftime`.
+    pub fn clock(engine: Engine, mut words: Words) -> Option<&'static str> {
+        let call = words.until(|rest| rest.starts("at time zone"));
+        let is_utc = match words.0 {
+            [_, _, _, zone] => zone.text().eq_ignore_ascii_case("utc"),
+            other => other.is_empty(),
+        };
+        let DefaultValue::Computed(sql) = DefaultValue::parse(call).filter(|_| is_utc)? else {
+            return None;
+        };
+        // `parse` passes over casts.
+        let is_time = call.has("timetz") || call.has("time") && !call.has("timestamp");
+        let has_date = engine == Engine::Mysql && call.has("localtime");
+        match sql {
+            UUID => None,
+            _ if sql == "CURRENT_DATE" || call.has("date") => Some("%F"),
+            _ if sql == "CURRENT_TIME" && !has_date || is_time => Some("%T"),
+            _ => Some("%F %T"),
         }
     }
 

@@ -72,6 +72,8 @@ pub struct Evidence {
     /// Values to which the declared type gives a meaning that the import does not.
     pub unconverted: Sighting,
     pub nulls: Sighting,
+    pub current_times: Sighting,
+    pub expressions: Sighting,
     pub zeros: Sighting,
     pub undecodable: Sighting,
 }
@@ -88,11 +90,14 @@ impl Evidence {
     pub fn add(&mut self, declared: Option<Type>, field: Field, line: u64, allowance: &mut usize) {
         let Field { literal, bytes, .. } = field;
         self.fields += u64::from(literal != Literal::Default);
-        if literal == Literal::Null {
-            self.nulls.add(line, "");
-        }
-        if matches!(literal, Literal::Null | Literal::Default) {
-            return;
+        match literal {
+            Literal::Null => return self.nulls.add(line, ""),
+            Literal::Default => return,
+            Literal::Now if !declared.is_some_and(Type::is_number) => {
+                return self.current_times.add(line, "");
+            }
+            Literal::Now | Literal::Expression => return self.expressions.add(line, ""),
+            Literal::Text | Literal::Number | Literal::Binary => {}
         }
         self.values += 1;
         self.uuids += u64::from(is_uuid(bytes));

@@ -93,7 +93,7 @@ impl Creator<'_> {
                 destination.name,
                 self.engine.name()
             );
-            self.notes.push(Message::at(table.line, text));
+            self.notes.push(Message::at(table.line, text).changing());
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::engine::Engine;
 use super::lexer::Kind;
-use super::reader::Statement;
+use super::reader::{Head, Statement, not_plain};
 use super::schema::{Column, Role, Schema};
 use super::table_parser::{Context, before_start, steps_by_one};
 use super::tokens::{Name, Namespace, Words};
@@ -27,6 +27,9 @@ const OF_SESSION: [&str; 12] = [
     "create database",
     "create schema",
 ];
+/// The rows would be others if these were run.
+const WRITES: [&str; 9] =
+    ["insert", "update", "delete", "merge", "truncate", "load", "drop table", "call", "do"];
 /// What the report names a `CREATE` by, if it has one of these words.
 const OBJECTS: [&str; 6] =
     ["materialized view", "view", "trigger", "function", "procedure", "event"];
@@ -61,6 +64,20 @@ impl Definitions {
     ) -> Result<(), Message> {
         let (mut words, line) = (Words(&statement.tokens), statement.line);
         self.time += 1;
+        if words.starts("with")
+            && words.has("insert into")
+            && !words.has("from stdin")
+            && statement.is_whole()
+        {
+            while words.seek("insert into") {
+                let path = words.path();
+                let is_qualified = path.len() > 1;
+                let table = Name::new(path, namespace).ok_or_else(|| not_plain(engine, line))?;
+                self.schema
+                    .refuse(&Head { table, is_qualified, columns: None }, not_plain(engine, line));
+            }
+            return Ok(());
+        }
         // A stray line makes one statement of itself and the rows behind it.
         let holds_rows = words.has("from stdin")
             || words.has("insert into") && !words.starts("create") && !words.starts("insert");
@@ -133,10 +150,8 @@ impl Definitions {
     /// The statements that are left out, apart from the parts of tables.
     pub fn take_omissions(&mut self) -> Vec<Message> {
         let groups = self.counted.iter().map(|(kind, seen)| {
-            Message::at(
-                seen.line,
-                format!("left out: {kind} ({})", counted(seen.count, "statement")),
-            )
+            let text = format!("left out: {kind} ({})", counted(seen.count, "statement"));
+            Message { changes_data: *kind == "large objects", ..Message::at(seen.line, text) }
         });
         std::mem::take(&mut self.omissions).into_iter().chain(groups).collect()
     }
@@ -162,7 +177,11 @@ impl Definitions {
         if !self.reported.insert(what.clone()) {
             return 0;
         }
-        self.omissions.push(Message::at(statement.line, format!("left out: {what}")));
+        let note = Message::at(statement.line, format!("left out: {what}"));
+        let mut words = Words(&statement.tokens);
+        // A command of the client, such as `\i rows.sql`, is one name.
+        let changes_data = words.eat_any(&WRITES).is_some() || words.of_kind(Kind::Name).is_some();
+        self.omissions.push(Message { changes_data, ..note });
         2 * what.len() + 256
     }
 
@@ -174,7 +193,9 @@ impl Definitions {
                 return Ok(true);
             }
             let text = format!("{name} is defined twice, or after its rows");
-            return Err(Message::at(context.line, text));
+            let root = self.schema.root(at);
+            self.schema.tables[root].fault.get_or_insert(Message::at(context.line, text));
+            return Ok(true);
         }
         let find = |schema: &Schema, mut words: Words| schema.find(&words.name(context.namespace)?);
         let whole = words.eat("partition of").then(|| find(&self.schema, words)).flatten();
@@ -216,7 +237,7 @@ impl Definitions {
         table.role = whole.map_or(Role::Table, Role::PartitionOf);
         table.last_id = last_id(words);
         if words.has("select") {
-            table.leave_out(context.line, "the rows and columns of its SELECT");
+            table.leave_out_data(context.line, "the rows and columns of its SELECT");
         }
         if words.has("myisam") && !std::mem::take(&mut table.foreign_keys).is_empty() {
             table.leave_out(context.line, "its foreign keys, which MyISAM ignores too");
@@ -274,7 +295,8 @@ impl Definitions {
         if words.eat("attach partition") {
             let part = self.schema.find(&words.name(context.namespace)?)?;
             let is_free = self.schema.root(part) == part && self.schema.root(at) != part;
-            let part = Some(&mut self.schema.tables[part]).filter(|it| is_free && it.rows == 0)?;
+            let part = Some(&mut self.schema.tables[part])
+                .filter(|it| is_free && it.rows == 0 && it.fault.is_none())?;
             part.role = Role::PartitionOf(at);
             return Some(());
         }

@@ -29,6 +29,18 @@ pub struct Target {
 }
 
 impl Target {
+    /// The type whose form the current time gets.
+    pub(super) fn clock(&self, column: &Column) -> Type {
+        column.declared.unwrap_or(match &*self.type_name {
+            // The other values have offsets.
+            _ if self.conversion == Type::Time => Type::Instant,
+            "DATE" => Type::Date,
+            "TIME" => Type::Time,
+            "DATETIME" | "TIMESTAMP" => Type::Timestamp,
+            _ => Type::Text,
+        })
+    }
+
     pub(super) fn is_time(&self) -> bool {
         self.conversion.is_time() || self.type_name.contains("TIME")
     }
@@ -93,6 +105,10 @@ impl Matcher<'_> {
         self.notes.push(Message::at(line, text));
     }
 
+    fn note_change(&mut self, line: u64, text: String) {
+        self.notes.push(Message::at(line, text).changing());
+    }
+
     /// The type that the user asks for. The outer `None`: the column is to be left out.
     fn chosen(&self, path: &str) -> Option<Option<Type>> {
         match self.options.type_of(path) {
@@ -119,7 +135,7 @@ impl Matcher<'_> {
             let path = format!("{name}.{}", column.name);
             let chosen = self.chosen(&path)?;
             if column.is_generated && column.seen.fields == 0 {
-                self.note(table.line, format!("left out: the computed column {path}"));
+                self.note_change(table.line, format!("left out: the computed column {path}"));
                 return None;
             }
             let inferred = || column.seen.inferred(self.engine, table.is_copied, None);
@@ -129,13 +145,13 @@ impl Matcher<'_> {
                 inexact.filter(|_| conversion.is_number() && chosen.is_none())
             {
                 let text = format!("{path} is TEXT, because {value} would lose digits as a number");
-                let note = Message::at(*line, text);
+                let note = Message::at(*line, text).changing();
                 self.notes.push(note.type_hint(&path, "REAL", "stores numbers"));
                 conversion = Type::Text;
             }
             let own = free_name(&mut taken, &column.name);
             if own != column.name {
-                self.note(
+                self.note_change(
                     table.line,
                     format!("{path} is called {own}: SQLite ignores case in names"),
                 );
@@ -163,7 +179,7 @@ impl Matcher<'_> {
         let message = Message::at(if nulls.any() { nulls.line } else { table.line }, text);
         self.refused = self.refused.max(count);
         match self.options.keeps_going {
-            true => self.notes.push(message),
+            true => self.notes.push(message.changing()),
             false => self.refuse(message.hint("keep_going", "yes", "leaves out bad rows")),
         }
     }
@@ -215,7 +231,7 @@ impl Matcher<'_> {
                 return None;
             }
             if at.is_some_and(|at| existing.generated.contains(&at)) {
-                self.note(
+                self.note_change(
                     table.line,
                     format!("left out: the values of {path}, which SQLite computes"),
                 );
@@ -234,7 +250,7 @@ impl Matcher<'_> {
                 Type::Text | Type::Padded
                     if own.type_name == "CHAR(32)" && column.seen.has_only_uuids() =>
                 {
-                    self.note(
+                    self.note_change(
                         table.line,
                         format!("{path} gets its UUIDs without hyphens, to fit CHAR(32)"),
                     );
@@ -278,6 +294,11 @@ impl Matcher<'_> {
         let fate =
             format!("is stored as it is written, though {engine} would convert or refuse it");
         self.notes.extend(first(&seen.unconverted, path, &fate));
+        if seen.current_times.any() {
+            let values = counted(seen.current_times.count, "value");
+            let text = format!("{path}: the current time is that of the import, in UTC ({values})");
+            self.note_change(seen.current_times.line, text);
+        }
         if column.is_serial && self.engine == Engine::Mysql {
             let fate = "stays 0. Without NO_AUTO_VALUE_ON_ZERO, MySQL gives such a row the next id";
             self.notes.extend(first(&seen.zeros, path, fate));
@@ -322,11 +343,11 @@ impl Matcher<'_> {
 
     fn each(&mut self, values: &Values, path: &str, fate: &str) {
         for (line, value) in &values.named {
-            self.note(*line, format!("{path}: {value:?} {fate}"));
+            self.note_change(*line, format!("{path}: {value:?} {fate}"));
         }
         let more = values.count - values.named.len() as u64;
         if let Some((line, _)) = values.named.last().filter(|_| more > 0) {
-            self.note(*line, format!("{path}: each of {more} later values {fate}"));
+            self.note_change(*line, format!("{path}: each of {more} later values {fate}"));
         }
     }
 }
@@ -334,5 +355,6 @@ impl Matcher<'_> {
 /// A note on the first of some values, if there are any.
 fn first(seen: &Sighting, path: &str, fate: &str) -> Option<Message> {
     let (value, count) = (shown(&seen.sample), counted(seen.count, "such value"));
-    seen.any().then(|| Message::at(seen.line, format!("{path}: {value} {fate} ({count})")))
+    seen.any()
+        .then(|| Message::at(seen.line, format!("{path}: {value} {fate} ({count})")).changing())
 }

@@ -37,23 +37,39 @@ pub fn survey(
         let mut route = last.take().filter(|(last, _)| *last == head).map(|(_, route)| route);
         let is_copied = reader.is_in_copy();
         // A table without rows still claims its name.
-        if let Some(columns) = head.columns.as_ref().filter(|_| is_copied) {
-            found.schema.declare(&head, columns.len(), reader.line() - 1)?;
+        let declared = head.columns.as_ref().filter(|_| is_copied).map(Vec::len);
+        let line = reader.line().saturating_sub(1);
+        let unfit = declared.and_then(|width| found.schema.declare(&head, width, line).err());
+        if let Some(fault) = reader.fault.clone().or(unfit) {
+            found.schema.refuse(&head, fault);
         }
         while let Some(row) = reader.row()? {
             step()?;
-            if row.fields().all(|field| field.literal == Literal::Default) {
-                return Err(Message::at(row.line, format!("a row of {} has no value", head.table)));
-            }
             found.longest_row = found.longest_row.max(row.bytes());
             let width = row.fields().len();
             let route = match &mut route {
                 Some(route) if route.columns.len() == width => route,
                 other => {
-                    found.schema.declare(&head, width, row.line)?;
-                    other.insert(found.schema.route(&head, width, row.line)?)
+                    let declared = found.schema.declare(&head, width, row.line);
+                    match declared.and_then(|()| found.schema.route(&head, width, row.line)) {
+                        Ok(route) => other.insert(route),
+                        // The end of the rows is missing, so those of the next table would be lost.
+                        Err(fault) if is_copied && row.bytes.starts_with(b"COPY ") => {
+                            return Err(fault);
+                        }
+                        Err(fault) => {
+                            found.schema.refuse(&head, fault);
+                            continue;
+                        }
+                    }
                 }
             };
+            if found.schema.tables[route.table].defined_columns.is_none()
+                && row.fields().all(|field| field.literal == Literal::Default)
+            {
+                let fault = Message::at(row.line, format!("a row of {} has no value", head.table));
+                found.schema.refuse(&head, fault);
+            }
             let table = &mut found.schema.tables[route.table];
             (table.rows, table.is_copied) = (table.rows + 1, is_copied);
             for (field, at) in row.fields().zip(&route.columns) {
@@ -67,9 +83,12 @@ pub fn survey(
                     column.seen.has_cast = true;
                     let name = &column.name;
                     let what = format!("the casts of values for {name}, which may change them");
-                    table.leave_out(row.line, what);
+                    table.leave_out_data(row.line, what);
                 }
             }
+        }
+        if let Some(fault) = reader.fault.take() {
+            found.schema.refuse(&head, fault);
         }
         if let Some(route) = &route {
             found.schema.tables[route.table].date_rows(found.time);

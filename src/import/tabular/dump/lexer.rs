@@ -46,6 +46,8 @@ pub struct Lexer<'a> {
     pub encoding: &'static Encoding,
     /// The comment that begins a dump has not been followed by the one that ends it.
     pub lacks_trailer: bool,
+    /// The last line that `rest_of_line` has read ends with a CR.
+    pub has_read_cr: bool,
 }
 
 fn is_word_byte(byte: u8) -> bool {
@@ -66,6 +68,7 @@ impl<'a> Lexer<'a> {
             has_escapes: engine == Engine::Mysql,
             encoding: UTF_8,
             lacks_trailer: false,
+            has_read_cr: false,
         };
         lexer.eat(b"\xef\xbb\xbf")?;
         lexer.ends_at_cr =
@@ -138,7 +141,7 @@ impl<'a> Lexer<'a> {
         out.clear();
         let is_whole = self.take_until(out, |rest| memchr::memchr(b'\n', rest))?;
         self.advance(usize::from(is_whole));
-        out.pop_if(|last| *last == b'\r');
+        self.has_read_cr = out.pop_if(|last| *last == b'\r').is_some();
         Ok(is_whole)
     }
 

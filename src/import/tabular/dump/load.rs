@@ -16,8 +16,8 @@ use std::sync::Arc;
 struct Shape {
     /// Which fields are `DEFAULT`.
     defaults: Vec<bool>,
-    /// For each field, unless it is left out.
-    conversions: Vec<Option<Type>>,
+    /// For each field, unless it is left out, and the same for the current time.
+    conversions: Vec<Option<(Type, Type)>>,
     /// `None`: the table is not imported.
     insert: Option<Arc<Insert>>,
 }
@@ -28,22 +28,20 @@ fn defaults(row: &Row) -> impl Iterator<Item = bool> {
 
 impl Shape {
     fn of(plan: &DumpPlan, head: &Head, row: &Row, keeps_going: bool) -> Result<Shape, Message> {
-        let route = plan.schema.route(head, row.fields().len(), row.line)?;
         let defaults: Vec<bool> = defaults(row).collect();
-        let Some(destination) = &plan.destinations[route.table] else {
+        let table =
+            plan.schema.find(&head.table).ok_or_else(|| Message::at(row.line, TEXT_CHANGED))?;
+        let Some(destination) = &plan.destinations[plan.schema.root(table)] else {
             return Ok(Shape { defaults, conversions: Vec::new(), insert: None });
         };
+        let route = plan.schema.route(head, row.fields().len(), row.line)?;
         let fields = route.columns.iter().zip(&defaults);
         let targets = fields
             .map(|(at, is_default)| destination.columns[*at].as_ref().filter(|_| !is_default));
         let targets: Vec<_> = targets.collect();
-        let names: Vec<&str> = targets.iter().flatten().map(|target| &*target.name).collect();
-        if names.is_empty() {
-            return Err(Message::at(
-                row.line,
-                format!("a row of {} has no value", destination.name),
-            ));
-        }
+        let mut names: Vec<&str> = targets.iter().flatten().map(|target| &*target.name).collect();
+        // Unlike `DEFAULT VALUES`, a NULL for the rowid can be repeated in one statement.
+        names.extend(names.is_empty().then_some("_rowid_"));
         let mut insert = Insert::new(&destination.name, &names, keeps_going);
         (insert.table, insert.ignores_foreign_keys) = (route.table, true);
         match plan.schema.tables[route.table].on_conflict {
@@ -51,7 +49,10 @@ impl Shape {
             OnConflict::Ignore => insert.tail = " ON CONFLICT DO NOTHING",
             OnConflict::Replace => insert.head = insert.head.replacen("INSERT", "REPLACE", 1),
         }
-        let conversions = targets.iter().map(|target| Some((*target)?.conversion)).collect();
+        let columns = route.columns.iter().map(|at| &plan.schema.tables[route.table].columns[*at]);
+        let conversions = (targets.iter().zip(columns))
+            .map(|(target, column)| target.map(|it| (it.conversion, it.clock(column))))
+            .collect();
         Ok(Shape { defaults, conversions, insert: Some(Arc::new(insert)) })
     }
 }
@@ -75,7 +76,14 @@ pub fn read_rows(
             };
             let Some(insert) = &shape.insert else { continue };
             let fields = row.fields().zip(&shape.conversions);
-            let mut values = fields.filter_map(|(field, of)| Some((*of)?.value(engine, field)));
+            let values = fields.filter_map(|(field, of)| {
+                of.map(|(of, clock)| match field.literal {
+                    Literal::Now => clock.now(field.bytes),
+                    _ => of.value(engine, field),
+                })
+            });
+            let rowid = shape.conversions.iter().all(Option::is_none).then_some(Value::Null);
+            let mut values = values.chain(rowid);
             if !take(insert, row.line, &mut values) {
                 return Ok(());
             }

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `engine`, `sql_or_table`, `dialect`, `charset` | recognise a dump, its dialect and its encoding |
 //! | `statements`, `shape` | split SQL for that, and find patterns in it |
-//! | `lexer`, `tokens`, `reader` | turn it into statements and rows |
+//! | `lexer`, `tokens`, `reader`, `copy` | turn it into statements and rows |
 //! | `ddl`, `table_parser`, `column_default`, `schema` | find the tables in the statements |
 //! | `value`, `time`, `column_stats`, `first_pass` | the types, and what the first pass learns from the values |
 //! | `catalog`, `destination`, `create`, `plan` | the decisions |
@@ -18,6 +18,7 @@ mod catalog;
 mod charset;
 mod column_default;
 mod column_stats;
+mod copy;
 mod create;
 mod ddl;
 mod destination;
@@ -28,6 +29,8 @@ mod lexer;
 mod load;
 mod plan;
 mod reader;
+#[cfg(test)]
+mod row_tests;
 mod schema;
 #[cfg(test)]
 mod script_tests;
@@ -46,7 +49,7 @@ pub use plan::DumpPlan;
 
 use super::batches::{Outcome, write_rows};
 use super::first_pass::Progress;
-use super::message::Message;
+use super::message::{Message, changes_first};
 use super::options::{Format, Named, Options};
 use super::read::{self, Choice, Content, Input, Text};
 use super::row_size::{self, LargeRows};
@@ -159,23 +162,25 @@ impl Dump {
         let (engine, input, mut notes) = (self.engine, self.input.clone(), self.notes.clone());
         let is_guessed = self.is_guessed;
         let mut reader = self.reader()?;
+        let explained = |error: Message| {
+            if is_guessed && error.line.is_some() { or_table(error) } else { error }
+        };
         let found = first_pass::survey(engine, &mut reader, &mut || {
             let (done, total) = input.progress();
             progress(done, total)
         })
-        .map_err(|error| {
-            if is_guessed && error.line.is_some() { or_table(error) } else { error }
-        })?;
+        .map_err(explained)?;
         if reader.lacks_trailer() {
             let text = "the dump lacks the comment that ends a complete one, so it may be cut off";
-            notes.push(Message::at(reader.line(), text));
+            notes.push(Message::at(reader.line(), text).changing());
         }
         if reader.encoding() != UTF_8 {
             notes.push(Message::new(format!("it is read as {}", reader.encoding().name())));
         }
         drop(reader);
         let has_long_row = row_size::may_exceed(found.longest_row);
-        let mut plan = DumpPlan::make(engine, found, &self.options, only, database)?;
+        let mut plan =
+            DumpPlan::make(engine, found, &self.options, only, database).map_err(explained)?;
         plan.notes.splice(..0, notes);
         if has_long_row && plan.obstacle.is_none() {
             let mut large = LargeRows::default();
@@ -186,6 +191,7 @@ impl Dump {
             plan.refused += large.count();
             large.report(&self.options, &mut plan.notes, &mut plan.obstacle);
         }
+        changes_first(&mut plan.notes);
         Ok(plan)
     }
 

@@ -5,6 +5,7 @@ use super::create::Creator;
 use super::ddl::Definitions;
 use super::destination::{Destination, Matcher, Target, free_name};
 use super::engine::Engine;
+use super::reader::not_plain;
 use super::schema::{Column, Role, Schema, Table};
 use crate::tabular::message::{Message, shown};
 use crate::tabular::options::{Options, Type};
@@ -57,6 +58,7 @@ impl DumpPlan {
                 .extend(naming_note(&found.schema, table, name).filter(|_| only.is_none()));
             let existing = name.map(|name| catalog.table(name, database)).transpose()?.flatten();
             let destination = name.map(|name| matcher.destination(table, name.clone(), existing));
+            destination.as_ref().map_or(Ok(()), |it| check_faults(engine, table, it))?;
             destinations
                 .push(destination.filter(|it| !it.is_new() || it.targets().next().is_some()));
         }
@@ -105,6 +107,22 @@ fn imported<'a>(
     schema.tables.iter().zip(destinations).filter_map(|(table, it)| Some((table, it.as_ref()?)))
 }
 
+/// What the first pass could not read refuses the dump only if it is to be imported.
+fn check_faults(engine: Engine, table: &Table, destination: &Destination) -> Result<(), Message> {
+    let name = &destination.name;
+    if let Some(fault) = table.fault.clone() {
+        return Err(fault.type_hint(name, "skip", "leaves the table out"));
+    }
+    for (column, target) in table.columns.iter().zip(&destination.columns) {
+        if let Some(target) = target.as_ref().filter(|_| column.seen.expressions.any()) {
+            let own = if table.is_positional { &target.name } else { &column.name };
+            let error = not_plain(engine, column.seen.expressions.line);
+            return Err(error.type_hint(&format!("{name}.{own}"), "skip", "leaves the column out"));
+        }
+    }
+    Ok(())
+}
+
 /// What concerns so many columns that it is said once.
 fn general_notes(found: &Definitions, destinations: &[Option<Destination>]) -> Vec<Message> {
     let mut notes = Vec::new();
@@ -141,7 +159,8 @@ fn is_of_server(table: &Table) -> bool {
 /// of PostgreSQL's schema `public` choose first.
 fn names(schema: &Schema) -> Vec<Option<String>> {
     let is_imported = |table: &Table| {
-        table.role == Role::Table && !table.columns.is_empty() && !is_of_server(table)
+        let has_content = !table.columns.is_empty() || table.fault.is_some();
+        table.role == Role::Table && has_content && !is_of_server(table)
     };
     let mut order: Vec<usize> = (0..schema.tables.len()).collect();
     order.retain(|at| is_imported(&schema.tables[*at]));
@@ -172,7 +191,8 @@ fn naming_note(schema: &Schema, table: &Table, name: Option<&String>) -> Option<
         (Role::Table, None) => format!("left out: the table {own}"),
         (Role::Table, Some(name)) if *name == own.bare => return None,
         (Role::Table, Some(name)) => {
-            format!("{own} becomes {name}, because its name is taken")
+            let text = format!("{own} becomes {name}, because its name is taken");
+            return Some(Message::at(table.line, text).changing());
         }
     };
     Some(Message::at(table.line, text))

@@ -2,14 +2,16 @@
 //! statement may be larger than the memory.
 
 use super::charset;
+use super::column_default::DefaultValue;
+use super::copy::CopyFormat;
 use super::engine::{CHATTER, Engine};
 use super::lexer::{Kind, Lexer};
 use super::tokens::{Name, Namespace, Token, Words};
 use super::value::Type;
-use crate::tabular::escape::unescape;
 use crate::tabular::message::{Message, shown};
-use crate::tabular::record::{FIELDS_MAX, too_large};
+use crate::tabular::record::{FIELDS_MAX, RECORD_BYTES_MAX, too_large};
 use encoding_rs::{Encoding, UTF_8};
+use jiff::Timestamp;
 use std::borrow::Cow;
 use std::io::{self, Read};
 
@@ -17,6 +19,8 @@ use std::io::{self, Read};
 const STATEMENT_BYTES_MAX: usize = 4 << 20;
 const TOKEN_BYTES: usize = 32;
 const CAST_TOKENS_MAX: usize = 16;
+/// More than `DefaultValue::parse` examines.
+const EXPRESSION_TOKENS_MAX: usize = 100;
 
 pub enum Item {
     Statement(Statement),
@@ -56,7 +60,7 @@ pub enum OnConflict {
     Replace,
 }
 
-/// How a value is written. `COPY` has only `Null` and `Text`.
+/// How a value is written. `COPY` has only the first three.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Literal {
     Null,
@@ -64,6 +68,10 @@ pub enum Literal {
     Text,
     Number,
     Binary,
+    /// `now()` and the like. The bytes are as SQLite writes the date, the time or both.
+    Now,
+    /// The import cannot compute it, so its column or its table must be left out.
+    Expression,
 }
 
 #[derive(Clone, Copy)]
@@ -99,7 +107,7 @@ impl Cast {
 pub struct Row {
     pub line: u64,
     pub casts: Vec<Cast>,
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     /// Each field, and where it ends in `bytes`.
     ends: Vec<(Literal, usize)>,
     encoding: &'static Encoding,
@@ -118,7 +126,7 @@ impl Row {
         })
     }
 
-    fn end_field(&mut self, literal: Literal) -> Result<(), Message> {
+    pub(super) fn end_field(&mut self, literal: Literal) -> Result<(), Message> {
         self.ends.push((literal, self.bytes.len()));
         if self.ends.len() > FIELDS_MAX { Err(too_large(self.line)) } else { Ok(()) }
     }
@@ -138,6 +146,9 @@ pub struct Reader<'a> {
     row: Row,
     /// A line of `COPY`.
     line: Vec<u8>,
+    copy: CopyFormat,
+    /// All rows get the same time, as in one transaction.
+    now: Timestamp,
     /// The user or a byte order mark has named the encoding, so the dump's own word is ignored.
     is_encoding_fixed: bool,
     pub namespace: Namespace,
@@ -145,6 +156,8 @@ pub struct Reader<'a> {
     outer_schema: Option<String>,
     /// That of the last `INSERT`, once all its rows are read.
     pub on_conflict: OnConflict,
+    /// Why the rows of the last `INSERT` or `COPY` cannot be imported, once all are read.
+    pub fault: Option<Message>,
 }
 
 impl<'a> Reader<'a> {
@@ -163,10 +176,13 @@ impl<'a> Reader<'a> {
             position: Position::BetweenStatements,
             row: Row { line: 0, casts, bytes, ends, encoding: encoding.unwrap_or(UTF_8) },
             line: Vec::new(),
+            copy: CopyFormat::default(),
+            now: Timestamp::now(),
             is_encoding_fixed: encoding.is_some(),
             namespace: Namespace { database: String::new(), schema },
             outer_schema: None,
             on_conflict: OnConflict::Fail,
+            fault: None,
         })
     }
 
@@ -189,8 +205,19 @@ impl<'a> Reader<'a> {
     /// The next statement. Rows of the last one that were not read are skipped.
     pub fn item(&mut self) -> Result<Option<Item>, Message> {
         while self.row()?.is_some() {}
+        self.fault = None;
         while let Some(command) = self.lexer.client_command()? {
             let line = self.lexer.line;
+            if command.get(..6).is_some_and(|verb| verb.eq_ignore_ascii_case("\\copy ")) {
+                let sql = format!("{}\n;", &command[1..]);
+                let copy =
+                    Reader::new(Box::new(sql.as_bytes()), self.engine, None)?.statement(true);
+                if let Some(copy) =
+                    copy.ok().flatten().filter(|it| Words(&it.tokens).has("from stdin"))
+                {
+                    return self.item_of(Statement { line, ..copy }).map(Some);
+                }
+            }
             if !self.follow_command(&command, line)? {
                 let token = Token { kind: Kind::Name, bytes: command.into(), is_folded: false };
                 return Ok(Some(Item::Statement(Statement {
@@ -200,7 +227,10 @@ impl<'a> Reader<'a> {
                 })));
             }
         }
-        let Some(statement) = self.statement(true)? else { return Ok(None) };
+        self.statement(true)?.map(|statement| self.item_of(statement)).transpose()
+    }
+
+    fn item_of(&mut self, statement: Statement) -> Result<Item, Message> {
         let mut words = Words(&statement.tokens);
         let unreadable = || {
             let sql = Words(&statement.tokens);
@@ -208,7 +238,7 @@ impl<'a> Reader<'a> {
         };
         let Some(verb) = words.eat_any(&["insert", "replace", "copy"]) else {
             self.follow_setting(&statement)?;
-            return Ok(Some(Item::Statement(statement)));
+            return Ok(Item::Statement(statement));
         };
         words.eat_any(&["delayed", "low_priority", "high_priority"]);
         self.on_conflict = match verb {
@@ -221,21 +251,73 @@ impl<'a> Reader<'a> {
         let is_qualified = path.len() > 1;
         let table = Name::new(path, &self.namespace).ok_or_else(unreadable)?;
         let has_list = { words }.symbol(b'(');
-        let columns = has_list.then(|| words.columns().ok_or_else(unreadable)).transpose()?;
+        let columns = has_list.then(|| words.columns()).flatten();
         words.eat("overriding system value");
-        let endings: &[_] = if verb == "copy" { &["from stdin"] } else { &["values", "value"] };
         if words.eat("default values") {
             self.statement(false)?;
-            return Ok(Some(Item::Statement(statement)));
+            return Ok(Item::Statement(statement));
         }
-        if !(words.eat_any(endings).is_some() && words.is_empty() && statement.is_whole()) {
+        if !statement.is_whole() {
             return Err(unreadable());
         }
-        self.position = if verb == "copy" { Position::InCopy } else { Position::InValues };
-        if verb == "copy" {
-            self.lexer.rest_of_line(&mut self.line)?;
+        let is_value =
+            |it: &Token| it.is("values") || self.engine == Engine::Mysql && it.is("value");
+        if verb == "copy" && words.has("from stdin") {
+            let options = if words.eat("from stdin") {
+                CopyFormat::parse(words, columns.as_deref().unwrap_or_default())
+            } else {
+                Err(words)
+            };
+            self.start_copy(options, statement.line)?;
+        } else if verb != "copy" && statement.tokens.last().is_some_and(is_value) {
+            self.position = Position::InValues;
+            if words.0.len() != 1 {
+                self.give_up(Kind::Word, unreadable())?;
+            }
+        } else {
+            self.fault = Some(unreadable());
         }
-        Ok(Some(Item::Rows(Head { table, is_qualified, columns })))
+        if has_list && columns.is_none() {
+            self.fault = Some(unreadable());
+        }
+        Ok(Item::Rows(Head { table, is_qualified, columns }))
+    }
+
+    fn start_copy(&mut self, options: Result<CopyFormat, Words>, line: u64) -> Result<(), Message> {
+        self.copy = options.unwrap_or_else(|option| {
+            let advice =
+                match option.0.iter().any(|it| it.text().to_lowercase().starts_with("force")) {
+                    true => "Name the columns behind the table",
+                    false => "Run the script in PostgreSQL, and import a dump of the result",
+                };
+            let text = format!("this option of COPY is not supported: {option}. {advice}");
+            self.fault = Some(Message::at(line, text));
+            CopyFormat::default()
+        });
+        self.position = Position::InCopy;
+        if let Some(encoding) = self.copy.encoding.filter(|_| !self.is_encoding_fixed) {
+            self.row.encoding = encoding;
+        }
+        self.lexer.rest_of_line(&mut self.line)?;
+        if self.copy.has_header {
+            self.row()?;
+        }
+        Ok(())
+    }
+
+    /// Goes behind a statement whose rows cannot be imported. `last` is the token just read.
+    fn give_up(&mut self, last: Kind, fault: Message) -> Result<(), Message> {
+        let rest = if last == Kind::End { None } else { self.statement(false)? };
+        self.end_with(&rest.map(|it| it.tokens).unwrap_or_default(), fault)
+    }
+
+    fn end_with(&mut self, rest: &[Token], fault: Message) -> Result<(), Message> {
+        // Without its semicolon, a statement takes the next one with it.
+        if ["into", "table", "stdin"].iter().any(|word| Words(rest).has(word)) {
+            return Err(fault);
+        }
+        (self.position, self.fault) = (Position::BetweenStatements, Some(fault));
+        Ok(())
     }
 
     /// The tokens up to the delimiter. With `stops_at_rows`, an INSERT ends behind `VALUES`.
@@ -390,7 +472,7 @@ impl<'a> Reader<'a> {
         let has_row = match self.position {
             Position::BetweenStatements => false,
             Position::InCopy => self.copy_row()?,
-            Position::InValues => self.values_row().map(|()| true)?,
+            Position::InValues => self.values_row()?,
         };
         Ok(has_row.then_some(&self.row))
     }
@@ -399,61 +481,57 @@ impl<'a> Reader<'a> {
         self.row.line = self.lexer.line;
         let is_whole = self.lexer.rest_of_line(&mut self.line)?;
         if self.line == b"\\." {
-            self.position = Position::BetweenStatements;
+            (self.position, self.row.encoding) = (Position::BetweenStatements, self.lexer.encoding);
             return Ok(false);
         }
         if !is_whole {
             return Err(self.lexer.cut_off());
         }
-        for mut rest in self.line.split(|byte| *byte == b'\t') {
-            if rest == b"\\N" {
-                self.row.end_field(Literal::Null)?;
-                continue;
-            }
-            while let Some(at) = memchr::memchr(b'\\', rest) {
-                self.row.bytes.extend_from_slice(&rest[..at]);
-                rest = &rest[at + 1..];
-                rest = &rest[unescape(Engine::Postgres, rest, &mut self.row.bytes)..];
-            }
-            self.row.bytes.extend_from_slice(rest);
-            self.row.end_field(Literal::Text)?;
-        }
-        Ok(true)
+        self.copy.read(&mut self.line, &mut self.lexer, &mut self.row).map(|()| true)
     }
 
-    fn values_row(&mut self) -> Result<(), Message> {
-        let mut next = self.lexer.token(&mut self.row.bytes)?;
+    fn values_row(&mut self) -> Result<bool, Message> {
+        let mut next = self.next()?;
         self.row.line = self.lexer.line;
         if next != Kind::Symbol(b'(') {
-            return Err(self.unexpected(next));
+            return self.give_up(next, not_plain(self.engine, self.row.line)).map(|()| false);
         }
         while next != Kind::Symbol(b')') {
-            let literal = self.literal()?;
+            let literal;
+            (literal, next) = self.literal()?;
             self.row.end_field(literal)?;
-            next = self.lexer.token(&mut self.row.bytes)?;
             if next == Kind::Symbol(b':') && matches!(literal, Literal::Text | Literal::Null) {
                 next = self.skip_cast()?;
             }
-            if !matches!(next, Kind::Symbol(b',' | b')')) {
-                return Err(self.unexpected(next));
+            if literal == Literal::Expression || !matches!(next, Kind::Symbol(b',' | b')')) {
+                next =
+                    self.expression(Token { kind: next, bytes: Vec::new(), is_folded: false })?.1;
+                self.row.ends.pop();
+                self.row.end_field(Literal::Expression)?;
             }
         }
         let after = self.token()?;
         match after.kind {
-            Kind::Symbol(b',') => return Ok(()),
+            Kind::Symbol(b',') => return Ok(true),
             Kind::End => {}
-            Kind::Word if after.is("on") => {
+            _ => {
+                let fault = not_plain(self.engine, self.lexer.line);
                 let tokens = self.statement(false)?.map(|it| it.tokens).unwrap_or_default();
                 let mut clause = Words(&tokens);
-                if !(clause.eat("conflict") && clause.has("do nothing")) {
-                    return Err(self.not_plain(self.lexer.line));
+                match after.is("on") && clause.eat("conflict") && clause.has("do nothing") {
+                    true => self.on_conflict = OnConflict::Ignore,
+                    false => self.end_with(&tokens, fault)?,
                 }
-                self.on_conflict = OnConflict::Ignore;
             }
-            kind => return Err(self.unexpected(kind)),
         }
         self.position = Position::BetweenStatements;
-        Ok(())
+        Ok(true)
+    }
+
+    /// Appends the content of the next token to the row.
+    #[inline]
+    fn next(&mut self) -> Result<Kind, Message> {
+        self.lexer.token(&mut self.row.bytes)
     }
 
     /// Goes behind the type in `'{}'::jsonb`, and gives the next token. The column converts.
@@ -484,58 +562,80 @@ impl<'a> Reader<'a> {
         Ok(next)
     }
 
-    /// Appends the next value to the row.
-    fn literal(&mut self) -> Result<Literal, Message> {
-        let bytes = &mut self.row.bytes;
-        let start = bytes.len();
-        let mut kind = self.lexer.token(bytes)?;
-        match kind {
-            Kind::Text => return Ok(Literal::Text),
-            Kind::Name if self.engine == Engine::Mysql => return Ok(Literal::Text),
-            Kind::Number => return Ok(Literal::Number),
-            Kind::Binary => return Ok(Literal::Binary),
+    /// Appends the next value to the row, and gives the token behind what it has read.
+    fn literal(&mut self) -> Result<(Literal, Kind), Message> {
+        let start = self.row.bytes.len();
+        let literal = match self.next()? {
+            Kind::Text => Literal::Text,
+            Kind::Name if self.engine == Engine::Mysql => Literal::Text,
+            Kind::Number => Literal::Number,
+            Kind::Binary => Literal::Binary,
             Kind::Symbol(sign @ (b'-' | b'+')) => {
-                bytes.extend((sign == b'-').then_some(sign));
-                kind = self.lexer.token(bytes)?;
-                if kind == Kind::Number {
-                    return Ok(Literal::Number);
+                self.row.bytes.extend((sign == b'-').then_some(sign));
+                match self.next()? {
+                    Kind::Number => Literal::Number,
+                    kind => return Ok((Literal::Expression, kind)),
                 }
             }
-            Kind::Word if bytes[start..].eq_ignore_ascii_case(b"null") => {
-                bytes.truncate(start);
-                return Ok(Literal::Null);
+            Kind::Word if self.row.bytes[start..].eq_ignore_ascii_case(b"null") => {
+                self.row.bytes.truncate(start);
+                Literal::Null
             }
-            Kind::Word => {
-                let word = bytes.split_off(start).to_ascii_lowercase();
-                return self.literal_behind(&word);
+            kind @ (Kind::Word | Kind::Symbol(b'(')) => {
+                let bytes = self.row.bytes.split_off(start).to_ascii_lowercase();
+                return self.literal_behind(Token { kind, bytes, is_folded: false });
             }
-            _ => {}
-        }
-        Err(self.unexpected(kind))
+            kind => return Ok((Literal::Expression, kind)),
+        };
+        Ok((literal, self.next()?))
     }
 
-    /// Appends the value that begins with this word.
-    fn literal_behind(&mut self, word: &[u8]) -> Result<Literal, Message> {
-        let literal = match word {
-            b"default" => return Ok(Literal::Default),
-            b"true" | b"false" => {
+    /// The same for the value that begins with this word or parenthesis.
+    fn literal_behind(&mut self, first: Token) -> Result<(Literal, Kind), Message> {
+        let literal = match &first.bytes[..] {
+            b"default" => return Ok((Literal::Default, self.next()?)),
+            word @ (b"true" | b"false") => {
                 if self.engine == Engine::Postgres {
                     let field = self.row.ends.len();
                     self.row.casts.push(Cast { field, to: Type::Boolean, may_cut: false });
                 }
                 self.row.bytes.push(if word == b"true" { b'1' } else { b'0' });
-                return Ok(Literal::Number);
+                return Ok((Literal::Number, self.next()?));
             }
-            b"decode" | b"unhex" => return self.hex_call(),
             b"_binary" => Literal::Binary,
             b"date" | b"time" | b"timestamp" | b"timestamptz" | b"interval" => Literal::Text,
             // MySQL's `_utf8mb4'text'` names the encoding of one string.
             [b'_', name @ ..] if self.is_encoding(name) => Literal::Text,
-            _ => return Err(self.unexpected(Kind::Word)),
+            _ => {
+                let (tokens, next) = self.expression(first)?;
+                return Ok((self.call(Words(&tokens)).unwrap_or(Literal::Expression), next));
+            }
         };
-        match self.lexer.token(&mut self.row.bytes)? {
-            Kind::Text | Kind::Binary => Ok(literal),
-            kind => Err(self.unexpected(kind)),
+        match self.next()? {
+            Kind::Text | Kind::Binary => Ok((literal, self.next()?)),
+            kind => Ok((Literal::Expression, kind)),
+        }
+    }
+
+    /// The first tokens of a value from this one on, and the comma or parenthesis behind it.
+    fn expression(&mut self, mut token: Token) -> Result<(Vec<Token>, Kind), Message> {
+        let (mut tokens, mut depth, mut bytes) = (Vec::new(), 0usize, 0usize);
+        loop {
+            match token.kind {
+                Kind::Symbol(b',' | b')') if depth == 0 => return Ok((tokens, token.kind)),
+                Kind::Symbol(b'(' | b'[') => depth += 1,
+                Kind::Symbol(b')' | b']') => depth = depth.saturating_sub(1),
+                Kind::End | Kind::EndOfFile => return Err(self.unexpected(token.kind)),
+                _ => {}
+            }
+            bytes += token.bytes.len();
+            if bytes > 2 * RECORD_BYTES_MAX {
+                return Err(too_large(self.row.line));
+            }
+            if tokens.len() < EXPRESSION_TOKENS_MAX {
+                tokens.push(token);
+            }
+            token = self.token()?;
         }
     }
 
@@ -543,20 +643,22 @@ impl<'a> Reader<'a> {
         charset::named(&String::from_utf8_lossy(name)) == Some(self.row.encoding)
     }
 
-    /// The arguments of `decode('00ff', 'hex')` or `unhex('00ff')`, as desktop tools write bytes.
-    fn hex_call(&mut self) -> Result<Literal, Message> {
-        let (open, digits, mut next) = (self.token()?, self.token()?, self.token()?);
-        if next.kind == Kind::Symbol(b',') && self.token()?.text().eq_ignore_ascii_case("hex") {
-            next = self.token()?;
+    /// Appends the current time, or the bytes of `decode('00ff', 'hex')` or `unhex('00ff')`, as
+    /// desktop tools write them.
+    fn call(&mut self, mut words: Words) -> Option<Literal> {
+        if words.eat_any(&["decode", "unhex"]).is_none() {
+            let format = DefaultValue::clock(self.engine, words)?;
+            self.row.bytes.extend(self.now.strftime(format).to_string().bytes());
+            return Some(Literal::Now);
         }
-        let kinds = [Kind::Symbol(b'('), Kind::Text, Kind::Symbol(b')')];
-        match hex::decode(&digits.bytes) {
-            Ok(bytes) if [open.kind, digits.kind, next.kind] == kinds => {
-                self.row.bytes.extend(bytes)
-            }
-            _ => return Err(self.unexpected(next.kind)),
-        }
-        Ok(Literal::Binary)
+        let mut arguments = words.group().filter(|_| words.is_empty())?;
+        let digits = arguments.of_kind(Kind::Text)?;
+        let is_hex =
+            !arguments.symbol(b',') || arguments.take()?.text().eq_ignore_ascii_case("hex");
+        self.row
+            .bytes
+            .extend(hex::decode(&digits.bytes).ok().filter(|_| is_hex && arguments.is_empty())?);
+        Some(Literal::Binary)
     }
 
     fn unexpected(&mut self, kind: Kind) -> Message {
@@ -565,15 +667,15 @@ impl<'a> Reader<'a> {
         if kind == Kind::EndOfFile || self.token().is_ok_and(|it| it.kind == Kind::EndOfFile) {
             return self.lexer.cut_off();
         }
-        self.not_plain(line)
+        not_plain(self.engine, line)
     }
+}
 
-    fn not_plain(&self, line: u64) -> Message {
-        let text = format!(
-            "this INSERT holds more than plain values, and the import computes no expression. Run \
-             the script in {}, and import a dump of the result",
-            self.engine.name()
-        );
-        Message::at(line, text)
-    }
+pub fn not_plain(engine: Engine, line: u64) -> Message {
+    let text = format!(
+        "this INSERT holds more than plain values, and the import computes no expression. Run the \
+         script in {}, and import a dump of the result",
+        engine.name()
+    );
+    Message::at(line, text)
 }

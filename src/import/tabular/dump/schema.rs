@@ -106,6 +106,8 @@ pub struct Table {
     /// Some of its rows come without the names of their columns.
     pub has_unnamed_values: bool,
     pub on_conflict: OnConflict,
+    /// The first reason why it cannot be imported, which matters only if it is wanted.
+    pub fault: Option<Message>,
 }
 
 impl Table {
@@ -128,6 +130,12 @@ impl Table {
 
     pub fn leave_out(&mut self, line: u64, what: impl std::fmt::Display) {
         self.omissions.push(Message::at(line, format!("left out of {}: {what}", self.name.bare)));
+    }
+
+    pub fn leave_out_data(&mut self, line: u64, what: impl std::fmt::Display) {
+        self.leave_out(line, what);
+        let note = self.omissions.pop();
+        self.omissions.extend(note.map(Message::changing));
     }
 }
 
@@ -191,8 +199,15 @@ impl Schema {
         table
     }
 
-    /// Adds the table and the columns that rows of `width` fields need, if they are not known.
-    pub fn declare(&mut self, head: &Head, width: usize, line: u64) -> Result<(), Message> {
+    /// Records why the table of some rows cannot be imported.
+    pub fn refuse(&mut self, head: &Head, fault: Message) {
+        let table = self.table_of(head, fault.line.unwrap_or(0));
+        let root = self.root(table);
+        self.tables[root].fault.get_or_insert(fault);
+    }
+
+    /// Adds the table of some rows, if it is not known.
+    fn table_of(&mut self, head: &Head, line: u64) -> usize {
         // A search path may lead to any schema of the database.
         let is_on_path = |it: &Name| {
             it.bare == head.table.bare && it.namespace.database == head.table.namespace.database
@@ -201,6 +216,12 @@ impl Schema {
         let table = table.or_else(|| self.only(is_on_path).filter(|_| !head.is_qualified));
         let table = table.unwrap_or_else(|| self.add_table(head.table.clone(), line));
         self.numbers.insert(head.table.clone(), table);
+        table
+    }
+
+    /// Adds the table and the columns that rows of `width` fields need, if they are not known.
+    pub fn declare(&mut self, head: &Head, width: usize, line: u64) -> Result<(), Message> {
+        let table = self.table_of(head, line);
         let own = &mut self.tables[table];
         let names = match &head.columns {
             Some(names) => names.clone(),

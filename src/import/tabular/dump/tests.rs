@@ -3,6 +3,7 @@
 use super::engine::{Engine, Recognised, recognise};
 use super::first_pass::survey;
 use super::reader::Reader;
+use super::schema::Table;
 use crate::rng::Rng;
 use crate::tabular::fuzz_file;
 use std::io::{self, Read};
@@ -46,7 +47,8 @@ fn only_dumps_are_recognised() {
 fn rows(engine: Engine, dump: impl Read) -> Result<u64, String> {
     let mut reader = Reader::new(Box::new(dump), engine, None).expect("it is in memory");
     let found = survey(engine, &mut reader, &mut || Ok(())).map_err(|error| error.text)?;
-    Ok(found.schema.tables.iter().map(|table| table.rows).sum())
+    let rows = |table: &Table| table.fault.clone().map_or(Ok(table.rows), |it| Err(it.text));
+    found.schema.tables.iter().map(rows).sum()
 }
 
 #[test]

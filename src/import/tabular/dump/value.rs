@@ -161,6 +161,24 @@ impl Type {
         converted.or(iso)
     }
 
+    /// The bytes of a `Literal::Now` in the form that the other values of this type have.
+    pub fn now(self, bytes: &[u8]) -> Value {
+        let (date, time) = match bytes.len() {
+            8 => (&[][..], bytes),
+            10 => (bytes, &b"00:00:00"[..]),
+            _ => (&bytes[..10], &bytes[11..]),
+        };
+        Value::Text(match self {
+            Type::Time => time.to_vec(),
+            Type::Instant if date.is_empty() => [time, b"+00:00"].concat(),
+            _ if date.is_empty() => bytes.to_vec(),
+            Type::Date => date.to_vec(),
+            Type::Timestamp => [date, b" ", time].concat(),
+            Type::Instant => [date, b" ", time, b"+00:00"].concat(),
+            _ => bytes.to_vec(),
+        })
+    }
+
     /// What does not fit the type stays as it is written, as a BLOB if it is no text.
     #[inline]
     pub fn value(self, engine: Engine, field: Field) -> Value {
