@@ -11,6 +11,12 @@ import { PERIOD_MS, poll } from "./watch.js";
  */
 
 const HEADINGS = ["Node", "User", "State", "Time", "SQL", "Action"];
+/** @type {Record<number, string>} What the status of a refused cancellation means. */
+const VERDICTS = {
+  401: "It goes on",
+  404: "Too late. It has ended, and may have been committed",
+  409: "It goes on",
+};
 
 /**
  * Keeps `box` up to date for as long as it is on the page.
@@ -52,8 +58,8 @@ function activityOf({ activity, missing = [], omitted }) {
 function rowOf({ id, node, user, state, seconds, sql }) {
   const cancel = () =>
     call(`db/activity/${id}`, { method: "DELETE" }).then(
-      () => say("It was cancelled."),
-      (error) => say(error.message),
+      () => say("It was cancelled. Only what it had committed before stays.", 15),
+      (error) => say(`${VERDICTS[error.status] ?? "The outcome is unknown"}: ${error.message}`, 15),
     );
   const ask = () => confirm(`Stop this? ${sql.slice(0, 200)}`, "Stop it", cancel);
   return h(

@@ -88,10 +88,15 @@ export async function json(path, options) {
   return (await call(path, options)).json();
 }
 
-function post(endpoint, statements, { parameters = {}, ...options } = {}) {
-  return call(`db/${endpoint}?${new URLSearchParams({ exact: "", timings: "", ...parameters })}`, {
+/** A statement is a text, or `{ json }` with its parameters. */
+function post(endpoint, statements, { parameters = {}, hasRows = true, ...options } = {}) {
+  const always = { timings: "" };
+  if (endpoint !== "query") always.raft_index = "";
+  // Only rows need `exact`, and a node may leave the log index out of such an answer.
+  if (endpoint !== "execute" && hasRows) always.exact = "";
+  return call(`db/${endpoint}?${new URLSearchParams({ ...always, ...parameters })}`, {
     method: "POST",
-    body: JSON.stringify(statements),
+    body: `[${statements.map((statement) => statement.json ?? JSON.stringify(statement))}]`,
     ...options,
     headers: { "Content-Type": "application/json", ...options.headers },
   });
@@ -99,9 +104,9 @@ function post(endpoint, statements, { parameters = {}, ...options } = {}) {
 
 /**
  * The results of statements: `{ columns, types, values, time }`, `{ rows_affected, last_insert_id }`
- * or `{ error }`. Values are SQL literals.
+ * or `{ error }`. Values are SQL literals. The list has the log `index` of a write.
  */
-async function resultsOf(response) {
+export async function resultsOf(response) {
   let text = "";
   for await (const part of partsOf(response)) {
     text += part;
@@ -109,8 +114,9 @@ async function resultsOf(response) {
       throw new ApiError("The result is too large to show: select fewer rows or columns.");
   }
   const answer = JSON.parse(text);
-  if (answer.error) throw new ApiError(answer.error);
-  return answer.results;
+  if (answer.error) throw new ApiError(answer.error, response.status);
+  // An index may need all 64 bits.
+  return Object.assign(answer.results, { index: /"raft_index":(\d+)/.exec(text)?.[1] });
 }
 
 /** The texts of an answer as they arrive. Who stops reading ends the query, too. */

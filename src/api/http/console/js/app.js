@@ -26,6 +26,8 @@ const KEYS = [
   ["Ctrl Enter", "run the query, save a row"],
   ["Ctrl Space", "complete the word"],
   ["↑ ↓ Enter", "choose and open a row"],
+  ["← → Enter", "choose and edit a cell"],
+  ["Space", "select a row"],
   ["Esc", "close"],
   ["?", "this list"],
 ];

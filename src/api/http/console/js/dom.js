@@ -65,11 +65,11 @@ export function empty(title, text, ...actions) {
 }
 
 /** Shows a short message for some seconds. Screen readers read it out. */
-export function say(text) {
+export function say(text, seconds = 5) {
   const container = document.getElementById("messages");
   container.replaceChildren(h("p", {}, text));
   clearTimeout(say.timer);
-  say.timer = setTimeout(() => container.replaceChildren(), 5000);
+  say.timer = setTimeout(() => container.replaceChildren(), seconds * 1000);
 }
 
 /**
@@ -87,12 +87,16 @@ export function dialog(label, make, className = "") {
   return box;
 }
 
-/** Asks before something that cannot be undone. Calls `act` only after a yes. */
-export function confirm(question, yes, act) {
-  dialog(
+/**
+ * Asks before something that cannot be undone. Calls `act` only after a yes.
+ * @param {Node[]} details
+ */
+export function confirm(question, yes, act, details = []) {
+  return dialog(
     question,
     (close) => [
       h("p", {}, question),
+      ...details,
       h(
         "div",
         { class: "actions" },

@@ -1,4 +1,5 @@
-// Shows rows as a table. Arrow keys move between rows, and Enter opens one.
+// Shows rows as a table. Arrow keys move between rows, and Enter opens one. If cells can be edited,
+// they also move between those.
 
 import { dialog, h } from "./dom.js";
 import { bytes, kindOf, textOf } from "./values.js";
@@ -6,6 +7,8 @@ import { bytes, kindOf, textOf } from "./values.js";
 /** So many rows are drawn at once; more follow when the reader gets there. */
 const ROWS_EACH = 200;
 const CHARS_MAX = 300;
+/** A click opens its row only if no second one follows within this time. */
+const DOUBLE_CLICK_MS = 300;
 /** A row with more columns is shown in full only when it is opened. */
 export const COLUMNS_MAX = 200;
 
@@ -13,7 +16,7 @@ export const COLUMNS_MAX = 200;
  * `heads` are texts or elements, one for each column. `rows` are lists of SQL literals. If some of
  * them are cut, `sizes` has the bytes of all. `open` is called with the number of a row that the
  * reader chooses. `decorate` may add something to a cell: it gets the cell, the value and the
- * column.
+ * column. `edit` is called with a cell that the reader wants to change.
  */
 export function grid({
   label,
@@ -23,6 +26,7 @@ export function grid({
   sizes = null,
   open = null,
   decorate = null,
+  edit = null,
 }) {
   const body = h("tbody");
   const isNumber = heads.map((_, at) => isNumeric(rows, at));
@@ -54,6 +58,7 @@ export function grid({
         const cells = values.slice(0, COLUMNS_MAX).map((value, column) => {
           const made = cell(value, sizes?.[drawn + at][column]);
           if (isNumber[column]) made.classList.add("number");
+          if (edit) made.tabIndex = -1;
           decorate?.(made, value, column);
           return made;
         });
@@ -72,20 +77,40 @@ export function grid({
   draw();
   if (drawn < rows.length) observer.observe(end);
 
+  let opening = null;
+  const cellOf = ({ target }) =>
+    target.closest("a, button, input, .cell-editor") ? null : target.closest("td");
   body.addEventListener("click", (event) => {
-    const [row, chosen] = [event.target.closest("tr"), event.target.closest("td")];
-    if (!row || event.target.closest("a, button") || !getSelection().isCollapsed) return;
-    if (open) open(row.sectionRowIndex);
-    else if (chosen)
-      showValue(rows[row.sectionRowIndex][chosen.cellIndex], heads[chosen.cellIndex]);
+    clearTimeout(opening);
+    const chosen = cellOf(event);
+    if (!chosen || !getSelection().isCollapsed) return;
+    const [row, column] = [chosen.parentNode.sectionRowIndex, chosen.cellIndex];
+    if (!open) showValue(rows[row][column], heads[column]);
+    else if (!edit || event.pointerType === "touch") open(row, column);
+    else if (event.detail < 2)
+      opening = setTimeout(() => box.isConnected && open(row, column), DOUBLE_CLICK_MS);
   });
+  if (edit) body.addEventListener("dblclick", (event) => cellOf(event) && edit(cellOf(event)));
+  if (edit) body.addEventListener("keydown", (event) => moveBetweenCells(event, edit));
   if (open) body.addEventListener("keydown", (event) => moveBetweenRows(event, body, open));
   return box;
 }
 
+function moveBetweenCells(event, edit) {
+  const { target, key } = event;
+  if (!target.matches("tr, td") || event.altKey) return;
+  const [row, at] = [target.closest("tr"), target.cellIndex ?? -1];
+  if (key === "ArrowRight") row.cells[at + 1]?.focus();
+  else if (key === "ArrowLeft") (row.cells[at - 1] ?? row).focus();
+  else if (key === " ") row.querySelector(".select")?.click();
+  else if (key === "F2" || (key === "Enter" && at >= 0)) edit(row.cells[Math.max(at, 0)]);
+  else return;
+  event.preventDefault();
+}
+
 function moveBetweenRows(event, body, open) {
   const row = event.target.closest("tr");
-  if (event.target !== row) return;
+  if (!event.target.matches("tr, td") || event.defaultPrevented) return;
   const at = row.sectionRowIndex;
   const last = body.rows.length - 1;
   const to = {
@@ -102,7 +127,7 @@ function moveBetweenRows(event, body, open) {
     const next = body.rows[Math.max(0, Math.min(last, to))];
     row.tabIndex = -1;
     next.tabIndex = 0;
-    next.focus();
+    (next.cells[event.target.cellIndex] ?? next).focus();
   }
   event.preventDefault();
 }

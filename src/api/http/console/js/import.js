@@ -1,15 +1,19 @@
 // Imports a file that somebody drops on the page: rows into a table, the dump of another database,
 // a script, or a whole SQLite database.
 
-import { call } from "./api.js";
-import { confirm, dialog, h, say } from "./dom.js";
+import { call, resultsOf, split } from "./api.js";
+import { dialog, h, say } from "./dom.js";
 import { engineOf, previewDump } from "./dump.js";
 import { previewImport } from "./preview.js";
-import { schemaChanged } from "./schema.js";
+import { schemaChanged, tables } from "./schema.js";
+import { targetsOf } from "./statements.js";
 import { openFile } from "./unpack.js";
 import { bytes } from "./values.js";
+import { confirmLoss, sayWritten } from "./warning.js";
 
 const TABLE_ENDINGS = /\.(csv|tsv|json|jsonl|ndjson|xml)$/i;
+/** A larger script is not searched for statements that destroy data. */
+const EXAMINED_BYTES_MAX = 8 << 20;
 
 /** Lets people drop files anywhere on the page. */
 export function prepareImport() {
@@ -27,7 +31,8 @@ export function prepareImport() {
     event.preventDefault();
     hint.hidden = true;
     const { files } = event.dataTransfer;
-    if (files.length > 1) say(`The import takes one file at a time, and these are ${files.length}.`);
+    if (files.length > 1)
+      say(`The import takes one file at a time, and these are ${files.length}.`);
     else importFile(files[0]);
   });
 }
@@ -54,42 +59,53 @@ export async function importFile(file) {
     const mayBeDump = opened && !opened.isDatabase && !TABLE_ENDINGS.test(opened.name);
     const engine = mayBeDump && (await engineOf(opened.start).catch(() => null));
     if (engine) await previewDump(file, engine);
-    else if (opened && (opened.isDatabase || /\.sql$/i.test(opened.name))) loadWhole(opened);
+    else if (opened && (opened.isDatabase || /\.sql$/i.test(opened.name))) await loadWhole(opened);
     else await previewImport(file);
   } catch (error) {
     say(error.message);
   }
 }
 
-function loadWhole(file) {
+/** What a database file replaces, or what a script destroys. `null` if that is not known. */
+async function targetsOfFile(file, content) {
+  if (file.isDatabase)
+    return (await tables())
+      .filter(({ kind }) => kind !== "view")
+      .map(({ name }) => ({ table: name, verb: "LOAD", isEnforced: false }));
+  if (content.size > EXAMINED_BYTES_MAX) return null;
+  const text = await content.text();
+  return /\b(drop|delete|update)\b/i.test(text) ? targetsOf(await split(text), false) : [];
+}
+
+async function loadWhole(file) {
+  const body = await file.whole();
+  const targets = await targetsOfFile(file, body).catch(() => null);
   const question = file.isDatabase
     ? `${file.name} is a whole SQLite database. It will replace everything in this one.`
     : `Run all statements in ${file.name}?`;
-  confirm(question, file.isDatabase ? "Replace everything" : "Run", async () => {
-    const wait = dialog(
-      "Import",
-      () => [
-        h("h2", {}, file.name),
-        h("progress", { "aria-label": "Sending" }),
-        h("p", {}, `Sending ${bytes(file.size)}…`),
-      ],
-      "small",
+  const doubt = targets ? "" : " The rows that it deletes or changes could not be counted.";
+  const yes = file.isDatabase ? "Replace everything" : "Run";
+  if (!(await confirmLoss(question + doubt, yes, targets ?? []))) return;
+  const wait = dialog(
+    "Import",
+    () => [
+      h("h2", {}, file.name),
+      h("progress", { "aria-label": "Sending" }),
+      h("p", {}, `Sending ${bytes(file.size)}…`),
+    ],
+    "small",
+  );
+  try {
+    const headers = { "Content-Type": "application/octet-stream" };
+    const results = await resultsOf(
+      await call("db/load?raft_index", { method: "POST", body, headers }),
     );
-    try {
-      const answer = await (
-        await call("db/load", {
-          method: "POST",
-          body: await file.whole(),
-          headers: { "Content-Type": "application/octet-stream" },
-        })
-      ).json();
-      const error = answer.error ?? answer.results.find((result) => result.error)?.error;
-      say(error ?? "Done.");
-      schemaChanged();
-      location.hash = "#/";
-    } catch (error) {
-      say(error.message);
-    }
+    const error = results.find((result) => result.error)?.error;
+    if (error || file.isDatabase) say(error ?? "Done.");
+    else sayWritten("Done.", results);
+    schemaChanged();
+    location.hash = "#/";
+  } finally {
     wait.close();
-  });
+  }
 }

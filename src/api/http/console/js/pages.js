@@ -6,7 +6,7 @@ import { name } from "./values.js";
 
 const PAGE_ROWS = 100;
 /** Longer values are cut in the list, and read in full when the row is opened. */
-const VALUE_BYTES_MAX = 2000;
+export const VALUE_BYTES_MAX = 2000;
 
 /** Whether rows are read from the largest value to the smallest. */
 const isDownwards = (state, isBackwards) => Boolean(state.sort && state.isDown) !== isBackwards;

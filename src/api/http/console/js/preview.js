@@ -2,6 +2,7 @@
 
 import { dialog, failure, h, select } from "./dom.js";
 import { COLUMNS_MAX, grid } from "./grid.js";
+import { changesFirst } from "./notes.js";
 import { tables } from "./schema.js";
 import { runImport, sentence, upload } from "./upload.js";
 import { rows } from "./values.js";
@@ -176,7 +177,7 @@ function decisions(report, options, change, folded) {
     folded,
     resets.length > 0 && h("div", { class: "bar" }, resets),
     cause && h("p", { class: "failure", role: "alert" }, withHints(cause, change)),
-    ...notes.map((note) => h("p", { class: "remark" }, withHints(note, change))),
+    ...changesFirst(notes).map((note) => h("p", { class: "remark" }, withHints(note, change))),
     preview && firstRows(report, change),
   ].filter(Boolean);
 }

@@ -9,14 +9,20 @@ import { editor } from "./editor.js";
 import { EXPORTS, saveAll, saveRows } from "./export.js";
 import { grid } from "./grid.js";
 import { remember, showHistory } from "./history.js";
+import { parameterFields } from "./parameters.js";
 import { planTree } from "./plan.js";
 import { schemaChanged } from "./schema.js";
 import { isOpenSelect, isRead, lifetimeNote, limited } from "./sql.js";
+import { committedOf, isChange, targetsOf } from "./statements.js";
+import { UNKNOWN, cancellable, isCancelled, isUnknown, outcomeOf } from "./stop.js";
 import { count, duration, rows as rowsText } from "./values.js";
+import { confirmLoss, sayWritten, undoHint } from "./warning.js";
+import { lastEdge } from "./watch.js";
 
 /** A SELECT without LIMIT shows so many rows. All of them can be exported. */
 const ROWS_MAX = 1000;
 const DRAFT = "draft";
+const QUESTION = "Run this SQL? It makes these changes:";
 const LEVELS = [
   ["", "default"],
   ["linearizable", "linearizable"],
@@ -24,7 +30,13 @@ const LEVELS = [
   ["none", "none (local)"],
 ];
 
+/** The page of a write that is running. Who comes back to the editor finds its Stop button again. */
+let writing = null;
+addEventListener("beforeunload", (event) => writing && event.preventDefault());
+
 export async function showQuery(container, _, parameters) {
+  if (writing && !parameters.has("sql")) return container.replaceChildren(...writing);
+  const fields = parameterFields();
   const results = h("div", { class: "results", "aria-live": "polite" });
   const level = select({ "aria-label": "Consistency level" }, LEVELS, "");
   const together = h("input", { type: "checkbox" });
@@ -34,46 +46,120 @@ export async function showQuery(container, _, parameters) {
     () => run(),
     (sql) => {
       localStorage.setItem(DRAFT, sql);
+      fields.show(sql);
     },
   );
+  fields.show(text.text());
+  fields.element.addEventListener("keydown", (event) => event.key === "Enter" && run());
+  /** `{ abort, request, isWrite, isStopped }` */
   let running = null;
 
   async function run({ isPlan = false, isOnlyRead = false } = {}) {
-    running?.abort();
+    if (running?.isWrite) return say("A write is still running. Wait for it, or stop it.");
+    stop();
     const sql = text.selected().trim() || text.text().trim();
     if (sql === "") return text.focus();
-    running = new AbortController();
-    const { signal } = running;
+    fields.show(text.text());
+    const own = { abort: new AbortController(), request: cancellable() };
+    running = own;
     button.textContent = "Stop";
     results.setAttribute("aria-busy", "true");
     try {
-      const statements = await split(sql);
-      const options = {
-        signal,
-        parameters: {
-          // The default of an edge replica is not that of a member.
-          ...(level.value ? { level: level.value } : {}),
-          ...(together.checked ? { transaction: "" } : {}),
-        },
-      };
-      const parts = isPlan
-        ? await plans(statements, options)
-        : await runAll(statements, options, isOnlyRead);
-      results.replaceChildren(...parts);
-      history.replaceState(null, "", queryAddress(text.text(), statements.every(isRead)));
-      remember(text.text());
+      const parts = await perform(own, sql, isPlan, isOnlyRead);
+      if (parts) results.replaceChildren(...parts);
     } catch (error) {
-      if (error.name !== "AbortError") results.replaceChildren(failure(error));
+      const isAborted = error.name === "AbortError";
+      const isOpen = own.isWrite && isUnknown(error);
+      const outcome = isOpen ? UNKNOWN : own.isStopped ? "Cancelled. Nothing was changed." : "";
+      if (running === own)
+        results.replaceChildren(
+          ...[outcome && remark(outcome), !isAborted && failure(error)].filter(Boolean),
+        );
+      if (own.isWrite && !results.isConnected) say(`${error.message} ${outcome}`, 30);
     }
-    if (running.signal !== signal) return;
+    if (own.isWrite) {
+      if (writing === page) writing = null;
+      schemaChanged();
+    }
+    if (running !== own) return;
     running = null;
     button.textContent = "Run";
     results.removeAttribute("aria-busy");
   }
 
+  /** Returns what to show, or `null` if the reader has thought better of it. */
+  async function perform(own, sql, isPlan, isOnlyRead) {
+    const { signal } = own.abort;
+    const [bind, isTransaction] = [fields.binder(), together.checked];
+    const statements = await split(sql);
+    if (statements.length === 0) return [h("p", { class: "note" }, "There is no statement.")];
+    const options = {
+      signal,
+      parameters: {
+        // The default of an edge replica is not that of a member.
+        ...(level.value ? { level: level.value } : {}),
+        ...(isTransaction ? { transaction: "" } : {}),
+      },
+    };
+    const isWrite = !isPlan && !isOnlyRead && !statements.every(isRead);
+    // An edge replica refuses every write.
+    const targets = isWrite && !lastEdge() ? targetsOf(statements, isTransaction) : [];
+    if (targets.length > 0 && !(await confirmLoss(QUESTION, "Run", targets, signal))) return null;
+    signal.throwIfAborted();
+    if (results.isConnected)
+      history.replaceState(null, "", queryAddress(text.text(), statements.every(isRead)));
+    remember(text.text());
+    if (isPlan) return plans(statements, bind, options);
+    const sent = statements.map((one) => (isOpenSelect(one) ? limited(one, ROWS_MAX + 1) : one));
+    const show = (answer, at) => result(statements[at], answer, sent[at] !== statements[at], bind);
+    if (!isWrite) return (await query(sent.map(bind), options)).map(show);
+
+    [own.isWrite, writing] = [true, page];
+    const hasRows = statements.some((one) => isRead(one) || /returning/i.test(one));
+    // The request stays open after Stop, because only its answer says what was committed.
+    const { headers, end } = own.request;
+    const answer = request(sent.map(bind), { ...options, headers, hasRows, signal: null }).finally(
+      end,
+    );
+    const given = new Promise((_, reject) =>
+      signal.addEventListener("abort", () => reject(signal.reason)),
+    );
+    const answers = await Promise.race([answer, given]);
+    const committed = committedOf(statements, answers, isTransaction);
+    const wasCancelled = answers.some(isCancelled);
+    const outcome = own.isStopped || wasCancelled ? outcomeOf(answers, committed.length) : "";
+    const index = committed.length > 0 ? answers.index : undefined;
+    if (!results.isConnected)
+      sayWritten(outcome || (answers.find((one) => one.error)?.error ?? "Your SQL has run."), {
+        index,
+      });
+    const isUndone = (at) => wasCancelled && !committed.includes(at) && isChange(statements[at]);
+    return [
+      outcome && remark(outcome),
+      ...answers.map((one, at) =>
+        show(isUndone(at) ? { error: one.error, isUndone: true } : one, at),
+      ),
+      index && h("p", { class: "note" }, undoHint(index)),
+    ].filter(Boolean);
+  }
+
+  function stop() {
+    const own = running;
+    if (!own || own.isStopped) return;
+    own.isStopped = true;
+    // The node ends a read whose connection closes.
+    if (!own.isWrite) return own.abort.abort();
+    const state = remark("Stopping…");
+    const leave = h("button", { onclick: () => own.abort.abort() }, "Give up waiting");
+    results.replaceChildren(state, h("div", { class: "actions" }, leave));
+    own.request.cancel((obstacle) => {
+      state.textContent = `Not stopped yet, and the outcome is unknown. Still trying. (${obstacle})`;
+    });
+  }
+
   const button = h(
     "button",
-    { class: "main", title: "Ctrl+Enter", onclick: () => (running ? running.abort() : run()) },
+    { class: "main", title: "Ctrl+Enter", onclick: () => (running ? stop() : run()) },
     "Run",
   );
   const copyLink = async () => {
@@ -81,12 +167,13 @@ export async function showQuery(container, _, parameters) {
     await navigator.clipboard?.writeText(location.href);
     say("The link to this query is copied.");
   };
-  container.replaceChildren(
+  const page = [
     h("h1", { class: "hidden" }, "Query"),
     h(
       "div",
       { class: "workbench" },
       text.element,
+      fields.element,
       h(
         "div",
         { class: "bar" },
@@ -98,7 +185,7 @@ export async function showQuery(container, _, parameters) {
         ),
         h(
           "button",
-          { onclick: () => showHistory((sql) => (text.set(sql), text.focus())) },
+          { onclick: () => showHistory((sql) => (text.set(sql), fields.show(sql), text.focus())) },
           "History",
         ),
         h("button", { onclick: copyLink }, "Link"),
@@ -113,25 +200,18 @@ export async function showQuery(container, _, parameters) {
       ),
     ),
     results,
-  );
+  ];
+  container.replaceChildren(...page);
   // A link may come from a stranger, so that only what reads runs by itself. The server makes sure
   // of it.
-  return () => (parameters.has("run") ? run({ isOnlyRead: true }) : text.focus());
+  const isRun = parameters.has("run") && fields.element.hidden;
+  return () => (isRun ? run({ isOnlyRead: true }) : text.focus());
 }
 
-async function runAll(statements, options, isOnlyRead) {
-  if (statements.length === 0) return [h("p", { class: "note" }, "There is no statement.")];
-  const sent = statements.map((statement) =>
-    isOpenSelect(statement) ? limited(statement, ROWS_MAX + 1) : statement,
-  );
-  const reads = isOnlyRead || statements.every(isRead);
-  const answers = await (reads ? query : request)(sent, options);
-  if (!reads) schemaChanged();
-  return answers.map((answer, at) => result(statements[at], answer, sent[at] !== statements[at]));
-}
+const remark = (text) => h("p", { class: "remark" }, text);
 
 /** One result with its heading. `isOpen` tells that the statement had no LIMIT of its own. */
-function result(statement, answer, isOpen) {
+function result(statement, answer, isOpen, bind) {
   const heading = (note, ...actions) =>
     h(
       "header",
@@ -148,6 +228,7 @@ function result(statement, answer, isOpen) {
     );
   if (answer.error)
     return h("section", { class: "result" }, heading(""), failure(new ApiError(answer.error)));
+  if (answer.isUndone) return h("section", { class: "result" }, heading("rolled back"));
   if (!answer.columns) {
     const changed = answer.rows_affected ? `${rowsText(answer.rows_affected)} changed` : "Done";
     return h("section", { class: "result" }, heading(changed));
@@ -160,7 +241,7 @@ function result(statement, answer, isOpen) {
     return h("section", { class: "result" }, heading(""), planTree(rows));
   const title = /\bfrom\s+["`[]?([\p{L}\p{N}_]+)/iu.exec(statement)?.[1] ?? "result";
   const save = (format) =>
-    isCut ? saveAll(title, format, statement) : saveRows(title, format, columns, rows);
+    isCut ? saveAll(title, format, bind(statement)) : saveRows(title, format, columns, rows);
   const content = h("div");
   const views = {
     Table: () =>
@@ -194,9 +275,9 @@ function result(statement, answer, isOpen) {
   );
 }
 
-async function plans(statements, options) {
+async function plans(statements, bind, options) {
   const answers = await query(
-    statements.map((statement) => `EXPLAIN QUERY PLAN ${statement}`),
+    statements.map((statement) => bind(`EXPLAIN QUERY PLAN ${statement}`)),
     options,
   );
   return answers.map((answer, at) =>

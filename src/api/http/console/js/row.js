@@ -1,8 +1,11 @@
 // Shows all values of one row, and lets people change, add and delete rows.
 
+import { tableAddress } from "./address.js";
 import { ApiError, rowsOf, transaction } from "./api.js";
-import { confirm, dialog, failure, h, say, select } from "./dom.js";
-import { holdsNumbers, kindOf, name, quote, textOf } from "./values.js";
+import { dialog, failure, h, select } from "./dom.js";
+import { countExactly, referencesTo } from "./schema.js";
+import { holdsNumbers, kindOf, name, quote, rows as rowsText, textOf } from "./values.js";
+import { confirmLoss, sayWritten } from "./warning.js";
 
 const KINDS = [
   ["text", "text"],
@@ -14,18 +17,54 @@ const KINDS = [
 /**
  * A condition that is true for one row only. `key` are its literals, in the order of `table.key`.
  */
-export function whereKey(table, key) {
-  return `WHERE ${table.key.map((column, at) => `${column} IS ${key[at]}`).join(" AND ")}`;
-}
+const isKey = (table, key) =>
+  table.key.map((column, at) => `${column} IS ${key[at]}`).join(" AND ");
+const whereKey = (table, key) => `WHERE ${isKey(table, key)}`;
 
-/** Opens a row. `changed` is called after a change. */
-export async function openRow(table, key, changed) {
+export async function readRow(table, key) {
   const columns = table.columns.map((column) => name(column.name)).join(", ");
   const [values] = await rowsOf(
     `SELECT ${columns} FROM ${name(table.name)} ${whereKey(table, key)}`,
   );
   if (!values) throw new ApiError("This row no longer exists.");
-  edit(table, values, key, changed);
+  return values;
+}
+
+/** Opens a row with the cursor in a column. `changed` is called after a change. */
+export async function openRow(table, key, changed, column = 0) {
+  const box = edit(table, await readRow(table, key), key, changed);
+  box.querySelectorAll("textarea")[column].focus();
+}
+
+/** Asks, and deletes the rows with these keys. Returns whether it did. */
+export async function deleteRows(table, keys) {
+  const where = `WHERE ${keys.map((key) => `(${isKey(table, key)})`).join(" OR ")}`;
+  const question =
+    keys.length === 1 ? "Delete this row?" : `Delete these ${rowsText(keys.length)}?`;
+  const targets = [{ table: table.name, verb: "DELETE", where }];
+  if (!(await confirmLoss(question, "Delete", targets))) return false;
+  const results = await transaction([`DELETE FROM ${name(table.name)} ${where}`]);
+  const deleted = results[0].rows_affected ?? 0;
+  sayWritten(deleted === 1 ? "Row deleted." : `${rowsText(deleted)} deleted.`, results);
+  return true;
+}
+
+/** Links to the rows of other tables that refer to this row. */
+async function referringLinks(table, values, close) {
+  const names = table.columns.map((column) => column.name.toLowerCase());
+  const links = (await referencesTo(table.name)).map(async (key) => {
+    const wanted = key.to.map((column) => values[names.indexOf(column.toLowerCase())] ?? null);
+    if (wanted.includes(null)) return null;
+    const filters = key.from.map((column, at) => [column, "is", wanted[at]]);
+    const where = filters.map(([column, , value]) => `${name(column)} IS ${value}`).join(" AND ");
+    const rows = await countExactly(key.table, `WHERE ${where}`);
+    return h(
+      "a",
+      { class: "button", href: tableAddress(key.table, "", { filters }), onclick: close },
+      `${rows === null ? "rows" : rowsText(rows)} in ${key.table} (${key.from.join(", ")})`,
+    );
+  });
+  return (await Promise.all(links)).filter(Boolean);
 }
 
 /** Opens a form for a new row. */
@@ -43,11 +82,11 @@ function edit(table, values, key, changed) {
   const isFixed = table.key.length === 0;
   const fields = table.columns.map((column, at) => field(column, values[at], isNew, isFixed));
   const problem = h("div");
-  const attempt = async (act, done) => {
+  const referring = h("p", { class: "bar", hidden: true }, "Referenced by");
+  const attempt = async (act) => {
     try {
-      await act();
+      if ((await act()) === false) return;
       box.close();
-      say(done);
       changed();
     } catch (error) {
       problem.replaceChildren(failure(error));
@@ -57,18 +96,13 @@ function edit(table, values, key, changed) {
     event.preventDefault();
     const edited = fields.filter((entry) => entry.isChanged());
     if (edited.length === 0 && !isNew) return box.close();
-    attempt(
-      () => (isNew ? insert(table, edited) : update(table, key, values, edited)),
-      isNew ? "Row added." : "Row saved.",
+    attempt(async () =>
+      isNew
+        ? sayWritten("Row added.", await insert(table, edited))
+        : sayWritten("Row saved.", await update(table, key, values, edited)),
     );
   };
-  const remove = () =>
-    confirm("Delete this row?", "Delete", () =>
-      attempt(
-        () => change(`DELETE FROM ${name(table.name)} ${whereKey(table, key)}`),
-        "Row deleted.",
-      ),
-    );
+  const remove = () => attempt(() => deleteRows(table, [key]));
   const box = dialog(
     isNew ? "New row" : "Row",
     (close) =>
@@ -84,6 +118,7 @@ function edit(table, values, key, changed) {
           { class: "fields" },
           fields.map((entry) => entry.element),
         ),
+        referring,
         problem,
         h(
           "div",
@@ -100,10 +135,19 @@ function edit(table, values, key, changed) {
   box.addEventListener("keydown", (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) submit(event);
   });
+  if (!isNew)
+    referringLinks(table, values, () => box.close()).then(
+      (links) => {
+        referring.append(...links);
+        referring.hidden = links.length === 0;
+      },
+      (error) => problem.replaceChildren(failure(error)),
+    );
+  return box;
 }
 
 /** A column with its value: a text, and what kind of value it is. */
-function field(column, value, isNew, isFixed) {
+export function field(column, value, isNew, isFixed) {
   const kind = kindOf(value);
   const first = { integer: "number", real: "number", null: "null" }[kind] ?? kind;
   const text = textOf(value);
@@ -175,13 +219,13 @@ function literalOf(column, kind, text) {
 function insert(table, edited) {
   const columns = edited.map((entry) => name(entry.column.name)).join(", ");
   const values = edited.map((entry) => entry.literal()).join(", ");
-  return change(
+  return transaction([
     `INSERT INTO ${name(table.name)} ${edited.length ? `(${columns}) VALUES (${values})` : "DEFAULT VALUES"}`,
-  );
+  ]);
 }
 
 /** Changes only what the reader changed, and only if nobody else has changed it since. */
-async function update(table, key, values, edited) {
+export async function update(table, key, values, edited) {
   const set = edited.map((entry) => `${name(entry.column.name)} = ${entry.literal()}`).join(", ");
   const old = edited
     .map((entry) => {
@@ -189,14 +233,10 @@ async function update(table, key, values, edited) {
       return ` AND ${name(entry.column.name)} IS ${value === null ? "NULL" : value}`;
     })
     .join("");
-  const result = await change(
+  const results = await transaction([
     `UPDATE ${name(table.name)} SET ${set} ${whereKey(table, key)}${old}`,
-  );
-  if (!result.rows_affected)
+  ]);
+  if (!results[0].rows_affected)
     throw new ApiError("Someone else has changed this row. Close it and open it again.");
-}
-
-async function change(statement) {
-  const [result] = await transaction([statement]);
-  return result;
+  return results;
 }

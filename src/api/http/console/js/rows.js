@@ -2,12 +2,14 @@
 // a link shows the same rows.
 
 import { currentAddress, queryAddress, tableAddress } from "./address.js";
+import { editCell } from "./cell.js";
 import { empty, failure, h, menu, say, select } from "./dom.js";
 import { EXPORTS, saveAll } from "./export.js";
 import { COLUMNS_MAX, grid } from "./grid.js";
 import { orderBy, pager } from "./pages.js";
 import { newRow, openRow } from "./row.js";
 import { countExactly, schemaChanged } from "./schema.js";
+import { rowSelection } from "./selection.js";
 import { count, name, quote, rows as rowsText, textOf } from "./values.js";
 
 /** What a filter can say, and the same in SQL. */
@@ -113,6 +115,7 @@ export async function showRows(container, about, parameters, total) {
   }
 
   function draw(page) {
+    selection.reset([]);
     if (page.rows.length === 0) {
       results.replaceChildren(
         state.filters.length > 0
@@ -141,7 +144,8 @@ export async function showRows(container, about, parameters, total) {
         types: about.columns.map((column) => column.type),
         rows: page.rows.map((row) => row.values),
         sizes: page.rows.map((row) => row.sizes),
-        open: (at) => open(page.rows[at]),
+        open: (at, column) => open(page.rows[at], column),
+        edit: hasKey ? (cell) => edit(cell, page.rows[cell.parentNode.sectionRowIndex]) : null,
         decorate: (cell, value, at) => {
           const reference = links.get(about.columns[at].name);
           if (!reference || value === null) return;
@@ -162,10 +166,33 @@ export async function showRows(container, about, parameters, total) {
         },
       }),
     );
+    if (hasKey)
+      selection.reset(
+        page.rows.map((row) => row.key),
+        results,
+      );
   }
 
-  const changed = () => (schemaChanged(), goTo("again"));
-  const open = (row) => openRow(about, row.key, changed).catch((error) => say(error.message));
+  const showTotal = async () => {
+    known = await countExactly(about.name, where).catch(() => null);
+    total.textContent = known === null ? "many rows" : rowsText(known);
+  };
+  /** Reads the page again, and keeps the reader's place in it. */
+  async function changed() {
+    const { scrollTop = 0, scrollLeft = 0 } = results.querySelector(".grid") ?? {};
+    const cell = results.querySelector("td:focus");
+    const [row, column] = [cell?.parentNode.sectionRowIndex, cell?.cellIndex];
+    schemaChanged();
+    showTotal();
+    await goTo("again");
+    results.querySelector(".grid")?.scrollTo(scrollLeft, scrollTop);
+    if (cell) results.querySelector("tbody")?.rows[row]?.cells[column].focus();
+  }
+  const hasKey = about.key.length > 0;
+  const selection = rowSelection(about, changed);
+  const report = (error) => say(error.message);
+  const open = (row, column) => openRow(about, row.key, changed, column).catch(report);
+  const edit = (cell, row) => editCell(cell, about, row, changed).catch(report);
   const statement = `SELECT * FROM ${name(about.name)} ${where} ${orderBy(about, state)}`;
   container.replaceChildren(
     h(
@@ -192,14 +219,10 @@ export async function showRows(container, about, parameters, total) {
       { class: "pager" },
       position,
       buttons.map(([, element]) => element),
+      selection.button,
     ),
   );
-  countExactly(about.name, where)
-    .catch(() => null)
-    .then((rows) => {
-      known = rows;
-      total.textContent = known === null ? "many rows" : rowsText(known);
-    });
+  showTotal();
   await goTo("first");
 }
 

@@ -182,8 +182,7 @@ export async function describe(table) {
       sql: textOf(definition),
     })),
   };
-  found.key = keyOf(found);
-  return found;
+  return { ...found, key: keyOf(found) };
 }
 
 function keyOf({ kind, hasRowid, columns }) {
@@ -200,15 +199,30 @@ function keyOf({ kind, hasRowid, columns }) {
     .map((column) => name(column.name));
 }
 
-/** The tables that refer to this one: `{ table, from, to }`. */
+/**
+ * All foreign keys, or those that refer to one table: `{ table, parent, from, to, onDelete,
+ * onUpdate }`. `from` and `to` are lists of columns.
+ */
+export async function foreignKeys(parent = "") {
+  const rows = await rowsOf(`SELECT l.name, f."table", f.seq, f."from",
+      ifnull(f."to", (SELECT name FROM pragma_table_info(f."table") WHERE pk = f.seq + 1)), f.on_delete, f.on_update
+    FROM pragma_table_list l, pragma_foreign_key_list(l.name) f WHERE l.schema = 'main' AND l.type = 'table'
+    ${parent && `AND f."table" = ${quote(parent)} COLLATE NOCASE`} ORDER BY l.name, f.id, f.seq`);
+  const keys = [];
+  for (const [table, parent, at, from, to, onDelete, onUpdate] of rows.map((row) =>
+    row.map(textOf),
+  )) {
+    if (at === "0") keys.push({ table, parent, from: [], to: [], onDelete, onUpdate });
+    keys.at(-1).from.push(from);
+    keys.at(-1).to.push(to);
+  }
+  return keys;
+}
+
+/** The foreign keys that refer to this table, from the tables that the user may read. */
 export async function referencesTo(table) {
-  const rows =
-    await rowsOf(`SELECT l.name, f."from", f."to" FROM pragma_table_list l, pragma_foreign_key_list(l.name) f
-    WHERE l.schema = 'main' AND l.type = 'table' AND f."table" = ${quote(table)} COLLATE NOCASE`);
-  const { isShown } = await listing();
-  return rows
-    .map(([other, from, to]) => ({ table: textOf(other), from: textOf(from), to: textOf(to) }))
-    .filter((reference) => isShown(reference.table));
+  const [keys, { isShown }] = await Promise.all([foreignKeys(table), listing()]);
+  return keys.filter((key) => isShown(key.table));
 }
 
 /** The columns of all tables, as a map from names of tables to names of columns. For completion. */

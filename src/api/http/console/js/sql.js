@@ -7,6 +7,7 @@ const PATTERN = new RegExp(
     /(?<name>"(?:[^"]|"")*(?:"|$)|`[^`]*(?:`|$)|\[[^\]]*(?:\]|$))/,
     /(?<number>\b\d[\w.]*(?:(?<=[eE])[+-]\d+)?)/,
     /(?<word>[\p{L}_][\p{L}\p{N}_$]*)/,
+    /(?<parameter>[:@$][\p{L}\p{N}_$]+)/,
     /(?<other>[^])/,
   ]
     .map((part) => part.source)
@@ -39,7 +40,7 @@ export const FUNCTIONS =
 
 /**
  * The parts of a text as `{ kind, text, start }`. Kinds: comment, text, name, number, keyword,
- * word, other.
+ * word, parameter, other.
  */
 export function* tokens(text) {
   for (const match of text.matchAll(PATTERN)) {

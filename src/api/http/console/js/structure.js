@@ -2,9 +2,10 @@
 
 import { tableAddress } from "./address.js";
 import { transaction } from "./api.js";
-import { confirm, h, say } from "./dom.js";
+import { h, say } from "./dom.js";
 import { referencesTo, schemaChanged } from "./schema.js";
 import { name } from "./values.js";
+import { confirmLoss, sayWritten } from "./warning.js";
 
 export async function showStructure(container, about) {
   const yes = (is, text) => (is ? text : "");
@@ -52,23 +53,26 @@ export async function showStructure(container, about) {
       one.onDelete === "NO ACTION" ? "" : `on delete ${one.onDelete.toLowerCase()}`,
     ]),
     ...referring.map((one) => [
-      one.to || "key",
+      one.to.join(", ") || "key",
       "is referred to by",
-      h("span", {}, link(one.table), ` (${one.from})`),
+      h("span", {}, link(one.table), ` (${one.from.join(", ")})`),
       "",
     ]),
   ];
-  const drop = () =>
-    confirm(`Delete ${about.name} and everything in it?`, "Delete", async () => {
-      try {
-        await transaction([`DROP ${about.kind === "view" ? "VIEW" : "TABLE"} ${name(about.name)}`]);
-        schemaChanged();
-        location.hash = "#/";
-        say(`${about.name} deleted.`);
-      } catch (error) {
-        say(error.message);
-      }
-    });
+  const drop = async () => {
+    const kind = about.kind === "view" ? "view" : "table";
+    const targets = [{ table: about.name, verb: "DROP", kind }];
+    if (!(await confirmLoss(`Delete ${about.name} and everything in it?`, "Delete", targets)))
+      return;
+    try {
+      const results = await transaction([`DROP ${kind.toUpperCase()} ${name(about.name)}`]);
+      schemaChanged();
+      location.hash = "#/";
+      sayWritten(`${about.name} deleted.`, results);
+    } catch (error) {
+      say(error.message);
+    }
+  };
   container.replaceChildren(
     h(
       "div",

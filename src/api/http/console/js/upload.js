@@ -1,10 +1,12 @@
 // Sends a file to `/db/import`, which reads it, and shows how far the node is.
 
 import { tableAddress } from "./address.js";
-import { call, execute, partsOf } from "./api.js";
+import { call, partsOf, transaction } from "./api.js";
 import { dialog, failure, h, say } from "./dom.js";
+import { changesFirst } from "./notes.js";
 import { schemaChanged } from "./schema.js";
 import { count, name, rows } from "./values.js";
+import { confirmLoss, sayWritten } from "./warning.js";
 
 /**
  * @typedef {{ option: string, value: string, effect: string }} Hint
@@ -56,7 +58,8 @@ export async function upload(file, query, signal, show) {
 export const sentence = ({ line, text }) => `${line === null ? "" : `Line ${line}: `}${text}.`;
 
 /** @param {Message[]} notes */
-export const remarks = (notes) => notes.map((note) => h("p", { class: "remark" }, sentence(note)));
+export const remarks = (notes) =>
+  changesFirst(notes).map((note) => h("p", { class: "remark" }, sentence(note)));
 
 /**
  * Imports the file. Unless every row is stored, the dialog stays and says what is.
@@ -112,7 +115,7 @@ export async function runImport(file, table, query, shownNotes = Infinity) {
     }
   } catch (error) {
     const where = table ?? "the tables";
-    const text = `The node had confirmed ${rows(written)}. It may have stored more: see ${where}.`;
+    const text = `The node had confirmed ${rows(written)}, which stay. The outcome of the batch that it was writing is unknown: see ${where}.`;
     stay(failure(stop.signal.aborted ? new Error("Stopped.") : error), h("p", {}, text));
   }
   schemaChanged();
@@ -124,7 +127,12 @@ export async function runImport(file, table, query, shownNotes = Infinity) {
  */
 function undoButton(table, close) {
   const undo = async () => {
-    await execute([`DROP TABLE ${name(table)}`], {}).catch((error) => say(error.message));
+    const targets = [{ table, verb: "DROP" }];
+    if (!(await confirmLoss(`Delete ${table} and everything in it?`, "Delete", targets))) return;
+    await transaction([`DROP TABLE ${name(table)}`]).then(
+      (results) => sayWritten(`${table} deleted.`, results),
+      (error) => say(error.message),
+    );
     schemaChanged();
     close();
   };

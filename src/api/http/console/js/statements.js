@@ -1,0 +1,107 @@
+// Finds what the statements of a run destroy, and which of them a cancelled run has committed.
+
+import { isRead, tokens, verbOf } from "./sql.js";
+
+/** @typedef {import("./impact.js").Target} Target */
+
+/**
+ * The words of a statement, without comments. Keywords are in upper case, and `name` is unquoted.
+ * @param {string} statement
+ */
+function wordsOf(statement) {
+  let depth = 0;
+  return [...tokens(statement)]
+    .filter(({ kind, text }) => kind !== "comment" && text.trim() !== "")
+    .map(({ kind, text }) => {
+      depth += Number(text === "(") - Number(text === ")");
+      const isQuoted = kind === "name" || kind === "text";
+      const name = isQuoted ? text.slice(1, -1).replaceAll(text[0].repeat(2), text[0]) : text;
+      return { word: kind === "keyword" ? text.toUpperCase() : text, name, depth };
+    });
+}
+
+/**
+ * What a DROP, or an UPDATE or DELETE without WHERE, is aimed at. `null` for other statements.
+ * @param {string} statement
+ * @returns {Target | null}
+ */
+function targetOf(statement) {
+  const verb = verbOf(statement);
+  if (!["DELETE", "UPDATE", "DROP", "ALTER"].includes(verb)) return null;
+  const all = wordsOf(statement);
+  const words = all.slice(all.findIndex(({ word, depth }) => word === verb && depth === 0));
+  if (words.some(({ word, depth }) => word === "WHERE" && depth === 0)) return null;
+  const word = (/** @type {number} */ at) => words[at]?.word;
+  let at = verb !== "UPDATE" ? 2 : word(1) === "OR" ? 3 : 1;
+  if (word(at) === "IF" && word(at + 1) === "EXISTS") at += 2;
+  if (word(at + 1) === ".") at += 2;
+  const table = words[at]?.name;
+  if (table === undefined) return null;
+  if (verb === "DELETE") return { table, verb };
+  if (verb === "DROP") return { table, verb, kind: word(1).toLowerCase() };
+  if (verb === "ALTER") return word(at + 1) === "DROP" ? { table, verb, columns: [] } : null;
+  // A column is set if it stands between SET or a comma, and the next equals sign.
+  let isLeft = false;
+  const columns = words.flatMap(({ word, name, depth }) => {
+    if (depth === 0 && ["SET", ",", "="].includes(word)) isLeft = word !== "=";
+    return isLeft ? [name.toLowerCase()] : [];
+  });
+  return { table, verb, columns };
+}
+
+/**
+ * The targets of all statements that need a question.
+ * @param {string[]} statements
+ * @param {boolean} isTransaction
+ * @returns {Target[]}
+ */
+export function targetsOf(statements, isTransaction) {
+  /** @type {boolean | undefined} */
+  let isEnforced;
+  let isOpen = isTransaction;
+  return statements.flatMap((statement) => {
+    const verb = verbOf(statement);
+    if (["BEGIN", "SAVEPOINT"].includes(verb)) isOpen = true;
+    if (["COMMIT", "END"].includes(verb)) isOpen = isTransaction;
+    const text = verb === "PRAGMA" ? wordsOf(statement).map(({ name }) => name) : [];
+    const value = /\bforeign_keys [=(] (\w+)/i.exec(text.join(" "))?.[1];
+    // SQLite ignores this PRAGMA in a transaction. If in doubt, cascades are counted.
+    if (value && !/^(0|off|no|false)$/i.test(value)) isEnforced = true;
+    else if (value && !isOpen) isEnforced = false;
+    const target = targetOf(statement);
+    return target ? [{ ...target, isEnforced }] : [];
+  });
+}
+
+/** Whether a statement neither only reads nor only begins or ends a transaction. */
+export const isChange = (/** @type {string} */ statement) =>
+  !isRead(statement) && !/^(BEGIN|COMMIT|END|SAVEPOINT|RELEASE|ROLLBACK)$/.test(verbOf(statement));
+
+/**
+ * The positions of the writes that were committed.
+ * @param {string[]} statements
+ * @param {{ error?: string }[]} answers
+ * @param {boolean} isTransaction
+ */
+export function committedOf(statements, answers, isTransaction) {
+  if (isTransaction && answers.some((answer) => answer.error)) return [];
+  /** @type {number[]} */
+  const written = [];
+  /** @type {{ name: string, start: number }[]} */
+  const open = [];
+  for (const [at, statement] of statements.entries()) {
+    if (!answers[at] || answers[at].error || isRead(statement)) continue;
+    const verb = verbOf(statement);
+    const names = /^(SAVEPOINT|RELEASE|ROLLBACK)$/.test(verb) ? wordsOf(statement) : [];
+    const name = names.at(-1)?.name.toLowerCase() ?? "";
+    const savepoint = open.findLastIndex((other) => other.name === name);
+    if (verb === "BEGIN" || verb === "SAVEPOINT") open.push({ name, start: written.length });
+    else if (verb === "COMMIT" || verb === "END") open.length = 0;
+    else if (verb === "RELEASE") open.length = Math.max(savepoint, 0);
+    else if (verb === "ROLLBACK") {
+      written.length = open[Math.max(savepoint, 0)]?.start ?? written.length;
+      open.length = savepoint + 1;
+    } else written.push(at);
+  }
+  return written.slice(0, open[0]?.start);
+}
