@@ -25,6 +25,7 @@ from playwright.sync_api import Page, expect, sync_playwright
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "support"))
 import edge_stories  # noqa: E402
+import write_stories  # noqa: E402
 from pycluster import Cluster, electing  # noqa: E402
 from pynode import Node, free_port, login  # noqa: E402
 
@@ -877,6 +878,7 @@ PICTURES = {
 FROM readings JOIN stations ON stations.id = station
 GROUP BY station
 ORDER BY average DESC;"""), 1200, "light"),
+    "question": ("#/query?sql=DELETE+FROM+stations", 1200, "light"),
     "chart": ("#/table/readings/chart?show=avg&of=celsius&by=time&each=10", 1200, "dark"),
     "profile": ("#/table/readings/profile", 1200, "light"),
     "cluster": ("#/cluster", 1200, "dark"),
@@ -886,21 +888,23 @@ ORDER BY average DESC;"""), 1200, "light"),
 
 def take_pictures(browser, server, work, folder):
     """The pictures of docs/console.md: a cluster of three nodes with the readings of some weather stations."""
-    nodes = [Node(server, "serve", os.path.join(work, name), name=name) for name in ("attic", "cellar", "garden")]
+    nodes = [Node(server, "serve", os.path.join(work, name), ["-fk"], name=name) for name in ("attic", "cellar", "garden")]
     Cluster(electing(nodes)).start()
     client = nodes[0].client()
     client.execute(["CREATE TABLE stations (id INTEGER PRIMARY KEY, name TEXT NOT NULL, height INTEGER)",
                     "INSERT INTO stations VALUES (1, 'Harbour', 3), (2, 'Old town', 41), (3, 'Hill', 212), (4, 'Summit', 890)",
-                    """CREATE TABLE readings (id INTEGER PRIMARY KEY, station INTEGER NOT NULL REFERENCES stations (id), time TEXT NOT NULL,
-                       celsius REAL, humidity INTEGER, note TEXT)""",
+                    """CREATE TABLE readings (id INTEGER PRIMARY KEY, station INTEGER NOT NULL REFERENCES stations (id) ON DELETE CASCADE,
+                       time TEXT NOT NULL, celsius REAL, humidity INTEGER, note TEXT)""",
                     """WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 34943) INSERT INTO readings
                        SELECT i + 1, i % 4 + 1, datetime('2026-01-01', (i / 4) || ' hours'), round(9 - 9 * cos(i / 4 / 8760.0 * 6.283) + 4 *
                        sin(i / 4 / 24.0 * 6.283) - (i % 4) * (i % 4) * 0.9 + (i * 7919 % 100) / 30.0, 1), 55 + i * 31 % 40,
                        iif(i % 97 = 3, 'sensor cleaned', NULL) FROM n"""])
     for name, (address, width, scheme) in PICTURES.items():
-        context = browser.new_context(viewport={"width": width, "height": 560 if name == "cluster" else 720}, color_scheme=scheme)
+        context = browser.new_context(viewport={"width": width, "height": {"cluster": 560, "question": 420}.get(name, 720)}, color_scheme=scheme)
         page = context.new_page()
         page.goto("http://127.0.0.1:%d/console/%s" % (nodes[0].port, address))
+        if name == "question":
+            page.get_by_role("button", name="Run").click()
         # The cluster has something to do for a minute, so that its picture shows it.
         for moment in range(60 if name == "cluster" else 2):
             client = nodes[0].client()
@@ -958,7 +962,7 @@ def main(server, browser_path, only, pictures):
                 run(act.__name__, lambda: tell(act))
         if only in "a_page_of_another_site_can_do_nothing":
             run("a_page_of_another_site_can_do_nothing", lambda: a_page_of_another_site_can_do_nothing(browser, node))
-        for act in (a_user_signs_in, a_role_shows_only_its_tables, an_alarm_is_shown_until_it_ends, *edge_stories.STORIES):
+        for act in (a_user_signs_in, a_role_shows_only_its_tables, an_alarm_is_shown_until_it_ends, *edge_stories.STORIES, *write_stories.STORIES):
             if only in act.__name__:
                 run(act.__name__, lambda: act(browser, server, folder))
         browser.close()
