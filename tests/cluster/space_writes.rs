@@ -622,7 +622,7 @@ fn a_long_request_is_refused_before_it_fills_the_log() {
     let row = format!("INSERT INTO t(body) VALUES('{}')", "x".repeat(900_000));
     assert_refused(&post(node, "/db/execute?transaction", &[row.as_str(); 45]));
     node.execute(SMALL);
-    // This one fits into the logs but not into the databases, and the logs must give its space back.
+    // This one fits only into the logs, which must give its space back.
     assert_refused(&post(node, "/db/execute?transaction", &[row.as_str(); 20]));
     poll("a small write", LIMIT, || accepts(node, SMALL).then_some(()));
     // This one needs no more than its place in the logs.
