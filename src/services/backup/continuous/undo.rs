@@ -1,10 +1,11 @@
 //! Restores the three states that `db::undo` needs, for `ferrolite undo`. No node runs in this
 //! process.
 
-use super::catalog::Moment;
+use super::catalog::{BadObjects, Moment};
 use super::log_listing::{Archived, Logged};
 use super::progress::Meter;
 use super::recovery::recover;
+use super::replay::Replay;
 use super::restore::{RestoreOptions, load_extensions};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
@@ -14,6 +15,7 @@ use crate::db::undo::{self, Options, State};
 use crate::sys::machine::disk::unnamed_file;
 use crate::text::time;
 use raft::Index;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufWriter, Seek};
 use std::ops::{ControlFlow, RangeInclusive};
@@ -58,18 +60,14 @@ pub fn undo(
     let work = work.advise(": name a writable directory in TMPDIR")?;
     keep_temporary_files_in(&work.path);
     load_extensions(source, &work.path)?;
-    let restore = |name: &str, what: String, moment| {
-        report(&format!("Restoring {what} ..."));
-        restore_state(&archived, moment, &work.path.join(name))
-    };
-    let before = restore(
-        "before",
-        format!("the state before entry {first}"),
-        Moment::Index(Index(first - 1)),
-    )?;
-    let after =
-        restore("after", format!("the state after entry {last}"), Moment::Index(Index(last)))?;
-    let newest = restore("newest", "the newest state".to_owned(), Moment::Newest)?;
+    let mut states = States { archived: &archived, dir: &work.path, replay: None };
+    report(&format!("Restoring the state before entry {first} ..."));
+    let before = states.copy(Moment::Index(Index(first - 1)), "before")?;
+    report(&format!("Restoring the state after entry {last} ..."));
+    let after = states.copy(Moment::Index(Index(last)), "after")?;
+    report("Restoring the newest state ...");
+    let newest = states.reach(Moment::Newest)?;
+    drop(states);
 
     report("Comparing them, and rehearsing the script ...");
     let (mut script, mut meter) = (unnamed_file(&work.path)?, Meter::new(0));
@@ -80,15 +78,53 @@ pub fn undo(
     Ok(Undo { script, summary: summary.map_err(BackupError::other)? })
 }
 
-fn restore_state(archived: &Archived, moment: Moment, dir: &Path) -> Result<State, BackupError> {
-    let Archived { inventory, cluster, backups } = archived;
-    fs::create_dir(dir).context(dir.display())?;
-    // A node that runs may replace objects meanwhile, so `recover` must be able to list them again.
-    let history =
-        inventory.fork_lists().any(|it| it.cluster == cluster.to_string()).then_some(backups);
-    let replay = recover(inventory, *cluster, history, moment, dir, &|_| {})?;
-    replay.checks.difference().map(Failed).map_or(Ok(()), Err)?;
-    replay.database.checkpoint_for_stop()?;
-    let extensions = replay.database.extensions().extensions.clone();
-    Ok(State { path: replay.database.path().to_owned(), extensions })
+/// Restores states in log order. Each continues the one before, unless a base backup is nearer.
+struct States<'a> {
+    archived: &'a Archived,
+    dir: &'a Path,
+    replay: Option<Replay>,
+}
+
+impl States<'_> {
+    /// The file is that of the replay, so it holds the state until the next call.
+    fn reach(&mut self, moment: Moment) -> Result<State, BackupError> {
+        let Archived { inventory, cluster, backups } = self.archived;
+        let replay = match self.replay.take().and_then(|replay| self.advance(replay, moment)) {
+            Some(replay) => replay,
+            None => {
+                let dir = self.dir.join("replay");
+                let _ = fs::remove_dir_all(&dir);
+                fs::create_dir(&dir).context(dir.display())?;
+                // Otherwise `recover` can list objects again, which a node may have replaced.
+                let is_forked = inventory.fork_lists().any(|it| it.cluster == cluster.to_string());
+                recover(inventory, *cluster, is_forked.then_some(backups), moment, &dir, &|_| {})?
+            }
+        };
+        let Replay { checks, database, .. } = self.replay.insert(replay);
+        checks.difference().map(Failed).map_or(Ok(()), Err)?;
+        database.checkpoint_for_stop()?;
+        let extensions = database.extensions().extensions.clone();
+        Ok(State { path: database.path().to_owned(), extensions })
+    }
+
+    /// `None`: a new restore is faster, or must find a way around a damaged object.
+    fn advance(&self, mut replay: Replay, moment: Moment) -> Option<Replay> {
+        let (Archived { inventory, backups, .. }, applied) =
+            (self.archived, replay.applied().index);
+        let plan = backups.plan(moment, &backups.fingerprints(), &BadObjects::new()).ok();
+        let mut segments = plan.filter(|it| it.base.name.applied.index <= applied)?.segments;
+        segments.retain(|it| it.name.last.index >= applied);
+        let mut meter = Meter::new(segments.iter().map(|it| it.bytes).sum());
+        let progress = &mut |bytes| meter.add(bytes);
+        replay
+            .advance(&inventory.destination, &segments, moment, &BTreeMap::new(), progress)
+            .ok()?;
+        Some(replay)
+    }
+
+    fn copy(&mut self, moment: Moment, name: &str) -> Result<State, BackupError> {
+        let (state, path) = (self.reach(moment)?, self.dir.join(name));
+        fs::copy(&state.path, &path).context(path.display())?;
+        Ok(State { path, ..state })
+    }
 }
