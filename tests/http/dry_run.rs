@@ -18,6 +18,8 @@ fn a_write_refuses_a_dry_run_and_a_read_ignores_it() {
         ("/db/transactions?dry_run", write, 400),
         ("/db/load?dry_run", "DELETE FROM t", 400),
         ("/boot?dry_run", "DELETE FROM t", 400),
+        ("/?dry_run", r#"{"statements": [{"q": "DELETE FROM t"}]}"#, 400),
+        ("/db/execute?dry%5Frun", write, 400),
         ("/snapshot?dry_run", "", 400),
         ("/v2/pipeline?dry_run", &hrana("DELETE FROM t"), 400),
         ("/v2/pipeline?dry_run", &hrana("SELECT 1"), 200),

@@ -20,7 +20,7 @@ pub(super) fn refusal(route: &Route, call: &mut ApiCall) -> Option<Response> {
     let is_on = |(name, value): (String, String)| {
         name == "dry_run" && !["false", "0"].iter().any(|it| value.eq_ignore_ascii_case(it))
     };
-    if !query.contains("dry_run") || !params::pairs(query).any(is_on) {
+    if !query.contains("dry_run") && !query.contains('%') || !params::pairs(query).any(is_on) {
         return None;
     }
     let is_harmless = ["GET", "HEAD"].contains(&&*call.request.method)
@@ -42,12 +42,15 @@ pub(super) fn refusal(route: &Route, call: &mut ApiCall) -> Option<Response> {
 }
 
 fn has_write(route: &Route, body: &Value) -> bool {
-    if route.is_hrana() {
-        return has_hrana_write(body);
-    }
-    let statements = body.as_array().into_iter().flatten();
-    let texts = statements.filter_map(|it| it.as_str().or(it[0].as_str()));
-    let commits = |kind: &Kind| route.has_sessions() && *kind == Kind::Control(Control::Commit);
+    // libSQL's oldest route has a list as ours do.
+    let Some(statements) = body.as_array().or(body["statements"].as_array()) else {
+        return route.is_hrana() && has_hrana_write(body);
+    };
+    let texts =
+        statements.iter().filter_map(|it| it.as_str().or(it[0].as_str()).or(it["q"].as_str()));
+    let commits = |kind: &Kind| {
+        route.has_sessions() && !route.is_hrana() && *kind == Kind::Control(Control::Commit)
+    };
     texts.flat_map(split::each).map(Kind::of).any(|kind| kind.writes() || commits(&kind))
 }
 
