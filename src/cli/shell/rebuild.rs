@@ -12,22 +12,36 @@ enum Step {
     RenameTo(String),
 }
 
-/// Whether a table is dropped in favour of a copy of its rows. A dump, which drops a table and
-/// inserts values into a new one, is no rebuild.
-pub fn is_among<'a>(statements: impl Iterator<Item = &'a str>) -> bool {
+/// The tables that are dropped in favour of a copy of their rows, in lower case. A dump, which
+/// drops a table and inserts values into a new one, is no rebuild.
+pub fn tables<'a>(statements: impl Iterator<Item = &'a str>) -> Vec<String> {
     let steps = Vec::from_iter(statements.flat_map(steps_of));
-    steps.iter().enumerate().any(|(at, step)| {
-        let Step::Drop(table) = step else { return false };
+    let is_refilled = |steps: &[Step], name: &String| {
+        steps.contains(&Step::Create(name.clone())) && steps.contains(&Step::Fill(name.clone()))
+    };
+    let mut found = Vec::new();
+    for (at, step) in steps.iter().enumerate() {
+        let Step::Drop(table) = step else { continue };
         let (earlier, later) = steps.split_at(at);
-        let is_refilled = |steps: &[Step], name: &String| {
-            steps.contains(&Step::Create(name.clone())) && steps.contains(&Step::Fill(name.clone()))
-        };
+        if later.contains(&Step::RenameTo(table.clone())) || is_refilled(later, table) {
+            found.push(table.clone());
+        }
         // The original may have got another name first.
         let renamed = earlier.iter().position(|it| *it == Step::RenameTo(table.clone()));
         let since = renamed.map_or(&[][..], |at| &earlier[at..]);
-        later.contains(&Step::RenameTo(table.clone()))
-            || is_refilled(later, table)
-            || since.iter().any(|it| matches!(it, Step::Create(name) if is_refilled(since, name)))
+        found.extend(since.iter().filter_map(|it| match it {
+            Step::Create(name) if is_refilled(since, name) => Some(name.clone()),
+            _ => None,
+        }));
+    }
+    found
+}
+
+/// Whether a definition has a foreign key to one of the tables.
+pub fn refers_to(sql: &str, tables: &[String]) -> bool {
+    let mut pairs = Tokens::new(sql).zip(Tokens::new(sql).skip(1));
+    pairs.any(|(word, name)| {
+        word.is("references") && tables.contains(&name.name().to_ascii_lowercase())
     })
 }
 
@@ -70,7 +84,7 @@ mod tests {
 
     #[test]
     fn only_a_table_that_comes_back_with_copied_rows_is_rebuilt() {
-        let is_rebuild = |script: &str| is_among(script.split(';'));
+        let is_rebuild = |script: &str| tables(script.split(';')) == ["t"];
         for script in [
             "CREATE TABLE n(a); INSERT INTO n SELECT * FROM t; DROP TABLE T; ALTER TABLE n RENAME TO \"t\"",
             "CREATE TEMP TABLE b AS SELECT * FROM t; DROP TABLE IF EXISTS main.t; CREATE TABLE t(a); INSERT OR IGNORE INTO t(a) SELECT a FROM b",

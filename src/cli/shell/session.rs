@@ -449,18 +449,30 @@ impl Session {
         Ok(())
     }
 
-    /// Whether these statements rebuild a table with foreign keys on. In one request, its DROP
-    /// TABLE would run the actions of the rows that refer to it.
+    /// Whether these statements rebuild a parent table with foreign keys on. In one request, its
+    /// DROP TABLE would run the actions of the rows that refer to it.
     fn would_cascade(&mut self, statements: &[(String, u64)]) -> bool {
         let texts = || statements.iter().map(|(sql, _)| sql.as_str());
         let switches_off = |sql| pragmas::assignment(sql) == Some((PragmaSetting::ForeignKeys, 0));
-        if !rebuild::is_among(texts()) || texts().any(switches_off) {
+        let tables = rebuild::tables(texts());
+        if tables.is_empty() || texts().any(switches_off) {
             return false;
         }
-        let answer = self.ask_in_transaction(&["PRAGMA foreign_keys", "ROLLBACK"], "level=none");
-        let rows = answer.and_then(transaction::accepted).and_then(|it| results::rows(it, false));
-        let are_off = rows.is_ok_and(|rows| rows == [[Value::Number("0".to_owned())]]);
-        !are_off && self.nodes.is_ferrolite()
+        let questions = [
+            "PRAGMA foreign_keys",
+            "SELECT sql FROM sqlite_schema WHERE type = 'table'",
+            "ROLLBACK",
+        ];
+        let answer = self.ask_in_transaction(&questions, "").and_then(transaction::accepted);
+        let Ok(rows) = answer.and_then(|it| results::rows(it, false)) else {
+            return self.nodes.is_ferrolite();
+        };
+        let definitions = rows.iter().flatten().filter_map(|it| match it {
+            Value::Text(sql) => Some(sql.as_str()),
+            _ => None,
+        });
+        let has_children = definitions.chain(texts()).any(|sql| rebuild::refers_to(sql, &tables));
+        has_children && rows.first().is_some_and(|row| *row != [Value::Number("0".to_owned())])
     }
 
     /// Runs a script's transaction as one of the prompt, but keeps nothing after an error.
