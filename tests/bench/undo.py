@@ -26,7 +26,7 @@ def numbers(count: int) -> str:
 def measure(server: str, folder: Path, rows: int, wrong: str) -> list[float]:
     """The seconds of the whole command and of its script, and the peak memory of the command and of the node in MiB."""
     key, config = folder / "key", folder / "backup.json"
-    rig.output("age-keygen", "-o", str(key), stderr=subprocess.DEVNULL)
+    rig.output("age-keygen", "-o", str(key))
     encrypt = {"recipients": [rig.output("age-keygen", "-y", str(key)).strip()], "identity_file": str(key)}
     config.write_text(json.dumps({"type": "file", "continuous": True, "sub": {"dir": str(folder / "archive")}, "encrypt": encrypt}))
     with rig.Node(server, "serve", str(folder / "data"), ["-fk", "-memory-budget=192MiB", f"-auto-backup={config}"]) as node:
