@@ -46,7 +46,7 @@ fn main(given: &Given) -> i32 {
     let options = since_us.and_then(|since_us| Ok((options(given)?, since_us)));
     given.run(options, |((source, [_]), since_us)| {
         let (wanted, is_json) =
-            (given.value("match").unwrap_or("").to_lowercase(), given.has("json"));
+            (in_one_line(given.value("match").unwrap_or("")).to_lowercase(), given.has("json"));
         let (mut count, mut status) = (0, 0);
         let mut visit = |logged: Logged| {
             if !logged.statements.iter().any(|it| matches(it, &wanted)) {
@@ -77,7 +77,7 @@ fn main(given: &Given) -> i32 {
 
 fn matches(statement: &Statement, wanted: &str) -> bool {
     let mut texts = statement.parameters.iter().map(|it| as_literal(&it.value));
-    let has = |text: &str| text.to_lowercase().contains(wanted);
+    let has = |text: &str| in_one_line(text).to_lowercase().contains(wanted);
     wanted.is_empty() || has(&statement.sql) || texts.any(|text| has(&text.replace("''", "'")))
 }
 
@@ -88,18 +88,21 @@ pub(super) fn as_text(logged: &Logged, wanted: &str) -> String {
         format!("{index}  {time:24}  {}", if logged.is_cancelled { "(cancelled) " } else { "" });
     let shown = logged.statements.iter().filter(|it| matches(it, wanted)).take(STATEMENTS_MAX);
     let mut lines = Vec::from_iter(shown.map(|statement| {
-        let words = Vec::from_iter(statement.sql.split_whitespace());
         let value = |it: &Parameter| {
             it.name.iter().map(|name| format!("{name}=")).collect::<String>()
                 + &as_literal(&it.value)
         };
         let values = Vec::from_iter(statement.parameters.iter().map(value)).join(", ");
         let values = if values.is_empty() { values } else { format!("  [{}]", shortened(&values)) };
-        format!("{head}{}{values}", shortened(&words.join(" ")))
+        format!("{head}{}{values}", shortened(&in_one_line(&statement.sql)))
     }));
     let more = logged.statements.len() - lines.len();
     lines.extend((more > 0).then(|| format!("{head}-- and {more} more in this entry")));
     lines.join("\n")
+}
+
+fn in_one_line(text: &str) -> String {
+    Vec::from_iter(text.split_whitespace()).join(" ")
 }
 
 fn shortened(text: &str) -> String {

@@ -71,6 +71,7 @@ mod writer;
 pub use crate::command::Outcome;
 #[doc(hidden)]
 pub use crate::released::*;
+pub use apply::assigned_rowids::AssignedRowids;
 pub use apply::client_keys::KeyRetention;
 pub use apply::item::Item;
 pub use apply::large::TEXT_NO_SPACE;

@@ -126,6 +126,8 @@ impl Shop {
     }
 }
 
+const END: &str = "COMMIT;\nPRAGMA foreign_keys = ON;\n";
+
 const ORDERS: [&str; 7] = [
     "CREATE TABLE orders(id INTEGER PRIMARY KEY, code TEXT UNIQUE ON CONFLICT REPLACE, state, note)",
     "CREATE TABLE items(id INTEGER PRIMARY KEY, o REFERENCES orders ON DELETE CASCADE, what)",
@@ -155,7 +157,8 @@ fn a_delete_is_found_and_taken_back_once_with_its_cascades_and_triggers() {
             ["raft_index"]
             .to_string();
     shop.back_up();
-    let listed = shop.run(&["log", "-since", "20 minutes ago", "-match", "zED", &shop.source], "");
+    let listed = shop
+        .run(&["log", "-since", "20 minutes ago", "-match", "orders where code", &shop.source], "");
     assert!(
         listed.out.starts_with(&index)
             && listed.out.ends_with("DELETE FROM orders WHERE code <> ?  ['Zed']\n"),
@@ -168,11 +171,12 @@ fn a_delete_is_found_and_taken_back_once_with_its_cascades_and_triggers() {
     let listed: Value =
         serde_json::from_str(&shop.run(&["log", "-json", &shop.source], "").out).expect("JSON");
     assert_eq!(listed["entries"][2]["statements"][0]["parameters"], json!(["Zed"]));
+    assert!(shop.run(&["log", "-match", "zED", &shop.source], "").out.starts_with(&index));
     assert_eq!(shop.run(&["log", "-since", "2999-01-01T00:00:00Z", &shop.source], "").out, "");
 
     let printed = shop.script(&index, &[]);
     assert!(
-        printed.errors.contains("items: restore 3 rows") && printed.out.ends_with("COMMIT;\n"),
+        printed.errors.contains("items: restore 3 rows") && printed.out.ends_with(END),
         "{printed:?}"
     );
     assert_eq!(shop.node.number("SELECT count(*) FROM orders"), 0);
@@ -229,6 +233,49 @@ fn a_reused_key_takes_the_children_aside_also_after_the_rehearsal() {
 }
 
 #[test]
+fn a_key_that_a_later_insert_was_given_belongs_to_a_stranger() {
+    let shop = shop_with_orders();
+    let update = shop.write(&["UPDATE orders SET state = NULL"]);
+    let delete = shop.write(&["DELETE FROM items"]);
+    // Another undo restores rows under their own keys, which is no reuse.
+    let other = shop.write(&["DELETE FROM orders WHERE id > 1"]);
+    shop.assert_undone(&other, &[]);
+    assert_eq!(shop.script(&update, &[]).status, 0);
+    let parents = shop.write(&["DELETE FROM orders WHERE id = 3"]);
+    shop.write(&["INSERT INTO orders(code) VALUES('stranger')"]);
+    shop.assert_refused(&update, &[], "id = 3 was deleted, and its key was reused");
+    shop.assert_refused(&delete, &[], "items: the row with id = 3 refers to");
+    shop.assert_refused(
+        &format!("{delete}-{parents}"),
+        &["-except", "orders"],
+        "items: the row with id = 3",
+    );
+}
+
+#[test]
+fn a_row_is_the_same_after_a_replace_and_under_another_key() {
+    let shop = Shop::start(&[]);
+    let wide = Vec::from_iter((0..1200).map(|at| format!("c{at}"))).join(", ");
+    shop.write(&[
+        &format!("CREATE TABLE wide({wide}); INSERT INTO wide(c0) VALUES(1)"),
+        "CREATE TABLE s(k TEXT PRIMARY KEY, a, b); INSERT INTO s VALUES('x', 1, 1), ('y', 2, 2)",
+        "CREATE TABLE n(id INTEGER PRIMARY KEY AUTOINCREMENT, a); INSERT INTO n VALUES(1, 'one'), (2, 'two'), (9, 0)",
+    ]);
+    let index = shop.write(&["REPLACE INTO s VALUES('x', 7, 1)"]);
+    shop.write(&["UPDATE s SET b = 8 WHERE k = 'x'"]);
+    shop.assert_undone(&index, &[]);
+    assert_eq!(shop.texts("SELECT rowid, * FROM s"), r#"[[1,"x",1,8],[2,"y",2,2]]"#);
+
+    shop.write(&["DELETE FROM n WHERE id = 9"]);
+    shop.assert_undone(&shop.write(&["DELETE FROM n; DELETE FROM sqlite_sequence"]), &[]);
+    assert_eq!(shop.texts("SELECT seq FROM sqlite_sequence"), "[[9]]");
+    let index = shop.write(&["UPDATE n SET id = id + 100"]);
+    shop.write(&["DELETE FROM n WHERE id = 101"]);
+    shop.assert_undone(&index, &["-aside"]);
+    assert_eq!(shop.texts("SELECT * FROM n"), r#"[[2,"two"]]"#);
+}
+
+#[test]
 fn an_inserted_row_stays_if_a_later_one_refers_to_it() {
     let shop = shop_with_orders();
     let first = shop.write(&["INSERT INTO orders(code) VALUES('d')"]);
@@ -268,7 +315,7 @@ fn a_script_that_is_outdated_or_cut_changes_nothing_in_any_shell() {
         shop.write(&[back]);
     }
     let before = shop.content();
-    shop.post("/db/load", script.trim_end_matches("COMMIT;\n"));
+    shop.post("/db/load", script.strip_suffix(END).expect("its end"));
     assert_eq!(shop.content(), before);
     let piped = shop.run(&["shell", &shop.url()], &script);
     assert_eq!((piped.status, piped.out.as_str(), piped.errors.as_str()), (0, "", ""));
@@ -352,4 +399,30 @@ fn a_url_serves_for_a_restore_to_some_time_ago_and_a_typo_in_it_is_an_error() {
         let checked = shop.run(&["check", "-auto-backup", url, &target], "");
         assert!(checked.status == 1 && (checked.out + &checked.errors).contains(reason), "{url}");
     }
+}
+
+#[test]
+fn another_table_of_the_same_name_gets_no_trigger_of_the_dropped_one() {
+    let shop = shop_with_orders();
+    let index = shop.write(&["DROP TABLE orders"]);
+    shop.write(&["CREATE TABLE orders(other)"]);
+    shop.assert_undone(&index, &["-aside"]);
+    shop.write(&["INSERT INTO orders VALUES(1)"]);
+    assert_eq!(shop.node.number(&format!("SELECT count(*) FROM orders_undo_{index}")), 3);
+}
+
+#[test]
+fn an_old_dangling_reference_excuses_no_other_one() {
+    let shop = Shop::start(&[]);
+    shop.write(&[
+        "CREATE TABLE u(id INTEGER PRIMARY KEY, name); CREATE TABLE tag(id INTEGER PRIMARY KEY)",
+        "CREATE TABLE c(id INTEGER PRIMARY KEY, u REFERENCES u, tag REFERENCES tag)",
+        "INSERT INTO u VALUES(1, 'bob'); INSERT INTO c VALUES(1, 1, 0); ANALYZE",
+        "INSERT INTO u VALUES(2, 'ann'); INSERT INTO c VALUES(2, 2, 0)",
+    ]);
+    let index = shop.write(&["DELETE FROM c; DELETE FROM u"]);
+    shop.write(&["INSERT INTO u(name) VALUES('eve')"]);
+    assert!(shop.script(&index, &["-aside"]).out.contains("ANALYZE main.\"u\""));
+    shop.assert_undone(&index, &["-aside"]);
+    assert_eq!(shop.texts("SELECT name FROM c JOIN u ON u.id = c.u"), r#"[["ann"]]"#);
 }

@@ -10,6 +10,7 @@ use super::restore::{RestoreOptions, load_extensions};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use crate::backup::work_dir::{self, WorkDir};
+use crate::db::AssignedRowids;
 use crate::db::sqlite::keep_temporary_files_in;
 use crate::db::undo::{self, Options, State};
 use crate::sys::machine::disk::unnamed_file;
@@ -66,13 +67,13 @@ pub fn undo(
     report(&format!("Restoring the state after entry {last} ..."));
     let after = states.copy(Moment::Index(Index(last)), "after")?;
     report("Restoring the newest state ...");
-    let newest = states.reach(Moment::Newest)?;
-    drop(states);
+    let (newest, assigned) = states.replay_the_rest(report)?;
 
     report("Comparing them, and rehearsing the script ...");
     let (mut script, mut meter) = (unnamed_file(&work.path)?, Meter::new(0));
     let (states, mut out) = ([&before, &after, &newest], BufWriter::new(&script));
-    let summary = undo::write_script(states, options, &mut out, &mut |step| meter.show(step));
+    let summary =
+        undo::write_script(states, &assigned, options, &mut out, &mut |step| meter.show(step));
     drop(out);
     script.rewind()?;
     Ok(Undo { script, summary: summary.map_err(BackupError::other)? })
@@ -89,7 +90,11 @@ impl States<'_> {
     /// The file is that of the replay, so it holds the state until the next call.
     fn reach(&mut self, moment: Moment) -> Result<State, BackupError> {
         let Archived { inventory, cluster, backups } = self.archived;
-        let replay = match self.replay.take().and_then(|replay| self.advance(replay, moment)) {
+        let replay = match self
+            .replay
+            .take()
+            .and_then(|it| self.advance(it, moment, &BadObjects::new()))
+        {
             Some(replay) => replay,
             None => {
                 let dir = self.dir.join("replay");
@@ -100,18 +105,23 @@ impl States<'_> {
                 recover(inventory, *cluster, is_forked.then_some(backups), moment, &dir, &|_| {})?
             }
         };
+        self.keep(replay)
+    }
+
+    fn keep(&mut self, replay: Replay) -> Result<State, BackupError> {
         let Replay { checks, database, .. } = self.replay.insert(replay);
         checks.difference().map(Failed).map_or(Ok(()), Err)?;
         database.checkpoint_for_stop()?;
         let extensions = database.extensions().extensions.clone();
-        Ok(State { path: database.path().to_owned(), extensions })
+        let foreign_keys = database.settings().foreign_keys;
+        Ok(State { path: database.path().to_owned(), extensions, foreign_keys })
     }
 
     /// `None`: a new restore is faster, or must find a way around a damaged object.
-    fn advance(&self, mut replay: Replay, moment: Moment) -> Option<Replay> {
+    fn advance(&self, mut replay: Replay, moment: Moment, bad: &BadObjects) -> Option<Replay> {
         let (Archived { inventory, backups, .. }, applied) =
             (self.archived, replay.applied().index);
-        let plan = backups.plan(moment, &backups.fingerprints(), &BadObjects::new()).ok();
+        let plan = backups.plan(moment, &backups.fingerprints(), bad).ok();
         let mut segments = plan.filter(|it| it.base.name.applied.index <= applied)?.segments;
         segments.retain(|it| it.name.last.index >= applied);
         let mut meter = Meter::new(segments.iter().map(|it| it.bytes).sum());
@@ -120,6 +130,30 @@ impl States<'_> {
             .advance(&inventory.destination, &segments, moment, &BTreeMap::new(), progress)
             .ok()?;
         Some(replay)
+    }
+
+    /// Reaches the newest state through the log alone, which shows the keys that were reused.
+    fn replay_the_rest(
+        mut self,
+        report: &dyn Fn(&str),
+    ) -> Result<(State, AssignedRowids), BackupError> {
+        let (replay, assigned) = AssignedRowids::during(|| {
+            let replay = self.replay.take()?;
+            let bases = self.archived.backups.bases.iter().map(|it| &it.name);
+            let newer = bases.filter(|it| it.applied.index > replay.applied().index);
+            let passed = newer.map(|it| it.text()).collect();
+            self.advance(replay, Moment::Newest, &passed)
+        });
+        let state = match replay.filter(|it| it.applied().index.0 >= self.archived.end().index) {
+            Some(replay) => self.keep(replay)?,
+            None => {
+                report(
+                    "Warning: a part of the later log is missing, so a key that was deleted and reused may go unnoticed.",
+                );
+                self.reach(Moment::Newest)?
+            }
+        };
+        Ok((state, assigned))
     }
 
     fn copy(&mut self, moment: Moment, name: &str) -> Result<State, BackupError> {

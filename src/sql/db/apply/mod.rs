@@ -40,6 +40,7 @@
 //! Between transactions, `wal_squashing` keeps most of the WAL away from the disk.
 
 pub mod applier;
+pub mod assigned_rowids;
 mod changed_tables;
 pub mod changes;
 mod checkpointer;

@@ -7,6 +7,7 @@
 
 use crate::command::{Outcome, Reservation, ValueRef};
 use crate::db::apply::applier::Applier;
+use crate::db::apply::assigned_rowids::{are_recorded, record};
 use crate::db::apply::observer::Observer;
 use crate::db::apply::reserved_rowids::{ROWID_MAX, RowidPool};
 use crate::db::fatal::{Blame, Fatal, blame};
@@ -175,16 +176,18 @@ impl Sequences {
         step: impl FnOnce() -> T,
     ) -> T {
         match (&mut self.supply, &self.marks) {
-            (Some(supply), _) => {
-                connection.choosing_rowids(&mut |table, natural| supply.take(table, natural), step)
-            }
+            (Some(supply), _) => connection.choosing_rowids(
+                &mut |table, natural| record(table, supply.take(table, natural)),
+                step,
+            ),
             (None, Some(marks)) if !marks.is_empty() => {
                 let above = |mark: i64| mark.saturating_add(1);
                 let mut choose = |table: &str, natural: i64| {
-                    marks.get(table).map_or(natural, |mark| natural.max(above(mark)))
+                    record(table, marks.get(table).map_or(natural, |mark| natural.max(above(mark))))
                 };
                 connection.choosing_rowids(&mut choose, step)
             }
+            _ if are_recorded() => connection.choosing_rowids(&mut record, step),
             _ => step(),
         }
     }

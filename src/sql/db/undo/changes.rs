@@ -2,7 +2,7 @@
 
 use super::conflicts::{UNSETTLED, to_set_aside};
 use super::plan::Plan;
-use super::schema::{Object, Schema, Storage};
+use super::schema::{Object, Reference, Schema, Storage};
 use super::script::Script;
 use super::staging::{DELETED, INSERTED, Staged, UPDATED};
 use super::{Aside, NAMED_MAX, Options, UndoError, list};
@@ -10,6 +10,7 @@ use crate::command::ValueRef;
 use crate::db::quote::{Literals, identifier, literal};
 use crate::db::sqlite::Connection;
 use crate::db::tokens::{self, Tokens};
+use std::collections::BTreeSet;
 
 pub(super) fn aside_name(table: &str, options: &Options) -> String {
     format!("{table}_undo_{}", options.index)
@@ -50,6 +51,27 @@ pub(super) fn guard_schema(
     )
 }
 
+/// SQLite scans a table for each staged row if its statistics say that it has hardly any.
+pub(super) fn refresh_statistics(
+    script: &mut Script<'_>,
+    plan: &Plan,
+    references: &[Reference],
+) -> Result<(), UndoError> {
+    let tiny = "SELECT DISTINCT tbl FROM main.sqlite_stat1 WHERE CAST(stat AS INTEGER) < 3";
+    let is_changed =
+        |name: &str| plan.tables.iter().any(|it| it.table.name.eq_ignore_ascii_case(name));
+    let is_used = |name: &String| {
+        is_changed(name)
+            || references
+                .iter()
+                .any(|it| it.parent.eq_ignore_ascii_case(name) && is_changed(&it.child))
+    };
+    let live = Schema::read(&script.live)?;
+    let tables = script.live.query_texts(tiny).unwrap_or_default().into_iter().filter(is_used);
+    let tables = tables.filter(|name| live.table(name).is_some());
+    script.add_all(tables.map(|name| format!("ANALYZE main.{}", identifier(&name)))).map(drop)
+}
+
 /// Creates a dropped object again, unless its name is taken.
 pub(super) fn create(
     script: &mut Script<'_>,
@@ -59,7 +81,12 @@ pub(super) fn create(
     if live.counterpart(object).is_some() {
         return Ok(None);
     }
-    script.add(&object.sql)?;
+    script.add(&object.sql).map_err(|error| {
+        let Object { kind, name, .. } = object;
+        UndoError::Refused(format!(
+            "the {kind} {name} cannot be created again: {error}. -except {name} leaves it out"
+        ))
+    })?;
     Ok(Some(format!("{}: create the {} again", object.name, object.kind)))
 }
 
@@ -117,14 +144,23 @@ pub(super) fn restore(
     tables.iter().try_for_each(|staged| restore_rows(script, staged))?;
     script.add_all(triggers.iter().map(|it| it.sql.clone()))?;
 
-    for object in &plan.dropped {
-        let live = Schema::read(&script.live)?;
-        let has_owner = object.kind == "view"
-            || live.0.iter().any(|it| it.name.eq_ignore_ascii_case(&object.table));
-        if object.is_table() {
-            restore_sequence(script, object, past)?;
-        } else if has_owner {
-            summary.extend(create(script, object, &live)?);
+    let dropped = plan.dropped.iter().filter(|it| it.is_table()).map(|it| &it.name);
+    for name in BTreeSet::from_iter(dropped.chain(tables.iter().map(|it| &it.table.name))) {
+        live.table(name).map(|table| restore_sequence(script, table, past)).transpose()?;
+    }
+    let before = Schema::read(past)?;
+    for object in plan.dropped.iter().filter(|it| !it.is_table()) {
+        // An index or a trigger may not fit another table of the same name.
+        let now = Schema::read(&script.live)?;
+        let owner = before
+            .0
+            .iter()
+            .find(|it| it.kind != "trigger" && it.name.eq_ignore_ascii_case(&object.table));
+        if object.kind == "view"
+            || is_restored(&object.table)
+            || owner.is_some_and(|it| now.0.contains(it))
+        {
+            summary.extend(create(script, object, &now)?);
         }
     }
     for index in live.0.iter().filter(|it| it.is_table()) {

@@ -4,14 +4,31 @@
 //! as it is in its table, which may keep further rows from being restored.
 
 use super::schema::{Column, Reference, Unique};
-use super::staging::{DELETED, HAD_ORPHANS, INSERTED, Staged, UPDATED, WAS_ORPHAN};
+use super::staging::{DELETED, INSERTED, Staged, UPDATED};
 use super::{list, same};
+use crate::db::AssignedRowids;
 use crate::db::quote::{identifier, literal};
 
 /// The reason of a row that somebody has restored. It keeps no other row from being restored.
 pub(super) const DONE: &str = "is already as it was";
 /// The reason that the last round gives.
 pub(super) const UNSETTLED: &str = "has a new conflict: run undo again";
+
+/// What is known of the time after the difference.
+pub(super) struct Later<'a> {
+    pub references: &'a [Reference],
+    pub assigned: &'a AssignedRowids,
+}
+
+impl Later<'_> {
+    /// Whether a later insert into the table was given this rowid.
+    fn has_assigned(&self, table: &str, value: &str) -> String {
+        let is_within = |(first, last): &(i64, i64)| {
+            format!(" OR CAST({value} AS INTEGER) BETWEEN {first} AND {last}")
+        };
+        format!("(0{})", list(self.assigned.of(table), "", is_within))
+    }
+}
 
 /// The condition for old rows that would be lost.
 pub(super) fn to_set_aside() -> String {
@@ -20,7 +37,7 @@ pub(super) fn to_set_aside() -> String {
 
 /// Compares the staged rows with those in the table. Afterwards an updated row has the present
 /// values in the columns that it has not changed.
-pub(super) fn compare(staged: &Staged<'_>) -> Vec<String> {
+pub(super) fn compare(staged: &Staged<'_>, later: &Later<'_>) -> Vec<String> {
     let Staged { target, staging, table, .. } = staged;
     if staged.obstacle.is_some() {
         return Vec::new();
@@ -41,8 +58,13 @@ pub(super) fn compare(staged: &Staged<'_>) -> Vec<String> {
     let present = format!("FROM {target} AS t WHERE {}", staged.finds('n'));
     let mut all = Vec::new();
     if staged.difference.deleted < staged.difference.rows() {
+        let is_reused = match table.is_keyed_by_rowid {
+            true => later.has_assigned(&table.name, &format!("s.n{}", staged.key[0])),
+            false => "0".to_owned(),
+        };
         all.push(format!(
-            "UPDATE {staging} AS s SET why = coalesce((SELECT CASE WHEN {} THEN '' \
+            "UPDATE {staging} AS s SET why = coalesce((SELECT CASE \
+             WHEN {is_reused} THEN 'was deleted, and its key was reused' WHEN {} THEN '' \
              WHEN s.kind = {UPDATED} AND {} THEN '{DONE}' ELSE 'has changed again' END {present}), \
              iif(kind = {INSERTED}, '{DONE}', 'no longer exists')) WHERE kind <> {DELETED}",
             is_as('n'),
@@ -67,28 +89,15 @@ pub(super) fn compare(staged: &Staged<'_>) -> Vec<String> {
             stays(Some(staged), "t")
         ));
     }
-    if staged.difference.deleted > 0 && staged.difference.inserted > 0 {
-        // A REPLACE has given the row another rowid. If that row was deleted since, so is this one.
-        all.push(format!(
-            "UPDATE {staging} SET why = 'has changed again' WHERE kind = {DELETED} AND why = '' AND ({}) \
-             IN (SELECT {} FROM {staging} WHERE kind = {INSERTED} AND why <> '')",
-            list(&staged.key, ", ", |at| staged.column(*at).collated(&format!("o{at}"))),
-            list(&staged.key, ", ", |at| format!("n{at}"))
-        ));
-    }
     all
 }
 
 /// Marks the rows that would violate a unique index or a foreign key, with `reason` if given.
-pub(super) fn round(
-    tables: &[Staged<'_>],
-    references: &[Reference],
-    reason: Option<&str>,
-) -> Vec<String> {
+pub(super) fn round(tables: &[Staged<'_>], later: &Later<'_>, reason: Option<&str>) -> Vec<String> {
     let find = |name: &str| {
         tables.iter().find(|it| it.is_whole() && it.table.name.eq_ignore_ascii_case(name))
     };
-    let mut all = Vec::new();
+    let (references, mut all) = (later.references, Vec::new());
     for staged in tables.iter().filter(|it| it.obstacle.is_none() && it.is_whole()) {
         let mut mark = |why: String, condition: String| {
             let why = literal(reason.unwrap_or(&why));
@@ -99,6 +108,9 @@ pub(super) fn round(
         };
         let (difference, name) = (staged.difference, &staged.table.name);
         let has_old = difference.inserted < difference.rows();
+        if let Some(condition) = stays_under_another_key(staged) {
+            mark("has got another key, under which it has a conflict".to_owned(), condition);
+        }
         for unique in staged.uniques.iter().filter(|_| has_old) {
             let terms = list(&unique.terms, ", ", |(term, _)| term.trim_matches('"').to_owned());
             mark(
@@ -107,7 +119,7 @@ pub(super) fn round(
             );
         }
         for it in references.iter().filter(|it| has_old && it.child.eq_ignore_ascii_case(name)) {
-            if let Some(condition) = loses_parent(staged, it, find(&it.parent)) {
+            if let Some(condition) = loses_parent(staged, it, find(&it.parent), later) {
                 mark(
                     format!("refers to a row of {} that is gone or cannot be restored", it.parent),
                     condition,
@@ -133,6 +145,25 @@ fn stays(staged: Option<&Staged<'_>>, row: &str) -> String {
         ),
         None => "1".to_owned(),
     }
+}
+
+/// A deleted row has the values of an inserted one that cannot be removed. So the entry has only
+/// changed its key, and the row must not come back beside or after that one.
+fn stays_under_another_key(staged: &Staged<'_>) -> Option<String> {
+    let is_value = |at: &&usize| !staged.key.contains(at) && (**at > 0 || !staged.table.has_rowid);
+    let values = |side| {
+        list(staged.columns.iter().filter(is_value), ", ", |at| format!("quote({side}{at})"))
+    };
+    let (old, new) = (values('o'), values('n'));
+    (staged.difference.deleted > 0 && staged.difference.inserted > 0 && !old.is_empty()).then(
+        || {
+            let kept = format!(
+                "SELECT {new} FROM {} WHERE kind = {INSERTED} AND why <> ''",
+                staged.staging
+            );
+            format!("kind = {DELETED} AND ({old}) IN ({kept})")
+        },
+    )
 }
 
 /// The terms of the index are computed for a subquery that looks like a row of the table.
@@ -184,10 +215,10 @@ fn loses_parent(
     child: &Staged<'_>,
     reference: &Reference,
     parent: Option<&Staged<'_>>,
+    later: &Later<'_>,
 ) -> Option<String> {
-    let values = Vec::from_iter(
-        positions(child, reference.columns.iter())?.into_iter().map(|at| format!("s.o{at}")),
-    );
+    let columns = positions(child, reference.columns.iter())?;
+    let values = Vec::from_iter(columns.iter().map(|at| format!("s.o{at}")));
     let is_old = |condition: &str| {
         parent
             .and_then(|it| is_old_key(&values, reference, it, condition))
@@ -198,8 +229,18 @@ fn loses_parent(
         .unwrap_or_default();
     let has_key =
         list(key, "", |at| format!(" AND {}", same(&format!("o{at}"), &format!("n{at}"))));
+    let mark = reference.mark('o');
+    let is_reused = match reference.is_to_rowid {
+        true => format!(
+            "{} AND NOT {} AND NOT {}",
+            later.has_assigned(&reference.parent, &values[0]),
+            same(&values[0], &format!("s.n{}", columns[0])),
+            is_old(&format!("kind = {DELETED}"))
+        ),
+        false => "0".to_owned(),
+    };
     Some(format!(
-        "kind <> {INSERTED} AND loose & {WAS_ORPHAN} = 0 AND {} AND ({} OR NOT {} AND NOT {})",
+        "kind <> {INSERTED} AND NOT instr(loose, {mark}) AND {} AND ({is_reused} OR {} OR NOT {} AND NOT {})",
         list(&values, " AND ", |it| format!("{it} IS NOT NULL")),
         is_old(&format!("why NOT IN ('', '{DONE}') AND NOT (kind = {UPDATED}{has_key})")),
         is_old("why = ''"),
@@ -217,9 +258,10 @@ fn leaves_orphans(
     if parent.difference.inserted == 0 && !key.iter().any(|at| parent.difference.changed[*at]) {
         return None;
     }
-    let values = Vec::from_iter(key.iter().map(|at| format!("s.n{at}")));
+    let (values, mark) =
+        (Vec::from_iter(key.iter().map(|at| format!("s.n{at}"))), reference.mark('n'));
     Some(format!(
-        "kind <> {DELETED} AND loose & {HAD_ORPHANS} = 0 AND ({}) IN (SELECT {} FROM main.{} AS c WHERE {}) AND NOT {}",
+        "kind <> {DELETED} AND NOT instr(loose, {mark}) AND ({}) IN (SELECT {} FROM main.{} AS c WHERE {}) AND NOT {}",
         list(reference.targets.iter().zip(&values), ", ", |(column, value)| column.collated(value)),
         list(&reference.columns, ", ", |it| format!("+c.{}", identifier(it))),
         identifier(&reference.child),

@@ -22,7 +22,8 @@ mod staging;
 use crate::command::Extensions;
 use crate::db::quote::{identifier, literal};
 use crate::db::sqlite::{Access, Connection, SqliteError};
-use crate::db::{extensions, limits};
+use crate::db::{AssignedRowids, extensions, limits};
+use conflicts::Later;
 use plan::Plan;
 use schema::Schema;
 use script::Script;
@@ -39,6 +40,8 @@ const ROUNDS_MAX: usize = 100;
 pub struct State {
     pub path: PathBuf,
     pub extensions: Extensions,
+    /// `-fk`.
+    pub foreign_keys: bool,
 }
 
 /// What becomes of old rows that cannot be restored in place.
@@ -72,17 +75,24 @@ pub enum UndoError {
 }
 
 /// Writes the script, and gives a line for each thing that it does. `newest` is changed.
+/// `assigned`: by the writes between the last two states.
 ///
 /// # Errors
 /// What was written to `out` is of no use then.
 pub fn write_script(
     [before, after, newest]: [&State; 3],
+    assigned: &AssignedRowids,
     options: &Options,
     out: &mut dyn Write,
     progress: &mut dyn FnMut(&str),
 ) -> Result<Vec<String>, UndoError> {
     let past = open(&before.path, &before.extensions)?;
     past.execute(&format!("ATTACH {} AS later", literal(&after.path.to_string_lossy())))?;
+    for schema in ["main", "later"] {
+        // Without statistics, SQLite always finds a row by its key. Most databases have none.
+        let _ = past.execute(&format!("DELETE FROM {schema}.sqlite_stat1"));
+    }
+    past.forget_schema()?;
     let plan = Plan::of(&past, options, progress)?;
     let mut script = Script::begin(open(&newest.path, &newest.extensions)?, out)?;
     let (mut summary, mut tables) = (Vec::new(), Vec::new());
@@ -93,6 +103,7 @@ pub fn write_script(
         summary.extend(changes::create(&mut script, table, &live)?);
     }
     let references = Schema::read(&script.live)?.references(&script.live)?;
+    changes::refresh_statistics(&mut script, &plan, &references)?;
     for (number, difference) in plan.tables.iter().enumerate() {
         let staged = Staged::new(number + 1, difference, &script.live, &references, options)?;
         staged.fill(&past, &plan.references, &mut script, progress)?;
@@ -100,7 +111,7 @@ pub fn write_script(
     }
 
     progress("looking for conflicts");
-    mark(&mut script, &tables, &references, options)?;
+    mark(&mut script, &tables, &Later { references: &references, assigned }, options)?;
     let mut is_effective = !summary.is_empty();
     for table in &tables {
         let restored = table.count(&script.live, "why = ''")?;
@@ -115,7 +126,7 @@ pub fn write_script(
     if !is_effective && others.is_empty() {
         return Err(UndoError::Refused("nothing is left that can be taken back".to_owned()));
     }
-    script.commit(tables.iter().map(|it| &it.staging))?;
+    script.commit(tables.iter().map(|it| &it.staging), newest.foreign_keys)?;
     Ok([summary, others].concat())
 }
 
@@ -134,19 +145,19 @@ fn open(path: &Path, extensions: &Extensions) -> Result<Connection, SqliteError>
 fn mark(
     script: &mut Script<'_>,
     tables: &[Staged<'_>],
-    references: &[schema::Reference],
+    later: &Later<'_>,
     options: &Options,
 ) -> Result<(), UndoError> {
     script.comment("Rows that later writes keep from being restored get a reason in \"why\".")?;
-    script.add_all(tables.iter().flat_map(conflicts::compare))?;
+    script.add_all(tables.iter().flat_map(|it| conflicts::compare(it, later)))?;
     for _ in 0..ROUNDS_MAX {
-        let marked = script.add_all(conflicts::round(tables, references, None))?;
+        let marked = script.add_all(conflicts::round(tables, later, None))?;
         if options.aside == Aside::Nothing {
             return refuse_conflicts(&script.live, tables);
         }
         if marked == 0 {
             // Writes since the rehearsal may need a round more than it did.
-            let last = conflicts::round(tables, references, Some(conflicts::UNSETTLED));
+            let last = conflicts::round(tables, later, Some(conflicts::UNSETTLED));
             return script.add_all(last).map(drop);
         }
     }
@@ -208,7 +219,16 @@ fn list<T>(
     separator: &str,
     sql: impl FnMut(T) -> String,
 ) -> String {
-    Vec::from_iter(items.into_iter().map(sql)).join(separator)
+    const GROUP_MAX: usize = 50;
+    let parts = Vec::from_iter(items.into_iter().map(sql));
+    // A long chain of operators would exceed SQLite's limit for the depth of an expression.
+    match parts.len() > GROUP_MAX && [" AND ", " OR "].contains(&separator) {
+        true => {
+            Vec::from_iter(parts.chunks(GROUP_MAX).map(|it| format!("({})", it.join(separator))))
+                .join(separator)
+        }
+        false => parts.join(separator),
+    }
 }
 
 /// Whether two values have the same type and bytes, whatever their affinity and collation.

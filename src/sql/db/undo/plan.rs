@@ -4,10 +4,10 @@
 //! It compares states and does not watch statements, so it sees the effects of cascades and
 //! triggers, dropped tables and virtual tables alike.
 
-use super::schema::{Object, Reference, Schema, Storage, Table};
+use super::schema::{Column, Object, Reference, Schema, Storage, Table};
 use super::{Aside, Options, UndoError, list, same};
 use crate::db::quote::identifier;
-use crate::db::sqlite::{Connection, SqliteError};
+use crate::db::sqlite::{Connection, PreparedStatement, SqliteError};
 
 pub(super) struct Plan {
     pub tables: Vec<Difference>,
@@ -29,8 +29,8 @@ pub(super) struct Difference {
     pub updated: u64,
     /// For each column, whether an update has changed it.
     pub changed: Vec<bool>,
-    /// A row has NULL in its primary key, which SQLite allows in tables with rowids.
-    pub has_null_key: bool,
+    /// The columns that identify a row: the primary key, or else the rowid.
+    pub key: Vec<usize>,
 }
 
 /// What has become of the definition of a table. Unless it is kept, all rows count as deleted.
@@ -144,35 +144,36 @@ impl Difference {
         let number =
             |sql: String| Ok::<_, SqliteError>(past.query_integer(&sql)?.unwrap_or(0) as u64);
         let count = |schema: &str| number(format!("SELECT count(*) FROM {schema}.{name}"));
+        let mut key = if table.primary.is_empty() { vec![0] } else { table.primary.clone() };
+        let is_null = list(&key, " OR ", |at| table.columns[*at].of("o") + " IS NULL");
+        for schema in ["main"].into_iter().chain((fate == Fate::Kept).then_some("later")) {
+            // SQLite allows that in the primary key of a table with rowids.
+            let has_null = format!("SELECT 1 FROM {schema}.{name} AS o WHERE {is_null}");
+            if table.has_rowid && key != [0] && number(has_null)? > 0 {
+                key = vec![0];
+            }
+        }
         let (mut kept, mut updated, mut inserted, mut changed) =
             (0, 0, 0, vec![false; table.columns.len()]);
         if fate == Fate::Kept {
-            let pairs = pairs(&table);
+            let pairs = pairs(&table, &key);
             kept = number(format!("SELECT count(*) FROM {pairs}"))?;
             inserted = count("later")? - kept;
-            let differs = list(&table.columns, ", ", |it| {
-                format!("max(NOT {})", same(&it.of("o"), &it.of("n")))
-            });
-            let sql =
-                format!("SELECT {differs}, count(*) FROM {pairs} WHERE {}", is_updated(&table));
-            let count = changed.len();
-            let read = |row: &crate::db::sqlite::PreparedStatement| {
-                Vec::from_iter((0..=count).map(|at| row.column_integer(at).unwrap_or(0) as u64))
-            };
-            let mut numbers = past.query_rows(&sql, read)?.concat();
-            updated = numbers.pop().unwrap_or(0);
-            changed = numbers.into_iter().map(|it| it > 0).collect();
-        }
-        let (deleted, mut has_null_key) = (count("main")? - kept, false);
-        if table.has_rowid && !table.primary.is_empty() && deleted + inserted + updated > 0 {
-            let is_null =
-                list(&table.primary, " OR ", |at| table.columns[*at].of("o") + " IS NULL");
-            for schema in ["main"].into_iter().chain((fate == Fate::Kept).then_some("later")) {
-                has_null_key |=
-                    number(format!("SELECT 1 FROM {schema}.{name} AS o WHERE {is_null}"))? > 0;
+            let updates = format!("{pairs} WHERE {}", is_updated(&table));
+            updated = number(format!("SELECT count(*) FROM {updates}"))?;
+            if updated > 0 {
+                let differs = |it: &Column| format!("max(NOT {})", same(&it.of("o"), &it.of("n")));
+                let sql = format!("SELECT {} FROM {updates}", list(&table.columns, ", ", differs));
+                let read = |row: &PreparedStatement| {
+                    Vec::from_iter(
+                        (0..row.column_count()).map(|at| row.column_integer(at) == Some(1)),
+                    )
+                };
+                changed = past.query_rows(&sql, read)?.concat();
             }
         }
-        Ok(Difference { table, fate, deleted, inserted, updated, changed, has_null_key })
+        let deleted = count("main")? - kept;
+        Ok(Difference { table, fate, deleted, inserted, updated, changed, key })
     }
 
     pub fn rows(&self) -> u64 {
@@ -182,34 +183,30 @@ impl Difference {
     /// The FROM and WHERE clauses for the deleted rows `o`, the inserted rows `n`, and the updated
     /// rows with both.
     pub fn sources(&self) -> [String; 3] {
-        let (name, is_pair) = (identifier(&self.table.name), is_pair(&self.table));
+        let (name, is_pair) = (identifier(&self.table.name), is_pair(&self.table, &self.key));
         let (old, new) = (format!("main.{name} AS o"), format!("later.{name} AS n"));
         let only =
             |one, other| format!("{one} WHERE NOT EXISTS (SELECT 1 FROM {other} WHERE {is_pair})");
         [
             if self.fate == Fate::Kept { only(&old, &new) } else { old.clone() },
             only(&new, &old),
-            format!("{} WHERE {}", pairs(&self.table), is_updated(&self.table)),
+            format!("{} WHERE {}", pairs(&self.table, &self.key), is_updated(&self.table)),
         ]
     }
 }
 
-/// A row with another rowid or key counts as deleted and inserted.
-fn is_pair(table: &Table) -> String {
-    let positions = table.has_rowid.then_some(&0).into_iter().chain(&table.primary);
-    list(positions, " AND ", |at| {
+/// A row with another key counts as deleted and inserted.
+fn is_pair(table: &Table, key: &[usize]) -> String {
+    list(key, " AND ", |at| {
         let column = &table.columns[*at];
         let (old, new) = (column.of("o"), column.of("n"));
-        match (table.has_rowid, at) {
-            (true, 1..) => same(&old, &new),
-            _ => format!("{new} = {} AND {}", column.collated(&old), same(&old, &new)),
-        }
+        format!("{new} = {} AND {}", column.collated(&old), same(&old, &new))
     })
 }
 
-fn pairs(table: &Table) -> String {
+fn pairs(table: &Table, key: &[usize]) -> String {
     let name = identifier(&table.name);
-    format!("main.{name} AS o CROSS JOIN later.{name} AS n ON {}", is_pair(table))
+    format!("main.{name} AS o CROSS JOIN later.{name} AS n ON {}", is_pair(table, key))
 }
 
 fn is_updated(table: &Table) -> String {

@@ -105,10 +105,13 @@ impl Schema {
                         Some(parent) => parent.targets(&key.parent_columns),
                         None => Vec::new(),
                     };
+                    let is_to_rowid = parent
+                        .as_ref()
+                        .is_some_and(|it| it.is_keyed_by_rowid && targets == it.targets(&[]));
                     if parent.is_none() || targets.len() == key.columns.len() {
                         let (child, columns, parent) =
                             (child.name.clone(), key.columns, name.clone());
-                        found.push(Reference { child, columns, parent, targets });
+                        found.push(Reference { child, columns, parent, targets, is_to_rowid });
                     }
                 }
             }
@@ -123,9 +126,15 @@ pub(super) struct Reference {
     pub parent: String,
     /// Empty: the parent table does not exist.
     pub targets: Vec<Column>,
+    pub is_to_rowid: bool,
 }
 
 impl Reference {
+    /// A literal that stands for it in `loose`, for the old or the new row.
+    pub fn mark(&self, side: char) -> String {
+        literal(&format!("<{side} {} {} {}>", self.child, self.columns.join(" "), self.parent))
+    }
+
     /// Whether a row `p` of the parent has these values, and meets the condition.
     pub fn has_parent(&self, values: &[String], condition: &str) -> String {
         if self.targets.is_empty() {
@@ -179,6 +188,8 @@ pub(super) struct Table {
     pub columns: Vec<Column>,
     /// It has rowids that are none of its declared columns.
     pub has_rowid: bool,
+    /// Its primary key is the rowid.
+    pub is_keyed_by_rowid: bool,
     /// The positions of the primary key in `columns`.
     pub primary: Vec<usize>,
     pub generated: Vec<String>,
@@ -227,6 +238,7 @@ impl Table {
             storage,
             columns,
             has_rowid: rowid.is_some(),
+            is_keyed_by_rowid: is_rowid_declared,
             primary,
             generated,
             uniques,

@@ -64,11 +64,15 @@ impl<'a> Script<'a> {
     pub fn commit<'t>(
         mut self,
         temporary: impl Iterator<Item = &'t String>,
+        foreign_keys: bool,
     ) -> Result<(), UndoError> {
         self.guard(&format!("SELECT NULL FROM {ERRORS} LIMIT 1"))?;
+        self.add("DROP TRIGGER temp.\"undo aborts\"")?;
         let tables = temporary.map(String::as_str).chain([ERRORS]);
         self.add_all(tables.map(|table| format!("DROP TABLE {table}")))?;
         self.add("COMMIT")?;
+        // A shell would keep them off for the rest of its session.
+        self.add_all(foreign_keys.then(|| "PRAGMA foreign_keys = ON".to_owned()))?;
         Ok(self.out.flush()?)
     }
 }

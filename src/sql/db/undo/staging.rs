@@ -15,10 +15,6 @@ pub(super) const DELETED: u8 = 1;
 pub(super) const INSERTED: u8 = 2;
 pub(super) const UPDATED: u8 = 3;
 
-/// The bits of `loose`: the old row had no parent, and rows had the new one as a missing parent.
-pub(super) const WAS_ORPHAN: u8 = 1;
-pub(super) const HAD_ORPHANS: u8 = 2;
-
 /// An INSERT ends after so many bytes.
 const STATEMENT_BYTES: usize = 64 * 1024;
 
@@ -34,7 +30,7 @@ pub(super) struct Staged<'a> {
     pub columns: Vec<usize>,
     /// Those of the newest state.
     pub uniques: Vec<Unique>,
-    /// Updated rows are deleted and inserted, because unique values may have changed places.
+    /// Updated rows are deleted and inserted, as their rowids or unique values have changed.
     pub reinserts: bool,
     /// Why no row can be restored in place.
     pub obstacle: Option<&'static str>,
@@ -66,7 +62,9 @@ impl<'a> Staged<'a> {
             is_generated(it)
                 || table.columns.iter().any(|c| is_changed(&c.name) && it.mentions(&c.name))
         };
-        let reinserts = table.storage != Storage::Ordinary || uniques.iter().any(may_change);
+        let reinserts = table.storage != Storage::Ordinary
+            || table.has_rowid && changed[0]
+            || uniques.iter().any(may_change);
         // The values of generated columns are not known beforehand. A violation aborts the script.
         uniques.retain(|it| !is_generated(it));
         let is_related = |it: &Reference| {
@@ -74,8 +72,8 @@ impl<'a> Staged<'a> {
                 || it.parent.eq_ignore_ascii_case(&table.name)
                     && it.targets.iter().any(|it| is_changed(&it.name))
         };
-        let has_key = !table.primary.is_empty() && !difference.has_null_key;
-        let key = if has_key { table.primary.clone() } else { vec![0] };
+        let key = difference.key.clone();
+        let has_key = !table.has_rowid || key != [0];
         let needs_all = difference.updated < difference.rows()
             || options.aside != Aside::Nothing
             || !has_key
@@ -213,9 +211,10 @@ impl<'a> Staged<'a> {
         )
     }
 
-    /// The value of `loose` for the rows `o` and `n`.
+    /// The value of `loose`: the foreign keys by which the row `o` had no parent, and those by
+    /// which rows referred to the row `n` before it existed.
     fn loose(&self, references: &[Reference], sides: &str) -> String {
-        let (mut orphan, mut orphans) = (vec!["0".to_owned()], vec!["0".to_owned()]);
+        let mut marks = vec!["''".to_owned()];
         for reference in references.iter().filter(|_| self.is_whole()) {
             let of = |row: &str| {
                 Vec::from_iter(
@@ -224,7 +223,8 @@ impl<'a> Staged<'a> {
             };
             if sides.contains('o') && reference.child.eq_ignore_ascii_case(&self.table.name) {
                 let is_set = list(of("o"), " AND ", |it| it + " IS NOT NULL");
-                orphan.push(format!("{is_set} AND NOT {}", reference.has_parent(&of("o"), "1")));
+                let (has_parent, mark) = (reference.has_parent(&of("o"), "1"), reference.mark('o'));
+                marks.push(format!("iif({is_set} AND NOT {has_parent}, {mark}, '')"));
             }
             if sides.contains('n') && reference.parent.eq_ignore_ascii_case(&self.table.name) {
                 let key = Vec::from_iter(reference.targets.iter().map(|it| it.of("n")));
@@ -232,13 +232,10 @@ impl<'a> Staged<'a> {
                     (list(of("c"), ", ", |it| format!("+{it}")), identifier(&reference.child));
                 let is_named =
                     format!("({}) IN (SELECT {children} FROM main.{child} AS c)", key.join(", "));
-                orphans.push(format!("NOT {} AND {is_named}", reference.has_parent(&key, "1")));
+                let (has_parent, mark) = (reference.has_parent(&key, "1"), reference.mark('n'));
+                marks.push(format!("iif(NOT {has_parent} AND {is_named}, {mark}, '')"));
             }
         }
-        format!(
-            "iif({}, {WAS_ORPHAN}, 0) + iif({}, {HAD_ORPHANS}, 0)",
-            orphan.join(" OR "),
-            orphans.join(" OR ")
-        )
+        marks.join(" || ")
     }
 }
