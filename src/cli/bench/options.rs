@@ -201,7 +201,10 @@ mod tests {
             ),
             ("-json=1", "-json takes no value"),
             ("-cert a", "-cert and -key must be given together"),
-            ("-user a", "-user must be NAME:PASSWORD"),
+            (
+                "-user a",
+                "-user must be NAME:PASSWORD if there is no terminal to ask for the password",
+            ),
             ("-rounds 2", "-rounds has no effect without -compare"),
             ("-reads 100 -queue", "-queue has no effect without writes"),
             ("-reads 0 -level none", "-level has no effect without reads"),
