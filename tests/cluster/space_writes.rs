@@ -613,7 +613,7 @@ fn a_vacuum_on_a_tight_disk_gives_its_space_back() {
 
 #[test]
 fn a_long_request_is_refused_before_it_fills_the_log() {
-    let Some((_disks, group)) = cluster("room-body", &[0, 48 << 20, 48 << 20], &[]) else {
+    let Some((disks, group)) = cluster("room-body", &[0, 48 << 20, 48 << 20], &[]) else {
         return println!("{LEFT_OUT}");
     };
     let node = group.node(0);
@@ -630,6 +630,11 @@ fn a_long_request_is_refused_before_it_fills_the_log() {
     poll("a long delete", LIMIT, || {
         (post(node, "/db/execute?transaction", &[delete.as_str(); 14]).status == 200).then_some(())
     });
+    for disk in &disks {
+        poll("the space of the entry", LIMIT, || {
+            (free_bytes(disk.path()) > 36 << 20).then_some(())
+        });
+    }
     poll("a small write", LIMIT, || accepts(node, SMALL).then_some(()));
     group.assert_equal_copies(&[ROWS]);
 }

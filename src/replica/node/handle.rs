@@ -207,11 +207,11 @@ impl NodeHandle {
             return done(Err(error));
         }
         // Followers whose log it has filled would not even take its refusal.
-        if payload.len() > LARGE_PAYLOAD_BYTES
+        let bytes = payload.len() as u64;
+        let is_large = payload.len() > LARGE_PAYLOAD_BYTES
             && Tag::peek(&payload).is_some_and(Tag::has_sql)
-            && self.is_leader()
-            && let Err(why) = self.check_room_for_entry(payload.len() as u64)
-        {
+            && self.is_leader();
+        if is_large && let Err(why) = self.check_room_for_entry(bytes) {
             return done(Err(NodeError::NoSpace(why)));
         }
         if payload.len() <= SMALL_PAYLOAD_BYTES {
@@ -227,7 +227,13 @@ impl NodeHandle {
             drop(reserved);
             done(applied);
         });
+        let min_bytes = self.state.space.disk().min_bytes();
+        let fills_logs = is_large && self.check_room_for_entry(bytes + min_bytes).is_err();
         self.send(RaftInput::Propose { payload, done });
+        if fills_logs {
+            // Its segment can be dropped only after another entry, and writes may be refused now.
+            self.propose(Action::Barrier, Box::new(drop));
+        }
     }
 
     /// A peer's connection has ended.
