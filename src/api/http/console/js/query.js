@@ -30,6 +30,9 @@ const LEVELS = [
   ["none", "none (local)"],
 ];
 
+/** So long a stopped read is looked for: it may not have arrived, or may have ended. */
+const READ_CANCEL_MS = 2000;
+
 /** The page of a write that is running. Who comes back to the editor finds its Stop button again. */
 let writing = null;
 addEventListener("beforeunload", (event) => writing && event.preventDefault());
@@ -112,12 +115,12 @@ export async function showQuery(container, _, parameters) {
     if (isPlan) return plans(statements, bind, options);
     const sent = statements.map((one) => (isOpenSelect(one) ? limited(one, ROWS_MAX + 1) : one));
     const show = (answer, at) => result(statements[at], answer, sent[at] !== statements[at], bind);
-    if (!isWrite) return (await query(sent.map(bind), options)).map(show);
+    const { headers, end } = own.request;
+    if (!isWrite) return (await query(sent.map(bind), { ...options, headers })).map(show);
 
     [own.isWrite, writing] = [true, page];
     const hasRows = statements.some((one) => isRead(one) || /returning/i.test(one));
     // The request stays open after Stop, because only its answer says what was committed.
-    const { headers, end } = own.request;
     const answer = request(sent.map(bind), { ...options, headers, hasRows, signal: null }).finally(
       end,
     );
@@ -147,8 +150,12 @@ export async function showQuery(container, _, parameters) {
     const own = running;
     if (!own || own.isStopped) return;
     own.isStopped = true;
-    // The node ends a read whose connection closes.
-    if (!own.isWrite) return own.abort.abort();
+    if (!own.isWrite) {
+      // A closed connection does not always end a read.
+      own.request.cancel(() => {});
+      setTimeout(own.request.end, READ_CANCEL_MS);
+      return own.abort.abort();
+    }
     const state = remark("Stopping…");
     const leave = h("button", { onclick: () => own.abort.abort() }, "Give up waiting");
     results.replaceChildren(state, h("div", { class: "actions" }, leave));
