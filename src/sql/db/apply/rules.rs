@@ -64,6 +64,8 @@ pub(crate) struct Rules {
     pub hides_checks: bool,
     /// A skipped entry records how many of its statements were committed before.
     pub records_kept_statements: bool,
+    /// `INSERT ... SELECT` does not take the name of a column for a string to fill it with.
+    pub refuses_copied_names: bool,
 }
 
 impl Rules {
@@ -95,6 +97,7 @@ impl Rules {
             explains_alterations: sixth,
             hides_checks: sixth,
             records_kept_statements: sixth,
+            refuses_copied_names: sixth,
         }
     }
 }

@@ -20,10 +20,15 @@ impl Core<'_> {
 
     /// Takes the next statement from the script. Give an error to [`Core::compile_error`].
     pub fn compile(&mut self, script: &mut Script<'_>) -> Result<Option<Compiled>, SqliteError> {
-        let Some(grants) = grants::in_force() else { return self.compile_for_schema(script) };
         let start = script.position();
         let Some(mut compiled) = self.compile_for_schema(script)? else { return Ok(None) };
-        self.judge_grants(&grants, &mut compiled).inspect_err(|_| _ = script.resume(start))?;
+        if let Some(grants) = grants::in_force() {
+            self.judge_grants(&grants, &mut compiled).inspect_err(|_| _ = script.resume(start))?;
+        }
+        if compiled.meta.dml && self.db.rules.refuses_copied_names {
+            let checked = self.check_copied_names(compiled.statement.sql());
+            checked.inspect_err(|_| _ = script.resume(start))?;
+        }
         Ok(Some(compiled))
     }
 
@@ -65,7 +70,7 @@ impl Core<'_> {
         }
     }
 
-    fn take(
+    pub(super) fn take(
         &mut self,
         script: &mut Script<'_>,
         shows_pages: bool,

@@ -24,6 +24,7 @@
 
 mod added_column;
 mod compile;
+mod copied_names;
 mod execute;
 mod legacy;
 mod new_trigger;
