@@ -327,7 +327,8 @@ impl<'a> Reader<'a> {
                     .map(Value::Integer)
                     .ok_or_else(|| fault("an integer value must fit in 64 bits"))
             }
-            "float" => {
+            // django-libsql-backend says "real", and sends a blob as "value".
+            "float" | "real" => {
                 let real = number.and_then(|digits| digits.parse().ok());
                 real.map(Value::Real).ok_or_else(|| fault("a float needs a number as its value"))
             }
@@ -335,7 +336,7 @@ impl<'a> Reader<'a> {
                 let text = string.ok_or_else(|| fault("a text needs a string as its value"))?;
                 Ok(Value::Text(text.into_owned().into_bytes()))
             }
-            "blob" => blob(&needed(base64, "base64")?),
+            "blob" => blob(&needed(base64.or(string), "base64")?),
             other => Err(unknown("value", other)),
         }
     }
@@ -457,6 +458,8 @@ mod tests {
             (r#"{"type":"null"}"#, Value::Null),
             (r#"{"value":"-9223372036854775808","type":"integer"}"#, Value::Integer(i64::MIN)),
             (r#"{"type":"float","value":3}"#, Value::Real(3.0)),
+            (r#"{"type":"real","value":1.5}"#, Value::Real(1.5)),
+            (r#"{"type":"blob","value":"AQI="}"#, Value::Blob(vec![1, 2])),
             (r#"{"type":"float","value":-1e999}"#, Value::Real(f64::NEG_INFINITY)),
             (r#"{"type":"text","value":"a\u0000é"}"#, Value::Text("a\0é".into())),
             (r#"{"type":"text","value":"a","value":"\ud800"}"#, Value::Text("\u{fffd}".into())),

@@ -2,11 +2,12 @@
 //!
 //! `decode` reads requests and `texts` puts stored SQL into them. `pipeline` (HTTP) and `socket`
 //! (WebSocket) hand them to sessions, and `encode` writes the results. `statements` has the forms
-//! of `POST /`.
+//! of `POST /`, and `pragmas` replaces those that a node does not need.
 
 mod decode;
 mod encode;
 pub(super) mod pipeline;
+mod pragmas;
 pub(super) mod socket;
 mod statements;
 mod texts;
@@ -42,7 +43,13 @@ enum Task {
 }
 
 impl Task {
-    fn start(self, session: Session, options: RequestOptions) -> (Shape, Progress) {
+    fn start(mut self, session: Session, options: RequestOptions) -> (Shape, Progress) {
+        match &mut self {
+            Task::Run(_, steps) => {
+                steps.iter_mut().for_each(|it| pragmas::replace_needless(&mut it.statement.sql))
+            }
+            Task::Describe(sql) => pragmas::replace_needless(sql),
+        }
         match self {
             Task::Run(shape @ Shape::Sequence, steps) => {
                 (shape, session.run_script(steps, options))
