@@ -60,7 +60,9 @@ impl EdgeServer {
         let (slow_log, slow_limit) = (Arc::new(Mutex::new(None)), config.db.slow_limit);
         let (serving, hub, slow) =
             (Arc::clone(&coordinator), following.hub(), Arc::clone(&slow_log));
+        let transaction_idle = config.transaction_idle;
         let serve = Box::new(move |node: NodeHandle| {
+            node.readers().overlays().limit_idle_time(transaction_idle);
             *slow.lock() = slow_limit.and_then(|limit| SlowLog::start(node.clone(), limit).ok());
             hub.attach(node.clone());
             serving.attach_node(node);

@@ -2,12 +2,15 @@
 //! `/db/transactions`.
 
 mod aborts;
+mod applications;
 mod blockers;
 mod cluster;
 mod concurrent;
+mod cursors;
 mod descriptors;
 mod differential;
 mod hot;
+mod keys;
 mod kit;
 mod large_reads;
 mod leaks;

@@ -308,7 +308,7 @@ fn a_client_that_has_missed_a_response_rolls_back_and_goes_on() {
 
 #[test]
 fn only_a_stream_with_nothing_to_lose_outlives_silence_and_a_restart() {
-    let mut server = Server::start(&[]);
+    let mut server = Server::start(&["-transaction-idle=5s"]);
     let (mut idle, mut open) = (Stream::of(&server.node), Stream::of(&server.node));
     assert_eq!(integer(&idle.run("PRAGMA foreign_keys")), 1);
     idle.run("PRAGMA foreign_keys = off");

@@ -24,8 +24,8 @@ fn a_silent_client_loses_its_turn_and_is_judged_by_what_it_was_told() {
     let mut stream = Stream::of(&server.node);
     stream.run("BEGIN IMMEDIATE");
     stream.run("INSERT INTO t VALUES(1)");
-    // It waits for the end of the turn, and takes the rowid.
-    server.node.execute(r#"["INSERT INTO t VALUES(2)"]"#);
+    // It waits for the end of the turn, and names the same rowid.
+    server.node.execute(r#"["INSERT INTO t(rowid, a) VALUES(1, 2)"]"#);
     assert_eq!(stream.error("COMMIT")["code"], "SQLITE_BUSY");
     stream.run("ROLLBACK");
     stream.run("BEGIN CONCURRENT");

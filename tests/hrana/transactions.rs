@@ -193,7 +193,7 @@ fn a_commit_keeps_its_verdict_whatever_else_uses_its_key() {
         assert_eq!(all.map(|path| commit(node, path, key)), [200, 200, 409, 409, 409], "{key}");
     }
     assert_eq!(server.count(), 3);
-    // In Hrana, nothing says which transaction a repeated COMMIT means.
+    // Without a baton, nothing says which transaction a repeated COMMIT means.
     let body = json!({"requests": [execute("COMMIT")]}).to_string();
     let reply =
         node.client().call("POST", "/v3/pipeline", &[("Idempotency-Key", key)], body.as_bytes());

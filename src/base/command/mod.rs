@@ -19,6 +19,7 @@ pub mod outcome;
 pub mod request_id;
 mod reservation;
 pub mod result;
+pub mod rows;
 mod script;
 mod settings;
 mod sql_error;

@@ -21,6 +21,22 @@ const KIND_CLIENT: u8 = 2;
 const FLAG_ID: u8 = 1;
 const FLAG_OWNER: u8 = 2;
 const FLAG_GRANTS: u8 = 4;
+/// The key is short-lived (feature level 6).
+const FLAG_SHORT: u8 = 8;
+
+/// Follows a client's key in the options of a request, and is no part of the key.
+pub const MARK_SHORT: &[u8] = b"\nlifetime short";
+/// The same for a repetition that comes so late that its key may have expired.
+pub const MARK_SHORT_AND_LATE: &[u8] = b"\nlifetime spent";
+
+/// Splits a key in the options of a request: the client's key, the mark of its lifetime or nothing,
+/// and what a node has added.
+pub fn split_at_lifetime(key: &[u8]) -> [&[u8]; 3] {
+    let (own, rest) = key.split_at(memchr::memchr(b'\n', key).unwrap_or(key.len()));
+    let mark = [MARK_SHORT, MARK_SHORT_AND_LATE].into_iter().find(|mark| rest.starts_with(mark));
+    let (mark, added) = rest.split_at(mark.map_or(0, <[u8]>::len));
+    [own, mark, added]
+}
 
 /// Begins the name of a transaction in a key. No key in a header has a line break.
 const TRANSACTION_MARK: &[u8] = b"\ntransaction ";
@@ -51,6 +67,9 @@ pub struct RequestId {
     pub fingerprint: u64,
     #[doc(hidden)]
     pub sender: Sender,
+    /// The client's key is kept for minutes, outside of the budget. It is the same key either way.
+    #[doc(hidden)]
+    pub is_short_lived: bool,
 }
 
 /// What an entry says about its client (feature level 5), so that a replay needs no users.
@@ -83,24 +102,28 @@ impl RequestId {
         issued_after: Index,
         action: &Action,
     ) -> Result<RequestId, KeyError> {
-        match key.len() {
+        let [own, mark, added] = split_at_lifetime(key);
+        // With an index, a key that may have expired does not count as a new one.
+        let issued_after = issued_after.max(Index((mark == MARK_SHORT_AND_LATE).into()));
+        match own.len() + added.len() {
             0 => Err(KeyError::Empty),
             bytes if bytes > CLIENT_KEY_BYTES_MAX => Err(KeyError::TooLong { bytes }),
-            _ => Ok(RequestId::new(KIND_CLIENT, key, issued_after, action)),
+            _ => {
+                let id =
+                    RequestId::new([&[KIND_CLIENT], own, added].concat(), issued_after, action);
+                Ok(RequestId { is_short_lived: !mark.is_empty(), ..id })
+            }
         }
     }
 
     /// The id of a request that this node forwards. `random` comes from the operating system.
     pub fn from_server(random: [u8; 16], issued_after: Index, action: &Action) -> RequestId {
-        RequestId::new(KIND_SERVER, &random, issued_after, action)
+        RequestId::new([&[KIND_SERVER][..], &random].concat(), issued_after, action)
     }
 
-    fn new(kind: u8, key: &[u8], issued_after: Index, action: &Action) -> RequestId {
-        let mut whole = Vec::with_capacity(1 + key.len());
-        whole.push(kind);
-        whole.extend_from_slice(key);
-        let (key, sender) = (whole.into(), Sender::default());
-        RequestId { key, issued_after, fingerprint: fingerprint(action), sender }
+    fn new(key: Vec<u8>, issued_after: Index, action: &Action) -> RequestId {
+        let (key, sender, fingerprint) = (key.into(), Sender::default(), fingerprint(action));
+        RequestId { key, issued_after, fingerprint, sender, is_short_lived: false }
     }
 
     #[doc(hidden)]
@@ -137,9 +160,9 @@ impl RequestId {
     /// Writes the flags of the command too.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let Sender { owner, grants } = &self.sender;
-        out.push(
-            FLAG_ID | owner.map_or(0, |_| FLAG_OWNER) | grants.as_ref().map_or(0, |_| FLAG_GRANTS),
-        );
+        let of_sender =
+            owner.map_or(0, |_| FLAG_OWNER) | grants.as_ref().map_or(0, |_| FLAG_GRANTS);
+        out.push(FLAG_ID | of_sender | if self.is_short_lived { FLAG_SHORT } else { 0 });
         let length = u16::try_from(self.key.len()).expect("a key is short");
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&self.key);
@@ -153,7 +176,7 @@ impl RequestId {
     pub(super) fn decode(input: &mut Input<'_>) -> Result<Option<RequestId>, DecodeError> {
         let flags = match input.u8()? {
             0 => return Ok(None),
-            flags if flags & !(FLAG_OWNER | FLAG_GRANTS) == FLAG_ID => flags,
+            flags if flags & !(FLAG_OWNER | FLAG_GRANTS | FLAG_SHORT) == FLAG_ID => flags,
             flags => return Err(DecodeError::Tag(flags)),
         };
         let length = usize::from(input.u16()?);
@@ -168,7 +191,8 @@ impl RequestId {
         let owner = (flags & FLAG_OWNER != 0).then(|| input.u64()).transpose()?;
         let grants = (flags & FLAG_GRANTS != 0).then(|| Grants::decode(input)).transpose()?;
         let sender = Sender { owner, grants: grants.map(Arc::new) };
-        Ok(Some(RequestId { key: key.into(), issued_after, fingerprint, sender }))
+        let is_short_lived = flags & FLAG_SHORT != 0;
+        Ok(Some(RequestId { key: key.into(), issued_after, fingerprint, sender, is_short_lived }))
     }
 }
 

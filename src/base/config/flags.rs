@@ -357,6 +357,8 @@ pub const ROWS: &[Row] = &[
         "Slow query log: statements that run at least this many milliseconds on this node, with plan and without values; 0 turns this off.")
         .takes(MILLISECONDS),
     row("trace-profile", Text(""), General, GO_PROFILE, "Path of an execution trace to write.").takes(FILE),
+    ours("transaction-idle", Duration(60 * SECOND), Sqlite,
+        "How long an open transaction may wait for its client's next request. After that, it is rolled back."),
     ours("transaction-mode", Text("standard"), Sqlite,
         "How transactions begin. standard: as in SQLite. concurrent: BEGIN and BEGIN IMMEDIATE run as BEGIN CONCURRENT, without the write lock. \
         exclusive: BEGIN runs as BEGIN IMMEDIATE. A user's transaction_mode in the -auth file overrides it.").takes("standard|concurrent|exclusive"),
@@ -364,7 +366,7 @@ pub const ROWS: &[Row] = &[
         "Time between divergence checks, in which the leader compares all replicas; 0 turns them off."),
     row("version", Bool(false), General, Active, "Print the version and exit."),
     ours("write-lock-idle", Duration(5 * SECOND), Sqlite,
-        "How long a transaction keeps the write lock while its client is silent; at most 10s. The value on the node that runs the \
+        "How long a transaction keeps the write lock while its client is silent, if somebody waits for it. The value on the node that runs the \
         transaction applies."),
     ours("write-lock-wait", Duration(25 * SECOND), Sqlite,
         "Longest wait of a write for the write lock. After that, the transaction that holds the lock loses it and continues without \
@@ -447,6 +449,7 @@ mod tests {
                 "rejoin",
                 "skip-entry",
                 "slow-ms",
+                "transaction-idle",
                 "transaction-mode",
                 "verify-int",
                 "write-lock-idle",

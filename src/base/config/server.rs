@@ -24,6 +24,8 @@ pub struct ServerConfig {
     pub idempotency_keys_max: u64,
     pub write_lock_times: WriteLockTimes,
     pub transaction_mode: TransactionMode,
+    /// `-transaction-idle`.
+    pub transaction_idle: Duration,
     /// `-db-write-timeout`.
     pub write_timeout: Option<Duration>,
     /// `-memory-budget`. `None`: it follows the machine.
@@ -48,6 +50,7 @@ impl ServerConfig {
             write_lock_times: WriteLockTimes::from_flags(raw),
             transaction_mode: TransactionMode::from_name(raw.text("transaction-mode"))
                 .unwrap_or_default(),
+            transaction_idle: duration(raw.duration_ns("transaction-idle")),
             write_timeout: interval(raw, "db-write-timeout"),
             memory_budget: size::parse(raw.text("memory-budget")),
             has_body_limit: raw.is_given("http-max-body-size"),

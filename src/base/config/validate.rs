@@ -361,8 +361,9 @@ fn number_ranges(raw: &RawFlags) -> Check {
         refuse_if(value < min || value > max, format!("-{name} must be between {min} and {max}"))?;
     }
     refuse_if(raw.duration_ns("busy-poll") > 10_000_000, "-busy-poll must be at most 10ms")?;
-    // A transaction that is silent for more than 10 s is rolled back anyway.
-    for (name, max_seconds) in [("write-lock-idle", 10), ("write-lock-wait", 300)] {
+    for (name, max_seconds) in
+        [("transaction-idle", 3600), ("write-lock-idle", 300), ("write-lock-wait", 300)]
+    {
         let is_valid = (100_000_000..=max_seconds * 1_000_000_000).contains(&raw.duration_ns(name));
         refuse_if(!is_valid, format!("-{name} must be between 100ms and {max_seconds}s"))?;
     }

@@ -1,5 +1,5 @@
-//! A transaction that a person has begun at the prompt. A node rolls a silent one back after a few
-//! seconds, so a thread sends keep-alives while the person thinks.
+//! A transaction that a person has begun at the prompt. A node rolls a silent one back after a
+//! while, so a thread sends keep-alives while the person thinks.
 
 use super::nodes::{Call, Nodes, Unauthorized};
 use super::pragmas::Pragmas;

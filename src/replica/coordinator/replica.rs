@@ -117,7 +117,8 @@ impl LocalReplica {
     }
 
     /// Whether the store is open, and at this feature level or above.
-    pub(super) fn has_level(&self, level: FeatureLevel) -> bool {
+    #[doc(hidden)]
+    pub fn has_level(&self, level: FeatureLevel) -> bool {
         self.node.get().is_some_and(|node| node.level() >= level)
     }
 

@@ -7,7 +7,7 @@ use super::write::WriteDone;
 use super::{Coordinator, Error, activity};
 use crate::activity::{Activity, Client};
 use crate::auth::Callers;
-use crate::command::{Action, RequestId};
+use crate::command::{Action, FeatureLevel, RequestId};
 use crate::net::call::{Call, WriteCall};
 use crate::sys::{clock, random};
 use std::sync::Arc;
@@ -19,6 +19,7 @@ pub struct Submission {
     /// The leader must permit the action to them.
     callers: Callers,
     activity: Option<Activity>,
+    may_block: bool,
     done: WriteDone,
 }
 
@@ -26,20 +27,27 @@ impl Submission {
     pub fn new(
         coordinator: Arc<Coordinator>,
         action: Action,
-        request: RequestId,
+        mut request: RequestId,
         callers: Callers,
         timeout: Duration,
         done: WriteDone,
     ) -> Box<Submission> {
         let (election, applied) =
             (coordinator.restart.election_wait(), coordinator.replica.applied_index());
+        request.is_short_lived &= coordinator.replica.has_level(FeatureLevel::SIXTH);
         let key = request.is_from_client().then(|| &request.key()[1..]);
         let register =
             |node| activity::begin_write(node, Client { callers: &callers, key }, &action);
         let activity =
             coordinator.replica.opened().map(register).inspect(|it| it.sent_as(&request));
         let write = Write::new(clock::now(), (action, request), timeout, election, applied);
-        Box::new(Submission { coordinator, write, callers, activity, done })
+        Box::new(Submission { coordinator, write, callers, activity, may_block: true, done })
+    }
+
+    /// As [`Submission::attempt`], on a thread that must not block.
+    pub fn attempt_without_waiting(mut self: Box<Self>) {
+        self.may_block = false;
+        self.attempt();
     }
 
     pub fn attempt(mut self: Box<Self>) {
@@ -52,7 +60,8 @@ impl Submission {
         match (self.write.attempt(clock::now(), destination), route) {
             (Step::Propose { payload, may_block }, Ok(Route::Here(node))) => {
                 // Later attempts run on the timer's thread, which must not block.
-                let node = if may_block { node.clone() } else { node.without_waiting() };
+                let node =
+                    if may_block && self.may_block { node.clone() } else { node.without_waiting() };
                 let applied = Box::new(move |applied| {
                     let step = self.write.applied_here(clock::now(), applied);
                     self.carry_out(step);

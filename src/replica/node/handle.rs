@@ -293,10 +293,13 @@ impl NodeHandle {
         let _ = self.raft_tx.try_send(RaftInput::HoldWriteLock(id));
     }
 
-    /// How much longer the writes that wait for the write lock can wait. `None`: there are none.
+    /// How much longer the writes that wait for the write lock can wait. `None`: nobody waits.
     pub(crate) fn writes_can_wait(&self) -> Option<Duration> {
         let until = *self.state.write_lock.writes_wait_until.lock();
-        until.map(|until| until.saturating_duration_since(clock::now()))
+        // A transaction in the queue goes on without the lock in the end, so it is in no hurry.
+        let has_queue = self.state.write_lock.has_queue.load(Ordering::Relaxed);
+        let of_queue = has_queue.then_some(Duration::from_secs(24 * 3600));
+        until.map(|until| until.saturating_duration_since(clock::now())).or(of_queue)
     }
 
     /// Changes the members.

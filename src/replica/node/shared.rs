@@ -104,6 +104,8 @@ pub struct WriteLockState {
     pub holder: AtomicU64,
     /// When a write that waits for the lock cannot wait any longer.
     pub writes_wait_until: Mutex<Option<Instant>>,
+    /// Other transactions wait for the lock.
+    pub has_queue: AtomicBool,
 }
 
 /// Whether this node's replica is sound, and who reads it. Every part of it may be

@@ -274,7 +274,7 @@ fn a_savepoint_at_the_prompt_holds_until_its_release() {
 
 #[test]
 fn begin_at_the_prompt_holds_until_commit() {
-    let place = Place::new();
+    let place = Place::with_flags(&["-transaction-idle=10s"]);
     place.print(&["CREATE TABLE t(a)"], "");
     let committed = || place.print(&["-csv", "SELECT total(a) AS n FROM t"], "");
     let mut terminal = place.talk(80);

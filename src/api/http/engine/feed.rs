@@ -24,6 +24,13 @@ pub trait Feed: Send {
     /// not wait for anything else. Pieces should have at most some ten kilobytes: a slow client's
     /// piece stays in memory.
     fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep;
+
+    /// False: the answer is complete only with its last piece. A stop does not end it in an orderly
+    /// way, and its client may pause for longer, to work on what it has read.
+    #[doc(hidden)]
+    fn is_endless(&self) -> bool {
+        true
+    }
 }
 
 /// What a [`Feed`] has done.
@@ -84,7 +91,7 @@ pub(super) fn write_all(
             FeedStep::End => return Ok(()),
         }
     }
-    Ok(())
+    if feed.is_endless() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
 }
 
 /// The state of a connection with such an answer.
@@ -192,7 +199,7 @@ impl Conn {
         };
         for _ in 0..SLICE_PIECES_MAX {
             let must_end = worker.shared.is_stopping() || worker.shared.drain.refuses_clients();
-            if must_end && !feeding.is_over && !feeding.is_blocked {
+            if must_end && feeding.feed.is_endless() && !feeding.is_over && !feeding.is_blocked {
                 feeding.end();
             }
             let wait = if feeding.is_over || feeding.is_blocked {
@@ -236,8 +243,11 @@ impl Conn {
             return NextStep::Close;
         }
         feeding.is_blocked = true;
+        let deadlines = &shared.config.deadlines;
+        let wait_ms =
+            if feeding.feed.is_endless() { deadlines.window_ms } else { deadlines.answer_ms };
         let window = feeding.window.get_or_insert(TransferWindow {
-            ends_ms: shared.now_ms() + shared.config.deadlines.window_ms,
+            ends_ms: shared.now_ms() + wait_ms,
             start_moved: feeding.moved,
         });
         self.deadline_ms = window.ends_ms;

@@ -34,7 +34,7 @@ use super::params::Flag;
 use super::reply;
 use super::statements::{self, BodyError};
 use super::streams;
-use crate::command::{Request, Statement};
+use crate::command::{Request, Statement, request_id};
 use crate::coordinator::{
     AdminOptions, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions, unpacked_start,
 };
@@ -49,6 +49,8 @@ const SMALL_BODY_BYTES_MAX: u64 = 64 * 1024;
 
 /// Most bytes of an `Idempotency-Key`.
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 200;
+/// From this age on, a short-lived key may expire before its repetition reaches the log.
+const SHORT_KEY_LATE_SECONDS: f64 = 180.0;
 
 /// Reads the body as a JSON list of statements. The error is the answer for the client.
 fn json_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Response> {
@@ -168,7 +170,21 @@ pub(super) fn idempotency_key(call: &ApiCall) -> Result<Option<Box<[u8]>>, Respo
         );
         return Err(reply::text_error(400, text));
     }
-    Ok(Some(key.as_bytes().into()))
+    Ok(Some([key.as_bytes(), lifetime_mark(call)?].concat().into()))
+}
+
+/// What `Idempotency-Key-Lifetime` and `Idempotency-Key-Age` add to a key.
+fn lifetime_mark(call: &ApiCall) -> Result<&'static [u8], Response> {
+    let header = |name| call.request.headers.get(name);
+    let Some(lifetime) = header("idempotency-key-lifetime") else { return Ok(b"") };
+    if !lifetime.eq_ignore_ascii_case("short") {
+        return Err(reply::text_error(400, "Idempotency-Key-Lifetime must be short, or left out"));
+    }
+    match header("idempotency-key-age").map_or(Ok(0.0), str::parse::<f64>) {
+        Ok(0.0..SHORT_KEY_LATE_SECONDS) => Ok(request_id::MARK_SHORT),
+        Ok(SHORT_KEY_LATE_SECONDS..) => Ok(request_id::MARK_SHORT_AND_LATE),
+        _ => Err(reply::text_error(400, "Idempotency-Key-Age must be a number of seconds")),
+    }
 }
 
 /// The options of a request that only the leader can handle.

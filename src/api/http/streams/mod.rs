@@ -22,8 +22,9 @@ use super::reply::{self, ApiReply};
 use super::router::{self, Route};
 use super::{handlers, statements};
 use crate::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
-use crate::command::SessionState;
-use crate::config::Config;
+use crate::command::request_id::split_at_lifetime;
+use crate::command::{FeatureLevel, SessionState};
+use crate::config::ServerConfig;
 use crate::coordinator::relay::{NodeTag, node_tag};
 use crate::coordinator::{Answer, Coordinator, Progress, RequestOptions, ServeWrites, Session};
 use crate::net::AnswerSender;
@@ -71,12 +72,12 @@ impl Streams {
     pub fn new(
         coordinator: Arc<Coordinator>,
         access: Arc<AccessControl>,
-        config: &Config,
+        config: &ServerConfig,
     ) -> Arc<Streams> {
         let common_bytes = budget::get().common_bytes;
         Arc::new(Streams {
             own: node_tag(&coordinator.meta().id),
-            registry: Registry::new(coordinator.timer().clone()),
+            registry: Registry::new(coordinator.timer().clone(), config.transaction_idle),
             coordinator,
             access,
             result_bytes_max: usize::try_from(config.db.result_bytes_max).unwrap_or(usize::MAX),
@@ -128,6 +129,10 @@ impl Streams {
             Ok(read) => read,
             Err(answer) => return reply.send(readable(route, answer)),
         };
+        // The request may go to a node that knows no lifetimes.
+        let has_lifetimes = || self.coordinator.replica.has_level(FeatureLevel::SIXTH);
+        let key =
+            key.map(|key| if has_lifetimes() { key } else { split_at_lifetime(&key)[0].into() });
         let ApiCall { request, params, caller, turn: permit, .. } = call;
         let asked = Asked { path, query: request.query, params, caller, key, body };
         self.serve(asked, Back::Client(reply, permit));
@@ -187,6 +192,12 @@ pub(super) fn unauthorized(caller: &Credentials) -> Response {
 /// A refusal in the form that the clients of `route` show to their users.
 pub(super) fn readable(route: &Route, refusal: Response) -> Response {
     if route.is_hrana() && refusal.status >= 400 { hrana::Fault::reword(refusal) } else { refusal }
+}
+
+/// The key with which a COMMIT asks for its verdict: only the lifetime, because the client's own
+/// part may stand for another request.
+fn without_own_part(key: &[u8]) -> Box<[u8]> {
+    split_at_lifetime(key)[1].into()
 }
 
 /// The handler of the routes if the front has no [`Streams`].

@@ -10,11 +10,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A stream without a request for this long is rolled back and forgotten.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A used baton is remembered for one to two of these periods.
+const SPENT_PERIOD: Duration = Duration::from_secs(10);
 /// Most streams. Those without a transaction or stored SQL do not count: they are not kept.
 const STREAMS_MAX: usize = 4096;
-/// Most used batons that are remembered from one period of [`SILENCE_MAX`].
+/// Most used batons that are remembered from one period.
 const SPENT_MAX: usize = 14_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -46,6 +46,8 @@ impl Full {
 pub(super) struct Registry {
     state: Mutex<State>,
     timer: TimerHandle,
+    /// A stream without a request for this long is rolled back and forgotten.
+    pub silence_max: Duration,
 }
 
 struct State {
@@ -59,7 +61,7 @@ struct State {
 struct Entry {
     user: Credentials,
     sequence: u32,
-    since: Instant,
+    expires: Instant,
     /// `None` while a request runs.
     stream: Option<Stream>,
 }
@@ -71,14 +73,14 @@ pub(super) struct Lease {
 }
 
 impl Registry {
-    pub fn new(timer: TimerHandle) -> Arc<Registry> {
+    pub fn new(timer: TimerHandle, silence_max: Duration) -> Arc<Registry> {
         let state = State {
             held: HashMap::new(),
             spent: Default::default(),
             period_began: Instant::now(),
             is_sweeping: false,
         };
-        Arc::new(Registry { state: Mutex::new(state), timer })
+        Arc::new(Registry { state: Mutex::new(state), timer, silence_max })
     }
 
     pub fn held(&self) -> HashSet<StreamId> {
@@ -170,8 +172,9 @@ impl Registry {
         if !is_known && state.held.len() >= STREAMS_MAX {
             return Err(Full);
         }
-        let (user, sequence, since) = (user.clone(), ticket.sequence, Instant::now());
-        state.held.insert(ticket.id, Entry { user, sequence, since, stream: Some(stream) });
+        let (user, sequence, expires) =
+            (user.clone(), ticket.sequence, Instant::now() + self.silence_max);
+        state.held.insert(ticket.id, Entry { user, sequence, expires, stream: Some(stream) });
         self.keep_sweeping(&mut state);
         Ok(())
     }
@@ -191,7 +194,7 @@ impl Registry {
         let now = Instant::now();
         let mut state = self.state.lock();
         let expired: Vec<_> = state.held.extract_if(|_, entry| entry.is_expired(now)).collect();
-        if now >= state.period_began + SILENCE_MAX {
+        if now >= state.period_began + SPENT_PERIOD {
             state.spent[1] = std::mem::take(&mut state.spent[0]);
             state.period_began = now;
             state.held.shrink_to_fit();
@@ -225,7 +228,7 @@ impl State {
 
 impl Entry {
     fn is_expired(&self, now: Instant) -> bool {
-        self.stream.is_some() && now >= self.since + SILENCE_MAX
+        self.stream.is_some() && now >= self.expires
     }
 }
 

@@ -5,6 +5,8 @@
 //! answer  = status, "\n", content type, "\n", body
 //! ```
 //!
+//! The line break before the lifetime of a key (feature level 6) travels as "\r".
+//!
 //! From feature level 5 on, the password stays here. The holder has it from the request that began
 //! the stream, and gets a proof that this request has the same one. If the stream has ended, the
 //! forwarding node goes on, because that may take the password.
@@ -138,13 +140,13 @@ pub(super) fn answer(response: Response) -> CallAnswer {
 }
 
 fn encode(asked: &Asked) -> Vec<u8> {
-    let key = asked.key.as_deref().unwrap_or_default();
-    [asked.path.as_bytes(), asked.query.as_bytes(), key, &asked.body].join(&b'\n')
+    let key = asked.key.iter().flatten().map(|byte| if *byte == b'\n' { b'\r' } else { *byte });
+    [asked.path.as_bytes(), asked.query.as_bytes(), &Vec::from_iter(key), &asked.body].join(&b'\n')
 }
 
 fn decode(caller: Credentials, bytes: Vec<u8>) -> Option<Asked> {
     let ([path, query, key], body) = split(bytes)?;
-    let key = (!key.is_empty()).then(|| key.as_bytes().into());
+    let key = (!key.is_empty()).then(|| key.replace('\r', "\n").into_bytes().into());
     Some(Asked { path, params: Params::parse(&query).ok()?, query, caller, key, body })
 }
 

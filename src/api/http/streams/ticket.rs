@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! ticket = kind u8, holder (8 bytes), id (16 bytes), details, check (8 bytes)
-//! details = sequence u32, session state (a baton), or index u64 and, from feature level 5 on,
-//!           the byte 1 (a transaction)
+//! details of a baton = sequence u32, session state and, from feature level 6 on, index u64 if a
+//!                      transaction is open
+//! details of a transaction = index u64 and, from feature level 5 on, the byte 1
 //! ```
 //!
 //! The id is random, and it alone guards an open transaction. The check needs no secret, so that
@@ -39,13 +40,18 @@ pub(super) struct Ticket {
     /// Rises with each request, so that a baton is used only once.
     pub sequence: u32,
     pub state: SessionState,
-    /// Of a transaction: an index of the log that lies before its commit.
+    /// An index of the log that lies before the commit of the open transaction. 0: none is known.
     pub began_after: Index,
-    /// Of a transaction: its verdict is kept under its id, whatever key its commit has.
+    /// The verdict is kept under [`Ticket::commit_name`], whatever key the commit has.
     pub has_own_verdict: bool,
 }
 
 impl Ticket {
+    /// Names the commit that is sent with this ticket. A stream may have many.
+    pub fn commit_name(&self) -> StreamId {
+        (u128::from_le_bytes(self.id) ^ u128::from(self.sequence)).to_le_bytes()
+    }
+
     pub fn encode(&self, user: &Credentials) -> String {
         let mut bytes = Vec::with_capacity(64);
         bytes.push(self.kind as u8);
@@ -57,6 +63,9 @@ impl Ticket {
         } else {
             bytes.extend_from_slice(&self.sequence.to_le_bytes());
             bytes.extend_from_slice(&self.state.encode());
+            if self.has_own_verdict {
+                bytes.extend_from_slice(&self.began_after.0.to_le_bytes());
+            }
         }
         bytes.extend_from_slice(&check(&bytes, user));
         URL_SAFE_NO_PAD.encode(bytes)
@@ -80,9 +89,11 @@ impl Ticket {
                 (0, SessionState::native(), u64::from_le_bytes(*index), !mark.is_empty())
             }
             Kind::Free | Kind::Held => {
-                let (sequence, state) = rest.split_first_chunk()?;
-                let state = SessionState::decode(state.try_into().ok()?);
-                (u32::from_le_bytes(*sequence), state, 0, false)
+                let (sequence, rest) = rest.split_first_chunk()?;
+                let (state, rest) = rest.split_first_chunk()?;
+                let index = if rest.is_empty() { [0; 8] } else { rest.try_into().ok()? };
+                let (sequence, index) = (u32::from_le_bytes(*sequence), u64::from_le_bytes(index));
+                (sequence, SessionState::decode(*state), index, !rest.is_empty())
             }
         };
         let (holder, id, began_after) = (*holder, *id, Index(index));

@@ -5,10 +5,10 @@
 //! ignore: it would commit the statement at once.
 
 use super::hrana::Texts;
-use super::registry::{Lease, Refusal, SILENCE_MAX, Stream};
+use super::registry::{Lease, Refusal, Stream};
 use super::relay::Unserved;
 use super::ticket::{Kind, Ticket};
-use super::{Asked, Back, Streams, relay, when_done};
+use super::{Asked, Back, Streams, relay, when_done, without_own_part};
 use crate::command::request_id::commit_key;
 use crate::command::{
     Code, Condition, FeatureLevel, SessionState, SqlError, Statement, StatementResult, Step,
@@ -86,7 +86,7 @@ fn continue_here(exchange: Exchange, steps: Vec<Step>, back: Back) {
     match streams.registry.claim(ticket, &exchange.asked.caller) {
         Ok((stream, lease)) => exchange.run(stream.session, Some(lease), steps, back),
         Err(Refusal::Gone) if *verb == Verb::Commit => exchange.inquire(steps, back),
-        Err(Refusal::Gone | Refusal::Stranger) => back.send(not_open()),
+        Err(Refusal::Gone | Refusal::Stranger) => back.send(not_open(streams)),
         Err(Refusal::Used) => {
             let text = "another request of this transaction is still running";
             back.send(failure(423, "TRANSACTION_IN_USE", text));
@@ -172,8 +172,9 @@ impl Exchange {
 
     /// Without its transaction, a COMMIT asks the log what has become of its key.
     fn inquire(mut self, steps: Vec<Step>, back: Back) {
-        // The client's key may stand for another request.
-        self.asked.key.take_if(|_| self.ticket.has_own_verdict);
+        if self.ticket.has_own_verdict {
+            self.asked.key = self.asked.key.as_deref().map(without_own_part);
+        }
         let session = self.streams.session(self.ticket.state).asking_since(self.ticket.began_after);
         self.run(session, None, steps, back);
     }
@@ -322,10 +323,10 @@ fn status(error: &SqlError) -> u16 {
     }
 }
 
-fn not_open() -> Response {
+fn not_open(streams: &Streams) -> Response {
     let text = format!(
-        "this transaction is not open: it has ended, was idle for {} s, or its node has restarted",
-        SILENCE_MAX.as_secs()
+        "this transaction is not open: it has ended, was idle for {} s (-transaction-idle), or its node has restarted",
+        streams.registry.silence_max.as_secs_f64()
     );
     failure(404, "TRANSACTION_UNKNOWN", &text)
 }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 /// Far below the lease, also below the 1.2 s of a leader of release 0.2.0.
-const RENEW_INTERVAL: Duration = Duration::from_millis(400);
+pub const RENEW_INTERVAL: Duration = Duration::from_millis(400);
 /// The applier first tries an entry inside a batch, for about 2 s at most. The rest allows for the
 /// time until the next renewal.
 const APPLY_MARGIN_MAX: Duration = Duration::from_secs(3);
@@ -64,10 +64,15 @@ impl Lease {
     /// When [`Lease::renew`] is due next.
     pub fn due_at(&self, now: Instant) -> Instant {
         let next = now + RENEW_INTERVAL;
-        self.ends.map_or(next, |ends| ends.min(next))
+        self.ends.filter(|_| !self.is_silent(now)).map_or(next, |ends| ends.min(next))
     }
 
-    /// `None`: the lock is given back. Otherwise the lease is renewed, but the transaction must
+    /// Whether the client has been silent for too long to keep anybody waiting.
+    pub fn is_silent(&self, now: Instant) -> bool {
+        self.overloads.is_some() && self.ends.is_some_and(|ends| now >= ends)
+    }
+
+    /// `None`: its time is over. Otherwise the lease is renewed, but the transaction must
     /// give way if other writes cannot wait as long as the result says: after its commit they must
     /// still wait until the applier has repeated its work.
     pub fn renew(&mut self, now: Instant, overloads: u64) -> Option<Duration> {

@@ -1,14 +1,18 @@
 //! Asks the leader for locks, keeps them and gives them back: drives `machine::lease`.
 //!
 //! The timer renews the lease, so that no wait for this node counts as silence of the client.
+//!
+//! From feature level 6 on, a silent transaction keeps the write lock until somebody waits. One
+//! that gives way reserves the rowids of its new rows as it does so, ahead of all who wait.
 
 use crate::auth::{Callers, Operation};
-use crate::command::FeatureLevel;
+use crate::command::{Action, FeatureLevel, RequestId, Reservation, RowidRange};
 use crate::coordinator::access::error_of;
 use crate::coordinator::leader::Route;
-use crate::coordinator::machine::lease::Lease;
+use crate::coordinator::machine::lease::{Lease, RENEW_INTERVAL};
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::statement_locks::Passed;
+use crate::coordinator::submit::Submission;
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::{Coordinator, Done, Error};
 use crate::net::call::{ANY_LOCK_HOLDER, Call, CallAnswer, StatementLockStep, WriteLockStep};
@@ -17,6 +21,7 @@ use crate::sys::mutant::mutant;
 use crate::sys::{admission, clock};
 use parking_lot::Mutex;
 use raft::Index;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -49,6 +54,9 @@ struct State {
     renewal: Option<TimerKey>,
     /// The log entry of its commit, which this node may not have applied yet.
     committed: Index,
+    /// By table, the largest rowid that the holder of the write lock has given to a new row.
+    rowids: BTreeMap<String, i64>,
+    has_given_way: bool,
 }
 
 impl Claim {
@@ -154,6 +162,26 @@ impl Claim {
         self.0.state.lock().lease.pause(until, admission::overloads());
     }
 
+    pub fn note_rowids(&self, assigned: &[RowidRange]) {
+        let rowids = &mut self.0.state.lock().rowids;
+        for range in assigned {
+            let largest = rowids.entry(range.table.clone()).or_insert(i64::MIN);
+            *largest = (range.end() - 1).max(*largest);
+        }
+    }
+
+    /// Whether it has left the write lock to others, and has reserved the noted rowids.
+    pub fn has_given_way(&self) -> bool {
+        self.0.state.lock().has_given_way
+    }
+
+    /// The same for its commit, which no later reservation may overtake.
+    pub fn has_given_way_before_commit(&self) -> bool {
+        let mut state = self.0.state.lock();
+        state.rowids.clear();
+        state.has_given_way
+    }
+
     pub fn note_commit(&self, index: Index) {
         self.0.state.lock().committed = index;
     }
@@ -207,12 +235,17 @@ impl Shared {
         if state.renewal.take().is_none() {
             return;
         }
-        let Some(needed) = state.lease.renew(clock::now(), admission::overloads()) else {
+        let needed = state.lease.renew(clock::now(), admission::overloads());
+        let is_silent = state.lease.is_silent(clock::now());
+        // Older leaders neither tell of all who wait, nor let a reservation go first.
+        let is_patient =
+            self.locks == Locks::Write && self.coordinator.replica.has_level(FeatureLevel::SIXTH);
+        if needed.is_none() && !(is_silent && is_patient) {
             drop(state);
             return self.end();
-        };
+        }
         self.renew_later(&mut state);
-        let is_migration = state.lease.is_migration(clock::now());
+        let is_migration = !is_silent && state.lease.is_migration(clock::now());
         drop(state);
         if self.locks == Locks::Statements {
             return self.notify(StatementLockStep::Renew);
@@ -222,10 +255,39 @@ impl Shared {
         }
         let claim = Arc::clone(self);
         self.coordinator.notify_leader(self.id, WriteLockStep::Renew, &self.callers, move |left| {
-            if left < needed {
+            let needed = needed.unwrap_or_default();
+            if is_patient {
+                claim.give_way_if_due(left, needed);
+            } else if left < needed {
                 claim.end();
             }
         });
+    }
+
+    /// Somebody waits for the write lock, and can do so for the time `left`.
+    fn give_way_if_due(self: &Arc<Self>, left: Duration, needed: Duration) {
+        let mut state = self.state.lock();
+        // The leader would take the lock away without a reservation.
+        let margin = if state.rowids.is_empty() { Duration::ZERO } else { 2 * RENEW_INTERVAL };
+        let is_due = left < needed + margin || state.lease.is_silent(clock::now());
+        let Some(renewal) = state.renewal.take_if(|_| is_due) else { return };
+        state.has_given_way = true;
+        let range = |(table, first)| RowidRange { table, first, count: 1 };
+        let wanted: Vec<_> = std::mem::take(&mut state.rowids).into_iter().map(range).collect();
+        drop(state);
+        self.coordinator.timer().cancel(renewal);
+        if wanted.is_empty() {
+            return self.end();
+        }
+        let (coordinator, claim) = (Arc::clone(&self.coordinator), Arc::clone(self));
+        let action = Action::Reserve(Reservation { wanted });
+        let (key, applied) =
+            (u128::from(self.id).to_le_bytes(), coordinator.replica.applied_index());
+        let id = RequestId::from_server(key, applied, &action);
+        // The reservation ends the lock, unless it is refused.
+        let done = Box::new(move |_| claim.end());
+        Submission::new(coordinator, action, id, self.callers.clone(), CALL_TIMEOUT, done)
+            .attempt_without_waiting();
     }
 
     fn hold(&self) {

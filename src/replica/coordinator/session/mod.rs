@@ -25,6 +25,7 @@ use super::{Coordinator, RequestOptions};
 use crate::auth::AccessControl;
 use crate::command::outcome::VALUES_BYTES_MAX;
 use crate::command::{Condition, FeatureLevel, SessionState, SqlError, Statement, Step};
+use crate::db::session::spool::Spool;
 use crate::db::split;
 use job::Job;
 use raft::Index;
@@ -48,6 +49,8 @@ pub struct Session {
     durations: Vec<Duration>,
     /// `-db-max-result-size`.
     response_bytes_max: usize,
+    /// Takes the large results of the next call.
+    spool: Option<Box<Spool>>,
 }
 
 enum Stage {
@@ -76,6 +79,7 @@ impl Session {
             uses_transaction_mode,
             durations: Vec::new(),
             response_bytes_max: VALUES_BYTES_MAX,
+            spool: None,
         }
     }
 
@@ -107,6 +111,19 @@ impl Session {
     #[doc(hidden)]
     pub fn run_script(self, steps: Vec<Step>, options: RequestOptions) -> Progress {
         Job::new(self, steps, None, options).ignoring_rows().advance(None)
+    }
+
+    /// The large results of the next call keep their rows in a file, so that no limit of their size
+    /// applies to its reads. [`Session::take_spool`] must follow that call.
+    #[doc(hidden)]
+    pub fn spool_rows(&mut self) {
+        self.spool = self.coordinator.replica.node().ok().map(|node| Spool::new(node.readers()));
+    }
+
+    /// The rows that the results of the last call lack.
+    #[doc(hidden)]
+    pub fn take_spool(&mut self) -> Option<Box<Spool>> {
+        self.spool.take().filter(|spool| spool.has_rows())
     }
 
     /// How long each step of the last call has taken, with its waits. The steps of one log entry

@@ -6,6 +6,9 @@
 //! between. So what it writes cannot conflict. A concurrent transaction moves in the same way
 //! before its first write, so that a conflict shows early, and when the lock of a hot statement has
 //! had another holder since its snapshot.
+//!
+//! The holder of the write lock notes the rowids of its new rows. If it gives way, they become
+//! reserved ones, and it reserves those of its later rows.
 
 use super::claim::{Claim, Locks};
 use super::hot::{HotLocks, Wanted};
@@ -22,6 +25,7 @@ use crate::coordinator::timer::TimerHandle;
 use crate::db;
 use crate::db::session::kind::{Kind, Mode};
 use crate::db::session::overlays::{Base, OpenOverlay, Start, cancelled, timed_out};
+use crate::db::session::rowids_in_order;
 use crate::db::session::statement::conflict;
 use crate::db::session::steps::KeptSteps;
 use crate::db::tokens::{self, Leading};
@@ -63,6 +67,10 @@ pub struct Transaction {
     time_left: Option<Duration>,
     commit_waits_since: Option<Instant>,
     pub rowids: Rowids,
+    /// The rowids of the steps from this one on are reserved only if it has given way.
+    locked_from: usize,
+    /// It has changed only rows, and the rowids of all of them are known.
+    can_keep_rowids: bool,
     /// A write has begun to run.
     has_tried_write: bool,
     /// The snapshot against which their results hold.
@@ -124,6 +132,8 @@ impl Transaction {
             time_left: None,
             commit_waits_since: None,
             rowids: Rowids::default(),
+            locked_from: usize::MAX,
+            can_keep_rowids: true,
             has_tried_write: false,
             base: Base::default(),
             number: 0,
@@ -240,7 +250,7 @@ impl Transaction {
         }
         let write_lock = Claim::new(Locks::Write, Arc::clone(coordinator), id, callers.clone());
         self.activity.locks(id, write_lock.releaser());
-        self.write_lock = Some(write_lock);
+        (self.write_lock, self.locked_from) = (Some(write_lock), self.steps.len());
         self.time_left =
             coordinator.replica.node().ok().and_then(|node| node.shared().applying.timeout());
     }
@@ -325,7 +335,13 @@ impl Transaction {
             self.overlay = Err(OpenTransaction::begin());
             self.overlay = Ok(self.catch_up(coordinator, callers)?);
         }
-        let needs_supply = *kind == Kind::Write && self.reserves_rowids();
+        self.can_keep_rowids &= !kind.writes() || changes_only_rows(&statement.sql);
+        let keeps_rowids =
+            *kind == Kind::Write && self.can_keep_rowids && self.base.level >= FeatureLevel::SIXTH;
+        let needs_supply = *kind == Kind::Write && self.reserves_rowids()
+            || keeps_rowids
+                && self.write_lock.as_ref().is_some_and(Claim::has_given_way)
+                && !self.rowids.are_unobtainable();
         if needs_supply
             && let Some(table) = coordinator.contention.single_inserts.table_of(&statement.sql)
             && self.rowids.guess(table, steps_left)
@@ -336,10 +352,18 @@ impl Transaction {
         let Ok(overlay) = &mut self.overlay else { unreachable!("it was just opened") };
         (overlay.supply, overlay.ignores_rows) = (supply, ignores_rows);
         let began = clock::now();
+        let mut assigned = None;
         let (result, mut step) = match self.write_lock.as_ref().filter(|_| kind.writes()) {
-            Some(write_lock) => {
-                write_lock.timing(overlay.has_changed_schema, || overlay.record(statement))?
-            }
+            Some(write_lock) => write_lock.timing(overlay.has_changed_schema, || {
+                if !keeps_rowids || needs_supply {
+                    return overlay.record(statement);
+                }
+                let (recorded, rowids) = rowids_in_order(|| overlay.record(statement));
+                self.can_keep_rowids = rowids.is_some();
+                assigned =
+                    rowids.filter(|it| !it.is_empty()).inspect(|it| write_lock.note_rowids(it));
+                recorded
+            })?,
             None => overlay.record(statement)?,
         };
         match overlay.supply.take() {
@@ -352,6 +376,7 @@ impl Transaction {
         if let Some(used) = &step.rowids {
             coordinator.contention.single_inserts.note(&step.statement.sql, used);
         }
+        step.rowids = step.rowids.or(assigned);
         if !*VALIDATES {
             step.digest = Observed::ANY;
         }
@@ -442,7 +467,12 @@ impl Transaction {
 
     /// What is sent to the leader, after the COMMIT has run on the overlay.
     pub fn commit(&self, level: FeatureLevel) -> Result<Action, SqlError> {
-        let steps = self.steps.load()?;
+        let mut steps = self.steps.load()?;
+        let has_given_way =
+            self.write_lock.as_ref().is_some_and(Claim::has_given_way_before_commit);
+        if !has_given_way {
+            steps.iter_mut().skip(self.locked_from).for_each(|step| step.rowids = None);
+        }
         let Start { state, seed, vm_steps_max, time_us, .. } = self.start;
         if level < FeatureLevel::FOURTH || mutant!("replica_decides_a_commit") {
             let digests = steps.iter().map(|step| step.digest).collect();
@@ -453,7 +483,7 @@ impl Transaction {
         Ok(Action::Commit(Commit {
             seed,
             time_us,
-            base: if self.needs_validation { Index(0) } else { self.base.index },
+            base: if self.needs_validation || has_given_way { Index(0) } else { self.base.index },
             has_asked_for_lock: self.write_lock.is_some(),
             is_concurrent: self.reserves_rowids(),
             row_hash: self.row_hash,

@@ -166,11 +166,12 @@ impl Consensus {
         if self.proposals.len() + self.commits.len() >= HELD_MAX {
             return self.effects.answer(done, Err(NodeError::EnqueueTimeout));
         }
+        let leaving = self.write_lock.given_up_by(&payload);
         let Some((payload, done)) = self.reserve_from_cache(payload, done) else { return };
         let goes_first = codec::skipped(&payload).is_some()
             || (codec::is_configure(&payload) && self.state.upgrade.is_founding());
         let held = Held { payload, done, since: self.now.at };
-        let lock_id = codec::lock_id(&held.payload);
+        let lock_id = codec::lock_id(&held.payload).or(leaving);
         let holds_lock = lock_id.is_some_and(|id| self.write_lock.is_of(id));
         match goes_first {
             false

@@ -10,7 +10,7 @@
 //! would wait just as long for its validation, and it could never commit beside them.
 
 use super::Consensus;
-use crate::command::FeatureLevel;
+use crate::command::{Command, FeatureLevel, codec};
 use crate::net::call::ANY_LOCK_HOLDER;
 use crate::node::handle::{NodeError, ReadDone};
 use crate::sys::mutant::mutant;
@@ -59,6 +59,14 @@ impl WriteLock {
 
     pub(super) fn is_of(&self, id: u64) -> bool {
         self.current.as_ref().is_some_and(|grant| grant.id == id)
+    }
+
+    /// The holder, if the payload is the reservation of rowids with which it gives the lock up. The
+    /// id of that request begins with the holder's.
+    pub(super) fn given_up_by(&self, payload: &[u8]) -> Option<u64> {
+        let holder = self.current.as_ref().filter(|_| codec::is_reservation(payload))?.id;
+        let request = Command::decode(payload).ok()?.request?;
+        request.key()[1..].starts_with(&holder.to_le_bytes()).then_some(holder)
     }
 
     pub(super) fn renew(&mut self, id: u64, is_migration: bool, now: Instant) {
@@ -169,6 +177,7 @@ impl Consensus {
         }
         let holder = self.write_lock.current.as_ref().map_or(0, |grant| grant.id);
         self.state.write_lock.holder.store(holder, Ordering::Relaxed);
+        self.state.write_lock.has_queue.store(!self.write_lock.queue.is_empty(), Ordering::Relaxed);
         let Some(grant) = &mut self.write_lock.current else { return };
         if grant.after.is_none() && self.proposals.is_empty() && self.commits.is_empty() {
             grant.after = Some(self.replica.last().index);

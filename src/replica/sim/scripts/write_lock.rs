@@ -1,6 +1,7 @@
 //! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed.
 
 use super::kit::{Client, cluster, is_conflict, run_clients, within};
+use crate::command::FeatureLevel;
 use crate::config::WriteLockTimes;
 use crate::coordinator::Consistency;
 use crate::sim::client::{Stream, options};
@@ -37,14 +38,74 @@ fn the_lock_outlasts_silences_that_are_longer_than_its_lease() {
 }
 
 #[test]
-fn a_silent_holder_loses_the_lock_after_five_seconds_and_is_validated() {
-    let (mut world, leader, follower) = cluster(Setup::voters(3));
-    let holder = hold(&mut world, follower);
-    let began = world.now;
-    let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
-    assert_eq!(world.rowid(plain), 1);
-    assert!((ms(4950)..ms(5050)).contains(&(world.now - began)), "{:?}", world.now - began);
-    assert!(is_conflict(&world.run(holder, "COMMIT").unwrap_err()));
+fn a_silent_holder_loses_the_lock_after_five_seconds_and_keeps_its_rowids_from_level_6_on() {
+    for level in [FeatureLevel::FIFTH, FeatureLevel::SIXTH] {
+        let (mut world, leader, follower) = cluster(Setup { level, ..Setup::voters(3) });
+        let holder = hold(&mut world, follower);
+        let began = world.now;
+        let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
+        let rowid = world.rowid(plain);
+        assert!((ms(4950)..ms(5050)).contains(&(world.now - began)), "{:?}", world.now - began);
+        let conflicts = world.run(holder, "COMMIT").map_err(|error| is_conflict(&error)).err();
+        let expected = if level == FeatureLevel::SIXTH { (2, None) } else { (1, Some(true)) };
+        assert_eq!((rowid, conflicts), expected);
+    }
+}
+
+#[test]
+fn a_silent_holder_keeps_the_lock_until_somebody_waits() {
+    for is_on_leader in [true, false] {
+        let (mut world, leader, follower) = cluster(Setup::voters(3));
+        let holder = hold(&mut world, if is_on_leader { leader } else { follower });
+        world.run_for(secs(50));
+        world.run_all(holder, &["SELECT count(*) FROM t"]);
+        let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
+        world.run_for(secs(4));
+        assert!(!plain.is_answered());
+        world.run_all(holder, &["COMMIT"]);
+        assert_eq!(world.rowid(plain), 2);
+
+        let (silent, next) = (world.open_stream(follower), world.open_stream(leader));
+        world.run_all(silent, &["BEGIN IMMEDIATE", INSERT[0]]);
+        world.run_for(secs(20));
+        let began = world.now;
+        world.run_all(next, &["BEGIN IMMEDIATE", INSERT[0], "COMMIT"]);
+        assert!(world.now - began < secs(1), "{:?}", world.now - began);
+        world.run_all(silent, &["COMMIT"]);
+        assert_eq!(world.read(leader, Consistency::Strong, "SELECT rowid FROM t"), [1, 2, 3, 4]);
+    }
+}
+
+#[test]
+fn a_holder_that_has_given_way_commits_the_rows_from_before_and_after_with_their_rowids() {
+    for is_silent in [true, false] {
+        let (mut world, leader, follower) = cluster(Setup::voters(3));
+        world.write(leader, "CREATE TABLE u(id INTEGER PRIMARY KEY AUTOINCREMENT, n UNIQUE)");
+        world.write(
+            leader,
+            "CREATE TRIGGER copy AFTER INSERT ON u BEGIN INSERT INTO t VALUES(new.n); END",
+        );
+        let holder = world.open_stream(follower);
+        world.run_all(holder, &["BEGIN", "INSERT OR IGNORE INTO u(n) VALUES(1), (1), (2)"]);
+        let other = |world: &mut World, n| {
+            let insert = format!("INSERT INTO u(n) VALUES({n})");
+            world.execute(leader, &[&insert], within(secs(8), Consistency::Weak))
+        };
+        let plain = other(&mut world, 3);
+        while !is_silent && !plain.is_answered() {
+            world.run_all(holder, &["SELECT 1"]);
+            world.run_for(ms(100));
+        }
+        world.rowid(plain);
+        world.run_all(holder, &["INSERT INTO u(n) VALUES(4)"]);
+        let plain = other(&mut world, 5);
+        world.rowid(plain);
+        // A new table has no sequence yet.
+        world.run_all(holder, &["CREATE TABLE v(n)", "INSERT INTO v VALUES(1)", "COMMIT"]);
+        for sql in ["SELECT n FROM u ORDER BY id", "SELECT n FROM t ORDER BY rowid"] {
+            assert_eq!(world.read(leader, Consistency::Strong, sql), [1, 2, 3, 4, 5]);
+        }
+    }
 }
 
 #[test]

@@ -1,13 +1,19 @@
-//! Records the rowids that inserts get without naming one, while `undo` replays the log. No state
-//! of the database shows that a key was deleted and then given to another row.
+//! Records the rowids that inserts get without naming one. `undo` needs that, because no state of
+//! the database shows that a key was deleted and then given to another row. So does a transaction
+//! that may lose the write lock, to keep its rowids.
 
+use super::reserved_rowids::append;
+use crate::command::RowidRange;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// More ranges of a table are joined into one.
 const RANGES_MAX: usize = 64;
+/// The most ranges of [`rowids_in_order`].
+const IN_ORDER_MAX: usize = 1024;
 
 thread_local! {
+    static IN_ORDER: RefCell<Option<Vec<RowidRange>>> = const { RefCell::new(None) };
     static RECORD: RefCell<Option<AssignedRowids>> = const { RefCell::new(None) };
 }
 
@@ -42,12 +48,23 @@ impl AssignedRowids {
     }
 }
 
+/// The rowids that `write` assigns on this thread, as a `RowidPool` would have to supply them.
+/// `None`: they are too scattered.
+pub fn rowids_in_order<T>(write: impl FnOnce() -> T) -> (T, Option<Vec<RowidRange>>) {
+    IN_ORDER.set(Some(Vec::new()));
+    (write(), IN_ORDER.take())
+}
+
 pub(super) fn are_recorded() -> bool {
-    RECORD.with_borrow(Option::is_some)
+    RECORD.with_borrow(Option::is_some) || IN_ORDER.with_borrow(Option::is_some)
 }
 
 /// Gives the rowid back.
 pub(super) fn record(table: &str, rowid: i64) -> i64 {
     RECORD.with_borrow_mut(|record| record.as_mut().map(|it| it.add(table, rowid)));
+    IN_ORDER.with_borrow_mut(|all| {
+        all.iter_mut().for_each(|ranges| append(ranges, table, rowid));
+        all.take_if(|ranges| ranges.len() > IN_ORDER_MAX);
+    });
     rowid
 }

@@ -14,6 +14,8 @@
 //!   most [`CLIENT_IDS_MAX`] of them; from feature level 4 on, as many as the settings of the
 //!   cluster say. If a client does not say since when its key exists (`issued_after` 0), it is
 //!   protected for that time only.
+//! - Short-lived ids of clients (feature level 6) are kept for [`SHORT_LIVED_IDS_KEPT_US`], and for
+//!   at least [`SERVER_IDS_KEPT_ENTRIES`] entries. They have no budget.
 //! - From feature level 2 on, an age that may come from a clock jump does not count. Such an id is
 //!   kept for [`SERVER_IDS_KEPT_ENTRIES`] entries.
 //!
@@ -29,7 +31,7 @@
 
 use crate::command::request_id::TEXT_EXPIRED;
 use crate::command::{Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time};
-use crate::db::apply::client_keys::{self, ClientKeys, KeyRetention};
+use crate::db::apply::client_keys::{self, ClientKeys, KeyRetention, Store};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
@@ -53,6 +55,8 @@ pub const SERVER_IDS_KEPT_US: i64 = 30 * 1_000_000;
 pub const SERVER_IDS_MAX: usize = 262_144;
 /// Entry time for which a client's id is kept, microseconds: a day.
 pub const CLIENT_IDS_KEPT_US: i64 = 24 * 60 * 60 * 1_000_000;
+/// The same for a short-lived one: five minutes.
+pub(super) const SHORT_LIVED_IDS_KEPT_US: i64 = 5 * 60 * 1_000_000;
 /// Most clients' ids that are kept below feature level 4.
 pub const CLIENT_IDS_MAX: usize = 262_144;
 /// Old ids are removed at every entry whose index is a multiple of this.
@@ -80,8 +84,9 @@ pub struct RequestIds {
     select: PreparedStatement,
     delete: PreparedStatement,
     known: Known,
-    /// `None` below feature level 4. The connection is opened anew when the settings change.
-    on_disk: Option<ClientKeys>,
+    /// The stores that the feature level has, [`Store::Daily`] first. The connection is opened anew
+    /// when the settings change.
+    on_disk: Vec<ClientKeys>,
     /// By [`Class`]: ids of entries up to this index may have been removed.
     trimmed_to: [Index; 2],
     /// What the open transaction changed, and the state of `trimmed_to` before it.
@@ -234,10 +239,13 @@ impl RequestIds {
     pub fn open(connection: &Connection) -> Result<RequestIds, Fatal> {
         let mut ids = RequestIds::unread(connection)?;
         ids.read_all(connection)?;
-        if let Some(settings) = own_table::settings::read(connection)?
-            && settings.level >= FeatureLevel::FOURTH
+        let settings = own_table::settings::read(connection)?;
+        for (store, since) in
+            [(Store::Daily, FeatureLevel::FOURTH), (Store::ShortLived, FeatureLevel::SIXTH)]
         {
-            ids.on_disk = Some(ClientKeys::open(connection, settings.keys_max)?);
+            if let Some(settings) = settings.as_ref().filter(|it| it.level >= since) {
+                ids.on_disk.push(ClientKeys::open(connection, store, settings.keys_max)?);
+            }
         }
         Ok(ids)
     }
@@ -250,7 +258,7 @@ impl RequestIds {
             select: prepare(format!("SELECT value FROM {RESERVED_TABLE} WHERE id = ?1"))?,
             delete: prepare(format!("DELETE FROM {RESERVED_TABLE} WHERE id = ?1"))?,
             known: Known::default(),
-            on_disk: None,
+            on_disk: Vec::new(),
             trimmed_to: [Index(0); 2],
             undo: Vec::new(),
             trimmed_to_before: [Index(0); 2],
@@ -292,15 +300,20 @@ impl RequestIds {
 
     /// The budget that the settings of the cluster give; 0 below feature level 4.
     pub(crate) fn keys_max(&self) -> u64 {
-        self.on_disk.as_ref().map_or(0, ClientKeys::keys_max)
+        self.on_disk.first().map_or(0, ClientKeys::keys_max)
     }
 
     /// To be called between transactions.
     pub(crate) fn retention(&self) -> KeyRetention {
         let earlier = &self.known.kept[Class::Client as usize];
-        if let Some(on_disk) = &self.on_disk {
+        if let Some(on_disk) = self.on_disk.first() {
             let retention = on_disk.retention();
-            return KeyRetention { keys: retention.keys + earlier.len() as u64, ..retention };
+            let bytes = self.on_disk.iter().map(|keys| keys.retention().bytes).sum();
+            return KeyRetention {
+                keys: retention.keys + earlier.len() as u64,
+                bytes,
+                ..retention
+            };
         }
         // These levels do not note what they remove. It was just older than the oldest id.
         let is_full = earlier.len() >= CLIENT_IDS_MAX;
@@ -330,11 +343,14 @@ impl RequestIds {
             }
         }
         let mut trimmed_to = self.trimmed_to[Class::of(id.is_from_client()) as usize];
-        if let Some(on_disk) = self.on_disk.as_mut().filter(|_| id.is_from_client()) {
+        // A node that did not know the feature level yet has left the lifetime out.
+        for on_disk in self.on_disk.iter_mut().filter(|_| id.is_from_client()) {
             if let Some(outcome) = on_disk.answer(id)? {
                 return Ok(Some(outcome));
             }
-            trimmed_to = trimmed_to.max(on_disk.trimmed_to());
+            if on_disk.store == Store::Daily || id.is_short_lived {
+                trimmed_to = trimmed_to.max(on_disk.trimmed_to());
+            }
         }
         let is_dated = id.issued_after > Index(0) || !id.is_from_client();
         if is_dated && id.issued_after < trimmed_to {
@@ -356,6 +372,12 @@ impl RequestIds {
         repeat_of(id, LogId { index, term: row.term }, row.fingerprint, row.outcome).map(Some)
     }
 
+    /// The position in `on_disk` of the store that takes this id. `None`: it is kept here.
+    fn store_of(&self, id: &RequestId) -> Option<usize> {
+        let last = self.on_disk.len().checked_sub(1).filter(|_| id.is_from_client())?;
+        Some(if id.is_short_lived { last } else { 0 })
+    }
+
     /// Keeps the outcome of an entry inside its transaction. `outcome` is `None` if it is known to
     /// be too large. The connection's counters change.
     fn keep(
@@ -365,7 +387,8 @@ impl RequestIds {
         time_us: i64,
         outcome: Option<&Outcome>,
     ) -> Result<(), Fatal> {
-        if let Some(on_disk) = self.on_disk.as_mut().filter(|_| id.is_from_client()) {
+        if let Some(at) = self.store_of(id) {
+            let on_disk = &mut self.on_disk[at];
             let Some((transaction, of_client)) = id.split() else {
                 return on_disk.keep(id, entry, time_us, outcome);
             };
@@ -394,8 +417,8 @@ impl RequestIds {
         time_us: i64,
         outcome: &Outcome,
     ) -> Result<(), Fatal> {
-        if let Some(on_disk) = self.on_disk.as_ref().filter(|_| id.is_from_client()) {
-            let mut copied = ClientKeys::open(other, on_disk.keys_max())?;
+        if let Some(on_disk) = self.store_of(id).map(|at| &self.on_disk[at]) {
+            let mut copied = ClientKeys::open(other, on_disk.store, on_disk.keys_max())?;
             copied.keep(id, entry, time_us, Some(outcome))?;
             return copied.committing();
         }
@@ -425,9 +448,7 @@ impl RequestIds {
         if !entry.id.index.0.is_multiple_of(TRIM_INTERVAL) {
             return Ok(());
         }
-        if let Some(on_disk) = &mut self.on_disk {
-            on_disk.trim(entry)?;
-        }
+        self.on_disk.iter_mut().try_for_each(|keys| keys.trim(entry))?;
         let has_lasted =
             |kept: &Kept, kept_us| has_lasted(entry, kept.index, kept.time_us, kept_us);
         let is_old_server =
@@ -481,22 +502,18 @@ impl Observer for RequestIds {
     }
 
     fn committing(&mut self, _: &Connection) -> Result<(), Fatal> {
-        self.on_disk.as_mut().map_or(Ok(()), ClientKeys::committing)
+        self.on_disk.iter_mut().try_for_each(ClientKeys::committing)
     }
 
     fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {
-        if let Some(on_disk) = &mut self.on_disk {
-            on_disk.committed();
-        }
+        self.on_disk.iter_mut().for_each(ClientKeys::committed);
         self.undo.clear();
         self.trimmed_to_before = self.trimmed_to;
         Ok(())
     }
 
     fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
-        if let Some(on_disk) = &mut self.on_disk {
-            on_disk.rolled_back();
-        }
+        self.on_disk.iter_mut().for_each(ClientKeys::rolled_back);
         while let Some(undo) = self.undo.pop() {
             match undo {
                 Undo::Added(class) => self.known.pop_back(class),
@@ -528,7 +545,7 @@ pub(super) fn repeat_of(
     Ok(Outcome { repeat: Repeat::Of(first), ..outcome })
 }
 
-fn is_far(now: &EntryEnd<'_>, index: Index) -> bool {
+pub(super) fn is_far(now: &EntryEnd<'_>, index: Index) -> bool {
     now.id.index.0 - index.0 >= SERVER_IDS_KEPT_ENTRIES
 }
 
@@ -546,7 +563,11 @@ pub fn copy(from: &Connection, to: &Connection) -> Result<(), Fatal> {
     let mut put = own_table::prepare_put(to)?;
     // With OR, SQLite might sort all rows.
     for which in [
-        format!("id IN ({ROW_TRIMMED}, {})", client_keys::ROW_STATE),
+        format!(
+            "id IN ({ROW_TRIMMED}, {}, {})",
+            Store::Daily.state_row(),
+            Store::ShortLived.state_row()
+        ),
         format!("id >= {ROW_FIRST} AND id < {ROW_CHUNK_FIRST}"),
     ] {
         let mut rows = own_table::prepare(

@@ -44,10 +44,7 @@ impl RowidPool {
         };
         let rowid = range.first;
         (range.first, range.count) = (rowid.saturating_add(1), range.count - 1);
-        match self.used.iter_mut().rfind(|it| it.table == table) {
-            Some(last) if last.end() == rowid && last.count < u32::MAX => last.count += 1,
-            _ => self.used.push(RowidRange { table: table.to_owned(), first: rowid, count: 1 }),
-        }
+        append(&mut self.used, table, rowid);
         rowid
     }
 
@@ -62,6 +59,14 @@ impl RowidPool {
         if natural > std::mem::replace(&mut self.stand_ins[at], natural) + 1 {
             missing.first = natural;
         }
+    }
+}
+
+/// Adds a rowid behind the others of its table.
+pub(super) fn append(ranges: &mut Vec<RowidRange>, table: &str, rowid: i64) {
+    match ranges.iter_mut().rfind(|it| it.table == table) {
+        Some(last) if last.end() == rowid && last.count < u32::MAX => last.count += 1,
+        _ => ranges.push(RowidRange { table: table.to_owned(), first: rowid, count: 1 }),
     }
 }
 

@@ -4,6 +4,7 @@ use crate::command::{
     Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, ValueRef,
 };
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
+use crate::db::session::spool;
 use crate::sys::admission::{self, LARGE_RESULT_BYTES};
 
 pub struct StepSink {
@@ -14,6 +15,8 @@ pub struct StepSink {
     memory_bytes: usize,
     /// Why a row was not taken.
     refusal: Option<SqlError>,
+    /// Large results go to the spool of a cursor.
+    may_spool: bool,
 }
 
 impl StepSink {
@@ -24,6 +27,7 @@ impl StepSink {
             response_bytes: 0,
             memory_bytes: 0,
             refusal: None,
+            may_spool: spool::is_open(),
         }
     }
 }
@@ -32,12 +36,24 @@ impl ResultSink for StepSink {
     fn begin_rows(&mut self, columns: &[Column]) {
         self.result = Ok(StepRows { columns: columns.to_vec(), ..StepRows::default() });
         (self.response_bytes, self.memory_bytes) = (0, 0);
+        if self.may_spool {
+            spool::restart();
+        }
     }
 
     fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
         let Some(limit) = self.response_bytes_max else { return Ok(()) };
         self.response_bytes += values.iter().map(|it| it.response_bytes_min()).sum::<usize>();
         self.memory_bytes += ValueRef::counted_bytes(values);
+        let owned = || values.iter().map(|value| ValueRef::to_owned(*value)).collect();
+        if let Ok(result) = &mut self.result
+            && self.may_spool
+            && self.memory_bytes > spool::KEPT_BYTES_MAX
+        {
+            result.rows.push(owned());
+            (self.response_bytes, self.memory_bytes) = (0, spool::KEPT_BYTES_MAX);
+            return if spool::hand_over(&mut result.rows) { Ok(()) } else { Err(SinkFull) };
+        }
         // This only bounds the memory. The encoder applies the exact limit.
         if self.response_bytes > limit.max(ENTRY_RESULT_BYTES_MAX) {
             let text = format!(
@@ -52,7 +68,7 @@ impl ResultSink for StepSink {
         }
         match &mut self.result {
             Ok(result) if self.refusal.is_none() => {
-                result.rows.push(values.iter().map(|value| ValueRef::to_owned(*value)).collect());
+                result.rows.push(owned());
                 Ok(())
             }
             _ => Err(SinkFull),

@@ -8,11 +8,13 @@
 //! | `overlay` | a private, writable view of a snapshot, on which an open transaction runs |
 //! | `overlays` | the overlays of a node, and their limits |
 //! | `steps` | the steps that a transaction keeps for its commit |
+//! | `spool` | the rows of a cursor, which wait in a file for their client |
 //! | `prefetch` | tries waiting writes on overlays, so that their pages are read side by side |
 //! | `validation` | runs transactions again on the leader, to decide whether they commit |
 //!
 //! `apply::session` runs the steps, on an overlay and in the applier alike.
 
+pub use super::apply::assigned_rowids::rowids_in_order;
 pub use super::apply::reserved_rowids::RowidPool;
 
 pub mod kind;
@@ -20,6 +22,7 @@ pub mod nesting;
 mod overlay;
 pub mod overlays;
 pub mod prefetch;
+pub mod spool;
 pub mod statement;
 pub mod steps;
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::RowidPool;
 use super::kind::{Control, Kind, taints_schema};
 use super::overlay::SessionOverlay;
 pub use super::overlay::Start;
+use super::spool;
 use super::statement::{digest, digest_of_data, has_digest};
 use super::steps::entry_bytes;
 use crate::command::{
@@ -38,9 +39,9 @@ const OPEN_FOR_OTHERS: usize = 64;
 /// Statements of one transaction, and their bytes. They must fit into one log entry.
 const STATEMENTS_MAX: usize = 100_000;
 const STATEMENT_BYTES_MAX: usize = 12 * 1024 * 1024;
-/// A transaction is rolled back after this time without a statement, and after this much of such
-/// time in all. Its statements may take longer: their steps are limited.
-const IDLE_MAX: Duration = Duration::from_secs(10);
+/// A transaction is rolled back after `-transaction-idle` without a statement, and after this much
+/// of such time in all, or five times the flag if that is more. Its statements may take longer:
+/// their steps are limited.
 const IDLE_TOTAL_MAX: Duration = Duration::from_secs(300);
 /// An overlay that nobody has used for this time is closed.
 pub const SPARE_TIME: Duration = Duration::from_secs(5);
@@ -55,6 +56,8 @@ const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Overlays {
     pool: Mutex<Pool>,
     spill: OnceLock<Arc<Spill>>,
+    /// `-transaction-idle`.
+    idle_max: OnceLock<Duration>,
     /// The applier waits for the end of all snapshots.
     wants_snapshots: AtomicBool,
 }
@@ -157,7 +160,12 @@ impl Overlays {
         assert!(self.spill.set(spill).is_ok(), "no transaction has begun yet");
     }
 
-    fn spill(&self, database: &Path) -> &Arc<Spill> {
+    /// Sets `-transaction-idle`.
+    pub fn limit_idle_time(&self, idle_max: Duration) {
+        let _ = self.idle_max.set(idle_max);
+    }
+
+    pub(super) fn spill(&self, database: &Path) -> &Arc<Spill> {
         let dir = || database.parent().unwrap_or(database);
         self.spill.get_or_init(|| Spill::new(budget::get().transaction_bytes, dir(), 0))
     }
@@ -209,6 +217,8 @@ impl Overlays {
     /// Ends transactions that take too long, and closes spare overlays. It does not wait. False:
     /// nothing is left to watch.
     pub fn enforce_limits(&self, now: Instant) -> bool {
+        let idle_max = self.idle_max.get().copied().unwrap_or(IDLE_TOTAL_MAX / 5);
+        let total_max = IDLE_TOTAL_MAX.max(5 * idle_max);
         let lent = self.pool.lock().lent.clone();
         for slot in lent {
             let seen = slot
@@ -217,11 +227,14 @@ impl Overlays {
                 .and_then(|held| held.as_ref().map(|held| (now - held.used_at, held.work)));
             let long_read = slot.long_read.get().and_then(Weak::upgrade);
             let why = match seen {
-                Some((idle, _)) if idle > IDLE_MAX => {
-                    format!("it was idle for more than {} seconds", IDLE_MAX.as_secs())
+                Some((idle, _)) if idle > idle_max => {
+                    format!(
+                        "it was idle for more than {} seconds (-transaction-idle)",
+                        idle_max.as_secs_f64()
+                    )
                 }
-                Some((_, Some(work))) if now - slot.since > work + IDLE_TOTAL_MAX => {
-                    let seconds = IDLE_TOTAL_MAX.as_secs();
+                Some((_, Some(work))) if now - slot.since > work + total_max => {
+                    let seconds = total_max.as_secs();
                     format!("it was open for more than {seconds} seconds, besides its statements")
                 }
                 _ if long_read.is_some_and(|read| read.is_ended()) => {
@@ -432,6 +445,12 @@ impl OpenOverlay {
         self.has_unlogged_taint |= self.described.take().is_some_and(|sql| sql != statement.sql)
             || taints && result.as_ref().is_err_and(is_refusal);
         let is_read = !self.has_just_written && !taints && only_reads(&statement.sql);
+        if !is_read && result.is_ok() && spool::hash().is_some() {
+            return Err(rolled_back(
+                Code::TOO_LARGE,
+                "a query that writes has over 16 MiB of rows",
+            ));
+        }
         let (ignores_rows, rowids) = (self.discards_rows(), None);
         let step =
             CommitStep { statement, number, digest, is_read, has_failed, ignores_rows, rowids };
@@ -458,7 +477,8 @@ impl OpenOverlay {
     pub fn repeat(&mut self, step: &CommitStep) -> Result<bool, SqlError> {
         (self.number, self.supply) = (step.number, RowidPool::of(step));
         self.ignores_rows = step.ignores_rows;
-        let result = self.run(&step.statement)?;
+        let may_be_large = step.is_read && !step.has_failed;
+        let result = spool::hashing(may_be_large, || self.run(&step.statement))?;
         let has_rowids = self.supply.take().is_none_or(|supply| supply.missing.is_empty());
         Ok(has_rowids && has_digest(&step.statement.sql, &result, step.digest))
     }

@@ -516,9 +516,9 @@ fn a_transaction_that_exceeds_a_limit_is_rolled_back() {
     assert!(end_of(&mut db.begin(), &long).ends_with("or 12 MiB of them"));
 
     let (mut idle, select) = (db.begin(), statement("SELECT 1"));
-    assert!(db.readers.overlays().enforce_limits(Instant::now()));
+    assert!(db.readers.overlays().enforce_limits(Instant::now() + Duration::from_secs(30)));
     assert_eq!(idle.ask("SELECT 1"), "1");
-    assert!(!db.readers.overlays().enforce_limits(Instant::now() + Duration::from_secs(11)));
+    assert!(!db.readers.overlays().enforce_limits(Instant::now() + Duration::from_secs(61)));
     assert!(end_of(&mut idle, &select).starts_with("TRANSACTION_TIMEOUT"));
     assert_eq!(db.readers.oldest_read(), None);
 

@@ -178,43 +178,60 @@ impl Encoder<'_> {
         self.put("}");
     }
 
-    /// One line for each entry.
     fn cursor(&mut self, steps: Vec<Option<StepResult>>, durations: &[Duration]) {
         for (number, step) in steps.into_iter().enumerate() {
-            let Some(step) = step else { continue };
-            let start = self.out.len();
-            if let Err(fault) = step
-                .map_err(Fault::from)
-                .and_then(|rows| self.entries(number, &rows, durations[number]))
-            {
-                self.out.truncate(start);
-                self.put("{\"type\":\"step_error\",\"step\":");
-                write_u64(self.out, number as u64);
-                self.put(",\"error\":");
-                fault.write(self.out);
-                self.put("}\n");
-            }
+            self.cursor_step(number, step, durations);
+        }
+    }
+
+    /// One line for each entry.
+    pub fn cursor_step(&mut self, number: usize, step: Option<StepResult>, durations: &[Duration]) {
+        let Some(step) = step else { return };
+        let start = self.out.len();
+        if let Err(fault) = step
+            .map_err(Fault::from)
+            .and_then(|rows| self.entries(number, &rows, durations[number]))
+        {
+            self.out.truncate(start);
+            self.put("{\"type\":\"step_error\",\"step\":");
+            write_u64(self.out, number as u64);
+            self.put(",\"error\":");
+            fault.write(self.out);
+            self.put("}\n");
         }
     }
 
     fn entries(&mut self, number: usize, rows: &StepRows, duration: Duration) -> Result<(), Fault> {
-        self.put("{\"type\":\"step_begin\",\"step\":");
-        write_u64(self.out, number as u64);
-        self.put(",\"cols\":");
-        self.columns(&rows.columns);
-        self.put("}\n");
+        self.step_begin(number, &rows.columns);
         if !rows.columns.is_empty() {
             self.check_size()?;
         }
         for row in &rows.rows {
-            self.put("{\"type\":\"row\",\"row\":");
-            self.row(row)?;
-            self.put("}\n");
+            self.row_line(row);
+            self.check_size()?;
         }
-        self.put("{\"type\":\"step_end\",");
-        self.counts(rows, duration);
-        self.put("}\n");
+        self.step_end(rows, rows.rows.len() as u64, duration);
         Ok(())
+    }
+
+    pub fn step_begin(&mut self, number: usize, columns: &[Column]) {
+        self.put("{\"type\":\"step_begin\",\"step\":");
+        write_u64(self.out, number as u64);
+        self.put(",\"cols\":");
+        self.columns(columns);
+        self.put("}\n");
+    }
+
+    pub fn row_line(&mut self, row: &[Value]) {
+        self.put("{\"type\":\"row\",\"row\":");
+        write_array(self.out, row, write_value);
+        self.put("}\n");
+    }
+
+    pub fn step_end(&mut self, rows: &StepRows, rows_read: u64, duration: Duration) {
+        self.put("{\"type\":\"step_end\",");
+        self.counts(rows, rows_read, duration);
+        self.put("}\n");
     }
 
     fn rows(&mut self, rows: &StepRows, duration: Duration) -> Result<(), Fault> {
@@ -229,7 +246,7 @@ impl Encoder<'_> {
             self.row(row)?;
         }
         self.put("],");
-        self.counts(rows, duration);
+        self.counts(rows, rows.rows.len() as u64, duration);
         self.put("}");
         Ok(())
     }
@@ -251,7 +268,7 @@ impl Encoder<'_> {
         Err(Fault::new(Code::TOO_LARGE.name(), text))
     }
 
-    fn counts(&mut self, rows: &StepRows, duration: Duration) {
+    fn counts(&mut self, rows: &StepRows, rows_read: u64, duration: Duration) {
         self.put("\"affected_row_count\":");
         write_u64(self.out, rows.rows_affected.unwrap_or(0));
         match rows.last_insert_rowid {
@@ -262,13 +279,13 @@ impl Encoder<'_> {
                 self.put("\"");
             }
         }
-        self.statistics(rows, duration);
+        self.statistics(rows, rows_read, duration);
     }
 
     /// SQLite does not count the rows that it visits, so `rows_read` are those of the result.
-    pub fn statistics(&mut self, rows: &StepRows, duration: Duration) {
+    pub fn statistics(&mut self, rows: &StepRows, rows_read: u64, duration: Duration) {
         self.put(",\"rows_read\":");
-        write_u64(self.out, rows.rows.len() as u64);
+        write_u64(self.out, rows_read);
         self.put(",\"rows_written\":");
         write_u64(self.out, rows.rows_affected.unwrap_or(0));
         self.put(",\"query_duration_ms\":");

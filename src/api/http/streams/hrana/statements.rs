@@ -128,7 +128,7 @@ impl Encoder<'_> {
             self.check_size()?;
         }
         self.put("]");
-        self.statistics(rows, duration);
+        self.statistics(rows, rows.rows.len() as u64, duration);
         self.put("}}");
         Ok(())
     }

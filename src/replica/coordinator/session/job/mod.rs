@@ -246,6 +246,9 @@ impl Job {
     }
 
     fn push(&mut self, mut result: Option<StepResult>) {
+        if let (Some(spool), Some(result)) = (&mut self.session.spool, &mut result) {
+            spool.end_step(self.results.len(), result);
+        }
         if let Some(Ok(rows)) = &mut result {
             if self.ignores_rows {
                 *rows = StepRows::default();

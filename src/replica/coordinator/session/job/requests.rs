@@ -192,6 +192,8 @@ impl Job {
             }
             (Need::CommitOutcome, answer) => {
                 let result = self.only_result(answer).and_then(|_| self.earlier_commit());
+                self.session.state.defers_foreign_keys = false;
+                self.session.state.has_failed_commit = result.is_err();
                 self.push(Some(result));
             }
             (Need::Vacuum, answer) => {

@@ -49,7 +49,7 @@ impl Job {
                 self.push(None);
                 continue;
             }
-            match self.step(self.results.len()) {
+            match self.step_with_spool(self.results.len()) {
                 Ok(rows) => self.push(Some(Ok(rows))),
                 Err(Stop::Fails(error)) => self.push(Some(Err(error))),
                 Err(Stop::Needs(need)) => return Err(need),
@@ -143,6 +143,18 @@ impl Job {
         Ok(self.session.coordinator.replica.readable_node()?.readers().describe(sql)??)
     }
 
+    fn step_with_spool(&mut self, at: usize) -> Result<StepRows, Stop> {
+        // An older leader could not validate a read that is larger than a result.
+        let may_spool = self.session.spool.is_some()
+            && self.kinds[at] == Kind::Read
+            && (self.session.is_autocommit()
+                || self.session.level() >= command::FeatureLevel::SIXTH);
+        let Some(spool) = self.session.spool.take_if(|_| may_spool) else { return self.step(at) };
+        let (spool, result) = spool.taking_rows(|| self.step(at));
+        self.session.spool = Some(spool);
+        result
+    }
+
     fn step(&mut self, at: usize) -> Result<StepRows, Stop> {
         let kind = self.kinds[at].clone();
         let follows_failed_commit = std::mem::take(&mut self.session.state.has_failed_commit);
@@ -234,8 +246,14 @@ impl Job {
                 if self.steps.len() == 1 && self.options.idempotency_key.is_some() =>
             {
                 self.check_permitted(Operation::Execute)?;
-                self.require_level()?;
-                Err(Stop::Needs(Need::CommitOutcome))
+                match self.require_level() {
+                    Ok(()) => Err(Stop::Needs(Need::CommitOutcome)),
+                    // That says nothing about the COMMIT before this one.
+                    Err(Stop::Fails(error)) => {
+                        Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.message).into())
+                    }
+                    Err(need) => Err(need),
+                }
             }
             Kind::Control(control) => Err(no_transaction(&control).into()),
             Kind::Read if !depends_on_pragmas(&statement.sql, &self.session.state) => {

@@ -9,11 +9,11 @@
 //! are about a sixtieth of all. What a step writes depends only on the log.
 //!
 //! Chunks divide the hashes by content, so keys with similar hashes do not make one of them large.
-//! The rowid of a chunk is [`ROW_FIRST`] plus the last hash that it covers. Its value is the number
-//! of the next record when it was written, then its slots in ascending order (u64 each,
+//! The rowid of a chunk is the first of its store plus the last hash that it covers. Its value is
+//! the number of the next record when it was written, then its slots in ascending order (u64 each,
 //! little-endian).
 
-use super::{ROW_FIRST, unreadable};
+use super::unreadable;
 use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
@@ -22,8 +22,8 @@ use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
-/// The first rowid behind those of chunks.
-pub(super) const ROW_BEHIND: i64 = ROW_FIRST + (1 << 32);
+/// How many rowids belong to chunks.
+pub(super) const ROWS: i64 = 1 << 32;
 /// The sweep takes one step for so many new keys.
 pub(super) const STEP_KEYS: u64 = 128;
 /// Chunks that one step rewrites. More would cost more writes, fewer more memory.
@@ -59,6 +59,7 @@ pub(super) struct Sweep {
 }
 
 pub(super) struct HashIndex {
+    row_first: i64,
     select: PreparedStatement,
     insert: PreparedStatement,
     delete: PreparedStatement,
@@ -69,11 +70,13 @@ pub(super) struct HashIndex {
 }
 
 impl HashIndex {
-    pub fn prepare(connection: &Connection) -> Result<HashIndex, Fatal> {
+    pub fn prepare(connection: &Connection, row_first: i64) -> Result<HashIndex, Fatal> {
         let prepare = |sql: String| own_table::prepare(connection, &sql);
+        let behind = row_first + ROWS;
         Ok(HashIndex {
+            row_first,
             select: prepare(format!(
-                "SELECT id, value FROM {RESERVED_TABLE} WHERE id >= ?1 AND id < {ROW_BEHIND} ORDER BY id"
+                "SELECT id, value FROM {RESERVED_TABLE} WHERE id >= ?1 AND id < {behind} ORDER BY id"
             ))?,
             insert: own_table::prepare_put(connection)?,
             delete: prepare(format!("DELETE FROM {RESERVED_TABLE} WHERE id >= ?1 AND id <= ?2"))?,
@@ -93,7 +96,7 @@ impl HashIndex {
     ) -> Result<(), Fatal> {
         let failed = |error: SqliteError| Fatal::sqlite("reading the index of keys", &error);
         let mut read = || {
-            self.select.bind(1, row_of(hash)).map_err(failed)?;
+            self.select.bind(1, row_of(self.row_first, hash)).map_err(failed)?;
             for _ in 0..count {
                 if self.select.step().map_err(failed)? == Step::Done {
                     break;
@@ -102,7 +105,7 @@ impl HashIndex {
                 let ([written_at, slots @ ..], []) = self.select.column_bytes(1).as_chunks() else {
                     return Err(unreadable());
                 };
-                visit((row - ROW_FIRST) as u32, u64::from_le_bytes(*written_at), slots);
+                visit((row - self.row_first) as u32, u64::from_le_bytes(*written_at), slots);
             }
             Ok(())
         };
@@ -158,12 +161,20 @@ impl HashIndex {
         slots.sort();
         slots.dedup();
         sweep.slots += slots.len() as u64;
-        own_table::run_with(&mut self.delete, &[row_of(sweep.hash), row_of(last_hash)], DOING)?;
+        own_table::run_with(
+            &mut self.delete,
+            &[sweep.hash, last_hash].map(|hash| row_of(self.row_first, hash)),
+            DOING,
+        )?;
         for (hash, chunk) in divide(&slots, last_hash) {
             let mut value = Vec::with_capacity(8 + 8 * chunk.len());
             value.extend_from_slice(&kept.end.to_le_bytes());
             chunk.iter().for_each(|slot| value.extend_from_slice(&slot.to_le_bytes()));
-            own_table::run_with(&mut self.insert, &[row_of(hash), ValueRef::Blob(&value)], DOING)?;
+            own_table::run_with(
+                &mut self.insert,
+                &[row_of(self.row_first, hash), ValueRef::Blob(&value)],
+                DOING,
+            )?;
         }
         sweep.hash = last_hash.wrapping_add(1);
         Ok(())
@@ -186,8 +197,8 @@ impl HashIndex {
     }
 }
 
-fn row_of(hash: u32) -> ValueRef<'static> {
-    ValueRef::Integer(ROW_FIRST + i64::from(hash))
+fn row_of(row_first: i64, hash: u32) -> ValueRef<'static> {
+    ValueRef::Integer(row_first + i64::from(hash))
 }
 
 /// Divides sorted slots into chunks of about equal size, each with the last hash that it covers.
@@ -218,7 +229,8 @@ mod tests {
     fn close_and_equal_hashes_are_found_also_when_the_numbers_pass_32_bits() {
         let node = Node::new();
         let connection = node.writer.connection();
-        let (mut index, mut sweep) = (HashIndex::prepare(connection).unwrap(), Sweep::default());
+        let (mut index, mut sweep) =
+            (HashIndex::prepare(connection, super::super::ROW_FIRST).unwrap(), Sweep::default());
         let first = (1 << 32) - 10_000;
         let hash = |number: u64| match number % 20 {
             0 => 77,

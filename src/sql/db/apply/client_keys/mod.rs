@@ -1,12 +1,11 @@
 //! The ids that clients have chosen, from feature level 4 on: on disk, and found through an `index`
 //! on disk. `request_ids` uses this module and says how long they are kept.
 //!
-//! Applier thread only. Everything is part of the replicated state. Rows of the reserved table
-//! (integers little-endian):
-//! - [`ROW_STATE`] is the [`State`]: version u8, then its fields as u64. It is missing before the
-//!   first key.
-//! - The chunks of the index, from [`ROW_FIRST`] on.
-//! - One record for each key, numbered in log order from [`ROW_RECORD_FIRST`] on: 16 bytes of the
+//! Applier thread only. Everything is part of the replicated state. Each [`Store`] has these rows
+//! of the reserved table (integers little-endian):
+//! - The [`State`]: version u8, then its fields as u64. It is missing before the first key.
+//! - The chunks of the index.
+//! - Behind those, one record for each key, numbered in log order: 16 bytes of the
 //!   key's BLAKE3 hash, fingerprint u64, index u64, term u64, entry time i64, and the outcome until
 //!   the end, which is empty if it is not kept. The digest stands for the key, so that a long key
 //!   costs no more than a short one. From feature level 5 on, [`OWNER_FOLLOWS`] and a u64 that stands
@@ -22,8 +21,8 @@ pub use retention::KeyRetention;
 use crate::command::{Outcome, Repeat, RequestId, ValueRef};
 use crate::db::apply::observer::EntryEnd;
 use crate::db::apply::request_ids::{
-    CLIENT_IDS_KEPT_US, OUTCOME_BYTES_MAX, OUTCOMES_BYTES_MAX, SHORT_OUTCOME_BYTES_MAX,
-    TRIM_ROWS_MAX, has_lasted, repeat_of,
+    CLIENT_IDS_KEPT_US, OUTCOME_BYTES_MAX, OUTCOMES_BYTES_MAX, SHORT_LIVED_IDS_KEPT_US,
+    SHORT_OUTCOME_BYTES_MAX, TRIM_ROWS_MAX, has_lasted, is_far, repeat_of,
 };
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
@@ -34,11 +33,43 @@ use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
 use std::ops::Range;
 
-pub(super) const ROW_STATE: i64 = 11;
 /// The rows of this module begin here, and end where those of changes begin.
 pub(super) const ROW_FIRST: i64 = 1 << 52;
-/// Behind the index, so that records are usually appended to the table.
-const ROW_RECORD_FIRST: i64 = index::ROW_BEHIND;
+
+/// The keys of one lifetime. They expire in the order in which they came.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Store {
+    Daily,
+    /// From feature level 6 on. Only their time limits the number of these keys.
+    ShortLived,
+}
+
+impl Store {
+    pub fn state_row(self) -> i64 {
+        if self == Store::Daily { 11 } else { 15 }
+    }
+
+    fn first_row(self) -> i64 {
+        if self == Store::Daily { ROW_FIRST } else { 1 << 60 }
+    }
+
+    /// Records lie behind the index, so that they are usually appended to the table.
+    fn row_of(self, number: u64) -> i64 {
+        let number = i64::try_from(number).expect("there are fewer keys than entries");
+        self.first_row() + index::ROWS + number
+    }
+
+    fn has_expired(self, now: &EntryEnd<'_>, record: &KeyRecord<'_>) -> bool {
+        let has_lasted = |kept_us| has_lasted(now, record.entry.index, record.time_us, kept_us);
+        match self {
+            Store::Daily => has_lasted(CLIENT_IDS_KEPT_US),
+            // The clock of a new leader may be minutes ahead, just when clients repeat.
+            Store::ShortLived => {
+                has_lasted(SHORT_LIVED_IDS_KEPT_US) && is_far(now, record.entry.index)
+            }
+        }
+    }
+}
 
 const VERSION: u8 = 1;
 /// No outcome begins with this byte.
@@ -163,7 +194,7 @@ impl<'a> KeyRecord<'a> {
 }
 
 /// Reads records in order.
-struct Records(PreparedStatement);
+struct Records(PreparedStatement, Store);
 
 impl Records {
     /// Calls `visit` with each of these records and its number, as long as it returns true.
@@ -174,10 +205,10 @@ impl Records {
     ) -> Result<(), Fatal> {
         let failed = |error: SqliteError| Fatal::sqlite("reading the keys of clients", &error);
         let read = || {
-            self.0.bind(1, ValueRef::Integer(row_of(numbers.start))).map_err(failed)?;
+            self.0.bind(1, ValueRef::Integer(self.1.row_of(numbers.start))).map_err(failed)?;
             for number in numbers {
                 if self.0.step().map_err(failed)? == Step::Done
-                    || self.0.column_integer(0) != Some(row_of(number))
+                    || self.0.column_integer(0) != Some(self.1.row_of(number))
                 {
                     return Err(Fatal::new(format!("the record of key {number} is missing")));
                 }
@@ -195,6 +226,7 @@ impl Records {
 }
 
 pub(super) struct ClientKeys {
+    pub store: Store,
     /// The budget: the setting `-idempotency-keys-max` of the cluster.
     keys_max: u64,
     records: Records,
@@ -208,17 +240,19 @@ pub(super) struct ClientKeys {
 
 impl ClientKeys {
     /// Reads only the newest records: see `index`.
-    pub fn open(connection: &Connection, keys_max: u64) -> Result<ClientKeys, Fatal> {
+    pub fn open(connection: &Connection, store: Store, keys_max: u64) -> Result<ClientKeys, Fatal> {
         let prepare = |sql: String| own_table::prepare(connection, &sql);
-        let row = own_table::read_row(connection, ROW_STATE, "reading the keys of clients")?;
+        let row =
+            own_table::read_row(connection, store.state_row(), "reading the keys of clients")?;
         let state = match row {
             Some(bytes) => State::decode(&bytes).ok_or_else(unreadable)?,
             None => State::default(),
         };
-        let mut records = Records(prepare(format!(
-            "SELECT id, value FROM {RESERVED_TABLE} WHERE id >= ?1 ORDER BY id"
-        ))?);
-        let mut index = HashIndex::prepare(connection)?;
+        let mut records = Records(
+            prepare(format!("SELECT id, value FROM {RESERVED_TABLE} WHERE id >= ?1 ORDER BY id"))?,
+            store,
+        );
+        let mut index = HashIndex::prepare(connection, store.first_row())?;
         let first = index.complete_before(state.sweep)?.max(state.kept.start);
         records.read(first..state.kept.end, |number, record| {
             index.add(hash_of(&record.digest), number);
@@ -226,6 +260,7 @@ impl ClientKeys {
         })?;
         index.committed();
         Ok(ClientKeys {
+            store,
             keys_max,
             records,
             put: own_table::prepare_put(connection)?,
@@ -259,6 +294,9 @@ impl ClientKeys {
 
     /// The answer to a repeated request. `None`: its key is not kept.
     pub fn answer(&mut self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
+        if self.state.kept.is_empty() {
+            return Ok(None);
+        }
         let (digest, mut answer) = (digest_of(id), None);
         for number in self.index.find(hash_of(&digest), &self.state.kept)? {
             self.records.read(number..number + 1, |_, record| {
@@ -293,7 +331,12 @@ impl ClientKeys {
         let (digest, fingerprint, owner) = (digest_of(id), id.fingerprint, id.sender.owner);
         let record = KeyRecord { digest, fingerprint, entry, time_us, owner, outcome: &outcome };
         let (number, value) = (state.kept.end, record.encode());
-        own_table::write_row(&mut self.put, row_of(number), &value, "keeping the key of a client")?;
+        own_table::write_row(
+            &mut self.put,
+            self.store.row_of(number),
+            &value,
+            "keeping the key of a client",
+        )?;
         state.kept.end += 1;
         state.outcomes_bytes += outcome.len() as u64;
         state.long_outcomes_bytes += record.long_outcome_bytes();
@@ -307,12 +350,12 @@ impl ClientKeys {
     /// Removes the oldest keys inside the entry's transaction: those whose time is over, and those
     /// beyond the budget.
     pub fn trim(&mut self, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
-        let state = &mut self.state;
+        let (state, store) = (&mut self.state, self.store);
         let first = state.kept.start;
         let oldest = first..state.kept.end.min(first + TRIM_ROWS_MAX as u64);
         self.records.read(oldest, |_, record| {
-            if !has_lasted(entry, record.entry.index, record.time_us, CLIENT_IDS_KEPT_US) {
-                if state.count() <= self.keys_max {
+            if !store.has_expired(entry, &record) {
+                if store == Store::ShortLived || state.count() <= self.keys_max {
                     return Ok(false);
                 }
                 state.evicted += 1;
@@ -325,7 +368,8 @@ impl ClientKeys {
             Ok(true)
         })?;
         if state.kept.start > first {
-            let rows = [first, state.kept.start].map(|number| ValueRef::Integer(row_of(number)));
+            let rows =
+                [first, state.kept.start].map(|number| ValueRef::Integer(store.row_of(number)));
             own_table::run_with(&mut self.delete, &rows, "removing keys of clients")?;
         }
         // New keys drive the sweep. The index must shrink without them too.
@@ -341,7 +385,12 @@ impl ClientKeys {
             return Ok(());
         }
         let value = self.state.encode();
-        own_table::write_row(&mut self.put, ROW_STATE, &value, "counting the keys of clients")
+        own_table::write_row(
+            &mut self.put,
+            self.store.state_row(),
+            &value,
+            "counting the keys of clients",
+        )
     }
 
     pub fn committed(&mut self) {
@@ -353,10 +402,6 @@ impl ClientKeys {
         self.state = self.committed.clone();
         self.index.rolled_back();
     }
-}
-
-fn row_of(number: u64) -> i64 {
-    ROW_RECORD_FIRST + i64::try_from(number).expect("there are fewer keys than entries")
 }
 
 fn unreadable() -> Fatal {

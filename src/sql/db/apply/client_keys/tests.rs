@@ -90,7 +90,7 @@ fn a_retry_is_answered_after_more_keys_than_level_3_keeps() {
     assert!((1..keys).step_by(23).chain(keys - 6000..keys).all(|key| is_known(&mut node, key)));
     let retention = node.writer.key_retention();
     assert_eq!((retention.keys, retention.evicted), (keys, 0));
-    let reopened = ClientKeys::open(node.writer.connection(), keys).unwrap();
+    let reopened = ClientKeys::open(node.writer.connection(), Store::Daily, keys).unwrap();
     let read = reopened.index.waiting() as u64;
     assert!(read < keys / 50, "a start reads {read} records");
 }
@@ -247,4 +247,44 @@ fn keys_with_the_same_hash_are_told_apart() {
         let first = LogId { term: Term(1), index: Index(index) };
         assert_eq!(repeat(&mut node, keyed(key, TIME_US, insert())), Repeat::Of(first));
     }
+}
+
+#[test]
+fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
+    use crate::command::request_id::{MARK_SHORT, MARK_SHORT_AND_LATE};
+    let marked = |key: u64, mark: &[u8], time_us, action| {
+        let key = [format!("{key:036}").as_bytes(), mark].concat();
+        let request = Some(RequestId::from_client(&key, Index(0), &action).unwrap());
+        Command::decode(&Command { request, ..plain(time_us, action) }.encode()).unwrap()
+    };
+    let mut node = node_at(FeatureLevel::SIXTH);
+    let settings = Settings { keys_max: 1000, ..Settings::new(FeatureLevel::SIXTH, false) };
+    apply(&mut node, [plain(TIME_US, Action::Configure(settings))]);
+    add_keys(&mut node, 0..10, TIME_US);
+    apply(&mut node, [marked(10, MARK_SHORT, TIME_US, insert())]);
+    apply(&mut node, (11..3000).map(|key| marked(key, MARK_SHORT, TIME_US, Action::Barrier)));
+    let late =
+        |node: &mut Node, time_us| repeat(node, marked(10, MARK_SHORT_AND_LATE, time_us, insert()));
+
+    let almost_us = TIME_US + SHORT_LIVED_IDS_KEPT_US - 1;
+    pass(&mut node, SERVER_IDS_KEPT_ENTRIES as usize / 256, almost_us);
+    let mut node = node.restart();
+    assert!(matches!(late(&mut node, almost_us), Repeat::Of(_)));
+    assert!(is_known(&mut node, 2999), "it is the same key without its lifetime");
+    apply(&mut node, [marked(3000, MARK_SHORT, almost_us, Action::Barrier)]);
+
+    let now_us = TIME_US + HOUR_US;
+    pass(&mut node, 4, now_us);
+    let mut node = node.restart();
+    assert_eq!(late(&mut node, now_us), Repeat::Expired);
+    assert_eq!(node.integer("SELECT count(*) FROM t"), 1);
+    assert!((0..3000).all(|key| is_known(&mut node, key) == (key < 10)));
+    assert!(is_known(&mut node, 3000), "a clock that is ahead does not remove the newest");
+    let retention = node.writer.key_retention();
+    assert_eq!((retention.keys, retention.evicted, retention.is_full), (10, 0, false));
+    assert_eq!(repeat(&mut node, marked(3001, MARK_SHORT, now_us, insert())), Repeat::First);
+    let action = insert();
+    let request = Some(RequestId::from_client(b"daily", Index(1), &action).unwrap());
+    let dated = Command { request, ..plain(now_us, action) };
+    assert_eq!(repeat(&mut node, dated), Repeat::First, "no key of its kind has expired");
 }

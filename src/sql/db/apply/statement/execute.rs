@@ -18,7 +18,7 @@ use crate::db::policy::authorizer;
 use crate::db::policy::context::{self, Authority, AuthorityGuard, Changes};
 use crate::db::policy::functions::NO_ROWID;
 use crate::db::policy::random::Random;
-use crate::db::session;
+use crate::db::session::{self, spool};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
 use crate::db::tables::TableSet;
@@ -224,7 +224,8 @@ fn step_through(
     meta: &StatementInfo,
     hides_checks: bool,
 ) -> Result<Stepped, SqliteError> {
-    let mut collected = None;
+    let (mut collected, mut has_spooled) = (None, false);
+    let may_spool = || meta.readonly && spool::is_open();
     while statement.step_watched()? == Step::Row {
         let is_own_table = || statement.column_bytes(1) == authorizer::RESERVED_TABLE.as_bytes();
         if !scope.policy.answers_rows(meta) || meta.facts.lists_tables && is_own_table() {
@@ -239,12 +240,19 @@ fn step_through(
             if let ValueRef::Text(bytes) | ValueRef::Blob(bytes) = value {
                 scope.used.result_bytes += bytes.len();
             }
-            if scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX {
+            if scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX && !may_spool() {
                 return Ok(Stepped::TooLarge);
             }
             row.push(value.to_owned());
         }
         rows.push(row);
+        has_spooled |= scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX;
+        if has_spooled && !spool::hand_over(rows) {
+            return Ok(Stepped::TooLarge);
+        }
+    }
+    if has_spooled {
+        collected = spool::hash().map(|hash| vec![vec![hash; statement.column_count()]]);
     }
     let is_check = || hides_checks && meta.leading == Leading::Alter;
     let has_shape = statement.column_count() > 0 && !is_check() || scope.policy.is_read(meta);

@@ -1,13 +1,15 @@
 //! Hrana over HTTP: `/v2/pipeline`, `/v3/pipeline`, `/v3/cursor`, `/v1/execute` and `/v1/batch`.
 //! `POST /` is served like the last two.
 
+mod cursor;
 mod recovery;
 
 use super::decode::{self, Request};
 use super::encode::{Encoder, JSON, write_optional};
 use super::{Fault, Shape, Task, Texts, first_state};
 use crate::auth::Credentials;
-use crate::command::{Code, StepRows};
+use crate::command::request_id::commit_key;
+use crate::command::{Code, FeatureLevel, StepRows};
 use crate::coordinator::{Answer, Progress, RequestOptions, Session};
 use crate::http::engine::Response;
 use crate::http::reply;
@@ -16,7 +18,7 @@ use crate::http::streams::ticket::{Kind, Ticket};
 use crate::http::streams::{Asked, Back, Streams, relay, when_done};
 use crate::net::CallError;
 use crate::sys::random;
-use raft::Index;
+use cursor::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -80,6 +82,8 @@ struct Pipeline {
     results: Vec<u8>,
     /// The error of a request of version 1.
     fault: Option<Fault>,
+    /// The results of a cursor, if they are too large for `results`.
+    cursor: Option<Cursor>,
 }
 
 pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
@@ -115,11 +119,13 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
         tasks: 0,
         results: Vec::with_capacity(512),
         fault: None,
+        cursor: None,
     };
     drop(asked.body);
     let Some(request) = elsewhere else { return pipeline.open(requests, back) };
     relay::forward(streams, request, back, move |why, back| match why {
         relay::Unserved::Ended => pipeline.open(requests, back),
+        _ if pipeline.may_repeat_commit(&requests) => pipeline.inquire(requests, back),
         relay::Unserved::Failed(CallError::NotSent(why)) => {
             let text = format!("The stream has expired: its node cannot be reached ({why})");
             pipeline.continue_lost(requests, text, back);
@@ -179,6 +185,9 @@ impl Pipeline {
                 Ok(actions) => self.start(session, actions, back),
                 Err(fault) => back.send(fault.response(400)),
             },
+            Err(Refusal::Gone | Refusal::Used) if self.may_repeat_commit(&requests) => {
+                self.inquire(requests, back);
+            }
             Err(Refusal::Gone) => {
                 let text = "The stream has expired due to inactivity, or its node has restarted";
                 self.continue_lost(requests, text.to_owned(), back);
@@ -190,6 +199,16 @@ impl Pipeline {
 
     fn start(mut self, mut session: Session, actions: Vec<Action>, back: Back) {
         session.keep_alive();
+        if let Some(ticket) = self.ticket.filter(|ticket| ticket.has_own_verdict)
+            && let Some(key) = &mut self.options.idempotency_key
+            && recovery::only_commits(&actions)
+        {
+            *key = commit_key(key, &ticket.commit_name());
+        }
+        // An answer travels between nodes in one piece.
+        if self.form == Form::Cursor && matches!(back, Back::Client(..)) {
+            session.spool_rows();
+        }
         self.actions = actions.into_iter();
         self.advance(Some(session), back);
     }
@@ -214,12 +233,12 @@ impl Pipeline {
                 Action::Task(task) => {
                     match task.start(session, self.next_options()) {
                         (shape, Progress::Done(mut session, answer)) => {
-                            self.record_answer(shape, answer, &session.take_durations());
+                            self.record_run(shape, answer, &mut session);
                             stream = Some(session);
                         }
                         (shape, waits) => {
                             return when_done(waits, back, move |mut session, answer, back| {
-                                self.record_answer(shape, answer, &session.take_durations());
+                                self.record_run(shape, answer, &mut session);
                                 self.advance(Some(session), back);
                             });
                         }
@@ -260,6 +279,16 @@ impl Pipeline {
         self.record(|encoder| kind.map(|kind| encoder.plain(kind)));
     }
 
+    fn record_run(&mut self, shape: Shape, answer: Answer, session: &mut Session) {
+        let durations = session.take_durations();
+        match (session.take_spool(), answer) {
+            (Some(spool), Answer::Steps { results, .. }) => {
+                self.cursor = Some(Cursor::new(results, durations, spool));
+            }
+            (_, answer) => self.record_answer(shape, answer, &durations),
+        }
+    }
+
     fn record_answer(&mut self, shape: Shape, answer: Answer, durations: &[Duration]) {
         if self.form == Form::Pipeline {
             return self.record(|encoder| encoder.response(shape, answer, durations));
@@ -293,9 +322,11 @@ impl Pipeline {
         }
         let (form, results) = (self.form, std::mem::take(&mut self.results));
         let stream = stream.filter(|_| !matches!(form, Form::Single(_)));
-        match stream.map(|session| self.keep(session)).transpose() {
-            Ok(baton) => form.envelope(baton.as_deref(), &results),
-            Err(fault) => fault.response(503),
+        let cursor = self.cursor.take();
+        match (stream.map(|session| self.keep(session)).transpose(), cursor) {
+            (Ok(baton), None) => form.envelope(baton.as_deref(), &results),
+            (Ok(baton), Some(cursor)) => cursor.behind(form.envelope(baton.as_deref(), &results)),
+            (Err(fault), _) => fault.response(503),
         }
     }
 
@@ -317,7 +348,10 @@ impl Pipeline {
         };
         let kind = if is_free { Kind::Free } else { Kind::Held };
         let (holder, state) = (self.streams.own, session.state());
-        let (began_after, has_own_verdict) = (Index(0), false);
+        // Older nodes cannot read such a baton.
+        let has_own_verdict = !session.is_autocommit() && session.level() >= FeatureLevel::SIXTH;
+        let applied = has_own_verdict.then(|| self.streams.coordinator.replica.applied_index());
+        let began_after = applied.unwrap_or_default();
         let ticket = Ticket { kind, holder, id, sequence, state, began_after, has_own_verdict };
         if !is_free {
             let stream = Stream { session, texts: self.texts };

@@ -1,17 +1,46 @@
 //! How a client goes on with a baton that no longer gives its stream.
 
 use super::{Action, Pipeline, actions, refused};
+use crate::command::request_id::commit_key;
 use crate::command::{Description, Step};
 use crate::coordinator::Answer;
+use crate::db::session::kind::{self, Control};
 use crate::db::tokens::Tokens;
 use crate::http::engine::Response;
-use crate::http::streams::Back;
 use crate::http::streams::hrana::decode::{Order, Request};
 use crate::http::streams::hrana::{Fault, Shape, Task, first_state};
 use crate::http::streams::registry::Refusal;
 use crate::http::streams::ticket::{Kind, Ticket};
+use crate::http::streams::{Back, without_own_part};
 
 impl Pipeline {
+    /// Whether the requests are a lone COMMIT with a key, of a transaction that may have been open.
+    pub(super) fn may_repeat_commit(&self, requests: &[Request]) -> bool {
+        let [Request::Order(Order::Run(_, batch)), rest @ ..] = requests else { return false };
+        self.options.idempotency_key.is_some()
+            && self.ticket.is_some_and(|ticket| ticket.kind == Kind::Held)
+            && is_commit(&batch.steps)
+            && rest.iter().all(|it| matches!(it, Request::GetAutocommit | Request::Close))
+    }
+
+    /// Asks the log what has become of that COMMIT. If it is not there, it never will be.
+    pub(super) fn inquire(mut self, requests: Vec<Request>, back: Back) {
+        let actions = match actions(requests, &mut self.texts) {
+            Ok(actions) => actions,
+            Err(fault) => return back.send(fault.response(400)),
+        };
+        let ticket = self.ticket.take().expect("the caller has checked");
+        // A COMMIT that has failed may have left the transaction open.
+        self.streams.registry.abandon(&ticket, &self.caller);
+        let mut session = self.streams.session(ticket.state);
+        if let Some(key) = self.options.idempotency_key.as_mut().filter(|_| ticket.has_own_verdict)
+        {
+            *key = commit_key(&without_own_part(key), &ticket.commit_name());
+            session = session.asking_since(ticket.began_after);
+        }
+        self.start(session, actions, back);
+    }
+
     /// A client that has missed a response has only the baton that it has used, and some drivers go
     /// on with it. They get a new stream through requests that are harmless if they are repeated,
     /// and through a script outside of a transaction, before which they send no such request.
@@ -71,6 +100,16 @@ impl Pipeline {
         let session = self.streams.session(state);
         self.start(session, actions, back);
     }
+}
+
+/// Whether the actions run nothing but a COMMIT.
+pub(super) fn only_commits(actions: &[Action]) -> bool {
+    let [Action::Task(Task::Run(_, steps)), rest @ ..] = actions else { return false };
+    is_commit(steps) && rest.iter().all(|it| matches!(it, Action::GetAutocommit | Action::Close))
+}
+
+fn is_commit(steps: &[Step]) -> bool {
+    matches!(steps, [step] if kind::Kind::of(&step.statement.sql) == kind::Kind::Control(Control::Commit))
 }
 
 /// Whether the actions are what libSQL's Rust driver sends before a statement: its description, or
