@@ -11,7 +11,7 @@
 //! | `spill` | the memory budget of those transactions, and the file to which they spill |
 //! | [`changes`] | reads the list of what has changed |
 //! | `policy` | what clients' SQL may do, and what keeps its results equal on all nodes |
-//! | `builtins` | SQL functions that SQLite lacks: vectors, `REGEXP`, `uuid4`, `sha256`, `median` |
+//! | `builtins` | SQL functions that SQLite lacks: vectors, `REGEXP`, time zones, hashes, statistics |
 //! | [`extensions`] | shared libraries that extend SQLite |
 //! | `own_table` | the reserved table: the applied entry, and how the table is hidden from clients |
 //! | [`backup`], [`load`] | the database as a file for clients, out and in |

@@ -40,9 +40,11 @@ fn an_extension_keeps_its_names_without_a_flag() {
     let flag = format!("-extensions-path={}", library.display());
     let node = Node::start(&dir.path().join("data"), &[&flag]);
     execute_until_done(&node, "CREATE TABLE IF NOT EXISTS t AS SELECT edition() x");
-    let theirs = "SELECT 'a' REGEXP 'b', median(1), vector_distance_cos(1, 2)";
-    assert_eq!(read(&node, theirs)["values"], json!([[7, 7, 7]]));
-    assert_eq!(node.rows(theirs), [[7, 7, 7]]);
+    let theirs =
+        "SELECT 'a' REGEXP 'b', median(1), vector_distance_cos(1, 2), reverse('ab'), var_pop(1)";
+    assert_eq!(read(&node, theirs)["values"], json!([[7, 7, 7, 7, 7]]));
+    assert_eq!(node.rows(theirs), [[7, 7, 7, 7, 7]]);
+    assert_eq!(node.number("SELECT bit_or(5)"), 5);
     assert_eq!(read(&node, "SELECT sha256('a'), uuid4()")["values"], json!([[7, 7]]));
     assert_eq!(read(&node, "SELECT vector('[1]')")["error"], "no such function: vector");
 

@@ -105,6 +105,8 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
     sqlite3_create_function(db, "regexp", 2, same, 0, edition, 0, 0);
     sqlite3_create_function(db, "median", -1, same, 0, edition, 0, 0);
     sqlite3_create_function(db, "vector_distance_cos", 2, same, 0, edition, 0, 0);
+    sqlite3_create_function(db, "reverse", -1, same, 0, edition, 0, 0);
+    sqlite3_create_function(db, "var_pop", 1, same, 0, edition, 0, 0);
     sqlite3_create_function(db, "sha256", 1, SQLITE_UTF8, 0, edition, 0, 0);
     sqlite3_create_function(db, "uuid4", 0, SQLITE_UTF8, 0, edition, 0, 0);
 #endif

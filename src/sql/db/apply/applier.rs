@@ -99,7 +99,13 @@ impl ExtensionsInUse {
         let extensions = &in_force.extensions;
         let refused = add_for_writes(connection, extensions).map_err(failed)?;
         let has_vectors = rules.has_builtins
-            && builtins::add_for_writes(connection, extensions, &refused).map_err(failed)?;
+            && builtins::add_for_writes(
+                connection,
+                extensions,
+                &refused,
+                rules.has_second_builtins,
+            )
+            .map_err(failed)?;
         Ok(ExtensionsInUse { in_force, refused, has_vectors })
     }
 }

@@ -54,6 +54,8 @@ pub(crate) struct Rules {
     pub digests_values: bool,
     /// Each transaction behaves as on a new connection (`schema`).
     pub resets_connection: bool,
+    /// Writes may call the second set of `builtins`.
+    pub has_second_builtins: bool,
     /// FTS5's `secure-delete` does not corrupt the index.
     pub corrects_secure_delete: bool,
     /// A large transaction commits only when the leader has found room for it (`large`).
@@ -92,6 +94,7 @@ impl Rules {
             explains_savepoint_limit: fifth,
             digests_values: sixth,
             resets_connection: sixth && !mutant!("connection_remembers"),
+            has_second_builtins: sixth,
             corrects_secure_delete: sixth,
             asks_for_room: sixth,
             explains_alterations: sixth,

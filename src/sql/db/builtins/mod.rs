@@ -1,16 +1,21 @@
 //! SQL functions that applications expect and that SQLite lacks. Any thread.
 //!
-//! Reads always have them. Writes have them from feature level 4 on, because an older entry that
-//! called one has failed and must fail again. From then on their results, their errors and what
-//! they charge (`policy::work`, `memory::Held`) are part of the state machine.
+//! Reads always have them. Writes have the first set from feature level 4 on, and the second from
+//! level 6 on, because an older entry that called one has failed and must fail again. From then on
+//! their results, their errors and what they charge (`policy::work`, `memory::Held`) are part of
+//! the state machine.
 //!
 //! A name that an extension defines stays the extension's, for every number of arguments.
 
+mod aggregates;
 mod automaton;
 mod median;
 mod regexp;
 #[cfg(test)]
 mod tests;
+mod text;
+mod time;
+mod variance;
 mod vector;
 pub(super) mod vector_index;
 
@@ -19,7 +24,9 @@ use crate::db::policy::{context, work};
 use crate::db::sqlite::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
 use crate::sys::random;
 use crate::tls::digest;
+use aggregates::{AND, AnyValue, Bits, OR, XOR};
 use std::ffi::CStr;
+use variance::Variance;
 
 /// Name, number of arguments (-1: any), and code.
 type Scalar = (&'static CStr, i32, ScalarFunction);
@@ -36,6 +43,27 @@ const OF_VECTORS: [Scalar; 6] = [
     (c"libsql_vector_idx", -1, |call| call.run(vector_index::key)),
 ];
 
+const SECOND_SCALARS: [Scalar; 5] = [
+    (c"convert_zone", 3, |call| call.run(time::convert_zone)),
+    (c"time_add", 2, |call| call.run(time::add)),
+    (c"time_diff", 2, |call| call.run(time::difference)),
+    (c"digest", 2, |call| call.run(text::digest)),
+    (c"reverse", 1, |call| call.run(text::reverse)),
+];
+
+type Create = fn(&Connection, &CStr) -> Result<(), SqliteError>;
+
+const SECOND_AGGREGATES: [(&CStr, Create); 8] = [
+    (c"var_pop", Connection::create_aggregate::<Variance<false, false>>),
+    (c"var_samp", Connection::create_aggregate::<Variance<true, false>>),
+    (c"stddev_pop", Connection::create_aggregate::<Variance<false, true>>),
+    (c"stddev_samp", Connection::create_aggregate::<Variance<true, true>>),
+    (c"bit_and", Connection::create_aggregate::<Bits<AND>>),
+    (c"bit_or", Connection::create_aggregate::<Bits<OR>>),
+    (c"bit_xor", Connection::create_aggregate::<Bits<XOR>>),
+    (c"any_value", Connection::create_aggregate::<AnyValue>),
+];
+
 const HASHED_BYTES_PER_STEP: usize = 8;
 
 /// Adds the functions to a connection that only reads, and that has its extensions.
@@ -47,7 +75,7 @@ pub(super) fn add_for_reads(
         Ok(bytes) => call.return_text(&uuid(bytes)),
         Err(error) => call.return_error(&SqliteError::in_sql(&format!("uuid4: {error}"))),
     };
-    add(connection, &names_in_use(connection, extensions)?, uuid4).map(drop)
+    add(connection, &names_in_use(connection, extensions)?, true, uuid4).map(drop)
 }
 
 /// The same for a connection that writes. `refused` are the names of extensions that writes may not
@@ -56,11 +84,12 @@ pub(super) fn add_for_writes(
     connection: &Connection,
     extensions: &Extensions,
     refused: &[String],
+    has_second_set: bool,
 ) -> Result<bool, SqliteError> {
     let mut taken = names_in_use(connection, extensions)?;
     // Ours must not answer in writes where the extension answers in reads, unless both are random.
     taken.extend(refused.iter().filter(|name| *name != "uuid4").cloned());
-    add(connection, &taken, |call| {
+    add(connection, &taken, has_second_set, |call| {
         let mut bytes = [0; 16];
         context::with(|c| c.random.borrow_mut().fill(&mut bytes));
         call.return_text(&uuid(bytes));
@@ -83,6 +112,7 @@ fn names_in_use(
 fn add(
     connection: &Connection,
     taken: &[String],
+    has_second_set: bool,
     uuid4: ScalarFunction,
 ) -> Result<bool, SqliteError> {
     let is_free =
@@ -96,6 +126,11 @@ fn add(
     }
     if is_free(c"median") {
         connection.create_aggregate::<median::Median>(c"median")?;
+    }
+    if has_second_set {
+        SECOND_SCALARS.iter().filter(|(name, ..)| is_free(name)).try_for_each(create)?;
+        let mut aggregates = SECOND_AGGREGATES.iter().filter(|(name, _)| is_free(name));
+        aggregates.try_for_each(|(name, create)| create(connection, name))?;
     }
     // All or none, because an extension may store its vectors in another layout.
     let has_vectors =

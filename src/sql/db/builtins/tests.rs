@@ -1,6 +1,9 @@
 //! The built-in functions in the log. `tests/outside/vectors` compares them with libSQL.
 
+mod second_set;
+
 use super::vector::{Component, cosine, euclidean};
+use super::{SECOND_AGGREGATES, SECOND_SCALARS};
 use crate::command::{Action, FeatureLevel, Request, SessionState, Settings, Statement};
 use crate::db::policy::callable::BUILT_IN;
 use crate::db::policy::random::Random;
@@ -56,12 +59,16 @@ const POINTS: [&str; 4] = [
 ];
 
 #[test]
-fn the_authorizer_knows_every_name() {
+fn the_authorizer_knows_every_name_of_the_first_set() {
     let connection = Connection::open(Path::new(":memory:"), Access::ReadWrite, None).unwrap();
     let before = connection.functions().unwrap();
     extensions::add_for_reads(&connection, &Default::default()).unwrap();
     let mut added = connection.functions().unwrap();
     added.retain(|function| !before.contains(function));
+    let second = (SECOND_SCALARS.map(|it| it.0), SECOND_AGGREGATES.map(|it| it.0));
+    added.retain(|function| {
+        !second.0.iter().chain(&second.1).any(|name| name.to_bytes() == function.name.as_bytes())
+    });
     added.sort();
     assert_eq!(added.iter().map(|function| &*function.name).collect::<Vec<_>>(), BUILT_IN);
 }

@@ -150,7 +150,7 @@ fn recreate(
     limits::set_all(&empty, 0);
     empty.harden(false)?;
     let refused = extensions::add_for_writes(&empty, extensions)?;
-    builtins::add_for_writes(&empty, extensions, &refused)?;
+    builtins::add_for_writes(&empty, extensions, &refused, true)?;
     functions::install(&empty)?;
     empty.set_authorizer(authorizer::authorize_write);
     let mut ordered: Vec<_> = objects.iter().collect();

@@ -80,6 +80,17 @@ impl Arguments<'_> {
     }
 
     pub(crate) fn return_text(&self, text: &str) {
+        self.return_value(ValueRef::Text(text.as_bytes()));
+    }
+
+    pub(crate) fn return_value(&self, value: ValueRef<'_>) {
+        let text = match value {
+            ValueRef::Null => return,
+            ValueRef::Integer(value) => return self.return_integer(value),
+            ValueRef::Real(value) => return self.return_real(value),
+            ValueRef::Blob(bytes) => return self.return_blob(bytes),
+            ValueRef::Text(text) => text,
+        };
         let Ok(length) = c_int::try_from(text.len()) else { return self.return_too_big() };
         // SAFETY: as above; SQLite copies the text.
         unsafe {
