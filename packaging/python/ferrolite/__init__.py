@@ -1,0 +1,43 @@
+"""A DB-API 2.0 driver for Ferrolite, shaped like `sqlite3`, whose exceptions, adapters and converters it shares."""
+from datetime import datetime as Timestamp
+from sqlite3 import (
+    PARSE_COLNAMES,
+    PARSE_DECLTYPES,
+    Binary,
+    DatabaseError,
+    DataError,
+    Date,
+    DateFromTicks,
+    Error,
+    IntegrityError,
+    InterfaceError,
+    InternalError,
+    NotSupportedError,
+    OperationalError,
+    ProgrammingError,
+    Time,
+    TimeFromTicks,
+    TimestampFromTicks,
+    Warning,
+    register_adapter,
+    register_converter,
+)
+
+from ._connection import Connection, Cursor, Row
+from ._errors import OutcomeUnknownError, TransactionLostError
+
+__all__ = [
+    "PARSE_COLNAMES", "PARSE_DECLTYPES", "Binary", "Connection", "Cursor", "DataError", "DatabaseError", "Date", "DateFromTicks", "Error",
+    "IntegrityError", "InterfaceError", "InternalError", "NotSupportedError", "OperationalError", "OutcomeUnknownError", "ProgrammingError",
+    "Row", "Time", "TimeFromTicks", "Timestamp", "TimestampFromTicks", "TransactionLostError", "Warning", "apilevel", "connect",
+    "paramstyle", "register_adapter", "register_converter", "sqlite_version", "sqlite_version_info", "threadsafety",
+]
+
+apilevel = "2.0"
+paramstyle = "qmark"
+threadsafety = 2
+# Every server has at least this. `Connection.server_version()` asks for its own.
+sqlite_version_info = (3, 47, 0)
+sqlite_version = ".".join(map(str, sqlite_version_info))
+
+connect = Connection

@@ -1,0 +1,37 @@
+"""The errors of the server as exceptions of `sqlite3`."""
+import sqlite3
+from typing import Any
+
+
+class TransactionLostError(sqlite3.OperationalError):
+    """Nothing of the transaction is stored, because of a conflict, a failover or a limit. Roll back, and run it again."""
+
+
+class OutcomeUnknownError(sqlite3.OperationalError):
+    """A write or a COMMIT may have been applied, and the cluster did not tell in time."""
+
+
+CLASSES: dict[str, type[sqlite3.Error]] = {
+    "SQLITE_CONSTRAINT": sqlite3.IntegrityError,
+    "SQLITE_MISMATCH": sqlite3.IntegrityError,
+    "SQLITE_TOOBIG": sqlite3.DataError,
+    "SQLITE_INTERNAL": sqlite3.InternalError,
+    "SQLITE_CORRUPT": sqlite3.DatabaseError,
+    "SQLITE_AUTH": sqlite3.DatabaseError,
+    "SQLITE_MISUSE": sqlite3.InterfaceError,
+    "SQLITE_RANGE": sqlite3.InterfaceError,
+    "ARGS_INVALID": sqlite3.ProgrammingError,
+    "SQL_MANY_STATEMENTS": sqlite3.ProgrammingError,
+    "SQLITE_BUSY": TransactionLostError,
+    "TRANSACTION_TIMEOUT": TransactionLostError,
+    "OUTCOME_UNKNOWN": OutcomeUnknownError,
+}
+
+
+def exception(error: dict[str, Any], kind: type[sqlite3.Error] | None = None) -> sqlite3.Error:
+    """Converts an error of Hrana."""
+    code = error.get("code", "")
+    made = (kind or CLASSES.get(code, sqlite3.OperationalError))(error["message"].removeprefix("SQLite error: "))
+    made.sqlite_errorname = error.get("extended_code", code)
+    made.sqlite_errorcode = getattr(sqlite3, made.sqlite_errorname, sqlite3.SQLITE_ERROR)
+    return made

@@ -1,0 +1,106 @@
+"""Statements and values in the JSON of Hrana. Requests are built as text, because `json` cannot write an infinite float for it."""
+import base64
+import functools
+import math
+import re
+import sqlite3
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from json.encoder import encode_basestring
+from typing import Any
+
+Parameters = Sequence[Any] | Mapping[str, Any]
+Converter = Callable[[bytes], Any]
+
+WRITES = {"INSERT", "UPDATE", "DELETE", "REPLACE"}
+READS = {"SELECT", "VALUES"}
+TOKEN = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[:@$]?\w[\w$]*|[^\s;])""", re.DOTALL)
+BEGIN = re.compile(r"\s*BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE|CONCURRENT|READONLY))?(\s+TRANSACTION)?[\s;]*", re.IGNORECASE)
+END = re.compile(r"(COMMIT|END|ROLLBACK)( TRANSACTION( \S+)?)?")
+NULL = '{"type":"null"}'
+
+
+def tokens(sql: str) -> Iterator[str]:
+    return (match[1] for match in TOKEN.finditer(sql) if match[1])
+
+
+def verb(sql: str) -> str:
+    """What the statement does, in capitals. It is COMMIT or ROLLBACK only if it ends the transaction, and empty without a statement."""
+    words = map(str.upper, tokens(sql))
+    first = next(words, "")
+    if first in ("COMMIT", "END", "ROLLBACK"):
+        whole = " ".join([first, *words])
+        return whole if not END.fullmatch(whole) else "ROLLBACK" if first == "ROLLBACK" else "COMMIT"
+    if first == "WITH":
+        depth, last = 0, ""
+        for word in words:
+            if depth == 0 and last == ")" and (word in READS or word in WRITES):
+                return word
+            depth, last = depth + (word == "(") - (word == ")"), word
+    return first
+
+
+@functools.lru_cache(maxsize=128)
+def names(sql: str) -> frozenset[str]:
+    return frozenset(token for token in tokens(sql) if token[0] in ":@$" and len(token) > 1)
+
+
+def statement(sql: str, parameters: Parameters = ()) -> str:
+    if isinstance(parameters, Mapping):
+        try:
+            # Sorted, because a repeated write must be the same request.
+            named = [f'{{"name":"{name}","value":{encode(parameters[name[1:]])}}}' for name in sorted(names(sql))]
+        except KeyError as missing:
+            raise sqlite3.ProgrammingError(f"You did not supply a value for binding parameter :{missing.args[0]}.") from None
+        return f'{{"sql":{encode_basestring(sql)},"named_args":[{",".join(named)}]}}'
+    if not hasattr(parameters, "__getitem__"):
+        raise sqlite3.ProgrammingError("parameters are of unsupported type")
+    return f'{{"sql":{encode_basestring(sql)},"args":[{",".join(map(encode, parameters))}]}}'
+
+
+def adapt(value: Any) -> Any:
+    return sqlite3.adapt(value, sqlite3.PrepareProtocol, value)
+
+
+def encode(value: Any) -> str:
+    if type(value) not in (str, int) or (type(value), sqlite3.PrepareProtocol) in sqlite3.adapters:
+        value = adapt(value)
+    if isinstance(value, str):
+        return f'{{"type":"text","value":{encode_basestring(value)}}}'
+    if isinstance(value, int):
+        if not -(1 << 63) <= value < 1 << 63:
+            raise OverflowError("Python int too large to convert to SQLite INTEGER")
+        return f'{{"type":"integer","value":"{int.__repr__(value)}"}}'
+    if value is None:
+        return NULL
+    if isinstance(value, float):
+        return NULL if math.isnan(value) else f'{{"type":"float","value":{float.__repr__(value).replace("inf", "1e999")}}}'
+    try:
+        blob = bytes(memoryview(value))
+    except TypeError:
+        raise sqlite3.ProgrammingError(f"Error binding parameter: type '{type(value).__name__}' is not supported") from None
+    return f'{{"type":"blob","base64":"{base64.b64encode(blob).decode()}"}}'
+
+
+def decode(rows: list[list[dict[str, Any]]], converters: Sequence[tuple[int, Converter]] = ()) -> list[tuple[Any, ...]]:
+    # No function is called for a value, because this loop takes most of the time of a large result.
+    decoded = [
+        [int(it["value"]) if (kind := it["type"]) == "integer" else base64.b64decode(it["base64"] + "==") if kind == "blob" else it.get("value")
+         for it in row]
+        for row in rows
+    ]
+    for at, convert in converters:
+        for row in decoded:
+            if (value := row[at]) is not None:
+                row[at] = convert(value if isinstance(value, bytes) else str(value).encode())
+    return list(map(tuple, decoded))
+
+
+def column(described: dict[str, Any], detect_types: int) -> tuple[str, Converter | None]:
+    """The name of a column and its converter, by the rules of `sqlite3`."""
+    name, converter = described["name"], None
+    if detect_types & sqlite3.PARSE_COLNAMES and "[" in name:
+        name, _, rest = name.partition("[")
+        name, converter = name.removesuffix(" "), sqlite3.converters.get(rest.partition("]")[0].upper())
+    if detect_types & sqlite3.PARSE_DECLTYPES and not converter and (declared := described["decltype"]):
+        converter = sqlite3.converters.get(declared.partition("(")[0].partition(" ")[0].upper())
+    return name, converter

@@ -1,0 +1,115 @@
+"""Connections and cursors."""
+import inspect
+import itertools
+from collections.abc import Iterable, Mapping
+from typing import Any, Self
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db.backends.sqlite3 import base, features, operations
+from django.utils.asyncio import async_unsafe
+
+import ferrolite
+
+from .client import DatabaseClient
+from .creation import DatabaseCreation
+from .features import DatabaseFeatures
+from .operations import DatabaseOperations
+
+OPTIONS = inspect.signature(ferrolite.Connection).parameters.keys() - {"nodes"}
+
+
+class CursorWrapper(ferrolite.Cursor):
+    """Takes Django's placeholders, `%s` and `%(name)s`."""
+
+    def execute(self, sql: str, params: Any = None, /) -> Self:
+        return super().execute(sql) if params is None else super().execute(converted(sql, params), params)
+
+    def executemany(self, sql: str, param_list: Iterable[Any], /) -> Self:
+        rest = iter(param_list)
+        first = list(itertools.islice(rest, 1))
+        return super().executemany(converted(sql, first[0] if first else ()), itertools.chain(first, rest))
+
+
+def converted(sql: str, params: Any) -> str:
+    if isinstance(params, Mapping):
+        return sql % {name: f":{name}" for name in params}
+    return base.FORMAT_QMARK_REGEX.sub("?", sql).replace("%%", "%")
+
+
+class ByKind:
+    """An attribute that is Django's own while the database is in memory. A test run changes that after the connection is made."""
+
+    def __init__(self, of_django: type) -> None:
+        self.of_django = of_django
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self.names = (f"_{name}_of_cluster", f"_{name}_in_memory")
+
+    def __get__(self, connection: "DatabaseWrapper | None", owner: type) -> Any:
+        if connection is None:
+            return self
+        name = self.names[connection.is_in_memory_db()]
+        if name not in connection.__dict__:
+            connection.__dict__[name] = self.of_django(connection)
+        return connection.__dict__[name]
+
+    def __set__(self, connection: "DatabaseWrapper", value: Any) -> None:
+        is_first = self.names[0] not in connection.__dict__
+        connection.__dict__[self.names[not is_first and connection.is_in_memory_db()]] = value
+
+
+class DatabaseWrapper(base.DatabaseWrapper):
+    display_name = "Ferrolite"
+    client_class: Any = DatabaseClient
+    creation_class = DatabaseCreation
+    features_class = DatabaseFeatures
+    ops_class = DatabaseOperations
+    features: Any = ByKind(features.DatabaseFeatures)
+    ops: Any = ByKind(operations.DatabaseOperations)
+    init_commands: list[str]
+
+    def get_connection_params(self) -> dict[str, Any]:
+        params = super().get_connection_params()
+        options = self.settings_dict["OPTIONS"]
+        if "transaction_mode" not in options:
+            # Django does not retry a transaction that has conflicted. This also stands in for `select_for_update`.
+            self.transaction_mode = "IMMEDIATE"
+        if self.is_in_memory_db():
+            return {name: value for name, value in params.items() if name not in OPTIONS - {"timeout", "detect_types", "isolation_level"}}
+        if unknown := options.keys() - OPTIONS - {"transaction_mode", "init_command", "check_same_thread"}:
+            raise ImproperlyConfigured(f"settings.DATABASES[{self.alias!r}]['OPTIONS'] has the unknown option {min(unknown)!r}.")
+        given = {"nodes": str(params["database"]), "user": self.settings_dict["USER"], "password": self.settings_dict["PASSWORD"]}
+        return given | {name: value for name, value in params.items() if name in OPTIONS}
+
+    @async_unsafe
+    def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
+        if self.is_in_memory_db():
+            return super().get_new_connection(conn_params)
+        try:
+            connection = ferrolite.connect(**conn_params)
+        except (ferrolite.InterfaceError, ValueError) as error:
+            raise ImproperlyConfigured(f"settings.DATABASES[{self.alias!r}]: {error}") from None
+        # The server enforces foreign keys by default, so that connecting takes no request.
+        for command in self.init_commands:
+            connection.execute(command)
+        return connection
+
+    def get_database_version(self) -> Any:
+        if self.is_in_memory_db():
+            return super().get_database_version()
+        self.ensure_connection()
+        with self.wrap_database_errors:
+            return self.connection.server_version()
+
+    def create_cursor(self, name: str | None = None) -> Any:
+        return super().create_cursor(name) if self.is_in_memory_db() else self.connection.cursor(CursorWrapper)
+
+    def chunked_cursor(self) -> Any:
+        cursor = self.cursor()
+        if not self.is_in_memory_db():
+            cursor.cursor.stream = True
+        return cursor
+
+    def _set_autocommit(self, autocommit: bool) -> None:
+        with self.wrap_database_errors:
+            self.connection.isolation_level = None if autocommit else self.transaction_mode or ""

@@ -1,0 +1,94 @@
+"""The SQLAlchemy dialect `sqlite+ferrolite://USER:PASSWORD@HOST:PORT?host=HOST:PORT&tls=true`.
+
+A transaction begins with the write lock, at its first write, savepoint or `with_for_update()`. Earlier reads stay outside of it, as with
+`sqlite3`. If it began sooner, a session that only reads would block all writers.
+"""
+from collections.abc import Callable
+from typing import Any
+
+from sqlalchemy import exc, pool, util
+from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteExecutionContext
+from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
+from sqlalchemy.engine import URL, Connection
+
+import ferrolite
+
+OPTIONS: dict[str, Callable[[str], object]] = {
+    "timeout": float, "level": str, "isolation_level": str, "detect_types": int, "ca_file": str, "cert_file": str, "key_file": str,
+}
+
+
+def begin(connection: Any) -> None:
+    if connection.isolation_level is not None and not connection.in_transaction:
+        connection.execute(f"BEGIN {connection.isolation_level}")
+
+
+class Compiler(SQLiteCompiler):
+    locks_rows = False
+
+    def for_update_clause(self, select: Any, **kw: Any) -> str:
+        self.locks_rows = True
+        return ""
+
+
+class ExecutionContext(SQLiteExecutionContext):
+    def pre_exec(self) -> None:
+        if getattr(self.compiled, "locks_rows", False):
+            begin(self._dbapi_connection)
+
+    def create_server_side_cursor(self) -> Any:
+        return self._dbapi_connection.cursor(stream=True)
+
+
+class Dialect(SQLiteDialect_pysqlite):
+    driver = "ferrolite"
+    supports_statement_cache = True
+    supports_server_side_cursors = True
+    statement_compiler = Compiler
+    execution_ctx_cls = ExecutionContext
+    # What follows BEGIN.
+    transaction_mode = "IMMEDIATE"
+
+    @classmethod
+    def import_dbapi(cls) -> Any:
+        return ferrolite
+
+    @classmethod
+    def get_pool_class(cls, url: URL) -> type[pool.Pool]:
+        return pool.QueuePool
+
+    def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
+        query = dict(url.normalized_query)
+        scheme = "https" if util.asbool(query.pop("tls", ["false"])[-1]) else "http"
+        hosts = list(query.pop("host", ()))
+        if url.host:
+            host = f"[{url.host}]" if ":" in url.host else url.host
+            hosts.insert(0, f"{host}:{url.port}" if url.port else host)
+        if not hosts or url.database:
+            raise exc.ArgumentError("The URL must have the form sqlite+ferrolite://HOST:PORT?host=HOST:PORT. A cluster has one database.")
+        if unknown := query.keys() - OPTIONS.keys():
+            raise exc.ArgumentError(f"The URL has the unknown option {min(unknown)}. It may have host, tls, {', '.join(OPTIONS)}.")
+        options = {name: OPTIONS[name](values[-1]) for name, values in query.items()}
+        self.transaction_mode = str(options.setdefault("isolation_level", self.transaction_mode))
+        return [[f"{scheme}://{host}" for host in hosts]], {"user": url.username, "password": url.password, **options}
+
+    def on_connect(self) -> Callable[[Any], None]:
+        """The server has `regexp` and `floor`, which the base class would define here."""
+        return lambda _: None
+
+    def _get_server_version_info(self, connection: Any) -> tuple[int, ...]:
+        version: tuple[int, ...] = connection.connection.server_version()
+        return version
+
+    def get_isolation_level_values(self, dbapi_connection: Any) -> Any:
+        return ["SERIALIZABLE", "AUTOCOMMIT"]
+
+    def get_isolation_level(self, dbapi_connection: Any) -> Any:
+        return "SERIALIZABLE"
+
+    def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
+        dbapi_connection.isolation_level = None if level == "AUTOCOMMIT" else self.transaction_mode
+
+    def do_savepoint(self, connection: Connection, name: str) -> None:
+        begin(connection.connection)
+        connection.exec_driver_sql(f"SAVEPOINT {self.identifier_preparer.quote(name)}")
