@@ -1,0 +1,166 @@
+#!/usr/bin/env python3
+"""Tests the package in packaging/python against real nodes.
+
+    run.py --server target/release/ferrolite [--all] [--work DIR] [--only TEXT]
+
+It runs the package's own tests, and a part of Django's and SQLAlchemy's. --all runs the rest of those, Django 6, and a Wagtail site under
+faults. The packages come from PyPI into --work (default target/python), and a Python for Django 6 from conda-forge. --only selects the checks
+whose printed name contains the text. Exit status 0 if all passed.
+"""
+import functools
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+SUPPORT = HERE.parents[1] / "support"
+sys.path.insert(0, str(SUPPORT))
+from pycluster import STEADY, Cluster, joining, numbered
+from pynode import Node
+from pypackages import install, pip, python_of
+from pyscript import ROOT, Failed, arguments, conclude, expect, folder_in_memory, output
+
+PACKAGE = ROOT / "packaging/python"
+DJANGO_5, DJANGO_6, SQLALCHEMY = "5.2.20", "6.1.4", "2.1.10"
+# Directories of Django's tests. Each group has a run of its own, because the time of many tests grows with the number of tables.
+DJANGO_TESTS = {
+    "small": "transactions transaction_hooks timezones dates datetimes db_functions",
+    "expressions": "aggregation aggregation_regress annotations expressions expressions_case expressions_window lookup ordering",
+    "queries": "queries basic bulk_create composite_pk custom_lookups defer delete delete_regress extra_regress filtered_relation get_or_create "
+               "many_to_many many_to_one one_to_one prefetch_related queryset_pickle raw_query select_for_update select_related update",
+    "fields": "model_fields field_defaults model_inheritance model_inheritance_regress fixtures fixtures_regress serializers",
+    "backends": "backends constraints db_utils indexes inspectdb introspection",
+    "schema": "schema",
+    "migrations": "migrations",
+}
+
+
+class Checks:
+    def __init__(self, server: str, work: Path) -> None:
+        self.server, self.work = server, work
+        self.variables = os.environ | {"FERROLITE_SERVER": server, "PYTHONPATH": f"{HERE}:{SUPPORT}", "PYTHONDONTWRITEBYTECODE": "1"}
+
+    def run(self, *command: str | Path, cwd: Path = HERE, **variables: str) -> None:
+        status = subprocess.run(command, cwd=cwd, env=self.variables | variables, stdin=subprocess.DEVNULL, check=False).returncode
+        expect(status == 0, f"exit status {status}")
+
+    @functools.cached_property
+    def wheel(self) -> Path:
+        folder = self.work / "wheel"
+        shutil.rmtree(folder, ignore_errors=True)
+        output(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(folder), str(PACKAGE))
+        [wheel] = folder.glob("ferrolite-*-py3-none-any.whl")
+        return wheel
+
+    def with_wheel(self, work: Path) -> Path:
+        pip(work, "install", "--force-reinstall", str(self.wheel))
+        return work
+
+    def environment(self, name: str, *packages: str) -> Path:
+        (work := self.work / name).mkdir(parents=True, exist_ok=True)
+        install(work, packages)
+        return self.with_wheel(work)
+
+    @functools.cached_property
+    def main(self) -> Path:
+        return self.environment("main", f"Django=={DJANGO_5}", f"SQLAlchemy=={SQLALCHEMY}", "pytest==9.2.0", "PyYAML==6.0.3")
+
+    @functools.cached_property
+    def newest(self) -> Path:
+        """Django 6 needs Python 3.12."""
+        work = self.work / f"django-{DJANGO_6}"
+        if not Path(python_of(work)).exists():
+            output("micromamba", "create", "--yes", "--quiet", "--prefix", str(work / "venv"), "--channel", "conda-forge", "python=3.13", "pip")
+        pip(work, "install", f"Django=={DJANGO_6}", "PyYAML==6.0.3")
+        return self.with_wheel(work)
+
+    def source(self, work: Path, name: str, version: str) -> Path:
+        """Only the source distribution has the tests."""
+        folder = work / f"{name}-{version}"
+        if not folder.exists():
+            with tempfile.TemporaryDirectory(dir=work) as draft:
+                pip(work, "download", "--no-deps", "--no-binary", name, "--dest", draft, f"{name}=={version}")
+                with tarfile.open(Path(draft, f"{folder.name}.tar.gz")) as archive:
+                    archive.extractall(draft)
+                Path(draft, folder.name).rename(folder)
+        return folder
+
+    def three_nodes(self, folder: str) -> Cluster:
+        return Cluster(joining(numbered(self.server, folder, 3, STEADY)))
+
+    def git_url(self) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            shutil.copytree(PACKAGE, Path(folder, "repository/packaging/python"))
+            for command in ("init", "add .", "-c user.name=test -c user.email=test@localhost commit -m test"):
+                output("git", *command.split(), cwd=Path(folder, "repository"))
+            url = f"ferrolite @ git+file://{folder}/repository#subdirectory=packaging/python"
+            output(sys.executable, "-m", "pip", "install", "--target", f"{folder}/site", url)
+            expect(Path(folder, "site/ferrolite/py.typed").exists(), "the package is not marked as typed")
+            # Without site packages: the driver needs only the standard library.
+            self.run(sys.executable, "-S", "-c", "import ferrolite; ferrolite.connect('http://localhost:1').close()", cwd=Path(folder, "site"))
+
+    def own(self, name: str) -> None:
+        self.run(python_of(self.main), "-m", "pytest", "-q", "-p", "no:cacheprovider", "-W", "error", f"test_{name}.py")
+
+    def django(self, version: str, group: str) -> None:
+        work = self.main if version == DJANGO_5 else self.newest
+        tests = self.source(work, "django", version) / "tests"
+        with (
+            folder_in_memory() as folder,
+            self.three_nodes(folder) as cluster,
+            Node(self.server, "serve", f"{folder}/other") as other,
+            Node(self.server, "serve", f"{folder}/real") as real,
+        ):
+            self.run(python_of(work), "runtests.py", "--settings", "django_suite", "--parallel", "1", "--noinput", *DJANGO_TESTS[group].split(),
+                     cwd=tests, FERROLITE_URL=cluster.nodes[1].url, FERROLITE_OTHER_URL=other.url, FERROLITE_REAL_URL=real.url)
+            cluster.verify()
+            expect(not real.query("SELECT name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"), "the tests have written to the database NAME")
+
+    def sqlalchemy(self, selection: str) -> None:
+        source = self.source(self.main, "sqlalchemy", SQLALCHEMY)
+        with folder_in_memory() as folder, self.three_nodes(folder) as cluster:
+            suite = Path(shutil.copytree(HERE / "sqlalchemy_suite", f"{folder}/suite"))
+            shutil.copy(source / "test/requirements.py", suite / "default_requirements.py")
+            url = cluster.nodes[1].url.replace("http", "sqlite+ferrolite")
+            self.run(python_of(self.main), "-m", "pytest", "-q", "--dburi", url, "-k", selection, cwd=suite)
+            cluster.verify()
+
+    def wagtail(self) -> None:
+        self.run(python_of(self.environment("wagtail", f"Django=={DJANGO_5}", "wagtail==8.0.1")), "wagtail_site.py", "--server", self.server)
+
+
+def passes(name: str, check: Callable[[], None]) -> bool:
+    print(f"{name} ...", flush=True)
+    began = time.monotonic()
+    try:
+        check()
+    except Failed as failure:
+        print(f"{name}: FAILED\n{failure}", flush=True)
+        return False
+    print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
+    return True
+
+
+def main() -> None:
+    parser = arguments(__doc__, work="python")
+    parser.add_argument("--all", action="store_true")
+    parser.add_argument("--only", default="")
+    options = parser.parse_args()
+    it, bound = Checks(options.server, options.work), functools.partial
+    checks = {"git URL": it.git_url} | {f"own {name}": bound(it.own, name) for name in ("driver", "failover", "django", "sqlalchemy")}
+    checks[f"Django {DJANGO_5} small"] = bound(it.django, DJANGO_5, "small")
+    checks["SQLAlchemy's suite"] = bound(it.sqlalchemy, "" if options.all else "not Reflection and not BizarroCharacter")
+    if options.all:
+        checks |= {f"Django {version} {group}": bound(it.django, version, group) for version in (DJANGO_5, DJANGO_6) for group in DJANGO_TESTS}
+        checks["Wagtail"] = it.wagtail
+    conclude([passes(name, check) for name, check in checks.items() if options.only in name])
+
+
+if __name__ == "__main__":
+    main()

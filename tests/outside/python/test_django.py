@@ -1,0 +1,168 @@
+"""What Django's own tests leave out: many more dates, the same results as its SQLite backend, and the commands of a project."""
+import datetime
+import os
+import random
+import subprocess
+import sys
+import zoneinfo
+
+import django
+import pytest
+from django.conf import settings
+from django.db import connections, models, transaction
+from django.db.models import F, Value, functions
+from pyexamples import examples_of
+
+ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Asia/Kathmandu", "Pacific/Apia", "Etc/GMT+5"]
+OFFSETS = [datetime.timezone(datetime.timedelta(minutes=minutes)) for minutes in (330, -30)]
+PARTS = ["year", "iso_year", "quarter", "month", "week", "week_day", "iso_week_day", "day", "hour", "minute", "second"]
+
+settings.configure(USE_TZ=True, DATABASES={
+    "default": {"ENGINE": "ferrolite.django"},
+    "sqlite": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"},
+})
+django.setup()
+
+
+class Event(models.Model):
+    id = models.IntegerField(primary_key=True)
+    at = models.DateTimeField(null=True)
+    day = models.DateField(null=True)
+    time = models.TimeField(null=True)
+    span = models.DurationField(null=True)
+    text = models.TextField(null=True)
+    number = models.IntegerField(null=True)
+    local_year = models.GeneratedField(
+        expression=functions.ExtractYear("at", tzinfo=zoneinfo.ZoneInfo("Pacific/Apia")), output_field=models.IntegerField(), db_persist=True)
+
+    class Meta:
+        app_label = "events"
+        indexes = (models.Index(functions.TruncHour("at", tzinfo=zoneinfo.ZoneInfo("Asia/Kathmandu")), functions.MD5("text"), name="by_hour"),)
+
+
+def events():
+    rng = random.Random(1)
+    # The ends of years, changes of the clocks, and the day that Samoa has skipped.
+    days = [(2020, 12, 31), (2021, 1, 3), (2024, 2, 29), (2021, 3, 28), (2021, 10, 31), (2060, 11, 7), (2011, 12, 30), (1969, 12, 31), (1890, 3, 31)]
+    yield Event(id=0)
+    for number in range(1, 300):
+        at = datetime.datetime(*rng.choice(days), tzinfo=datetime.UTC)
+        at += datetime.timedelta(minutes=30 * rng.randrange(-48, 96), microseconds=rng.choice([0, -1, 500, rng.randrange(10**13)]))
+        span = datetime.timedelta(microseconds=rng.randrange(10 ** rng.randrange(1, 14)))
+        yield Event(id=number, at=at, day=at.date(), time=at.time(), span=span, text=rng.choice(["", "a", "é😀%s", "00 long"]), number=rng.randrange(9))
+
+
+@pytest.fixture
+def both(urls):
+    """Compares an expression with Django's SQLite backend."""
+    def compare(query):
+        ours, theirs = (list(query(Event.objects.using(alias).order_by("id"))) for alias in connections)
+        assert ours == theirs
+
+    connections["default"].settings_dict["NAME"] = ",".join(urls)
+    for connection in connections.all():
+        with connection.schema_editor() as editor:
+            editor.create_model(Event)
+        Event.objects.using(connection.alias).bulk_create(events())
+    yield compare
+    with connections["sqlite"].schema_editor() as editor:
+        editor.delete_model(Event)
+    connections.close_all()
+
+
+def test_dates_in_many_zones(both):
+    for zone in [*map(zoneinfo.ZoneInfo, ZONES), *OFFSETS]:
+        both(lambda rows, zone=zone: rows.values_list(
+            *(functions.Extract("at", part, tzinfo=zone) for part in PARTS),
+            # As text, because Django refuses a result that the zone has skipped.
+            *(functions.Cast(functions.Trunc("at", part, tzinfo=zone), models.TextField()) for part in PARTS if "_" not in part),
+            functions.TruncDate("at", tzinfo=zone),
+            functions.TruncTime("at", tzinfo=zone),
+            functions.Trunc("at", "quarter", models.DateField(), tzinfo=zone),
+            functions.Trunc("at", "minute", models.TimeField(), tzinfo=zone),
+        ))
+    both(lambda rows: rows.values_list("local_year", functions.TruncWeek("day"), functions.ExtractSecond("time"), functions.TruncSecond("time")))
+
+
+def test_durations_texts_and_aggregates(both):
+    as_date = {"output_field": models.DateField()}
+    both(lambda rows: rows.values_list(
+        F("at") + F("span"), F("span") + F("at"), F("at") - F("span"), F("at") - Value(datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)),
+        models.ExpressionWrapper(F("day") + F("span"), **as_date), models.ExpressionWrapper(F("day") - F("span"), **as_date),
+        F("time") - Value(datetime.time(12)), models.ExpressionWrapper(F("span") / 7, models.DurationField()),
+        functions.LPad("text", "number", Value("0é")), functions.RPad("text", F("number") + 1, "text"), functions.LPad("text", 5, Value("")),
+        functions.Repeat("text", "number"), functions.Repeat(Value("a"), "number"), functions.Reverse("text"), F("number").bitxor(F("id") - 5),
+        *(getattr(functions, name)("text") for name in ("MD5", "SHA1", "SHA224", "SHA256", "SHA384", "SHA512")),
+    ))
+    both(lambda rows: rows.filter(id__gt=0).values("number").order_by("number").annotate(a=models.Variance("id"), b=models.Variance("id", sample=True)))
+
+
+def test_all_replicas_store_the_same_local_and_random_values(both, cluster):
+    with transaction.atomic():
+        Event.objects.update(day=functions.TruncDate("at", tzinfo=zoneinfo.ZoneInfo("Pacific/Apia")), text=functions.Random())
+    numbers = {float(text) for text in Event.objects.values_list("text", flat=True)}
+    assert len(numbers) == 300
+    assert 0 <= min(numbers) < 0.1
+    assert 0.9 < max(numbers) < 1
+    cluster.verify()
+
+
+APP_TESTS = """
+from django.contrib.auth.models import User
+from django.db import connection
+from django.db.models.functions import MD5
+from django.test import TestCase
+
+class Tests(TestCase):
+    def test_one(self):
+        User.objects.create(username="a")
+        self.assertEqual(User.objects.annotate(h=MD5("username")).get(date_joined__month__gt=0).h[:4], "0cc1")
+        print("connected by", type(connection.connection).__module__)
+
+class MoreTests(Tests):
+    pass
+"""
+
+
+@pytest.fixture
+def manage(tmp_path, urls, server):
+    """Runs a command of a project that has the settings of the manual."""
+    def run(*arguments, name=urls, test_name=None, fails=False):
+        (tmp_path / "project.py").write_text(f"""from settings import *
+DATABASES["default"] |= {{"NAME": {",".join(name)!r}, "USER": "", "OPTIONS": {{}}, "TEST": {{"NAME": {test_name!r}}}}}
+INSTALLED_APPS, SECRET_KEY = ["django.contrib.auth", "django.contrib.contenttypes"], "key"
+""")
+        variables = {"DJANGO_SETTINGS_MODULE": "project", "DB_PASSWORD": "", "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+        done = subprocess.run([sys.executable, "-m", "django", *arguments], cwd=tmp_path, env=os.environ | variables, capture_output=True,
+                              stdin=subprocess.DEVNULL, text=True, check=False)
+        assert bool(done.returncode) == fails, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    (tmp_path / "settings.py").write_text(examples_of("docs/python.md")["settings.py"])
+    (tmp_path / "tests.py").write_text(APP_TESTS)
+    (tmp_path / "ferrolite").symlink_to(server)
+    return run
+
+
+def test_a_project_migrates_and_dumps_more_than_a_response_holds(manage, connect):
+    manage("migrate")
+    with connect() as db:
+        db.execute("""WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 400)
+                      INSERT INTO django_content_type(app_label, model) SELECT i, hex(zeroblob(25000)) FROM n""")
+    assert manage("dumpdata", "contenttypes", "--format", "jsonl").count("0" * 50_000) == 400
+    assert "404" in manage("dbshell", "--", "SELECT count(*) FROM django_content_type")
+
+
+def test_tests_run_in_memory_or_on_a_cluster_that_is_empty(manage, urls, connect):
+    tables = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'"
+    assert "connected by sqlite3" in manage("test", "--parallel", "2")
+    assert "shares a node" in manage("test", test_name=urls[1], fails=True)
+    # Different nodes of one cluster: only the tables show that it is in use.
+    apart = {"name": urls[:1], "test_name": urls[1]}
+    assert "connected by ferrolite" in manage("test", **apart)
+    assert connect().execute(tables).fetchall() == []
+    connect().execute("CREATE TABLE precious(a)")
+    assert "Tests need an empty cluster" in manage("test", "--noinput", **apart, fails=True)
+    connect().execute("DROP TABLE precious")
+    assert "cannot run with --parallel" in manage("test", "--parallel", "2", **apart, fails=True)
+    assert "connected by ferrolite" in manage("test", "--noinput", **apart)

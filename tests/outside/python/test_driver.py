@@ -1,0 +1,219 @@
+"""The driver on a healthy cluster, mostly beside `sqlite3`."""
+import contextlib
+import enum
+import os
+import sqlite3
+import time
+import tracemalloc
+
+import ferrolite
+import pytest
+from pynode import Node, certificate, free_port, users
+
+NUMBERS = "WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT ?) "
+
+
+class Size(enum.IntEnum):
+    LARGE = 3
+
+
+class Point:
+    def __conform__(self, protocol):
+        return "1;2"
+
+
+VALUES = [None, True, Size.LARGE, -2**63, 2**63 - 1, 2**63, 1.0, -0.0, 1e300, 5e-324, float("inf"), float("-inf"), float("nan"), "", "x'41'",
+          'a"\\\n\0é😀', "\ud800", b"", b"\0", b"\xff\0", b"abc", bytearray(b"a"), memoryview(b"ab"), Point(), object()]
+STEPS = [
+    *(("execute", "SELECT ?1, typeof(?1)", [value]) for value in VALUES),
+    ("execute", "CREATE TABLE t(id INTEGER PRIMARY KEY, a UNIQUE, b pair(2))"),
+    ("execute", "CREATE TABLE c(id REFERENCES t DEFERRABLE INITIALLY DEFERRED)"),
+    ("execute", "INSERT INTO t(a, b) VALUES(:a, ':no' || @b) -- :nor", {"a": 1, "b": 2, "unused": 3}),
+    ("execute", "INSERT INTO t(a) VALUES(:a)", {}),
+    ("execute", "INSERT INTO t(a) VALUES(?)", [1]),
+    ("execute", "INSERT INTO t(a) VALUES(?)", [1, 2]),
+    ("execute", "INSERT INTO t(a) VALUES(?)", []),
+    ("execute", "/* first */ insert INTO t(a) VALUES(2), (3) RETURNING id"),
+    ("commit",),
+    ("execute", "UPDATE t SET a = -a WHERE a > 1"),
+    ("execute", 'SELECT last_insert_rowid(), changes(), b, a AS "a [pair]" FROM t'),
+    ("rollback",),
+    ("executemany", "INSERT INTO t(a) VALUES(?)", [[number] for number in range(10, 1210)]),
+    ("executemany", "INSERT INTO t(a) VALUES(?)", [[5], [10], [6]]),
+    ("executemany", "DELETE FROM t WHERE a = ?", []),
+    ("executemany", "SELECT ?", [[1]]),
+    ("execute", "SELECT count(*), sum(a) FROM t"),
+    ("execute", "END TRANSACTION"),
+    ("execute", "COMMIT"),
+    ("execute", "ROLLBACK"),
+    ("execute", "BEGIN IMMEDIATE"),
+    ("execute", "BEGIN"),
+    ("execute", "INSERT INTO c VALUES(-1)"),
+    ("commit",),
+    ("execute", "DELETE FROM c"),
+    ("commit",),
+    ("execute", "INSERT OR ROLLBACK INTO t(a) VALUES(1)"),
+    ("execute", "SAVEPOINT s"),
+    ("execute", "DELETE FROM t"),
+    ("execute", "ROLLBACK TO s"),
+    ("execute", "DELETE FROM t WHERE a > 9"),
+    ("execute", "RELEASE s"),
+    ("execute", "PRAGMA foreign_keys = OFF"),
+    ("execute", "INSERT INTO c VALUES(-1)"),
+    ("executescript", "INSERT INTO c VALUES(-2); BEGIN; INSERT INTO c VALUES(-3)"),
+    ("rollback",),
+    ("executescript", "INSERT INTO c VALUES(-4); SELECT nothing; INSERT INTO c VALUES(-5)"),
+    ("execute", "SELECT * FROM c"),
+    ("execute", "PRAGMA foreign_keys"),
+    ("execute", "SELECT * FROM t WHERE 0"),
+    ("execute", " -- nothing"),
+    ("execute", "SELECT 1; SELECT 2"),
+    ("execute", "SELECT * FROM missing"),
+    ("close",),
+    ("execute", "SELECT 1"),
+]
+
+
+@pytest.mark.parametrize("isolation_level", ["", "IMMEDIATE", None])
+def test_each_step_does_what_it_does_in_sqlite3(connect, isolation_level):
+    def outcome(db, method, *arguments):
+        try:
+            cursor = getattr(db, method)(*arguments)
+            seen = cursor and (repr(cursor.fetchall()), cursor.description, cursor.rowcount)
+            if method == "execute" and "INSERT " in arguments[0].upper():
+                seen += (cursor.lastrowid,)
+        except (sqlite3.Error, OverflowError, UnicodeError) as error:
+            seen = type(error), isinstance(error, sqlite3.IntegrityError) and (str(error), error.sqlite_errorname)
+        with contextlib.suppress(sqlite3.ProgrammingError):
+            db.cursor()
+            return seen, db.in_transaction
+        return seen
+
+    ferrolite.register_converter("pair", lambda data: (data, data))
+    options = {"isolation_level": isolation_level, "detect_types": sqlite3.PARSE_DECLTYPES | sqlite3.PARSE_COLNAMES}
+    ours, theirs = connect(**options), sqlite3.connect(":memory:", **options)
+    theirs.execute("PRAGMA foreign_keys = ON")
+    for step in STEPS:
+        assert outcome(ours, *step) == outcome(theirs, *step), step[:2]
+
+
+def test_a_block_commits_or_rolls_back_and_rows_have_names(connect):
+    db = connect()
+    db.execute("CREATE TABLE t(a)")
+    with db:
+        assert db.execute(NUMBERS + "INSERT INTO t SELECT i FROM n", [3]).rowcount == 3
+        assert connect().execute("SELECT count(*) FROM t").fetchone() == (0,)
+    with pytest.raises(KeyError), db:
+        db.execute("DELETE FROM t")
+        raise KeyError
+    db.row_factory = ferrolite.Row
+    cursor = db.execute("SELECT a FROM t")
+    assert (dict(cursor.fetchone()), cursor.fetchmany()[0]["A"], list(cursor), cursor.fetchone()) == ({"a": 1}, 2, [(3,)], None)
+
+
+def test_an_idle_transaction_keeps_the_write_lock(connect, cluster):
+    db = connect(isolation_level="IMMEDIATE")
+    db.executescript("CREATE TABLE t(a); INSERT INTO t VALUES(1)")
+    assert db.execute("UPDATE t SET a = a + 1 RETURNING a").fetchall() == [(2,)]
+    with contextlib.closing(cluster.nodes[0].connect()) as rival:
+        rival.request("POST", "/db/execute", '["UPDATE t SET a = a * 10"]')
+        # Longer than `-write-lock-idle`.
+        time.sleep(7)
+        db.commit()
+        rival.getresponse().read()
+    assert db.execute("SELECT a FROM t").fetchall() == [(20,)]
+
+
+def test_a_conflict_loses_the_whole_transaction(connect):
+    db, rival = connect(), connect(isolation_level=None)
+    db.executescript("CREATE TABLE t(a); INSERT INTO t VALUES(1); BEGIN CONCURRENT; SELECT 1")
+    db.execute("SELECT a FROM t")
+    db.execute("INSERT INTO t VALUES(2)")
+    rival.execute("UPDATE t SET a = 5")
+    with pytest.raises(ferrolite.TransactionLostError):
+        db.commit()
+    assert (db.in_transaction, db.execute("SELECT a FROM t").fetchall()) == (False, [(5,)])
+
+
+@pytest.mark.parametrize("before", ["", "BEGIN"])
+def test_a_stream_has_more_rows_than_a_response_and_takes_little_memory(connect, before):
+    db, count = connect(), 40_000
+    query = NUMBERS + "SELECT i, printf('%.1000c', 'x') FROM n"
+    with pytest.raises(ferrolite.OperationalError, match="db-max-result-size"):
+        db.execute(query, [count])
+    db.execute(before)
+    tracemalloc.start()
+    try:
+        total = 0
+        for number, _ in db.cursor(stream=True).execute(query, [count]):
+            total += number if number % 10_000 else db.execute("SELECT ?", [number]).fetchone()[0]
+        assert total == count * (count + 1) // 2
+        assert tracemalloc.get_traced_memory()[1] < 4_000_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_a_stream_reports_errors_and_may_be_left(connect):
+    cursor = connect().cursor(stream=True)
+    with pytest.raises(ferrolite.OperationalError, match="no such table"):
+        cursor.execute("SELECT * FROM missing")
+    with pytest.raises(ferrolite.OperationalError, match="malformed JSON"):
+        cursor.execute(NUMBERS + "SELECT json(iif(i < 20000, i, '{')) FROM n", [20_000]).fetchall()
+    assert cursor.execute(NUMBERS + "SELECT i FROM n", [100_000]).fetchone() == (1,)
+    assert cursor.execute(NUMBERS + "SELECT i FROM n", [0]).fetchall() == []
+    assert cursor.execute(NUMBERS + "SELECT i FROM n", [2]).fetchall() == [(1,), (2,)]
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_child_process_shares_neither_sockets_nor_the_transaction(connect):
+    db, writer = connect(), connect()
+    db.execute("CREATE TABLE t(a)")
+    writer.execute("INSERT INTO t VALUES(1)")
+    child, is_right = os.fork(), False
+    try:
+        answers = [db.execute("SELECT ?", [child + number]).fetchone()[0] for number in range(50)]
+        if not child:
+            writer.close()
+        is_right = answers == list(range(child, child + 50))
+    finally:
+        if not child:
+            os._exit(not is_right)
+    assert (is_right, os.waitpid(child, 0)[1]) == (True, 0)
+    writer.commit()
+    assert db.execute("SELECT a FROM t").fetchall() == [(1,)]
+
+
+def test_users_and_tls(server, tmp_path):
+    flags, context = certificate(tmp_path, "EC")
+    flags += users(tmp_path / "users.json", [
+        {"username": "app", "password": "p@ss:é", "perms": ["query", "execute"]},
+        {"username": "reader", "password": "secret", "perms": ["query"]},
+        {"username": "*", "perms": ["ready"]},
+    ])
+    with Node(server, "serve", str(tmp_path / "data"), flags, context) as node:
+        trusting = {"ca_file": tmp_path / "EC.pem", "isolation_level": None}
+        ferrolite.connect(node.url, user="app", password="p@ss:é", **trusting).execute("CREATE TABLE t(a)")
+        with ferrolite.connect(node.url.replace("//", "//app:p%40ss%3A%C3%A9@"), ssl_context=context) as db:
+            db.execute("INSERT INTO t VALUES(1)")
+        reader = ferrolite.connect(node.url, user="reader", password="secret", **trusting)
+        assert reader.cursor(stream=True).execute("SELECT a FROM t").fetchall() == [(1,)]
+        with pytest.raises(ferrolite.DatabaseError, match="not authorized"):
+            reader.execute("DELETE FROM t")
+        with pytest.raises(ferrolite.OperationalError, match="wrong name or password"):
+            ferrolite.connect(node.url, user="app", password="wrong", **trusting).execute("SELECT 1")
+        with pytest.raises(ferrolite.OperationalError, match="CERTIFICATE_VERIFY_FAILED"):
+            ferrolite.connect(node.url, timeout=0).execute("SELECT 1")
+
+
+@pytest.mark.parametrize("nodes", ["", [], "localhost:4001", "db.sqlite3", "http://a:secret@localhost:x", "http://localhost/db", "http://localhost,"])
+def test_a_wrong_url_is_refused_without_its_password(nodes):
+    with pytest.raises(ferrolite.InterfaceError, match="list of nodes") as refusal:
+        ferrolite.connect(nodes)
+    assert "secret" not in str(refusal.value)
+
+
+def test_a_write_that_reaches_no_node_is_known_not_to_be_applied():
+    ports = [free_port(), free_port()]
+    with pytest.raises(ferrolite.OperationalError, match=f"{ports[0]}.*refused.*{ports[1]}") as failure:
+        ferrolite.connect([f"http://127.0.0.1:{port}" for port in ports], timeout=0.2).execute("CREATE TABLE t(a)")
+    assert not isinstance(failure.value, ferrolite.OutcomeUnknownError)

@@ -1,0 +1,201 @@
+"""A failover loses and repeats no write: with requests and responses that are dropped one by one, and with nodes that die."""
+import contextlib
+import http.client
+import itertools
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import ferrolite
+import pytest
+from pyscript import wait
+
+FAULTS = ["request dropped", "response dropped", "response cut", "status 502"]
+
+
+class Proxy(ThreadingHTTPServer):
+    """Sends each request to the next node, and spoils those for which `is_due` holds."""
+
+    def __init__(self, nodes):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.nodes, self.url = itertools.cycle(nodes), f"http://127.0.0.1:{self.server_port}"
+        self.fault, self.is_due, self.after_fault, self.faults = None, lambda _: False, lambda: None, 0
+
+    def spoil(self, fault, text, times=1):
+        until = self.faults + times
+        self.fault, self.is_due = fault, lambda body: text.encode() in body and self.faults < until
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        fault = self.server.fault if self.server.is_due(body) else None
+        self.server.faults += bool(fault)
+        if fault != "request dropped":
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", next(filter(lambda it: it.is_running(), self.server.nodes)).port)) as node:
+                node.request("POST", self.path, body, dict(self.headers))
+                response = node.getresponse()
+                body = response.read()
+        if fault:
+            self.server.after_fault()
+        if fault == "status 502":
+            self.send_error(502)
+        elif fault in (None, "response cut"):
+            self.send_response(response.status)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body[:40] if fault else body)
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def proxy(cluster, connect):
+    connect().execute("CREATE TABLE t(id INTEGER PRIMARY KEY, a, parent REFERENCES t)")
+    with Proxy(cluster.nodes) as proxy:
+        threading.Thread(target=proxy.serve_forever, args=[0.02], daemon=True).start()
+        yield proxy
+        proxy.shutdown()
+
+
+def stored(db):
+    return [a for (a,) in db.execute("SELECT a FROM t ORDER BY id")]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_write_outside_of_a_transaction_is_applied_once(connect, proxy, fault):
+    db = connect(proxy.url, isolation_level=None)
+    db.execute("PRAGMA foreign_keys = OFF")
+    # Four attempts reach one node twice.
+    proxy.spoil(fault, "INSERT", 4)
+    assert db.execute("INSERT INTO t(a, parent) VALUES(1, -1) RETURNING id").fetchall() == [(1,)]
+    proxy.spoil(fault, "INSERT")
+    assert db.executemany("INSERT INTO t(a, parent) VALUES(?, -1)", [[2]] * 600).rowcount == 600
+    proxy.spoil(fault, "INSERT")
+    db.executescript("INSERT INTO t(a) VALUES(3); VACUUM; BEGIN; INSERT INTO t(a) VALUES(4); COMMIT")
+    proxy.spoil(fault, "SELECT", 2)
+    assert stored(db.cursor(stream=True)) == stored(db) == [1, *[2] * 600, 3, 4]
+    assert (proxy.faults, db.execute("SELECT last_insert_rowid()").fetchone()) == (8, (603,))
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("spoiled", ["first", "second", "COMMIT"])
+def test_a_transaction_commits_once_or_raises_and_stores_nothing(connect, proxy, fault, spoiled):
+    db = connect(proxy.url)
+    proxy.spoil(fault, spoiled)
+    db.execute("INSERT INTO t(a) VALUES('first')")
+    if spoiled == "second" and fault != "request dropped":
+        for sql in ["INSERT INTO t(a) VALUES('second')", "INSERT INTO t(a) VALUES('third')", "SELECT 1", "COMMIT"]:
+            with pytest.raises(ferrolite.TransactionLostError):
+                db.execute(sql)
+        expected = []
+    else:
+        db.execute("INSERT INTO t(a) VALUES('second')")
+        db.commit()
+        expected = ["first", "second"]
+    assert (proxy.faults, db.in_transaction, stored(db)) == (1, False, expected)
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("request dropped", []), ("response dropped", [1])])
+def test_a_commit_is_resolved_after_its_node_has_died(cluster, connect, proxy, fault, expected):
+    holder = cluster.leader()
+    proxy.nodes = itertools.chain([holder] * 2, proxy.nodes)
+    proxy.after_fault = holder.kill
+    db = connect(proxy.url, timeout=90)
+    proxy.spoil(fault, "COMMIT")
+    db.execute("INSERT INTO t(a) VALUES(1)")
+    with contextlib.nullcontext() if expected else pytest.raises(ferrolite.TransactionLostError):
+        db.commit()
+    assert stored(db) == expected
+
+
+@pytest.mark.parametrize(("isolation_level", "spoiled"), [(None, "INSERT"), ("", "COMMIT")])
+def test_a_write_that_is_never_answered_has_an_unknown_outcome(connect, proxy, isolation_level, spoiled):
+    db = connect(proxy.url, timeout=0.3, isolation_level=isolation_level)
+    proxy.spoil("response dropped", spoiled, 1000)
+    with pytest.raises(ferrolite.OutcomeUnknownError), db:
+        db.execute("INSERT INTO t(a) VALUES(1)")
+    assert stored(db) == [1]
+
+
+def test_a_write_is_not_repeated_when_its_key_may_have_expired(connect, proxy, monkeypatch):
+    monkeypatch.setattr(ferrolite._session, "KEY_LIFETIME_S", 0)
+    proxy.spoil("response dropped", "INSERT")
+    with pytest.raises(ferrolite.OutcomeUnknownError):
+        connect(proxy.url, isolation_level=None).execute("INSERT INTO t(a) VALUES(1)")
+
+
+def test_a_transaction_that_only_reads_survives_the_loss_of_its_last_response(connect, proxy):
+    db = connect(proxy.url)
+    db.execute("BEGIN")
+    stored(db)
+    proxy.spoil("response dropped", "")
+    db.commit()
+    assert (proxy.faults, db.in_transaction) == (1, False)
+
+
+def test_a_frozen_node_is_left(cluster, connect):
+    frozen = next(node for node in cluster.nodes if node is not cluster.leader())
+    db = connect([frozen.url, cluster.leader().url], isolation_level=None)
+    db.execute("CREATE TABLE t(id INTEGER PRIMARY KEY, a)")
+    with frozen.paused():
+        db.execute("INSERT INTO t(a) VALUES(1)")
+    cluster.settle()
+    assert stored(db) == [1]
+
+
+def test_a_stream_whose_node_dies_never_looks_complete(cluster, connect):
+    node = next(node for node in cluster.nodes if node is not cluster.leader())
+    large = "WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 500) SELECT hex(zeroblob(50000)) FROM n"
+    cursor = connect(node.url).cursor(stream=True).execute(large)
+    node.kill()
+    for _ in range(2):
+        with pytest.raises(ferrolite.OperationalError, match="the rest of the rows is lost"):
+            cursor.fetchall()
+
+
+class Writer(threading.Thread):
+    """Stores numbered rows: single ones, or pairs in a transaction."""
+
+    def __init__(self, db, name):
+        super().__init__(name=name, daemon=True)
+        self.db, self.acknowledged, self.errors, self.is_stopping = db, [], [], False
+        self.start()
+
+    def run(self):
+        for number in itertools.takewhile(lambda _: not self.is_stopping, itertools.count()):
+            rows = [f"{self.name} {number}"] * (2 if self.db.isolation_level else 1)
+            try:
+                with self.db:
+                    for row in rows:
+                        self.db.execute("INSERT INTO t(a) VALUES(?)", [row])
+                self.acknowledged += rows
+            except ferrolite.Error as error:
+                if not (self.db.isolation_level and isinstance(error, ferrolite.TransactionLostError)):
+                    self.errors.append(error)
+
+
+def test_leader_kills_and_a_rolling_restart_lose_and_repeat_nothing(cluster, connect, urls):
+    def progress():
+        goals = [(writer, len(writer.acknowledged) + 10) for writer in writers]
+        wait("more writes", lambda: all(len(writer.acknowledged) >= goal for writer, goal in goals))
+
+    connect().execute("CREATE TABLE t(id INTEGER PRIMARY KEY, a)")
+    # Each node is the first choice of some.
+    writers = [Writer(connect(urls[at:] + urls[:at], isolation_level=level, timeout=90), f"{at} {level}") for at in range(3) for level in (None, "IMMEDIATE")]
+    try:
+        for _ in range(3):
+            progress()
+            cluster.leader().kill()
+            progress()
+            cluster.start()
+        for node in cluster.nodes:
+            node.stop()
+            progress()
+            cluster.start()
+    finally:
+        for writer in writers:
+            writer.is_stopping = True
+    wait("the last writes", lambda: not any(writer.is_alive() for writer in writers))
+    assert [error for writer in writers for error in writer.errors] == []
+    assert sorted(stored(connect())) == sorted(row for writer in writers for row in writer.acknowledged)
