@@ -1,4 +1,5 @@
 """Several nodes, and the two ways in which they form a cluster."""
+import contextlib
 import ssl
 import time
 from collections.abc import Callable, Sequence
@@ -83,7 +84,8 @@ class Cluster:
 
     def verify(self, timeout: float = WAIT_S) -> None:
         """Raises Failed unless all nodes hold the same data."""
-        report = self.nodes[0].client(timeout).ask("/verify", b"")
+        with contextlib.closing(self.nodes[0].client(timeout)) as client:
+            report = client.ask("/verify", b"")
         expect(report["equal"] and not report["missing"], f"the replicas are not known to be equal: {report}")
 
     def tails(self, lines: int = 8) -> str:

@@ -146,8 +146,9 @@ class Response:
     """Its socket is used again if the body was read to the end."""
 
     def __init__(self, node: Node, source: socket.socket) -> None:
-        self.node = node
-        self.source: socket.socket | None = source
+        self.node, self.source = node, source
+        # A stream may be dropped before its end.
+        self.closer = weakref.finalize(self, source.close)
         self.http = http.client.HTTPResponse(cast(socket.socket, Input(node, source)))
         self.http.begin()
         self.status = self.http.status
@@ -173,13 +174,11 @@ class Response:
             self.finish()
 
     def finish(self) -> None:
-        if self.source and not self.http.will_close:
+        if not self.http.will_close and self.closer.detach():
             self.node.keep(self.source)
-            self.source = None
 
     def close(self) -> None:
-        if self.source:
-            self.source.close()
+        self.closer()
 
 
 class Cluster:

@@ -132,7 +132,7 @@ class Checks:
             cluster.verify()
 
     def wagtail(self) -> None:
-        self.run(python_of(self.environment("wagtail", f"Django=={DJANGO_5}", "wagtail==8.0.1")), "wagtail_site.py", "--server", self.server)
+        self.run(python_of(self.environment("wagtail", f"Django=={DJANGO_5}", "wagtail==8.1.1")), "wagtail_site.py", "--server", self.server)
 
 
 def passes(name: str, check: Callable[[], None]) -> bool:

@@ -90,8 +90,9 @@ def test_durations_texts_and_aggregates(both):
         F("at") + F("span"), F("span") + F("at"), F("at") - F("span"), F("at") - Value(datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)),
         models.ExpressionWrapper(F("day") + F("span"), **as_date), models.ExpressionWrapper(F("day") - F("span"), **as_date),
         F("time") - Value(datetime.time(12)), models.ExpressionWrapper(F("span") / 7, models.DurationField()),
-        functions.LPad("text", "number", Value("0é")), functions.RPad("text", F("number") + 1, "text"), functions.LPad("text", 5, Value("")),
-        functions.Repeat("text", "number"), functions.Repeat(Value("a"), "number"), functions.Reverse("text"), F("number").bitxor(F("id") - 5),
+        functions.LPad("text", F("number"), Value("0é")), functions.RPad("text", F("number") + 1, "text"), functions.LPad("text", 5, Value("")),
+        functions.Repeat("text", F("number")), functions.Repeat(Value("a"), F("number")), functions.Reverse("text"),
+        F("number").bitxor(F("id") - 5),
         *(getattr(functions, name)("text") for name in ("MD5", "SHA1", "SHA224", "SHA256", "SHA384", "SHA512")),
     ))
     both(lambda rows: rows.filter(id__gt=0).values("number").order_by("number").annotate(a=models.Variance("id"), b=models.Variance("id", sample=True)))
