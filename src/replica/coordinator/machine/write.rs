@@ -69,11 +69,16 @@ pub struct Write {
 impl Write {
     pub fn new(
         now: Instant,
-        (action, request): (Action, RequestId),
+        (action, mut request): (Action, RequestId),
         timeout: Duration,
         election: ElectionWait,
         applied: Index,
     ) -> Write {
+        if request.is_short_lived && request.issued_after == Index(0) {
+            // This node may have been suspended, while its client repeated the write elsewhere and
+            // the key expired. Then its applied index is as old, and the write is refused.
+            request.issued_after = applied.max(Index(1));
+        }
         Write {
             action,
             request,

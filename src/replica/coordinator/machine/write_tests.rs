@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::command::Request;
+use crate::command::request_id::{MARK_SHORT, MARK_SHORT_AND_LATE};
 use raft::Term;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -55,6 +56,19 @@ fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
         );
         let refused = Err(CallError::NotSent("refused".into()));
         assert_eq!(error(write.answered(now + 30 * SECOND, refused, String::new())), reported);
+    }
+}
+
+#[test]
+fn a_short_lived_key_is_dated_from_its_first_attempt() {
+    let now = Instant::now();
+    for (mark, date) in [(MARK_SHORT, 5), (MARK_SHORT_AND_LATE, 1)] {
+        let mut write = write(now, Some(&[b"k", mark].concat()));
+        assert_eq!(forward(&mut write, now).issued_after, Index(date));
+        assert_eq!(
+            error(write.answered(now, expired(), String::new())),
+            "expired (outcome unknown)"
+        );
     }
 }
 
