@@ -12,6 +12,7 @@ from . import _nodes
 from ._session import NO_ROWS, Json, Session
 from ._statements import (
     BEGIN,
+    CREATE_TEMP,
     READS,
     WRITES,
     Converter,
@@ -68,7 +69,7 @@ class Connection:
 
     @property
     def isolation_level(self) -> str | None:
-        """How a transaction begins before an INSERT, UPDATE, DELETE or REPLACE. With None, only a BEGIN of your own begins one."""
+        """How a transaction begins before an INSERT, UPDATE, DELETE, REPLACE or CREATE TEMP. With None, only your own BEGIN begins one."""
         return self._isolation_level
 
     @isolation_level.setter
@@ -228,7 +229,8 @@ class Cursor:
     def _begin_for(self, does: str) -> None:
         connection = self.connection
         with connection._session.lock:
-            if does in WRITES and connection.isolation_level is not None and not connection.in_transaction:
+            # Outside of a transaction, a temporary table would be gone at once.
+            if (does in WRITES or does == CREATE_TEMP) and connection.isolation_level is not None and not connection.in_transaction:
                 connection._session.begin(f"BEGIN {connection.isolation_level}")
 
     def _describe(self, columns: list[Json]) -> list[tuple[int, Converter]]:

@@ -12,6 +12,7 @@ Parameters = Sequence[Any] | Mapping[str, Any]
 Converter = Callable[[bytes], Any]
 
 WRITES = {"INSERT", "UPDATE", "DELETE", "REPLACE"}
+CREATE_TEMP = "CREATE TEMP"
 READS = {"SELECT", "VALUES"}
 TOKEN = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[:@$]?\w[\w$]*|[^\s;])""", re.DOTALL)
 BEGIN = re.compile(r"\s*BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE|CONCURRENT|READONLY))?(\s+TRANSACTION)?[\s;]*", re.IGNORECASE)
@@ -30,6 +31,8 @@ def verb(sql: str) -> str:
     if first in ("COMMIT", "END", "ROLLBACK"):
         whole = " ".join([first, *words])
         return whole if not END.fullmatch(whole) else "ROLLBACK" if first == "ROLLBACK" else "COMMIT"
+    if first == "CREATE" and next(words, "") in ("TEMP", "TEMPORARY"):
+        return CREATE_TEMP
     if first == "WITH":
         depth, last = 0, ""
         for word in words:

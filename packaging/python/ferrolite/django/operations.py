@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from django.conf import settings
-from django.db import DatabaseError, NotSupportedError
+from django.db import DatabaseError, OperationalError
 from django.db.backends.sqlite3 import operations
 from django.db.backends.utils import split_tzname_delta
 
@@ -53,7 +53,7 @@ def zone(name: str) -> Sql:
 
 def chosen(table: dict[str, T], lookup_type: str) -> T:
     if lookup_type.lower() not in table:
-        raise NotSupportedError(f"Unsupported lookup type: {lookup_type!r}")
+        raise OperationalError(f"Unsupported lookup type: {lookup_type!r}")
     return table[lookup_type.lower()]
 
 

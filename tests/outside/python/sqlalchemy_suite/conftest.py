@@ -10,5 +10,5 @@ del provision.post_configure_engine.fns["sqlite"]
 
 @pytest.fixture(autouse=True)
 def _without_schemas(request):
-    if re.match(r"test_check_constraint_\w+\[True", request.node.name):
+    if re.match(r"test_check_constraint_\w+\[True|test_metadata\[.*True\]", request.node.name):
         pytest.skip("it uses a second schema, and does not declare that requirement")
