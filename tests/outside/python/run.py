@@ -3,9 +3,9 @@
 
     run.py --server target/release/ferrolite [--all] [--work DIR] [--only TEXT]
 
-It runs the package's own tests, and a part of Django's and SQLAlchemy's. --all runs the rest of those, Django 6, and a Wagtail site under
-faults. The packages come from PyPI into --work (default target/python), and a Python for Django 6 from conda-forge. --only selects the checks
-whose printed name contains the text. Exit status 0 if all passed.
+It runs the package's own tests, and a part of Django's and SQLAlchemy's. --all runs the rest of those, Django 6, a dump of a million
+rows, and a Wagtail site under faults. The packages come from PyPI into --work (default target/python), and a Python for Django 6 from
+conda-forge. --only selects the checks whose printed name contains the text. Exit status 0 if all passed.
 """
 import functools
 import os
@@ -99,7 +99,7 @@ class Checks:
             shutil.copytree(PACKAGE, Path(folder, "repository/packaging/python"))
             for command in ("init", "add .", "-c user.name=test -c user.email=test@localhost commit -m test"):
                 output("git", *command.split(), cwd=Path(folder, "repository"))
-            url = f"ferrolite @ git+file://{folder}/repository#subdirectory=packaging/python"
+            url = f"ferrolite @ git+file://localhost{folder}/repository#subdirectory=packaging/python"
             output(sys.executable, "-m", "pip", "install", "--target", f"{folder}/site", url)
             expect(Path(folder, "site/ferrolite/py.typed").exists(), "the package is not marked as typed")
             # Without site packages: the driver needs only the standard library.
@@ -131,6 +131,9 @@ class Checks:
             self.run(python_of(self.main), "-m", "pytest", "-q", "--dburi", url, "-k", selection, cwd=suite)
             cluster.verify()
 
+    def million_rows(self) -> None:
+        self.run(python_of(self.main), "million_rows.py", "--server", self.server)
+
     def wagtail(self) -> None:
         self.run(python_of(self.environment("wagtail", f"Django=={DJANGO_5}", "wagtail==8.1.1")), "wagtail_site.py", "--server", self.server)
 
@@ -158,7 +161,7 @@ def main() -> None:
     checks["SQLAlchemy's suite"] = bound(it.sqlalchemy, "" if options.all else "not Reflection and not BizarroCharacter")
     if options.all:
         checks |= {f"Django {version} {group}": bound(it.django, version, group) for version in (DJANGO_5, DJANGO_6) for group in DJANGO_TESTS}
-        checks["Wagtail"] = it.wagtail
+        checks |= {"a million rows": it.million_rows, "Wagtail": it.wagtail}
     conclude([passes(name, check) for name, check in checks.items() if options.only in name])
 
 

@@ -124,6 +124,14 @@ def test_an_idle_transaction_keeps_the_write_lock(connect, cluster):
     assert db.execute("SELECT a FROM t").fetchall() == [(20,)]
 
 
+def test_a_temporary_table_lasts_until_the_commit(connect):
+    with connect() as db:
+        db.execute("CREATE TEMP TABLE scratch AS SELECT 1 AS a")
+        assert db.execute("SELECT a FROM scratch").fetchall() == [(1,)]
+    with pytest.raises(ferrolite.OperationalError, match="no such table"):
+        db.execute("SELECT a FROM scratch")
+
+
 def test_a_conflict_loses_the_whole_transaction(connect):
     db, rival = connect(), connect(isolation_level=None)
     db.executescript("CREATE TABLE t(a); INSERT INTO t VALUES(1); BEGIN CONCURRENT; SELECT 1")
@@ -181,6 +189,21 @@ def test_a_child_process_shares_neither_sockets_nor_the_transaction(connect):
     assert (is_right, os.waitpid(child, 0)[1]) == (True, 0)
     writer.commit()
     assert db.execute("SELECT a FROM t").fetchall() == [(1,)]
+
+
+def test_its_keys_evict_no_others_and_raise_no_alarm(server, tmp_path):
+    with Node(server, "serve", str(tmp_path / "data"), ["-idempotency-keys-max=1000"]) as node:
+        def write_once():
+            assert node.call("POST", "/db/execute", ["INSERT INTO t VALUES('once')"], {"Idempotency-Key": "for a day"})[0] == 200
+
+        db = ferrolite.connect(node.url, isolation_level=None)
+        db.execute("CREATE TABLE t(a)")
+        write_once()
+        for number in range(2500):
+            db.execute("INSERT INTO t VALUES(?)", [number])
+        write_once()
+        assert db.execute("SELECT count(*) FROM t").fetchone() == (2501,)
+        assert (node.ask("/status?key=idempotency.keys"), node.metric("ferrolite_alarms")) == (1, 0)
 
 
 def test_users_and_tls(server, tmp_path):
