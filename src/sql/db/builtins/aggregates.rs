@@ -60,10 +60,12 @@ impl<const OPERATION: u8> Aggregate for Bits<OPERATION> {
     }
 }
 
-/// Keeps the newest value that is not NULL, because that is the last to leave a window.
+/// The first value that is not NULL, as in PostgreSQL and Django. When that has left a window, it is
+/// the newest, which is the last to leave.
 #[derive(Default)]
 pub struct AnyValue {
     count: i64,
+    first: Option<(Value, Held)>,
     newest: Option<(Value, Held)>,
 }
 
@@ -79,18 +81,23 @@ impl Aggregate for AnyValue {
         work::charge(bytes / COPIED_BYTES_PER_STEP)?;
         let mut memory = Held::default();
         memory.add(bytes)?;
-        self.newest = Some((value, memory));
+        let place = if self.count == 0 { &mut self.first } else { &mut self.newest };
+        *place = Some((value, memory));
         self.count += 1;
         Ok(())
     }
 
     fn remove(&mut self, value: ValueRef<'_>) -> Result<(), SqliteError> {
-        self.count -= i64::from(!matches!(value, ValueRef::Null));
+        if !matches!(value, ValueRef::Null) {
+            (self.count, self.first) = (self.count - 1, None);
+        }
         Ok(())
     }
 
     fn answer(&mut self, call: &Arguments<'_>) {
-        if let Some((value, _)) = self.newest.as_ref().filter(|_| self.count > 0) {
+        if let Some((value, _)) = self.first.as_ref().or(self.newest.as_ref())
+            && self.count > 0
+        {
             call.return_value(value.as_ref());
         }
     }

@@ -172,7 +172,7 @@ fn aggregates_work_on_groups_and_windows() {
         ("bit_and", "4 null 1 7", "6 4 -4 null 3 1 5"),
         ("bit_or", "-2 null 7 7", "6 -2 -4 null 3 7 7"),
         ("bit_xor", "-6 null 6 7", "6 -6 -4 null 3 6 2"),
-        ("any_value", "-4 null 5 7", "6 -4 -4 null 3 5 7"),
+        ("any_value", "6 null 3 7", "6 6 -4 null 3 3 7"),
     ];
     for (name, groups, windows) in cases {
         let sliding = format!("SELECT {name}(x) OVER (ORDER BY rowid ROWS 1 PRECEDING) FROM t");
