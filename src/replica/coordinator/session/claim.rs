@@ -267,9 +267,8 @@ impl Shared {
     /// Somebody waits for the write lock, and can do so for the time `left`.
     fn give_way_if_due(self: &Arc<Self>, left: Duration, needed: Duration) {
         let mut state = self.state.lock();
-        // The leader would take the lock away without a reservation.
-        let margin = if state.rowids.is_empty() { Duration::ZERO } else { 2 * RENEW_INTERVAL };
-        let is_due = left < needed + margin || state.lease.is_silent(clock::now());
+        // If the leader took the lock away, neither earlier nor later rowids would be reserved.
+        let is_due = left < needed + 2 * RENEW_INTERVAL || state.lease.is_silent(clock::now());
         let Some(renewal) = state.renewal.take_if(|_| is_due) else { return };
         state.has_given_way = true;
         let range = |(table, first)| RowidRange { table, first, count: 1 };

@@ -77,6 +77,21 @@ fn a_silent_holder_keeps_the_lock_until_somebody_waits() {
 }
 
 #[test]
+fn a_busy_holder_that_gives_way_before_its_first_insert_reserves_its_rowid() {
+    let (mut world, leader, follower) = cluster(Setup::voters(3));
+    let holder = world.open_stream(follower);
+    world.run_all(holder, &["BEGIN IMMEDIATE"]);
+    let plain = world.execute(leader, &INSERT, within(secs(8), Consistency::Weak));
+    while !plain.is_answered() {
+        world.run_all(holder, &["SELECT 1"]);
+        world.run_for(ms(100));
+    }
+    assert_eq!(world.rowid(plain), 1);
+    world.run_all(holder, &[INSERT[0], "COMMIT"]);
+    assert_eq!(world.read(leader, Consistency::Strong, "SELECT rowid FROM t"), [1, 2]);
+}
+
+#[test]
 fn a_holder_that_has_given_way_commits_the_rows_from_before_and_after_with_their_rowids() {
     for is_silent in [true, false] {
         let (mut world, leader, follower) = cluster(Setup::voters(3));
