@@ -43,6 +43,7 @@ fn a_copy_does_not_fill_a_column_with_its_own_name() {
         r#"REPLACE INTO main.new AS n ([b], a) SELECT DISTINCT "b" AS "b", a * 2 FROM old"#,
         r#"INSERT INTO new(a, b) SELECT max(a, 2) * 3, coalesce("b", '') FROM old"#,
         r#"INSERT INTO new(a, b) SELECT 1, 2 UNION ALL SELECT a IS DISTINCT FROM 1, "b" FROM old"#,
+        r#"INSERT INTO new(a, b) SELECT *, CAST("b" AS TEXT) FROM old"#,
         r#"WITH o AS (SELECT a FROM old) INSERT INTO new(a, b) SELECT "a", "b" FROM o"#,
     ] {
         let error = stream.error(sql).to_string().to_lowercase();
@@ -55,6 +56,8 @@ fn a_copy_does_not_fill_a_column_with_its_own_name() {
     for sql in [
         r#"INSERT INTO new("a") SELECT "a" FROM old"#,
         r#"INSERT INTO new(a, b) VALUES("a", "b")"#,
+        r#"INSERT INTO new(a, b) SELECT '{"a":1}' ->> "a", "b" = a FROM old"#,
+        r#"INSERT INTO new(a, b) SELECT max(iif(a = "a", 1, 2)), (SELECT 1 WHERE a <> "b") FROM old"#,
         r#"INSERT INTO new(a, b) SELECT "b", 'b' FROM old"#,
         r#"INSERT INTO new(b) SELECT a AS "b" FROM old WHERE a <> "b""#,
         r#"INSERT INTO new(a, b) SELECT "old"."a", "text" FROM old"#,

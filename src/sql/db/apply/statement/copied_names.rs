@@ -26,6 +26,9 @@ const AFTER_COLUMNS: [&str; 11] = [
     "returning",
 ];
 
+/// What may stand between the start of a result column and its value.
+const BEFORE_VALUE: [&str; 5] = ["distinct", "all", "cast", "coalesce", "ifnull"];
+
 impl Core<'_> {
     /// `sql` is one statement that compiles.
     pub(super) fn check_copied_names(&mut self, sql: &str) -> Result<(), SqliteError> {
@@ -36,7 +39,7 @@ impl Core<'_> {
         let Some(Insert { schema, table, mut columns, source }) = Insert::parse(&tokens) else {
             return Ok(());
         };
-        let quoted = in_result_columns(source);
+        let quoted = column_values(source);
         let quoted: Vec<_> =
             quoted.iter().filter(|(_, (_, at))| sql[at.clone()].starts_with('"')).collect();
         let temporary = self.db.observers.schema.has_temporary.then_some("temp");
@@ -51,7 +54,8 @@ impl Core<'_> {
         let (mut strict, mut done) = (String::new(), 0);
         for (position, (token, at)) in quoted {
             let name = token.name();
-            if columns.get(*position).is_some_and(|column| column.eq_ignore_ascii_case(&name)) {
+            let targets = position.map_or(&columns[..], |at| columns.get(at..=at).unwrap_or(&[]));
+            if targets.iter().any(|column| column.eq_ignore_ascii_case(&name)) {
                 let name = sql[at.start + 1..at.end - 1].replace("\"\"", "\"").replace('`', "``");
                 strict += &format!("{} `{name}` ", &sql[done..at.start]);
                 done = at.end;
@@ -113,31 +117,44 @@ impl<'a> Insert<'a> {
     }
 }
 
-/// The tokens in the result columns of the outermost SELECTs, each with the position of its column.
-/// Behind a `*`, positions are not known.
-fn in_result_columns<'a>(source: &'a [Placed<'a>]) -> Vec<(usize, &'a Placed<'a>)> {
+/// The quoted tokens that are the values of result columns of the outermost SELECTs, each with the
+/// position of its column. Behind a `*`, positions are not known. An operand, as in `k = "name"` or
+/// `doc ->> "name"`, is meant as a string.
+fn column_values<'a>(source: &'a [Placed<'a>]) -> Vec<(Option<usize>, &'a Placed<'a>)> {
     let (mut found, mut depth, mut position) = (Vec::new(), 0, None);
-    let mut before = Token::Symbol(';');
-    for placed @ (token, _) in source {
-        let begins_column = || {
-            matches!(before, Token::Symbol(',' | '.'))
-                || ["select", "distinct", "all"].iter().any(|it| before.is(it))
-        };
+    let (mut is_in_columns, mut awaits_value) = (false, false);
+    for (at, placed @ (token, _)) in source.iter().enumerate() {
+        let is_value = std::mem::take(&mut awaits_value);
         match token {
-            Token::Symbol('(') => depth += 1,
+            Token::Symbol('(') => (depth, awaits_value) = (depth + 1, is_value),
             Token::Symbol(')') => depth -= 1,
-            Token::Quoted(_) => found.extend(position.map(|position| (position, placed))),
+            Token::Quoted(_) => {
+                let is_operator = |(next, _): &Placed<'_>| matches!(next, Token::Symbol(symbol) if !",);".contains(*symbol));
+                if is_value && !source.get(at + 1).is_some_and(is_operator) {
+                    found.push((position, placed));
+                }
+            }
+            _ if BEFORE_VALUE.iter().any(|it| token.is(it)) => awaits_value = is_value,
             _ if depth > 0 => {}
-            Token::Symbol(',') => position = position.map(|position| position + 1),
-            Token::Symbol('*') if begins_column() => position = None,
-            _ if token.is("select") => position = Some(0),
-            // Not so in `IS DISTINCT FROM`.
-            _ if AFTER_COLUMNS.iter().any(|it| token.is(it)) && !before.is("distinct") => {
+            Token::Symbol(',') => {
+                (position, awaits_value) = (position.map(|it| it + 1), is_in_columns)
+            }
+            Token::Symbol('*') if is_value || source[..at].last().is_some_and(is_dot) => {
                 position = None
+            }
+            _ if token.is("select") => {
+                (position, is_in_columns, awaits_value) = (Some(0), true, true)
+            }
+            // Not so in `IS DISTINCT FROM`.
+            _ if AFTER_COLUMNS.iter().any(|it| token.is(it)) => {
+                is_in_columns &= source[..at].last().is_some_and(|(it, _)| it.is("distinct"))
             }
             _ => {}
         }
-        before = *token;
     }
     found
+}
+
+fn is_dot((token, _): &Placed<'_>) -> bool {
+    *token == Token::Symbol('.')
 }
