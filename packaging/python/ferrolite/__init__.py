@@ -23,14 +23,15 @@ from sqlite3 import (
     register_converter,
 )
 
-from ._connection import Connection, Cursor, Row
+from ._connection import LEGACY_TRANSACTION_CONTROL, Connection, Cursor, Row
 from ._errors import OutcomeUnknownError, TransactionLostError
 
 __all__ = [
-    "PARSE_COLNAMES", "PARSE_DECLTYPES", "Binary", "Connection", "Cursor", "DataError", "DatabaseError", "Date", "DateFromTicks", "Error",
-    "IntegrityError", "InterfaceError", "InternalError", "NotSupportedError", "OperationalError", "OutcomeUnknownError", "ProgrammingError",
-    "Row", "Time", "TimeFromTicks", "Timestamp", "TimestampFromTicks", "TransactionLostError", "Warning", "apilevel", "connect",
-    "paramstyle", "register_adapter", "register_converter", "sqlite_version", "sqlite_version_info", "threadsafety",
+    "LEGACY_TRANSACTION_CONTROL", "PARSE_COLNAMES", "PARSE_DECLTYPES", "Binary", "Connection", "Cursor", "DataError", "DatabaseError", "Date",
+    "DateFromTicks", "Error", "IntegrityError", "InterfaceError", "InternalError", "NotSupportedError", "OperationalError",
+    "OutcomeUnknownError", "ProgrammingError", "Row", "Time", "TimeFromTicks", "Timestamp", "TimestampFromTicks", "TransactionLostError",
+    "Warning", "apilevel", "connect", "paramstyle", "register_adapter", "register_converter", "sqlite_version", "sqlite_version_info",
+    "threadsafety",
 ]
 
 apilevel = "2.0"

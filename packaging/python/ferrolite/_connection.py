@@ -26,6 +26,7 @@ from ._statements import (
 Path = str | os.PathLike[str]
 RowFactory = Callable[["Cursor", tuple[Any, ...]], Any]
 
+LEGACY_TRANSACTION_CONTROL = -1
 LEVELS = ("linearizable", "strong", "weak", "none")
 ISOLATION_LEVELS = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE", "CONCURRENT")
 LIMITS = {sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32766, sqlite3.SQLITE_LIMIT_COLUMN: 2000, sqlite3.SQLITE_LIMIT_COMPOUND_SELECT: 500}
@@ -38,8 +39,11 @@ class Connection:
     """A connection to a cluster. It sends nothing before its first statement.
 
     `nodes` are URLs, as a list or with commas between them. `timeout` is for how many seconds a request is repeated after a failure; it does not
-    limit a statement. `level` is the consistency of reads outside of a transaction.
+    limit a statement. `level` is the consistency of reads outside of a transaction. `check_same_thread` has no effect: any thread may use it.
     """
+
+    # An attribute of `sqlite3` that is missing here must not be set without effect.
+    __slots__ = ("__weakref__", "_autocommit", "_detect_types", "_is_closed", "_isolation_level", "_session", "row_factory")
 
     def __init__(
         self,
@@ -50,7 +54,9 @@ class Connection:
         timeout: float = 30,
         level: str = "linearizable",
         isolation_level: str | None = "",
+        autocommit: int = LEGACY_TRANSACTION_CONTROL,
         detect_types: int = 0,
+        check_same_thread: bool = False,
         ca_file: Path | None = None,
         cert_file: Path | None = None,
         key_file: Path | None = None,
@@ -64,8 +70,21 @@ class Connection:
         files = (os.fspath(path) if path else None for path in (ca_file, cert_file, key_file))
         self._session = Session(_nodes.cluster(addresses, ssl_context, *files), headers, level, timeout)
         self._detect_types, self._is_closed = detect_types, False
-        self.isolation_level = isolation_level
+        self.autocommit, self.isolation_level = autocommit, isolation_level
         self.row_factory: RowFactory | None = None
+
+    @property
+    def autocommit(self) -> int:
+        """With True, only your own BEGIN begins a transaction; with False, every statement does. Otherwise `isolation_level` decides."""
+        return self._autocommit
+
+    @autocommit.setter
+    def autocommit(self, mode: int) -> None:
+        if not isinstance(mode, bool) and mode != LEGACY_TRANSACTION_CONTROL:
+            raise ValueError("autocommit must be True, False, or LEGACY_TRANSACTION_CONTROL")
+        if mode is True:
+            self._open_session().commit()
+        self._autocommit = mode
 
     @property
     def isolation_level(self) -> str | None:
@@ -75,7 +94,8 @@ class Connection:
     @isolation_level.setter
     def isolation_level(self, level: str | None) -> None:
         if level is None:
-            self.commit()
+            if self._autocommit == LEGACY_TRANSACTION_CONTROL:
+                self.commit()
         elif level.upper() not in ISOLATION_LEVELS:
             raise ValueError(f"isolation_level must be None or one of {ISOLATION_LEVELS}")
         self._isolation_level = level and level.upper()
@@ -85,7 +105,7 @@ class Connection:
         return self._session.in_transaction
 
     def cursor(self, factory: "Callable[[Connection], Cursor] | None" = None, *, stream: bool = False) -> "Cursor":
-        """With `stream`, the rows of a query arrive while they are fetched, so there may be any number of them."""
+        """With `stream`, the rows of a query wait in a temporary file, so there may be any number of them."""
         self._open_session()
         cursor = (factory or Cursor)(self)
         cursor.stream = stream
@@ -101,10 +121,12 @@ class Connection:
         return self.cursor().executescript(script)
 
     def commit(self) -> None:
-        self._open_session().commit()
+        if self._autocommit is not True:
+            self._open_session().commit()
 
     def rollback(self) -> None:
-        self._open_session().rollback()
+        if self._autocommit is not True:
+            self._open_session().rollback()
 
     def close(self) -> None:
         self._is_closed = True
@@ -159,7 +181,9 @@ class Cursor:
                 raise sqlite3.OperationalError(f"cannot {does.lower()} - no transaction is active")
             (session.commit if does == "COMMIT" else session.rollback)()
         elif self.stream and does in READS:
-            columns, groups = session.stream(statement(sql, parameters))
+            encoded = statement(sql, parameters)
+            self._begin_for(does)
+            columns, groups = session.stream(encoded)
             converters = self._describe(columns)
             self._rows = Streamed(groups, converters)
             return self
@@ -228,10 +252,14 @@ class Cursor:
 
     def _begin_for(self, does: str) -> None:
         connection = self.connection
-        with connection._session.lock:
+        if connection.autocommit == LEGACY_TRANSACTION_CONTROL:
             # Outside of a transaction, a temporary table would be gone at once.
-            if (does in WRITES or does == CREATE_TEMP) and connection.isolation_level is not None and not connection.in_transaction:
-                connection._session.begin(f"BEGIN {connection.isolation_level}")
+            begins = (does in WRITES or does == CREATE_TEMP) and connection.isolation_level is not None
+        else:
+            begins = not connection.autocommit
+        with connection._session.lock:
+            if begins and not connection.in_transaction:
+                connection._session.begin(f"BEGIN {connection.isolation_level or ''}")
 
     def _describe(self, columns: list[Json]) -> list[tuple[int, Converter]]:
         described = [column(it, self.connection._detect_types) for it in columns]

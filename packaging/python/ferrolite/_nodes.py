@@ -147,7 +147,6 @@ class Response:
 
     def __init__(self, node: Node, source: socket.socket) -> None:
         self.node, self.source = node, source
-        # A stream may be dropped before its end.
         self.closer = weakref.finalize(self, source.close)
         self.http = http.client.HTTPResponse(cast(socket.socket, Input(node, source)))
         self.http.begin()
@@ -159,16 +158,10 @@ class Response:
             self.finish()
             return body
 
-    def lines(self) -> Iterator[list[bytes]]:
-        """The lines of the body, in the groups in which they arrive."""
+    def parts(self) -> Iterator[bytes]:
         with contextlib.closing(self):
-            rest = bytearray()
-            while part := self.http.read1(64 * 1024):
-                whole, newline, begun = part.rpartition(b"\n")
-                if newline:
-                    yield (bytes(rest) + whole).split(b"\n")
-                    rest.clear()
-                rest += begun
+            while part := self.http.read1(256 * 1024):
+                yield part
             if self.http.length:
                 raise http.client.IncompleteRead(b"")
             self.finish()

@@ -20,6 +20,7 @@ from typing import Any, NoReturn, TypeVar
 from ._errors import OutcomeUnknownError, TransactionLostError, exception
 from ._heartbeat import HEARTBEAT, INTERVAL_S
 from ._nodes import NO_ANSWER, Cluster, Node, NotSentError, Response
+from ._spool import Spool
 from ._statements import READS, statement
 
 Json = Any
@@ -118,6 +119,8 @@ class Session:
         self.pending: str | None = None
         # Why the transaction is lost, until the application ends it.
         self.lost: str | None = None
+        # The COMMIT or RELEASE whose outcome is not known yet. It stays if an exception, such as KeyboardInterrupt, ends the wait.
+        self.committing: str | None = None
         self.has_written = self.began_with_savepoint = False
         self.used_at = 0.0
 
@@ -158,11 +161,15 @@ class Session:
             except RefusedError as refusal:
                 attempts.give_up(str(refusal))
 
-    def inside(self, attempt: Callable[[Node], T], *, may_commit: bool) -> T:
+    def inside(self, attempt: Callable[[Node], T], *, commits_by: str | None = None) -> T:
         """Repeats a request of the open transaction, which is lost if that fails."""
         if self.lost:
             self.raise_lost()
-        attempts = Attempts(self.cluster, self.timeout, writes=may_commit)
+        if self.committing and not self.committing == commits_by == "COMMIT":
+            advice = "Call commit() again to learn its outcome" if self.committing == "COMMIT" else "Call rollback() to go on"
+            raise OutcomeUnknownError(f"outcome unknown: a {self.committing} was interrupted. {advice}")
+        attempts = Attempts(self.cluster, self.timeout, writes=bool(commits_by))
+        attempts.is_in_doubt, self.committing = bool(self.committing), commits_by
         while True:
             try:
                 return attempt(attempts.node)
@@ -203,15 +210,15 @@ class Session:
 
     def run_inside(self, verb: str, request: str) -> list[Json]:
         self.has_written |= verb not in HARMLESS
-        may_commit = verb == "RELEASE" and self.began_with_savepoint and self.has_written
+        commits_by = verb if verb == "RELEASE" and self.began_with_savepoint and self.has_written else None
         body = pipeline(self.held, request, GET_AUTOCOMMIT)
-        baton, is_open, results, error = self.inside(lambda node: self.outcome(self.post(node, "/v3/pipeline", body)), may_commit=may_commit)
+        baton, is_open, results, error = self.inside(lambda node: self.outcome(self.post(node, "/v3/pipeline", body)), commits_by=commits_by)
         self.go_on(baton, is_open)
         return self.unless(error, results)
 
     def go_on(self, baton: str, is_open: bool) -> None:
         if is_open:
-            self.held, self.used_at = baton, time.monotonic()
+            self.held, self.used_at, self.committing = baton, time.monotonic(), None
         else:
             self.end(baton)
 
@@ -241,10 +248,10 @@ class Session:
                 # It has read one snapshot, and has nothing to store. So it cannot fail.
                 return self.leave("COMMIT")
             # A commit that was interrupted and is called again must have the same key.
-            key, attempts = hashlib.sha256(self.held.encode()).hexdigest()[:32], itertools.count()
+            key, attempts = hashlib.sha256(self.held.encode()).hexdigest()[:32], itertools.count(bool(self.committing))
             body = pipeline(self.held, execute(statement("COMMIT")), GET_AUTOCOMMIT)
             try:
-                baton, is_open, error = self.inside(attempt, may_commit=True)
+                baton, is_open, error = self.inside(attempt, commits_by="COMMIT")
             except TransactionLostError:
                 self.end(None)
                 raise
@@ -279,7 +286,7 @@ class Session:
                 return None
 
     def end(self, free: str | None) -> None:
-        self.free, self.held, self.pending, self.lost = free or self.free, None, None, None
+        self.free, self.held, self.pending, self.lost, self.committing = free or self.free, None, None, None, None
         HEARTBEAT.remove(self)
 
     def lose(self, why: str) -> None:
@@ -293,28 +300,30 @@ class Session:
         raise TransactionLostError(f"{LOST}: {self.lost}") from None
 
     def stream(self, encoded: str) -> tuple[Json, Iterator[list[Json]]]:
-        """Begins a read. Returns its columns, and its rows in the groups in which they arrive."""
-        def attempt(node: Node) -> tuple[list[Json], Iterator[list[Json]]]:
+        """Runs a read of any size. Returns its columns, and its rows in groups."""
+        def attempt(node: Node) -> Spool:
             if self.held:
-                groups = entries(self.post(node, "/v3/cursor", f'{{"baton":{json.dumps(self.held)},{batch}}}'.encode()))
-            else:
-                groups = entries(self.post_outside(node, "/v3/cursor", batch, None))
-            first: list[Json] = []
-            while len(first) < 2:
-                first += next(groups)
-            if not self.held and (error := first[1].get("error")) and error["code"] in NOT_NOW:
-                raise RetryError(error["message"], may_have_run=False)
-            return first, groups
+                return receive(self.post(node, "/v3/cursor", f'{{"baton":{json.dumps(self.held)},{batch}}}'.encode()))
+            spool = receive(self.post_outside(node, "/v3/cursor", batch, None))
+            if spool.error and spool.error["code"] in NOT_NOW:
+                raise RetryError(spool.error["message"], may_have_run=False)
+            return spool
+
+        def receive(response: Response) -> Spool:
+            try:
+                return Spool(response.parts())
+            except (*NO_ANSWER, ValueError) as error:
+                raise RetryError(f"the response is incomplete: {error}", may_have_run=False) from None
 
         batch = f'"batch":{steps([encoded])}'
         with self.lock:
             if self.pending:
                 self.run("SELECT", [statement("SELECT 1")])
             is_open = self.in_transaction
-            (head, begin, *first), groups = self.inside(attempt, may_commit=False) if is_open else self.outside(attempt, writes=False)
-            self.go_on(head["baton"], is_open)
-            self.unless(begin.get("error"), [])
-        return begin["cols"], rows(first, groups)
+            spool = self.inside(attempt) if is_open else self.outside(attempt, writes=False)
+            self.go_on(spool.baton, is_open)
+            self.unless(spool.error, [])
+        return spool.columns, spool.rows()
 
     def post_outside(self, node: Node, path: str, members: str, key: str | None) -> Response:
         def send() -> Response:
@@ -373,7 +382,7 @@ class Session:
         """An empty request would keep the transaction, but not its write lock."""
         if self.lock.acquire(blocking=False):
             try:
-                if self.held:
+                if self.held and not self.committing:
                     # If the transaction is lost, the application learns so from its next statement.
                     with contextlib.suppress(sqlite3.Error):
                         self.run_inside("SELECT", execute(statement("SELECT 1")))
@@ -381,29 +390,4 @@ class Session:
                 self.lock.release()
 
     def disown(self) -> None:
-        self.lock, self.held, self.lost = threading.RLock(), None, "it belongs to the parent process"
-
-
-def entries(response: Response) -> Iterator[list[Json]]:
-    """The entries of a cursor. Asking for more than there are is an error."""
-    try:
-        for lines in response.lines():
-            yield json.loads(b"[%b]" % b",".join(filter(None, lines)))
-    except (*NO_ANSWER, ValueError) as error:
-        raise RetryError(str(error) or type(error).__name__, may_have_run=False) from None
-    raise RetryError("the response ends too early", may_have_run=False)
-
-
-def rows(group: list[Json], later: Iterator[list[Json]]) -> Iterator[list[Json]]:
-    try:
-        while not (group and group[-1]["type"] != "row"):
-            yield [entry["row"] for entry in group]
-            group = next(later)
-    except RetryError as failure:
-        raise sqlite3.OperationalError(f"the rest of the rows is lost: {failure}") from None
-    # Reading to the end frees the socket.
-    with contextlib.suppress(RetryError):
-        next(later)
-    yield [entry["row"] for entry in group if entry["type"] == "row"]
-    if error := group[-1].get("error"):
-        raise exception(error)
+        self.lock, self.held, self.lost, self.committing = threading.RLock(), None, "it belongs to the parent process", None

@@ -19,7 +19,7 @@ OPTIONS: dict[str, Callable[[str], object]] = {
 
 
 def begin(connection: Any) -> None:
-    if connection.isolation_level is not None and not connection.in_transaction:
+    if connection.isolation_level is not None and connection.autocommit is not True and not connection.in_transaction:
         connection.execute(f"BEGIN {connection.isolation_level}")
 
 
@@ -88,6 +88,14 @@ class Dialect(SQLiteDialect_pysqlite):
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
         dbapi_connection.isolation_level = None if level == "AUTOCOMMIT" else self.transaction_mode
+
+    def do_commit(self, dbapi_connection: Any) -> None:
+        """A deferred constraint that fails leaves the transaction open. A session would return it to the pool, with the write lock."""
+        try:
+            dbapi_connection.commit()
+        except ferrolite.Error:
+            dbapi_connection.rollback()
+            raise
 
     def do_savepoint(self, connection: Connection, name: str) -> None:
         begin(connection.connection)

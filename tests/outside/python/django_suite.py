@@ -14,6 +14,7 @@ USE_TZ = False
 if django.VERSION < (6,):
     DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 
+NAMES_A_FILE = "They name the copy of a database file, for --parallel."
 EXPECTED_FAILURES = {
     'They count the word "extract" in the SQL, which has strftime() instead.': [
         f"db_functions.datetime.test_extract_trunc.{case}.test_extract_year_{name}_lookup"
@@ -21,5 +22,22 @@ EXPECTED_FAILURES = {
         for name in ("exact", "greaterthan", "lessthan")
     ],
     "REGEXP has no backreferences.": ["lookup.tests.LookupTests.test_regex_backreferencing"],
+    "They expect a plain BEGIN, where this backend takes the write lock.": [
+        "backends.base.test_base.DatabaseWrapperLoggingTests.test_commit_debug_log",
+        "backends.sqlite.tests.TestTransactionMode.test_default_transaction_mode",
+    ],
+    "It expects a query for JSON functions, which every server has.": [
+        "backends.sqlite.test_features.FeaturesTests.test_supports_json_field_operational_error",
+    ],
+    NAMES_A_FILE: ["backends.sqlite.test_creation.TestDbSignatureTests.test_get_test_db_clone_settings_name"],
+    "Its outdated model fills a column with its own name, which the server refuses.": ["schema.tests.SchemaTests.test_autofield_to_o2o"],
 }
+if django.VERSION >= (6,):
+    EXPECTED_FAILURES["The time is fixed for a whole transaction."] = ["basic.tests.ModelTest.test_save_expressions"]
+    EXPECTED_FAILURES["A connection cannot lower the limits of the server's SQLite."] = [
+        "backends.sqlite.test_features.FeaturesTests.test_max_query_params_respects_variable_limit",
+        "backends.sqlite.test_operations.SQLiteOperationsTests.test_bulk_batch_size_respects_variable_limit",
+        "backends.sqlite.tests.LastExecutedQueryTest.test_parameter_count_exceeds_variable_or_column_limit",
+    ]
+    EXPECTED_FAILURES[NAMES_A_FILE].append("backends.sqlite.test_creation.TestDbSignatureTests.test_setup_worker_connection_respects_test_database_name")
 DatabaseFeatures.django_test_expected_failures = DatabaseFeatures.django_test_expected_failures.union(*EXPECTED_FAILURES.values())

@@ -124,6 +124,19 @@ def test_an_idle_transaction_keeps_the_write_lock(connect, cluster):
     assert db.execute("SELECT a FROM t").fetchall() == [(20,)]
 
 
+def test_autocommit_overrides_the_isolation_level(connect):
+    db = connect(autocommit=False, isolation_level=None, check_same_thread=False)
+    db.execute("CREATE TABLE t(a)")
+    db.rollback()
+    db.execute("CREATE TABLE t(a)")
+    db.isolation_level, db.autocommit = "", True
+    db.execute("INSERT INTO t VALUES(1)")
+    db.rollback()
+    assert connect().execute("SELECT a FROM t").fetchall() == [(1,)]
+    with pytest.raises(AttributeError):
+        db.text_factory = bytes
+
+
 def test_a_temporary_table_lasts_until_the_commit(connect):
     with connect() as db:
         db.execute("CREATE TEMP TABLE scratch AS SELECT 1 AS a")

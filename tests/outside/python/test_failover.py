@@ -7,6 +7,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import ferrolite
 import pytest
+from ferrolite._spool import Spool
 from pyscript import wait
 
 FAULTS = ["request dropped", "response dropped", "response cut", "status 502"]
@@ -144,14 +145,38 @@ def test_a_frozen_node_is_left(cluster, connect):
     assert stored(db) == [1]
 
 
-def test_a_stream_whose_node_dies_never_looks_complete(cluster, connect):
+def test_a_stream_outlives_its_node(cluster, connect):
     node = next(node for node in cluster.nodes if node is not cluster.leader())
     large = "WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT 500) SELECT hex(zeroblob(50000)) FROM n"
     cursor = connect(node.url).cursor(stream=True).execute(large)
     node.kill()
-    for _ in range(2):
-        with pytest.raises(ferrolite.OperationalError, match="the rest of the rows is lost"):
-            cursor.fetchall()
+    assert cursor.fetchall() == [("0" * 100_000,)] * 500
+
+
+def test_a_stream_that_is_cut_anywhere_never_looks_complete():
+    lines = [b'{"baton":"b"}', b'{"type":"step_begin","cols":[]}', b'{"type":"row","row":[1]}', b'{"type":"step_end"}', b""]
+    body = b"\n".join(lines)
+    for length in range(len(body)):
+        with pytest.raises(ValueError):
+            Spool([body[:length]])
+        assert list(Spool([body[:length], body[length:]]).rows()) == [[[1]]]
+
+
+@pytest.mark.parametrize("next_call", ["commit", "rollback"])
+def test_an_interrupted_commit_is_not_called_lost(connect, proxy, monkeypatch, next_call):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    db = connect(proxy.url)
+    db.execute("INSERT INTO t(a) VALUES(1)")
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt), db._session.lock:
+        patch.setattr(db._session, "outcome", interrupt)
+        db.commit()
+    db._session.beat()
+    with pytest.raises(ferrolite.OutcomeUnknownError, match="COMMIT was interrupted"):
+        stored(db)
+    getattr(db, next_call)()
+    assert stored(db) == [1]
 
 
 class Writer(threading.Thread):

@@ -66,3 +66,13 @@ def test_yield_per_streams(engine):
 def test_a_wrong_url_is_refused(url):
     with pytest.raises(exc.ArgumentError):
         create_engine(f"sqlite+ferrolite://{url}")
+
+
+def test_a_commit_that_fails_leaves_no_transaction_in_the_pool(engine):
+    with Session(engine) as session:
+        session.execute(text("CREATE TABLE child(account REFERENCES accounts DEFERRABLE INITIALLY DEFERRED)"))
+        session.execute(text("INSERT INTO child VALUES(2)"))
+        with pytest.raises(exc.IntegrityError):
+            session.commit()
+    with Session(engine) as session:
+        assert session.scalar(text("SELECT count(*) FROM child")) == 0

@@ -15,7 +15,8 @@ from .creation import DatabaseCreation
 from .features import DatabaseFeatures
 from .operations import DatabaseOperations
 
-OPTIONS = inspect.signature(ferrolite.Connection).parameters.keys() - {"nodes"}
+OPTIONS = inspect.signature(ferrolite.Connection).parameters.keys() - {"nodes", "autocommit"}
+OPTIONS_OF_SQLITE = {"timeout", "detect_types", "isolation_level", "check_same_thread"}
 
 
 class CursorWrapper(ferrolite.Cursor):
@@ -59,7 +60,6 @@ class ByKind:
 
 
 class DatabaseWrapper(base.DatabaseWrapper):
-    display_name = "Ferrolite"
     client_class: Any = DatabaseClient
     creation_class = DatabaseCreation
     features_class = DatabaseFeatures
@@ -75,8 +75,8 @@ class DatabaseWrapper(base.DatabaseWrapper):
             # Django does not retry a transaction that has conflicted. This also stands in for `select_for_update`.
             self.transaction_mode = "IMMEDIATE"
         if self.is_in_memory_db():
-            return {name: value for name, value in params.items() if name not in OPTIONS - {"timeout", "detect_types", "isolation_level"}}
-        if unknown := options.keys() - OPTIONS - {"transaction_mode", "init_command", "check_same_thread"}:
+            return {name: value for name, value in params.items() if name not in OPTIONS - OPTIONS_OF_SQLITE}
+        if unknown := options.keys() - OPTIONS - {"transaction_mode", "init_command"}:
             raise ImproperlyConfigured(f"settings.DATABASES[{self.alias!r}]['OPTIONS'] has the unknown option {min(unknown)!r}.")
         given = {"nodes": str(params["database"]), "user": self.settings_dict["USER"], "password": self.settings_dict["PASSWORD"]}
         return given | {name: value for name, value in params.items() if name in OPTIONS}
