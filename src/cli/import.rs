@@ -1,7 +1,7 @@
 //! `ferrolite import`: its help and its flags. `backup::rqlite` does the work.
 
 use super::command::{Command, Given, flag};
-use super::restore::{EXTENSIONS_TRUST, advise_on_owner};
+use super::restore::advise_on_owner;
 use anyhow::{Result, anyhow, bail};
 use ferrolite_base::config::command_line::Syntax;
 use ferrolite_services::backup::rqlite::import::{Choice, ImportOptions, import};
@@ -23,7 +23,7 @@ pub(super) const COMMAND: Command = Command {
             "FILE,...",
             "The SQLite extensions that the database uses, if any. Start the new node with the same.",
         ),
-        EXTENSIONS_TRUST,
+        flag("extensions-trust", "NAME,...", "As for ferrolite serve."),
     ],
     notes: &[
         "The rqlite directory is not changed. The new directory must be empty or not exist. \

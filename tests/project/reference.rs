@@ -65,73 +65,79 @@ fn quoted<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     names.into_iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
-fn parameter_table<'a>(parameters: impl IntoIterator<Item = &'a Value>) -> String {
-    let mut table = "| parameter | value | meaning |\n|---|---|---|\n".to_owned();
-    for parameter in parameters {
-        let schema = &parameter["schema"];
-        let mut value = match text(&schema["type"]) {
-            _ if parameter["in"] == "header" => "header".to_owned(),
-            "boolean" => "switch".to_owned(),
-            _ if schema["enum"].is_array() => quoted(items(&schema["enum"]).map(text)),
-            _ if schema["format"] == "duration-go" => "duration".to_owned(),
-            "array" => text(&schema["items"]["type"]).to_owned(),
-            other => other.to_owned(),
-        };
-        if let Some(default) = schema["default"].as_str() {
-            value += &format!("; default `{default}`");
-        }
-        if parameter["required"] == true {
-            value += "; required";
-        }
-        let (name, meaning) = (text(&parameter["name"]), text(&parameter["description"]));
-        table += &format!("| `{name}` | {value} | {meaning} |\n");
+fn parameter_item(parameter: &Value) -> String {
+    let schema = &parameter["schema"];
+    let mut notes = Vec::new();
+    if parameter["in"] == "header" {
+        notes.push("header".to_owned());
+    } else if schema["type"] == "boolean" {
+        notes.push("switch".to_owned());
+    } else if schema["enum"].is_array() {
+        notes.push(quoted(items(&schema["enum"]).map(text)));
+    } else if schema["format"] == "duration-go" {
+        notes.push("duration".to_owned());
     }
-    table
+    if let Some(default) = schema["default"].as_str() {
+        notes.push(format!("default `{default}`"));
+    }
+    if parameter["required"] == true {
+        notes.push("required".to_owned());
+    }
+    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
+    format!("- `{}`{notes}: {}\n", text(&parameter["name"]), text(&parameter["description"]))
 }
 
-fn operation_section(api: &Value, method: &str, path: &str, operation: &Value) -> String {
-    let mut out = format!("\n### `{method} {path}`\n\n{}\n\n", text(&operation["summary"]));
-    let target = |value: &Value| {
-        let pointer = value["$ref"].as_str()?.trim_start_matches('#');
-        Some(api.pointer(pointer).unwrap_or_else(|| panic!("{path}: there is no {pointer}")))
-    };
-    let parameters = || items(&operation["parameters"]);
-    let (shared, own): (Vec<_>, Vec<_>) = members(&operation["responses"])
-        .filter(|(status, _)| *status != "default")
-        .partition(|(_, response)| target(response).is_some());
-    let mut line = |name: &str, value: &str| {
-        if !value.is_empty() {
-            out += &format!("- {name}: {value}\n");
+/// What an operation does, and the parameters and errors that it shares with no other.
+fn operation_section(api: &Value, path: &str, operation: &Value) -> String {
+    let all = items(&operation["parameters"]);
+    let all = all.chain(members(&operation["responses"]).map(|(_, response)| response));
+    for pointer in all.filter_map(|value| value["$ref"].as_str()) {
+        let target = api.pointer(pointer.trim_start_matches('#'));
+        assert!(target.is_some(), "{path}: there is no {pointer}");
+    }
+    let mut out = text(&operation["summary"]).to_owned();
+    let permissions = quoted(items(&operation["x-permissions"]).map(text));
+    if !permissions.is_empty() {
+        out += &format!(" Needs {permissions}.");
+    }
+    let mut details = String::new();
+    for parameter in items(&operation["parameters"]) {
+        let is_own = parameter["in"] == "query" || parameter["in"] == "header";
+        // Only edge replicas call those endpoints.
+        if is_own && !path.starts_with("/db/edge/") {
+            details += &parameter_item(parameter);
         }
-    };
-    line("Permissions", &quoted(items(&operation["x-permissions"]).map(text)));
-    line("Body", text(&operation["requestBody"]["description"]));
-    line("Parameters", &quoted(parameters().filter_map(target).map(|it| text(&it["name"]))));
-    for (status, response) in own {
-        line(status, text(&response["description"]));
     }
-    let shared: Vec<_> = shared.iter().map(|(status, _)| status.as_str()).collect();
-    line("Other statuses", &shared.join(", "));
-    let own: Vec<_> = parameters().filter(|it| target(it).is_none()).collect();
-    if !own.is_empty() {
-        out += &format!("\n{}", parameter_table(own));
+    for (status, response) in members(&operation["responses"]) {
+        if status.starts_with(['4', '5']) && response["description"].is_string() {
+            details += &format!("- {status}: {}\n", text(&response["description"]));
+        }
     }
-    out
+    if details.is_empty() { format!("{out}\n") } else { format!("{out}\n\n{details}") }
 }
 
 #[test]
 fn the_api_page_is_current() {
     let api = openapi();
     let components = &api["components"];
-    let mut page = "## Status codes\n\n| status | meaning |\n|---|---|\n".to_owned();
+    let mut page = "## Status codes\n\n".to_owned();
     for (status, response) in members(&components["responses"]).filter(|it| it.0 != "default") {
-        page += &format!("| {status} | {} |\n", text(&response["description"]));
+        page += &format!("- {status}: {}\n", text(&response["description"]));
     }
     page += "\n## Shared parameters\n\n";
-    page += &parameter_table(members(&components["parameters"]).map(|(_, it)| it));
+    page.extend(members(&components["parameters"]).map(|(_, it)| parameter_item(it)));
     page += "\n## Endpoints\n";
+    // Operations with the same text share a heading.
+    let mut sections: Vec<(String, String)> = Vec::new();
     for (method, path, operation) in operations(&api) {
-        page += &operation_section(&api, &method, path, operation);
+        let section = operation_section(&api, path, operation);
+        match sections.iter().position(|(_, other)| *other == section) {
+            Some(at) => sections[at].0 += &format!(", `{method} {path}`"),
+            None => sections.push((format!("`{method} {path}`"), section)),
+        }
+    }
+    for (heading, section) in sections {
+        page += &format!("\n### {heading}\n\n{section}");
     }
     check("docs/api.md", &page);
 }
@@ -172,16 +178,17 @@ fn the_flags_page_is_current() {
 
 #[test]
 fn the_alarms_page_is_current() {
-    let mut page = "| name | line begins with | meaning | remedy |\n|---|---|---|---|\n".to_owned();
+    let mut page = "| name (prefix) | meaning | remedy |\n|---|---|---|\n".to_owned();
     let mut names = BTreeSet::new();
     for alarms::Row { name, part, lasts, meaning, remedy } in alarms::TABLE {
         assert!(names.insert(name), "two alarms are named {name}");
         let end = lasts.map(|time| match time.as_secs() / 60 {
-            minutes @ ..60 => format!(" Ends after {minutes} min."),
+            0 => format!(" Ends after {} s.", time.as_secs()),
+            minutes @ 1..60 => format!(" Ends after {minutes} min."),
             minutes => format!(" Ends after {} h.", minutes / 60),
         });
         let end = end.unwrap_or_default();
-        page += &format!("| `{name}` | `{part}:` | {meaning}{end} | {remedy} |\n");
+        page += &format!("| `{name}` (`{part}:`) | {meaning}{end} | {remedy} |\n");
     }
     check("docs/alarms.md", &page);
 }
@@ -237,9 +244,15 @@ fn the_metrics_page_is_current() {
         assert!(source.contains(&format!("(\"{label}\", ")), "{name} has lost its label {label}");
         found.get_mut(name).expect("every node describes it").labels.insert(label);
     }
-    let mut page = "| metric | type | labels | meaning |\n|---|---|---|---|\n".to_owned();
+    let mut by_kind: BTreeMap<&str, String> = BTreeMap::new();
     for (name, Metric { kind, help, labels }) in found {
-        page += &format!("| `{name}` | {kind} | {} | {help} |\n", quoted(labels));
+        let labels = Vec::from_iter(labels).join(",");
+        let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
+        by_kind.entry(kind).or_default().push_str(&format!("- `{name}{labels}`: {help}\n"));
+    }
+    let mut page = String::new();
+    for (kind, list) in by_kind {
+        page += &format!("\n## Type `{kind}`\n\n{list}");
     }
     check("docs/metrics.md", &page);
 }

@@ -1,10 +1,12 @@
 //! The man page, and the generated part of `docs/flags.md`. Pure functions.
 
-use super::Command;
-use super::help::{ABOUT, OTHER_NAMES};
+use super::help::{ABOUT, OTHER_NAMES, node_flag};
+use super::{Command, Flag};
 use crate::build_info;
-use ferrolite_base::config;
+use ferrolite_base::config::flags::{Group, ROWS, Row};
+use ferrolite_base::config::help::{default, note};
 use ferrolite_base::text::time;
+use std::collections::BTreeMap;
 
 const MAN_END: &str = "\
 .SH EXIT STATUS
@@ -62,16 +64,43 @@ fn roff(text: &str) -> String {
 
 /// The flags of a node by subject, and then those of the other commands.
 pub(crate) fn markdown(commands: &[Command]) -> String {
-    let mut out = config::help::markdown();
+    let mut out = "Defaults are in parentheses. † marks a flag that rqlite lacks.\n".to_owned();
+    for group in Group::ALL {
+        out += &format!("\n### {}\n\n", group.title());
+        out.extend(ROWS.iter().filter(|row| row.flag.group == group).map(node_flag_item));
+    }
     for command in commands.iter().filter(|command| command.name != "serve") {
-        let (name, synopsis) = (command.name, command.synopsis());
-        out += &format!("\n### ferrolite {name}\n\n`{synopsis}`: {}.\n", command.summary);
-        if !command.flags.is_empty() {
-            out += "\n| flag | meaning |\n|---|---|\n";
+        out += &command_section(command, commands);
+    }
+    out
+}
+
+fn node_flag_item(row: &Row) -> String {
+    let mark = if row.flag.ours { "†" } else { "" };
+    let preset = default(row).map(|value| format!(" (`{value}`)")).unwrap_or_default();
+    let remark = note(&row.flag).map(|text| format!(" {text}")).unwrap_or_default();
+    format!("- `{}`{mark}{preset}: {}{remark}\n", node_flag(row).synopsis(), row.flag.help)
+}
+
+/// A flag that several commands share is explained only under the first of them.
+fn command_section(command: &Command, commands: &[Command]) -> String {
+    let mut out = format!("\n### ferrolite {}\n\n", command.name);
+    out += &format!("`{}`: {}.\n", command.synopsis(), command.summary);
+    if !command.flags.is_empty() {
+        out += "\n";
+    }
+    let mut shared: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for flag in command.flags {
+        let is_same = |other: &Flag| other.name == flag.name && other.help == flag.help;
+        let first = commands.iter().find(|it| it.flags.iter().any(is_same)).unwrap_or(command);
+        if first.name == command.name {
+            out += &format!("- `{}`: {}\n", flag.synopsis(), flag.help);
+        } else {
+            shared.entry(first.name).or_default().push(format!("`{}`", flag.spellings()[0]));
         }
-        for flag in command.flags {
-            out += &format!("| `{}` | {} |\n", flag.synopsis().replace('|', "\\|"), flag.help);
-        }
+    }
+    for (name, flags) in shared {
+        out += &format!("- {}: As for `{name}`.\n", flags.join(", "));
     }
     out
 }

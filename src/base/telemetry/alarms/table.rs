@@ -41,58 +41,58 @@ alarms! {
         "The node refuses all requests until an operator decides what happens to its data."
         => "Follow the advice in the alarm, then start the node again.";
     OtherHistory("other_history", "cluster", None)
-        "A node that this one is configured to join, or that lists this one as a member, has a \
-         different history of the database. Clients may be reading and writing both. On an edge \
-         replica: its sources lead to two histories, and both have a leader."
-        => "[Decide which history to keep](recovery.md#two-histories), and let the nodes of the \
-            other one join it.";
+        "Two nodes that should be in one cluster, or the sources of an edge replica, have \
+         different histories of the database. Clients may be writing to both."
+        => "[Decide which history to keep](troubleshooting.md#nodes-have-two-histories), and let \
+            the nodes of the other one join it.";
     EdgeStopped("edge_stopped", "edge", None)
-        "This [edge replica](edge-replicas.md) cannot follow its source: its credentials are \
-         refused, the source has another history, or it lacks a feature level, an extension or \
-         disk space. It goes on serving the data that it has."
+        "This [edge replica](replicas.md#edge-replicas) cannot follow its source: its credentials \
+         are refused, the source has another history, or it lacks a feature level, an extension or \
+         disk space. It keeps serving its data."
         => "Do what the alarm says. The replica tries again by itself.";
     EdgeOffline("edge_offline", "edge", None)
         "This edge replica has not been up to date for a minute, or for 15 minutes on a metered \
-         link. It goes on serving the data that it has."
+         link. It keeps serving its data."
         => "Check its network, its relays, and that the cluster has a leader.";
     Quarantine("quarantine", "store", None)
-        "This replica differs from the others or is damaged. The node serves nothing from it \
-         until it has a snapshot from the leader."
+        "This replica differs from the others or is damaged. The node serves nothing from it until \
+         it has a snapshot from the leader."
         => "The node repairs itself if it reaches a healthy leader. Otherwise [restore a \
-            backup](backups.md).";
+            backup](backups.md#restore).";
     Repaired("repaired", "store", None)
         "A repair has replaced this node's database, or another damaged file."
-        => "[Examine the old database](cluster.md#after-a-repair), then remove what the alarm \
-            names.";
+        => "[Examine the old database](troubleshooting.md#after-a-repair), then remove what the \
+            alarm names.";
     ReplicasDiffer("replicas_differ", "store", None)
-        "Replicas have computed different results, or the divergence check has found that they \
-         differ and no majority to repair them from, as with two nodes."
-        => "The leader checks and repairs by itself. If the alarm stays, compare the databases, \
-            move the directory of the wrong node away, start it with `-join`, and run `POST \
-            /verify`.";
+        "Replicas have computed different results, or they differ and there is no majority to \
+         repair them from."
+        => "The leader checks and repairs by itself. If the alarm stays, [compare the \
+            databases](troubleshooting.md#replicas-differ), move the directory of the wrong node \
+            away, start it with `-join`, and run `POST /verify`.";
     VerdictVoided("verdict_voided", "store", DAY)
         "This node was outvoted in a divergence check, and the winners were lost before they had \
          repaired it. Its content now counts."
         => "Check the writes before the index in the alarm. A winner that returns [keeps its old \
-            database](cluster.md#after-a-repair).";
+            database](troubleshooting.md#after-a-repair).";
     Damaged("damaged", "store", None)
         "The database file is damaged or cannot be read. Its disk may be failing."
-        => "Replace the disk. A member [repairs itself](integrity.md#in-a-cluster). A single node \
-            [needs a backup](integrity.md#on-a-single-node).";
+        => "Replace the disk. A member repairs itself. A single node [needs a \
+            backup](troubleshooting.md#a-database-is-damaged).";
     ApplierStopped("applier_stopped", "store", None)
-        "A write needs more space than the disk, or that of SQLite's temporary files, has. The \
-         node applies nothing. The alarm says how many bytes it needs."
-        => "[Free space](operations.md#a-full-disk). The node then goes on by itself.";
+        "The node applies nothing, because a write needs more space for the database or for \
+         temporary files."
+        => "[Free space](troubleshooting.md#the-disk-is-full). The node then goes on by itself.";
     EntryWithheld("entry_withheld", "store", None)
-        "A [log entry has crashed this node](operations.md#a-log-entry-that-crashes-the-node) \
+        "A [log entry has crashed this node](troubleshooting.md#a-node-crashes-at-each-start) \
          repeatedly. It applies nothing until the nodes have decided about the entry."
         => "Start the other voters. If that is impossible, use `-skip-entry`.";
     EntrySkipped("entry_skipped", "store", DAY)
         "A write that crashed the nodes was made to fail."
         => "Find the client that sent it, and do not let it repeat the write.";
     LongWrite("long_write", "store", None)
-        "This node has been applying or validating one write for more than 5 s, and all others wait."
-        => "[Find the statement](activity.md). Cancel it, or let it finish.";
+        "This node has been applying or validating one write for more than 5 s, and all others \
+         wait."
+        => "[Find the statement](operations.md#running-statements). Cancel it, or let it finish.";
     WriteLockQueue("write_lock_queue", "store", Some(Duration::from_secs(600)))
         "For 10 s, two or more transactions of this node waited for the write lock on average, and \
          `-transaction-mode` is `standard`."
@@ -111,33 +111,33 @@ alarms! {
         => "Run `POST /verify`, check the rows of that transaction, and look for a trusted \
             function that is not deterministic.";
     Extensions("extensions", "store", None)
-        "The [extensions](extensions.md) in this node's flags are not in force."
+        "The [extensions](features.md#extensions) in this node's flags are not in force."
         => "Start all nodes with the same files.";
     DiskSpace("disk_space", "disk", None)
         "The disk of this node, or those of a quorum, are nearly full. Writes that add data are \
          refused."
         => "Free or add space, or delete rows.";
     SnapshotSpace("snapshot_space", "disk", Some(Duration::from_secs(30)))
-        "This node needs a snapshot, and its disk has no room for it. The alarm says how many \
-         bytes it needs."
-        => "[Free or add space](operations.md#a-full-disk). The leader tries again by itself.";
+        "This node needs a snapshot, and its disk has no room for it."
+        => "[Free or add space](troubleshooting.md#the-disk-is-full). The leader tries again by \
+            itself.";
     VacuumSkipped("vacuum_skipped", "disk", None)
         "The `VACUUM` of `-auto-vacuum-int` is due, and the disks have no room for it."
-        => "[Free or add space](operations.md#a-full-disk), or remove the flag. The leader keeps \
-            trying.";
+        => "[Free or add space](troubleshooting.md#the-disk-is-full), or remove the flag. The \
+            leader keeps trying.";
     DiskStalled("disk_stalled", "disk", None)
         "A sync of the leader's log takes longer than an election timeout. The node gives up \
          leadership, unless the disks of the others are slow too."
         => "Check the disk.";
     IdempotencyKeys("idempotency_keys", "idempotency", None)
-        "[Idempotency keys](using.md#retention-of-keys) are kept for less than 24 hours, so a late \
-         retry is applied again."
+        "[Idempotency keys](using.md#idempotent-retries) are kept for less than 24 hours, so a \
+         late retry is applied again."
         => "Raise `-idempotency-keys-max` on all nodes.";
 
     NoLeader("no_leader", "cluster", None)
         "This node has known no leader, or has not found its cluster, for half a minute."
         => "Start or reconnect the voters that the alarm names. If they are lost, [recover the \
-            cluster](cluster.md#quorum-loss).";
+            cluster](troubleshooting.md#the-cluster-has-no-leader).";
     Removed("removed", "cluster", None)
         "This node was removed from its cluster."
         => "Stop it, or start it with `-join`. If it was removed for its silence, it joins again \
@@ -150,16 +150,13 @@ alarms! {
          later one is refused."
         => "Stop one. Move its directory away, and start it with `-join` and its own `-node-id`.";
     PeerSetBack("peer_set_back", "links", DAY)
-        "A member has lost entries that it had acknowledged. The leader raises this, and sends the \
-         entries again."
-        => "Check the member's disk, and that nobody has [put an older directory \
-            back](operations.md#when-something-fails).";
+        "A member has lost entries that it had acknowledged. The leader sends them again."
+        => "Check the member's disk, and that nobody has put an older directory back.";
     PeerUnreachable("peer_unreachable", "links", None)
-        "A voter has not answered for a minute, so the cluster tolerates one failure less. The \
-         leader raises this."
+        "A voter has not answered for a minute, so the cluster tolerates one failure less."
         => "Check the voter and its link. Remove it if it is gone for good.";
     PeerStalled("peer_stalled", "links", None)
-        "A member lacks entries and has not advanced for a minute. The leader raises this."
+        "A member lacks entries and has not advanced for a minute."
         => "Check the member, its link and its disk. Remove it if it is gone for good.";
     Clock("clock", "clock", None)
         "The clock is not set, differs from a peer's, or has jumped in the last ten minutes."
@@ -168,12 +165,12 @@ alarms! {
         "The source of `-disco-mode` cannot be used, so new nodes may not find the cluster."
         => "Repair DNS, Consul or etcd, or the settings for it.";
     Settings("settings", "upgrade", None)
-        "A flag of this node differs from the [cluster's setting](upgrading.md), or needs a higher \
-         feature level."
+        "A flag of this node differs from the [cluster's setting](cluster.md#upgrading), or needs \
+         a higher feature level."
         => "Start all nodes with the same value, or finish the upgrade.";
     UpgradeCheck("upgrade_check", "upgrade", DAY)
         "While nodes ran different builds, their replicas differed or could not be compared."
-        => "Finish the [upgrade](upgrading.md), then run `POST /verify`.";
+        => "Finish the [upgrade](cluster.md#upgrading), then run `POST /verify`.";
 
     Reload("reload", "reload", None)
         "A changed users file, certificate or key was rejected. The old one stays in force, with \
@@ -182,30 +179,31 @@ alarms! {
     CertificateExpired("certificate_expired", "tls", None)
         "The certificate of the API or of this node, an intermediate or a CA has expired, so new \
          connections with clients or peers fail."
-        => "[Replace the file](security.md). `ferrolite_certificate_remaining_seconds` warns in \
-            advance.";
+        => "[Replace the file](security.md#tls). `ferrolite_certificate_remaining_seconds` warns \
+            in advance.";
 
     PeriodicBackups("periodic_backups", "auto_backups", None)
-        "A periodic [backup](backups.md) has failed, is missing or cannot be restored, \
-         retention cannot delete, or a clone uses the destination."
-        => "Check the destination, its credentials and its free space. The node keeps trying. \
-            Stop a clone, and [set its history aside](backups.md#clones-and-old-copies).";
+        "A periodic [backup](backups.md) has failed, is missing or cannot be restored, retention \
+         cannot delete, or a clone uses the destination."
+        => "Check the destination, its credentials and its free space. The node keeps trying. Stop \
+            a clone, and [set its history aside](backups.md#clones-and-old-copies).";
     ContinuousBackups("continuous_backups", "continuous_backups", None)
-        "The continuous [backup](backups.md) is behind, has a gap or cannot be restored, \
-         retention cannot delete, or a clone uses the destination."
-        => "Check the destination, its credentials and its free space. The node keeps trying. \
-            Stop a clone, and [set its history aside](backups.md#clones-and-old-copies). \
-            For a [gap](backups.md#gaps), start the members that are down.";
+        "The [continuous backup](backups.md#continuous-backups) is behind, has a gap or cannot be \
+         restored, retention cannot delete, or a clone uses the destination."
+        => "Check the destination, its credentials and its free space. The node keeps trying. Stop \
+            a clone, and [set its history aside](backups.md#clones-and-old-copies). For a \
+            [gap](backups.md#gaps), start the members that are down.";
 
     ChangesUnclaimed("changes_unclaimed", "store", None)
-        "[Changes](changes.md) are kept for a receiver that is not configured on the leader."
+        "[Changes](features.md#change-stream) are kept for a receiver that is not configured on \
+         the leader."
         => "Start all nodes with the same `-cdc-config`, or with `-cdc-config off`.";
     CdcDelivery("cdc_delivery", "cdc", None)
-        "[Changes](changes.md) do not reach their receiver."
+        "[Changes](features.md#change-stream) do not reach their receiver."
         => "Check the receiver, and that all nodes have the same `-cdc-config`.";
     ChangesLost("changes_lost", "cdc", DAY)
-        "[Changes](changes.md) were removed or dropped before their receiver had them, or were \
-         too large for it."
+        "[Changes](features.md#change-stream) were removed or dropped before their receiver had \
+         them, or were too large for it."
         => "Bring the receiver up to date from the database.";
     CdcStart("cdc_start", "cdc_start", None)
         "The files of `-cdc-config` cannot be used."
