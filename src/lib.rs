@@ -28,8 +28,8 @@
 //! `node::consensus` has it written to the logs of a quorum, and hands it to `node::applier`, which
 //! runs it in SQLite and answers. No HTTP worker waits meanwhile.
 //!
-//! `docs/design.md` follows it step by step. It also describes the way of reads, backups and loads,
-//! all threads and channels, and which thread may wait for which.
+//! `docs/design.md` follows it step by step, and describes reads, transactions and backups.
+//! [`server`] lists the threads, and `node` says which of them may wait for which.
 //!
 //! # What is missing on purpose
 //!

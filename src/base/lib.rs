@@ -24,6 +24,23 @@
 //!   [`sys::random`].
 //! - Only [`tls`] names OpenSSL.
 //! - The hooks of the feature `testing` do nothing until a test sets them on its own thread.
+//!
+//! # Formats
+//!
+//! All are in `command`. A format that names a feature level has no version of its own.
+//!
+//! - `codec`: the payload of a log entry, version 2 (reads 1). Kinds 1 to 14 belong to level 1, 15
+//!   to level 2, 16 to level 3, and later ones to level 4.
+//! - `outcome` (results kept for retries) and `change` (the change stream): version 1.
+//! - `batch_codec`: level 3. The flag that discards rows: level 4. An error after the last result:
+//!   level 5.
+//! - `commit`, `reservation`, `decision` and `script`: level 4. The row hash of a commit, and the
+//!   decision whether a large transaction has room: level 6.
+//! - `grants`, and in `request_id` the user of a key and the key of a commit: level 5. The flag of
+//!   a short-lived key: level 6.
+//! - `settings`: the level that the entry names.
+//!
+//! The checksum at the end of small text files (`sys::durable`) has no version, and may be missing.
 
 pub mod auth;
 pub mod command;

@@ -20,6 +20,36 @@
 //! - Decisions are state machines without clocks, sockets or threads, so the tests of `sim` can run
 //!   whole clusters in virtual time.
 //! - A failed sync is never tried again.
+//!
+//! # Formats
+//!
+//! JSON formats may only gain keys. These files are in the data directory:
+//!
+//! | file | version | module |
+//! |---|---|---|
+//! | `raft-wal/*.wal` | 1 | the crate `raft` |
+//! | `node-identity`, and its copy | 2; reads 1 | `cluster::identity` |
+//! | `other-history`, `outlived` | 1 | `cluster::conflicts` |
+//! | `superseded` | 1 | `cluster::superseded` |
+//! | `claimed`, `reaped` | JSON | `cluster::claimed`, `cluster::reaped` |
+//! | `raft/peers.json` | as in rqlite | `cluster::peers_json` |
+//! | `last-build` | 1 | `node::upgrade::last_build` |
+//! | `backup-origin` | 1, JSON | `node::epoch` |
+//! | `applying` | 1 | `node::crash_note` |
+//! | `quarantine` | 1, also if its last line names none | `node::quarantine` |
+//! | `database-hash` | `content_format` in `last-build` | `node::quarantine` |
+//! | `set-aside`, `put-back` | none | `node::retire` |
+//! | `diverged-*/` | none | `node::diverged_database` |
+//! | `snapshot-sender` | none | `node::verify::origin` |
+//!
+//! These calls between nodes have their own formats:
+//!
+//! - `cluster::neighbours` and `coordinator::activity`: JSON. Release 0.2.0 refuses them.
+//! - `coordinator::backup_now`: text and JSON. Release 0.4.0 refuses them.
+//! - `coordinator::delegated_read`: feature level 4.
+//! - `node::verify::watch`: feature level 5.
+//! - `node::verify::agreement`, `coordinator::rooms`, and the reservation in
+//!   `coordinator::session::claim`: feature level 6.
 
 pub mod activity;
 pub mod cluster;

@@ -1,6 +1,64 @@
 //! Builds every part of a node, and starts and stops every thread. Runs on the main thread.
 //!
 //! The parts stop in the opposite order of their start.
+//!
+//! # Threads
+//!
+//! `node` says which thread may wait for which.
+//!
+//! | name | module |
+//! |---|---|
+//! | `main`, `signals`, `stop` | `server` |
+//! | `http-N` | `http::engine` |
+//! | `http-accept` | `http::engine::acceptor` |
+//! | `http-spare` | `http::engine::spare` |
+//! | `raft` | `node::raft_thread` |
+//! | `wal` | `node::wal_thread` |
+//! | `applier` | `node::applier_thread` |
+//! | `checkpoint` | `db::apply::checkpointer` |
+//! | `prefetch` | `db::session::prefetch` |
+//! | `validate` | `node::validator` |
+//! | `disk` | `coordinator::space` |
+//! | `tabular` | `tabular::batches` |
+//! | `slow` | `node::slow_log` |
+//! | `otlp` | `otlp` |
+//! | `maintenance` | `node::maintenance` |
+//! | `scrub` | `node::damage::scrub` |
+//! | `repair` | `node::damage::repair` |
+//! | `verify`, `hash` | `node::verify` |
+//! | `archive`, `archive-test`, `archive-audit`, `archive-delete` | `backup::continuous::archiver` |
+//! | `archive-base` | `backup::continuous::archiver::bases` |
+//! | `archive-gaps` | `backup::continuous::archiver::gaps` |
+//! | `probe` | `backup::access`, `backup::storage` |
+//! | `edges` | `edge::recent` |
+//! | `follow` | `edge::follower` |
+//! | `scout` | `edge::scout` |
+//! | `changes` | `changes` |
+//! | `cdc` | `changes::cdc::service` |
+//! | `reload` | `sys::reload` |
+//! | `revoke` | `http::revocation` |
+//! | `snapshot-<peer>` | `node::net_peers` |
+//! | `extensions` | `node::extensions` |
+//! | `upgrade` | `node::upgrade` |
+//! | `clock` | `coordinator::clock_skew` |
+//! | `suspect` | `node::suspect` |
+//! | `import` | `backup::rqlite::first_start` |
+//! | `backup`, `backup-read` | `backup::periodic::service` |
+//! | `backup-now`, `backup-last` | `coordinator::backup_now`, `backup::last` |
+//! | `restore` | `backup::periodic::restore` |
+//! | `timer` | `coordinator::timer` |
+//! | `cancel` | `coordinator::activity` |
+//! | `queue` | `coordinator::queue::thread` |
+//! | `join`, `announce` | `cluster::announce` |
+//! | `histories` | `cluster::watch` |
+//! | `reaper` | `cluster::reaper` |
+//! | `reaped` | `cluster::reaped` |
+//! | `report` | `cluster` |
+//! | `disco`, `http-probe` | `cluster::disco::lookup_thread`, `cluster::probe` |
+//! | `cluster-admin` | `cluster::admin_threads` |
+//! | `net-*`, `peer-*`, `bulk-*`, `call-*`, `resolve` | `net` |
+//! | `fetch` | `net::fetch_out` |
+//! | `log`, `log-direct` | `telemetry::logging` |
 
 mod api;
 pub(crate) mod check;

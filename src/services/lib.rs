@@ -18,6 +18,25 @@
 //! - Only committed entries leave the node.
 //! - A backup or an edge replica's directory of any release opens in every later one.
 //! - It serves no HTTP itself: the handlers of `ferrolite-api` call it.
+//!
+//! # Formats
+//!
+//! JSON formats may only gain keys. Releases up to 0.3.0 cannot read encrypted backups.
+//!
+//! - A periodic backup is a SQLite file, with or without gzip, and if encrypted inside an age v1
+//!   file. Its object metadata (`ferrolite-*`) has no version, and each item may be missing. Of the
+//!   marker `encryption-required`, only the name counts.
+//! - `backup::continuous`: `base`, `timeline` and `segment` have version 1, an encrypted segment
+//!   version 2. The keys `cancelled`, `digests`, `trail`, `writer` and `entry` are optional. A
+//!   segment lists its skipped entries and cancelled statements, because the entry that decides
+//!   about them may come later. A change of the `fingerprint` triggers a base backup.
+//! - The request for a segment that the leader lacks is JSON. Release 0.3.0 refuses it.
+//! - The configuration of `-auto-backup` and `-auto-restore` has version 1.
+//! - In the data directory, `edge-replica` and each line of `archive-rules` have version 1.
+//!   `edge-position`, `backup-directory` and `started-empty` have none.
+//!
+//! Backups of release 0.1.0 record no ancestry. In those up to 0.2.0, two histories show only if
+//! their segments overlap, or if a periodic backup has an earlier term than the one before it.
 
 pub mod backup;
 pub mod changes;

@@ -17,7 +17,23 @@
 //!
 //! - It knows neither SQLite nor the state of a replica. Higher crates implement its traits.
 //! - Frames and queues have limits, so a slow or faulty peer cannot exhaust the memory.
-//! - Nodes of different releases understand each other: see `docs/formats.md`.
+//! - Nodes of different releases understand each other.
+//!
+//! # Formats
+//!
+//! Paths are below `net`. Raft messages (version 2) are in the crate `raft`.
+//!
+//! - `frame`: version 1.
+//! - `handshake`, and with it a full snapshot (`transfer`): version 3. The high byte of its feature
+//!   bits is the sender's newest feature level, and `features` lists the others. Every build sends
+//!   the fingerprint of release 0.1.0, because that release accepts no other.
+//! - `builds`: JSON that may only gain keys.
+//! - `codec`: calls, their responses and fetched backups, version 3. Calls about the write lock
+//!   need feature level 3. The deadline in a renewal, and the request for a missing decision, need
+//!   level 4.
+//! - Feature bits, used only if both nodes announce them: `PACED` (`chunks`, `packed_call`),
+//!   `STREAMS` (forwarded requests of a stream), `RENEWS` (`renewal`), `DELTA` (snapshots of the
+//!   pages that differ) and `PINGS` (`liveness`).
 
 pub mod client;
 pub mod net;

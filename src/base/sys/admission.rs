@@ -3,6 +3,10 @@
 //!
 //! Any thread. Limits that must be the same on all nodes are in `db/limits.rs`, those of sockets in
 //! `http/engine/config.rs`. This module knows nothing of what it admits: it only counts.
+//!
+//! Two requests and two responses over 1 MiB, and one large read, may run at once; with a large
+//! budget up to 16, 16 and 8. Others wait up to 15 s. Requests of open transactions skip the
+//! queues, because the writes in those may be waiting for the transaction's write lock.
 
 use super::semaphore::{CLIENT, Kind};
 use std::cell::RefCell;

@@ -18,6 +18,8 @@
 //!
 //! The library is OpenSSL. It is the one that accepts the certificates that operators have: those
 //! that `openssl req -x509` makes by default are refused by some younger libraries.
+//! `native-tls` is not enough: it cannot verify client certificates on a server (mTLS), and has no
+//! pre-shared keys for `-cluster-key`.
 
 mod advice;
 mod chain;

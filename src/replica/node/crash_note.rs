@@ -10,6 +10,11 @@
 //! The file: version u32, state u32, noted entry (index u64, term u64), ends at it u64, boot u64,
 //! acknowledged u64, all little-endian, and a checksum u64 of the bytes before it. A file that
 //! cannot be read counts as a note without an entry.
+//!
+//! A crash while the WAL is squashed loses commits, so the note also has the applied index, and the
+//! next start serves no read until it has replayed the log that far. After a power cut the database
+//! may fall back further. A single voter then replays its whole log first; other nodes serve
+//! `level=none` from the data that they have.
 
 use parking_lot::Mutex;
 use raft::{Index, LogId, Term};

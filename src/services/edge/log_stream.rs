@@ -2,6 +2,10 @@
 //!
 //! An answer ends after a while, and the follower asks again. So each request is also its report,
 //! and a device that has vanished holds nothing for long.
+//!
+//! A heartbeat names an index and an age. The follower counts the age from when it sent the
+//! request, and only once it has applied the index. So it needs no clock but its own, and no buffer
+//! makes it seem fresher.
 
 use super::Report;
 use super::encoded::Encoded;

@@ -3,6 +3,21 @@
 //! Nodes learn each other's builds and flags when they connect (`net::builds`). When those of all
 //! members ask for a change (`roster`), the thread `upgrade` of the leader has each member confirm
 //! them and proposes the change. `transition` compares replicas while builds are mixed.
+//!
+//! What the manual leaves out about older nodes and levels:
+//!
+//! - Up to release 0.3.0, a node cannot send the entries that close a gap in continuous backups,
+//!   nor the pages that repair the only voter, and knows no pings. Up to 0.2.0, it is `missing` in
+//!   `/db/activity`, and does not keep its old database in a repair. Links of 0.1.0 have no pacing,
+//!   compression or resumed transfers.
+//! - While 0.1.0 leads nodes with another SQLite, the majority is taken as correct.
+//! - When the level rises above 1, a node whose `-fk` differs from the cluster's gets a snapshot.
+//!   At level 1, the time of writes never goes back, and a recovery does not skip ahead to a new
+//!   index.
+//! - A commit that is in flight while the level rises to 4 fails with `SQLITE_BUSY`. Below level 4,
+//!   a follower does not forward `weak` reads during a long write.
+//! - At level 4, `-db-write-timeout` applies to each statement. Below level 5, opening the database
+//!   reads the last page of every table, so damage there fails the start.
 
 mod last_build;
 mod roster;

@@ -6,6 +6,11 @@
 //!
 //! The cache is direct-mapped: a page's number decides its slot. Page numbers are dense, so a
 //! database that fits has no collisions. In a larger one, a page that is read gets a second chance.
+//!
+//! The applier, scrubs, backups and divergence checks do not use it, so nothing from it can reach a
+//! file. One snapshot evicts at most 64 pages, so a scan does not flush it. SQLite reads its pages
+//! in place, but the file is not mapped, because a read error would then end the process with
+//! `SIGBUS`.
 
 use crate::sys::budget::{self, PAGE_CACHE_USED};
 use parking_lot::{Mutex, MutexGuard};
