@@ -9,6 +9,12 @@
 //!
 //! A statement's shape is its text without its values. Its context is the shape of the first
 //! statement of its transaction, which tells most transactions that only read from those that lose.
+//!
+//! A statement becomes hot after one conflict, and starves after three more if over a fifth of its
+//! attempts fail. So a retry loop succeeds at its fifth attempt. A value such as a timestamp may
+//! differ in each retry. Conflicts are therefore also counted for the shape alone, and for each of
+//! the first eight values; by those counts a statement is hot after three conflicts and starves
+//! after nine.
 
 use crate::command::Statement;
 use crate::db::slow::without_values;

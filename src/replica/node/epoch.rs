@@ -9,6 +9,12 @@
 //!
 //! A clone or an old copy of a directory shares the epoch of its original. It shows itself by
 //! another entry at the same index ([`Mark`]).
+//!
+//! A `min_index` of a lost write goes unnoticed if the data come from a load, a plain file, or
+//! backups with several histories of one cluster; if the write was lost before the last restore,
+//! and that used a periodic backup or `-auto-restore`; if `-auto-restore` could not list the
+//! backups within ten seconds of the start; if the recovered log has another, uncommitted entry at
+//! that index; or if a quorum runs on old copies of its directories.
 
 use crate::command::time::PLAUSIBLE_FROM_US;
 use crate::db::changes::INDEX_END;

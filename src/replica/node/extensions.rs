@@ -8,6 +8,9 @@
 //!
 //! The thread sleeps while there is nothing to do. It never ends before the node: what is in force
 //! may change at any time, for example when a node that was behind applies the rest of the log.
+//!
+//! A node that applies old entries uses the files that were in force for them. If it lacks them, it
+//! gets a snapshot from the leader; if it is alone, it stops and names the files.
 
 use super::NodeHandle;
 use crate::command::{Action, Extensions};

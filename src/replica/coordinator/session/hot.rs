@@ -2,6 +2,11 @@
 //!
 //! It takes the lock of a statement before the write lock, and none after it. So the holder of the
 //! write lock waits for nobody, and no deadlock involves it.
+//!
+//! A statement's lock ends with its transaction, after `-write-lock-idle` without a request, 3 s
+//! after its node has died, or when the leader changes. A transaction goes on without the lock if
+//! it would deadlock, if it has waited for `-write-lock-wait` or most of its `timeout`, or if it
+//! has 64 locks. So does one that has only read, if a checkpoint waits for its snapshot.
 
 use super::claim::{Claim, Locks};
 use crate::auth::Callers;

@@ -9,6 +9,10 @@
 //!
 //! The holder of the write lock notes the rowids of its new rows. If it gives way, they become
 //! reserved ones, and it reserves those of its later rows.
+//!
+//! The rowids stay unreserved after a change of leaders, for rows that follow a schema change, or
+//! if the waiting write cannot wait for half a second. Such a transaction may then conflict with an
+//! unrelated insert.
 
 use super::claim::{Claim, Locks};
 use super::hot::{HotLocks, Wanted};

@@ -1,4 +1,11 @@
 //! The thread that sends the changes.
+//!
+//! After status 413 it joins fewer entries in a message. An entry that is too large alone becomes
+//! an `error` event for each of its tables, and an alarm. After a message is dropped, the next one
+//! of the same leader begins with an `error` event.
+//!
+//! Delivery that is turned on again resumes where it stopped, or with an `error` event if those
+//! changes are gone. `-changes-size 0` together with `-cdc-config off` discards the position.
 
 use super::message::{self, Group};
 use super::settings::{CdcSettings, Endpoint};

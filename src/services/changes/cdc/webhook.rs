@@ -1,4 +1,6 @@
 //! Posts messages to the receiver over HTTP, on one connection for as long as it stays open.
+//!
+//! Redirects with 307 or 308 are followed on the same host, but not from HTTPS to HTTP.
 
 use crate::client::{Answer, Client, Error, ErrorKind, redirected};
 use std::io;

@@ -1,5 +1,9 @@
 //! The reserved rowids from which one write of a concurrent transaction takes those of its new
 //! rows. Pure; any thread.
+//!
+//! The transaction conflicts if another client inserts a reserved rowid explicitly, or if a trigger
+//! inserts more rows in the validation than it did at first. Two transactions that copy a whole
+//! table into the same empty one conflict too, because SQLite keeps the rowids in such a copy.
 
 use crate::command::{CommitStep, RowidRange};
 

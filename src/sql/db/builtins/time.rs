@@ -3,6 +3,9 @@
 //! A zone is an argument, in the format TZif (RFC 9636). A database of zones in the server would
 //! differ between replicas, and between a write and its replay. The version of `jiff` is pinned,
 //! because it decides which zones are valid.
+//!
+//! A text that is no date or time gives NULL. A date moves by whole days, and a time of day wraps
+//! at midnight. A skipped or repeated time has the offset from before the change.
 
 use crate::command::ValueRef;
 use crate::db::policy::work;

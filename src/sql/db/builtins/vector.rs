@@ -2,6 +2,10 @@
 //!
 //! A blob holds the components in little-endian order. If its length is odd, its last byte names
 //! their type. The errors have libSQL's words, because applications look for them.
+//!
+//! Distances are computed with 32 bits and in a fixed order, so every processor gets the same bits.
+//! From 16 dimensions on, their last digits may differ from libSQL's. `'[1 2]'` is an error, where
+//! libSQL reads 12.
 
 use crate::command::ValueRef;
 use crate::db::policy::work;

@@ -3,6 +3,9 @@
 //! For SQLite it is an ordinary index on an expression, so backups, dumps and transactions need no
 //! special code. The expression checks each vector, and its value is only the number of dimensions.
 //! `vector_top_k` reads the definition of the index and scans the table, so its result is exact.
+//!
+//! Rows at the same distance are in the order of their `id`, and those whose distance is NULL come
+//! last. The options that tune libSQL's approximate search are accepted and have no effect.
 
 use super::vector::{self, DIMENSIONS_MAX};
 use crate::command::Right;

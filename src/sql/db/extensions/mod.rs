@@ -16,6 +16,10 @@
 //! connection that applies entries therefore does not have it, unless the operator trusts it. A
 //! virtual table that exists without being created (a table-valued function) has no such mark, so
 //! it counts as one that is not deterministic. Reads may use everything.
+//!
+//! An extension that replaces a function or collation of SQLite is loaded only if the operator
+//! trusts that name, because existing indexes may need a REINDEX. If writes may not use an
+//! extension's `uuid4`, they get the built-in one.
 
 mod files;
 mod linker;

@@ -2,6 +2,10 @@
 //! of them (feature level 4). A table is in the row that the CRC-32C of its name selects.
 //!
 //! A row is a list of: mark i64, length of the name u32, name (little-endian, UTF-8).
+//!
+//! Other inserts get rowids above the mark, even if the table is emptied and its row in
+//! `sqlite_sequence` is deleted. A table keeps its mark when it is renamed, and loses it when it is
+//! dropped or a database file is loaded.
 
 use crate::command::DecodeError;
 use crate::db::fatal::Fatal;

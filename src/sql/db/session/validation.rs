@@ -1,5 +1,11 @@
 //! Validates transactions on the leader: runs them in turn on one overlay over the newest snapshot,
 //! each on the effects of the winners before it. Nothing of it is stored. One thread at a time.
+//!
+//! Results that describe the node (`EXPLAIN`, PRAGMAs such as `page_count`) are not compared, and
+//! `sqlite_master.rootpage` reads as NULL. A read that differs every time, such as the hidden
+//! column of an FTS5 table, conflicts whenever it is validated. The time limit of a concurrent
+//! transaction does not apply to one that has lost the write lock, which could otherwise never
+//! commit while others keep writing.
 
 use super::overlays::{OpenOverlay, Start};
 use super::statement::conflict;

@@ -1,5 +1,9 @@
 //! Writes results and errors as JSON. Results are written by hand, because serde's derive takes
 //! two to three times the instructions, and cannot take back a step that exceeds the size limit.
+//!
+//! `rows_read` is the number of rows returned, and `rows_written` leaves out the rows of triggers.
+//! `query_duration_ms` includes the waits for the write lock and for replication; the statements of
+//! one log entry have equal shares of it.
 
 use super::Shape;
 use crate::auth::Credentials;

@@ -3,6 +3,11 @@
 //! The column's definition is replaced in the catalogue, and the rows are rewritten in place. So
 //! rowids, indexes, triggers and the foreign keys of other tables stay. Whatever would change the
 //! layout of a row or the set of indexes is refused.
+//!
+//! That includes a column's name, UNIQUE and COLLATE, a generated column, and a virtual, temporary
+//! or internal table. A column of the primary key can change only if the key has several columns
+//! and the table has rowids. No trigger or foreign key action runs, and nothing changes if a row
+//! breaks a constraint.
 
 use crate::command::Code;
 use crate::db::apply::statement::{Core, TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};

@@ -7,6 +7,13 @@
 //! From feature level 4 on, a transaction drops such a table with foreign keys off, and its COMMIT
 //! fails unless the child rows have their parents again. Outside of a transaction, only the name of
 //! a tool's copy shows that a rebuild is under way.
+//!
+//! The copies of `t` are `__new_t` (drizzle-kit), `_alembic_tmp_t` (Alembic), `new__t` (Django),
+//! `t__temp_alter` (MikroORM), and `_knex_temp_alter` with three digits and no other columns than
+//! `t` (Knex). A copy counts only if it has at least as many rows as `t`.
+//!
+//! At COMMIT, rows that had no parent before the DROP TABLE do not count, unless the transaction
+//! had a deferred violation of its own at that moment.
 
 use super::violations::{KnownViolations, Reference, has_column, has_table, references_to};
 use crate::command::Code;

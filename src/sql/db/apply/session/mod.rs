@@ -7,6 +7,10 @@
 //!
 //! From feature level 4 on, a read leaves nothing that a later write could notice. So the steps of
 //! a transaction give the same results with and without its reads.
+//!
+//! `changes()` and `last_insert_rowid()` are kept for each session, as in SQLite, except that the
+//! internal writes of a full-text table at a COMMIT or SAVEPOINT do not set them. `total_changes()`
+//! begins at 0 in each transaction or batch.
 
 mod alter_column;
 pub(super) mod batch;
