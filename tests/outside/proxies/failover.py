@@ -33,7 +33,7 @@ class Client(NamedTuple):
 
     def start(self, work: Path, folder: Path, may_fail: bool) -> Depositor:
         url = self.entrance.url.replace("http", self.transport, 1)
-        for name, code in (examples_of("docs/drivers.md", "docs/proxies.md") | ({} if self.retries else WITHOUT_RETRY)).items():
+        for name, code in (examples_of("docs/drivers.md") | ({} if self.retries else WITHOUT_RETRY)).items():
             (folder / name).write_text(re.sub(r"http://localhost:(4001|8080)", url, code))
         script = "deposits" + Path(self.example).suffix
         for path in (HERE.parent / "drivers" / script, HERE / "failover_libsql.py", HERE / "plain-api.mjs"):

@@ -1,4 +1,4 @@
-"""The repeatable transaction of docs/proxies.md, with Python's driver."""
+"""The repeatable transaction of docs/drivers.md, with Python's driver."""
 import os
 import uuid
 
