@@ -1,4 +1,7 @@
 //! A session: its settings, and how it runs statements and prints their results.
+//!
+//! If a statement that should begin a transaction fails to, no SQL runs until the next `COMMIT`,
+//! `ROLLBACK` or valid `BEGIN`. Neither do `.import`, `.restore` and `.boot`.
 
 use super::commands;
 use super::editor::KEYWORDS;

@@ -1,4 +1,7 @@
 //! Statements about a transaction that SQLite's grammar does not have.
+//!
+//! The shell takes `WORK` and `TRAN` after `BEGIN`, `COMMIT` and `ROLLBACK`, and ignores clauses
+//! such as `ISOLATION LEVEL` and `READ ONLY`.
 
 use ferrolite_base::text::script::after_comments;
 use ferrolite_sql::db::session::kind::Kind;
