@@ -1,4 +1,7 @@
 //! The spellings of dates. SQLite sorts and computes only with ISO 8601.
+//!
+//! Month names may be English, German, French, Spanish, Italian, Portuguese or Dutch. With the
+//! option `dates`, two-digit years are 1969 to 2068.
 
 use super::number::span;
 

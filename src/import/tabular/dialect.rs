@@ -1,5 +1,10 @@
 //! Finds the separator and the quotes of CSV: it reads a sample in each dialect, and takes the one
 //! that gives the most regular table.
+//!
+//! Excel's `sep=` line decides if there is one. Otherwise a separator that keeps every line as a
+//! row wins. With tabs or pipes, a quotation within an unquoted field shows that all quotes are
+//! text, unless a column is mostly quoted or a quoted field has `""`. An inch mark does not show
+//! that.
 
 use super::first_pass::Faults;
 use super::message::{Message, shown};

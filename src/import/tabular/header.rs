@@ -1,4 +1,8 @@
 //! Tells a header from a first row, by comparing each of its cells with the column below.
+//!
+//! The first line is the header if it has a word above numbers or dates, years or dates above other
+//! numbers, or numbered columns. It is a row if it has a value like those below. Words above words
+//! are a header, with a note, unless they are in lower case above capitalised values.
 
 use super::date::is_date;
 use super::literal::is_missing;

@@ -1,5 +1,13 @@
 //! Chooses the type and the conversion of each column. Where a column leaves the decimal mark or
 //! the order of a date open, the other columns decide. Each guess gets a note.
+//!
+//! - Without a hint, `1.200` is 1.2 unless the separator is a semicolon, and `"1,200"` is 1200 if
+//!   it is a comma. Otherwise, or if the only hint may be a list or a version, the import asks.
+//! - Among plain integers, `92343E102`, `10-` and `(1)` are codes and make the column TEXT. They
+//!   are numbers beside decimals, in an existing numeric column, or if the file has other such
+//!   amounts.
+//! - `""` is NULL in a column of numbers, and in a file that quotes every field. In a `NOT NULL`
+//!   column, an empty field becomes an empty text.
 
 use super::affinity::Affinity;
 use super::column::{Column, Conversion};

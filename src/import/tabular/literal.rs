@@ -1,4 +1,7 @@
 //! Texts that stand for a BLOB or for a missing value.
+//!
+//! `x'00ff'` is a BLOB. Quoted in CSV or escaped in JSON it is a text, unless the column is
+//! declared BLOB. Such a column also takes PostgreSQL's `\x00ff`.
 
 pub(super) use crate::text::blob_literal as blob;
 

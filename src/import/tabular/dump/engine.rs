@@ -1,4 +1,9 @@
 //! Recognises SQL, and the database that it is written for.
+//!
+//! The importer refuses SQL that SQLite can run, unless `format` is given, it has `SERIAL` or
+//! `AUTO_INCREMENT`, or it is MySQL's INSERTs. Standard SQL that SQLite cannot run is read as
+//! PostgreSQL's. The search for foreign syntax ends at the first `PRAGMA`, `ATTACH` or
+//! `AUTOINCREMENT`. A converted dump that has kept its header loads if it begins with `SELECT 1;`.
 
 use super::dialect::{Dialect, Findings};
 use super::sql_or_table::{has_cr_lines, is_sql};

@@ -1,4 +1,8 @@
 //! Tells SQL of any dialect from a table that has words of SQL.
+//!
+//! A single statement among the values of a column is a value. A file named `.csv` or `.tsv` is SQL
+//! only if it begins with a statement. So is a file whose first line has only names of columns,
+//! unless it is named `.sql`.
 
 use super::shape::{OPENING_BYTES_MAX, has, has_any, is_word, shape, start};
 use super::statements::{NEXT, Statements};

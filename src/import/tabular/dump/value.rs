@@ -1,4 +1,8 @@
 //! The types of PostgreSQL and MySQL, and how their values become those of SQLite.
+//!
+//! MySQL's `bit` becomes the number that its bits spell, negative if the 64th is set. Its
+//! geometries and vectors become BLOBs. `now()` and the like are the time of the import in UTC. No
+//! cast is applied.
 
 use super::engine::Engine;
 use super::lexer::{Kind, without_padding};

@@ -1,5 +1,13 @@
 //! Distinguishes the escapes of PostgreSQL's `COPY` and MySQL's `INTO OUTFILE` from the backslashes
 //! of Windows paths.
+//!
+//! Escapes are assumed if every backslash is one that these servers write, and one of these holds:
+//!
+//! - A field is `\N`.
+//! - The separator is a tab, and the file has both `\\` and an escaped tab, line end or separator.
+//! - All rows have the same number of fields only if the escapes are decoded.
+//!
+//! An ambiguous file keeps its backslashes, and a note names the option.
 
 use super::text::Text;
 use std::io;
