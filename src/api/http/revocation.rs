@@ -1,5 +1,14 @@
 //! Ends what a user has open after a reload or an expiry has taken the right to it away. The thread
 //! `revoke` checks once a second, from the first change of the users on.
+//!
+//! - A read is cancelled. So is a long write, if that is possible and its client is not anonymous.
+//! - A transaction is rolled back. If only `execute` is lost, one without a lock goes on, but
+//!   cannot commit writes.
+//! - A WebSocket is closed with code 1008, unless the user may still read or write.
+//! - A change stream gets `event: end`, an upload gets 401, and any other response is cut off.
+//! - A load that is being replicated in parts stops, unless its client is anonymous.
+//!
+//! A user who keeps a grant on some table counts as one who may read and write.
 
 use super::engine::{Executor, Pass};
 use super::params::Params;

@@ -6,6 +6,10 @@
 //!
 //! A text that anybody but this program has chosen is quoted and cut, so it cannot pass for a field
 //! or a line.
+//!
+//! `status` is the HTTP status, or `none` if the client has gone first. With `via=node` it is
+//! `done` or `failed`. In each minute, equal refusals are logged once, at most 20 for one address,
+//! and at most 60 in all.
 
 use crate::text::quote;
 use parking_lot::Mutex;

@@ -3,6 +3,9 @@
 //!
 //! A read is judged by the credentials file of the node that runs it. A write is judged by what
 //! both the node that has received it and the leader grant. Replicas need only the entry.
+//!
+//! A transaction is validated under the grants at its commit. If a statement is no longer allowed,
+//! it fails as a conflict.
 
 use super::replica::LocalReplica;
 use super::{Error, access};

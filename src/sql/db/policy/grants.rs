@@ -3,6 +3,18 @@
 //! grants, the schema and the text, so it is part of feature level 5.
 //!
 //! Whoever runs a client's SQL first puts its grants in force on that thread ([`Restriction`]).
+//!
+//! Beyond the obvious rights:
+//!
+//! - An upsert needs `read` if it names a conflict target or uses the old row.
+//! - `OLD` and `NEW` need `read`, except in a trigger on `INSERT`. A foreign key's check needs
+//!   nothing.
+//! - A virtual table is judged by its own name. A full-text command also needs `delete`.
+//! - Shadow tables, `sqlite_stat1`, `sqlite_stat4`, `sqlite_sequence`, `dbstat` and the
+//!   table-valued functions of extensions need `read` on their names; `vector_top_k` on the table
+//!   of its index.
+//! - `EXPLAIN` needs the rights of its statement, and `PRAGMA integrity_check` and the like need
+//!   `read` on `*`.
 
 use crate::command::{Code, Grants, Right, SqlError};
 use crate::db::policy::pragma::{self, Rule};
