@@ -1,5 +1,5 @@
 //! Two histories meet, with real commands and processes. `src/replica/sim/scripts/histories.rs` has
-//! more cases, and `docs/recovery.md` plays the failover of two machines.
+//! more cases, and `docs/replicas.md` plays the failover of two machines.
 
 use crate::cluster::any_moment::{applied, configure, wait_until_sent};
 use crate::cluster::old_objects::wait_for_lasting_base;

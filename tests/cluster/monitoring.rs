@@ -14,7 +14,7 @@ use std::process::{Child, Command, Stdio};
 /// Files that people copy: alerts, and the dashboard for Grafana.
 const ALERTS: &str = "docs/monitoring/alerts.yml";
 const DASHBOARD: &str = "docs/monitoring/dashboard.json";
-const PAGE: &str = "docs/monitoring.md";
+const PAGE: &str = "docs/operations.md";
 
 fn file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)

@@ -12,7 +12,7 @@ replicas: 3
 # Nodes without a vote and without a persistent volume, behind the service NAME-read.
 readReplicas: 0
 
-# Makes this release a set of `replicas` edge replicas of another cluster, without voters: see docs/edge-replicas.md.
+# Makes this release a set of `replicas` edge replicas of another cluster, without voters: see docs/replicas.md.
 # It then needs no clusterKey and no auth.joinAs.
 follow:
   # Such as [https://db.example.com]. Decide before the first start: a volume of a voter cannot be reused.
@@ -76,7 +76,7 @@ livenessProbe: {}
 # Empty: there is none. Otherwise it is merged over the chart's liveness probe.
 startupProbe: {}
 
-# How long a stopping pod keeps serving while its clients move: see docs/proxies.md. The grace period is 60 s longer.
+# How long a stopping pod keeps serving while its clients move: see docs/cluster.md. The grace period is 60 s longer.
 # 0 leaves the flag out, which an image older than 0.3.0 needs.
 shutdownDelaySeconds: 5
 

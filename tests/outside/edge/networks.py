@@ -37,7 +37,7 @@ class Authority:
 
 
 def balancer(world: World, members: Sequence[Server], authority: Authority, host: str = "127.0.0.1") -> str:
-    """Starts nginx as docs/proxies.md configures it, with TLS and client certificates. Returns its URL."""
+    """Starts nginx as docs/cluster.md configures it, with TLS and client certificates. Returns its URL."""
     need("nginx")
     [config], port = re.findall(r"^```nginx\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL), free_port()
     for number, member in enumerate((list(members) * 3)[:3], 1):

@@ -1,4 +1,4 @@
-"""Three nodes on loopback, and what docs/proxies.md puts in front of them."""
+"""Three nodes on loopback, and what docs/cluster.md puts in front of them."""
 import contextlib
 import random
 import re
@@ -10,7 +10,7 @@ from pycluster import Cluster, electing, numbered
 from pynode import free_port, login, users
 from pyscript import ROOT, serving
 
-PAGE = (ROOT / "docs/proxies.md").read_text()
+PAGE = (ROOT / "docs/cluster.md").read_text()
 USERS = [{"username": "app", "password": "secret", "perms": ["all"]}, {"username": "*", "perms": ["ready", "join"]}]
 
 
