@@ -1,4 +1,21 @@
 //! Whether a node can start on its data directory. Only reads.
+//!
+//! Beside the database, `raft-wal/` and `node-identity`, the directory may hold these files:
+//!
+//! | file | what it records |
+//! |---|---|
+//! | `applying` | how far the log was applied; a clean stop removes it |
+//! | `last-build`, `last-verify`, `last-scrub` | what has last run here, and when |
+//! | `quarantine`, `database-hash`, `snapshot-sender` | the state of divergence checks |
+//! | `other-voters` | whom to ask if the files cannot be opened |
+//! | `superseded`, `other-history`, `outlived`, `claimed` | other histories that the node has met |
+//! | `reaped` | members that were removed for their silence |
+//! | `raft/peers.json`, `raft/peers.info` | a recovery that is ordered, or done |
+//! | `set-aside`, `put-back` | a move of the log and the database that has begun |
+//! | `backup-origin`, `backup-directory`, `archive-rules` | ancestors, mount point, builds |
+//! | `extensions/`, `extensions-kept/` | the extensions of the flags, and of the cluster |
+//! | `disk-reserve` | space that is released so that deletes can run |
+//! | `imported.sqlite`, `db.sqlite.next` | a database that the next start puts in place |
 
 use ferrolite_base::config::Config;
 use ferrolite_base::sys::access;

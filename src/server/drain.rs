@@ -1,5 +1,13 @@
 //! Moves the clients to other nodes before a stop, so that no request fails
 //! (`-http-shutdown-delay`). Runs on the main thread.
+//!
+//! 1. `/readyz` fails, each response closes its connection, and a leader hands over as soon as no
+//!    transaction holds the write lock.
+//! 2. The node serves until the delay is over, and then until the open transactions have ended.
+//! 3. It closes its port. Transactions that have begun meanwhile go on through other nodes.
+//!
+//! A second signal skips what is left. Hrana cannot announce that a WebSocket will close, so one is
+//! closed when it has no transaction, and either no stream or a second of silence.
 
 use super::api::HttpApi;
 use super::{Server, hands_over};

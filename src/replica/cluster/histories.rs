@@ -1,6 +1,16 @@
 //! Decides who gives way when nodes have different histories of the database. `open` asks
 //! [`decide`] before the node serves, and `watch` while it runs. A node gives way only on proof:
 //! an address, a list of members or the word of a read replica is none.
+//!
+//! The proof is a voter of a successor that has the id of one of this node's members. A read
+//! replica also accepts an unknown voter, if half of its own voters have joined that one, or if
+//! that one was recovered from a longer log than its own. A cluster from `-auto-restore`, or from a
+//! file without a cluster id, is a successor only for read replicas, and only if its voter has the
+//! id of their only voter.
+//!
+//! Two cases cannot be decided. A mistaken promotion that no leader saw leaves the same files as a
+//! real failover, so the old voters are barred. And an old voter that is cut off from its successor
+//! serves, and takes writes if it has a quorum.
 
 use super::ClusterSettings;
 use super::neighbours::Neighbour;

@@ -3,6 +3,10 @@
 //! epoch at its join targets, and a leader that can give it new ones.
 //!
 //! A member whose files are too damaged to be opened does the same without the flag.
+//!
+//! A wrong flag, a locked file, a missing permission or a newer format is no corruption. An
+//! unrelated cluster is no other epoch. A node that finds no leader for ten seconds starts as it
+//! would without the flag, because the others may need its vote.
 
 use super::neighbours::Neighbour;
 use super::open::{Opened, Opener, StartError, StoreError};

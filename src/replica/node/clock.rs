@@ -1,4 +1,7 @@
 //! The time and the random seed that a leader writes into each entry.
+//!
+//! The time follows the leader's clock when that jumps forward, or back by more than 5 s. After a
+//! smaller step back, or with a date before 2025, it stays at the time of the last write.
 
 use crate::command::{FeatureLevel, time};
 

@@ -1,5 +1,9 @@
 //! The age of backups for retention, when clocks cannot be trusted. In a directory, the times of
 //! the files often come from the same clock as their names.
+//!
+//! A backup expires only if it is old enough by the clocks of both the node and the destination.
+//! More than 300 days between two backups count as a jump of the clock. Neither that nor a jump
+//! ahead while the node runs adds to an age.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

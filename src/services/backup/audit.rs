@@ -1,4 +1,8 @@
 //! Whether a destination still has an object as it was stored, for both kinds of backup.
+//!
+//! The leader audits also when nobody writes: at each `interval` or every three times `lag`, and at
+//! least every 15 minutes. An audit finds neither damage to older backups nor bit rot that leaves
+//! size and time alone. With credentials that can only write, there is none.
 
 use super::storage::{Entry, Error};
 

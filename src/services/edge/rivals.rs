@@ -5,6 +5,11 @@
 //!
 //! - at once, if an operator has ordered it or the other history takes [`precedence`];
 //! - to any other related history, once that one's leader has outlived its own.
+//!
+//! The replica's own leader must have been silent for 11 s, or 100 s behind a metered link. For a
+//! history that `-auto-restore` has made from its own, 2 s or 91 s are enough the first time. An
+//! unrelated history, or an old copy of its own, needs `-adopt-edges`. `-adopt-edges own` names the
+//! old copy, which reuses indexes, so that an earlier `min_index` or change id is then misread.
 
 use super::frame::Description;
 use super::log_stream::pace;

@@ -1,4 +1,8 @@
 //! Which lines are shown: the defaults, `-raft-log-level`, and on top of them `RUST_LOG`.
+//!
+//! `RUST_LOG` has the syntax of `env_logger`, with components for names. What follows a slash is
+//! plain text, not a regular expression. Audit lines are hidden only by name (`audit=off`). Panics
+//! and the error that ends the process are always shown.
 
 use super::{AUDIT, PROCESS, RAFT, path};
 use env_filter::{Builder, ParseError};

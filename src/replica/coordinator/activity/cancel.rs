@@ -2,6 +2,11 @@
 //! write, that node names the log entry, and the leader cancels it.
 //!
 //! Each cancellation has a short-lived thread (`cancel`), because all HTTP workers may be busy.
+//!
+//! A statement that writes can be cancelled once it has run a million steps of SQLite's virtual
+//! machine. A request of many short statements is cancelled at its next cancellation point: on
+//! average every ten million steps, 10,000 statements (100,000 in a load) or 25 changes of the
+//! schema. The statements before that point may have to run once more.
 
 use super::{APPLYING, ActivityRequest, applying_id, ask_node, id_prefix, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};

@@ -2,6 +2,11 @@
 //! replicas apply it. So it halts until a snapshot replaces the database. Only a node without other
 //! members may let the entry fail, and only if nobody can have heard that it succeeded.
 //! `damaged_wal` goes first if the damage is in the `-wal` file.
+//!
+//! So a single node refuses all writes if one that needs the page is applied again after a crash,
+//! until `-skip-entry` gives it up. It does the same if every write needs the page, or if 32 failed
+//! writes wait for the continuous backup. Once a write has failed, it admits no new member, which
+//! would apply that write.
 
 use super::schedule::Batch;
 use super::{Applier, Effect};

@@ -3,6 +3,12 @@
 //!
 //! Only two things prove damage: a page that fails its checksum, and a failed integrity check of
 //! tables and indexes. SQLITE_CORRUPT alone does not, because a client can provoke it with SQL.
+//!
+//! A damaged node sends no snapshot and no page-by-page backup, lets no backup expire, and has no
+//! vote in a divergence check.
+//!
+//! Checksums miss damage from before they were computed, damage in memory or in temporary files,
+//! and files that have all gone back to the same earlier moment.
 
 mod from_replica;
 pub(crate) mod repair;

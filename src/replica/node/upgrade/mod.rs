@@ -18,6 +18,12 @@
 //!   a follower does not forward `weak` reads during a long write.
 //! - At level 4, `-db-write-timeout` applies to each statement. Below level 5, opening the database
 //!   reads the last page of every table, so damage there fails the start.
+//!
+//! No flag may give replicas different results, so each one that matters travels in the log:
+//!
+//! - `-fk`, `-idempotency-keys-max` and the extensions change when all members agree.
+//! - `-changes-size` and `-changes-age` are the leader's, which also logs each scheduled vacuum.
+//! - `-write-steps-max` and `-write-queue-tx` are those of the node that receives the request.
 
 mod last_build;
 mod roster;

@@ -4,6 +4,10 @@
 //! A check begins the digest anew, but not the sum of the earlier ones (`Digest::earlier`), which
 //! is in the database. So neither a check nor a restart hides a difference. Only equal content
 //! hashes excuse it.
+//!
+//! A follower that differs has the leader run its reads. That is impossible in a transaction and
+//! for a result above 8 MiB: such a read waits for `linearizable_timeout`, and then fails. Writes
+//! that were not acknowledged when the read began are not verified.
 
 use crate::command::FeatureLevel;
 use crate::db::digest::{Digest, Mark};

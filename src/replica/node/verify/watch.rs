@@ -1,5 +1,9 @@
 //! The leader compares the result digests of all members with its own, each second in which
 //! something was written. A mismatch only raises an alarm and calls for a check.
+//!
+//! Read replicas are compared every 5 seconds, and every hour on a metered link. A digest covers
+//! the records that statements write and their outcomes. It leaves out secondary indexes, temporary
+//! tables, the schema, and changes by other programs until a write copies them.
 
 use super::{Peers, PendingCall};
 use crate::db::digest::{Digest, Mark};

@@ -1,5 +1,8 @@
 //! An object that says that a destination takes only encrypted backups. Without it, one node that
 //! lacks the setting would upload plain data as soon as it leads.
+//!
+//! It guards only its own backups: periodic and continuous ones in one directory have one each. A
+//! node that may neither read nor list it does not see it, and release 0.3.0 ignores it.
 
 use super::Keys;
 use crate::backup::error::BackupError::{self, Failed};

@@ -2,6 +2,13 @@
 //!
 //! They run inside the script, so no write after the rehearsal can defeat them. A marked row stays
 //! as it is in its table, which may keep further rows from being restored.
+//!
+//! A row has a conflict if a column that the entry changed has changed again, if its key or a
+//! unique value belongs to another row now, or if it would lose the row that it refers to. In a
+//! table without a primary key the rowid is the key, so any change counts, and so may a `VACUUM`.
+//!
+//! A key that was deleted and reused is seen only in archived writes, and not if the application
+//! chooses its keys. Foreign keys on generated columns are not checked.
 
 use super::schema::{Column, Reference, Unique};
 use super::staging::{DELETED, INSERTED, Staged, UPDATED};

@@ -2,6 +2,11 @@
 //! the profile, a container, the machine.
 //!
 //! A source that is configured and fails is an error. The next one would be another identity.
+//!
+//! So is an incomplete one, such as a key id without its secret. Three cases only warn and go on:
+//! both keys refer to variables without a value, `AWS_SESSION_TOKEN` is set without a key, or a
+//! variable names a shared file that does not exist. `AWS_ROLE_ARN` without its token file is
+//! ignored only if the profile has keys or a role, so that a pod never signs as its machine.
 
 use super::super::web::{self, Clients, end_of, left};
 use super::super::{Error, ErrorKind};
