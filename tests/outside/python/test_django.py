@@ -1,4 +1,5 @@
 """What Django's own tests leave out: many more dates, the same results as its SQLite backend, and the commands of a project."""
+import contextlib
 import datetime
 import os
 import random
@@ -9,7 +10,7 @@ import zoneinfo
 import django
 import pytest
 from django.conf import settings
-from django.db import connections, models, transaction
+from django.db import OperationalError, connections, models, transaction
 from django.db.models import F, Value, functions
 from pyexamples import examples_of
 
@@ -106,6 +107,15 @@ def test_all_replicas_store_the_same_local_and_random_values(both, cluster):
     assert 0 <= min(numbers) < 0.1
     assert 0.9 < max(numbers) < 1
     cluster.verify()
+
+
+def test_a_lost_transaction_fails_even_if_the_application_hides_the_error(both):
+    with pytest.raises(OperationalError, match="nothing of it is stored"), transaction.atomic():
+        Event.objects.create(id=1000)
+        connections["default"].connection._session.lose("its node has died")
+        with contextlib.suppress(OperationalError):
+            Event.objects.create(id=1001)
+    assert not Event.objects.filter(id__gte=1000).exists()
 
 
 APP_TESTS = """

@@ -68,6 +68,15 @@ class DatabaseWrapper(base.DatabaseWrapper):
     ops: Any = ByKind(operations.DatabaseOperations)
     init_commands: list[str]
 
+    @property
+    def needs_rollback(self) -> bool:
+        """False for a lost transaction, whose commit must fail. If the application hides the first error, Django would roll back in silence."""
+        return self._needs_rollback and not (isinstance(self.connection, ferrolite.Connection) and self.connection._session.lost)
+
+    @needs_rollback.setter
+    def needs_rollback(self, needs_rollback: bool) -> None:
+        self._needs_rollback = needs_rollback
+
     def get_connection_params(self) -> dict[str, Any]:
         params = super().get_connection_params()
         options = self.settings_dict["OPTIONS"]
