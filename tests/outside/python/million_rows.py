@@ -9,7 +9,7 @@ from django.db import connection, transaction
 from pycluster import STEADY, Cluster, joining, numbered
 from pyscript import arguments, expect, folder_in_memory, run
 
-ROWS = 1_000_000
+ROWS, BATCH_ROWS = 1_000_000, 50_000
 GROWTH_BYTES_MAX = 20_000_000
 
 
@@ -30,8 +30,10 @@ def read_all(cluster, node, folder):
         os.remove(path)
         return count
 
-    connection.cursor().execute(f"""WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n LIMIT {ROWS - 1})
-                                    INSERT INTO django_content_type(app_label, model) SELECT printf('%0100d', i), hex(zeroblob(50)) FROM n""")
+    # The migration has stored one row.
+    for first in range(1, ROWS, BATCH_ROWS):
+        connection.cursor().execute("""WITH RECURSIVE n(i) AS (VALUES(%s) UNION ALL SELECT i + 1 FROM n LIMIT %s)
+            INSERT INTO django_content_type(app_label, model) SELECT printf('%%0100d', i), hex(zeroblob(50)) FROM n""", [first, min(BATCH_ROWS, ROWS - first)])
     cluster.settle()
     # This fills the node's page cache, which is no memory of a result.
     ContentType.objects.filter(model="").count()

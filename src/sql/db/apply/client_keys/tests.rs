@@ -257,12 +257,18 @@ fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
         let request = Some(RequestId::from_client(&key, Index(0), &action).unwrap());
         Command::decode(&Command { request, ..plain(time_us, action) }.encode()).unwrap()
     };
+    // From level 6 on, the key of a barrier is not kept.
+    let write = || execute(&["DELETE FROM t WHERE 0"]);
+    let is_known = |node: &mut Node, key| {
+        let answer = node.writer.applier.answer_repeat(&keyed(key, 0, write())).unwrap();
+        answer.is_some_and(|outcome| matches!(outcome.repeat, Repeat::Of(_)))
+    };
     let mut node = node_at(FeatureLevel::SIXTH);
     let settings = Settings { keys_max: 1000, ..Settings::new(FeatureLevel::SIXTH, false) };
     apply(&mut node, [plain(TIME_US, Action::Configure(settings))]);
-    add_keys(&mut node, 0..10, TIME_US);
+    apply(&mut node, (0..10).map(|key| keyed(key, TIME_US, write())));
     apply(&mut node, [marked(10, MARK_SHORT, TIME_US, insert())]);
-    apply(&mut node, (11..3000).map(|key| marked(key, MARK_SHORT, TIME_US, Action::Barrier)));
+    apply(&mut node, (11..3000).map(|key| marked(key, MARK_SHORT, TIME_US, write())));
     let late =
         |node: &mut Node, time_us| repeat(node, marked(10, MARK_SHORT_AND_LATE, time_us, insert()));
 
@@ -271,7 +277,7 @@ fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
     let mut node = node.restart();
     assert!(matches!(late(&mut node, almost_us), Repeat::Of(_)));
     assert!(is_known(&mut node, 2999), "it is the same key without its lifetime");
-    apply(&mut node, [marked(3000, MARK_SHORT, almost_us, Action::Barrier)]);
+    apply(&mut node, [marked(3000, MARK_SHORT, almost_us, write())]);
 
     let now_us = TIME_US + HOUR_US;
     pass(&mut node, 4, now_us);
