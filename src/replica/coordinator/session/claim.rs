@@ -256,7 +256,8 @@ impl Shared {
         let claim = Arc::clone(self);
         self.coordinator.notify_leader(self.id, WriteLockStep::Renew, &self.callers, move |left| {
             let needed = needed.unwrap_or_default();
-            if is_patient {
+            // A reservation needs some time to get ahead of the waiting write.
+            if is_patient && left >= RENEW_INTERVAL / 2 {
                 claim.give_way_if_due(left, needed);
             } else if left < needed {
                 claim.end();
