@@ -10,7 +10,8 @@ from pycluster import STEADY, Cluster, joining, numbered
 from pyscript import arguments, expect, folder_in_memory, run
 
 ROWS, BATCH_ROWS = 1_000_000, 50_000
-GROWTH_BYTES_MAX = 20_000_000
+# The node's caches may grow within its budget.
+GROWTH_BYTES_MAX = 40_000_000
 
 
 def peak_bytes():

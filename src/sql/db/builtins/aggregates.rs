@@ -60,8 +60,8 @@ impl<const OPERATION: u8> Aggregate for Bits<OPERATION> {
     }
 }
 
-/// The first value that is not NULL, as in PostgreSQL and Django. When that has left a window, it is
-/// the newest, which is the last to leave.
+/// The first value that is not NULL, as in PostgreSQL and Django. When that has left a window, it
+/// is the newest, which is the last to leave.
 #[derive(Default)]
 pub struct AnyValue {
     count: i64,

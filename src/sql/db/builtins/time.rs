@@ -173,7 +173,7 @@ pub fn convert_zone(call: &Arguments<'_>) -> Result<(), SqliteError> {
     Ok(())
 }
 
-/// `time_add(a, b)`: one is a number of microseconds, and the other a date, a time or such a number.
+/// `time_add(a, b)`: one is a number of microseconds, the other a date, a time or such a number.
 pub fn add(call: &Arguments<'_>) -> Result<(), SqliteError> {
     work::charge(STEPS_PER_CALL)?;
     let duration = |index| match call.value(index) {

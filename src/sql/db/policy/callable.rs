@@ -202,8 +202,8 @@ const OF_ALTER_TABLE: &[&str] = &[
     "sqlite_rename_test",
 ];
 
-/// The first set of `db::builtins`, in order. The second is left out: extensions have its names too,
-/// and the log has judged their functions as unknown ones.
+/// The first set of `db::builtins`, in order. The second is left out: extensions have its names
+/// too, and the log has judged their functions as unknown ones.
 pub const BUILT_IN: &[&str] = &[
     "libsql_vector_idx",
     "median",

@@ -1,4 +1,4 @@
-//! The functions of feature level 6. `tests/outside/python` compares them with Django's, in real zones.
+//! The functions of feature level 6. `tests/outside/python` compares them with Django's.
 
 use super::{ask, assert_answers, assert_errors, at_level};
 use crate::command::{Action, FeatureLevel, Request};
@@ -11,7 +11,7 @@ fn node(statements: &[&str]) -> Node {
     node
 }
 
-/// A TZif file with the offsets in seconds, the transitions between them, and a rule for later times.
+/// A TZif file with offsets in seconds, the transitions between them, and a rule for later times.
 fn tzif(types: &[(i32, bool)], transitions: &[(i64, u8)], rule: &str) -> Vec<u8> {
     let header = |transitions: usize, types: usize| {
         let counts = [0, 0, 0, transitions, types, 4].map(|count| (count as u32).to_be_bytes());
