@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Ferrolite beside PostgreSQL on an application's work: reads, transactions and inserts, on one node and on three.
+"""Ferrolite beside PostgreSQL on an application's work: reads, pauses, transactions, inserts and imports.
 
-    postgres.py --server target/release/ferrolite [--postgres BIN_DIR] [--only ROWS] [--nodes 1,3] [--json FILE]
+    postgres.py --server target/release/ferrolite [--postgres BIN_DIR] [--only ROWS] [--json FILE]
 
-Needs rustc and PostgreSQL 14 or newer, and root for the rows beyond memory. Data goes to $TMPDIR. docs/performance.md has the method, and
+Needs rustc, curl and PostgreSQL 14 or newer, and root for the rows beyond memory. Data goes to $TMPDIR. docs/performance.md has the method, and
 publish.py writes the figures of several runs there. The TPC-C rows follow the public specification, but are no audited run.
 """
 import argparse
@@ -25,7 +25,7 @@ import rig
 from rig import Failed
 from versus import report
 from versus.cases import SUMS, Case, cases
-from versus.data import Data
+from versus.data import ORDER_ROWS, Data, write_orders
 from versus.servers import Contender, Ferrolite, Postgres
 
 WARM_UP_S = 0.4
@@ -40,15 +40,31 @@ def progress(text: str) -> None:
 def generator_command(options: argparse.Namespace, contender: Contender, case: Case) -> list[str]:
     is_postgres = isinstance(contender, Postgres)
     arguments = {"protocol": "postgres" if is_postgres else "hrana" if case.begin or case.is_hrana else "http", "port": contender.port,
-                 "workload": case.workload, "clients": case.clients, "pause_us": round(case.pause_ms * 1e3), "beside": case.beside,
-                 "begin": case.begin and ("BEGIN" if is_postgres else case.begin), "large_rows": case.data.large_rows,
-                 "warm_us": round(WARM_UP_S * min(case.stretch, 2) * 1e6), "measure_us": round(options.seconds * case.stretch * 1e6)}
+                 "workload": case.workload, "clients": case.clients, "pause_us": round(case.pause_ms * 1e3), "beside": ",".join(case.beside),
+                 "interval_us": round(case.interval_ms * 1e3), "begin": case.begin and ("BEGIN" if is_postgres else case.begin),
+                 "large_rows": case.data.large_rows, "warm_us": round(WARM_UP_S * min(case.stretch, 2) * 1e6),
+                 "measure_us": round(options.seconds * case.stretch * 1e6)}
     return [options.generator, *(f"{name}={value}" for name, value in arguments.items() if value)]
+
+
+def import_turn(contender: Contender, case: Case) -> report.Figures:
+    with tempfile.NamedTemporaryFile(suffix=".csv") as file:
+        write_orders(file.name)
+        # PostgreSQL's client runs as another user.
+        os.chmod(file.name, 0o644)
+        os.fsync(file.fileno())
+        start, cpu_before = time.monotonic(), contender.cpu_seconds()
+        contender.import_file(case.workload, file.name)
+        seconds, cpu = time.monotonic() - start, contender.cpu_seconds() - cpu_before
+    if (stored := contender.number(f"SELECT count(*) FROM {case.workload}")) != ORDER_ROWS:
+        raise Failed(f"{contender.name}: {stored} of {ORDER_ROWS} rows were imported")
+    return {"rate": ORDER_ROWS / seconds, "cpu_us": cpu / ORDER_ROWS * 1e6, "memory_mb": contender.pss_bytes() / 1e6}
 
 
 def turn(options: argparse.Namespace, contender: Contender, case: Case) -> report.Figures:
     """Runs a case, and checks that each member has what was acknowledged."""
-    total = SUMS.get(case.beside or case.workload)
+    workloads = [case.workload, *(load.split(":")[0] for load in case.beside)]
+    total = next((SUMS[name] for name in workloads if name in SUMS), None)
     contender.lead()
     before = contender.number(total) if total else 0
     # Linux may share out CPU time by session. PostgreSQL has its own, so the generator must not be in Ferrolite's.
@@ -62,18 +78,19 @@ def turn(options: argparse.Namespace, contender: Contender, case: Case) -> repor
             generator.kill()
     if not line:
         raise Failed(f"{contender.name}: {case.name} has failed")
-    main, beside = json.loads(line)
+    main, *beside = json.loads(line)
     if total:
-        if (grown := contender.number(total) - before) != (added := main["added"] + beside["added"]):
+        if (grown := contender.number(total) - before) != (added := sum(each["added"] for each in (main, *beside))):
             raise Failed(f"{contender.name}: {total} has grown by {grown}, but {added} was acknowledged")
-        if options.nodes != ["1"]:
+        if case.nodes > 1:
             contender.wait_for(total, before + added, "acknowledged writes")
     if any(group.kills() for group in contender.groups):
         raise Failed(f"{contender.name} ran out of memory: raise --memory")
     seconds, completed = options.seconds * case.stretch, max(main["completed"], 1)
     cores = (cpu_after - cpu_before) / (end - start)
     return {"rate": main["completed"] / seconds, "p99_ms": main["p99_ms"], "cpu_us": cores * seconds / completed * 1e6, "memory_mb": memory / 1e6,
-            "retries": main["retries"] / completed, "writes_beside": beside["completed"] / seconds}
+            "retries": main["retries"] / completed, "writes_beside": sum(each["added"] and each["completed"] for each in beside) / seconds,
+            "longest_ms": main["longest_ms"], "longest_beside_ms": beside[0]["longest_ms"] if beside else 0}
 
 
 def settle(contenders: list[Contender]) -> None:
@@ -104,11 +121,12 @@ def check(contender: Contender, data: Data) -> None:
             raise Failed(f"{contender.name}: {rows} rows break {name}")
 
 
-def measure(options: argparse.Namespace, contenders: list[Contender], chosen: list[Case], members: int, rows: list[report.Row]) -> None:
+def measure(options: argparse.Namespace, contenders: list[Contender], chosen: list[Case], rows: list[report.Row]) -> None:
     """Runs the cases of one data set on new clusters."""
-    data, round_trip_ms = chosen[0].data, chosen[0].round_trip_ms
+    data, members, round_trip_ms = chosen[0].data, chosen[0].nodes, chosen[0].round_trip_ms
     with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor() as pool:
         for contender in contenders:
+            contender.cache_mib = data.cache_mib or options.cache
             contender.groups = [rig.MemoryGroup(stack, data.memory_mib << 20) for _ in range(members) if data.memory_mib]
         route = functools.partial(delayed, stack, options.generator, round_trip_ms) if round_trip_ms else None
         progress(f"{data.name}, {members} node(s)")
@@ -121,7 +139,7 @@ def measure(options: argparse.Namespace, contenders: list[Contender], chosen: li
                 print(f"{contender.name}, process {contender.parents()[0]}:", flush=True)
                 print(*(shlex.join(generator_command(options, contender, case)) + " </dev/null" for case in chosen), sep="\n", flush=True)
             signal.pause()
-        # Cases that differ only for Ferrolite share PostgreSQL's figures.
+        # Cases with the same load share a turn: those that show another figure, or differ only for Ferrolite.
         results: dict[tuple[str, ...], report.Figures] = {}
         for case in chosen:
             figures = {}
@@ -131,9 +149,9 @@ def measure(options: argparse.Namespace, contenders: list[Contender], chosen: li
                         for sql in data.warm_up:
                             contender.number(sql)
                     settle(contenders)
-                    results[key] = turn(options, contender, case)
+                    results[key] = import_turn(contender, case) if case.group == "imports" else turn(options, contender, case)
                 figures[contender.name] = results[key]
-            rows.append({"name": case.name, "group": case.group, "title": case.title, "nodes": members, "figures": figures})
+            rows.append({"name": case.name, "group": case.group, "title": case.title, "figure": case.figure, "figures": figures})
             progress(f"{case.name}: " + "; ".join(f"{name} {report.summary(each)}" for name, each in figures.items()))
         list(pool.map(lambda contender: check(contender, data), contenders))
 
@@ -144,10 +162,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--baseline", type=rig.program, metavar="BIN", help="another build of Ferrolite to compare with")
     parser.add_argument("--no-postgres", action="store_true", help="leave PostgreSQL out")
     parser.add_argument("--reverse", action="store_true", help="measure Ferrolite last in each row, instead of first")
-    parser.add_argument("--only", default="reads,transactions,inserts", metavar="ROWS",
+    parser.add_argument("--only", default=",".join(report.PUBLISHED), metavar="ROWS",
                         help="groups (default: %(default)s; also: more), rows or patterns of rows: " + " ".join(case.name for case in cases(0, 0, 0)))
-    parser.add_argument("--nodes", type=rig.some_of(["1", "3"]), default=["1", "3"], metavar="1,3")
-    parser.add_argument("--seconds", type=float, default=1.25, help="for a row; TPC-C takes four times that, and rows beyond memory twice")
+    parser.add_argument("--nodes", type=rig.some_of(["1", "3"]), default=["1", "3"], metavar="1,3", help="only the rows with so many")
+    parser.add_argument("--seconds", type=float, default=3, help="for a row; some take a multiple of it")
     parser.add_argument("--json", metavar="FILE", help="write the figures there too")
     parser.add_argument("--data", type=os.path.abspath, metavar="DIR", help="keep the loaded data there, and use it again")
     parser.add_argument("--hold", action="store_true", help="start the servers, print the generator's commands, and wait for Ctrl-C")
@@ -168,10 +186,10 @@ def main() -> None:
         if not (names := {case.name for case in every if pattern == case.group or fnmatch.fnmatch(case.name, pattern)}):
             raise Failed(f"no row matches {pattern!r}: see --help")
         chosen |= names
-    by_data: dict[tuple[str, int], list[Case]] = {}
+    by_data: dict[tuple[str, int, int, int], list[Case]] = {}
     for case in every:
-        if case.name in chosen:
-            by_data.setdefault((case.data.name, case.round_trip_ms), []).append(case)
+        if case.name in chosen and str(case.nodes) in options.nodes:
+            by_data.setdefault((case.data.name, case.data.cache_mib, case.nodes, case.round_trip_ms), []).append(case)
             if case.data.memory_mib:
                 rig.need_root("for the rows beyond memory; choose others with --only")
     rig.need_disk()
@@ -192,13 +210,13 @@ def main() -> None:
             rig.output("rustc", "--edition=2024", "-O", "-o", options.generator, os.path.join(os.path.dirname(os.path.abspath(__file__)), "load", "main.rs"))
         try:
             for some in by_data.values():
-                for members in options.nodes:
-                    if members != "1" or not some[0].round_trip_ms:
-                        measure(options, contenders, some, int(members), run["rows"])
+                measure(options, contenders, some, run["rows"])
         finally:
+            order = [case.name for case in every]
+            run["rows"].sort(key=lambda row: order.index(row["name"]))
             # A failure does not cost the figures before it.
             for other in contenders[1:] if run["rows"] else ():
-                print(f"\nBeside {other.name}:\n\n{report.tables([run], other.name)}")
+                print(f"\nBeside {other.name}:\n\n{report.table([run], other.name, report.GROUPS)}")
             if any(row["name"].startswith("tpcc") for row in run["rows"]):
                 print("\nThe TPC-C rows are no audited run, and not comparable with published TPC-C results.")
         if options.json:

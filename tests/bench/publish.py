@@ -1,16 +1,16 @@
 #!/usr/bin/env python3
-"""Writes the figures of runs of postgres.py into the tables of docs/performance.md, and draws the chart of the README.
+"""Writes the figures of runs of postgres.py into the table of docs/performance.md, and draws the chart of the README.
 
     publish.py 1.json 2.json 3.json
 
-A table stays as it is if the runs have none of its rows. The chart is drawn if they have all of its groups.
+Together, the runs must have each row that postgres.py measures by default.
 """
 import argparse
 import json
 import pathlib
 import re
 
-from versus import chart, report
+from versus import cases, chart, report
 
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
 
@@ -21,15 +21,15 @@ def main() -> None:
     runs: list[report.Run] = [json.loads(path.read_text()) for path in parser.parse_args().runs]
     if not all(run["postgres"] for run in runs):
         parser.error("a run has left PostgreSQL out")
-    page = (DOCS / "performance.md").read_text()
-    tables = {group: table for group in report.GROUPS if (table := report.table(runs, "PostgreSQL", group))}
-    for group, table in tables.items():
-        page, count = re.subn(rf"^\| {group} \| nodes \|.*(\n\|.*)*", table, page, flags=re.MULTILINE)
-        if count != 1:
-            parser.error(f"performance.md has {count} tables of {group}")
+    measured = {row["name"] for run in runs for row in run["rows"]}
+    if missing := [case.name for case in cases.cases(0, 0, 0) if case.group in report.PUBLISHED and case.name not in measured]:
+        parser.error(f"no run has the rows {', '.join(missing)}")
+    table = report.table(runs, "PostgreSQL", report.PUBLISHED)
+    page, count = re.subn(r"^\| workload \| ratio \|.*(\n\|.*)*", table, (DOCS / "performance.md").read_text(), flags=re.MULTILINE)
+    if count != 1:
+        parser.error(f"performance.md has {count} tables of workloads")
     (DOCS / "performance.md").write_text(page)
-    if tables.keys() >= chart.GROUPS.keys():
-        (DOCS / "postgres.svg").write_text(chart.svg(runs))
+    (DOCS / "postgres.svg").write_text(chart.svg(runs))
 
 
 if __name__ == "__main__":

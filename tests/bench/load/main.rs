@@ -3,12 +3,14 @@
 //!
 //! ```text
 //! load protocol=http|hrana|postgres port=N workload=NAME clients=N warm_us=N measure_us=N
-//!      [pause_us=N] [begin=SQL] [beside=WORKLOAD] [large_rows=N]
+//!      [pause_us=N] [interval_us=N] [begin=SQL] [large_rows=N]
+//!      [beside=WORKLOAD:CLIENTS:INTERVAL_US,...]
 //! load listen=N port=N delay_us=N
 //! ```
 //!
 //! It prints an empty line when the measurement starts and another when it ends, and then the
-//! figures as JSON. Its connections stay open until its input ends, so that they can be weighed.
+//! figures of each workload as JSON. Its connections stay open until its input ends, so that they
+//! can be weighed. The clients of a workload beside the first take turns, one in each interval.
 
 mod client;
 mod ferrolite;
@@ -35,9 +37,8 @@ type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Single requests share these threads, which costs less than a thread for each connection.
 const THREADS: usize = 2;
-/// Writes beside the load take turns on so many connections, so that a slow server gets no fewer.
-const WRITERS: u32 = 16;
-const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+/// The mean of so many of the longest waits is the measure of pauses.
+const LONGEST: usize = 5;
 
 #[macro_export]
 macro_rules! ensure {
@@ -93,9 +94,14 @@ impl Tally {
         Ok(all)
     }
 
-    fn p99_ms(&mut self) -> f64 {
-        self.latencies.sort();
-        self.latencies.get(self.latencies.len() * 99 / 100).map_or(0.0, Duration::as_secs_f64) * 1e3
+    fn json(self) -> String {
+        let Tally { mut latencies, completed, retries, added } = self;
+        latencies.sort();
+        let ms = |time: &Duration| time.as_secs_f64() * 1e3;
+        let p99 = latencies.get(latencies.len() * 99 / 100).map_or(0.0, ms);
+        let longest = latencies.iter().rev().take(LONGEST).map(ms).sum::<f64>() / LONGEST as f64;
+        let counts = format!(r#""completed":{completed},"retries":{retries},"added":{added}"#);
+        format!(r#"{{{counts},"p99_ms":{p99},"longest_ms":{longest}}}"#)
     }
 }
 
@@ -213,42 +219,48 @@ fn main() -> Fallible<()> {
     let (name, protocol, pause) = (text("workload")?, text("protocol")?, time("pause_us")?);
     let open = |_| Client::open(protocol, port, pause);
     let mut clients = (0..text("clients")?.parse()?).map(open).collect::<Fallible<Vec<_>>>()?;
-    let beside = text("beside").unwrap_or_default();
-    let writers = (0..if beside.is_empty() { 0 } else { WRITERS }).map(open);
-    let mut writers = writers.collect::<Fallible<Vec<_>>>()?;
+    let mut beside = Vec::new();
+    for load in text("beside").unwrap_or_default().split_terminator(',') {
+        let [name, count, interval] = load.split(':').collect::<Vec<_>>()[..] else {
+            return Err(format!("{load} is not WORKLOAD:CLIENTS:INTERVAL_US").into());
+        };
+        let clients = (0..count.parse()?).map(open).collect::<Fallible<Vec<_>>>()?;
+        beside.push((name, clients, Duration::from_micros(interval.parse()?)));
+    }
     let start = Instant::now() + time("warm_us")?;
     let large_rows = number("large_rows")? as i64;
     let plan = &Plan { start, end: start + time("measure_us")?, large_rows };
-    let [mut all, mut written] = thread::scope(|scope| -> Fallible<_> {
-        let (mut threads, mut writing) = (Vec::new(), Vec::new());
+    let tallies = thread::scope(|scope| -> Fallible<_> {
+        let mut threads = Vec::new();
         if let Ok(begin) = text("begin") {
             for (n, client) in (0..).zip(&mut clients) {
                 threads
                     .push(scope.spawn(move || or_exit(plan.transactions(name, begin, n, client))));
             }
         } else {
-            let each = clients.len().div_ceil(THREADS).max(1);
+            let (each, interval) = (clients.len().div_ceil(THREADS).max(1), time("interval_us")?);
             for some in clients.chunks_mut(each) {
-                threads.push(scope.spawn(|| or_exit(plan.requests(name, some, Duration::ZERO))));
+                threads.push(scope.spawn(move || or_exit(plan.requests(name, some, interval))));
             }
         }
-        for (n, writer) in (0..).zip(writers.chunks_mut(1)) {
-            writing.push(scope.spawn(move || {
-                thread::sleep(WRITE_INTERVAL * n);
-                or_exit(plan.requests(beside, writer, WRITE_INTERVAL * WRITERS))
-            }));
+        let mut workloads = vec![threads];
+        for (name, clients, interval) in &mut beside {
+            let (name, interval, count) = (*name, *interval, clients.len() as u32);
+            let threads = (0..).zip(clients.chunks_mut(1)).map(|(n, client)| {
+                scope.spawn(move || {
+                    thread::sleep(interval * n);
+                    or_exit(plan.requests(name, client, interval * count))
+                })
+            });
+            workloads.push(threads.collect());
         }
         for moment in [plan.start, plan.end] {
             thread::sleep(moment.saturating_duration_since(Instant::now()));
             writeln!(io::stdout())?;
         }
-        Ok([Tally::of(threads)?, Tally::of(writing)?])
+        workloads.into_iter().map(|it| Ok(Tally::of(it)?.json())).collect::<Fallible<Vec<_>>>()
     })?;
-    let describe = |tally: &mut Tally| {
-        let (p99, Tally { completed, retries, added, .. }) = (tally.p99_ms(), tally);
-        format!(r#"{{"completed":{completed},"retries":{retries},"added":{added},"p99_ms":{p99}}}"#)
-    };
-    writeln!(io::stdout(), "[{},{}]", describe(&mut all), describe(&mut written))?;
+    writeln!(io::stdout(), "[{}]", tallies.join(","))?;
     io::stdin().read_line(&mut String::new())?;
     Ok(())
 }

@@ -108,6 +108,17 @@ pub fn next(workload: &str, large_rows: i64, random: &mut Random) -> Fallible<Re
             "UPDATE orders SET version = version + 1 WHERE id = $1",
             values![any % ORDERS + 1],
         ),
+        "update-20" => {
+            let sql = "UPDATE orders SET version = version + 1 WHERE id IN ($1, $2, $3, $4, $5, $6, \
+                       $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20)";
+            // One from each twentieth of the table, so that they differ.
+            let ids = (0..20).map(|part| part * ORDERS / 20 + random.between(1, ORDERS / 20));
+            Request { key: 20, adds: 20, ..write(sql, Vec::from_iter(ids.map(Value::from))) }
+        }
+        "report" => read("SELECT sum(amount) FROM orders WHERE length(note) > $1", 0, |rows, _| {
+            ensure!(rows.integer(0, 0)? == (1..=ORDERS).map(amount).sum(), "a wrong sum");
+            Ok(())
+        }),
         "insert" => write("INSERT INTO events (name) VALUES ($1)", values![&*any.to_string()]),
         "indexes" => write(
             "INSERT INTO indexed (a, b) VALUES ($1, $2)",

@@ -4,12 +4,15 @@ import dataclasses
 from . import data, tpcc
 
 READS = {"key": "by key", "last": "a customer's last 20 orders", "join": "join of 50 rows", "sum": "sum of 500 scattered rows", "range": "1,000 rows in order"}
-BESIDE = {"": ("", ""), "+other": ("insert", ", beside writes to another table"), "+same": ("update", ", beside writes to its rows")}
 # What acknowledged requests of a workload add to.
-SUMS = {"insert": "SELECT count(*) FROM events", "update": "SELECT sum(version) FROM orders", "indexes": "SELECT count(*) FROM indexed",
+SUMS = {"insert": "SELECT count(*) FROM events", "indexes": "SELECT count(*) FROM indexed",
         "tpcc": "SELECT (SELECT sum(d_next_o_id) FROM district) + (SELECT sum(w_ytd) FROM warehouse)",
+        **dict.fromkeys(("update", "update-20"), "SELECT sum(version) FROM orders"),
         **dict.fromkeys(("own", "own-insert", "hot", "one-row"), "SELECT sum(balance) FROM own"),
         **dict.fromkeys(("tpcb", "tpcb-batch"), "SELECT sum(balance) FROM branches")}
+# Workloads beside a row's own: the name, the connections, and the microseconds between two requests. The updates have many connections, so
+# that a slow server gets no fewer.
+UPDATES, KEY_READS, REPORTS = "update:16:5000", "key:1:1000", "report:1:0"
 CONCURRENT, IMMEDIATE = "BEGIN CONCURRENT", "BEGIN IMMEDIATE"
 
 
@@ -19,50 +22,69 @@ class Case:
     group: str
     title: str
     data: data.Data
+    # Of an import: the table.
     workload: str
     clients: int
     # Ferrolite's statement that begins an interactive transaction.
     begin: str = ""
     pause_ms: float = 0
-    # A workload of which other clients send 200 requests a second.
-    beside: str = ""
+    # Between two requests of a client.
+    interval_ms: float = 0
+    beside: tuple[str, ...] = ()
     is_hrana: bool = False
-    # Between the nodes. Above 0, it runs only on three.
+    nodes: int = 1
+    # Between the nodes.
     round_trip_ms: int = 0
     # Multiplies its time.
     stretch: int = 1
+    # The figure that is compared. See report.UNITS.
+    figure: str = "rate"
 
 
 def connections(count: int) -> str:
     return f"{count} connection" + "s" * (count > 1)
 
 
+def on_three(case: Case) -> Case:
+    return dataclasses.replace(case, name=f"{case.name}@3", title=f"{case.title}, three nodes", nodes=3)
+
+
 def cases(memory_mib: int, times: int, pause_ms: float) -> list[Case]:
-    """The group `more` runs only on request."""
-    small, rowids, uuids = data.SMALL, data.rowids(memory_mib, times), data.uuids(memory_mib, times)
+    """The group `more` runs only on request, and is not published."""
+    orders, small, rowids = data.ORDERS, data.SMALL, data.rowids(memory_mib, times)
+    # 200 updates a second take 20 s to fill the WAL for a checkpoint.
+    beside_writes = Case("sum+same", "reads", "the sum, beside writes to its rows", orders, "sum", 8, beside=(UPDATES,), stretch=7)
+    pause = Case("pause-write", "pauses", "a write, at a checkpoint", orders, "update-20", 1, interval_ms=10, beside=(KEY_READS,), stretch=7, figure="longest_ms")
+    beside_report = dataclasses.replace(pause, name="pause-write+report", title="a write, beside a report", beside=(KEY_READS, REPORTS))
+    concurrent = Case("tpcc", "transactions", "TPC-C", tpcc.DATA, "tpcc", 32, CONCURRENT, pause_ms, stretch=2)
+    inserts = [Case(f"insert-{n}", "inserts", connections(n), small, "insert", n) for n in (1, 16)]
     return [
-        *(Case(name + suffix, "reads", title + more, data.ORDERS, name, 8, beside=beside)
-          for suffix, (beside, more) in BESIDE.items() for name, title in READS.items()),
-        Case("tpcc", "transactions", "TPC-C", tpcc.DATA, "tpcc", 32, CONCURRENT, pause_ms, stretch=4),
-        Case("tpcc-default", "transactions", "TPC-C in the default mode", tpcc.DATA, "tpcc", 32, IMMEDIATE, pause_ms, stretch=4),
-        Case("hot", "transactions", "4 clients rewrite one row, 28 their own", small, "hot", 32, CONCURRENT, pause_ms),
-        Case("own", "transactions", "all rewrite their own row", small, "own", 32, CONCURRENT, pause_ms),
-        *(Case(f"insert-{n}", "inserts", connections(n), small, "insert", n) for n in (1, 16, 64)),
+        *(Case(name, "reads", title, orders, name, 8) for name, title in READS.items()),
+        beside_writes,
+        *(Case(f"{name}-small", "reads", f"{READS[name]}, small budget", data.ORDERS_SMALL_BUDGET, name, 8) for name in ("last", "sum")),
+        pause,
+        beside_report,
+        dataclasses.replace(beside_report, name="pause-read+report", title="a read by key, beside a report", figure="longest_beside_ms"),
+        concurrent,
+        on_three(concurrent),
+        dataclasses.replace(concurrent, name="tpcc-default", title="TPC-C in the default mode", begin=IMMEDIATE),
+        Case("own", "transactions", "each rewrites its own row", small, "own", 32, CONCURRENT, pause_ms),
+        *inserts,
+        on_three(inserts[1]),
         Case("indexes", "inserts", "two random indexes", small, "indexes", 16),
         Case("rowid", "inserts", "random rowids, beyond memory", rowids, "rowid", 16, stretch=2),
-        Case("uuid", "inserts", "UUID keys, beyond memory", uuids, "uuid", 16, stretch=2),
-        *(Case(f"key-{n}", "more", f"read by key, {connections(n)}", data.ORDERS, "key", n) for n in (1, 64)),
-        Case("key-hrana", "more", "read by key over Hrana, 8 connections", data.ORDERS, "key", 8, is_hrana=True),
-        Case("key-large", "more", "read by key beyond memory, 16 connections", rowids, "large-key", 16, stretch=2),
-        Case("insert-hrana", "more", "insert over Hrana, 16 connections", small, "insert", 16, is_hrana=True),
-        *(Case(f"indexes-{n}", "more", f"two random indexes, {connections(n)}", small, "indexes", n) for n in (1, 64)),
-        Case("own-insert", "more", "32 clients rewrite their own row and insert one", small, "own-insert", 32, CONCURRENT, pause_ms),
-        Case("own-insert-10", "more", "the same with pauses of 10 ms", small, "own-insert", 32, CONCURRENT, 10),
-        Case("own-insert-default", "more", "the same with pauses of 10 ms, default mode", small, "own-insert", 32, IMMEDIATE, 10),
-        Case("own-insert-far", "more", "own row and insert, pauses of 10 ms, 50 ms between nodes and back", small, "own-insert", 32, CONCURRENT, 10,
-             round_trip_ms=50, stretch=2),
+        Case("import", "imports", "500,000 rows", data.IMPORTS, "plain", 1),
+        Case("import-index", "imports", "the same with a random index", data.IMPORTS, "indexed", 1),
+        dataclasses.replace(beside_writes, name="sum+same-small", group="more", title=f"{beside_writes.title}, small budget", data=data.ORDERS_SMALL_BUDGET),
+        *(Case(f"key-{n}", "more", f"read by key, {connections(n)}", orders, "key", n) for n in (1, 64)),
+        Case("key-hrana", "more", "read by key over Hrana", orders, "key", 8, is_hrana=True),
+        Case("key-large", "more", "read by key beyond memory", rowids, "large-key", 16, stretch=2),
+        Case("insert-64", "more", "inserts, 64 connections", small, "insert", 64),
+        Case("insert-hrana", "more", "inserts over Hrana", small, "insert", 16, is_hrana=True),
+        Case("uuid", "more", "inserts of UUID keys, beyond memory", data.uuids(memory_mib, times), "uuid", 16, stretch=2),
+        Case("hot", "more", "4 clients rewrite one row, 28 their own", small, "hot", 32, CONCURRENT, pause_ms),
         Case("one-row", "more", "16 clients rewrite one row", small, "one-row", 16, CONCURRENT, pause_ms),
+        on_three(Case("far", "more", "own row and insert, round trips of 50 ms", small, "own-insert", 32, CONCURRENT, 10, round_trip_ms=50, stretch=2)),
         Case("tpcb", "more", "TPC-B-like, 32 clients", small, "tpcb", 32, CONCURRENT, pause_ms),
-        Case("tpcb-1", "more", "TPC-B-like, default mode, 1 client without pauses", small, "tpcb", 1, IMMEDIATE),
-        Case("tpcb-batch", "more", "TPC-B-like in one request, 16 connections", small, "tpcb-batch", 16),
+        Case("tpcb-batch", "more", "TPC-B-like in one request", small, "tpcb-batch", 16),
     ]

@@ -9,6 +9,8 @@ SERIAL = "{serial}"
 LETTERS = "".join(random.Random(1).choices(string.ascii_letters + string.digits, k=1000))
 EVENTS = f"CREATE TABLE events (id {SERIAL}, name TEXT)"
 GAP = 1 << 36
+ORDER_ROWS = 500_000
+ORDER_COLUMNS = "(id INTEGER PRIMARY KEY, customer INTEGER, amount INTEGER, note TEXT, created BIGINT, version INTEGER)"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -22,6 +24,8 @@ class Data:
     # Above 0, each server runs in a cgroup of this size.
     memory_mib: int = 0
     large_rows: int = 0
+    # Above 0, it replaces --cache.
+    cache_mib: int = 0
 
 
 def number(salt: int, low: int, high: int, of: str = "i") -> str:
@@ -45,11 +49,18 @@ def fill(table: str, rows: int, columns: str, rest: str = "", step: int = 50_000
 ORDERS = Data("orders", [
     EVENTS,
     "CREATE TABLE customers (id INTEGER PRIMARY KEY, name TEXT, address TEXT)",
-    "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer INTEGER, amount INTEGER, note TEXT, created BIGINT, version INTEGER)",
+    f"CREATE TABLE orders {ORDER_COLUMNS}",
     *fill("customers", 20_000, f"i, {text(1, 20)}, {text(2, 60)}"),
-    *fill("orders", 500_000, f"i, i * 7919 % 20000 + 1, i * 31 % 9973, {text(1, 170)}, 1700000000 + 60 * i, 0"),
+    *fill("orders", ORDER_ROWS, f"i, i * 7919 % 20000 + 1, i * 31 % 9973, {text(1, 170)}, 1700000000 + 60 * i, 0"),
     "CREATE INDEX orders_by_customer ON orders (customer, created)",
 ], warm_up=("SELECT sum(amount) FROM orders WHERE customer > 0",))
+# The default budget of a machine with 1 GiB.
+ORDERS_SMALL_BUDGET = dataclasses.replace(ORDERS, cache_mib=768)
+
+IMPORTS = Data("imports", [
+    *(f"CREATE TABLE {table} {ORDER_COLUMNS}" for table in ("plain", "indexed")),
+    "CREATE INDEX indexed_by_customer ON indexed (customer, created)",
+])
 
 SMALL = Data("small", [
     EVENTS,
@@ -62,6 +73,13 @@ SMALL = Data("small", [
       for sql in (f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, balance BIGINT, filler TEXT)", *fill(table, rows, f"i, 0, {text(1, 84)}"))),
 ], {f"the balances of the {table}": f"SELECT count(*) WHERE (SELECT sum(balance) FROM {table}) <> (SELECT coalesce(sum(amount), 0) FROM history)"
     for table in ("branches", "tellers", "accounts")})
+
+
+def write_orders(path: str) -> None:
+    """Writes orders as CSV, with a header."""
+    with open(path, "w") as file:
+        file.write("id,customer,amount,note,created,version\n")
+        file.writelines(f"{i},{i * 7919 % 20000 + 1},{i * 31 % 9973},{LETTERS[i % 100:][:170]},{1700000000 + 60 * i},0\n" for i in range(1, ORDER_ROWS + 1))
 
 
 def rowids(memory_mib: int, times: int) -> Data:

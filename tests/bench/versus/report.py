@@ -1,4 +1,4 @@
-"""Markdown tables of one run or of several."""
+"""A Markdown table of one run or of several."""
 import statistics
 from collections.abc import Iterable
 from typing import TypedDict
@@ -10,7 +10,8 @@ class Row(TypedDict):
     name: str
     group: str
     title: str
-    nodes: int
+    # The one that is compared.
+    figure: str
     # By the name of the contender.
     figures: dict[str, Figures]
 
@@ -21,11 +22,13 @@ class Run(TypedDict):
     rows: list[Row]
 
 
-GROUPS = ("reads", "transactions", "inserts", "more")
-NODES = {1: "one node", 3: "three nodes"}
+PUBLISHED = {"reads": "Reads, 8 connections", "pauses": "Longest waits", "transactions": "Transactions, 32 clients", "inserts": "Durable inserts",
+             "imports": "CSV import, against COPY"}
+GROUPS = {**PUBLISHED, "more": "More"}
+UNITS = {"rate": "/s", "longest_ms": " ms", "longest_beside_ms": " ms"}
 # Of the 200 writes a second that were sent beside the reads.
 WRITES_MIN = 180
-COLUMNS = {"rate": "per second", "p99_ms": "p99, ms", "cpu_us": "CPU, µs", "memory_mb": "memory, MB"}
+COLUMNS = {"p99_ms": "p99, ms", "cpu_us": "CPU, µs", "memory_mb": "memory, MB"}
 
 
 def rounded(value: float) -> str:
@@ -33,37 +36,39 @@ def rounded(value: float) -> str:
 
 
 def summary(figures: Figures) -> str:
-    extras = {"retries": "retries each", "writes_beside": "writes/s"}
-    return (f"{figures['rate']:.0f}/s, p99 {rounded(figures['p99_ms'])} ms, CPU {figures['cpu_us']:.0f} us, {figures['memory_mb']:.0f} MB"
-            + "".join(f", {rounded(figures[name])} {unit}" for name, unit in extras.items() if figures[name]))
+    return ", ".join(f"{name} {rounded(value)}" for name, value in figures.items() if value)
 
 
-def gathered(runs: Iterable[Run], group: str, nodes: int) -> dict[str, list[Row]]:
+def gathered(runs: Iterable[Run], group: str) -> dict[str, list[Row]]:
     """Returns the rows of all runs by their title."""
     found: dict[str, list[Row]] = {}
-    for row in (row for run in runs for row in run["rows"] if (row["group"], row["nodes"]) == (group, nodes)):
+    for row in (row for run in runs for row in run["rows"] if row["group"] == group):
         found.setdefault(row["title"], []).append(row)
     return found
 
 
 def ratios(rows: list[Row], other: str) -> list[float]:
-    return sorted(row["figures"]["Ferrolite"]["rate"] / max(row["figures"][other]["rate"], 1e-9) for row in rows)
+    """Above 1, Ferrolite is better: it has the higher rate, or the shorter wait."""
+    order = ("Ferrolite", other) if rows[0]["figure"] == "rate" else (other, "Ferrolite")
+    return sorted(row["figures"][order[0]][row["figure"]] / max(row["figures"][order[1]][row["figure"]], 1e-9) for row in rows)
 
 
-def table(runs: list[Run], other: str, group: str) -> str:
-    """Has the range of the ratios, and the medians of the other figures as Ferrolite / the other."""
-    lines = []
-    for nodes in NODES:
-        for title, rows in gathered(runs, group, nodes).items():
-            low, high = (f"{ratios(rows, other)[end]:.2f}" for end in (0, -1))
-            medians = (" / ".join(rounded(statistics.median(row["figures"][name][column] for row in rows)) for name in ("Ferrolite", other))
-                       for column in COLUMNS)
-            writes = min(statistics.median(row["figures"][name]["writes_beside"] for row in rows) for name in ("Ferrolite", other))
-            lines.append([title + f" (only {writes:.0f} writes/s)" * (0 < writes < WRITES_MIN), str(nodes),
-                          f"**{low}**" if low == high else f"**{low} - {high}**", *medians])
-    head = [group, "nodes", "ratio", *COLUMNS.values()]
-    return "\n".join("| " + " | ".join(cells) + " |" for cells in (head, ["---"] * len(head), *lines)) if lines else ""
+def cells(title: str, rows: list[Row], other: str) -> list[str]:
+    """The range of the ratios, and the medians of the figures as Ferrolite / the other."""
+    def medians(figure: str) -> list[float]:
+        return [statistics.median(row["figures"][name].get(figure, 0) for row in rows) for name in ("Ferrolite", other)]
+
+    low, high = (f"{ratios(rows, other)[end]:.2f}" for end in (0, -1))
+    figure, writes = rows[0]["figure"], min(medians("writes_beside"))
+    details = (" / ".join(map(rounded, medians(column))) if figure == "rate" and any(medians(column)) else "" for column in COLUMNS)
+    return [title + f" (only {writes:.0f} writes/s)" * (0 < writes < WRITES_MIN), f"**{low}**" if low == high else f"**{low} - {high}**",
+            *(rounded(value) + UNITS[figure] for value in medians(figure)), *details]
 
 
-def tables(runs: list[Run], other: str) -> str:
-    return "\n\n".join(filter(None, (table(runs, other, group) for group in GROUPS)))
+def table(runs: list[Run], other: str, groups: dict[str, str]) -> str:
+    head = ["workload", "ratio", "Ferrolite", other, *COLUMNS.values()]
+    lines = [head, ["---"] * len(head)]
+    for group, heading in groups.items():
+        if found := gathered(runs, group):
+            lines += [[f"**{heading}**"] + [""] * (len(head) - 1), *(cells(title, rows, other) for title, rows in found.items())]
+    return "\n".join("| " + " | ".join(line) + " |" for line in lines)

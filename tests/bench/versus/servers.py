@@ -47,6 +47,10 @@ class Contender(abc.ABC):
         """Returns the result of a query on the member's own copy."""
 
     @abc.abstractmethod
+    def import_file(self, table: str, path: str) -> None:
+        """Sends a CSV file with a header over the network."""
+
+    @abc.abstractmethod
     def parents(self) -> list[int]: ...
 
     def prepare(self, kept: str, data: Data) -> str:
@@ -134,6 +138,9 @@ class Ferrolite(Contender):
     def number(self, sql: str, member: int = 0) -> int:
         return int(self.nodes[member].query(sql, level="none")[0][0])
 
+    def import_file(self, table: str, path: str) -> None:
+        rig.output("curl", "--silent", "--show-error", "--fail-with-body", "-XPOST", "-T", path, f"{self.nodes[0].url}/db/import?table={table}")
+
     def parents(self) -> list[int]:
         return [node.proc.pid for node in self.nodes]
 
@@ -185,6 +192,9 @@ class Postgres(Contender):
 
     def number(self, sql: str, member: int = 0) -> int:
         return int(self.servers[member].sql(sql))
+
+    def import_file(self, table: str, path: str) -> None:
+        self.servers[0].sql(f"\\copy {table} FROM '{path}' (FORMAT csv, HEADER)")
 
     def parents(self) -> list[int]:
         return [pid for server in self.servers if (pid := server.pid())]
