@@ -101,6 +101,8 @@ pub use writer::{AppliedState, Writer, WriterOptions};
 #[cfg(test)]
 mod applying_tests;
 #[cfg(test)]
+mod checkpoints_tests;
+#[cfg(test)]
 mod checksums_tests;
 #[cfg(test)]
 mod exactness_tests;

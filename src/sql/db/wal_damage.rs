@@ -24,6 +24,10 @@ impl Writer {
     /// Whether a recovery would lose commits. It reads the whole file.
     #[doc(hidden)]
     pub fn is_wal_broken(&self) -> bool {
+        // The remedy depends on which pages a checkpoint has copied.
+        while self.applier.observers.checkpoints.background.is_running() {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
         let sound =
             WalFile::open(&Paths::of(self.path()).wal).map_or(0, |it| it.committed().0.len());
         self.wal().is_some_and(|wal| sound < wal.frames() as usize)
@@ -79,6 +83,8 @@ impl Writer {
     /// database file too. Nobody may read meanwhile.
     #[doc(hidden)]
     pub fn checkpoint_despite_damage(&mut self) -> Result<(), Fatal> {
+        let earlier = self.applier.observers.checkpoints.background.finish();
+        earlier.or_else(|fatal| if fatal.is_bad_page() { Ok(()) } else { Err(fatal) })?;
         // A start needs the applied row, and the cache may still have it.
         if self.commit_full().is_err() {
             self.abandon_transaction();

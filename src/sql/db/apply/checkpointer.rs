@@ -17,7 +17,10 @@ impl Checkpointer {
         let work = move || {
             sqlite::pace(is_paced);
             // Without a connection nothing is moved, and the applier's own checkpoint does it.
-            connect(&path).map_or(Ok(()), |connection| connection.checkpoint_passive())
+            let Ok(connection) = connect(&path) else { return Ok(()) };
+            connection.checkpoint_passive()?;
+            // Otherwise the applier's checkpoint of the last pages would wait for all of them.
+            connection.sync_database()
         };
         let thread = Builder::new().name("checkpoint".into()).spawn(work).ok();
         let is_started = thread.is_some();

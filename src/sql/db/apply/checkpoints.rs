@@ -1,18 +1,18 @@
 //! Keeps SQLite's WAL small. Decides when pages are moved from it into the database file, and what
 //! to do if readers prevent that. Applier thread, between transactions.
 //!
-//! Moving pages does not disturb reads or writes. But SQLite can start the WAL from the beginning
-//! again only at a moment when all pages are moved and no reader uses it. If short reads overlap,
-//! there is no such moment. So above a certain size, new reads wait for some milliseconds until the
-//! running ones have ended. A long read gets more and more time, until the WAL is so large that the
-//! disk space matters more than the read. Concurrent transactions that have written give their
-//! snapshots up instead.
+//! Another thread moves the pages (`checkpointer`), in passes that get shorter, while writes go on.
+//! But SQLite can start the WAL from the beginning again only at a moment when all pages are moved
+//! and no reader uses it. So the applier moves the last few itself, and waits for the short reads
+//! that are under way. New reads need not wait: once all pages are moved, they leave the WAL alone.
+//!
+//! If slow reads overlap, new ones are deferred (`read::slow_reads`) until the running ones have
+//! ended, and writes still go on. Writes wait only if the WAL grows too large despite that. A long
+//! read gets more and more time, until the disk space matters more than the read. Concurrent
+//! transactions that have written give their snapshots up instead.
 //!
 //! On a disk with little room, the file is truncated long before that, and reads that prevent it
 //! are ended before writes have to be refused.
-//!
-//! Under heavy writes, another thread moves most pages (`checkpointer`), and the applier only the
-//! last ones.
 //!
 //! All of this depends on the clock and on readers. It does not change the content of the database.
 
@@ -22,7 +22,9 @@ use crate::db::fatal::{self, Fatal};
 use crate::db::own_table;
 use crate::db::policy::context;
 use crate::db::read::pool::Readers;
+use crate::db::read::slow_reads::SHORT_READ_TIME;
 use crate::db::sqlite::room::{Metered, Room};
+use crate::db::sqlite::wal::{Wal, WalPosition};
 use crate::db::sqlite::{Connection, SqliteError};
 use crate::sys::clock;
 use std::sync::Arc;
@@ -39,15 +41,14 @@ const PAGE_BYTES: u64 = 4096;
 const MOVE_PAGES: u32 = 4000;
 /// Pages between two moves while the WAL cannot start again.
 const MOVE_INTERVAL_PAGES: u32 = 1000;
-/// From this number of pages on, a restart of the WAL is forced: 33 MB.
+/// From this number of pages on, slow reads are deferred, and transactions held: 33 MB.
 const RESTART_PAGES: u32 = 2 * MOVE_PAGES;
-/// From this number of pages on, the applier waits for the other thread: 49 MB.
-const BACKGROUND_PAGES_MAX: u32 = 3 * MOVE_PAGES;
-/// The applier moves so many pages itself. The WAL can start again only if none is added meanwhile.
-const LAST_PAGES: u32 = 400;
-/// If the WAL fills more slowly, checkpoints take little of the applier's time. And its commits are
-/// probably being squashed, which a checkpoint on another thread would prevent.
-const BACKGROUND_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// From this number of pages on, writes wait for the other thread and for slow reads: 49 MB.
+const FORCE_PAGES: u32 = 3 * MOVE_PAGES;
+/// The applier moves so many pages itself, or the second number if passes get no shorter. The WAL
+/// can start again only if none is added meanwhile.
+const LAST_PAGES: u32 = 64;
+const LAST_PAGES_MAX: u32 = 400;
 /// From this number of pages on, all this is also done between two statements of one long entry: 66
 /// MB.
 const WITHIN_ENTRY_PAGES: u32 = 4 * MOVE_PAGES;
@@ -59,15 +60,19 @@ pub const WAL_BYTES_KEPT: u32 = 64 * 1024 * 1024;
 /// then hurry, so that they end before they are interrupted.
 const ALARM_PAGES: u32 = 32 * 1024;
 
-/// How long new reads, and writes with them, wait at most in the first attempt. The time doubles
-/// with each further attempt, since reads take longer on a busy machine.
+/// How long writes wait for reads at most in the first forced attempt. The time doubles with each
+/// further attempt, since reads take longer on a busy machine.
 const HOLD_TIME: Duration = Duration::from_millis(100);
-const HOLD_TIME_MAX: Duration = Duration::from_secs(1);
+const HOLD_TIME_MAX: Duration = Duration::from_secs(2);
+/// So often the applier looks at the reads while it waits for them.
+const HOLD_STEP: Duration = Duration::from_millis(1);
 /// A read that has run for this long will probably not end if we wait longer.
 const LONG_READ_TIME: Duration = Duration::from_secs(2);
 /// Pause after the first failed attempt. It doubles with each further one.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Pause between two attempts to end long reads or to get their snapshots.
+const PRESS_PAUSE: Duration = Duration::from_secs(1);
 /// If the WAL is far too large, reads that have run for longer than this are interrupted.
 const READ_TIME_GRANTED: Duration = Duration::from_secs(10);
 /// The same if the disk needs the space.
@@ -84,8 +89,6 @@ pub struct Checkpoints {
     /// A snapshot transfer, a backup or a hash is running. Its read takes too long to wait for it.
     is_pinned: bool,
     pub background: Checkpointer,
-    /// When the WAL last reached `MOVE_PAGES`.
-    filled_at: Option<Instant>,
     /// The size in pages at the last look at the disk.
     room_checked_at: u32,
     /// Reads have prevented a truncation, so writes do not wait for the next before this time.
@@ -94,13 +97,20 @@ pub struct Checkpoints {
 
 /// What was tried since the WAL last started from the beginning.
 struct Attempts {
-    /// Size in pages at which pages are moved next.
+    /// The salt of that WAL.
+    salt: Option<[u8; 8]>,
+    /// Size in pages at which pages are moved next, even if reads are in the way.
     move_at: u32,
-    /// The size when the other thread last began to move pages.
-    background_at: Option<u32>,
+    /// Size in pages from which writes wait.
+    force_at: u32,
+    /// When the other thread began a pass that no slow read hindered: the pages that were moved,
+    /// and those that were left.
+    pass: Option<(u32, u32)>,
     /// Failed attempts to restart the WAL, and when the next attempt may be made.
     failures: u32,
     retry_at: Option<Instant>,
+    /// Long reads are left alone until then.
+    press_at: Option<Instant>,
     /// Size in pages at which the operator is warned next.
     alarm_at: u32,
 }
@@ -108,10 +118,13 @@ struct Attempts {
 impl Default for Attempts {
     fn default() -> Attempts {
         Attempts {
+            salt: None,
             move_at: MOVE_PAGES,
-            background_at: None,
+            force_at: FORCE_PAGES,
+            pass: None,
             failures: 0,
             retry_at: None,
+            press_at: None,
             alarm_at: ALARM_PAGES,
         }
     }
@@ -122,6 +135,11 @@ impl Attempts {
         let pause = doubled(RETRY_PAUSE, self.failures, RETRY_PAUSE_MAX);
         self.failures += 1;
         self.retry_at = Some(clock::now() + pause);
+    }
+
+    /// So many pages have gathered through no fault of the other thread. It gets time for them.
+    fn allow_for(&mut self, pages: u32) {
+        self.force_at = self.force_at.max(pages.saturating_add(pages / 2));
     }
 }
 
@@ -142,7 +160,6 @@ impl Checkpoints {
             attempts: Attempts::default(),
             is_pinned: false,
             background: Checkpointer::default(),
-            filled_at: None,
             room_checked_at: 0,
             truncate_at: None,
         }
@@ -210,8 +227,8 @@ impl Checkpoints {
         self.background.finish()?;
         let attempt = |wait| {
             checkpoint(connection)?;
-            let _held = readers.hold_off();
-            let done = readers.overlays().releasing_snapshots(|| truncate(connection, wait));
+            let drained = drain(connection, &readers, wait, || false)?;
+            let done = if drained == Drained::Done { truncate(connection) } else { Ok(false) };
             done.map_err(|error| Fatal::sqlite("truncating the -wal file", &error))
         };
         let is_long = self.is_pinned || readers.oldest_read().is_some_and(|it| it > LONG_READ_TIME);
@@ -235,102 +252,134 @@ impl Checkpoints {
     }
 
     fn wal_pages(&self) -> u32 {
-        let bytes = u64::from(context::with(|c| c.wal_pages.get())) * u64::from(self.page_bytes);
+        self.pages_of(context::with(|c| c.wal_pages.get()))
+    }
+
+    fn pages_of(&self, frames: u32) -> u32 {
+        let bytes = u64::from(frames) * u64::from(self.page_bytes);
         u32::try_from(bytes / PAGE_BYTES).unwrap_or(u32::MAX)
     }
 
     fn keep_wal_small(&mut self, connection: &Connection, pages: u32) -> Result<(), Fatal> {
-        if let Some(readers) = &self.readers {
-            readers.set_wal_large(pages >= ALARM_PAGES || self.truncate_at.is_some());
-            if pages < ALARM_PAGES {
-                readers.set_wal_held_outside(false);
-            }
+        let Some(readers) = self.readers.clone() else {
+            // No client waits.
+            return if pages >= MOVE_PAGES { checkpoint(connection) } else { Ok(()) };
+        };
+        readers.set_wal_large(pages >= ALARM_PAGES || self.truncate_at.is_some());
+        if pages < ALARM_PAGES {
+            readers.set_wal_held_outside(false);
         }
-        if self.background.is_running() && pages < BACKGROUND_PAGES_MAX {
+        if pages < MOVE_PAGES {
+            return if self.background.is_running() { Ok(()) } else { self.background.finish() };
+        }
+        let salt = moved(connection).map(|moved| moved.salt);
+        if salt.is_some() && salt != self.attempts.salt {
+            self.attempts = Attempts { salt, ..Attempts::default() };
+            self.attempts.allow_for(pages);
+        }
+        let oldest = readers.oldest_read().unwrap_or_default();
+        let is_blocked = self.is_pinned || oldest > LONG_READ_TIME;
+        if is_blocked {
+            self.attempts.allow_for(pages);
+        }
+        let may_try = self.attempts.retry_at.is_none_or(|at| clock::now() >= at);
+        let is_urgent = pages >= RESTART_PAGES;
+        let is_forced = may_try && pages >= self.attempts.force_at;
+        if is_urgent && may_try && !self.is_pinned && (!is_blocked || readers.slow.is_any_running())
+        {
+            readers.slow.defer();
+        }
+        if self.background.is_running() && !is_forced {
             return Ok(());
         }
         self.background.finish()?;
-        if pages < MOVE_PAGES {
-            self.attempts = Attempts::default();
-            return Ok(());
-        }
-        if self.wants_background(pages)
-            && self.readers.as_ref().is_some_and(|readers| self.background.start(readers.path()))
+
+        // Once it is urgent, transactions are held or give way, so they are no obstacle.
+        let obstacle = if is_urgent { readers.oldest_statement() } else { Some(oldest) };
+        let is_clear = !is_blocked
+            && !readers.slow.is_any_running()
+            && obstacle.is_none_or(|age| age <= SHORT_READ_TIME);
+        let moved = self.pages_of(moved(connection).map_or(0, |moved| moved.frames));
+        let (left, pass) = (pages.saturating_sub(moved), self.attempts.pass.take());
+        let is_stuck = pass.is_some_and(|(moved_before, _)| moved_before == moved);
+        let is_little = left <= LAST_PAGES
+            || left <= LAST_PAGES_MAX && pass.is_some_and(|(_, before)| left > before / 2);
+        let is_ready = may_try && is_clear;
+        if is_forced || is_ready && (is_little || is_stuck && is_urgent) {
+            self.restart_wal(connection, &readers, pages, is_forced)
+        } else if is_ready && is_stuck {
+            self.attempts.retry_at = Some(clock::now() + RETRY_PAUSE);
+            Ok(())
+        } else if is_blocked
+            && is_urgent
+            && self.attempts.press_at.is_none_or(|at| clock::now() >= at)
         {
-            self.attempts.background_at = Some(pages);
-            return Ok(());
-        }
-        if pages >= self.attempts.move_at {
-            checkpoint(connection)?;
+            self.press_long_reads(&readers, pages);
+            Ok(())
+        } else if is_ready || pages >= self.attempts.move_at {
             self.attempts.move_at = pages.saturating_add(MOVE_INTERVAL_PAGES);
+            self.attempts.pass = is_ready.then_some((moved, left));
+            let is_started = !clock::is_simulated() && self.background.start(readers.path());
+            if is_started { Ok(()) } else { checkpoint(connection) }
+        } else {
+            Ok(())
         }
-        let may_try = self.attempts.retry_at.is_none_or(|at| clock::now() >= at);
-        if pages >= RESTART_PAGES && may_try {
-            self.restart_wal(connection, pages)?;
+    }
+
+    /// Moves the last pages and waits for reads, so that the next write can start the WAL from the
+    /// beginning. Unless `is_forced`, it gives up as soon as a statement turns out to be slow.
+    fn restart_wal(
+        &mut self,
+        connection: &Connection,
+        readers: &Readers,
+        pages: u32,
+        is_forced: bool,
+    ) -> Result<(), Fatal> {
+        let is_urgent = pages >= RESTART_PAGES;
+        let hold_time = doubled(HOLD_TIME, self.attempts.failures, HOLD_TIME_MAX);
+        let wait = if is_urgent { hold_time } else { 2 * SHORT_READ_TIME };
+        let is_slow = || readers.oldest_statement().is_some_and(|age| age > 2 * SHORT_READ_TIME);
+        let drained = drain(connection, readers, wait, || !is_forced && is_slow())?;
+        readers.set_wal_held_outside(drained == Drained::HeldOutside && pages >= ALARM_PAGES);
+        match drained {
+            Drained::Done => {
+                self.attempts = Attempts::default();
+                context::with(|c| c.wal_pages.set(0));
+                return Ok(());
+            }
+            Drained::HeldOutside => {
+                self.attempts.allow_for(pages);
+                self.attempts.failed();
+            }
+            Drained::TimedOut if is_urgent => self.attempts.failed(),
+            _ => self.attempts.retry_at = Some(clock::now() + RETRY_PAUSE),
         }
+        self.warn(readers, pages);
         Ok(())
     }
 
-    fn wants_background(&mut self, pages: u32) -> bool {
-        let is_busy = match self.attempts.background_at.take() {
-            Some(before) => pages.saturating_sub(before) > LAST_PAGES,
-            None if self.attempts.move_at != MOVE_PAGES => false,
-            None => {
-                let before = self.filled_at.replace(clock::now());
-                before.is_some_and(|at| clock::since(at) < BACKGROUND_INTERVAL_MAX)
-            }
-        };
-        is_busy && pages < BACKGROUND_PAGES_MAX && !self.is_pinned && !clock::is_simulated()
-    }
-
-    /// How long new reads, and the writes behind them, wait for the reads that are under way.
-    /// `oldest` is how long the oldest of those has been running.
-    fn hold_time(&self, oldest: Duration) -> Duration {
-        match oldest < LONG_READ_TIME {
-            _ if self.is_pinned => Duration::ZERO,
-            true => doubled(HOLD_TIME, self.attempts.failures, HOLD_TIME_MAX),
-            false => HOLD_TIME,
-        }
-    }
-
-    /// Makes new reads wait, so that the next write can start the WAL from the beginning.
-    fn restart_wal(&mut self, connection: &Connection, pages: u32) -> Result<(), Fatal> {
-        let readers = self.readers.clone();
-        let held = readers.as_ref().map(|readers| readers.hold_off());
-        if pages >= INTERRUPT_PAGES
-            && let Some(readers) = &readers
-        {
+    /// A read has run for so long that writes do not wait for its end.
+    fn press_long_reads(&mut self, readers: &Readers, pages: u32) {
+        if pages >= INTERRUPT_PAGES {
             let ended = readers.interrupt_older_than(READ_TIME_GRANTED);
             log::warn!(target: "store", "the -wal file has {pages} pages: {ended} long reads were ended");
         }
-        let oldest_read = || readers.as_ref().and_then(|readers| readers.oldest_read());
-        let oldest = oldest_read().unwrap_or_default();
-        let mut time_left = self.hold_time(oldest);
-        // Once this node's reads have ended, only another process can be in the way. That may last
-        // for hours, and holding our reads for longer would not help.
-        let mut restart = || loop {
-            let (is_alone, wait) = (oldest_read().is_none(), time_left.min(HOLD_TIME));
-            let done = connection.checkpoint_restart(wait, BUSY_TIMEOUT_MS);
-            let done = done.map_err(|error| Fatal::sqlite("checkpointing", &error))?;
-            time_left -= wait;
-            if done || is_alone || time_left.is_zero() {
-                break Ok::<_, Fatal>((done, !done && is_alone && !self.is_pinned));
-            }
-        };
-        let (done, is_outside) = match &readers {
-            Some(readers) => readers.overlays().releasing_snapshots(restart)?,
-            None => restart()?,
-        };
-        drop(held);
-        if let Some(readers) = &readers {
-            readers.set_wal_held_outside(is_outside && pages >= ALARM_PAGES);
+        // A transaction can give its snapshot up only between two statements.
+        let is_long = |age: Option<Duration>| age.is_some_and(|age| age > LONG_READ_TIME);
+        if !self.is_pinned && !is_long(readers.oldest_statement()) {
+            let deadline = Instant::now() + SHORT_READ_TIME;
+            readers.overlays().releasing_snapshots(|| {
+                while is_long(readers.oldest_read()) && Instant::now() < deadline {
+                    std::thread::sleep(HOLD_STEP);
+                }
+            });
         }
-        if done {
-            self.attempts = Attempts::default();
-            context::with(|c| c.wal_pages.set(0));
-            return Ok(());
-        }
-        self.attempts.failed();
+        readers.set_wal_held_outside(false);
+        self.attempts.press_at = Some(clock::now() + PRESS_PAUSE);
+        self.warn(readers, pages);
+    }
+
+    fn warn(&mut self, readers: &Readers, pages: u32) {
         if pages >= self.attempts.alarm_at {
             self.attempts.alarm_at = pages.saturating_mul(2);
             log::warn!(
@@ -338,10 +387,9 @@ impl Checkpoints {
                 "the -wal file has {} MB and cannot be reused: a read holds it. The oldest read of this node runs for \
                  {:.1} s; a snapshot for another node, or another process, may read too",
                 u64::from(pages) * PAGE_BYTES / 1_000_000,
-                oldest.as_secs_f64()
+                readers.oldest_read().unwrap_or_default().as_secs_f64()
             );
         }
-        Ok(())
     }
 }
 
@@ -358,11 +406,61 @@ impl Observer for Checkpoints {
     }
 }
 
-fn truncate(connection: &Connection, wait: Duration) -> Result<bool, SqliteError> {
-    let done = match connection.checkpoint_restart(wait, 0) {
-        Ok(true) => connection.checkpoint_truncate(),
-        other => other,
-    };
+/// `None`: the index of the WAL is in doubt.
+fn moved(connection: &Connection) -> Option<WalPosition> {
+    Wal::of(connection).map(|wal| wal.moved())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Drained {
+    Done,
+    GivenUp,
+    TimedOut,
+    /// By another process. That may last for hours, so it is no use to wait.
+    HeldOutside,
+}
+
+/// Moves all pages, and waits until no reader uses the WAL. Only new transactions and slow reads
+/// wait meanwhile. Other reads delay it only if they begin before the last page is moved.
+fn drain(
+    connection: &Connection,
+    readers: &Readers,
+    wait: Duration,
+    gives_up: impl Fn() -> bool,
+) -> Result<Drained, Fatal> {
+    let _held = readers.hold_transactions();
+    let began = Instant::now();
+    let mut progress = (moved(connection), began);
+    let drained = readers.overlays().releasing_snapshots(|| {
+        loop {
+            readers.slow.defer();
+            let (oldest, stalled) = (readers.oldest_read(), progress.1.elapsed());
+            // In steps, because SQLite would go on waiting for a lock that newer reads have taken.
+            if connection.checkpoint_restart(wait.min(HOLD_STEP), BUSY_TIMEOUT_MS)? {
+                break Ok(Drained::Done);
+            }
+            let now_moved = moved(connection);
+            if now_moved != progress.0 {
+                progress = (now_moved, Instant::now());
+            } else if stalled >= HOLD_TIME / 2 && oldest.is_none_or(|age| age < stalled / 4) {
+                break Ok(Drained::HeldOutside);
+            }
+            if began.elapsed() >= wait {
+                break Ok(Drained::TimedOut);
+            } else if gives_up() {
+                break Ok(Drained::GivenUp);
+            }
+            // SQLite does not wait for every lock.
+            std::thread::sleep(HOLD_STEP / 10);
+        }
+    });
+    readers.slow.admit();
+    drained.map_err(|error| Fatal::sqlite("checkpointing", &error))
+}
+
+fn truncate(connection: &Connection) -> Result<bool, SqliteError> {
+    connection.set_busy_timeout_ms(0);
+    let done = connection.checkpoint_truncate();
     connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
     if matches!(done, Ok(true)) {
         connection.release_allocation();
@@ -373,20 +471,4 @@ fn truncate(connection: &Connection, wait: Duration) -> Result<bool, SqliteError
 /// See [`Writer::checkpoint`](crate::db::Writer::checkpoint).
 pub fn checkpoint(connection: &Connection) -> Result<(), Fatal> {
     connection.checkpoint_passive().map_err(|error| Fatal::sqlite("checkpointing", &error))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn writes_do_not_wait_for_a_snapshot_that_is_under_way() {
-        let mut checkpoints = Checkpoints::new(4096);
-        assert_eq!(checkpoints.hold_time(Duration::ZERO), HOLD_TIME);
-        checkpoints.attempts.failed();
-        assert_eq!(checkpoints.hold_time(Duration::ZERO), 2 * HOLD_TIME);
-        assert_eq!(checkpoints.hold_time(LONG_READ_TIME), HOLD_TIME);
-        checkpoints.is_pinned = true;
-        assert_eq!(checkpoints.hold_time(Duration::ZERO), Duration::ZERO);
-    }
 }

@@ -5,4 +5,5 @@ mod dependencies;
 pub mod policy;
 pub mod pool;
 pub mod reader;
+pub mod slow_reads;
 mod step;

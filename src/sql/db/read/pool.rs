@@ -15,6 +15,7 @@ use crate::command::{
 };
 use crate::db::policy::pragma::is_disallowed_pragma;
 use crate::db::read::reader::{ConnectionOptions, Reader};
+use crate::db::read::slow_reads::SlowReads;
 use crate::db::session::overlays::Overlays;
 use crate::db::sqlite::room::Room;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError, read_files};
@@ -128,6 +129,7 @@ pub struct Readers {
     is_wal_held_outside: AtomicBool,
     room: OnceLock<Arc<Room>>,
     overlays: Overlays,
+    pub(in crate::db) slow: SlowReads,
 }
 
 #[derive(Default)]
@@ -151,6 +153,8 @@ struct Pool {
     opening_overlays: usize,
     /// New reads wait for a moment; see [`Readers::hold_off`].
     is_held_off: bool,
+    /// Only new transactions do.
+    holds_transactions: bool,
     last_id: u64,
     /// Connections up to this one have other extensions or settings. They are not used again.
     outdated: u64,
@@ -186,6 +190,7 @@ impl Readers {
             is_wal_held_outside: AtomicBool::new(false),
             room: OnceLock::new(),
             overlays: Overlays::default(),
+            slow: SlowReads::default(),
         }
     }
 
@@ -244,6 +249,8 @@ impl Readers {
             return Ok(());
         }
         let deadline = self.deadline(deadline);
+        let texts = request.statements.iter().map(|statement| statement.sql.as_str());
+        let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
         let mut lease = self.lend(deadline)?;
         if Instant::now() >= deadline {
             return Err(ReadError::DeadlineExceeded);
@@ -266,6 +273,8 @@ impl Readers {
         deadline: Instant,
     ) -> Result<StepResult, ReadError> {
         vars::QUERIES.add(1);
+        let texts = std::iter::once(statement.sql.as_str());
+        let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
         let mut lease = self.lend(deadline)?;
         lease
             .reader()
@@ -301,6 +310,7 @@ impl Readers {
         }
         let deadline = self.deadline(None);
         let mut pool = self.pool.lock();
+        while pool.holds_transactions && !self.freed.wait_until(&mut pool, deadline).timed_out() {}
         self.await_admission(&mut pool, deadline)?;
         pool.opening_overlays += 1;
         drop(pool);
@@ -476,6 +486,12 @@ impl Readers {
         HeldOff(self)
     }
 
+    /// The same for transactions alone.
+    pub(in crate::db) fn hold_transactions(&self) -> HeldOff<'_> {
+        self.pool.lock().holds_transactions = true;
+        HeldOff(self)
+    }
+
     /// Registers a long read that has a connection of its own. Like every read, it prevents SQLite
     /// from resetting the WAL. So the pool must know it, and tells it to end if the WAL grows too
     /// large.
@@ -504,6 +520,11 @@ impl Readers {
         let pool = self.pool.lock();
         let long_reads = pool.long_reads.iter().map(|state| state.since);
         pool.lent.iter().map(|(_, since)| *since).chain(long_reads).map(clock::since).max()
+    }
+
+    /// The same without transactions and backups.
+    pub(in crate::db) fn oldest_statement(&self) -> Option<Duration> {
+        self.pool.lock().lent.iter().map(|(_, since)| since.elapsed()).max()
     }
 
     fn deadline(&self, deadline: Option<Instant>) -> Instant {
@@ -644,7 +665,9 @@ pub struct HeldOff<'a>(&'a Readers);
 
 impl Drop for HeldOff<'_> {
     fn drop(&mut self) {
-        self.0.pool.lock().is_held_off = false;
+        let mut pool = self.0.pool.lock();
+        (pool.is_held_off, pool.holds_transactions) = (false, false);
+        drop(pool);
         self.0.freed.notify_all();
     }
 }

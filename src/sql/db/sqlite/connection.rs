@@ -222,6 +222,15 @@ impl Connection {
         }
     }
 
+    /// Syncs the database file. A checkpoint does so only if it has reached the end of the WAL.
+    pub(crate) fn sync_database(&self) -> Result<(), SqliteError> {
+        let Some(file) = self.file(ffi::SQLITE_FCNTL_FILE_POINTER) else { return Ok(()) };
+        // SAFETY: the file is open, and only this thread uses it.
+        super::error::checked(unsafe {
+            (*(*file).pMethods).xSync.expect("every file has it")(file, ffi::SQLITE_SYNC_NORMAL)
+        })
+    }
+
     /// Like [`Connection::checkpoint_passive`], but then waits until no reader uses the WAL, so
     /// that the next write can start the WAL from the beginning. It waits for `wait` at most.
     /// False: readers prevented it for all of this time.

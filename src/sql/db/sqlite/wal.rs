@@ -30,7 +30,7 @@ const READER_LOCKS: (c_int, c_int) = (4, 4);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WalPosition {
     /// It changes when the WAL starts again from its beginning.
-    salt: [u8; 8],
+    pub salt: [u8; 8],
     pub frames: u32,
 }
 
@@ -89,6 +89,11 @@ impl<'a> Wal<'a> {
 
     pub fn frames(&self) -> u32 {
         self.header.frames()
+    }
+
+    /// The last frame that is in the database file.
+    pub fn moved(&self) -> WalPosition {
+        WalPosition { salt: self.header.salt(), frames: self.index.backfilled() }
     }
 
     pub fn frame_bytes(&self) -> usize {

@@ -1,0 +1,177 @@
+//! Remembers which reads are slow, and defers only those while the WAL waits to start again. That
+//! needs a moment without old snapshots, which a report that is repeated would never leave.
+//!
+//! A read is known by the shape of its SQL, and is slow if its last run was. It waits at most a few
+//! times as long as that run took. Any thread; other reads take no lock here.
+
+use crate::sys::clock;
+use parking_lot::{Condvar, Mutex};
+use rustix::time::{ClockId, clock_gettime};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// Writes may wait for reads that take no longer.
+pub const SHORT_READ_TIME: Duration = Duration::from_millis(10);
+/// A read that used less has taken long only because the machine was busy.
+const SLOW_CPU_TIME: Duration = Duration::from_millis(5);
+/// A slow read waits at most so many times its own duration.
+const PATIENCE: u32 = 4;
+/// The applier acts only after writes. So if those stop, reads must go on by themselves.
+const DEFERRAL_TIME: Duration = Duration::from_millis(100);
+const SHAPES: usize = 128;
+/// So much of the SQL decides its shape.
+const SHAPE_BYTES: usize = 1024;
+
+pub struct SlowReads {
+    /// A shape in the upper half, and in the lower its last duration in milliseconds. 0 ms: it has
+    /// taken long once, and its next run shows why. A shape replaces another with the same slot.
+    known: [AtomicU64; SHAPES],
+    running: AtomicUsize,
+    deferred_until: Mutex<Option<Instant>>,
+    admitted: Condvar,
+}
+
+impl Default for SlowReads {
+    fn default() -> SlowReads {
+        let (running, deferred_until, admitted) = Default::default();
+        let known = [const { AtomicU64::new(0) }; SHAPES];
+        SlowReads { known, running, deferred_until, admitted }
+    }
+}
+
+impl SlowReads {
+    /// Slow reads wait until [`SlowReads::admit`], as long as this call is repeated.
+    pub fn defer(&self) {
+        *self.deferred_until.lock() = Some(Instant::now() + DEFERRAL_TIME);
+    }
+
+    pub fn admit(&self) {
+        *self.deferred_until.lock() = None;
+        self.admitted.notify_all();
+    }
+
+    pub fn is_any_running(&self) -> bool {
+        self.running.load(Relaxed) > 0
+    }
+
+    /// Waits if a read of this SQL must. `oldest` tells how long others have been running.
+    pub fn enter<'a>(
+        &self,
+        texts: impl Iterator<Item = &'a str>,
+        deadline: Instant,
+        oldest: impl Fn() -> Option<Duration>,
+    ) -> Turn<'_> {
+        let shape = shape_of(texts);
+        let known = self.known[shape as usize % SHAPES].load(Relaxed);
+        let usual = (known >> 32 == u64::from(shape)).then_some(known as u32);
+        let is_slow = usual.is_some_and(|ms| ms > 0);
+        if is_slow {
+            let now = Instant::now();
+            let patience = PATIENCE * Duration::from_millis(usual.unwrap_or(0).into());
+            // It is no use to wait for a read that is much longer.
+            let waits = !clock::is_simulated() && oldest().is_none_or(|age| age < patience);
+            let latest = now + patience.min(deadline.saturating_duration_since(now) / 4);
+            let mut deferred = self.deferred_until.lock();
+            while let Some(until) = deferred.map(|until| until.min(latest))
+                && waits
+                && Instant::now() < until
+            {
+                self.admitted.wait_until(&mut deferred, until);
+            }
+            // Under the lock, so that whoever defers reads sees all that have passed.
+            self.running.fetch_add(1, Relaxed);
+        }
+        Turn { of: self, shape, is_slow, began: Instant::now(), cpu: usual.map(|_| cpu_time()) }
+    }
+}
+
+/// A read that may run. Drop it when that ends, on the same thread.
+#[must_use]
+pub struct Turn<'a> {
+    of: &'a SlowReads,
+    shape: u32,
+    is_slow: bool,
+    began: Instant,
+    /// It costs a system call, so it is measured only for known shapes.
+    cpu: Option<Duration>,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let (took, slot) = (self.began.elapsed(), &self.of.known[self.shape as usize % SHAPES]);
+        let note = |ms: u32| slot.store(u64::from(self.shape) << 32 | u64::from(ms), Relaxed);
+        match self.cpu {
+            None if took > SHORT_READ_TIME => note(0),
+            None => {}
+            Some(before) if took > SHORT_READ_TIME && cpu_time() - before > SLOW_CPU_TIME => {
+                note(took.as_millis().try_into().unwrap_or(u32::MAX));
+            }
+            Some(_) => slot.store(0, Relaxed),
+        }
+        if self.is_slow {
+            self.of.running.fetch_sub(1, Relaxed);
+        }
+    }
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
+/// A hash (FNV-1a) without digits and string literals, since not all clients use parameters.
+fn shape_of<'a>(texts: impl Iterator<Item = &'a str>) -> u32 {
+    let (mut hash, mut is_quoted) = (0x811c_9dc5_u32, false);
+    for byte in texts.flat_map(str::bytes).take(SHAPE_BYTES) {
+        is_quoted ^= byte == b'\'';
+        if !is_quoted && !byte.is_ascii_digit() {
+            hash = (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        }
+    }
+    hash
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_slow_reads_wait_and_only_for_their_like() {
+        let (reads, hour) = (SlowReads::default(), Duration::from_secs(3600));
+        let shape = shape_of(["report"].into_iter());
+        reads.known[shape as usize % SHAPES].store(u64::from(shape) << 32 | 600_000, Relaxed);
+        *reads.deferred_until.lock() = Some(Instant::now() + hour);
+        let enter = |sql, age| reads.enter([sql].into_iter(), Instant::now() + hour, move || age);
+        let beside_a_longer_one = enter("report", Some(hour));
+        std::thread::scope(|scope| {
+            let report = scope.spawn(|| drop(enter("report", None)));
+            drop(enter("by key", None));
+            std::thread::sleep(SHORT_READ_TIME);
+            assert!(!report.is_finished());
+            reads.admit();
+        });
+        drop(beside_a_longer_one);
+        assert!(!reads.is_any_running());
+    }
+
+    #[test]
+    fn a_read_is_slow_by_its_shape_and_its_own_work() {
+        let reads = SlowReads::default();
+        let is_slow = |sql: &str, work: fn()| {
+            let turn = reads.enter([sql].into_iter(), Instant::now(), || None);
+            assert_eq!(reads.is_any_running(), turn.is_slow);
+            work();
+            turn.is_slow
+        };
+        let computes = || {
+            let end = cpu_time() + 2 * SHORT_READ_TIME;
+            while cpu_time() < end {}
+        };
+        assert!(!is_slow("SELECT f(1, 'a')", computes));
+        assert!(!is_slow("SELECT f(22, 'b')", computes));
+        assert!(is_slow("SELECT f(333, 'other')", || {}));
+        assert!(!is_slow("SELECT f(1, 'a')", || {}), "its last run was short");
+        for _ in 0..3 {
+            assert!(!is_slow("SELECT 1", || std::thread::sleep(2 * SHORT_READ_TIME)));
+        }
+    }
+}
