@@ -14,6 +14,7 @@ mod error;
 mod extension;
 mod hooks;
 mod inspection;
+mod journal_window;
 mod math;
 pub mod memory;
 mod message;

@@ -3,6 +3,7 @@
 //!
 //! Registered once for the process. SQLite calls it on each thread that runs SQL.
 
+use super::journal_window::{Window, Write};
 use super::room;
 use super::writeback::Written;
 use parking_lot::Mutex;
@@ -295,8 +296,31 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
     // SAFETY: as in `write`.
     unsafe {
         resize_temporary(written(file), 0);
+        written(file).window = Window::EMPTY;
         original(file).xClose.expect("it was replaced")(file)
     }
+}
+
+/// Gives SQLite's code for what `act` does with the window of a file.
+///
+/// # Safety
+/// [`open`] has opened `file`, and nothing else uses it now.
+unsafe fn with_window(
+    file: *mut ffi::sqlite3_file,
+    act: impl FnOnce(&mut Window, Write) -> Result<(), c_int>,
+) -> c_int {
+    let write = |offset: u64, bytes: &[u8]| {
+        let (data, length) = (bytes.as_ptr().cast(), bytes.len() as c_int);
+        // SAFETY: the file is open, and the buffer has this size.
+        match unsafe {
+            original(file).xWrite.expect("it was replaced")(file, data, length, offset as i64)
+        } {
+            ffi::SQLITE_OK => Ok(()),
+            rc => Err(rc),
+        }
+    };
+    // SAFETY: see above.
+    act(&mut unsafe { written(file) }.window, &write).err().unwrap_or(ffi::SQLITE_OK)
 }
 
 unsafe extern "C" fn read(
@@ -305,9 +329,21 @@ unsafe extern "C" fn read(
     bytes: c_int,
     offset: i64,
 ) -> c_int {
-    // SAFETY: as in `write`.
+    // SAFETY: as in `write`. The buffer has this size.
     record_failure(unsafe {
-        original(file).xRead.expect("it was replaced")(file, data, bytes, offset)
+        let pass = || original(file).xRead.expect("it was replaced")(file, data, bytes, offset);
+        if !written(file).is_subjournal {
+            return record_failure(pass());
+        }
+        let mut is_done = false;
+        let rc = with_window(file, |window, write| {
+            if let Some(found) = window.read(offset as u64, bytes as usize, write)? {
+                ptr::copy_nonoverlapping(found.as_ptr(), data.cast(), found.len());
+                is_done = true;
+            }
+            Ok(())
+        });
+        if is_done || rc != ffi::SQLITE_OK { rc } else { pass() }
     })
 }
 
@@ -320,16 +356,19 @@ unsafe extern "C" fn write(
     // SAFETY: SQLite calls this on an open file of ours that no other thread uses. `watched` has
     // only replaced methods that existed.
     unsafe {
+        let content = slice::from_raw_parts(data.cast(), bytes as usize);
         let mut due = Some(bytes);
         if !written(file).is_database {
             due = bytes_for_writeback(offset as u64, bytes);
             count_write(written(file), offset as u64, bytes as u64);
-            let content = slice::from_raw_parts(data.cast(), bytes as usize);
             if !room::admit_write(written(file), offset as u64, content) {
                 return record_failure(ffi::SQLITE_FULL);
             }
         }
-        let rc = original(file).xWrite.expect("it was replaced")(file, data, bytes, offset);
+        let rc = match written(file).is_subjournal {
+            true => with_window(file, |window, write| window.write(offset as u64, content, write)),
+            false => original(file).xWrite.expect("it was replaced")(file, data, bytes, offset),
+        };
         if rc == ffi::SQLITE_FULL && written(file).is_temporary {
             TEMPORARY_FULL.set(true);
             room::note_refusal(true);
@@ -345,6 +384,9 @@ unsafe extern "C" fn write(
 unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, bytes: i64) -> c_int {
     // SAFETY: as in `write`.
     unsafe {
+        if let rc @ 1.. = with_window(file, Window::flush) {
+            return record_failure(rc);
+        }
         let written = written(file);
         resize_temporary(written, written.temporary_bytes.min(bytes as u64));
         let is_database = written.is_database;
@@ -365,7 +407,12 @@ unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, flags: c_int) -> c_int {
 
 unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, bytes: *mut i64) -> c_int {
     // SAFETY: as in `write`.
-    record_failure(unsafe { original(file).xFileSize.expect("it was replaced")(file, bytes) })
+    record_failure(unsafe {
+        match with_window(file, Window::flush) {
+            ffi::SQLITE_OK => original(file).xFileSize.expect("it was replaced")(file, bytes),
+            rc => rc,
+        }
+    })
 }
 
 unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, level: c_int) -> c_int {

@@ -10,6 +10,8 @@
 //! It waits until the disk has each portion. Then it pauses for longer than the write took, so that
 //! others can use the disk.
 
+use super::journal_window::Window;
+use super::sums::appends::GATHERED_BYTES;
 use crate::sys::machine::writeback::{PORTION_BYTES, begin, rest};
 use rusqlite::ffi;
 use std::cell::Cell;
@@ -45,6 +47,8 @@ pub(super) struct Written {
     pub is_temporary: bool,
     /// The journal of savepoints. Pages that spill enter it, so its size depends on the cache.
     pub is_subjournal: bool,
+    /// What that file does not have yet.
+    pub window: Window,
     /// The size of a temporary file.
     pub temporary_bytes: u64,
     /// The bytes that the database has on the disk, and `room::TRUNCATIONS` at that time.
@@ -64,6 +68,7 @@ impl Written {
         is_database: false,
         is_temporary: false,
         is_subjournal: false,
+        window: Window::EMPTY,
         temporary_bytes: 0,
         allocated: (0, 0),
         committed: 0,
@@ -101,6 +106,8 @@ impl Written {
         }
         let Written { first, end, is_database, .. } = *self;
         *self = Written { descriptor: self.descriptor, is_database, ..Written::UNWATCHED };
+        // The last frames of the portion before may not have been in the file at its hint.
+        let first = if is_database { first } else { (first - GATHERED_BYTES as i64).max(0) };
         hand_over(descriptor, first, end - first)
     }
 

@@ -11,6 +11,7 @@
 //! - While the database is open, the WAL's index shows the commits and checkpoints of others. It
 //!   can be damaged too: see `review`.
 
+pub(super) mod appends;
 mod cache;
 mod cached_reads;
 mod frames;

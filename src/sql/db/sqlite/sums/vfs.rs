@@ -5,7 +5,7 @@
 use super::cache::Page;
 use super::cached_reads::CacheUse;
 use super::review::Trust;
-use super::{Finding, Place, Read, Sums, wal_file};
+use super::{Finding, Place, Read, Sums, appends, wal_file};
 use crate::db::sqlite::vfs::{Default, register_changed};
 use crate::db::sqlite::wal_index::{Block, Header, Index};
 use crate::db::sqlite::writeback::descriptor;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods};
 use rustix::fd::BorrowedFd;
 use rustix::fs::{Advice, fadvise};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, OsStr, c_char, c_int, c_void};
 use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
@@ -69,6 +69,7 @@ pub(in crate::db::sqlite) struct Handle {
     /// over the error, as it does for statistics and in `integrity_check`.
     failure: Cell<Option<c_int>>,
     pub cache_use: CacheUse,
+    appends: RefCell<appends::Appends>,
 }
 
 impl Handle {
@@ -229,6 +230,7 @@ unsafe extern "C" fn open(
             is_recovering: Cell::new(false),
             failure: Cell::new(None),
             cache_use: CacheUse::default(),
+            appends: RefCell::default(),
         });
         (*file).pMethods = methods_for(original);
         rc
@@ -260,6 +262,30 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
     unsafe { storage(file).read().original.xClose.expect(HAS_IT)(file) }
 }
 
+/// Lets `act` write the frames that are gathered for a WAL. They may be those of earlier statements,
+/// so after a failure the transaction must not commit.
+///
+/// # Safety
+/// `wal` is an open WAL of ours that no other thread uses.
+unsafe fn with_appends(
+    wal: *mut sqlite3_file,
+    act: impl FnOnce(&mut appends::Appends, appends::Write) -> Result<(), c_int>,
+) -> c_int {
+    // SAFETY: see above. The database is open for as long as its WAL.
+    let (this, database) = unsafe { (handle(wal), handle(handle(wal).database)) };
+    let write = |at: u64, bytes: &[u8]| {
+        let (data, length) = (bytes.as_ptr().cast(), bytes.len() as c_int);
+        // SAFETY: the file is open, and the buffer has this size.
+        match unsafe { this.original.xWrite.expect(HAS_IT)(wal, data, length, at as i64) } {
+            ffi::SQLITE_OK => Ok(()),
+            rc => Err(rc),
+        }
+    };
+    let failure = act(&mut database.appends.borrow_mut(), &write).err();
+    database.failure.set(database.failure.get().or(failure));
+    failure.unwrap_or(ffi::SQLITE_OK)
+}
+
 unsafe extern "C" fn read(
     file: *mut sqlite3_file,
     data: *mut c_void,
@@ -268,6 +294,14 @@ unsafe extern "C" fn read(
 ) -> c_int {
     // SAFETY: SQLite calls this on an open file of ours that no other thread uses.
     let (this, database) = unsafe { (handle(file), handle(handle(file).database)) };
+    if this.is_wal && database.has_write_lock.get() {
+        let end = at as u64 + bytes as u64;
+        // SAFETY: as above.
+        let rc = unsafe { with_appends(file, |appends, write| appends.flush_before(end, write)) };
+        if rc != ffi::SQLITE_OK {
+            return rc;
+        }
+    }
     // SAFETY: the arguments come from SQLite.
     let pass = || unsafe { this.original.xRead.expect(HAS_IT)(file, data, bytes, at) };
     if let Some(page) = this.cached(at, bytes) {
@@ -370,6 +404,15 @@ unsafe extern "C" fn write(
     if this.is_wal && !this.sums.admit_write(at as u64, content, database) {
         return BAD_INDEX;
     }
+    if this.is_wal && database.has_write_lock.get() {
+        let page_bytes = this.snapshot().map_or(0, |header| header.page_bytes());
+        // SAFETY: as in `read`.
+        return unsafe {
+            with_appends(file, |appends, write| {
+                appends.write(at as u64, content, page_bytes, write)
+            })
+        };
+    }
     // SAFETY: the arguments come from SQLite.
     let rc = unsafe { this.original.xWrite.expect(HAS_IT)(file, data, bytes, at) };
     if !this.is_wal && rc == ffi::SQLITE_OK && this.last_frame.get() > 0 {
@@ -466,6 +509,7 @@ unsafe extern "C" fn shm_lock(
         } else if has(WRITE_LOCK) {
             this.sums.end_write(this, &index);
             this.has_write_lock.set(false);
+            this.appends.borrow_mut().end_transaction();
         } else if has(CHECKPOINT_LOCK) {
             this.sums.review(this, &index);
         }
