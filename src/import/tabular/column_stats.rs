@@ -9,6 +9,8 @@ use super::record::{Cell, Kind};
 
 /// With so many more texts than numbers and dates, a column is no longer examined.
 const TEXTS_AHEAD_MAX: u64 = 1000;
+/// A longer text with letters is no number, date or list.
+const EXAMINED_BYTES_MAX: usize = 128;
 
 /// The values as numbers with one of the decimal marks.
 #[derive(Clone, Default)]
@@ -139,7 +141,9 @@ impl Evidence {
         if date::is_iso(text) {
             self.iso_dates += 1;
             self.has_time |= kind == Kind::Timestamp && !text.ends_with(" 00:00:00");
-        } else if is_settled {
+        } else if is_settled
+            || text.len() > EXAMINED_BYTES_MAX && text.bytes().any(|it| it.is_ascii_alphabetic())
+        {
             self.texts.add(line, text);
         } else {
             numbers = self.numbers(kind, text, line);

@@ -110,10 +110,13 @@ impl Record {
         self.cells().map(|cell| cell.text.trim()).enumerate().filter(|(_, text)| !text.is_empty())
     }
 
+    fn has_quote(&self) -> bool {
+        memchr::memchr(b'"', self.text.as_bytes()).is_some()
+    }
+
     /// Whether a field that is not in quotes has one.
     pub fn has_bare_quote(&self) -> bool {
-        self.text.contains('"')
-            && self.cells().any(|it| it.kind == Kind::Bare && it.text.contains('"'))
+        self.has_quote() && self.cells().any(|it| it.kind == Kind::Bare && it.text.contains('"'))
     }
 
     /// Whether such a quote begins a quotation, unlike the inch mark in `5" nail`.
@@ -121,12 +124,21 @@ impl Record {
         let opens = |text: &str| {
             text.match_indices('"').any(|(at, _)| !text[..at].ends_with(char::is_alphanumeric))
         };
-        self.text.contains('"') && self.cells().any(|it| it.kind == Kind::Bare && opens(it.text))
+        self.has_quote() && self.cells().any(|it| it.kind == Kind::Bare && opens(it.text))
     }
 
     /// The first text.
     pub fn label(&self) -> &str {
-        self.filled().next().map_or("", |(_, text)| text)
+        // It is asked several times for each row, and this is the usual case.
+        match self.get(0).text {
+            text if [text.bytes().next(), text.bytes().next_back()]
+                .iter()
+                .all(|end| end.is_some_and(|it| it.is_ascii_graphic())) =>
+            {
+                text
+            }
+            _ => self.filled().next().map_or("", |(_, text)| text),
+        }
     }
 
     pub fn is_blank(&self) -> bool {

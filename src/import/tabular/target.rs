@@ -35,6 +35,11 @@ pub trait Target {
 
     /// A transaction ends with its first error.
     fn write(&mut self, request: Self::Request, is_transaction: bool) -> WriteResult;
+
+    /// How many batches may go into one request, until the next call. At most `wanted`.
+    fn batches_allowed(&mut self, _wanted: usize) -> usize {
+        1
+    }
 }
 
 /// A target that can be read too.

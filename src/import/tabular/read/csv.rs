@@ -147,7 +147,8 @@ impl Dialect {
                 end = Some(stop);
             }
             let end = end.unwrap_or_else(|| {
-                let end = bytes[at..].iter().position(is_end).map_or(bytes.len(), |n| at + n);
+                let end = memchr::memchr3(separator, b'\n', b'\r', &bytes[at..]);
+                let end = end.map_or(bytes.len(), |n| at + n);
                 let field = if self.trims { text[at..end].trim() } else { &text[at..end] };
                 match field.as_bytes() {
                     [] => {

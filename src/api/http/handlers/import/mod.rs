@@ -91,13 +91,17 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     }
     let (backend, options) = (call.api.backend.clone(), read_options(&call, ReadPurpose::Query));
     // Once begun, an import follows the leader, and each batch is applied once.
-    let cluster = Cluster::new(
+    let mut cluster = Cluster::new(
         backend.clone(),
         RequestOptions { once: true, redirect: false, ..options.clone() },
     );
     let done = Box::new(move |permit: Result<_, _>| {
         reply.send_with(move || {
-            match permit.and_then(|permit| cluster.columns(&permit, &params.table)) {
+            let existing = permit.and_then(|permit| {
+                cluster.has_indexes = cluster.is_indexed(&permit, &params.table);
+                cluster.columns(&permit, &params.table)
+            });
+            match existing {
                 Ok(existing) => answer(&call, Import { params, input, dump, existing, cluster }),
                 Err(error) => errors::admin_endpoint(&call, &error, ""),
             }

@@ -2,23 +2,43 @@
 
 use crate::command::{Parameter, Request, Statement, StatementResult, Value};
 use crate::coordinator::{Backend, Error, ReadPermit, RequestOptions};
-use crate::sys::oneshot;
+use crate::sys::admission::{LARGE_BODIES, Permit};
+use crate::sys::{budget, oneshot};
 use crate::tabular::{Database, Message, Sql, TableColumn, Target, WriteError, WriteResult};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const LEADER_POLL: Duration = Duration::from_millis(50);
+/// The memory for a batch that is joined with others: its values, its statements, its log entry,
+/// and the same again for the next request.
+const BATCH_MEMORY_BYTES: usize = 12 << 20;
+/// A write has a log entry, and a large one also another with the leader's decision.
+const OWN_ENTRIES_MAX: u64 = 2;
 
 pub struct Cluster {
     backend: Arc<dyn Backend>,
     options: RequestOptions,
     /// The HTTP status, if the cluster has failed and not the file.
     pub failure_status: Option<u16>,
+    /// Only then is it faster to join batches.
+    pub has_indexes: bool,
+    /// The log index of the last write, and whether nobody else has written since the one before.
+    last_index: u64,
+    is_alone: bool,
+    memory: Option<Permit>,
 }
 
 impl Cluster {
     pub fn new(backend: Arc<dyn Backend>, options: RequestOptions) -> Cluster {
-        Cluster { backend, options, failure_status: None }
+        Cluster {
+            backend,
+            options,
+            failure_status: None,
+            has_indexes: false,
+            last_index: 0,
+            is_alone: false,
+            memory: None,
+        }
     }
 
     /// The columns of a table; none if it does not exist.
@@ -26,6 +46,12 @@ impl Cluster {
         let values = &[Value::Text(table.into())];
         let rows = self.read(permit, Sql { text: TableColumn::QUERY.to_owned(), values })?;
         Ok(rows.into_iter().filter_map(TableColumn::from_row).collect())
+    }
+
+    pub fn is_indexed(&self, permit: &ReadPermit, table: &str) -> bool {
+        let text = "SELECT name FROM pragma_index_list(?) LIMIT 1".to_owned();
+        let values = &[Value::Text(table.into())];
+        self.read(permit, Sql { text, values }).is_ok_and(|rows| !rows.is_empty())
     }
 
     /// The texts of each row.
@@ -106,6 +132,21 @@ impl Target for Cluster {
             StatementResult::Rows { .. } | StatementResult::Batch(_) => Ok(0),
             StatementResult::Error { text, .. } => Err(Message::new(text)),
         };
-        Ok(written.map_err(|error| self.failed(&error))?.results.into_iter().map(count).collect())
+        let written = written.map_err(|error| self.failed(&error))?;
+        // Single batches may succeed where joined ones have failed.
+        self.failure_status = None;
+        let before = std::mem::replace(&mut self.last_index, written.raft_index.0);
+        self.is_alone = self.last_index <= before + OWN_ENTRIES_MAX;
+        Ok(written.results.into_iter().map(count).collect())
+    }
+
+    fn batches_allowed(&mut self, wanted: usize) -> usize {
+        // Whoever waits for memory gets it first.
+        self.memory = None;
+        let batches = wanted.min(budget::get().large_bytes / 2 / BATCH_MEMORY_BYTES);
+        if self.has_indexes && self.is_alone && batches > 1 {
+            self.memory = LARGE_BODIES.reserve(batches * BATCH_MEMORY_BYTES, Duration::ZERO);
+        }
+        if self.memory.is_some() { batches } else { 1 }
     }
 }
