@@ -527,10 +527,12 @@ fn full_cluster(name: &str, flags: &[&str]) -> Option<(Vec<SmallDisk>, Group)> {
     group.assert_equal_copies(&[ROWS]);
     for (at, disk) in disks.iter().enumerate() {
         let used = (1 << 30) - free_bytes(disk.path());
-        disk.resize((used + (60 << 20)).next_multiple_of(1 << 20));
+        let wal = || disk.path().join("db.sqlite-wal").metadata().map_or(0, |file| file.len());
+        // The space of a long -wal file comes back, and must not make the disk ample.
+        let free = (110_u64 << 20).saturating_sub(wal()).clamp(16 << 20, 60 << 20);
+        disk.resize((used + free).next_multiple_of(1 << 20));
         poll("a truncated -wal file", LIMIT, || {
-            let wal = disk.path().join("db.sqlite-wal").metadata().map_or(0, |file| file.len());
-            (wal <= 4 << 20 && status(group.node(at), "disk.state") == "tight").then_some(())
+            (wal() <= 4 << 20 && status(group.node(at), "disk.state") == "tight").then_some(())
         });
     }
     poll("a refusal", LIMIT, || {

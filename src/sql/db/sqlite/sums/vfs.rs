@@ -262,8 +262,8 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
     unsafe { storage(file).read().original.xClose.expect(HAS_IT)(file) }
 }
 
-/// Lets `act` write the frames that are gathered for a WAL. They may be those of earlier statements,
-/// so after a failure the transaction must not commit.
+/// Lets `act` write the frames that are gathered for a WAL. They may be those of earlier
+/// statements, so after a failure the transaction must not commit.
 ///
 /// # Safety
 /// `wal` is an open WAL of ours that no other thread uses.
