@@ -3,7 +3,7 @@
 use crate::support::databases::{load, made};
 use crate::support::group::{Group, LIMIT, execute_until_done};
 use crate::support::http::Client;
-use crate::support::poll;
+use crate::support::{Rng, poll, seeds};
 use ferrolite::db::sqlite::{Access, Connection};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
@@ -46,6 +46,11 @@ fn replace_a_follower(group: &Group) {
 
 #[test]
 fn no_read_is_stale_across_checkpoints_loads_and_snapshots() {
+    seeds(0..1).for_each(read_beside_changes);
+}
+
+fn read_beside_changes(seed: u64) {
+    println!("seed {seed}");
     let flags = ["-raft-snap=5", "-raft-snap-int=100ms", "-raft-snap-wal-size=65536"];
     let group = Group::start("cluster-cached-reads", 3, &flags);
     let load_version = |version| {
@@ -58,17 +63,19 @@ fn no_read_is_stale_across_checkpoints_loads_and_snapshots() {
     let (acknowledged, is_done) = (AtomicU64::new(100), AtomicBool::new(false));
     let seen = [0; 3].map(AtomicU64::new);
     let write = || {
+        let mut rng = Rng::new(seed);
+        let (load_at, snapshot_at) = (101 + rng.below(25), 101 + rng.below(25));
         for version in 101..126 {
-            match version % 8 {
-                0 => load_version(version),
-                _ => {
-                    execute_until_done(group.node(0), &format!("UPDATE t SET version = {version}"))
-                }
+            if version == load_at || rng.below(10) == 0 {
+                load_version(version);
+            } else {
+                let update = format!("UPDATE t SET version = {version}");
+                execute_until_done(group.node(rng.index(3)), &update);
             }
             acknowledged.store(version, SeqCst);
             let is_read = || seen.iter().all(|seen| seen.load(SeqCst) == version);
             poll("all nodes to read it", LIMIT, || is_read().then_some(()));
-            if version == 110 {
+            if version == snapshot_at {
                 replace_a_follower(&group);
             }
         }

@@ -5,9 +5,10 @@ use crate::support::{Node, TempDir, poll};
 use serde_json::json;
 use std::io::Write;
 
-fn common_bytes_used(node: &Node) -> u64 {
+fn bytes_used(node: &Node, share: &str) -> u64 {
     let metrics = node.client().get("/metrics").expect("an answer").text();
-    let mut lines = metrics.lines().filter(|line| line.contains("used_bytes{share=\"common\"}"));
+    let name = format!("used_bytes{{share=\"{share}\"}}");
+    let mut lines = metrics.lines().filter(|line| line.contains(&name));
     lines.next().and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("the metric")
 }
 
@@ -26,7 +27,7 @@ fn the_holder_of_the_lock_passes_the_writes_that_wait_for_it() {
         }
         poll("two writes fill the intake", LIMIT, || {
             holder.run("SELECT 1");
-            (common_bytes_used(&node) > 4_000_000).then_some(())
+            (bytes_used(&node, "common") > 4_000_000).then_some(())
         });
         assert_eq!(holder.run(&sql)["result"]["last_insert_rowid"], "1");
         assert_eq!(node.number("SELECT count(*) FROM t"), 0);
@@ -44,7 +45,7 @@ fn a_message_waits_for_the_memory_of_another() {
     let part = [&[0x81, 0xff][..], &7_000_000u64.to_be_bytes(), &[0; 4], &vec![b' '; 6_000_000]];
     first.0.get_mut().write_all(&part.concat()).expect("it is read");
     let wait_for = |bytes| {
-        poll("the messages arrive", LIMIT, || (common_bytes_used(&node) > bytes).then_some(()));
+        poll("the messages arrive", LIMIT, || (bytes_used(&node, "common") > bytes).then_some(()));
     };
     wait_for(6_000_000);
     std::thread::scope(|scope| {
@@ -53,4 +54,39 @@ fn a_message_waits_for_the_memory_of_another() {
         wait_for(7_000_000);
         drop(first);
     });
+}
+
+#[test]
+fn the_read_cache_borrows_free_memory_and_gives_it_back_to_a_large_transaction() {
+    const MB: u64 = 1_000_000;
+    let dir = TempDir::new("memory-borrowed");
+    let flags = ["-memory-budget=200MB", "-write-lock-idle=10s"];
+    let node = Node::start(&dir.path().join("data"), &flags);
+    create_table(&node);
+    let rows = "WITH s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 10000)";
+    let fill = format!("CREATE TABLE wide AS {rows} SELECT n, zeroblob(3000) AS v FROM s");
+    node.execute(&json!([fill]).to_string());
+    // Its own share is 4 MB, and the table has 41.
+    let borrow = || {
+        poll("the table is cached", LIMIT, || {
+            assert_eq!(node.number("SELECT sum(n) FROM wide"), 50_005_000);
+            (bytes_used(&node, "page_cache") > 40 * MB).then_some(())
+        });
+    };
+    borrow();
+    let mut holder = Stream::of(&node);
+    holder.run("BEGIN IMMEDIATE");
+    std::thread::scope(|scope| {
+        // It has its memory for as long as it waits for the lock.
+        let insert = json!(["INSERT INTO t VALUES(length(?) || random())", "x".repeat(14_000_000)]);
+        let (node, body) = (&node, json!([insert, insert, insert]).to_string());
+        scope.spawn(move || node.execute(&body));
+        poll("the memory is given back", LIMIT, || {
+            holder.run("SELECT 1");
+            (bytes_used(node, "page_cache") < 5 * MB).then_some(())
+        });
+        holder.run("COMMIT");
+    });
+    assert_eq!(node.number("SELECT count(*) FROM t"), 3);
+    borrow();
 }

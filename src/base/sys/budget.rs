@@ -32,7 +32,8 @@ pub struct Shares {
     pub writer_cache_bytes: usize,
     /// The private page caches of all read connections.
     pub read_cache_bytes: usize,
-    /// The page cache behind them, which reads and transactions share.
+    /// The page cache behind them, which reads and transactions share. It may borrow more: see
+    /// [`Shares::page_cache_bytes_beside`].
     pub page_cache_bytes: usize,
     /// All open transactions together: changed pages, journals and page caches.
     pub transaction_bytes: usize,
@@ -72,6 +73,13 @@ impl Shares {
     /// What one request may take if it runs alone.
     pub fn work_bytes(&self) -> usize {
         self.total_bytes - PROGRAM_BYTES
+    }
+
+    /// The size of the shared page cache while the rest of the process uses or has reserved
+    /// `other_bytes`. An eighth of the budget stays free for allocations before it can shrink.
+    pub fn page_cache_bytes_beside(&self, other_bytes: usize) -> usize {
+        let free = (self.total_bytes / 8 * 7).saturating_sub(other_bytes);
+        free.min(self.total_bytes / 2).max(self.page_cache_bytes)
     }
 
     /// The SQLite connections of open transactions. They come on top of the shares, because a node
@@ -185,6 +193,8 @@ mod tests {
             let list = shares.list(0);
             assert!(list.iter().map(|share| share.1).sum::<usize>() <= total, "{shares:?}");
             assert!(shares.read_bytes_max <= shares.large_bytes);
+            let cache = [0, total].map(|other| shares.page_cache_bytes_beside(other));
+            assert_eq!(cache, [total / 2, shares.page_cache_bytes]);
             // Rounding may take a few bytes.
             assert!(list.iter().zip(before).all(|(now, was)| now.1 + 64 >= was.1), "{shares:?}");
             before = list;

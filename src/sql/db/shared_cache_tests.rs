@@ -5,10 +5,11 @@ use super::checksums_tests::{OUTSIDE, change, filled, found, outside, rows, seed
 use super::read::pool::{ReaderOptions, Readers};
 use super::session::overlays::{OpenOverlay, Start};
 use super::sqlite::pages::open_cached;
-use super::sqlite::{Connection, code, sums};
+use super::sqlite::{Access, Connection, Step, code, sums};
 use super::tests::Node;
 use crate::command::Statement;
 use crate::rng::Rng;
+use crate::sys::testing::Scratch;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -66,7 +67,7 @@ fn old_and_new_snapshots_are_right_across_squashes_checkpoints_and_other_program
         let path = node.scratch.file();
         let (reader, mut held) = (cached(&path), Vec::new());
         for step in 0..150 {
-            match rng.index(16) {
+            match rng.index(17) {
                 0..=1 => outside(&path).execute(rng.pick(&OUTSIDE)).unwrap(),
                 2..=3 if held.is_empty() => node.writer.checkpoint().unwrap(),
                 4 => {
@@ -80,6 +81,16 @@ fn old_and_new_snapshots_are_right_across_squashes_checkpoints_and_other_program
                         change(&mut node, rng);
                         node.writer.squash_wal(|| true).unwrap();
                     }
+                }
+                8 => {
+                    // A running statement holds pages of the cache.
+                    let old = cached(&path);
+                    let mut scan = old.prepare_internal("SELECT 1 FROM t NOT INDEXED").unwrap();
+                    assert_eq!(scan.step(), Ok(Step::Row));
+                    let right = rows(&outside(&path));
+                    (0..5).for_each(|_| change(&mut node, rng));
+                    assert!(rows(&reader) == rows(&outside(&path)), "case {case}, step {step}");
+                    assert!(rows(&old) == right, "case {case}, step {step}");
                 }
                 _ => change(&mut node, rng),
             }
@@ -135,4 +146,76 @@ fn a_check_in_a_transaction_reads_the_file() {
     run("SELECT v FROM t WHERE id = 200").unwrap().unwrap();
     drop(run("PRAGMA quick_check"));
     assert_eq!(damaged_pages(readers.path()).len(), 1);
+}
+
+/// A table of four levels, whose rowids are dense, thinned out, clustered, growing fast or random.
+fn with_rowids(path: &Path, rng: &mut Rng) -> Vec<i64> {
+    let mut rowids = vec![i64::MIN, i64::MIN + 1, 0, i64::MAX - 1, i64::MAX];
+    while rowids.len() < 6000 {
+        let (mut rowid, kind) = (rng.next_u64() as i64 >> rng.index(64), rng.index(5));
+        for n in 0..rng.below(1000) {
+            let gap = [1, rng.below(4), rng.below(50) / 49 * 9999 + 1, n.pow(5), rng.next_u64()];
+            rowid = rowid.wrapping_add_unsigned(gap[kind]);
+            rowids.push(rowid);
+        }
+    }
+    let sql = format!(
+        "PRAGMA page_size = 512; PRAGMA synchronous = OFF;
+         CREATE TABLE t(id INTEGER PRIMARY KEY, k, v); CREATE INDEX i ON t(k);
+         INSERT OR IGNORE INTO t SELECT value, key * 7919 % 97, zeroblob(key % 200) FROM json_each('{rowids:?}');
+         PRAGMA journal_mode = WAL"
+    );
+    Connection::open(path, Access::ReadWrite, None).unwrap().execute(&sql).unwrap();
+    rowids
+}
+
+fn seek(rowids: &[i64], rng: &mut Rng) -> String {
+    let rowid = rowids[rng.index(rowids.len())].wrapping_add(rng.below(3) as i64 - 1);
+    let rest = match rng.index(6) {
+        0 => format!("id = {rowid}"),
+        1 => format!("id >= {rowid} LIMIT 2"),
+        2 => format!("id > {rowid} LIMIT 2"),
+        3 => format!("id < {rowid} ORDER BY id DESC LIMIT 2"),
+        4 => format!("k = {}", rng.index(97)),
+        _ => format!("k <= {} ORDER BY k DESC LIMIT 70", rng.index(97)),
+    };
+    format!("SELECT id || ' ' || length(v) FROM t WHERE {rest}")
+}
+
+#[test]
+fn seeks_find_what_stock_sqlite_finds_however_uneven_the_rowids_are() {
+    for case in seeds(10) {
+        let (scratch, rng) = (Scratch::new(), &mut Rng::new(case));
+        let rowids = with_rowids(&scratch.file(), rng);
+        let (stock, reader) = (outside(&scratch.file()), cached(&scratch.file()));
+        for sql in (0..1000).map(|_| seek(&rowids, rng)) {
+            assert_eq!(
+                reader.query_texts(&sql).unwrap(),
+                stock.query_texts(&sql).unwrap(),
+                "{sql}"
+            );
+        }
+    }
+}
+
+#[test]
+fn seeks_in_malformed_pages_end_with_rows_or_an_error() {
+    for case in seeds(10) {
+        let (scratch, rng) = (Scratch::new(), &mut Rng::new(case));
+        let rowids = with_rowids(&scratch.file(), rng);
+        let mut bytes = std::fs::read(scratch.file()).unwrap();
+        for _ in 0..1000 {
+            // Headers and cell pointers are at the start of a page.
+            let (page, within) = (rng.index(bytes.len() / 512 - 3) + 3, rng.pick(&[40, 512]));
+            bytes[page * 512 + rng.index(within)] = rng.next_u64() as u8;
+        }
+        std::fs::write(scratch.file(), bytes).unwrap();
+        let reader = cached(&scratch.file());
+        let errors = (0..1000).filter_map(|_| reader.query_texts(&seek(&rowids, rng)).err());
+        let codes: Vec<_> = errors.map(|error| error.code & 0xff).collect();
+        assert!(
+            !codes.is_empty() && codes.iter().all(|it| *it == code::SQLITE_CORRUPT),
+            "{codes:?}"
+        );
+    }
 }

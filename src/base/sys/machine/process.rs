@@ -35,6 +35,13 @@ pub fn usage() -> Usage {
     }
 }
 
+/// A cheaper way to one figure of [`usage`].
+pub fn resident_bytes() -> Option<usize> {
+    let sizes = fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: usize = sizes.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * constant(libc::_SC_PAGESIZE, 4096) as usize)
+}
+
 fn constant(name: libc::c_int, otherwise: u64) -> u64 {
     // SAFETY: sysconf reads a constant of the system and touches no memory of ours.
     let value = unsafe { libc::sysconf(name) };

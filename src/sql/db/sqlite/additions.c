@@ -3,6 +3,7 @@
 
 #include "written.c"
 #include "resets.c"
+#include "seeks.c"
 
 // The next five functions are for `pages.rs`. Its connections run no SQL, and share no B-tree.
 typedef struct {
@@ -18,8 +19,10 @@ void ferrolite_shrink(sqlite3 *db) {
 }
 
 // Any limit makes SQLite ask the VFS for the address of a page before it reads a copy.
-void ferrolite_fetch_pages(sqlite3 *db) {
-    sqlite3PagerSetMmapLimit(sqlite3BtreePager(db->aDb[0].pBt), 1);
+void ferrolite_fetch_pages(sqlite3 *db, const u8 *(*guess_address)(sqlite3_file *, Pgno)) {
+    Pager *pager = sqlite3BtreePager(db->aDb[0].pBt);
+    sqlite3PagerSetMmapLimit(pager, 1);
+    pager->xFerroliteAddress = guess_address;
 }
 
 int ferrolite_hold_snapshot(sqlite3 *db, FerroliteSnapshot *snapshot) {

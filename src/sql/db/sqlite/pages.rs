@@ -3,7 +3,7 @@
 
 use super::error::checked;
 use super::sums::Sums;
-use super::sums::vfs::{Handle, handle};
+use super::sums::vfs::{Handle, guess_address, handle};
 use super::{Access, Connection, SqliteError, checking_vfs, sharing_descriptors};
 use rusqlite::ffi;
 use std::ffi::c_int;
@@ -76,7 +76,7 @@ impl PageReader {
     pub fn use_cache(&self) {
         self.database().cache_use.turn_on();
         // SAFETY: the connection is open, and uses no page at the moment.
-        unsafe { ferrolite_fetch_pages(self.0.db) };
+        unsafe { ferrolite_fetch_pages(self.0.db, guess_address) };
     }
 
     /// Drops a part of the database file from the kernel's cache, and with its start the WAL.
@@ -97,7 +97,10 @@ impl PageReader {
 
 // See `additions.c`.
 unsafe extern "C" {
-    fn ferrolite_fetch_pages(db: *mut ffi::sqlite3);
+    fn ferrolite_fetch_pages(
+        db: *mut ffi::sqlite3,
+        guess_address: unsafe extern "C" fn(*mut ffi::sqlite3_file, u32) -> *const u8,
+    );
     fn ferrolite_shrink(db: *mut ffi::sqlite3);
     fn ferrolite_hold_snapshot(db: *mut ffi::sqlite3, snapshot: *mut Snapshot) -> c_int;
     fn ferrolite_release_snapshot(db: *mut ffi::sqlite3) -> c_int;

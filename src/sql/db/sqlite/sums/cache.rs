@@ -1,200 +1,154 @@
 //! The cache of verified pages that reads and transactions share. It outlives commits, at which
 //! SQLite empties the cache of each connection. Any thread.
 //!
-//! Nothing here is ever stale, because a page is found only by its [`Version`]. The caller takes
-//! that from the record of the WAL, and holds the record's lock meanwhile.
+//! Time is counted in the stamps of the WAL's frames. A cached page has the times at which it has
+//! its content, and a snapshot has the time of its last frame. A new frame ends the times of its
+//! page before any snapshot can have that frame. Both that and a fill hold the lock of the WAL's
+//! record, so a look-up needs no lock and is never stale.
 //!
-//! The cache is direct-mapped: a page's number decides its slot. Page numbers are dense, so a
-//! database that fits has no collisions. In a larger one, a page that is read gets a second chance.
+//! The cache is direct-mapped. Page numbers are dense, so a database that fits has no collisions.
+//! For a larger one, the cache borrows the memory that the rest of the process does not use.
 //!
 //! The applier, scrubs, backups and divergence checks do not use it, so nothing from it can reach a
 //! file. One snapshot evicts at most 64 pages, so a scan does not flush it. SQLite reads its pages
 //! in place, but the file is not mapped, because a read error would then end the process with
 //! `SIGBUS`.
 
+use super::arena::{Arena, CHUNK_BYTES, Editor, Pins};
+use crate::sys::admission::reserved_bytes;
 use crate::sys::budget::{self, PAGE_CACHE_USED};
-use parking_lot::{Mutex, MutexGuard};
+use crate::sys::machine::process::resident_bytes;
+use parking_lot::Once;
+use std::ops::Range;
+use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
-/// Slots are allocated together, when the first of them is needed.
-const SLOTS_PER_GROUP: usize = 128;
-/// SQLite may read a few bytes beyond a malformed page before it notices.
-const PADDING_BYTES: usize = 32;
-/// What the slot, the padding and the allocator add to a page, rounded up.
-const OVERHEAD_BYTES: usize = 128;
+/// A smaller cache gains little from huge pages.
+const HUGE_BYTES_MIN: usize = 16 * 1024 * 1024;
+/// Each takes about a millisecond, which delays the next check of the memory.
+const HUGE_CHUNKS_PER_CHECK: usize = 16;
+/// Each takes up to 20 µs, for which commits may wait.
+const GROWTH_CHUNKS_PER_CHECK: usize = 128;
+/// The memory is checked before a process that allocates this fast takes an eighth of its budget.
+const ALLOCATED_BYTES_PER_MS: usize = 1024 * 1024;
 
 /// Names a frame of the WAL, or a load of the record. Frame numbers and offsets are used again,
-/// and checksums can collide; a stamp is unique within the process.
+/// and checksums can collide; a stamp is above all earlier ones of the process.
 pub(super) fn new_stamp() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Relaxed)
 }
 
-/// One content of a page.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Version {
-    pub page: u32,
-    pub sum: u32,
-    /// That of its frame. Without a frame, that of the load.
+/// When a snapshot was taken.
+#[derive(Clone, Copy)]
+pub(super) struct Time {
+    /// The load of the record. Pages from before it may have changed unnoticed.
+    pub origin: u64,
     pub stamp: u64,
 }
 
-/// The content of a page. It does not change while anybody else holds it.
-#[derive(Clone)]
-pub(super) struct Page(Arc<[u8]>);
-
-impl Page {
-    fn new(content: &[u8]) -> Page {
-        let mut page = Page(std::iter::repeat_n(0, content.len() + PADDING_BYTES).collect());
-        page.overwrite(content);
-        page
-    }
-
-    /// False: it is in use, or has another size.
-    fn overwrite(&mut self, content: &[u8]) -> bool {
-        let own = Arc::get_mut(&mut self.0).filter(|it| it.len() == content.len() + PADDING_BYTES);
-        own.map(|own| own[..content.len()].copy_from_slice(content)).is_some()
-    }
-
-    pub fn content(&self) -> &[u8] {
-        &self.0[..self.0.len() - PADDING_BYTES]
-    }
-
-    /// The content with its padding.
-    pub fn as_ptr(&self) -> *const u8 {
-        self.0.as_ptr()
-    }
-}
-
-struct Entry {
-    version: Version,
-    /// It was read since another page has last wanted its slot.
-    is_used: bool,
-    page: Page,
-}
-
-impl Entry {
-    fn new(version: Version, content: &[u8]) -> Entry {
-        PAGE_CACHE_USED.fetch_add(content.len() + OVERHEAD_BYTES, Relaxed);
-        Entry { version, is_used: false, page: Page::new(content) }
-    }
-}
-
-impl Drop for Entry {
-    fn drop(&mut self) {
-        PAGE_CACHE_USED.fetch_sub(self.page.content().len() + OVERHEAD_BYTES, Relaxed);
-    }
-}
-
-type Group = OnceLock<Box<[Mutex<Option<Entry>>]>>;
-
 /// It takes no memory until it gets a page, which also tells the size of pages.
 #[derive(Default)]
-pub(super) struct Cache(OnceLock<Slots>);
-
-struct Slots {
-    count: u32,
-    groups: Box<[Group]>,
+pub(super) struct Cache {
+    arena: OnceLock<Arena>,
+    watcher: Once,
 }
 
-impl Slots {
-    fn new(count: usize) -> Slots {
-        let count = count.clamp(1, u32::MAX as usize);
-        let groups = (0..count.div_ceil(SLOTS_PER_GROUP)).map(|_| Group::new()).collect();
-        Slots { count: count as u32, groups }
-    }
+fn chunks(bytes: usize) -> usize {
+    (bytes / CHUNK_BYTES).max(1)
+}
 
-    fn place_of(&self, page: u32) -> (&Group, usize) {
-        let slot = (page % self.count) as usize;
-        (&self.groups[slot / SLOTS_PER_GROUP], slot % SLOTS_PER_GROUP)
-    }
+/// Runs an edit, and counts the memory that it takes or frees.
+fn counted<T>(mut editor: Editor<'_>, edit: impl FnOnce(&mut Editor<'_>) -> T) -> T {
+    let before = editor.used_bytes();
+    let result = edit(&mut editor);
+    PAGE_CACHE_USED.fetch_add(editor.used_bytes().wrapping_sub(before), Relaxed);
+    result
 }
 
 impl Cache {
-    fn slot_of(&self, page: u32) -> Option<MutexGuard<'_, Option<Entry>>> {
-        let (group, at) = self.0.get()?.place_of(page);
-        Some(group.get()?[at].lock())
+    fn arena(&self, page_bytes: usize) -> Option<&Arena> {
+        self.arena.get().filter(|arena| arena.page_bytes() == page_bytes)
     }
 
-    pub fn get(&self, version: Version) -> Option<Page> {
-        let mut slot = self.slot_of(version.page)?;
-        let entry = slot.as_mut().filter(|entry| entry.version == version)?;
-        entry.is_used = true;
-        Some(entry.page.clone())
+    /// See [`Arena::get`].
+    #[inline]
+    pub fn get(&self, page: u32, bytes: usize, time: Time, pins: &mut Pins) -> Option<NonNull<u8>> {
+        self.arena(bytes)?.get(page, time.origin, time.stamp, pins)
+    }
+
+    pub fn guess_address(&self, page: u32) -> *const u8 {
+        self.arena.get().map_or(std::ptr::null(), |arena| arena.guess_address(page))
     }
 
     /// Offers a page. `may_evict` is asked if another page has its slot.
-    pub fn insert(&self, version: Version, content: &[u8], may_evict: impl FnOnce() -> bool) {
-        let count = || budget::get().page_cache_bytes / (content.len() + OVERHEAD_BYTES);
-        let (group, at) = self.0.get_or_init(|| Slots::new(count())).place_of(version.page);
-        let group = group.get_or_init(|| (0..SLOTS_PER_GROUP).map(|_| Mutex::default()).collect());
-        let mut slot = group[at].lock();
-        if let Some(entry) = slot.as_mut() {
-            let is_other = entry.version.page != version.page;
-            if is_other && (!may_evict() || std::mem::take(&mut entry.is_used)) {
-                return;
-            }
-            if entry.page.overwrite(content) {
-                entry.version = version;
-                return;
-            }
+    pub fn insert(
+        self: &Arc<Cache>,
+        page: u32,
+        times: Range<u64>,
+        content: &[u8],
+        may_evict: impl FnOnce() -> bool,
+    ) {
+        self.arena.get_or_init(|| {
+            let shares = budget::get();
+            let [own, most] = [shares.page_cache_bytes, shares.page_cache_bytes_beside(0)];
+            Arena::new(content.len(), chunks(own), chunks(most))
+        });
+        let Some(arena) = self.arena(content.len()) else { return };
+        // No read waits for another one.
+        let Some(editor) = arena.try_edit() else { return };
+        let used_bytes = counted(editor, |editor| {
+            editor.store(page, times, content, may_evict);
+            editor.used_bytes()
+        });
+        if arena.is_beyond(page) || used_bytes >= HUGE_BYTES_MIN {
+            self.watcher.call_once(|| {
+                let (cache, thread) = (Arc::downgrade(self), std::thread::Builder::new());
+                // Without the thread, the cache keeps to its own share.
+                let _ = thread.name("page-cache".to_owned()).spawn(move || watch(&cache));
+            });
         }
-        *slot = Some(Entry::new(version, content));
     }
 
-    /// The WAL starts again, and this version is the one that the database file keeps. It gets the
-    /// stamp of the load, which an older version of its page must lose.
-    pub fn settle(&self, version: Version, load: u64) {
-        let Some(mut slot) = self.slot_of(version.page) else { return };
-        match slot.as_mut() {
-            Some(entry) if entry.version == version => entry.version.stamp = load,
-            Some(entry) if entry.version.page == version.page => *slot = None,
-            _ => {}
+    /// The page changes at this time.
+    pub fn expire(&self, page: u32, stamp: u64) {
+        if let Some(arena) = self.arena.get() {
+            arena.edit().expire(page, stamp);
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn with_slots(count: usize) -> Cache {
-        Cache(OnceLock::from(Slots::new(count)))
+impl Drop for Cache {
+    fn drop(&mut self) {
+        let used_bytes = self.arena.get().map_or(0, |arena| arena.edit().used_bytes());
+        PAGE_CACHE_USED.fetch_sub(used_bytes, Relaxed);
     }
+}
 
-    /// All have the same checksum, as if it had collided.
-    fn version(page: u32, stamp: u64) -> Version {
-        Version { page, sum: 7, stamp }
-    }
-
-    fn content(cache: &Cache, version: Version) -> Option<u8> {
-        cache.get(version).map(|page| page.content()[0])
-    }
-
-    #[test]
-    fn a_restart_of_the_wal_keeps_only_the_last_version_of_a_page() {
-        let (cache, load) = (with_slots(2), 1);
-        cache.insert(version(1, load), &[10], || true);
-        cache.insert(version(2, 3), &[20], || true);
-        assert_eq!(content(&cache, version(1, 2)), None);
-        assert_eq!(content(&cache, version(2, load)), None);
-        [(1, 2), (2, 3), (4, 4)].into_iter().for_each(|it| cache.settle(version(it.0, it.1), load));
-        assert_eq!(content(&cache, version(1, load)), None);
-        assert_eq!(content(&cache, version(2, load)), Some(20));
-    }
-
-    #[test]
-    fn a_page_keeps_its_slot_while_it_is_read_and_its_content_while_it_is_held() {
-        let cache = with_slots(1);
-        for page in 1..10 {
-            cache.insert(version(page, 1), &[page as u8], || true);
-            assert_eq!(content(&cache, version(1, 1)), Some(1));
+/// Fits a large cache to the memory that is free. That is measured, because much is in no account:
+/// a large entry on a follower, a sort in the applier, or what the allocator keeps.
+fn watch(cache: &Weak<Cache>) {
+    let shares = budget::get();
+    let pause_ms = (shares.total_bytes / 8 / ALLOCATED_BYTES_PER_MS).clamp(10, 250);
+    let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    let has_huge_pages = setting.is_ok_and(|setting| !setting.contains("[never]"));
+    let mut limit = chunks(shares.page_cache_bytes);
+    while let Some(cache) = cache.upgrade() {
+        let arena = cache.arena.wait();
+        let used_bytes = arena.edit().used_bytes();
+        let others = resident_bytes().map_or(usize::MAX, |all| all.saturating_sub(used_bytes));
+        let allowed =
+            chunks(shares.page_cache_bytes_beside(others.saturating_add(reserved_bytes())));
+        limit = allowed.min(limit + GROWTH_CHUNKS_PER_CHECK);
+        while arena.edit().step_towards(limit) {}
+        drop(counted(arena.edit(), |editor| editor.take_unused()));
+        if has_huge_pages && used_bytes >= HUGE_BYTES_MIN {
+            let dense = arena.edit().take_dense(HUGE_CHUNKS_PER_CHECK);
+            dense.iter().for_each(|mapping| mapping.make_huge());
         }
-        let held = cache.get(version(1, 1)).unwrap();
-        (0..3).for_each(|_| cache.insert(version(2, 1), &[2], || false));
-        assert_eq!(content(&cache, version(2, 1)), None);
-        (0..2).for_each(|_| cache.insert(version(2, 1), &[2], || true));
-        assert_eq!((held.content()[0], content(&cache, version(2, 1))), (1, Some(2)));
+        drop(cache);
+        std::thread::sleep(Duration::from_millis(pause_ms as u64));
     }
 }

@@ -3,13 +3,15 @@
 //! The record is reviewed whenever a snapshot begins, so it has every commit of that snapshot, also
 //! those of other programs. While it is in doubt, the cache is not used.
 
-use super::cache::{Page, Version};
+use super::arena::Pins;
+use super::cache::Time;
 use super::review::Trust;
 use super::side_file::UNKNOWN;
 use super::wal_file::FRAME_HEADER_BYTES;
 use super::{Place, Read, Shared, Sums};
-use crate::db::sqlite::wal_index::Index;
+use crate::db::sqlite::wal_index::{Header, Index};
 use std::cell::{Cell, RefCell};
+use std::ptr::NonNull;
 
 /// One snapshot evicts at most so many pages, so that a scan does not flush the cache.
 const EVICTIONS_MAX: u32 = 64;
@@ -32,8 +34,10 @@ pub(crate) fn without_cache<T>(work: impl FnOnce() -> T) -> T {
 pub(in crate::db::sqlite) struct CacheUse {
     is_on: Cell<bool>,
     evictions: Cell<u32>,
+    /// That of the current snapshot, from its first look-up on.
+    time: Cell<Option<Time>>,
     /// The pages that SQLite reads in place.
-    lent: RefCell<Vec<Page>>,
+    pins: RefCell<Pins>,
 }
 
 impl CacheUse {
@@ -48,20 +52,16 @@ impl CacheUse {
 
     pub(super) fn begin_snapshot(&self) {
         self.evictions.set(0);
+        self.time.set(None);
     }
 
-    /// Keeps a page alive until [`CacheUse::take_back`] gets its address.
-    pub(super) fn lend(&self, page: Page) -> *const u8 {
-        let address = page.as_ptr();
-        self.lent.borrow_mut().push(page);
-        address
+    pub(super) fn end_snapshot(&self) {
+        self.time.set(None);
     }
 
-    pub(super) fn take_back(&self, address: *const u8) {
-        let mut lent = self.lent.borrow_mut();
-        if let Some(at) = lent.iter().rposition(|page| page.as_ptr() == address) {
-            lent.swap_remove(at);
-        }
+    /// Ends the use of what [`Sums::cached`] has given.
+    pub(super) fn take_back(&self, content: NonNull<u8>) {
+        self.pins.borrow_mut().unpin(content);
     }
 
     fn may_evict(&self) -> bool {
@@ -70,42 +70,72 @@ impl CacheUse {
 }
 
 impl Shared {
-    /// `None`: it is no read of a page, or the record cannot tell.
-    fn version_at(&self, place: &Place, bytes: usize, index: &Index<'_>) -> Option<Version> {
-        let state = &self.state;
-        let end = state.end_of(&place.snapshot);
+    /// The last frame of a snapshot. `None`: the record cannot tell.
+    fn end_of(&self, snapshot: &Header) -> Option<u32> {
+        let (state, end) = (&self.state, self.state.end_of(snapshot));
         let is_known = self.trust == Trust::Sound && state.commit.is_some();
-        if !is_known || end > state.committed || bytes != state.table.page_bytes as usize {
+        (is_known && end <= state.committed).then_some(end)
+    }
+
+    /// `None`: it is no read of a page, or the record cannot tell.
+    fn page_at(&self, place: &Place, bytes: usize, index: &Index<'_>) -> Option<u32> {
+        let state = &self.state;
+        if bytes != state.table.page_bytes as usize {
             return None;
+        } else if !place.is_wal {
+            return Some(page_in_database(place.offset, bytes));
         }
-        let version = if place.is_wal {
-            let (number, within) = state.frame_at(place.offset)?;
-            let is_page = within == FRAME_HEADER_BYTES
-                && state.is_in_snapshot(number, &place.snapshot, index);
-            state.frames.get(number).filter(|_| is_page)?.version()
-        } else {
-            let page = (place.offset >> bytes.trailing_zeros()) as u32 + 1;
-            let unchanged = || Version { page, sum: state.table.get(page), stamp: self.load };
-            state.frames.version(page, end).map_or_else(unchanged, |(_, frame)| frame.version())
-        };
-        (version.sum != UNKNOWN).then_some(version)
+        let (number, within) = state.frame_at(place.offset)?;
+        let is_page =
+            within == FRAME_HEADER_BYTES && state.is_in_snapshot(number, &place.snapshot, index);
+        Some(state.frames.get(number).filter(|_| is_page)?.page)
     }
 }
 
+/// The page at an offset of the database file.
+pub(super) fn page_in_database(offset: u64, bytes: usize) -> u32 {
+    (offset >> bytes.trailing_zeros()) as u32 + 1
+}
+
 impl Sums {
-    /// `None`: the file must be read.
-    pub(super) fn cached(&self, place: &Place, bytes: usize, index: &Index<'_>) -> Option<Page> {
+    /// The content of a page in a snapshot, whichever file has it. It can be read until `user`
+    /// takes it back. `None`: the file must be read.
+    #[inline]
+    pub(super) fn cached(
+        &self,
+        page: u32,
+        bytes: usize,
+        snapshot: impl FnOnce() -> Option<Header>,
+        user: &CacheUse,
+    ) -> Option<NonNull<u8>> {
+        let time = user.time.get().or_else(|| self.note_time(&snapshot()?, user))?;
+        self.cache.get(page, bytes, time, &mut user.pins.borrow_mut())
+    }
+
+    #[inline(never)]
+    fn note_time(&self, snapshot: &Header, user: &CacheUse) -> Option<Time> {
         let shared = self.shared.read();
-        let page = self.cache.get(shared.version_at(place, bytes, index)?)?;
-        (page.content().len() == bytes).then_some(page)
+        user.time.set(Some(shared.state.frames.time(shared.end_of(snapshot)?)));
+        user.time.get()
+    }
+
+    /// The page that a read asks for.
+    pub(super) fn page_at(&self, place: &Place, bytes: usize, index: &Index<'_>) -> Option<u32> {
+        match place.is_wal {
+            true => self.shared.read().page_at(place, bytes, index),
+            false => Some(page_in_database(place.offset, bytes)),
+        }
     }
 
     /// Keeps what was read from a file, if it has the checksum of its version.
     pub(super) fn cache(&self, read: &Read, index: &Index<'_>, content: &[u8], user: &CacheUse) {
         let shared = self.shared.read();
-        let version = shared.version_at(&read.place, content.len(), index);
-        if let Some(version) = version.filter(|it| it.sum == read.sum(it.page)) {
-            self.cache.insert(version, content, || user.may_evict());
+        let page = shared.page_at(&read.place, content.len(), index);
+        let Some((page, end)) = page.zip(shared.end_of(&read.place.snapshot)) else { return };
+        let (frame, times) = shared.state.frames.times(page, end);
+        let sum = frame.map_or_else(|| shared.state.table.get(page), |frame| frame.sum);
+        if sum != UNKNOWN && sum == read.sum(page) {
+            self.cache.insert(page, times, content, || user.may_evict());
         }
     }
 }

@@ -1,8 +1,10 @@
 //! This process's own index of the WAL: the page and the sum of each frame. Frames count from 1.
 
-use super::cache::{Version, new_stamp};
+use super::cache::{Cache, Time, new_stamp};
 use super::side_file::UNKNOWN;
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 
 #[derive(Clone, Copy)]
 pub(super) struct Frame {
@@ -15,21 +17,48 @@ pub(super) struct Frame {
     stamp: u64,
 }
 
-impl Frame {
-    /// It identifies the content only once the frame is committed.
-    pub fn version(&self) -> Version {
-        Version { page: self.page, sum: self.sum, stamp: self.stamp }
-    }
-}
-
-#[derive(Default)]
 pub(super) struct Frames {
     all: Vec<Frame>,
     /// For each page, its last frame.
     newest: BTreeMap<u32, u32>,
+    /// The time before the first frame.
+    start: Time,
+    /// It hears of each new frame.
+    pub cache: Option<Arc<Cache>>,
+}
+
+impl Default for Frames {
+    fn default() -> Frames {
+        let stamp = new_stamp();
+        let start = Time { origin: stamp, stamp };
+        Frames { all: Vec::new(), newest: BTreeMap::new(), start, cache: None }
+    }
 }
 
 impl Frames {
+    /// The WAL starts again after the frame `last`. Gives the frames that it had.
+    pub fn restart(&mut self, last: u32) -> Frames {
+        let next = Frames { start: self.time(last), cache: self.cache.take(), ..Frames::default() };
+        std::mem::replace(self, next)
+    }
+
+    /// That of the snapshot that ends with the frame `last`.
+    pub fn time(&self, last: u32) -> Time {
+        self.get(last).map_or(self.start, |frame| Time { stamp: frame.stamp, ..self.start })
+    }
+
+    /// The frame that has a page in that snapshot, and the times at which the page is the same.
+    pub fn times(&self, page: u32, last: u32) -> (Option<&Frame>, Range<u64>) {
+        let mut until = u64::MAX;
+        for (number, frame) in self.versions(page) {
+            if number <= last {
+                return (Some(frame), frame.stamp..until);
+            }
+            until = frame.stamp;
+        }
+        (None, self.start.stamp..until)
+    }
+
     pub fn count(&self) -> u32 {
         self.all.len() as u32
     }
@@ -44,7 +73,11 @@ impl Frames {
 
     pub fn push(&mut self, page: u32, sum: u32) {
         let previous = self.newest.insert(page, self.count() + 1).unwrap_or(0);
-        self.all.push(Frame { page, sum, is_copied: false, previous, stamp: new_stamp() });
+        let stamp = new_stamp();
+        self.all.push(Frame { page, sum, is_copied: false, previous, stamp });
+        if let Some(cache) = &self.cache {
+            cache.expire(page, stamp);
+        }
     }
 
     /// A frame gets this page. If it had another, the frames from there on were rolled back.

@@ -12,6 +12,7 @@
 //!   can be damaged too: see `review`.
 
 pub(super) mod appends;
+mod arena;
 mod cache;
 mod cached_reads;
 mod frames;
@@ -195,7 +196,7 @@ pub(crate) struct Sums {
     paths: Paths,
     inode: Option<u64>,
     shared: RwLock<Shared>,
-    cache: Cache,
+    cache: Arc<Cache>,
     /// Held while the side file is written, so that reads need not wait. It is taken first.
     saving: Mutex<()>,
     /// A process that only reads leaves the side file alone.
@@ -376,8 +377,7 @@ impl Sums {
         let (end, record) = state.unsaved();
         let mut records = vec![record];
         if let Some((salt, page_bytes)) = next {
-            let settle = |frame: &frames::Frame| self.cache.settle(frame.version(), load);
-            records.push(state.begin_generation(salt, page_bytes, settle));
+            records.push(state.begin_generation(salt, page_bytes));
         }
         drop(shared);
         // The name belongs to another database once this one is replaced.

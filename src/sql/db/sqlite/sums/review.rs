@@ -16,6 +16,7 @@ use super::vfs::Handle;
 use super::wal_file::WalFile;
 use super::{Paths, Shared, Sums, sum_of};
 use crate::db::sqlite::wal_index::{Header, Index};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Whether the index may be used.
@@ -91,7 +92,7 @@ impl Sums {
         if !shared.state.adopt(header) {
             shared.has_other_writer |= shared.state.commit.is_some();
             let state = (!shared.has_other_writer).then(|| State::load(&self.paths, index, false));
-            shared.replace(state.flatten().unwrap_or_default());
+            self.replace(shared, state.flatten().unwrap_or_default());
         }
         if shared.state.commit == Some(header) {
             shared.state.follow_checkpoints(header, backfilled);
@@ -139,16 +140,15 @@ impl Sums {
             }
             None if has_writer && known.is_some() => Trust::Doubtful,
             new => {
-                shared.replace(new.unwrap_or_default());
+                self.replace(&mut shared, new.unwrap_or_default());
                 Trust::Sound
             }
         };
     }
-}
 
-impl Shared {
-    fn replace(&mut self, state: State) {
-        (self.state, self.load) = (state, new_stamp());
+    fn replace(&self, shared: &mut Shared, mut state: State) {
+        state.frames.cache = Some(Arc::clone(&self.cache));
+        (shared.state, shared.load) = (state, new_stamp());
     }
 }
 

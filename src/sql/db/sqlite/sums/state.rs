@@ -1,6 +1,6 @@
 //! The sum that each page of the database file and each frame of the WAL must have.
 
-use super::frames::{Frame, Frames};
+use super::frames::Frames;
 use super::side_file::{self, End, Table, UNKNOWN};
 use super::wal_file::{FRAME_HEADER_BYTES, HEADER_BYTES, Salt, WalFile, word};
 use super::{Paths, sum_of};
@@ -194,19 +194,13 @@ impl State {
     }
 
     /// All commits are in the database file, and the WAL starts again. Gives the record for that.
-    /// `settle` gets the last frame of each page.
-    pub fn begin_generation(
-        &mut self,
-        salt: Salt,
-        page_bytes: u32,
-        settle: impl Fn(&Frame),
-    ) -> Vec<u8> {
+    pub fn begin_generation(&mut self, salt: Salt, page_bytes: u32) -> Vec<u8> {
         self.checkpoint_to(self.committed);
-        let frames = mem::take(&mut self.frames);
+        let frames = self.frames.restart(self.committed);
         let mut runs: Vec<Range<u32>> = Vec::new();
         if let Some(commit) = self.commit.filter(|_| self.committed > 0) {
             let pages = commit.database_pages();
-            let changed = frames.changed(0, self.committed).inspect(|(_, frame)| settle(frame));
+            let changed = frames.changed(0, self.committed);
             for (_, frame) in changed.filter(|it| it.1.page <= pages) {
                 self.table.set(frame.page, frame.sum);
                 match runs.last_mut() {

@@ -2,8 +2,7 @@
 //!
 //! It acts only on connections that share the index of a WAL.
 
-use super::cache::Page;
-use super::cached_reads::CacheUse;
+use super::cached_reads::{CacheUse, page_in_database};
 use super::review::Trust;
 use super::{Finding, Place, Read, Sums, appends, wal_file};
 use crate::db::sqlite::vfs::{Default, register_changed};
@@ -18,6 +17,7 @@ use std::ffi::{CStr, OsStr, c_char, c_int, c_void};
 use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::ptr::NonNull;
 use std::sync::{Arc, OnceLock};
 use std::{ptr, slice};
 
@@ -46,7 +46,8 @@ pub(crate) fn checking_vfs() -> &'static CStr {
 }
 
 fn default_vfs() -> *mut ffi::sqlite3_vfs {
-    DEFAULT.wait().0
+    // `wait` is a call even when the value is there.
+    DEFAULT.get().unwrap_or_else(|| DEFAULT.wait()).0
 }
 
 /// Follows the default VFS's own bytes in an open database or WAL.
@@ -95,13 +96,6 @@ impl Handle {
             Place { is_wal: self.is_wal, offset: offset as u64, snapshot: self.snapshot()? },
             index,
         ))
-    }
-
-    fn cached(&self, offset: i64, bytes: c_int) -> Option<Page> {
-        // SAFETY: as above.
-        let is_on = unsafe { handle(self.database) }.cache_use.is_on();
-        let (place, index) = is_on.then(|| self.place(offset))??;
-        self.sums.cached(&place, bytes as usize, &index)
     }
 
     /// Reads a page of the database file. This must be its handle.
@@ -304,12 +298,17 @@ unsafe extern "C" fn read(
     }
     // SAFETY: the arguments come from SQLite.
     let pass = || unsafe { this.original.xRead.expect(HAS_IT)(file, data, bytes, at) };
-    if let Some(page) = this.cached(at, bytes) {
+    let Some((place, index)) = this.place(at) else { return pass() };
+    let (user, length) = (&database.cache_use, bytes as usize);
+    if user.is_on()
+        && let Some(page) = this.sums.page_at(&place, length, &index)
+        && let Some(content) = this.sums.cached(page, length, || Some(place.snapshot), user)
+    {
         // SAFETY: the page and the buffer have this size.
-        unsafe { ptr::copy_nonoverlapping(page.as_ptr(), data.cast(), bytes as usize) };
+        unsafe { ptr::copy_nonoverlapping(content.as_ptr(), data.cast(), length) };
+        user.take_back(content);
         return ffi::SQLITE_OK;
     }
-    let Some((place, index)) = this.place(at) else { return pass() };
     let mut is_repeated = false;
     let failure = loop {
         let rc = pass();
@@ -322,8 +321,8 @@ unsafe extern "C" fn read(
         match this.sums.judge(&read, database, &index) {
             Finding::Accepted | Finding::Unknown(_) => {
                 database.last_frame.set(if this.is_wal { at as u64 } else { 0 });
-                if database.cache_use.is_on() && rc == ffi::SQLITE_OK {
-                    this.sums.cache(&read, &index, content, &database.cache_use);
+                if user.is_on() && rc == ffi::SQLITE_OK {
+                    this.sums.cache(&read, &index, content, user);
                 }
                 return rc;
             }
@@ -344,27 +343,39 @@ unsafe extern "C" fn read(
     failure
 }
 
-/// SQLite's interface for mapped files lets it read a cached page without a copy. If it gets no
-/// address, it calls `read`.
+/// SQLite's interface for mapped files lets it read a cached page without a copy. Our patch asks
+/// for pages that are in the WAL too. If SQLite gets no address, it calls `read`.
 unsafe extern "C" fn fetch(
     file: *mut sqlite3_file,
     at: i64,
     bytes: c_int,
     out: *mut *mut c_void,
 ) -> c_int {
-    // SAFETY: as in `read`. SQLite never writes to a fetched page.
-    unsafe {
-        let this = handle(file);
-        let address = this.cached(at, bytes).map_or(ptr::null(), |page| this.cache_use.lend(page));
-        *out = address.cast_mut().cast();
-    }
+    // SAFETY: as in `read`.
+    let (this, bytes) = (unsafe { handle(file) }, bytes as usize);
+    let (user, page) = (&this.cache_use, page_in_database(at as u64, bytes));
+    let snapshot = || Some(this.place(at)?.0.snapshot);
+    let content = if user.is_on() { this.sums.cached(page, bytes, snapshot, user) } else { None };
+    // SAFETY: `out` can be written. SQLite never writes to a fetched page.
+    unsafe { *out = content.map_or(ptr::null_mut(), |content| content.as_ptr().cast()) };
     ffi::SQLITE_OK
 }
 
 unsafe extern "C" fn unfetch(file: *mut sqlite3_file, _at: i64, address: *mut c_void) -> c_int {
-    // SAFETY: as in `read`.
-    unsafe { handle(file) }.cache_use.take_back(address.cast());
+    if let Some(content) = NonNull::new(address.cast()) {
+        // SAFETY: as in `read`.
+        unsafe { handle(file) }.cache_use.take_back(content);
+    }
     ffi::SQLITE_OK
+}
+
+/// Where the cache would have a page, or NULL. `seeks.c` prefetches from there.
+pub(in crate::db::sqlite) unsafe extern "C" fn guess_address(
+    file: *mut sqlite3_file,
+    page: u32,
+) -> *const u8 {
+    // SAFETY: as in `read`.
+    unsafe { handle(file) }.sums.cache.guess_address(page)
 }
 
 /// The file itself is never mapped, because its pages would not be verified.
@@ -497,6 +508,7 @@ unsafe extern "C" fn shm_lock(
     let pass = || unsafe { this.original.xShmLock.expect(HAS_IT)(file, first, count, flags) };
     let is_exclusive = flags & ffi::SQLITE_SHM_EXCLUSIVE != 0;
     if flags & ffi::SQLITE_SHM_UNLOCK != 0 && !is_exclusive {
+        this.cache_use.end_snapshot();
         return pass();
     }
     let Some(index) = this.index() else { return pass() };
