@@ -5,7 +5,8 @@
 
 Needs root, and about 3 kB of disk for each row. Data goes to $TMPDIR, which must be on a disk: files in memory count for the limit.
 
-A table with random keys is loaded from SQL. It gets an index, a backfilled column and a rebuild, each in a transaction. A third of it is
+A table with random keys is loaded from SQL. It gets an index, a backfilled column and a rebuild, each in a transaction. Reads then make each
+node's read cache borrow all the memory it can, before a large transaction and before a large request. A third of the table is
 deleted, and the database is vacuumed. Then each kind of backup is taken and loaded again. All this runs twice, on new clusters: with a
 tenth of the rows, and with all. Each node has default settings, and a cgroup of --memory MiB that includes the page cache.
 
@@ -21,7 +22,7 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import IO, Any
 
@@ -36,6 +37,7 @@ INDEX = "CREATE INDEX by_amount ON t(amount)"
 BACKFILL = ["ALTER TABLE t ADD COLUMN cents INTEGER", "UPDATE t SET cents = amount % 100"]
 REBUILD = ["CREATE TABLE rebuilt(id TEXT PRIMARY KEY, amount INTEGER, cents INTEGER NOT NULL)",
            "INSERT INTO rebuilt SELECT id, amount, cents FROM t", "DROP TABLE t", "ALTER TABLE rebuilt RENAME TO t", INDEX]
+SCANS = ["SELECT sum(cents) FROM t NOT INDEXED", "SELECT count(*) FROM t WHERE id > ''", "SELECT count(*) FROM t WHERE amount >= 0"]
 CONTENT = "SELECT count(*), sum(amount), sum(cents), sum(unicode(id)) FROM t NOT INDEXED"
 
 # The seconds and the bytes of memory of each step.
@@ -66,25 +68,25 @@ class Life(Cluster):
         self.start()
 
     @contextlib.contextmanager
-    def response(self, method: str, path: str, body: str | IO[bytes] | None = None) -> Iterator[http.client.HTTPResponse]:
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.nodes[0].port, STEP_LIMIT_S, blocksize=1 << 16)) as connection:
+    def response(self, method: str, path: str, body: str | IO[bytes] | None = None, node: int = 0) -> Iterator[http.client.HTTPResponse]:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.nodes[node].port, STEP_LIMIT_S, blocksize=1 << 16)) as connection:
             connection.request(method, f"{path}{'&' if '?' in path else '?'}timeout={STEP_LIMIT_S}s", body)
             response = connection.getresponse()
             if response.status != 200:
                 raise Failed(f"{path}: status {response.status}: {response.read()!r}")
             yield response
 
-    def ask(self, method: str, path: str, body: str | IO[bytes] | None = None) -> Any:
-        with self.response(method, path, body) as response:
+    def ask(self, method: str, path: str, body: str | IO[bytes] | None = None, node: int = 0) -> Any:
+        with self.response(method, path, body, node) as response:
             text = response.read()
         if b'"error":' in text:
             raise Failed(f"{path}: {text!r}")
         return json.loads(text)
 
-    def execute(self, sql: str) -> None:
-        self.ask("POST", "/db/execute", json.dumps([sql]))
+    def execute(self, *statements: str | list[str]) -> None:
+        self.ask("POST", "/db/execute", json.dumps(statements))
 
-    def transaction(self, statements: list[str]) -> None:
+    def transaction(self, statements: Sequence[str | list[str]]) -> None:
         path = "/db/transactions/" + self.ask("POST", "/db/transactions")["transaction"]
         for sql in statements:
             self.ask("POST", path, json.dumps([sql]))
@@ -92,6 +94,16 @@ class Life(Cluster):
 
     def content(self) -> Any:
         return self.ask("POST", "/db/query", json.dumps([CONTENT]))["results"][0]["values"][0]
+
+    def fill_caches(self, rows: int) -> None:
+        """Each cache gets a third of its node's budget or more, if the table is that large."""
+        def is_full(node: int) -> bool:
+            self.ask("POST", "/db/query?level=none", json.dumps(SCANS), node)
+            memory = self.ask("GET", "/status?key=memory", node=node)
+            return bool(memory["shares"]["page_cache"]["used_bytes"] >= min(rows * 80, memory["budget_bytes"] // 3))
+
+        for node in range(len(self.nodes)):
+            rig.wait("the read cache has borrowed", partial(is_full, node), 300)
 
     def back_up(self, query: str) -> None:
         with self.response("GET", "/db/backup?" + query) as response, open(self.file, "wb") as file:
@@ -134,6 +146,13 @@ def live(life: Life, rows: int, figures: Figures) -> None:
     step("rebuild, in a transaction", partial(life.transaction, REBUILD))
     if (found := life.content()[0]) != rows:
         raise Failed(f"{found} of {rows} rows are there")
+    life.execute("CREATE TABLE large(v)")
+    insert = ["INSERT INTO large VALUES(?)", "x" * min(life.groups[0].limit // 25, 10_000_000)]
+    step("fill the read caches", partial(life.fill_caches, rows))
+    step("a large transaction after that", partial(life.transaction, [insert, "CREATE INDEX by_cents ON t(cents, id)", "DROP INDEX by_cents"]))
+    step("fill the read caches again", partial(life.fill_caches, rows))
+    step("a large request after that", partial(life.execute, *[insert] * 5))
+    life.execute("DROP TABLE large")
     step("delete a third", partial(life.execute, "DELETE FROM t WHERE amount % 3 = 0"))
     step("VACUUM", partial(life.execute, "VACUUM"))
     content = life.content()
