@@ -1,0 +1,10 @@
+//! The `unsafe` code of the shared page cache with its tests, small enough for a sanitizer: see
+//! `.ci/full sanitizers`.
+
+#![cfg(test)]
+#![allow(dead_code)]
+
+#[path = "../../src/sql/db/sqlite/sums/arena.rs"]
+mod arena;
+#[path = "../support/rng.rs"]
+mod rng;
