@@ -151,3 +151,18 @@ fn a_linearizable_read_waits_no_longer_for_the_database_than_the_client_wants() 
     let answer = query(node, "level=linearizable&linearizable_timeout=10ms", "SELECT 1");
     assert_eq!(answer["error"], format!("index {index}: timeout waiting for fsm"));
 }
+
+#[test]
+fn a_queued_write_times_out_behind_a_batch_that_cannot_be_written() {
+    let mut group = Group::start("cluster-queue-timeout", 2, &[]);
+    let (leader, follower) = (group.leader(), group.follower());
+    group.kill(leader);
+    let node = group.node(follower);
+    let queue = |params: &str| {
+        let path = format!("/db/execute?queue&noleader{params}");
+        node.client().with_timeout(LIMIT).post(&path, r#"["CREATE TABLE t(a)"]"#).unwrap().status
+    };
+    assert_eq!(queue(""), 200);
+    poll("a failed batch", LIMIT, || node.log().contains("queued writes: ").then_some(()));
+    assert_eq!(queue("&wait&timeout=100ms"), 408);
+}

@@ -61,7 +61,9 @@ impl Drop for Urgency {
 
 impl Arrival {
     fn refuse(self, error: Error) {
-        if let Some(done) = self.done.or(self.queued.waiter.map(|waiter| waiter.done)) {
+        if let Some(waiter) = self.queued.waiter {
+            waiter.answer(Err(error));
+        } else if let Some(done) = self.done {
             done(Err(error));
         }
     }

@@ -10,6 +10,7 @@
 
 mod admission;
 mod thread;
+mod waiter;
 
 use crate::auth::{Credentials, Operation};
 use crate::command::{Parameter, Statement, Value};
@@ -20,7 +21,7 @@ use crate::node::spawn::spawn_critical;
 use crate::sys::admission::{Capacity, Reserved};
 use crate::sys::budget;
 use crate::telemetry::vars;
-use admission::{Arrival, Entrance, Urgency};
+use admission::{Arrival, Entrance};
 use crossbeam_channel::{Sender, bounded};
 use std::io;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thread::{QueueInput, QueueThread};
+use waiter::Waiter;
 
 /// How long [`QueueHandle::stop_collecting`] waits for capacity in the queue.
 const STOP_COLLECTING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -97,12 +99,6 @@ fn bytes_of(statements: &[Statement]) -> usize {
     statements.iter().map(of_statement).sum()
 }
 
-struct Waiter {
-    done: QueueDone,
-    deadline: Instant,
-    _urgency: Urgency,
-}
-
 /// Puts requests into the queue. Cheap to clone.
 #[derive(Clone)]
 pub struct QueueHandle {
@@ -142,8 +138,8 @@ impl QueueWrites for QueueHandle {
         vars::queue::OBJECTS_RX.add(1);
         let (waiter, done) = match wait {
             true => {
-                let _urgency = self.entrance.urge(&caller, lock_wait_max);
-                (Some(Waiter { done, deadline, _urgency }), None)
+                let urgency = self.entrance.urge(&caller, lock_wait_max);
+                (Some(Waiter::new(done, urgency, self.coordinator.timer().clone(), deadline)), None)
             }
             false => (None, Some(done)),
         };

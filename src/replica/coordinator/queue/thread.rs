@@ -114,7 +114,6 @@ impl QueueThread {
             if self.stop_by.is_none() {
                 self.entrance.upgrade().inspect(|entrance| entrance.admit());
             }
-            self.expire_waiters();
             self.flush_if_due();
         }
     }
@@ -144,8 +143,7 @@ impl QueueThread {
             Stage::Retry { at } => Some(at),
             _ => None,
         };
-        let waiters = self.batch.iter().filter_map(|q| q.waiter.as_ref().map(|w| w.deadline)).min();
-        [stage, waiters, self.stop_by].into_iter().flatten().min()
+        [stage, self.stop_by].into_iter().flatten().min()
     }
 
     fn flush_if_due(&mut self) {
@@ -242,11 +240,10 @@ impl QueueThread {
         for queued in &mut self.batch[..self.under_way] {
             let count = queued.statements.iter().filter(|it| !it.sql.is_empty()).count();
             let refusals = results.by_ref().take(count).filter(|it| is_refusal(it)).count();
-            if refusals > 0 || self.options.transaction {
-                match queued.waiter.take() {
-                    Some(waiter) => (waiter.done)(Err(Error::NoSpace(why.to_owned()))),
-                    None => _ = self.coordinator.board().raise(Alarm::QueueDropped, "", &text),
-                }
+            let tell = |waiter: Waiter| waiter.answer(Err(Error::NoSpace(why.to_owned())));
+            if (refusals > 0 || self.options.transaction) && !queued.waiter.take().is_some_and(tell)
+            {
+                self.coordinator.board().raise(Alarm::QueueDropped, "", &text);
             }
         }
     }
@@ -262,7 +259,7 @@ impl QueueThread {
         }
         for queued in self.batch.drain(..self.under_way) {
             if let Some(waiter) = queued.waiter {
-                (waiter.done)(Ok(queued.sequence));
+                waiter.answer(Ok(queued.sequence));
             }
         }
         self.go_on();
@@ -287,26 +284,15 @@ impl QueueThread {
         vars::http::QUEUED_EXECUTIONS_FAILED.add(1);
         let text = format!("queued writes dropped, because they cannot be written: {error}");
         log::error!(target: "http", "{text}");
-        // A client that waits learns of it in its answer.
-        if self.batch.iter().take(self.under_way).any(|queued| queued.waiter.is_none()) {
+        let mut is_unnoticed = false;
+        for queued in self.batch.drain(..self.under_way) {
+            // A client that waits learns of it in its answer.
+            is_unnoticed |= !queued.waiter.is_some_and(|waiter| waiter.answer(Err(error.clone())));
+        }
+        if is_unnoticed {
             self.coordinator.board().raise(Alarm::QueueDropped, "", text);
         }
-        for queued in self.batch.drain(..self.under_way) {
-            if let Some(waiter) = queued.waiter {
-                (waiter.done)(Err(error.clone()));
-            }
-        }
         self.go_on();
-    }
-
-    /// Answers the clients that have waited too long. Their statements stay in the queue.
-    fn expire_waiters(&mut self) {
-        let now = Instant::now();
-        for queued in &mut self.batch {
-            if let Some(Waiter { done, .. }) = queued.waiter.take_if(|it| now >= it.deadline) {
-                done(Err(Error::QueueWaitTimeout));
-            }
-        }
     }
 
     fn close(mut self) {

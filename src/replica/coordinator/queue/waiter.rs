@@ -1,0 +1,39 @@
+//! A client that waits until its queued request is written. Any thread.
+
+use super::QueueDone;
+use super::admission::Urgency;
+use crate::coordinator::Error;
+use crate::coordinator::timer::{TimerHandle, TimerKey};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// It times out wherever its request is, also behind a batch that cannot be written. The statements
+/// then stay in the queue.
+pub(super) struct Waiter {
+    client: Arc<Mutex<Option<(QueueDone, Urgency)>>>,
+    timer: TimerHandle,
+    timeout: TimerKey,
+}
+
+impl Waiter {
+    pub fn new(done: QueueDone, urgency: Urgency, timer: TimerHandle, deadline: Instant) -> Waiter {
+        let client = Arc::new(Mutex::new(Some((done, urgency))));
+        let late = Arc::downgrade(&client);
+        let timeout = timer.at(deadline, move || {
+            late.upgrade().inspect(|client| _ = answer(client, Err(Error::QueueWaitTimeout)));
+        });
+        Waiter { client, timer, timeout }
+    }
+
+    /// False: the client has timed out.
+    pub fn answer(self, result: Result<u64, Error>) -> bool {
+        self.timer.cancel(self.timeout);
+        answer(&self.client, result)
+    }
+}
+
+fn answer(client: &Mutex<Option<(QueueDone, Urgency)>>, result: Result<u64, Error>) -> bool {
+    let client = client.lock().take();
+    client.map(|(done, _)| done(result)).is_some()
+}
