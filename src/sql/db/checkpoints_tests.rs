@@ -79,6 +79,19 @@ fn the_applier_never_copies_a_whole_checkpoint() {
 }
 
 #[test]
+fn writes_wait_for_a_large_wal_from_before_the_start() {
+    let mut node = Node::new();
+    node.execute(&["CREATE TABLE t(x)", "CREATE TABLE small AS SELECT 1"]);
+    let held = snapshot(&node);
+    write(&mut node, 25_000, false);
+    drop(held);
+    let readers = Readers::open(&node.scratch.file(), ReaderOptions::default());
+    node.writer.attach_readers(Arc::new(readers));
+    node.writer.tidy_up(false).unwrap();
+    assert_eq!(Wal::of(node.writer.connection()).unwrap().moved().frames, frames(&node));
+}
+
+#[test]
 fn a_short_read_never_waits_for_a_long_one() {
     let (mut node, readers) = started();
     let (is_over, reads) = (AtomicBool::new(false), AtomicU32::new(0));

@@ -139,7 +139,7 @@ impl Attempts {
 
     /// So many pages have gathered through no fault of the other thread. It gets time for them.
     fn allow_for(&mut self, pages: u32) {
-        self.force_at = self.force_at.max(pages.saturating_add(pages / 2));
+        self.force_at = self.force_at.max(pages.saturating_add((pages / 2).min(RESTART_PAGES)));
     }
 }
 
@@ -275,7 +275,8 @@ impl Checkpoints {
         let salt = moved(connection).map(|moved| moved.salt);
         if salt.is_some() && salt != self.attempts.salt {
             self.attempts = Attempts { salt, ..Attempts::default() };
-            self.attempts.allow_for(pages);
+            // Without a limit, the WAL would grow with each crash before a restart.
+            self.attempts.allow_for(pages.min(WITHIN_ENTRY_PAGES));
         }
         let oldest = readers.oldest_read().unwrap_or_default();
         let is_blocked = self.is_pinned || oldest > LONG_READ_TIME;
@@ -339,6 +340,12 @@ impl Checkpoints {
         let hold_time = doubled(HOLD_TIME, self.attempts.failures, HOLD_TIME_MAX);
         let wait = if is_urgent { hold_time } else { 2 * SHORT_READ_TIME };
         let is_slow = || readers.oldest_statement().is_some_and(|age| age > 2 * SHORT_READ_TIME);
+        if is_forced {
+            // The time of the wait is for reads, not for copying.
+            checkpoint(connection)?;
+        }
+        // The last resort, if slow reads have ever new SQL: then all new reads wait.
+        let _held = (is_forced && pages >= ALARM_PAGES).then(|| readers.hold_off());
         let drained = drain(connection, readers, wait, || !is_forced && is_slow())?;
         readers.set_wal_held_outside(drained == Drained::HeldOutside && pages >= ALARM_PAGES);
         match drained {

@@ -19,8 +19,8 @@ const PATIENCE: u32 = 4;
 /// The applier acts only after writes. So if those stop, reads must go on by themselves.
 const DEFERRAL_TIME: Duration = Duration::from_millis(100);
 const SHAPES: usize = 128;
-/// So much of the SQL decides its shape.
-const SHAPE_BYTES: usize = 1024;
+/// So much of the SQL decides its shape. The queries of an ORM differ only after their columns.
+const SHAPE_BYTES: usize = 64 * 1024;
 
 pub struct SlowReads {
     /// A shape in the upper half, and in the lower its last duration in milliseconds. 0 ms: it has
@@ -133,6 +133,12 @@ fn shape_of<'a>(texts: impl Iterator<Item = &'a str>) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn queries_with_the_same_long_list_of_columns_differ() {
+        let shape = |rest| shape_of(["SELECT ", &"column, ".repeat(500), rest].into_iter());
+        assert_ne!(shape("id FROM t"), shape("id FROM t WHERE id = ?"));
+    }
 
     #[test]
     fn only_slow_reads_wait_and_only_for_their_like() {

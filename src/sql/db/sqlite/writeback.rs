@@ -104,6 +104,7 @@ impl Written {
         if self.bytes < i64::from(PORTION_BYTES) {
             return Ok(());
         }
+        debug_assert!(!self.is_subjournal, "its window would be lost");
         let Written { first, end, is_database, .. } = *self;
         *self = Written { descriptor: self.descriptor, is_database, ..Written::UNWATCHED };
         // The last frames of the portion before may not have been in the file at its hint.
