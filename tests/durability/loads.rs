@@ -89,10 +89,11 @@ fn loading_a_large_database_uses_little_memory_and_empties_the_log() {
     let reply = load(&node, "", &[], &file);
     assert_eq!((reply.status, reply.text().as_str()), (200, r#"{"results":[]}"#));
     println!("{} MB loaded in {:?}", file.len() / 1_000_000, began.elapsed());
-    assert_eq!(node.number("SELECT count(*) FROM large"), 300_000);
+    // Before any read, for which the page cache borrows unused memory.
     let peak = node.usage().peak_rss_bytes;
     println!("the process took {} MB at most", peak / 1_000_000);
     assert!(peak < RSS_BYTES_MAX, "{peak}");
+    assert_eq!(node.number("SELECT count(*) FROM large"), 300_000);
     poll("the log to be truncated", LIMIT, || {
         let files = std::fs::read_dir(launch.dir.join("raft-wal")).ok()?;
         let bytes: u64 = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
