@@ -1,6 +1,7 @@
 //! Concurrent transactions: rowids from a sequence, early conflicts, and starvation.
 
 use super::kit::{cluster, is_conflict};
+use crate::command::FeatureLevel;
 use crate::coordinator::Consistency;
 use crate::sim::client::{Stream, integers, options};
 use crate::sim::secs;
@@ -188,13 +189,18 @@ fn a_reservation_waits_for_the_write_lock_and_a_change_of_the_schema_takes_it() 
 
 #[test]
 fn a_transaction_that_has_lost_the_lock_does_not_commit_a_rowid_that_was_reserved_since() {
-    let (mut world, leader, follower) = cluster(Setup::voters(3));
-    let silent = world.open_stream(leader);
-    world.run_all(silent, &["BEGIN IMMEDIATE", INSERT]);
-    let (concurrent, id) = world.begin_with(follower, INSERT);
-    assert_eq!(id, 1);
-    assert!(is_conflict(&world.run(silent, "COMMIT").unwrap_err()));
-    world.run_all(concurrent, &["COMMIT"]);
+    // From level 6 on, it has reserved its own rowid first.
+    for (level, expected) in
+        [(FeatureLevel::FIFTH, (1, Some(true))), (FeatureLevel::SIXTH, (2, None))]
+    {
+        let (mut world, leader, follower) = cluster(Setup { level, ..Setup::voters(3) });
+        let silent = world.open_stream(leader);
+        world.run_all(silent, &["BEGIN IMMEDIATE", INSERT]);
+        let (concurrent, id) = world.begin_with(follower, INSERT);
+        let conflicts = world.run(silent, "COMMIT").map_err(|error| is_conflict(&error)).err();
+        assert_eq!((id, conflicts), expected);
+        world.run_all(concurrent, &["COMMIT"]);
+    }
 }
 
 #[test]
