@@ -12,7 +12,7 @@ import time
 import urllib.parse
 import weakref
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
 CONNECT_S = 2
 # A statement may take minutes. So a node that is silent for this long is only asked whether it is alive, and has as long to answer.
@@ -21,6 +21,7 @@ SEND_S = 60
 # A node closes a connection after 120 s.
 IDLE_S = 50
 IDLE_SOCKETS_MAX = 32
+PART_BYTES = 256 * 1024
 NO_ANSWER = (OSError, http.client.HTTPException)
 
 
@@ -120,13 +121,10 @@ class Node:
 
 
 class Input(io.RawIOBase):
-    """Reads from a socket for as long as its node is alive. It is also what `HTTPResponse` takes for a socket."""
+    """Reads from a socket for as long as its node is alive."""
 
     def __init__(self, node: Node, source: socket.socket) -> None:
         self.node, self.source = node, source
-
-    def makefile(self, _mode: str) -> io.BufferedReader:
-        return io.BufferedReader(self)
 
     def readable(self) -> bool:
         return True
@@ -143,35 +141,59 @@ class Input(io.RawIOBase):
 
 
 class Response:
-    """Its socket is used again if the body was read to the end."""
+    """Its socket is used again if the body was read to the end. The parser of `http.client` would take a third of a small request's time."""
 
     def __init__(self, node: Node, source: socket.socket) -> None:
-        self.node, self.source = node, source
-        self.closer = weakref.finalize(self, source.close)
-        self.http = http.client.HTTPResponse(cast(socket.socket, Input(node, source)))
-        self.http.begin()
-        self.status = self.http.status
+        self.node, self.source, self.input = node, source, io.BufferedReader(Input(node, source))
+        # An exception may leave the body unread.
+        self.close = weakref.finalize(self, source.close)
+        version, _, rest = self.line().partition(b" ")
+        self.status, self.headers = number(rest[:3], 10), {}
+        while line := self.line().lower():
+            name, _, value = line.partition(b":")
+            self.headers[name] = value.strip()
+        self.stays_open = version == b"HTTP/1.1" and b"close" not in self.headers.get(b"connection", b"")
+
+    def line(self) -> bytes:
+        line = self.input.readline(PART_BYTES)
+        if not line.endswith(b"\n"):
+            raise http.client.RemoteDisconnected("the connection has ended too early")
+        return line.rstrip()
+
+    def exactly(self, length: int) -> Iterator[bytes]:
+        while length:
+            if not (part := self.input.read(min(length, PART_BYTES))):
+                raise http.client.RemoteDisconnected("the connection has ended too early")
+            length -= len(part)
+            yield part
 
     def read(self) -> bytes:
-        with contextlib.closing(self):
-            body = self.http.read()
-            self.finish()
-            return body
+        return b"".join(self.parts())
 
     def parts(self) -> Iterator[bytes]:
-        with contextlib.closing(self):
-            while part := self.http.read1(256 * 1024):
-                yield part
-            if self.http.length:
-                raise http.client.IncompleteRead(b"")
-            self.finish()
+        try:
+            if b"chunked" in self.headers.get(b"transfer-encoding", b""):
+                while length := number(self.line().partition(b";")[0], 16):
+                    yield from self.exactly(length)
+                    self.line()
+                while self.line():
+                    pass  # A trailer.
+            elif b"content-length" in self.headers:
+                yield from self.exactly(number(self.headers[b"content-length"], 10))
+            else:
+                self.stays_open = False
+                yield from iter(lambda: self.input.read(PART_BYTES), b"")
+            if self.stays_open and self.close.detach():
+                self.node.keep(self.source)
+        finally:
+            self.close()
 
-    def finish(self) -> None:
-        if not self.http.will_close and self.closer.detach():
-            self.node.keep(self.source)
 
-    def close(self) -> None:
-        self.closer()
+def number(digits: bytes, base: int) -> int:
+    try:
+        return abs(int(digits, base))
+    except ValueError:
+        raise http.client.HTTPException("the response is not HTTP") from None
 
 
 class Cluster:
