@@ -57,47 +57,53 @@ impl<'a> Tokens<'a> {
 
     fn skip_blanks(&mut self) {
         loop {
-            self.rest = self.rest.trim_start_matches(|c: char| {
-                c.is_ascii_whitespace() || c == '\x0b' || c == '\u{feff}'
-            });
-            if let Some(comment) = self.rest.strip_prefix("--") {
-                self.rest = comment.split_once('\n').map_or("", |(_, rest)| rest);
-            } else if let Some(comment) = self.rest.strip_prefix("/*") {
-                let end = comment.split_once("*/");
-                self.has_open_comment = end.is_none();
-                self.rest = end.map_or("", |(_, rest)| rest);
-            } else {
-                return;
-            }
+            self.rest = match self.rest.as_bytes() {
+                [b' ' | b'\t'..=b'\r', ..] => &self.rest[1..],
+                // The byte order mark.
+                [0xef, 0xbb, 0xbf, ..] => &self.rest[3..],
+                [b'-', b'-', ..] => self.rest.split_once('\n').map_or("", |(_, rest)| rest),
+                [b'/', b'*', ..] => {
+                    let end = self.rest[2..].split_once("*/");
+                    self.has_open_comment = end.is_none();
+                    end.map_or("", |(_, rest)| rest)
+                }
+                _ => return,
+            };
         }
     }
 }
+
+/// Every character outside of ASCII belongs to a word, so the lexer need not decode any.
+const IS_WORD_BYTE: [bool; 256] = {
+    let mut table = [true; 256];
+    let mut byte = 0_u8;
+    while byte.is_ascii() {
+        table[byte as usize] = byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'$';
+        byte += 1;
+    }
+    table
+};
 
 impl<'a> Iterator for Tokens<'a> {
     type Item = Token<'a>;
 
     fn next(&mut self) -> Option<Token<'a>> {
         self.skip_blanks();
-        let first = self.rest.chars().next()?;
-        let close = match first {
-            '\'' | '"' | '`' => Some(first),
-            '[' => Some(']'),
-            _ => None,
+        let (token, rest) = match *self.rest.as_bytes().first()? {
+            open @ (b'\'' | b'"' | b'`' | b'[') => {
+                let close = if open == b'[' { ']' } else { char::from(open) };
+                let (inner, rest) = quoted(&self.rest[1..], close);
+                (Token::Quoted(inner), rest)
+            }
+            first if IS_WORD_BYTE[usize::from(first)] => {
+                let end = self.rest.bytes().position(|byte| !IS_WORD_BYTE[usize::from(byte)]);
+                let (word, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
+                (Token::Word(word), rest)
+            }
+            symbol => (Token::Symbol(char::from(symbol)), &self.rest[1..]),
         };
-        if let Some(close) = close {
-            let (inner, rest) = quoted(&self.rest[1..], close);
-            self.rest = rest;
-            return Some(Token::Quoted(inner));
-        }
-        let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '$' || !c.is_ascii();
-        if is_word(first) {
-            let length = self.rest.find(|c| !is_word(c)).unwrap_or(self.rest.len());
-            let (word, rest) = self.rest.split_at(length);
-            self.rest = rest;
-            return Some(Token::Word(word));
-        }
-        self.rest = &self.rest[first.len_utf8()..];
-        Some(Token::Symbol(first))
+        self.rest = rest;
+        Some(token)
     }
 }
 
@@ -330,6 +336,10 @@ mod tests {
             Token::Quoted("it''s;"),
         ];
         assert_eq!(tokens, expected);
+        let tokens: Vec<_> =
+            Tokens::new("\t\n\x0b\x0c\r\u{feff}größe\u{feff}$1/*/*/\x08-é").collect();
+        let (word, symbol) = (Token::Word, Token::Symbol);
+        assert_eq!(tokens, [word("größe\u{feff}$1"), symbol('\x08'), symbol('-'), word("é")]);
         assert_eq!(Tokens::new("'open").collect::<Vec<_>>(), [Token::Quoted("open")]);
     }
 }
