@@ -124,6 +124,35 @@ fn a_short_read_never_waits_for_a_long_one() {
 }
 
 #[test]
+fn reads_are_ended_at_the_limit_of_the_wal() {
+    const ENDLESS: &str = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) \
+                           SELECT sum(n) FROM c, small";
+    let (mut node, readers) = started();
+    let deadline = Instant::now() + Duration::from_secs(90);
+    std::thread::scope(|scope| {
+        let report = scope.spawn(|| {
+            let mut results: Vec<StatementResult> = Vec::new();
+            readers.query(&request_of(&[ENDLESS]), Some(deadline), &mut results).map(|_| results)
+        });
+        while readers.oldest_read().is_none_or(|age| age < Duration::from_millis(100)) {
+            assert!(Instant::now() < deadline, "the read never begins");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        write(&mut node, 6000, false);
+        assert!(!report.is_finished(), "a read may go on below the limit");
+        node.writer.applier.observers.checkpoints.limit_to(6000);
+        write(&mut node, 1, false);
+        let ended = format!("{:?}", report.join().unwrap());
+        assert!(ended.contains("interrupted"), "{ended}");
+    });
+    while frames(&node) >= 6000 {
+        assert!(Instant::now() < deadline, "the WAL never starts again");
+        write(&mut node, 1, false);
+    }
+    read(&readers, "SELECT * FROM small");
+}
+
+#[test]
 fn the_wal_starts_again_beside_reports_that_overlap() {
     const REPORT: &str = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 200000) \
                           SELECT sum(n) FROM c, small";

@@ -54,6 +54,9 @@ const LAST_PAGES_MAX: u32 = 400;
 const WITHIN_ENTRY_PAGES: u32 = 4 * MOVE_PAGES;
 /// From this number of pages on, long reads are interrupted: 1 GB.
 const INTERRUPT_PAGES: u32 = 256 * 1024;
+/// At this number of pages, and at each doubling, all reads but short ones are interrupted: 2 GB.
+/// Reads of a few seconds can follow each other for ever, each too long for writes to wait.
+const LIMIT_PAGES: u32 = 2 * INTERRUPT_PAGES;
 /// The WAL file is truncated to this size when it starts again.
 pub const WAL_BYTES_KEPT: u32 = 64 * 1024 * 1024;
 /// From this number of pages on, and at each doubling, the operator is warned: 135 MB. Backups
@@ -113,6 +116,8 @@ struct Attempts {
     press_at: Option<Instant>,
     /// Size in pages at which the operator is warned next.
     alarm_at: u32,
+    /// Size in pages at which reads are ended next.
+    limit_at: u32,
 }
 
 impl Default for Attempts {
@@ -126,6 +131,7 @@ impl Default for Attempts {
             retry_at: None,
             press_at: None,
             alarm_at: ALARM_PAGES,
+            limit_at: LIMIT_PAGES,
         }
     }
 }
@@ -183,6 +189,12 @@ impl Checkpoints {
         }
         let kept = self.keep_wal_small(connection, self.wal_pages());
         self.unless_full(kept)
+    }
+
+    /// Replaces [`LIMIT_PAGES`] until the WAL starts again.
+    #[cfg(test)]
+    pub fn limit_to(&mut self, pages: u32) {
+        self.attempts.limit_at = pages;
     }
 
     pub fn room(&self) -> Option<&Arc<Room>> {
@@ -278,6 +290,9 @@ impl Checkpoints {
             // Without a limit, the WAL would grow with each crash before a restart.
             self.attempts.allow_for(pages.min(WITHIN_ENTRY_PAGES));
         }
+        if pages >= self.attempts.limit_at && !self.is_pinned {
+            return self.end_reads(connection, &readers, pages);
+        }
         let oldest = readers.oldest_read().unwrap_or_default();
         let is_blocked = self.is_pinned || oldest > LONG_READ_TIME;
         if is_blocked {
@@ -363,6 +378,23 @@ impl Checkpoints {
         }
         self.warn(readers, pages);
         Ok(())
+    }
+
+    /// Restarts the WAL at the expense of the reads that are running.
+    fn end_reads(
+        &mut self,
+        connection: &Connection,
+        readers: &Readers,
+        pages: u32,
+    ) -> Result<(), Fatal> {
+        // If another process holds the WAL, it is no use to end them again soon.
+        self.attempts.limit_at = pages.saturating_mul(2);
+        self.background.finish()?;
+        let _held = readers.hold_off();
+        std::thread::sleep(HOLD_TIME);
+        let ended = readers.interrupt_older_than(Duration::ZERO);
+        log::warn!(target: "store", "the -wal file has {pages} pages: {ended} reads were ended");
+        self.restart_wal(connection, readers, pages, true)
     }
 
     /// A read has run for so long that writes do not wait for its end.
