@@ -44,6 +44,10 @@ named! {
         Rolling = "rolling",
         /// Some links have a low rate and a long delay, and a large write crosses them.
         Narrow = "narrow",
+        /// So many pages are written that every replica checkpoints and starts its WAL again.
+        Checkpoint = "checkpoint",
+        /// All pages are replaced, as by a load, but the data stays.
+        Vacuum = "vacuum",
     }
 }
 
@@ -60,11 +64,13 @@ const GROUPS: [(&str, &str); 4] = [
     ("smoke", "kill-leader,pause-leader,isolate-leader,rolling"),
 ];
 
-/// Parses a list of names and groups. `mix` means all faults but `narrow`: under its load, a narrow
-/// link only builds a backlog.
+/// Parses a list of names and groups. `mix` means all faults but those that write much: under
+/// its load, a narrow link only builds a backlog.
 pub fn parse(text: &str) -> Result<Vec<Fault>, String> {
     if text == "mix" {
-        let is_in_mix = |fault: &Fault| !matches!(fault, Fault::None | Fault::Narrow);
+        let is_in_mix = |fault: &Fault| {
+            !matches!(fault, Fault::None | Fault::Narrow | Fault::Checkpoint | Fault::Vacuum)
+        };
         return Ok(Fault::ALL.iter().copied().filter(is_in_mix).collect());
     }
     let mut faults = Vec::new();
@@ -157,6 +163,8 @@ impl<'a> Nemesis<'a> {
                 format!("{delay:?} and 100 kB/s between leader n{l} and n{f}")
             }
             Fault::Narrow => self.narrow(leader, &members),
+            Fault::Checkpoint => self.checkpoint(leader),
+            Fault::Vacuum => format!("VACUUM: {}", self.execute(leader, "VACUUM")),
             Fault::Clock => self.wrong_clock(&members)?,
             Fault::Disk => self.failing_disk(&members)?,
             Fault::Wipe => {
@@ -298,6 +306,19 @@ impl<'a> Nemesis<'a> {
         let body = bulk_write(shape.kbit_per_s as usize * 250, &mut self.rng);
         let told = self.admin(leader, "POST", "/db/execute?timeout=8s", &body);
         format!("the links of {} have {shape:?}; a large write: {told}", names(&remote))
+    }
+
+    fn checkpoint(&mut self, leader: usize) -> String {
+        let megabytes = self.rng.between(20, 70);
+        self.execute(leader, "CREATE TABLE IF NOT EXISTS ballast(x)");
+        let write = || self.execute(leader, "INSERT INTO ballast VALUES(zeroblob(1000000))");
+        let written = (0..megabytes).filter(|_| write().contains("rows_affected")).count();
+        let told = self.execute(leader, "DROP TABLE ballast");
+        format!("wrote {written} of {megabytes} MB, and dropped them: {told}")
+    }
+
+    fn execute(&self, at: usize, sql: &str) -> String {
+        self.admin(at, "POST", "/db/execute?timeout=8s", &format!(r#"["{sql}"]"#))
     }
 
     fn restart_with(&mut self, at: usize, env: &crate::shim::Env) -> Result<(), String> {
