@@ -44,7 +44,8 @@ impl AnswerQueue {
 
     /// Answers a call that was registered.
     pub fn push(&self, tag: u64, answer: CallAnswer) {
-        self.unanswered.fetch_sub(1, Ordering::Relaxed);
+        let waiting = self.unanswered.fetch_sub(1, Ordering::Relaxed);
+        debug_assert!(waiting > 0, "a call gets exactly one response");
         let bytes = answer_bytes(&answer);
         if let Err(Full) = self.queue.push((tag, answer), bytes) {
             // The other node does not read. When its connection is closed, it treats the outcome of

@@ -84,8 +84,15 @@ impl<T> BatchQueue<T> {
     }
 
     fn put(&self, state: &mut State<T>, item: T, bytes: usize) {
+        debug_assert!(!state.is_closed, "a closed queue takes nothing");
+        debug_assert!(!state.items.is_empty() || state.bytes == 0, "only waiting items count");
         state.items.push_back((item, bytes));
         state.bytes += bytes;
+        debug_assert!(
+            state.items.len() == 1
+                || (state.items.len() <= self.items_max && state.bytes <= self.bytes_max),
+            "only a single item may exceed the limits"
+        );
         if state.is_asleep {
             state.is_asleep = false;
             self.wakeup.notify_one();

@@ -84,7 +84,7 @@ pub fn serve(
         sent_bytes,
         acknowledged_bytes,
         waits_since,
-        stop_pings: stream.has(PINGS).then(|| start_pings(shared, stream)).flatten(),
+        stop_pings: if stream.has(PINGS) { start_pings(shared, stream) } else { None },
     };
     let asked =
         decode_fetch(&request).map_err(|error| format!("the request cannot be decoded: {error}"));

@@ -337,6 +337,7 @@ impl FrameReader {
             self.fill_large(&mut input, header.length, whole_by)?;
             &self.large[..]
         };
+        debug_assert_eq!(payload.len(), header.length, "a frame is read to its end and no further");
         if crc32c::crc32c(payload) != header.payload_crc {
             return Err(FrameError::PayloadChecksum);
         }
@@ -350,6 +351,7 @@ impl FrameReader {
         wanted: usize,
         deadline: Instant,
     ) -> Result<(), FrameError> {
+        debug_assert!(wanted <= self.buffer.len(), "a larger frame gets counted memory");
         if self.start + wanted > self.buffer.len() {
             self.buffer.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
@@ -399,6 +401,7 @@ impl FrameReader {
         self.large_counted += more;
         self.large.try_reserve_exact(more).map_err(|_| FrameError::NoRoom)?;
         self.large.resize(bytes, 0);
+        debug_assert_eq!(self.large_counted, bytes, "all memory for a large frame is counted");
         Ok(())
     }
 
@@ -407,7 +410,8 @@ impl FrameReader {
             self.large = Vec::new();
         }
         self.large.clear();
-        self.incoming.0.fetch_sub(self.large_counted, Ordering::Relaxed);
+        let counted = self.incoming.0.fetch_sub(self.large_counted, Ordering::Relaxed);
+        debug_assert!(counted >= self.large_counted, "the budget never goes below zero");
         self.large_counted = 0;
     }
 }

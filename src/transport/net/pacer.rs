@@ -79,7 +79,7 @@ impl Pacer {
     pub(super) fn receipt(&mut self, stream: &Stream, position: u64, is_fresh: bool) {
         self.waits_since = None;
         // A busy node must not pass for a narrow link: compression would make it busier still.
-        let kernel = stream.has(DIRECT).then(|| stream.kernel_round_trip()).flatten();
+        let kernel = if stream.has(DIRECT) { stream.kernel_round_trip() } else { None };
         let at_most = kernel.filter(|time| *time < LOCAL).unwrap_or(Duration::MAX);
         self.window.receipt(position, is_fresh, at_most, Instant::now());
         stream.count_receipt();

@@ -24,7 +24,11 @@ pub(super) const RENEW_TAG: u64 = u64::MAX;
 /// From now on, the connections follow the files.
 pub(super) fn follow(shared: &Arc<NetState>) {
     let (Some(tls), shared) = (&shared.options.tls, Arc::downgrade(shared)) else { return };
-    tls.when_changed(Box::new(move || shared.upgrade().iter().for_each(renew)));
+    tls.when_changed(Box::new(move || {
+        if let Some(shared) = shared.upgrade() {
+            renew(&shared);
+        }
+    }));
 }
 
 fn renew(shared: &Arc<NetState>) {

@@ -113,6 +113,10 @@ impl SnapshotSender {
                 .send(&mut self.reader, self.sent_bytes, part)
                 .map_err(|error| self.reason(&error))?;
             self.sent_bytes += part.len() as u64;
+            debug_assert!(
+                self.sent_bytes - self.acknowledged_bytes <= SNAPSHOT_WINDOW_BYTES,
+                "the sender stays within its window"
+            );
         }
         Ok(())
     }

@@ -93,6 +93,7 @@ impl Window {
     pub(super) fn sent(&mut self, bytes: usize, end: u64, now: Instant) {
         self.pieces.push_back(Piece { end, bytes, sent: now });
         self.in_flight += bytes;
+        debug_assert!(self.in_flight <= self.bytes, "no more is sent than the window allows");
         self.used = Some(now);
     }
 
@@ -111,6 +112,10 @@ impl Window {
         let round_trip = now.saturating_duration_since(self.pieces[last].sent).min(at_most);
         let bytes: usize = self.pieces.drain(..arrived).map(|piece| piece.bytes).sum();
         self.in_flight -= bytes;
+        debug_assert!(
+            !self.pieces.is_empty() || self.in_flight == 0,
+            "only unconfirmed bytes count"
+        );
         if !is_fresh && round_trip >= self.base.unwrap_or_default() + PROMPT {
             return;
         }
