@@ -308,7 +308,9 @@ impl Conflicts {
     pub fn suspend(&self, statements: &[Keys], now: Instant) {
         let mut state = self.0.lock();
         for (key, _) in statements.iter().flat_map(Keys::all) {
-            state.streak(key, now).into_iter().for_each(|streak| streak.is_suspended = true);
+            if let Some(streak) = state.streak(key, now) {
+                streak.is_suspended = true;
+            }
         }
     }
 

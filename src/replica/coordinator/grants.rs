@@ -92,7 +92,8 @@ impl Permissions {
             _ => None,
         };
         let knows_owners = has_key && self.replica.node()?.level() >= FeatureLevel::FIFTH;
-        Ok(Sender { grants, owner: knows_owners.then(|| access.key_owner(callers)).flatten() })
+        let owner = if knows_owners { access.key_owner(callers) } else { None };
+        Ok(Sender { grants, owner })
     }
 
     /// Adds what this node's own file says to a write that another node has forwarded.

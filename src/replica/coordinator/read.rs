@@ -101,6 +101,12 @@ impl ServeReads for Coordinator {
             applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
             self.replica.readable_node()?;
         }
+        // An edge replica may move to a history with lower indexes.
+        debug_assert!(
+            self.replica.is_edge()
+                || permit.raft_index.is_none_or(|index| index <= self.replica.applied_index()),
+            "a read is served only at or after its index"
+        );
         self.read_here(request, options, sink)
     }
 }
@@ -375,8 +381,14 @@ impl Reading {
                         coordinator.lag.note(node, index);
                     }
                 }
-                let applied = Box::new(|applied| {
-                    self.take(|read, node| read.applied(clock::now(), applied, node))
+                let applied = Box::new(move |applied: Result<(), Error>| {
+                    self.take(|read, node| {
+                        debug_assert!(
+                            applied.is_err() || index <= node.applier.applied.get(),
+                            "a read goes on only when its index is applied"
+                        );
+                        read.applied(clock::now(), applied, node)
+                    })
                 });
                 coordinator.replica.when_applied(index, timeout, applied);
             }

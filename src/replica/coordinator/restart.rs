@@ -19,8 +19,13 @@ pub struct Restart {
 
 impl Restart {
     pub(super) fn new(replica: Arc<LocalReplica>, election_wait: Duration) -> Restart {
-        let (is_hidden, is_returning, is_draining) = Default::default();
-        Restart { replica, election_wait, is_hidden, is_returning, is_draining }
+        Restart {
+            replica,
+            election_wait,
+            is_hidden: AtomicBool::new(false),
+            is_returning: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
+        }
     }
 
     pub fn hide(&self, is_returning: bool) {

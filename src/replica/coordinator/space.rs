@@ -133,7 +133,9 @@ impl Watcher {
             // After the verdict, so that a write that has waited meets it.
             let state = self.node.shared();
             if state.space.note_room(applied, state.room_of_quorum()) {
-                state.applying.wake_raft.get().inspect(|wake| wake(()));
+                if let Some(wake) = state.applying.wake_raft.get() {
+                    wake(());
+                }
             }
             pause = if level == DiskState::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
         }

@@ -38,8 +38,10 @@ impl Submission {
         let key = request.is_from_client().then(|| &request.key()[1..]);
         let register =
             |node| activity::begin_write(node, Client { callers: &callers, key }, &action);
-        let activity =
-            coordinator.replica.opened().map(register).inspect(|it| it.sent_as(&request));
+        let activity = coordinator.replica.opened().map(register);
+        if let Some(activity) = &activity {
+            activity.sent_as(&request);
+        }
         let write = Write::new(clock::now(), (action, request), timeout, election, applied);
         Box::new(Submission { coordinator, write, callers, activity, may_block: true, done })
     }
@@ -87,7 +89,9 @@ impl Submission {
             Step::RetryAt(at) => drop(self.coordinator.timer().clone().at(at, || self.attempt())),
             Step::DrawId { after } => {
                 let step = self.write.renew_id(clock::now(), random_id(), after);
-                self.activity.iter().for_each(|activity| activity.sent_as(self.write.request()));
+                if let Some(activity) = &self.activity {
+                    activity.sent_as(self.write.request());
+                }
                 self.carry_out(step);
             }
             Step::Finish(result) => {

@@ -53,7 +53,8 @@ impl AppliedIndex {
                     .split_off(&WaitKey { index: index.0.saturating_add(1), number: 0 });
                 std::mem::replace(&mut guard.waiting, later)
             };
-            self.waiters.fetch_sub(reached.len() as u64, Ordering::SeqCst);
+            let counted = self.waiters.fetch_sub(reached.len() as u64, Ordering::SeqCst);
+            debug_assert!(counted >= reached.len() as u64, "every continuation was counted");
             for (_, run) in reached {
                 run();
             }
@@ -91,7 +92,8 @@ impl AppliedIndex {
     pub fn forget(&self, key: WaitKey) -> bool {
         let forgotten = self.lock.lock().waiting.remove(&key);
         if forgotten.is_some() {
-            self.waiters.fetch_sub(1, Ordering::SeqCst);
+            let counted = self.waiters.fetch_sub(1, Ordering::SeqCst);
+            debug_assert!(counted > 0, "every continuation was counted");
         }
         forgotten.is_some()
     }

@@ -139,6 +139,10 @@ impl ApplierThread {
         for effect in self.applier.effects.drain(..) {
             match effect {
                 Effect::Publish(index) => {
+                    debug_assert!(
+                        index <= self.state.applier.applied.get() || self.state.gate.is_open(),
+                        "nobody sees an entry before it is durable"
+                    );
                     self.state.applier.applied_time_us.store(clock::wall_us(), Ordering::Relaxed);
                     self.state.applier.applied.publish(index);
                     wake_raft(&self.state, &self.raft_tx);
@@ -153,6 +157,10 @@ impl ApplierThread {
                 }
                 Effect::Report(input) => drop(self.raft_tx.send(input)),
                 Effect::Applied { done, applied, since } => {
+                    debug_assert!(
+                        applied.id.index <= self.state.applier.applied.get(),
+                        "a write is acknowledged only after reads can see it"
+                    );
                     // The time until `durable_at` was the log's.
                     let since = durable_at.map_or(since, |at| at.max(since));
                     metrics::WRITE_APPLY.took(ended.saturating_duration_since(since));

@@ -62,7 +62,9 @@ impl Database {
         let writer = self.writer.take().expect("an exchange that failed was the last");
         let is_vacating = std::mem::take(&mut self.is_vacating);
         let keep = || {
-            repair.iter_mut().for_each(|repair| repair.keep(&self.disk));
+            if let Some(repair) = &mut repair {
+                repair.keep(&self.disk);
+            }
             let dir = dir_of(&self.path);
             // Without the old pages, all of the snapshot is sent.
             if is_vacating && discard(dir).is_ok() {
@@ -95,7 +97,10 @@ impl Database {
         let is_fresh = self.installed_snapshot() == Ok(Some(self.applied().id));
         // So does `-rejoin` on the empty one.
         let is_empty = self.applied().id == LogId::default();
-        (!(is_empty || is_fresh && repair.repeats_last())).then_some(repair)
+        if is_empty || (is_fresh && repair.repeats_last()) {
+            return None;
+        }
+        Some(repair)
     }
 
     /// See [`Writer::set_cluster`].

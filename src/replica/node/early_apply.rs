@@ -27,7 +27,8 @@ struct GateState {
 
 impl Gate {
     pub(super) fn close_until(&self, append: u64) {
-        self.state.lock().awaited = Some(append);
+        let earlier = self.state.lock().awaited.replace(append);
+        debug_assert!(earlier.is_none(), "one append at a time is applied early");
     }
 
     /// All appends up to this one are durable.

@@ -300,7 +300,9 @@ pub(crate) fn assemble(
     let mut applier =
         ApplierThread::create(writer, readers, applier_rx, raft_tx, state, policy, note);
     applier.is_durable_to(durable);
-    skip.into_iter().for_each(|entry| applier.skip(entry));
+    if let Some(entry) = skip {
+        applier.skip(entry);
+    }
     Ok(Parts { handle, raft, wal, applier, groups })
 }
 
@@ -322,7 +324,9 @@ pub(super) fn open_readers(
     let spill =
         crate::db::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
     readers.overlays().use_spill(spill);
-    space.room().into_iter().for_each(|room| readers.use_room(Arc::clone(room)));
+    if let Some(room) = space.room() {
+        readers.use_room(Arc::clone(room));
+    }
     writer.attach_readers(Arc::clone(&readers));
     readers
 }

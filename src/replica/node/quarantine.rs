@@ -61,8 +61,10 @@ impl Quarantine {
 
     /// Why the mark is there, for `/status`; `None`: there is no mark.
     pub fn why(&self) -> Option<String> {
-        let held = || self.is_held().then(|| "the damaged database is being repaired".to_owned());
-        self.is_marked().then(|| self.why.lock().clone()).or_else(held)
+        if self.is_marked() {
+            return Some(self.why.lock().clone());
+        }
+        self.is_held().then(|| "the damaged database is being repaired".to_owned())
     }
 
     pub fn is_on(&self) -> bool {
@@ -92,7 +94,10 @@ impl Quarantine {
 
     /// The index of the check, if a verdict is the reason for the mark.
     pub(crate) fn outvoted_at(&self) -> Option<Index> {
-        let why = self.is_marked().then(|| self.why.lock())?;
+        if !self.is_marked() {
+            return None;
+        }
+        let why = self.why.lock();
         why.strip_prefix(OUTVOTED)?.parse().ok().map(Index)
     }
 

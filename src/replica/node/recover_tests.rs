@@ -105,8 +105,12 @@ fn a_start_finishes_the_epoch_that_a_crash_has_interrupted() {
         let done = Epoch::recovered(cluster, (parent, id.index), id, None);
         let cause = Cause::Recovery { parent, start: id, is_pending: true };
         Epoch { cause, ..done.clone() }.write(scratch.dir()).unwrap();
-        (steps > 0).then(|| store.writer.set_cluster(cluster).unwrap());
-        (steps > 1).then(|| store.wal.set_cluster(cluster).unwrap());
+        if steps > 0 {
+            store.writer.set_cluster(cluster).unwrap();
+        }
+        if steps > 1 {
+            store.wal.set_cluster(cluster).unwrap();
+        }
         drop(store);
         for _ in 0..2 {
             let store = open(scratch.dir(), None);

@@ -110,7 +110,10 @@ fn own_pages(
     let pins = &node.shared().copy.pins;
     let pin = pins.take()?;
     let own = SnapshotReader::open(&data_dir.join(DATABASE_FILE)).ok()?;
-    let pages = (own.meta().page_bytes == meta.page_bytes).then_some(own.meta().pages)?;
+    if own.meta().page_bytes != meta.page_bytes {
+        return None;
+    }
+    let pages = own.meta().pages;
     Some((pins.lend(own, pin)?, pages))
 }
 
@@ -133,7 +136,10 @@ fn receive_differences(
         let own = own.as_ref().filter(|(_, pages)| number < *pages);
         let read =
             own.and_then(|(own, _)| own.with(|own| own.read_page(number, &mut scratch).ok())?);
-        read.map(|()| page.copy_from_slice(&scratch)).is_some()
+        if read.is_some() {
+            page.copy_from_slice(&scratch);
+        }
+        read.is_some()
     };
     while target.pages() < comparable.min(meta.pages) {
         let segment = delta::segment_at(&meta, target.pages());

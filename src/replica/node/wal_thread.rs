@@ -116,6 +116,10 @@ impl WalThread {
         while let Some(input) = next {
             match input {
                 WalInput::Append(append) => {
+                    debug_assert!(
+                        written.last.is_none_or(|(seq, _)| seq < append.seq),
+                        "the report of a sync covers all earlier appends"
+                    );
                     written.last = Some((append.seq, append.last));
                     written.entries += append.entries.len() as u64;
                     self.append(&append).unwrap_or_else(unwritable);
@@ -196,6 +200,10 @@ impl WalThread {
             .wal
             .read(range.first..range.last.next(), ARCHIVE_READ_BYTES_MAX)
             .unwrap_or_else(unreadable);
+        debug_assert!(
+            entries.last().is_none_or(|it| it.id.index <= range.last),
+            "no entry beyond the applied range leaves the node"
+        );
         match before {
             Some(before) if !entries.is_empty() => Ok(LogPiece { before, entries }),
             // A snapshot of the database was just taken over, and the log is to begin after it.
@@ -204,6 +212,7 @@ impl WalThread {
     }
 
     fn purge(&mut self, kept_from: Index, needless: Index, archived: Index, bytes_kept: u64) {
+        let droppable = self.wal.first().index.max(kept_from).max(needless);
         let purged = self
             .wal
             .purge_to(kept_from.min(archived))
@@ -212,6 +221,7 @@ impl WalThread {
         if let Err(error) = purged {
             stop("old raft log segments cannot be dropped", &error);
         }
+        debug_assert!(self.wal.first().index <= droppable, "the log keeps what is still needed");
         self.report(RaftInput::Purged {
             purged_to: self.wal.first(),
             log_bytes: self.wal.segments_bytes(),

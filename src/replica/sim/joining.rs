@@ -138,7 +138,9 @@ impl World {
         let checked_id = self.setup.verifies.then(|| self.hosts[at].id.to_string());
         let process = self.process(at);
         process.start_node(at, store, recovered, incarnation, write_lock);
-        checked_id.into_iter().for_each(|id| process.start_checker(at, id));
+        if let Some(id) = checked_id {
+            process.start_checker(at, id);
+        }
         let watched = Watched { node: process.node.clone(), was_unused, restores: false };
         process.cluster.state.watch_histories(watched);
         process.cluster.attach(clock::now(), Arc::new(process.node.clone()), &formation);

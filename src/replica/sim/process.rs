@@ -193,7 +193,9 @@ impl Process {
         let Some(Parts { raft, mut wal, mut applier, .. }) = self.parts.take() else { return };
         let gate = &self.node.shared().gate;
         raft.stop();
-        self.unsynced.take().inspect(|written| wal.sync(written, gate));
+        if let Some(written) = self.unsynced.take() {
+            wal.sync(&written, gate);
+        }
         while let Some(first) = wal.inbox.try_recv() {
             let written = wal.write(first);
             wal.sync(&written, gate);
@@ -271,7 +273,11 @@ impl Process {
                     validator::validate(self.node.shared(), self.node.shared_readers(), group);
                 assert!(self.node.raft_tx.try_send(RaftInput::Validated(verdicts)).is_ok());
             }
-            Thread::Timer => self.timer.take_due(clock::now()).into_iter().for_each(|job| job()),
+            Thread::Timer => {
+                if let Some(job) = self.timer.take_due(clock::now()) {
+                    job();
+                }
+            }
             Thread::Verify => return self.checker.as_mut().map(|it| it.poll(clock::now())),
             // `World::settle` polls its machines.
             Thread::Cluster => {}

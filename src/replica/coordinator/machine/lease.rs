@@ -41,6 +41,7 @@ impl Lease {
     }
 
     pub fn begin_write(&mut self, now: Instant, follows_schema_change: bool) {
+        debug_assert!(self.writes_since.is_none(), "a transaction runs one write at a time");
         self.writes_since = Some(now);
         self.first_write.get_or_insert(now);
         self.follows_schema_change |= follows_schema_change;

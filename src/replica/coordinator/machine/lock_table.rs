@@ -43,8 +43,12 @@ struct Owner {
 
 impl<W> Default for LockTable<W> {
     fn default() -> Self {
-        let (locks, owners, releases) = Default::default();
-        LockTable { locks, owners, releases, passes: Vec::new() }
+        LockTable {
+            locks: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            releases: BTreeMap::new(),
+            passes: Vec::new(),
+        }
     }
 }
 
@@ -59,6 +63,7 @@ impl<W> LockTable<W> {
         }
         let new = Owner { held: Vec::new(), waits_for: None, lease_ends: now };
         let owner = self.owners.entry(id).or_insert(new);
+        debug_assert!(owner.waits_for.is_none(), "a transaction waits for one lock at a time");
         owner.lease_ends = now + LEASE;
         if let Some(lock) = self.locks.get_mut(&key) {
             owner.waits_for = Some(key);
@@ -87,12 +92,14 @@ impl<W> LockTable<W> {
             let released = self.releases.entry(key % RELEASES).or_default();
             *released = index.max(*released);
             let lock = self.locks.get_mut(&key).expect("it is held");
+            debug_assert_eq!(lock.holder, id, "only its one holder releases a lock");
             let Some((next, waiter)) = lock.queue.pop_front() else {
                 self.locks.remove(&key);
                 continue;
             };
             lock.holder = next;
             let owner = self.owners.get_mut(&next).expect("it waits");
+            debug_assert_eq!(owner.waits_for, Some(key), "a lock goes to one who waits for it");
             owner.waits_for = None;
             owner.held.push(key);
             self.pass(key, waiter, true);
@@ -116,6 +123,10 @@ impl<W> LockTable<W> {
     }
 
     pub fn is_empty(&self) -> bool {
+        debug_assert!(
+            !self.owners.is_empty() || self.locks.is_empty(),
+            "no lock outlives its holder"
+        );
         self.owners.is_empty()
     }
 

@@ -193,6 +193,7 @@ impl Read {
         index: Result<Index, NodeError>,
         node: &SharedState,
     ) -> Step {
+        debug_assert!(self.level != ReadLevel::Strong, "a strong read goes through the log");
         match index {
             Ok(index) => self.await_index(index, None, ReadPermit::default()),
             Err(NodeError::NotLeader)
@@ -211,6 +212,7 @@ impl Read {
 
     /// The outcome of [`Step::Barrier`], which a leader refuses while it hands over.
     pub fn barrier_passed(&mut self, now: Instant, permit: Result<ReadPermit, Error>) -> Step {
+        debug_assert_eq!(self.level, ReadLevel::Strong, "only a strong read goes through the log");
         match permit {
             Err(error @ (Error::NotLeader | Error::LeadershipLost))
                 if self.election.waits_from_start =>
@@ -271,6 +273,10 @@ impl Read {
         node: &SharedState,
     ) -> Step {
         if let (Err(Error::FsmTimeout { .. }), Some((index, until))) = (&applied, self.awaited) {
+            debug_assert!(
+                self.is_weak() && !self.is_bound,
+                "only a weak read avoids a busy applier"
+            );
             // Entries that have arrived may be waiting for a slow disk.
             let has_arrived = node.raft.status.lock().last_log_index >= index.0;
             let is_busy = has_arrived || node.is_applying.load(Ordering::Relaxed);

@@ -98,6 +98,16 @@ impl Write {
 
     /// Makes one attempt, here or on the leader.
     pub fn attempt(&mut self, now: Instant, destination: Result<Destination, Error>) -> Step {
+        if self.open {
+            debug_assert!(
+                self.request.issued_after > Index(0),
+                "a repeated write is refused once its id may be forgotten"
+            );
+            debug_assert!(
+                !matches!(&self.action, Action::Commit(commit) if !commit.is_resent),
+                "the leader learns that a commit may be in the log already"
+            );
+        }
         self.attempts += 1;
         let is_first = self.attempts == 1;
         if !is_first {
@@ -198,6 +208,7 @@ impl Write {
         random: Result<[u8; 16], Error>,
         after: Index,
     ) -> Step {
+        debug_assert!(!self.request.is_from_client(), "a client's key is never replaced");
         match random {
             Ok(random) => {
                 let sender = std::mem::take(&mut self.request.sender);

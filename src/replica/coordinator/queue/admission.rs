@@ -107,12 +107,18 @@ impl Entrance {
         loop {
             let mut line = self.line.lock();
             let Some(mut arrival) = line.waiting.pop_front() else { return };
+            debug_assert!(
+                arrival.done.is_some() != arrival.queued.waiter.is_some(),
+                "a request gets exactly one response"
+            );
             let sequence = line.sequence + 1;
             match self.queue_tx.try_send(QueueInput::Push(Queued { sequence, ..arrival.queued })) {
                 Ok(()) => {
                     line.sequence = sequence;
                     drop(line);
-                    arrival.done.into_iter().for_each(|done| done(Ok(sequence)));
+                    if let Some(done) = arrival.done {
+                        done(Ok(sequence));
+                    }
                 }
                 Err(TrySendError::Full(QueueInput::Push(queued))) => {
                     arrival.queued = queued;

@@ -111,14 +111,21 @@ impl QueueThread {
                 }
                 default(wait.unwrap_or(Duration::from_secs(3600))) => {}
             }
-            if self.stop_by.is_none() {
-                self.entrance.upgrade().inspect(|entrance| entrance.admit());
+            if self.stop_by.is_none()
+                && let Some(entrance) = self.entrance.upgrade()
+            {
+                entrance.admit();
             }
             self.flush_if_due();
         }
     }
 
     fn collect(&mut self, queued: Queued) {
+        debug_assert!(
+            self.batch.last().is_none_or(|last| last.sequence < queued.sequence),
+            "requests keep the order of their numbers"
+        );
+        debug_assert_eq!(self.under_way, 0, "a batch does not grow while it is written");
         if self.batch.is_empty() {
             let deadline =
                 (!self.options.timeout.is_zero()).then(|| Instant::now() + self.options.timeout);
@@ -207,6 +214,10 @@ impl QueueThread {
     }
 
     fn settle(&mut self, answer: Result<Written, Error>) {
+        debug_assert!(
+            (1..=self.batch.len()).contains(&self.under_way),
+            "each result belongs to requests that are being written"
+        );
         match answer {
             Ok(written) => {
                 self.report_refused(&written.results);
@@ -241,8 +252,8 @@ impl QueueThread {
             let count = queued.statements.iter().filter(|it| !it.sql.is_empty()).count();
             let refusals = results.by_ref().take(count).filter(|it| is_refusal(it)).count();
             let tell = |waiter: Waiter| waiter.answer(Err(Error::NoSpace(why.to_owned())));
-            if (refusals > 0 || self.options.transaction) && !queued.waiter.take().is_some_and(tell)
-            {
+            let is_dropped = refusals > 0 || self.options.transaction;
+            if is_dropped && !queued.waiter.take().is_some_and(tell) {
                 self.coordinator.board().raise(Alarm::QueueDropped, "", &text);
             }
         }
@@ -255,7 +266,8 @@ impl QueueThread {
     fn finish(&mut self) {
         vars::queue::OBJECTS_TX.add(self.under_way as u64);
         if let Some(last) = self.batch[..self.under_way].last() {
-            self.written.store(last.sequence, Ordering::Release);
+            let before = self.written.swap(last.sequence, Ordering::Release);
+            debug_assert!(before < last.sequence, "requests are written in order, each once");
         }
         for queued in self.batch.drain(..self.under_way) {
             if let Some(waiter) = queued.waiter {
@@ -303,7 +315,9 @@ impl QueueThread {
             self.drop_batch(&error);
         }
         drop(self.inbox);
-        self.entrance.upgrade().inspect(|entrance| entrance.admit());
+        if let Some(entrance) = self.entrance.upgrade() {
+            entrance.admit();
+        }
     }
 }
 

@@ -21,7 +21,9 @@ impl Waiter {
         let client = Arc::new(Mutex::new(Some((done, urgency))));
         let late = Arc::downgrade(&client);
         let timeout = timer.at(deadline, move || {
-            late.upgrade().inspect(|client| _ = answer(client, Err(Error::QueueWaitTimeout)));
+            if let Some(client) = late.upgrade() {
+                answer(&client, Err(Error::QueueWaitTimeout));
+            }
         });
         Waiter { client, timer, timeout }
     }
@@ -34,6 +36,7 @@ impl Waiter {
 }
 
 fn answer(client: &Mutex<Option<(QueueDone, Urgency)>>, result: Result<u64, Error>) -> bool {
-    let client = client.lock().take();
-    client.map(|(done, _)| done(result)).is_some()
+    let Some((done, _urgency)) = client.lock().take() else { return false };
+    done(result);
+    true
 }

@@ -105,12 +105,18 @@ impl Claim {
             Ok((index, stamp)) => {
                 claim.state.lock().lease.resume();
                 let node = claim.coordinator.replica.reading_node().clone();
-                let applied = Box::new(move |applied| match (applied, stamp) {
-                    // It must not hold up all writes while it waits for its replica.
-                    (Ok(()), Some(stamp)) if !node.shared().agrees_with(&stamp) => {
-                        done(Err(Error::Quarantined));
+                let applied = Box::new(move |applied: Result<(), Error>| {
+                    debug_assert!(
+                        applied.is_err() || index <= node.applied(),
+                        "the holder of the lock begins on the newest data"
+                    );
+                    match (applied, stamp) {
+                        // It must not hold up all writes while it waits for its replica.
+                        (Ok(()), Some(stamp)) if !node.shared().agrees_with(&stamp) => {
+                            done(Err(Error::Quarantined));
+                        }
+                        (applied, _) => done(applied),
                     }
-                    (applied, _) => done(applied),
                 });
                 claim.coordinator.replica.when_applied(index, timeout, applied);
             }
@@ -194,7 +200,11 @@ impl Claim {
     /// Does the same later, on any thread.
     pub fn releaser(&self) -> impl FnOnce() + Send + use<> {
         let claim = Arc::downgrade(&self.0);
-        move || claim.upgrade().iter().for_each(|claim| claim.give_back())
+        move || {
+            if let Some(claim) = claim.upgrade() {
+                claim.give_back();
+            }
+        }
     }
 
     /// Enough if the leader has released the write lock, because it got the COMMIT. False: it was
@@ -218,16 +228,21 @@ impl Shared {
     }
 
     fn stop_renewing(&self) -> bool {
-        let renewal = self.state.lock().renewal.take();
-        renewal.map(|renewal| self.coordinator.timer().cancel(renewal)).is_some()
+        let Some(renewal) = self.state.lock().renewal.take() else { return false };
+        self.coordinator.timer().cancel(renewal);
+        true
     }
 
     fn renew_later(self: &Arc<Self>, state: &mut State) {
         let (timer, claim) = (self.coordinator.timer(), Arc::downgrade(self));
         let renewal = timer.at(state.lease.due_at(clock::now()), move || {
-            claim.upgrade().inspect(Shared::renew);
+            if let Some(claim) = claim.upgrade() {
+                claim.renew();
+            }
         });
-        state.renewal.replace(renewal).inspect(|earlier| timer.cancel(*earlier));
+        if let Some(earlier) = state.renewal.replace(renewal) {
+            timer.cancel(earlier);
+        }
     }
 
     fn renew(self: &Arc<Self>) {

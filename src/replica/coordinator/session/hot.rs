@@ -157,7 +157,9 @@ impl HotLocks {
         let (timer, node, read) =
             (coordinator.timer().clone(), Arc::downgrade(&coordinator), statements.clone());
         let key = timer.at(ends_at, move || {
-            node.upgrade().inspect(|node| node.contention.conflicts.suspend(&read, clock::now()));
+            if let Some(node) = node.upgrade() {
+                node.contention.conflicts.suspend(&read, clock::now());
+            }
             releasers.into_iter().for_each(|release| release());
         });
         self.reader_limit = Some(Limit(timer, key));

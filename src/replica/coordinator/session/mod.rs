@@ -145,7 +145,9 @@ impl Session {
             if transaction.activity.is_cancelled() {
                 transaction.leave_overlay();
             }
-            transaction.overlay().into_iter().for_each(|overlay| overlay.keep_alive());
+            if let Some(overlay) = transaction.overlay() {
+                overlay.keep_alive();
+            }
         }
     }
 

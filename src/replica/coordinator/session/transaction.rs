@@ -170,7 +170,9 @@ impl Transaction {
         // One that only reads must never conflict, so it keeps its snapshot.
         let is_movable = self.has_tried_write && self.is_movable();
         if let Ok(overlay) = &mut self.overlay {
-            timeout.into_iter().for_each(|timeout| overlay.wait_for(timeout));
+            if let Some(timeout) = timeout {
+                overlay.wait_for(timeout);
+            }
             if is_movable {
                 overlay.offer_snapshot();
             }
@@ -364,8 +366,10 @@ impl Transaction {
                 }
                 let (recorded, rowids) = rowids_in_order(|| overlay.record(statement));
                 self.can_keep_rowids = rowids.is_some();
-                assigned =
-                    rowids.filter(|it| !it.is_empty()).inspect(|it| write_lock.note_rowids(it));
+                assigned = rowids.filter(|it| !it.is_empty());
+                if let Some(assigned) = &assigned {
+                    write_lock.note_rowids(assigned);
+                }
                 recorded
             })?,
             None => overlay.record(statement)?,
@@ -443,7 +447,10 @@ impl Transaction {
             if cancel::is_cancelled() || cancel::is_late() {
                 return Err(cancelled());
             }
-            if step.is_read && reads_hold || overlay.repeat(step)? && !overlay.is_autocommit {
+            if step.is_read && reads_hold {
+                return Ok(());
+            }
+            if overlay.repeat(step)? && !overlay.is_autocommit {
                 return Ok(());
             }
             if self.has_tried_write {

@@ -128,7 +128,10 @@ impl Applier {
         self.schedule.disk = self.state.space.level();
         let task = self.schedule.next(now, self.writer.applied().id.index)?;
         let is_sync = matches!(task, Task::MakeDurable { done: None, .. });
-        (!(is_sync && self.state.damage.is_halted())).then_some(task)
+        if is_sync && self.state.damage.is_halted() {
+            return None;
+        }
+        Some(task)
     }
 
     fn discard(&mut self) {
@@ -184,6 +187,7 @@ impl Applier {
         {
             items.iter_mut().for_each(|(_, item)| alter_a_value(item));
         }
+        debug_assert_eq!(items.len(), waiters.len(), "each entry has its client's place");
         let count = if items[0].0.index <= self.singly_to { 1 } else { items.len() };
         let (last, item) = &items[count - 1];
         let applied = match self.writer.has_room_for(last.index, item) {
@@ -202,6 +206,7 @@ impl Applier {
                 return self.batch_failed(Batch { items, waiters }, &fatal);
             }
         };
+        debug_assert!(outcomes.len() <= count, "an entry has one outcome");
         match self.writer.take_shortage().zip(waiters.get(outcomes.len())) {
             Some((shortage, waiter)) => self.begin_stall(shortage, waiter.is_some()),
             None => self.note_progress(),
@@ -415,6 +420,7 @@ impl Applier {
     }
 
     fn publish(&mut self, last: LogId) {
+        debug_assert_eq!(last, self.writer.applied().id, "the database holds what is published");
         self.state.show_applied(&self.writer);
         self.effects.push(Effect::Publish(last.index));
     }
@@ -423,7 +429,7 @@ impl Applier {
     /// before it can be dropped.
     fn make_durable(&mut self, trailing: Option<u64>, done: Option<SnapshotDone>) {
         let is_new = !self.schedule.is_durable_to(self.writer.applied().id.index);
-        let durable = is_new.then(|| self.commit_full()).flatten();
+        let durable = if is_new { self.commit_full() } else { None };
         if is_new && durable.is_none() {
             self.schedule.postpone_sync();
         }

@@ -109,7 +109,16 @@ impl Schedule {
     pub fn push(&mut self, input: ApplierInput) {
         assert!(self.behind.is_none(), "inputs keep their order");
         match input {
-            ApplierInput::Committed(entries) => self.entries.extend(entries),
+            ApplierInput::Committed(entries) => {
+                if let (Some(last), Some(next)) = (self.entries.back(), entries.first()) {
+                    debug_assert_eq!(
+                        next.entry.id.index,
+                        last.entry.id.index.next(),
+                        "entries arrive without a gap"
+                    );
+                }
+                self.entries.extend(entries);
+            }
             other => self.behind = Some(other),
         }
     }
@@ -120,6 +129,8 @@ impl Schedule {
 
     /// These entries come next.
     pub fn put_back(&mut self, rest: Batch) {
+        debug_assert!(self.rest.is_none(), "no entry that was put back is lost");
+        debug_assert!(!rest.items.is_empty(), "a batch has an entry");
         self.rest = Some(rest);
     }
 
@@ -188,6 +199,7 @@ impl Schedule {
     }
 
     fn needs_sync(&mut self, now: Instant, applied: Index) -> bool {
+        debug_assert!(self.durable <= applied, "only what is applied is durable");
         let (entries, bytes) = (applied.0 - self.durable.0, self.bytes_since_durable);
         let is_due = now >= self.check_at;
         if is_due {
@@ -235,12 +247,20 @@ impl Schedule {
             let is_last = is_check(&item) || item.may_exchange();
             let Committed { entry, done, since } = self.entries.pop_front().expect("just seen");
             self.bytes_since_durable += entry.payload.len() as u64;
+            debug_assert!(
+                batch.items.last().is_none_or(|(id, _)| id.index.next() == entry.id.index),
+                "a batch has no gap"
+            );
             batch.items.push((entry.id, item));
             batch.waiters.push(done.map(|done| (done, since)));
             if is_last || batch.items.len() == entries_max {
                 break;
             }
         }
+        debug_assert!(
+            batch.items.len() == 1 || !batch.items.iter().any(|(_, item)| item.may_exchange()),
+            "an entry that may replace the database is alone"
+        );
         self.is_untidy = true;
         Task::Apply(batch)
     }

@@ -149,8 +149,8 @@ impl Applier {
                 };
             trimmed.unwrap_or_else(|fatal| self.after_tidy(Err(fatal)));
             let is_left = must_shrink && vacuum_us != self.shrunk_us;
-            self.trim_at =
-                (is_left || self.is_stalled() || room.has_long_wal()).then(|| now + TRIM_INTERVAL);
+            let must_look_again = is_left || self.is_stalled() || room.has_long_wal();
+            self.trim_at = must_look_again.then(|| now + TRIM_INTERVAL);
         }
         self.trim_at.filter(|at| *at > now)
     }

@@ -58,6 +58,10 @@ enum Window {
 impl Commits {
     /// The payload has become this entry.
     pub(super) fn note_proposal(&mut self, id: LogId, payload: &[u8]) {
+        debug_assert!(
+            (id.term, id.index) > (self.last_write.term, self.last_write.index),
+            "a proposal follows the last write"
+        );
         if codec::is_reservation(payload) {
             self.last_reservation = id;
         } else if codec::is_write(payload) {
@@ -127,6 +131,11 @@ impl Commits {
         let Window::Validating { base, mut group } = std::mem::take(&mut self.window) else {
             unreachable!("verdicts come only when asked for");
         };
+        // `refuse_all` empties the group while the validator works on it.
+        debug_assert!(
+            group.is_empty() || verdicts.len() <= group.len(),
+            "each verdict has its transaction"
+        );
         self.wait_again(group.drain(verdicts.len().min(group.len())..));
         let mut row_hashes = row_hashes.into_iter();
         let verdicts = verdicts.into_iter().map(|verdict| {
@@ -189,14 +198,14 @@ impl Consensus {
         let is_restricted = candidate.request.as_ref().is_some_and(|id| id.sender.grants.is_some());
         let holds = current.contains(&candidate.commit.base) && !is_restricted
             || mutant!("commit_without_validation");
-        let waiting = match !self.commits.is_window_open() && holds {
-            true => {
-                let entry = candidate.commit.without_reads(None);
-                self.propose_commit(candidate, entry).err().flatten()
-            }
-            false => Some(candidate),
-        };
-        self.commits.waiting.extend(waiting);
+        if self.commits.is_window_open() || !holds {
+            self.commits.waiting.push_back(candidate);
+            return Ok(());
+        }
+        let entry = candidate.commit.without_reads(None);
+        if let Err(Some(candidate)) = self.propose_commit(candidate, entry) {
+            self.commits.waiting.push_back(candidate);
+        }
         Ok(())
     }
 
@@ -229,6 +238,10 @@ impl Consensus {
             match self.propose_commit(candidate, entry) {
                 Ok(index) => {
                     base = self.last_write();
+                    debug_assert!(
+                        follows < Some(index),
+                        "winners are logged in the order of validation"
+                    );
                     follows = if verdict.is_ok() { Some(index) } else { follows };
                 }
                 Err(Some(candidate)) => {
@@ -254,6 +267,10 @@ impl Consensus {
         }
         let base = self.last_write();
         let needed = self.base_needed(self.commits.depend_on_reservations());
+        debug_assert!(
+            needed <= self.replica.last().index,
+            "validation waits only for logged writes"
+        );
         let commits = &mut self.commits;
         commits.window = Window::Draining;
         if self.state.applier.applied.get() < needed {

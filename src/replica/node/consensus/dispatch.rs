@@ -13,11 +13,18 @@ const TAIL_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Consensus {
     pub(super) fn append(&mut self, append: Append) {
+        debug_assert!(append.seq > self.append_last, "appends reach the log in order");
+        debug_assert!(
+            append.truncate_after.is_none_or(|after| after >= self.early_to),
+            "an entry that was applied early is never replaced"
+        );
         self.skips.appended(&append);
         self.append_last = append.seq;
         let early = self.early_entries(&append);
         self.effects.push(Effect::Log(WalInput::Append(append)));
-        early.into_iter().for_each(|entries| self.send_applier(entries));
+        if let Some(entries) = early {
+            self.send_applier(entries);
+        }
     }
 
     /// The entries of this append for the applier, if it may have them before they are durable
@@ -37,6 +44,7 @@ impl Consensus {
             return None;
         }
         self.effects.push(Effect::CloseGate { append: append.seq });
+        debug_assert!(first.index > self.early_to, "the applier gets each entry once");
         self.early_to = append.last.index;
         let since = self.now.at;
         let entries = append.entries.iter().map(|entry| Committed {
@@ -64,6 +72,10 @@ impl Consensus {
     /// `in_log` comes first, and must be read back from the log.
     pub(super) fn hand_over(&mut self, in_log: Option<LogRange>, committed: Vec<Entry>) {
         if let Some(range) = in_log {
+            debug_assert!(
+                range.last <= self.replica.commit(),
+                "only committed entries are replayed"
+            );
             self.pending.pass(range.last, &mut self.effects);
             let first = range.first.max(self.early_to.next());
             if first <= range.last {
@@ -73,6 +85,10 @@ impl Consensus {
         if committed.is_empty() {
             return;
         }
+        debug_assert!(
+            committed.last().is_some_and(|it| it.id.index <= self.replica.commit()),
+            "only committed entries are applied"
+        );
         self.peers.backlog.add(&committed);
         let since = self.now.at;
         let with_waiters = committed.into_iter().map(|entry| {

@@ -172,6 +172,7 @@ impl Consensus {
         inputs: impl Iterator<Item = RaftInput>,
         links: &dyn Links,
     ) -> Wait {
+        let (term, commit) = (self.replica.term(), self.replica.commit());
         self.now = now;
         self.follow_repair();
         // Inputs come before timeouts: after a pause of this node, the answers that keep it the
@@ -191,6 +192,8 @@ impl Consensus {
         self.grant_write_lock();
         self.pending.expire(now.at, &mut self.effects);
         self.poll_contacts(links);
+        debug_assert!(self.replica.term() >= term, "the term never goes back");
+        debug_assert!(self.replica.commit() >= commit, "what is committed stays committed");
         let wait = self.wait();
         self.expect_round(wait.until);
         wait
@@ -234,6 +237,10 @@ impl Consensus {
         self.end_transfer(Err(AdminError::Unknown));
         self.reads.refuse_all(&stopped, &mut self.effects);
         self.replay.refuse(&stopped, &mut self.effects);
+        debug_assert!(
+            self.proposals.is_empty() && self.proposals.needs_lock_at().is_none(),
+            "no proposal waits after the stop"
+        );
     }
 
     fn wait(&mut self) -> Wait {
@@ -294,6 +301,8 @@ impl Consensus {
                 self.send_applier(ApplierInput::Snapshot { trailing, done })
             }
             RaftInput::Durable { seq, last, log_bytes } => {
+                debug_assert!(seq >= self.durable_last, "syncs are reported in order");
+                debug_assert!(seq <= self.append_last, "only what was appended becomes durable");
                 self.state.alarms.clear(Alarm::DiskStalled, "");
                 self.log.bytes = log_bytes;
                 self.durable_last = seq;

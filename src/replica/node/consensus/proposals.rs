@@ -135,6 +135,11 @@ impl Proposals {
 
     /// When one of the writes that wait for the write lock cannot wait any longer.
     pub(super) fn needs_lock_at(&self) -> Option<Instant> {
+        debug_assert_eq!(
+            self.behind_lock.until.is_none(),
+            self.behind_lock.writes.is_empty(),
+            "no write waits for the lock without a deadline"
+        );
         self.behind_lock.until
     }
 
@@ -206,6 +211,10 @@ impl Consensus {
         self.finish_validation();
         self.propose_in_order();
         self.begin_validation();
+        debug_assert!(
+            self.commits.is_window_open() || self.proposals.behind_window.is_empty(),
+            "writes wait only for a validation that is under way"
+        );
     }
 
     /// Leaves the proposals that wait for the next batch, and stops when too much is uncommitted.
@@ -274,7 +283,8 @@ impl Consensus {
         let why = self.state.space.refusal()?;
         let action = Command::decode(payload).ok()?.action;
         let deletes_grow = self.state.space.deletes_grow.load(Ordering::Relaxed);
-        (may_grow(&action) || deletes_grow && Tag::of(&action).has_sql()).then_some(why)
+        let needs_space = may_grow(&action) || (deletes_grow && Tag::of(&action).has_sql());
+        needs_space.then_some(why)
     }
 
     /// Returns the index of the entry. The entries of one round are one batch.
@@ -286,6 +296,10 @@ impl Consensus {
         }
         match self.replica.propose(payload.as_slice().into()) {
             Ok(id) => {
+                debug_assert!(
+                    !self.commits.holds_back(&payload),
+                    "no write overtakes a validation"
+                );
                 metrics::WRITE_WAIT.took(now.saturating_duration_since(since));
                 self.pending.push(id, done, now, &mut self.effects);
                 if label != 0 {

@@ -64,6 +64,7 @@ impl Replay {
         );
         let last = last.expect("there is a first").id.index;
         assert!(last <= range.last, "the log answers no more than was asked");
+        debug_assert_eq!(entries.len() as u64, last.0 - range.first.0 + 1, "a piece has no gap");
         let bytes = entries.iter().map(|e| e.payload.len() as u64).sum();
         assert!(
             bytes <= READ_BYTES_MAX || entries.len() == 1,
@@ -87,6 +88,10 @@ impl Replay {
         while let Some((_, bytes)) = self.unapplied.pop_front_if(|(last, _)| *last <= applied) {
             self.unapplied_bytes -= bytes;
         }
+        debug_assert!(
+            !self.unapplied.is_empty() || self.unapplied_bytes == 0,
+            "only unapplied pieces count against the limit"
+        );
         loop {
             match self.queue.front() {
                 None => return,

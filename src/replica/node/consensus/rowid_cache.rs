@@ -74,6 +74,10 @@ impl Cache {
         for (wanted, first) in wanted.iter().zip(&firsts) {
             let table = self.tables.get_mut(&wanted.table).expect("just found");
             table.spare.start = first + i64::from(wanted.count);
+            debug_assert!(
+                table.spare.start <= table.spare.end,
+                "only reserved rowids are given out"
+            );
             table.reservations = table.reservations.saturating_add(1);
         }
         Some(firsts)
@@ -130,8 +134,11 @@ impl Consensus {
     ) -> Option<(Vec<u8>, ApplyDone)> {
         let is_served =
             codec::is_reservation(&payload) && self.state.upgrade.level() >= FeatureLevel::FIFTH;
-        let Some(Ok(Command { action: Action::Reserve(Reservation { wanted }), .. })) =
-            is_served.then(|| Command::decode(&payload))
+        if !is_served {
+            return Some((payload, done));
+        }
+        let Ok(Command { action: Action::Reserve(Reservation { wanted }), .. }) =
+            Command::decode(&payload)
         else {
             return Some((payload, done));
         };
@@ -156,7 +163,9 @@ impl Consensus {
         drop(cache);
         // Without its request id: a repetition must not get the stored rowids, which go to others.
         let mut enlarged = Command::encode_unstamped(&Action::Reserve(asked.clone()), None);
-        codec::wait_max(&payload).inspect(|wait_max| codec::limit_wait(&mut enlarged, *wait_max));
+        if let Some(wait_max) = codec::wait_max(&payload) {
+            codec::limit_wait(&mut enlarged, wait_max);
+        }
         codec::set_label(&mut enlarged, codec::label(&payload));
         let filled: ApplyDone = Box::new(move |mut applied| {
             let mut cache = shared.lock();

@@ -124,7 +124,8 @@ impl Consensus {
                 continue;
             }
             log::info!(target: "store", "sending a snapshot of the database to node {peer} at {address}");
-            self.snapshots.transfers.insert(peer.clone(), None);
+            let running = self.snapshots.transfers.insert(peer.clone(), None);
+            debug_assert!(running.is_none(), "a peer gets one snapshot at a time");
             self.snapshots.extra_transfer_from = now + EXTRA_TRANSFER_INTERVAL;
             self.effects.push(Effect::SendSnapshot { peer, address });
         }
@@ -212,6 +213,10 @@ impl Consensus {
 
     /// The applier has taken the snapshot over.
     pub(super) fn snapshot_installed(&mut self, meta: SnapshotMeta) {
+        debug_assert!(
+            meta.last.index <= self.state.applier.applied.get(),
+            "the log is reset only after the database holds the snapshot"
+        );
         // Set it before the log is reset. Otherwise the entries that are only in the snapshot would
         // seem to be lost.
         self.log.database_durable = meta.last;

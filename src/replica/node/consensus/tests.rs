@@ -59,9 +59,15 @@ impl Bench {
         let mut consensus = Consensus::new(replica, state, EntryClock::new(0, 0), log, false);
         consensus.enable_validation();
         consensus.start(Now { at: now, boot: now, wall_us: 0 });
-        let (unapplied, logged, groups) = Default::default();
-        let mut bench =
-            Bench { consensus, now, unsynced: None, unapplied, logged, groups, wakes_at: now };
+        let mut bench = Bench {
+            consensus,
+            now,
+            unsynced: None,
+            unapplied: Vec::new(),
+            logged: Vec::new(),
+            groups: Vec::new(),
+            wakes_at: now,
+        };
         bench.round([]);
         while bench.unsynced.is_some() {
             bench.sync();

@@ -100,6 +100,10 @@ impl Consensus {
     pub(super) fn request_write_lock(&mut self, id: u64, done: ReadDone) {
         // It asks again if the answer was lost.
         self.release_write_lock(id);
+        debug_assert!(
+            !self.write_lock.is_of(id) && self.write_lock.queue.iter().all(|it| it.id != id),
+            "a transaction holds or awaits the lock once"
+        );
         if self.write_lock.queue.len() >= QUEUE_MAX {
             return self.let_go_on(done);
         }
@@ -171,6 +175,13 @@ impl Consensus {
     /// Tells the transaction that holds the lock when it can begin, and shows how long writes can
     /// wait for it. Call it after proposing.
     pub(super) fn grant_write_lock(&mut self) {
+        if !self.write_lock.is_taken() {
+            debug_assert!(self.write_lock.queue.is_empty(), "no transaction waits for a free lock");
+            debug_assert!(
+                self.proposals.needs_lock_at().is_none(),
+                "no write waits for a free lock"
+            );
+        }
         let until = self.holder_gives_way_at();
         if std::mem::replace(&mut self.write_lock.shown_until, until) != until {
             *self.state.write_lock.writes_wait_until.lock() = until;
@@ -185,6 +196,7 @@ impl Consensus {
         let commit = self.replica.commit();
         let is_committed = |last| last <= commit || mutant!("lock_before_earlier_writes");
         if let Some(done) = grant.done.take_if(|_| grant.after.is_some_and(is_committed)) {
+            debug_assert!(grant.lease_ends.is_none(), "the lease begins with the grant");
             grant.lease_ends = Some(self.now.at + LEASE);
             self.effects.answer(done, Ok(commit));
         }

@@ -113,7 +113,7 @@ impl Damage {
 
     /// What is damaged.
     pub fn finding(&self) -> Option<String> {
-        self.is_proven().then(|| self.found.lock().text())?
+        if self.is_proven() { self.found.lock().text() } else { None }
     }
 
     /// Something could not be read. The scrub and the integrity check find out why.
@@ -131,7 +131,9 @@ impl Damage {
 
     /// The members have changed, or there is damage.
     pub(super) fn wake_repair(&self) {
-        self.repair_thread.get().inspect(|thread| thread.unpark());
+        if let Some(thread) = self.repair_thread.get() {
+            thread.unpark();
+        }
     }
 
     pub(super) fn halt(&self, error: String) {

@@ -35,6 +35,7 @@ fn push(marks: &mut VecDeque<Mark>, mark: Mark, count_max: usize) {
         marks.pop_front();
     }
     marks.push_back(mark);
+    debug_assert!(marks.len() <= count_max, "the kept digests are bounded");
 }
 
 fn newest_upto(marks: &VecDeque<Mark>, index: Index) -> Option<Mark> {

@@ -112,7 +112,8 @@ pub(in crate::node) fn is_known_to_differ(
     let Some(newest) = marks.last() else { return Some(false) };
     let agrees = state.digests.at(newest.index).and_then(|it| it.agrees_with(newest.digest));
     // A halted applier may be so far back that the other has only an earlier landmark left.
-    (newest.index == own.index || state.damage.is_halted()).then_some(agrees == Some(false))
+    let is_comparable = newest.index == own.index || state.damage.is_halted();
+    is_comparable.then_some(agrees == Some(false))
 }
 
 /// What the leader has learned in its term.

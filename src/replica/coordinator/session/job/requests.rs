@@ -7,7 +7,6 @@ use crate::command::{
     StatementResult, Step, StepResult,
 };
 use crate::coordinator::machine::write::lock_wait_max;
-use crate::coordinator::session::claim::Claim;
 use crate::coordinator::session::progress::Mailbox;
 use crate::coordinator::{Consistency, Error, ReadPermit, RequestOptions, ServeReads, Written};
 use crate::sys::clock;
@@ -163,7 +162,11 @@ impl Job {
             (Need::WriteLock, answer) => {
                 match answer {
                     Ok(_) => self.transaction().is_fresh = true,
-                    Err(_) => self.transaction().write_lock.iter().for_each(Claim::give_back),
+                    Err(_) => {
+                        if let Some(write_lock) = &self.transaction().write_lock {
+                            write_lock.give_back();
+                        }
+                    }
                 }
                 self.end_wait(None);
             }
