@@ -84,7 +84,10 @@ pub fn owns(node: &NodeHandle, mark: Mark) -> Option<bool> {
     let own = read_mark(node, mark.id.index)?;
     let is_foreign = own.contradicts(mark)
         || term_start(node).is_some_and(|start| Mark::unhashed(start).contradicts(mark));
-    (is_foreign || own.id == mark.id).then_some(!is_foreign)
+    if is_foreign {
+        return Some(false);
+    }
+    (own.id == mark.id).then_some(true)
 }
 
 /// Whether a backup was made since this node was elected. Then no other node of its history can

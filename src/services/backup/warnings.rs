@@ -147,7 +147,8 @@ fn retention(keys: &Object) -> Option<String> {
         ));
     }
     // The log reaches every moment since the last base backup, so some hours make sense.
-    (kept < interval && !(is_continuous && kept >= HOUR)).then(|| {
+    let is_enough = kept >= interval || (is_continuous && kept >= HOUR);
+    (!is_enough).then(|| {
         format!(
             "\"keep\" ({shown}) is shorter than {key:?} ({every}): each backup deletes the one before it"
         )
@@ -158,9 +159,10 @@ fn retention(keys: &Object) -> Option<String> {
 fn untested(keys: &Object) -> Option<String> {
     let encryption = Keys::from_settings(keys).ok()?;
     let is_default = is_set(keys, "continuous") && !keys.contains_key("verify");
-    (is_default && encryption.encrypts() && !encryption.has_identities()).then(|| {
-"there are no restore tests, because \"encrypt\" has no \"identity_file\". If that is meant, set \"verify\": false".to_owned()
-})
+    let lacks_key = encryption.encrypts() && !encryption.has_identities();
+    let text = "there are no restore tests, because \"encrypt\" has no \"identity_file\". If that \
+                is meant, set \"verify\": false";
+    (is_default && lacks_key).then(|| text.to_owned())
 }
 
 fn in_data_directory(keys: &Object, data_dir: &Path) -> Option<String> {

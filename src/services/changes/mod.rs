@@ -164,6 +164,11 @@ impl Follower {
     pub fn next(&mut self, wake: Wake) -> Next {
         let next = self.hub.next(self.number, &mut self.cursor, wake);
         if let Next::Changes(changes) = &next {
+            debug_assert!(
+                changes.first().is_some_and(|first| first.place > self.cursor),
+                "a follower gets no change twice"
+            );
+            debug_assert!(changes.is_sorted_by_key(|it| it.place), "changes come in order");
             self.cursor = changes.last().map_or(self.cursor, |last| last.place);
         }
         next
@@ -187,7 +192,8 @@ impl Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        self.hub.live.fetch_sub(1, Ordering::Relaxed);
+        let live = self.hub.live.fetch_sub(1, Ordering::Relaxed);
+        debug_assert!(live > 0, "every follower was counted");
         let mut recent = self.hub.recent.lock();
         let wakes = (recent.followers.remove(&self.number), recent.watchers.remove(&self.number));
         drop(recent);

@@ -73,6 +73,10 @@ impl Recent {
         let mut range = (start, before);
         let is_new = !found.is_empty();
         for change in found {
+            debug_assert!(
+                self.changes.back().is_none_or(|(last, _)| last.place <= change.place),
+                "the changes stay sorted for the binary search"
+            );
             let bytes = bytes_of(&change);
             range.1 = change.place;
             self.bytes += bytes;
@@ -84,6 +88,7 @@ impl Recent {
             self.bytes -= bytes;
             range.0 = oldest.place;
         }
+        debug_assert!(!self.changes.is_empty() || self.bytes == 0, "only kept changes count");
         self.range = Some(range);
         if is_new { self.take_followers() } else { Vec::new() }
     }

@@ -18,7 +18,9 @@ pub fn is_visible(change: &Change, grants: &Grants) -> bool {
 /// The name in a CREATE TABLE. The rest of that text may hold rows, which the schema does not show.
 fn created_table(sql: &str) -> Option<Token<'_>> {
     let mut tokens = tokens::statement_tokens(sql);
-    (tokens.next()?.is("create") && tokens.next()?.is("table")).then_some(())?;
+    if !tokens.next()?.is("create") || !tokens.next()?.is("table") {
+        return None;
+    }
     let is_end = |token: &Token<'_>| token.is("as") || *token == Token::Symbol('(');
     tokens.take_while(|token| !is_end(token)).last()
 }

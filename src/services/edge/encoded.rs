@@ -45,7 +45,7 @@ impl Encoded {
     pub fn new(node: &NodeHandle, name: &SegmentName, bytes: Vec<u8>) -> Arc<Encoded> {
         let (len, last) = (bytes.len(), Mark { id: name.last, hash: Some(name.hash) });
         let is_full = BYTES_IN_MEMORY.load(Ordering::Relaxed) + len > 2 * kept_bytes_max();
-        let file = (is_full && len >= SPILLED_BYTES_MIN).then(|| spill(node, &bytes)).flatten();
+        let file = if is_full && len >= SPILLED_BYTES_MIN { spill(node, &bytes) } else { None };
         let bytes: Box<[u8]> = if file.is_some() { Box::default() } else { bytes.into() };
         BYTES_IN_MEMORY.fetch_add(bytes.len(), Ordering::Relaxed);
         Arc::new(Encoded { before: name.before.index, last, len, bytes, file })
@@ -73,6 +73,7 @@ impl Encoded {
 
 impl Drop for Encoded {
     fn drop(&mut self) {
-        BYTES_IN_MEMORY.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+        let counted = BYTES_IN_MEMORY.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+        debug_assert!(counted >= self.bytes.len(), "the count never goes below zero");
     }
 }

@@ -123,6 +123,14 @@ impl Frames for LogStream {
                 }
             }
         };
+        debug_assert!(
+            segment.before <= self.at.id.index && self.at.id.index < segment.last.id.index,
+            "a follower gets the next entries, without a gap"
+        );
+        debug_assert!(
+            !source.has_log || segment.last.id.index <= node.applied(),
+            "only committed entries leave the node"
+        );
         self.at = segment.last;
         frame::put_head(out, frame::SEGMENT, segment.len);
         self.send(out, segment, 0)

@@ -36,11 +36,12 @@ impl Progress {
         let state = self.0.lock();
         let age = state.node.as_ref().and_then(|it| it.shared().leader_silence()).unwrap_or(uptime);
         let is_copying = state.is_connected && state.pages.is_some();
-        (age >= span && state.alarm.is_none() && !is_copying).then(|| {
-            let why = state.error.as_deref().filter(|_| !state.is_connected);
-            let why = why.unwrap_or("it is behind its source, or that hears no leader");
-            format!("this replica has not been up to date for {} s: {why}", age.as_secs())
-        })
+        if age < span || state.alarm.is_some() || is_copying {
+            return None;
+        }
+        let why = state.error.as_deref().filter(|_| !state.is_connected);
+        let why = why.unwrap_or("it is behind its source, or that hears no leader");
+        Some(format!("this replica has not been up to date for {} s: {why}", age.as_secs()))
     }
 }
 

@@ -95,6 +95,10 @@ impl Recent {
             while state.bytes > bytes_max && state.segments.len() > count_min {
                 state.bytes -= state.segments.pop_front().map_or(0, |it| it.len);
             }
+            debug_assert!(
+                !state.segments.is_empty() || state.bytes == 0,
+                "only kept segments count"
+            );
         });
     }
 
@@ -164,6 +168,7 @@ impl Source {
             let Some(segment) = Encoded::cut(node, end, upto) else {
                 return self.recent.begin_at(None);
             };
+            debug_assert_eq!(segment.before, end.id.index, "each segment continues the one before");
             end = segment.last;
             self.recent.push(segment);
         }

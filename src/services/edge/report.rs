@@ -184,7 +184,10 @@ impl Report {
             decoder.take(FOLLOWERS_BYTES_MAX as u64).read_to_end(&mut json).ok()?;
             // Each `{` may become an `Edge`, which takes far more memory.
             let objects = json.iter().filter(|byte| **byte == b'{').count();
-            (objects <= 16 * FOLLOWERS_MAX).then(|| serde_json::from_slice(&json).ok())?
+            if objects > 16 * FOLLOWERS_MAX {
+                return None;
+            }
+            serde_json::from_slice(&json).ok()
         };
         if !body.is_empty() {
             self.edge.followers = read().unwrap_or_default();

@@ -145,7 +145,9 @@ impl Rivals {
     pub fn hear_own(&self, index: Index, moment: Instant) {
         let mut state = self.state.lock();
         state.heard = state.heard.max(Some(moment));
-        state.own.iter_mut().for_each(|own| own.index = own.index.max(index));
+        if let Some(own) = &mut state.own {
+            own.index = own.index.max(index);
+        }
     }
 
     /// Judges what the source at `url` has answered to a request that was sent at `asked`.

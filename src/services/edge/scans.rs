@@ -51,6 +51,10 @@ impl Scans {
     pub fn enter(self: &Arc<Self>, body_bytes: u64, start: Start) {
         let (mut state, bytes) = (self.state.lock(), body_bytes.saturating_add(REQUEST_BYTES));
         let is_first = !std::mem::replace(&mut state.is_running, true);
+        debug_assert!(
+            !is_first || state.waiting.is_empty(),
+            "followers wait only while a pass runs"
+        );
         if !is_first && state.bytes.saturating_add(bytes) <= self.bytes_max {
             state.bytes += bytes;
             return state.waiting.push_back(Waiting { start, bytes, since: clock::now() });
@@ -61,9 +65,12 @@ impl Scans {
 
     fn next(&self) -> Option<Waiting> {
         let mut state = self.state.lock();
+        debug_assert!(state.is_running, "only the one running pass starts the next");
         let next = state.waiting.pop_front();
         state.is_running = next.is_some();
-        next.inspect(|next| state.bytes -= next.bytes)
+        state.bytes -= next.as_ref().map_or(0, |next| next.bytes);
+        debug_assert!(!state.waiting.is_empty() || state.bytes == 0, "only waiting requests count");
+        next
     }
 }
 

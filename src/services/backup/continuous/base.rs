@@ -245,11 +245,17 @@ impl Sending {
     pub fn sent(&mut self, part: &[u8]) {
         free(&self.file, self.sent, part.len() as u64);
         self.sent += part.len() as u64;
+        debug_assert!(self.sent <= self.bytes, "each part is sent once");
         self.description.parts.push((part.len() as u64, hash_of(part)));
     }
 
     /// All parts are at the destination. This makes the base known.
     pub fn description(&self) -> Vec<u8> {
+        debug_assert_eq!(
+            self.description.bytes(),
+            self.bytes,
+            "a base exists only with all its parts"
+        );
         self.description.encode()
     }
 }

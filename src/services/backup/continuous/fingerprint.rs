@@ -68,7 +68,10 @@ impl fmt::Display for Fingerprint {
 
 impl FingerprintDigest {
     pub fn parse(text: &str) -> Option<FingerprintDigest> {
-        (text.len() == 8).then(|| u32::from_str_radix(text, 16).ok().map(FingerprintDigest))?
+        if text.len() != 8 {
+            return None;
+        }
+        u32::from_str_radix(text, 16).ok().map(FingerprintDigest)
     }
 }
 

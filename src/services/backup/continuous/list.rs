@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 pub fn list(options: &RestoreOptions, output: &Output) -> Result<(), BackupError> {
     let inventory = find_with(options, output)?;
     output.parts(&inventory.parts(), None);
-    inventory.periodic.iter().for_each(|periodic| output.periodic(periodic, None));
+    if let Some(periodic) = &inventory.periodic {
+        output.periodic(periodic, None);
+    }
     inventory.fork_lists().for_each(|forked| output.note(forked));
     let clusters = inventory.catalog.clusters.len();
     // Without a choice, the newest is the last line of the table.

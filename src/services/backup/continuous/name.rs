@@ -180,11 +180,17 @@ fn fields<const N: usize>(text: &str) -> Option<[&str; N]> {
 
 fn number(text: &str) -> Option<u64> {
     // `parse` would accept a plus sign.
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 pub fn parse_cluster(text: &str) -> Option<ClusterId> {
-    (text.len() == 32).then(|| u128::from_str_radix(text, 16).ok().map(ClusterId))?
+    if text.len() != 32 {
+        return None;
+    }
+    u128::from_str_radix(text, 16).ok().map(ClusterId)
 }
 
 #[cfg(test)]

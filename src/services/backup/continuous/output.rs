@@ -77,7 +77,11 @@ impl Output {
     fn set(&self, key: &str, value: impl FnOnce() -> Value, text: impl FnOnce() -> Option<String>) {
         match &self.0 {
             Some(report) => report.borrow_mut()[key] = value(),
-            None => text().into_iter().for_each(say),
+            None => {
+                if let Some(text) = text() {
+                    say(text);
+                }
+            }
         }
     }
 }

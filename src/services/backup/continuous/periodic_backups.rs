@@ -85,7 +85,9 @@ impl PeriodicBackups {
             None => journals::merge_object(&*self.storage, name, dir, &self.keys),
         };
         let Some(merged) = merged.context(name)? else { return Ok(None) };
-        merged.warning.as_deref().into_iter().for_each(warn);
+        if let Some(warning) = &merged.warning {
+            warn(warning);
+        }
         Ok(Some(merged))
     }
 

@@ -10,6 +10,7 @@ use crate::backup::error::{BackupError, Context};
 use crate::backup::periodic::settings::read_keys;
 use crate::backup::storage::Location;
 use crate::backup::warnings;
+use crate::backup::work_dir::{self, WorkDir};
 use crate::config::ExtensionsConfig;
 use crate::config::command_line::say;
 use crate::db::extensions;
@@ -51,7 +52,9 @@ pub(super) fn find_with(
     };
     let mut inventory = Inventory::find(&location, &keys, &Cancel::default())?;
     inventory.read_restore_tests()?;
-    inventory.warning().into_iter().for_each(|warning| output.note(warning));
+    if let Some(warning) = inventory.warning() {
+        output.note(warning);
+    }
     Ok(inventory)
 }
 
@@ -73,6 +76,15 @@ pub fn restore(options: &RestoreOptions, path: &Path) -> Result<(), BackupError>
     say(format_args!("Restored: {what}"));
     say(format_args!("Next: ferrolite serve {}", path.display()));
     difference.map(BackupError::Failed).map_or(Ok(()), Err)
+}
+
+/// A directory in `TMPDIR`, for a command that restores a database only to read it.
+pub(super) fn temporary_work_dir() -> Result<WorkDir, BackupError> {
+    let temporary = std::env::temp_dir();
+    // A file of somebody else may be in the way of this, but not of the work.
+    let _ = work_dir::clear(&temporary);
+    let work = WorkDir::create(&temporary).context(temporary.display());
+    work.advise(": name a writable directory in TMPDIR")
 }
 
 /// The log may have used several versions of a library, all under the same name. So each path is

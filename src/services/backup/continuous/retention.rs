@@ -96,6 +96,10 @@ impl Old {
         let is_there = |name: &String| found.iter().any(|found| found.name == *name);
         self.names.extend(descriptions.filter(is_there));
         bases.drain(..kept);
+        debug_assert!(
+            bases.first().is_some_and(|it| !old.contains(it)),
+            "a base backup always stays"
+        );
         Ok(())
     }
 }

@@ -86,6 +86,11 @@ impl Builder {
     }
 
     pub fn add(&mut self, entry: &Entry) -> io::Result<()> {
+        // The format stores no index: a reader counts the entries.
+        debug_assert!(
+            self.last.is_none_or(|(last, _)| last.index.next() == entry.id.index),
+            "a segment has no gap"
+        );
         let length = u32::try_from(entry.payload.len()).expect("the log has no larger entry");
         self.encoder.write_all(&entry.id.term.0.to_le_bytes())?;
         self.encoder.write_all(&[kind_byte(entry.kind)])?;
@@ -99,6 +104,12 @@ impl Builder {
 
     /// The bytes of the object. `head` must describe the entries.
     pub fn finish(self, head: &Head) -> io::Result<Vec<u8>> {
+        debug_assert_eq!(
+            self.last,
+            Some((head.name.last, head.name.hash)),
+            "the name has the last entry"
+        );
+        debug_assert_eq!(self.time_us, head.name.to_us, "the name has the time of the entries");
         let ids = |ids: &[LogId]| ids.iter().map(|id| json!([id.index.0, id.term.0])).collect();
         let cancelled =
             |it: &Decision| json!([it.statement.entry.0, it.statement.number, it.ending as u8]);

@@ -6,10 +6,9 @@ use super::log_listing::{Archived, Logged};
 use super::progress::Meter;
 use super::recovery::recover;
 use super::replay::Replay;
-use super::restore::{RestoreOptions, load_extensions};
+use super::restore::{RestoreOptions, load_extensions, temporary_work_dir};
 use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
-use crate::backup::work_dir::{self, WorkDir};
 use crate::db::AssignedRowids;
 use crate::db::sqlite::keep_temporary_files_in;
 use crate::db::undo::{self, Options, State};
@@ -54,11 +53,7 @@ pub fn undo(
     };
     archived.read(entries, i64::MIN, report, &mut visit)?;
 
-    let temporary = std::env::temp_dir();
-    // A file of somebody else may be in the way of this, but not of the work.
-    let _ = work_dir::clear(&temporary);
-    let work = WorkDir::create(&temporary).context(temporary.display());
-    let work = work.advise(": name a writable directory in TMPDIR")?;
+    let work = temporary_work_dir()?;
     keep_temporary_files_in(&work.path);
     load_extensions(source, &work.path)?;
     let mut states = States { archived: &archived, dir: &work.path, replay: None };

@@ -8,22 +8,16 @@ use super::output::Output;
 use super::periodic_backups::{PeriodicBackups, Verdict};
 use super::progress::Meter;
 use super::recovery;
-use super::restore::{RestoreOptions, find_with, load_extensions};
+use super::restore::{RestoreOptions, find_with, load_extensions, temporary_work_dir};
 use super::segment;
 use super::table::Damage;
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::error::BackupError::{self, Failed};
-use crate::backup::error::Context;
-use crate::backup::work_dir::{self, WorkDir};
 use crate::text::size::friendly;
 
 /// Checks every object, and then restores the newest state into a temporary directory.
 pub fn verify(options: &RestoreOptions, output: &Output) -> Result<(), BackupError> {
-    let temporary = std::env::temp_dir();
-    // A file of somebody else may be in the way of this, but not of the check.
-    let _ = work_dir::clear(&temporary);
-    let work = WorkDir::create(&temporary).context(temporary.display());
-    let work = work.advise(": name a writable directory in TMPDIR")?;
+    let work = temporary_work_dir()?;
     load_extensions(options, &work.path)?;
     let inventory = find_with(options, output)?;
     let (summary, choice) =

@@ -90,7 +90,9 @@ pub fn find(all: &[PeriodicBackup], cluster: &str) -> Vec<Fork> {
         let fits = lines.iter().map(fits).collect();
         for line in history::joined_by(&mut lines, fits) {
             line.backups.push((backup, identity));
-            entry.into_iter().for_each(|entry| line.trail.add(entry));
+            if let Some(entry) = entry {
+                line.trail.add(entry);
+            }
             line.identities.insert(identity);
             line.excluded.extend(&excluded);
         }

@@ -273,8 +273,10 @@ fn read_metadata(path: &Path, bytes: u64) -> Option<Metadata> {
         let mut all = std::iter::once(&described).chain(earlier.into_iter().flatten());
         all.find(|object| described_name(object) == name).cloned()
     })?;
-    let is_same = found["bytes"].as_u64() == Some(bytes);
-    is_same.then(|| serde_json::from_value(found["metadata"].take()).ok())?
+    if found["bytes"].as_u64() != Some(bytes) {
+        return None;
+    }
+    serde_json::from_value(found["metadata"].take()).ok()
 }
 
 fn described_name(object: &Value) -> Option<&str> {

@@ -311,6 +311,8 @@ impl Transmitter {
                 bytes <= feed.bytes_max
             });
             let count = fitting.count().max(1);
+            debug_assert!(feed.groups[count - 1].index <= complete, "an entry is never split");
+            debug_assert!(feed.groups[0].index >= feed.done, "delivery never goes back");
             let gap = feed.dropped.map(|index| Group::gap(index, now_us()));
             let batch: Vec<&Group> = gap.iter().chain(feed.groups.range(..count)).collect();
             let is_delivered = match self.send(&batch, count > 1) {

@@ -76,7 +76,9 @@ impl Follower {
         coordinator.services.show(Arc::clone(&progress) as _, Alarm::EdgeStopped);
         hub.serve_edge_replica();
         let rivals = Arc::new(Rivals::new(is_metered));
-        marker.own().into_iter().for_each(|own| rivals.set_own(own));
+        if let Some(own) = marker.own() {
+            rivals.set_own(own);
+        }
         rivals.set_adopted(marker.adopted.clone());
         source.is_metered.store(is_metered, Ordering::Relaxed);
         watch_alarms(coordinator, &progress, &rivals, is_metered);
@@ -204,7 +206,9 @@ impl Following {
             self.heartbeats.clear();
         }
         self.progress.0.lock().cluster = Some(cluster);
-        self.marker.own().into_iter().for_each(|own| self.rivals.set_own(own));
+        if let Some(own) = self.marker.own() {
+            self.rivals.set_own(own);
+        }
         Ok(())
     }
 
@@ -237,7 +241,9 @@ impl Following {
                 }
             }
         }
-        self.replica.into_iter().for_each(EdgeReplica::close);
+        if let Some(replica) = self.replica {
+            replica.close();
+        }
     }
 
     fn report(&self, trouble: Trouble) {
@@ -426,6 +432,10 @@ impl Following {
             return Ok(false);
         }
         entries.drain(..known);
+        debug_assert!(
+            entries.first().is_none_or(|first| first.id.index == at.id.index.next()),
+            "entries are applied without a gap, each once"
+        );
         let applied = self.replica().apply(&entries, &head.skips(), &head.cancelled, &head.digests);
         if self.replica().applied() != head.name.last || self.replica().needs_repair() {
             let last = self.replica().applied();
@@ -460,6 +470,10 @@ impl Following {
             return false;
         }
         let (applied, waiting) = (self.replica().applied().index, self.heartbeats.len());
+        debug_assert!(
+            self.heartbeats.iter().is_sorted_by_key(|(index, _)| index),
+            "heartbeats wait in the order of their indexes"
+        );
         while let Some((_, moment)) = self.heartbeats.pop_front_if(|(index, _)| *index <= applied) {
             self.replica().note_fresh_at(moment);
             self.pause = PAUSE_MIN;

@@ -291,7 +291,9 @@ impl Archiver {
                     Err(_) => break,
                 },
                 recv(demands_rx) -> demand => {
-                    demand.into_iter().for_each(|demand| self.meet(&demand));
+                    if let Ok(demand) = demand {
+                        self.meet(&demand);
+                    }
                     wait = self.step();
                 },
                 default(wait) => wait = self.step(),

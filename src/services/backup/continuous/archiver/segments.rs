@@ -44,6 +44,10 @@ impl Archiver {
             };
             let sent = made.send(&mut self.calls, &self.archive.settings.keys)?;
             known.maintenance.segments.insert(sent.name.clone(), sent.bytes);
+            debug_assert!(
+                sent.position.last.index <= upto,
+                "only what is applied here is archived"
+            );
             known.log_bytes += sent.bytes;
             known.position = Some(sent.position);
             known.small.add(position, &sent);
@@ -101,6 +105,10 @@ impl Archiver {
 
 impl Small {
     fn add(&mut self, before: Position, sent: &Sent) {
+        debug_assert!(
+            self.objects.last().is_none_or(|(_, last)| *last == before.last.index),
+            "objects that are joined continue each other"
+        );
         self.from.get_or_insert(before);
         self.objects.push((sent.name.clone(), sent.position.last.index));
         self.bytes += sent.bytes;

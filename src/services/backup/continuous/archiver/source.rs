@@ -124,6 +124,10 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
             return Ok(None);
         }
         for entry in &piece.entries {
+            debug_assert_eq!(
+                entry.id.index, next,
+                "a segment begins after the position, without a gap"
+            );
             // Such an entry has a segment to itself: see `clock_regression`.
             let steps_back = time_after(builder.time_us, entry) < builder.time_us;
             if steps_back && next > first {
@@ -137,6 +141,7 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
         }
     }
     let Some((last, hash)) = builder.last else { return Ok(None) };
+    debug_assert!(last.index <= upto, "only committed entries leave the node");
     let cancelled = match node.cancellations(LogRange { first, last: last.index }) {
         Ok(cancelled) => cancelled,
         Err(error) => return unreadable(error),

@@ -36,7 +36,8 @@ impl Uploader {
         let survey = match self.known.survey.renewed(&*destination.storage, name) {
             // Without the right to list, an object that could be read before has gone.
             Err(error) if !error.may_pass() && self.known.survey.unlisted.is_some() => {
-                (self.known.survey, self.known.current) = Default::default();
+                self.known.survey = Default::default();
+                self.known.current = None;
                 return Err(error);
             }
             survey => survey?,
