@@ -34,6 +34,16 @@ impl Conn {
 
     /// Starts to send an answer.
     pub(super) fn answer(&mut self, worker: &mut Worker, response: Response) -> NextStep {
+        debug_assert!(
+            matches!(
+                self.stage,
+                ConnStage::Handshake(_)
+                    | ConnStage::Head(..)
+                    | ConnStage::Body(_)
+                    | ConnStage::Waiting
+            ),
+            "a response never begins within another"
+        );
         self.body_holds = (None, None);
         if worker.shared.is_cutting() {
             count(&worker.shared.counters.cut);

@@ -61,6 +61,7 @@ impl ByteBudget {
     }
 
     fn give_back(&self, bytes: u64) {
+        debug_assert!(bytes <= self.used(), "a budget never goes below zero");
         match self {
             _ if bytes == 0 => {}
             ByteBudget::Fixed { used, .. } => drop(used.fetch_sub(bytes, Ordering::Relaxed)),

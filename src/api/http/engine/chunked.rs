@@ -74,9 +74,14 @@ impl Chunked {
     pub fn next<'a>(&mut self, input: &mut &'a [u8]) -> Result<Piece<'a>, Refusal> {
         loop {
             if self.state == State::Done {
+                debug_assert_eq!(self.left, 0, "only the last chunk ends the body");
                 return Ok(Piece::End);
             }
             if self.state == State::Data {
+                debug_assert!(
+                    self.total <= self.total_max,
+                    "no data beyond the limit is passed on"
+                );
                 let take = usize::try_from(self.left).unwrap_or(usize::MAX).min(input.len());
                 if take == 0 {
                     return Ok(Piece::More);

@@ -116,6 +116,7 @@ impl Output {
                 Err(error) => return Err(error),
             }
         }
+        debug_assert_eq!(self.at, self.bytes, "exactly the stored bytes are sent");
         Ok(Progress::Done)
     }
 }

@@ -129,7 +129,8 @@ impl WorkerPool {
 
     pub fn leave(&self, stat: &WorkerStat) {
         stat.busy_since.store(0, Ordering::Relaxed);
-        self.in_handlers.fetch_sub(1, Ordering::AcqRel);
+        let busy = self.in_handlers.fetch_sub(1, Ordering::AcqRel);
+        debug_assert!(busy > 0, "a worker leaves only a handler that it has entered");
     }
 
     /// Whether the calling worker should end.

@@ -89,7 +89,9 @@ impl Slot {
 
     /// The worker on this connection takes the signals.
     pub fn take_signals(&self) -> u32 {
-        self.signals.swap(OWNED, Ordering::AcqRel) & !OWNED
+        let signals = self.signals.swap(OWNED, Ordering::AcqRel);
+        debug_assert!(signals & OWNED != 0, "only the owner works on a connection");
+        signals & !OWNED
     }
 
     /// Whether one of these signals has come and was not taken yet.
@@ -192,12 +194,14 @@ impl Slots {
                 .get_or_init(|| (0..CHUNK_SLOTS).map(|_| Slot::new()).collect());
             index
         });
+        debug_assert!(self.at(index).is_phase(Phase::Free), "a slot has one connection at a time");
         Some(ConnToken::new(index, self.at(index).generation()))
     }
 
     /// Frees a slot. The worker on the connection must have taken it out of the slot.
     pub fn give_back(&self, token: ConnToken) {
         let slot = self.at(token.index());
+        debug_assert_eq!(slot.generation(), token.generation(), "a slot is freed once");
         slot.deadline_ms.store(NEVER, Ordering::Release);
         slot.set_phase(Phase::Free);
         *slot.pass.lock() = None;
@@ -210,6 +214,7 @@ impl Slots {
         let mut free = self.free.lock();
         free.in_use -= 1;
         free.returned.push(token.index());
+        debug_assert_eq!(free.in_use + free.returned.len(), free.fresh as usize, "no slot is lost");
     }
 
     /// Puts an answer into the mailbox of a connection. `false` if the connection is closed
@@ -221,6 +226,7 @@ impl Slots {
             drop(mailbox);
             return false;
         }
+        debug_assert!(mailbox.is_none(), "a request gets exactly one response");
         *mailbox = Some(answer);
         true
     }

@@ -147,9 +147,11 @@ impl Registry {
             None => state.last_spent(&ticket.id),
         };
         let is_last = last_used == Some(ticket.sequence);
-        let ended = is_last.then(|| state.held.remove(&ticket.id));
+        let ended = if is_last { state.held.remove(&ticket.id) } else { None };
+        // The session rolls back when it is dropped, which needs no lock of ours.
         drop(state);
-        ended.is_some()
+        drop(ended);
+        is_last
     }
 
     /// Keeps a stream until `ticket` comes. A new stream has no lease.
@@ -175,6 +177,7 @@ impl Registry {
         let (user, sequence, expires) =
             (user.clone(), ticket.sequence, Instant::now() + self.silence_max);
         state.held.insert(ticket.id, Entry { user, sequence, expires, stream: Some(stream) });
+        debug_assert!(state.held.len() <= STREAMS_MAX, "the open streams are bounded");
         self.keep_sweeping(&mut state);
         Ok(())
     }
