@@ -219,7 +219,7 @@ impl Startup<'_> {
             lock: self.lock.clone(),
             options: node_options(self.config, self.is_archived),
         });
-        Opener { files, coordinator: self.coordinator.shared_self() }
+        self.cluster.opener(files, self.coordinator.shared_self())
     }
 
     /// The first start after `ferrolite restore`: this node is the first member of a new cluster.

@@ -1,35 +1,35 @@
-//! Membership changes on the leader: adding and removing nodes, and transferring the leadership.
-//! Each has a deadline. Changes wait for each other, because Raft makes one at a time.
+//! Adds a node that asks the leader to join, after checking that it may.
 
 use super::ask::RequestError;
+use super::changes::{Changed, as_leader, change, failed, remove_member, resolve, wait_committed};
 use super::control::NodeControl;
-use super::peers_json::shown;
-use super::step::{self, Context, POLL_INTERVAL, Step, check, pause, transfer};
-use crate::config::address::split_host_port;
-use crate::net::call::{
-    Call, CallAnswer, CallFailure, FailureKind, JoinRequest, NodeInfo, refused,
-};
+use super::readmit::Removals;
+use super::reaper::Announced;
+use super::step::{Context, Step, check};
+use crate::net::call::{Call, CallAnswer, JoinRequest, NodeInfo, refused};
 use crate::node::PeerContact;
 use crate::node::handle::AdminError;
 use crate::telemetry::vars;
+use parking_lot::Mutex;
 use raft::{Change, Incarnation, LogId, Member, NodeId, Suffrage};
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// How long a leadership transfer may take.
-const TRANSFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 const STORE: &str = "store";
 
-/// The result of a change or of a check before it.
-pub(super) type Changed = Result<(), AdminError>;
+/// Adds the nodes that ask this leader to join.
+pub(crate) struct Admission {
+    /// Nodes that had to give their id back to the member that had it before. While that one
+    /// answers, they do not get it again. Otherwise each start of one would throw out the other.
+    displaced: Mutex<HashSet<Incarnation>>,
+    announced: Arc<Mutex<Announced>>,
+    removals: Arc<Removals>,
+}
 
-impl Context<'_> {
-    pub(super) fn is_leader(&self) -> bool {
-        self.control().is_some_and(NodeControl::is_leader)
-    }
-
-    pub(super) fn not_leader(&self) -> CallAnswer {
-        CallAnswer::NotLeader { leader: self.control().and_then(NodeControl::leader) }
+impl Admission {
+    pub(super) fn new(announced: Arc<Mutex<Announced>>, removals: Arc<Removals>) -> Admission {
+        Admission { displaced: Mutex::default(), announced, removals }
     }
 
     /// Adds a node that asks to join: as a learner that becomes a voter when it has caught up, or
@@ -43,52 +43,33 @@ impl Context<'_> {
     ///
     /// A member that comes back with its log gets its id back, if another node has taken it
     /// meanwhile.
-    pub(crate) fn admit(&self, request: JoinRequest, deadline: Instant) -> Step<CallAnswer> {
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        cx: &Context,
+        request: JoinRequest,
+        deadline: Instant,
+    ) -> Step<CallAnswer> {
         if request.id.is_empty() {
             return Step::Done(refused("node required"));
         }
-        self.resolve(&request.address, deadline).then(self, move |cx, resolved| {
+        let this = Arc::clone(self);
+        resolve(cx, &request.address, deadline).then(cx, move |cx, resolved| {
             if let Err(error) = resolved {
-                return Step::Done(cx.failed(error));
+                return Step::Done(failed(cx, error));
             }
             if !cx.is_leader() {
                 return Step::Done(cx.not_leader());
             }
             // Check before the lock is taken, so that a node that cannot be reached delays no other
             // changes.
-            cx.check_address(request.clone(), deadline)
+            this.check_address(cx, request.clone(), deadline)
                 .and_then(cx, move |cx, ()| {
-                    cx.as_leader(deadline, move |cx| cx.add(request, deadline))
+                    as_leader(cx, deadline, move |cx| this.add(cx, request, deadline))
                 })
                 .map(cx, |cx, added| match added {
                     Ok(()) => CallAnswer::Joined { cluster: cx.node().cluster() },
-                    Err(error) => cx.failed(error),
+                    Err(error) => failed(cx, error),
                 })
-        })
-    }
-
-    /// Makes changes when no others run, if this node still leads then.
-    fn as_leader(
-        &self,
-        deadline: Instant,
-        changes: impl FnOnce(&Context) -> Step<Changed> + Send + 'static,
-    ) -> Step<Changed> {
-        let body = |cx: &Context| match cx.is_leader() {
-            true => changes(cx),
-            false => Step::Done(Err(AdminError::NotLeader)),
-        };
-        self.exclusively(deadline, body).map(self, |_, it| it.unwrap_or(Err(AdminError::NotReady)))
-    }
-
-    /// Checks that the host of an address can be resolved before the deadline. An empty host means
-    /// the own machine and is allowed.
-    pub(super) fn resolve(&self, address: &str, deadline: Instant) -> Step<Changed> {
-        let host = split_host_port(address).map_or(address, |(host, _)| host).to_owned();
-        if host.is_empty() {
-            return Step::Done(Ok(()));
-        }
-        step::resolve(address.to_owned(), deadline).map(self, move |_, found| {
-            found.map_err(|why| AdminError::Invalid(format!("failed to resolve {host}: {why}")))
         })
     }
 
@@ -102,9 +83,14 @@ impl Context<'_> {
     /// it passes, however many writes happen meanwhile. A clone from before the last
     /// acknowledgement fails. Entries that were acknowledged only to earlier leaders are not known
     /// here.
-    fn check_address(&self, request: JoinRequest, deadline: Instant) -> Step<Changed> {
-        let known = check!(existing_member(self.node(), &request));
-        let contact = self.node().contacts().into_iter().find(|contact| contact.id == request.id);
+    fn check_address(
+        self: &Arc<Self>,
+        cx: &Context,
+        request: JoinRequest,
+        deadline: Instant,
+    ) -> Step<Changed> {
+        let known = check!(existing_member(cx.node(), &request));
+        let contact = cx.node().contacts().into_iter().find(|contact| contact.id == request.id);
         let acknowledged = contact.as_ref().map_or(LogId::default(), |contact| contact.matched);
         let is_same_incarnation =
             known.as_ref().is_some_and(|known| is_same_incarnation(known, &request));
@@ -119,7 +105,8 @@ impl Context<'_> {
             // entries.
             return Step::Done(Ok(()));
         }
-        self.ask_who_answers(&request, deadline).and_then(self, move |cx, found| {
+        let this = Arc::clone(self);
+        ask_who_answers(cx, &request, deadline).and_then(cx, move |cx, found| {
             let is_of_cluster = found.cluster == Some(cx.node().cluster());
             if !is_same_incarnation {
                 // At the address of the member, a node without a cluster has replaced it.
@@ -127,11 +114,11 @@ impl Context<'_> {
                 // Another node has replaced this one while it was away.
                 let was_member = request.has_log
                     && is_of_cluster
-                    && !cx.displaced.lock().contains(&request.incarnation);
+                    && !this.displaced.lock().contains(&request.incarnation);
                 if let Some(known) = known.filter(|_| !is_replaced && !was_member) {
-                    check!(cx.check_silent(&known, contact.as_ref()));
+                    check!(check_silent(cx, &known, contact.as_ref()));
                 }
-                return cx.check_extensions(request, deadline);
+                return check_extensions(cx, request, deadline);
             }
             if !request.has_log {
                 return Step::Done(Ok(()));
@@ -145,87 +132,31 @@ impl Context<'_> {
         })
     }
 
-    /// A node that has lost its data replaces the member with its id. A new node that was
-    /// given a used id by mistake must not, so the member must have been silent for a while. The
-    /// node asks again, so that this only delays the one that has lost its data.
-    fn check_silent(
-        &self,
-        member: &Member,
-        contact: Option<&PeerContact>,
-    ) -> Result<(), AdminError> {
-        let Member { id, address, .. } = member;
-        if *id != self.settings.node {
-            // A leader that was just elected has heard nobody yet.
-            let contact = contact.ok_or(AdminError::NotReady)?;
-            if Duration::from_millis(contact.last_contact_ms) >= self.settings.silent_after {
-                return Ok(());
-            }
-        }
-        Err(AdminError::Invalid(format!(
-            "node {id} is a member and answers at {address}: give this node a unique id (-node-id)"
-        )))
-    }
-
-    /// A new node gets what the cluster has written, and must be able to go on from there.
-    fn check_extensions(&self, request: JoinRequest, deadline: Instant) -> Step<Changed> {
-        let used = self.node().extensions();
-        if used.is_empty() {
-            return Step::Done(Ok(()));
-        }
-        let timeout = self.time_until(deadline);
-        self.ask(&request.address, Call::Extensions, timeout).map(self, move |_, answer| {
-            let Ok(CallAnswer::Extensions(theirs)) = answer else {
-                return Err(AdminError::NotReady);
-            };
-            match used.libraries.iter().all(|library| theirs.libraries.contains(library)) {
-                true => Ok(()),
-                false => Err(AdminError::Invalid(format!(
-                    "the cluster uses these extensions of SQLite: {used}. Node {} was started with others: {theirs}. Start it with the same \
-                     files in -extensions-path",
-                    request.id
-                ))),
-            }
-        })
-    }
-
-    fn ask_who_answers(
-        &self,
-        request: &JoinRequest,
+    fn add(
+        self: Arc<Self>,
+        cx: &Context,
+        request: JoinRequest,
         deadline: Instant,
-    ) -> Step<Result<NodeInfo, AdminError>> {
+    ) -> Step<Changed> {
         let JoinRequest { id, address, .. } = request.clone();
-        self.ask(&address, Call::Meta, self.time_until(deadline)).map(self, move |cx, answer| {
-            let me = &cx.settings.node;
-            let advice = "start it with a -raft-addr or -raft-adv-addr at which all others reach it";
-            Err(AdminError::Invalid(match answer {
-                Ok(CallAnswer::Meta(meta)) if meta.id == id => return Ok(meta),
-                Ok(CallAnswer::Meta(NodeInfo { id: other, .. })) => format!(
-                    "node {id} says that it is at {address}, but from node {me} that leads to node {other}: {advice}"
-                ),
-                other @ Ok(_) => RequestError::from(other).to_string(),
-                Err(error) => {
-                    let why = error.into_text();
-                    format!("node {id} cannot be reached from node {me} ({why}): {advice}")
-                }
-            }))
-        })
-    }
-
-    fn add(&self, request: JoinRequest, deadline: Instant) -> Step<Changed> {
-        let JoinRequest { id, address, .. } = request.clone();
-        let known = check!(existing_member(self.node(), &request));
+        let known = check!(existing_member(cx.node(), &request));
         // A member stays a voter or non-voter: asking to join changes neither.
         let voter = known.as_ref().map_or(request.voter, |it| it.suffrage != Suffrage::NonVoter);
         let is_same = known.as_ref().is_some_and(|known| is_same_incarnation(known, &request));
         let is_ignored = is_same && known.as_ref().is_some_and(|known| *known.address == *address);
         let added = match known {
-            _ if is_ignored => self.wait_committed(deadline),
-            Some(known) if is_same => self.move_member(known, &address, deadline),
-            known => self
-                .check_readmission(&request, deadline)
-                .and_then(self, move |cx, ()| cx.add_incarnation(known, &request, voter, deadline)),
+            _ if is_ignored => wait_committed(cx, deadline),
+            Some(known) if is_same => move_member(cx, known, &address, deadline),
+            known => {
+                let this = Arc::clone(&self);
+                self.removals
+                    .check_readmission(cx, &request, deadline)
+                    .and_then(cx, move |cx, ()| {
+                        this.add_incarnation(cx, known, &request, voter, deadline)
+                    })
+            }
         };
-        added.and_then(self, move |cx, ()| {
+        added.and_then(cx, move |cx, ()| {
             if is_ignored {
                 log::info!(target: STORE, "node {id} at {address} already member of cluster, ignoring join request");
                 vars::store::NUM_IGNORED_JOINS.add(1);
@@ -234,20 +165,15 @@ impl Context<'_> {
                 log::info!(target: STORE, "node with ID {id}, at {address}, joined successfully as {kind}");
                 vars::store::NUM_JOINS.add(1);
             }
-            cx.announced.lock().add(&id, cx.now);
+            self.announced.lock().add(&id, cx.now);
             Step::Done(Ok(()))
         })
-    }
-
-    fn move_member(&self, known: Member, address: &str, deadline: Instant) -> Step<Changed> {
-        log::info!(target: STORE, "node {} has moved from {} to {address}", known.id, known.address);
-        self.change(Change::SetAddress { id: known.id.clone(), address: address.into() }, deadline)
-            .map(self, move |_, moved| moved.map(|()| log_rejoin(&known.id)))
     }
 
     /// Adds a node, after removing the member with its id and another incarnation.
     fn add_incarnation(
         &self,
+        cx: &Context,
         known: Option<Member>,
         request: &JoinRequest,
         voter: bool,
@@ -260,7 +186,7 @@ impl Context<'_> {
             suffrage: if voter { Suffrage::Voter } else { Suffrage::NonVoter },
             address: address.as_str().into(),
         });
-        let Some(known) = known else { return self.change(add, deadline) };
+        let Some(known) = known else { return change(cx, add, deadline) };
         if request.has_log {
             log::warn!(
                 target: STORE,
@@ -275,116 +201,83 @@ impl Context<'_> {
         } else {
             log::warn!(target: STORE, "node {id} has lost its data and rejoins as a new member");
         }
-        self.remove_member(known.id.clone(), deadline).and_then(self, move |cx, ()| {
+        remove_member(cx, known.id.clone(), deadline).and_then(cx, move |cx, ()| {
             log_rejoin(&known.id);
-            cx.change(add, deadline)
+            change(cx, add, deadline)
         })
     }
+}
 
-    /// Removes a node for an operator, or because it stops; it may be this one. The process that
-    /// runs now does not add it again (`readmit`). It is no error if the node is not a member.
-    pub(crate) fn remove(&self, id: NodeId, deadline: Instant) -> Step<CallAnswer> {
-        if self.control().is_none() {
-            return Step::Done(self.not_leader());
+/// A node that has lost its data replaces the member with its id. A new node that was
+/// given a used id by mistake must not, so the member must have been silent for a while. The
+/// node asks again, so that this only delays the one that has lost its data.
+fn check_silent(
+    cx: &Context,
+    member: &Member,
+    contact: Option<&PeerContact>,
+) -> Result<(), AdminError> {
+    let Member { id, address, .. } = member;
+    if *id != cx.settings.node {
+        // A leader that was just elected has heard nobody yet.
+        let contact = contact.ok_or(AdminError::NotReady)?;
+        if Duration::from_millis(contact.last_contact_ms) >= cx.settings.silent_after {
+            return Ok(());
         }
-        self.as_leader(deadline, move |cx| {
-            cx.revoke_reaping(&id).then(cx, move |cx, ()| cx.notify_and_remove(id, deadline))
-        })
-        .map(self, |cx, removed| removed.map_or_else(|it| cx.failed(it), |()| CallAnswer::Done))
     }
+    Err(AdminError::Invalid(format!(
+        "node {id} is a member and answers at {address}: give this node a unique id (-node-id)"
+    )))
+}
 
-    fn notify_and_remove(&self, id: NodeId, deadline: Instant) -> Step<Changed> {
-        log::info!(target: STORE, "received request to remove node {id}");
-        let member = self.node().configuration().members.into_iter().find(|it| it.id == id);
-        let unnotified = member.map_or(Step::Done(None), |member| self.notify_removed(member));
-        unnotified.then(self, move |cx, unnotified| {
-            cx.remove_member(id.clone(), deadline).map(cx, move |cx, removed| {
-                if let Some(member) = unnotified {
-                    cx.removals.note_unnotified(&member, cx.now);
-                }
-                removed.map(|()| log::info!(target: STORE, "node {id} removed successfully"))
-            })
-        })
+/// A new node gets what the cluster has written, and must be able to go on from there.
+fn check_extensions(cx: &Context, request: JoinRequest, deadline: Instant) -> Step<Changed> {
+    let used = cx.node().extensions();
+    if used.is_empty() {
+        return Step::Done(Ok(()));
     }
-
-    /// Transfers the leadership to a node, or to any voter. Without `wait`, the transfer is only
-    /// started and a failure is not reported. But a target that cannot lead is refused at once.
-    pub(crate) fn step_down(&self, target: Option<NodeId>, wait: bool) -> Step<CallAnswer> {
-        if !self.is_leader() {
-            return Step::Done(self.not_leader());
-        }
-        if let Some(target) = &target {
-            if *target == self.settings.node {
-                return Step::Done(refused("cannot step down to the current Leader"));
-            }
-            if !self.node().configuration().members.iter().any(|member| member.id == *target) {
-                return Step::Done(refused("node not found in cluster"));
-            }
-        }
-        let timeout = if wait { TRANSFER_TIME_MAX } else { Duration::ZERO };
-        transfer(target, timeout).map(self, move |cx, outcome| {
-            match outcome.unwrap_or(Err(AdminError::Unknown)) {
-                Err(error) if wait => cx.failed(error),
-                _ => CallAnswer::Done,
-            }
-        })
-    }
-
-    /// Removes a node. Succeeds if it is not a member.
-    pub(super) fn remove_member(&self, id: NodeId, deadline: Instant) -> Step<Changed> {
-        let mut left = self.node().configuration().members;
-        left.retain(|member| member.id != id);
-        let removal = self.change(Change::Remove(id.clone()), deadline);
-        removal.then(self, move |cx, outcome| match outcome {
-            Err(AdminError::NotMember) => Step::Done(Ok(())),
-            Err(AdminError::LastVoter) => Step::Done(Err(AdminError::Invalid(format!(
-                "need at least one voter in configuration: {}",
-                shown(&left)
-            )))),
-            // A leader that removes itself may step down before it sees the entry committed.
-            Err(error @ (AdminError::Unknown | AdminError::NotLeader)) => {
-                let is_removed = move |cx: &Context| {
-                    let now = cx.node().configuration();
-                    (now.committed && now.members.iter().all(|it| it.id != id)).then_some(())
-                };
-                cx.poll(deadline, is_removed).map(cx, |_, removed| removed.ok_or(error))
-            }
-            outcome => Step::Done(outcome),
-        })
-    }
-
-    /// Makes a change and waits until it is committed. Tries again while another change is running.
-    fn change(&self, change: Change, deadline: Instant) -> Step<Changed> {
-        step::change(change.clone(), deadline).then(self, move |cx, outcome| match outcome {
-            Err(AdminError::NotReady) if cx.now + POLL_INTERVAL < deadline => {
-                pause(POLL_INTERVAL).then(cx, move |cx, ()| cx.change(change, deadline))
-            }
-            outcome => Step::Done(outcome),
-        })
-    }
-
-    /// Waits until the current membership is committed. Before that it may still change back.
-    fn wait_committed(&self, deadline: Instant) -> Step<Changed> {
-        let outcome = |cx: &Context| match cx.is_leader() {
-            true => cx.node().configuration().committed.then_some(Ok(())),
-            false => Some(Err(AdminError::NotLeader)),
+    let timeout = cx.time_until(deadline);
+    cx.ask(&request.address, Call::Extensions, timeout).map(cx, move |_, answer| {
+        let Ok(CallAnswer::Extensions(theirs)) = answer else {
+            return Err(AdminError::NotReady);
         };
-        self.poll(deadline, outcome).map(self, |_, it| it.unwrap_or(Err(AdminError::NotReady)))
-    }
+        match used.libraries.iter().all(|library| theirs.libraries.contains(library)) {
+            true => Ok(()),
+            false => Err(AdminError::Invalid(format!(
+                "the cluster uses these extensions of SQLite: {used}. Node {} was started with others: {theirs}. Start it with the same \
+                 files in -extensions-path",
+                request.id
+            ))),
+        }
+    })
+}
 
-    pub(super) fn failed(&self, error: AdminError) -> CallAnswer {
-        let kind = match error {
-            AdminError::NotLeader => return self.not_leader(),
-            AdminError::NotReady => FailureKind::NotReady,
-            AdminError::Unknown => FailureKind::Unknown,
-            AdminError::AlreadyMember
-            | AdminError::NotMember
-            | AdminError::LastVoter
-            | AdminError::Invalid(_)
-            | AdminError::Failed(_) => FailureKind::Refused,
-        };
-        CallAnswer::Failed(CallFailure { kind, text: error.to_string() })
-    }
+fn ask_who_answers(
+    cx: &Context,
+    request: &JoinRequest,
+    deadline: Instant,
+) -> Step<Result<NodeInfo, AdminError>> {
+    let JoinRequest { id, address, .. } = request.clone();
+    cx.ask(&address, Call::Meta, cx.time_until(deadline)).map(cx, move |cx, answer| {
+        let me = &cx.settings.node;
+        let advice = "start it with a -raft-addr or -raft-adv-addr at which all others reach it";
+        Err(AdminError::Invalid(match answer {
+            Ok(CallAnswer::Meta(meta)) if meta.id == id => return Ok(meta),
+            Ok(CallAnswer::Meta(NodeInfo { id: other, .. })) => format!(
+                "node {id} says that it is at {address}, but from node {me} that leads to node {other}: {advice}"
+            ),
+            other @ Ok(_) => RequestError::from(other).to_string(),
+            Err(error) => {
+                let why = error.into_text();
+                format!("node {id} cannot be reached from node {me} ({why}): {advice}")
+            }
+        }))
+    })
+}
+
+fn move_member(cx: &Context, known: Member, address: &str, deadline: Instant) -> Step<Changed> {
+    log::info!(target: STORE, "node {} has moved from {} to {address}", known.id, known.address);
+    change(cx, Change::SetAddress { id: known.id.clone(), address: address.into() }, deadline)
+        .map(cx, move |_, moved| moved.map(|()| log_rejoin(&known.id)))
 }
 
 /// Returns the member with the id of the node.

@@ -3,9 +3,8 @@
 
 use super::super::testing::{Doors, FakeNode, Process, TempDir, cluster_among, cluster_of};
 use super::*;
-use crate::net::call::Candidate;
+use crate::net::call::{CallFailure, Candidate, FailureKind};
 use raft::{Index, Term};
-use std::sync::Arc;
 use std::time::Duration;
 
 fn request(id: &str, address: &str, incarnation: u64) -> JoinRequest {
@@ -334,7 +333,7 @@ fn members_learn_their_cluster_and_other_nodes_do_not() {
     let dir = TempDir::new("admit-notify");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     let (node, cluster) = (&scene.node, &scene.cluster);
-    let ask = |call: Call| cluster.run(|cx| cx.answer(call));
+    let ask = |call: Call| cluster.answer(call);
     let candidate = |id: &str, incarnation: u64| {
         let (id, address) = (id.to_owned(), "127.0.0.1:2".to_owned());
         Call::Notify(Candidate {
@@ -353,7 +352,7 @@ fn members_learn_their_cluster_and_other_nodes_do_not() {
     assert!(refusal(&ask(promise)).contains("belongs to a cluster"));
     let starting = cluster_of("a", dir.path(), None);
     assert!(matches!(
-        starting.run(|cx| cx.answer(candidate("b", 2))),
+        starting.answer(candidate("b", 2)),
         CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })
     ));
 }

@@ -6,9 +6,9 @@
 use super::ask::RequestError;
 use super::bootstrap_state::{Attempt, BootstrapState, Notification, Promise};
 use super::disco::list;
-use super::form::{FormError, Formation, Formed};
+use super::form::{Bootstrapper, FormError, Formation, Formed};
 use super::identity;
-use super::join::{JOIN_TIMEOUT, join_failure_text};
+use super::join::{JOIN_TIMEOUT, join_failure_text, join_through};
 use super::step::{
     Answer, Context, FOR_EVER, Step, ask_all, check, jitter, look_up, random, sleep,
     wait_for_bootstrap,
@@ -16,6 +16,7 @@ use super::step::{
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::node::Origin;
 use raft::{ClusterId, Incarnation};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The timeout of the calls in one pass. It is short, so that a dead target does not delay the
@@ -36,6 +37,7 @@ type Existing = Vec<(String, ClusterId)>;
 
 /// The state machine of a node that waits for its cluster to be formed.
 pub(super) struct Bootstrap {
+    shared: Arc<Bootstrapper>,
     incarnation: Incarnation,
     deadline: Instant,
     /// The last log line about notifications, so that it is not repeated in every pass.
@@ -47,11 +49,16 @@ pub(super) struct Bootstrap {
 }
 
 impl Bootstrap {
-    pub(super) fn run(cx: &Context, incarnation: Incarnation) -> Step<Formed> {
+    pub(super) fn run(
+        cx: &Context,
+        shared: Arc<Bootstrapper>,
+        incarnation: Incarnation,
+    ) -> Step<Formed> {
         // A read replica can do nothing but wait, so it has no time limit.
         let flags = &cx.settings.flags;
         let limit = if flags.non_voter { FOR_EVER } else { flags.bootstrap_timeout };
         let bootstrap = Bootstrap {
+            shared,
             incarnation,
             deadline: cx.now + limit,
             notify_line: String::new(),
@@ -68,7 +75,7 @@ impl Bootstrap {
         if cx.now >= self.deadline {
             return Step::Done(Err(FormError::BootTimeout));
         }
-        if let Some(cluster) = cx.with_bootstrap_state(|it| it.formed_cluster()) {
+        if let Some(cluster) = self.shared.with_state(|it| it.formed_cluster()) {
             return self.found(Origin::Joined { cluster });
         }
         look_up().then(cx, |cx, found| {
@@ -90,7 +97,7 @@ impl Bootstrap {
 
     /// Tells all other nodes that this node waits, and asks which of them belong to a cluster.
     fn notify(mut self, cx: &Context, targets: Vec<String>) -> Step<Formed> {
-        let notification = cx.with_bootstrap_state(|state| state.notification());
+        let notification = self.shared.with_state(|state| state.notification());
         // A read replica takes no part in forming a cluster.
         let is_voter = !cx.settings.flags.non_voter;
         let notified = if is_voter { notification.addresses(&targets) } else { Vec::new() };
@@ -100,7 +107,7 @@ impl Bootstrap {
         ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
             let metas = answers.split_off(notified.len());
             self.on_notify_answers(cx, &notification, &notified, answers);
-            if let Some(cluster) = cx.with_bootstrap_state(|it| it.formed_cluster()) {
+            if let Some(cluster) = self.shared.with_state(|it| it.formed_cluster()) {
                 return self.found(Origin::Joined { cluster });
             }
             let member = |(target, answer)| match answer {
@@ -110,7 +117,7 @@ impl Bootstrap {
                 _ => None,
             };
             let existing: Existing = targets.into_iter().zip(metas).filter_map(member).collect();
-            match !existing.is_empty() && cx.with_bootstrap_state(BootstrapState::begin_joining) {
+            match !existing.is_empty() && self.shared.with_state(BootstrapState::begin_joining) {
                 true => self.join(cx, existing, 0),
                 false => self.form_unless(cx, &existing),
             }
@@ -127,9 +134,8 @@ impl Bootstrap {
         let mut failures = Vec::new();
         for (address, answer) in notified.iter().zip(answers) {
             if let Ok(answer) = &answer {
-                cx.with_bootstrap_state(|state| {
-                    state.on_notify_answer(notification, address, answer)
-                });
+                self.shared
+                    .with_state(|state| state.on_notify_answer(notification, address, answer));
             }
             match answer {
                 Ok(CallAnswer::Done | CallAnswer::Joined { .. }) => {}
@@ -170,7 +176,7 @@ impl Bootstrap {
         if silence < wait_max {
             return;
         }
-        for cluster in cx.with_bootstrap_state(BootstrapState::refuse) {
+        for cluster in self.shared.with_state(BootstrapState::refuse) {
             log::warn!(
                 target: BOOTSTRAP,
                 "node {} has not answered since {}: this node withdraws from the bootstrap of \
@@ -199,11 +205,11 @@ impl Bootstrap {
 
     fn join(self, cx: &Context, existing: Existing, index: usize) -> Step<Formed> {
         let Some((target, _)) = existing.get(index).cloned() else {
-            cx.with_bootstrap_state(BootstrapState::end_joining);
+            self.shared.with_state(BootstrapState::end_joining);
             return self.form_unless(cx, &existing);
         };
         let request = cx.settings.join_request(self.incarnation);
-        cx.join_through(&target, &request).then(cx, move |cx, joined| match joined {
+        join_through(cx, &target, &request).then(cx, move |cx, joined| match joined {
             Ok((cluster, _)) => {
                 let role = if request.voter { "VOTER" } else { "NON_VOTER" };
                 log::info!(target: BOOTSTRAP, "succeeded directly joining cluster via node at {target} as {role}");
@@ -220,13 +226,13 @@ impl Bootstrap {
     /// they must not prevent a new cluster.
     fn form_unless(self, cx: &Context, existing: &Existing) -> Step<Formed> {
         let may_form =
-            cx.with_bootstrap_state(|state| existing.iter().all(|(_, id)| state.refuses(*id)));
+            self.shared.with_state(|state| existing.iter().all(|(_, id)| state.refuses(*id)));
         random().then(cx, move |cx, drawn| {
             let drawn = check!(drawn.map_err(FormError::Random));
             let start = |state: &mut BootstrapState| {
-                state.start_forming(ClusterId(drawn), cx.bootstrap_ms(cx.now))
+                state.start_forming(ClusterId(drawn), self.shared.bootstrap_ms(cx.now))
             };
-            match may_form.then(|| cx.with_bootstrap_state(start)).flatten() {
+            match may_form.then(|| self.shared.with_state(start)).flatten() {
                 Some(attempt) => self.attempt(cx, attempt),
                 None => {
                     wait_for_bootstrap(self.deadline.min(cx.now + jitter(PASS_INTERVAL, drawn)))
@@ -259,7 +265,7 @@ impl Bootstrap {
  return self.back_off(cx, &attempt, &why);
 }
             }
-            if !cx.with_bootstrap_state(|state| state.decide(&attempt)) {
+            if !self.shared.with_state(|state| state.decide(&attempt)) {
                 return self.back_off(cx, &attempt, "another node is bootstrapping a cluster");
             }
             let servers: Vec<String> =
@@ -270,7 +276,7 @@ impl Bootstrap {
     }
 
     fn back_off(self, cx: &Context, attempt: &Attempt, why: &str) -> Step<Formed> {
-        cx.with_bootstrap_state(|state| state.abandon(attempt));
+        self.shared.with_state(|state| state.abandon(attempt));
         log::warn!(target: BOOTSTRAP, "cluster bootstrap failed: {why}");
         // The id of the abandoned cluster is a random number.
         sleep(jitter(BACK_OFF, attempt.cluster.0)).then(cx, |cx, ()| self.pass(cx))

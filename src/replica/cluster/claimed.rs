@@ -13,9 +13,9 @@
 //! an operator has recovered or restored it. `watch` raises an alarm then.
 
 use super::control::NodeControl;
-use super::neighbours::{HistoryRequest, Neighbour};
-use super::state::ClusterState;
+use super::neighbours::{HistoryRequest, Neighbour, inquire};
 use super::step::{Context, Step};
+use super::watch::Suspects;
 use crate::net::Claimant;
 use crate::node::epoch::{Epoch, parse_cluster};
 use crate::sys::durable;
@@ -24,7 +24,8 @@ use raft::NodeId;
 use serde_json::{Value, json};
 use std::io;
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The name of the file in the data directory.
@@ -85,66 +86,71 @@ pub fn why_barred(node: &str, data_dir: &Path, claim: &Claimant) -> String {
     )
 }
 
-impl ClusterState {
-    /// See [`Cluster::when_claimed`](super::Cluster::when_claimed).
-    pub(crate) fn when_claimed(&self, act: impl Fn() + Send + Sync + 'static) {
-        let _ = self.claimed.set(Box::new(act));
-    }
+/// Checks the claims of other clusters, one at a time.
+pub(crate) struct ClaimChecker {
+    /// A claim is being checked, or was accepted.
+    is_checking: AtomicBool,
+    suspects: Arc<Suspects>,
 }
 
-impl Context<'_> {
+impl ClaimChecker {
+    pub(super) fn new(suspects: Arc<Suspects>) -> ClaimChecker {
+        ClaimChecker { is_checking: AtomicBool::new(false), suspects }
+    }
+
     /// A node of another cluster has called this node as its own member.
-    pub(crate) fn on_claim(&self, claim: Claimant) -> Step<()> {
-        self.suspect(claim.address.clone());
-        if !self.control().is_some_and(|control| self.may_give_up_cluster(control))
-            || self.is_checking_claim.swap(true, Ordering::AcqRel)
+    pub(crate) fn on_claim(self: &Arc<Self>, cx: &Context, claim: Claimant) -> Step<()> {
+        self.suspects.insert(claim.address.clone());
+        if !cx.control().is_some_and(|control| may_give_up_cluster(cx, control))
+            || self.is_checking.swap(true, Ordering::AcqRel)
         {
             return Step::Done(());
         }
         let asked =
-            self.inquire(vec![claim.address.clone()], HistoryRequest::default(), CONFIRM_TIMEOUT);
-        asked.map(self, move |cx, answers| {
+            inquire(cx, vec![claim.address.clone()], HistoryRequest::default(), CONFIRM_TIMEOUT);
+        let this = Arc::clone(self);
+        asked.map(cx, move |cx, answers| {
             let is_confirmed = answers.first().is_some_and(|other| {
                 *other.info.id == *claim.by.0
                     && other.info.cluster == Some(claim.cluster)
-                    && !cx.replaces_only_voter(other)
+                    && !replaces_only_voter(cx, other)
             });
-            cx.is_checking_claim.store(is_confirmed && cx.accept_claim(&claim), Ordering::Release);
+            this.is_checking.store(is_confirmed && accept_claim(cx, &claim), Ordering::Release);
         })
     }
+}
 
-    fn may_give_up_cluster(&self, control: &dyn NodeControl) -> bool {
-        let epoch = || Epoch::read(&self.settings.data_dir, control.cluster());
-        self.claimed.get().is_some()
-            && self.is_alone(control)
-            && control.age() < CLUSTER_AGE_MAX
-            && !epoch().is_some_and(|epoch| epoch.is_decided())
-    }
+fn may_give_up_cluster(cx: &Context, control: &dyn NodeControl) -> bool {
+    let epoch = || Epoch::read(&cx.settings.data_dir, control.cluster());
+    cx.can_restart()
+        && cx.is_alone(control)
+        && control.age() < CLUSTER_AGE_MAX
+        && !epoch().is_some_and(|epoch| epoch.is_decided())
+}
 
-    /// The other cluster can never have a leader again, and this node has data or is to get them.
-    fn replaces_only_voter(&self, other: &Neighbour) -> bool {
-        other.voters == [&*self.settings.node.0]
-            && (self.holds_writes() || self.watched.get().is_some_and(|it| it.restores))
-    }
+/// The other cluster can never have a leader again, and this node has data or is to get them.
+fn replaces_only_voter(cx: &Context, other: &Neighbour) -> bool {
+    other.voters == [&*cx.settings.node.0]
+        && (cx.holds_writes() || cx.watched().is_some_and(|it| it.restores))
+}
 
-    /// Returns whether this node will restart.
-    fn accept_claim(&self, claim: &Claimant) -> bool {
-        let control = self.node();
-        let Claimant { cluster, by, address } = claim;
-        log::error!(
-            target: "cluster",
-            "node {by} at {address} knows this node as a member of cluster {cluster}. Its own \
-             cluster {}, made {} ago on an empty directory, is a mistake: restarting. If that \
-             cluster has lost its quorum, recover it at node {by} (ferrolite recover)",
-            control.cluster(), duration::format(control.age())
-        );
-        if let Err(error) = write(&self.settings.data_dir, claim) {
-            log::error!(target: "cluster", "{} cannot be written: {error}", self.settings.data_dir.join(CLAIM_FILE).display());
-            return false;
-        }
-        self.restart();
-        true
+/// Returns whether this node will restart.
+fn accept_claim(cx: &Context, claim: &Claimant) -> bool {
+    let control = cx.node();
+    let Claimant { cluster, by, address } = claim;
+    log::error!(
+        target: "cluster",
+        "node {by} at {address} knows this node as a member of cluster {cluster}. Its own \
+         cluster {}, made {} ago on an empty directory, is a mistake: restarting. If that \
+         cluster has lost its quorum, recover it at node {by} (ferrolite recover)",
+        control.cluster(), duration::format(control.age())
+    );
+    if let Err(error) = write(&cx.settings.data_dir, claim) {
+        log::error!(target: "cluster", "{} cannot be written: {error}", cx.settings.data_dir.join(CLAIM_FILE).display());
+        return false;
     }
+    cx.restart();
+    true
 }
 
 #[cfg(test)]
@@ -153,7 +159,6 @@ mod tests {
     use super::*;
     use crate::net::call::NodeInfo;
     use raft::ClusterId;
-    use std::sync::Arc;
     use std::sync::atomic::AtomicUsize;
 
     fn claim() -> Claimant {
@@ -217,7 +222,7 @@ mod tests {
             cluster.state().when_claimed(move || {
                 counted.fetch_add(1, Ordering::Relaxed);
             });
-            cluster.run(|cx| cx.on_claim(claim()));
+            cluster.run(|cx, jobs| jobs.claims.on_claim(cx, claim()));
             assert_eq!(
                 count.load(Ordering::Relaxed),
                 usize::from(is_given_up),

@@ -2,14 +2,18 @@
 //! waits for the outcomes. It decides nothing.
 
 use super::admin_threads::{AdminThreads, Answered};
+use super::announce::refuse_to_join_elsewhere;
 use super::ask::{Ask, ask_all};
 use super::control::NodeControl;
 use super::disco::Discovery;
+use super::jobs::Jobs;
+use super::leave::hand_over;
+use super::open::{Files, Opener};
 use super::probe::first_that_serves_http;
 use super::state::ClusterState;
 use super::step::{Context, Effect, Outcome, Step};
-use super::{ClusterSettings, FormError, Formation};
-use crate::coordinator::Membership;
+use super::{ClusterSettings, FormError, Formation, service};
+use crate::coordinator::{Coordinator, Membership};
 use crate::net::call::{Call, CallAnswer};
 use crate::net::{Claimant, Hosts};
 use crate::node::handle::AdminError;
@@ -24,6 +28,7 @@ use std::time::Instant;
 /// The cluster as this node sees it. It answers calls of other nodes from the start of the process.
 pub struct Cluster {
     pub(super) state: ClusterState,
+    pub(crate) jobs: Jobs,
     ask: Arc<dyn Ask>,
     /// Finds other nodes.
     pub(super) discovery: Arc<dyn Discovery>,
@@ -46,7 +51,8 @@ impl Cluster {
         discovery: Arc<dyn Discovery>,
     ) -> Arc<Cluster> {
         Arc::new_cyclic(|me| Cluster {
-            state: ClusterState::new(settings, discovery.registry().is_some(), Instant::now()),
+            jobs: Jobs::new(settings.node.clone(), Instant::now()),
+            state: ClusterState::new(settings, discovery.registry().is_some()),
             ask,
             discovery,
             hosts: Hosts::default(),
@@ -138,7 +144,7 @@ impl Cluster {
                 Outcome::Done
             }
             Effect::WaitForBootstrap { deadline } => {
-                while !self.state.can_end_bootstrap(Instant::now()) {
+                while !self.jobs.bootstrapper.can_end_bootstrap(Instant::now()) {
                     select! {
                         recv(self.answered.1) -> _ => {}
                         recv(self.cancel.closed()) -> _ => break,
@@ -167,14 +173,14 @@ impl Cluster {
         control: &dyn NodeControl,
         formation: &Formation,
     ) -> Result<(), FormError> {
-        self.run(|cx| cx.refuse_to_join_elsewhere(control, formation))
+        self.run(|cx| refuse_to_join_elsewhere(cx, control, formation))
     }
 
     /// Call this when the database is open. From now on this node answers for its cluster,
     /// announces itself, tells the other members of a newly formed cluster, and removes dead
     /// members if it leads.
     pub fn attach(&self, control: Arc<dyn NodeControl>, formation: &Formation) {
-        for (name, step) in self.context().attach(control, formation) {
+        for (name, step) in self.jobs.attach(&self.context(), control, formation) {
             self.spawn(name, |me| me.run(|_| step));
         }
         if self.state.has_registry {
@@ -190,18 +196,24 @@ impl Cluster {
     /// The node is still a member, for the returned reason. The process logs
     /// `failed to remove this node from cluster before shutdown: <reason>` and exits with status 1.
     pub fn leave(&self) -> Result<(), String> {
-        self.run(|cx| cx.leave()).map_err(|error| error.to_string())
+        self.run(|cx| self.jobs.leave(cx)).map_err(|error| error.to_string())
     }
 
     /// Transfers the leadership if this node leads (`-raft-shutdown-stepdown`), so that the others
     /// need not wait for an election. A failure does not prevent the stop.
     pub fn hand_over(&self) {
-        self.run(|cx| cx.hand_over());
+        self.run(hand_over);
     }
 
     /// Sets what happens when this node is to leave its cluster for another one: it must restart.
     pub fn when_claimed(&self, act: impl Fn() + Send + Sync + 'static) {
         self.state.when_claimed(act);
+    }
+
+    /// Creates the machine that opens the store of this node.
+    #[doc(hidden)]
+    pub fn opener(&self, files: Box<dyn Files>, coordinator: Arc<Coordinator>) -> Opener {
+        self.jobs.opener(files, coordinator)
     }
 
     /// Call it before [`Cluster::attach`].
@@ -213,7 +225,7 @@ impl Cluster {
     /// Why the discovery service cannot be used. Members do without it, but new nodes cannot.
     #[doc(hidden)]
     pub fn discovery_error(&self) -> Option<String> {
-        self.state.discovery_error.lock().clone()
+        self.jobs.lookup.error()
     }
 
     /// Ends the threads of this module. Calls from other nodes are still answered.
@@ -259,12 +271,15 @@ impl Cluster {
 
 impl Membership for Cluster {
     fn answer(&self, call: Call, answered: Answered) {
-        self.serve(self.context().answer(call), answered);
+        self.serve(service::answer(&self.context(), &self.jobs, call), answered);
     }
 
     fn claimed(&self, claim: Claimant) {
         let cx = self.context();
-        self.serve(cx.on_claim(claim).map(&cx, |_, ()| CallAnswer::Done), Box::new(drop));
+        self.serve(
+            self.jobs.claims.on_claim(&cx, claim).map(&cx, |_, ()| CallAnswer::Done),
+            Box::new(drop),
+        );
     }
 }
 

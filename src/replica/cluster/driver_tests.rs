@@ -96,7 +96,7 @@ fn failures_have_the_expected_texts() {
         let forming =
             std::thread::spawn(move || waiting.form(false).expect_err("cancelled").to_string());
         let until = Instant::now() + LIMIT;
-        while cluster.state.bootstrap_state.lock().is_none() && Instant::now() < until {
+        while !cluster.jobs.bootstrapper.is_bootstrapping() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
         cancel.cancel();

@@ -7,13 +7,18 @@
 use super::ClusterSettings;
 use super::bootstrap::Bootstrap;
 use super::bootstrap_state::BootstrapState;
+use super::changes::{failed, resolve};
 use super::identity::{self, ClusterPlan, FormingRecord, Identity, IdentityError};
 use super::join::{JoinError, Joiner};
+use super::register::found_or_join;
 use super::step::{Context, Step, check, look_up, probe, random};
-use crate::net::call::{Candidate, JoinRequest};
+use crate::net::call::{CallAnswer, Candidate, JoinRequest, not_ready, refused};
 use crate::node::Origin;
+use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, Member, Membership, MembershipError, NodeId, Suffrage};
 use std::io;
+use std::sync::Arc;
+use std::time::Instant;
 
 const PROCESS: &str = "rqlited";
 
@@ -54,11 +59,22 @@ pub enum FormError {
 /// The result of the machines that find a cluster.
 pub(super) type Formed = Result<Formation, FormError>;
 
-impl Context<'_> {
+/// Finds the cluster of this node, and answers other nodes that look for theirs meanwhile.
+pub(crate) struct Bootstrapper {
+    /// Exists until the database is opened, on a node without a cluster.
+    state: Mutex<Option<BootstrapState>>,
+    started: Instant,
+}
+
+impl Bootstrapper {
+    pub(super) fn new(started: Instant) -> Bootstrapper {
+        Bootstrapper { state: Mutex::new(None), started }
+    }
+
     /// Finds the cluster of a node without a log, or forms one together with other nodes. `exists`:
     /// the node already has a log and needs none of this. After an error, only the identity exists.
-    pub(crate) fn form(&self, exists: bool) -> Step<Formed> {
-        let settings = &self.settings;
+    pub(crate) fn form(self: &Arc<Self>, cx: &Context, exists: bool) -> Step<Formed> {
+        let settings = &cx.settings;
         if exists {
             // Check only the id: the directory of another node must not be opened.
             let known = check!(identity::read(&settings.data_dir, &settings.node));
@@ -72,11 +88,13 @@ impl Context<'_> {
         if !settings.seeks_peers() {
             return match settings.flags.non_voter {
                 true => Step::Done(Err(FormError::NonVoterAlone)),
-                false => self.found_alone(),
+                false => found_alone(cx),
             };
         }
-        if self.has_registry {
-            return self.register();
+        if cx.has_registry {
+            let identity = check!(identity::prepare(&settings.data_dir, &settings.node));
+            self.begin_bootstrap(cx, &identity);
+            return found_or_join(cx, identity.incarnation);
         }
         let identity = check!(identity::prepare(&settings.data_dir, &settings.node));
         // A node that was creating a cluster of its own, has no log yet, and is now configured to
@@ -89,101 +107,51 @@ impl Context<'_> {
             return Step::Done(Ok(Formation { origin: formed(plan), incarnation }));
         }
         if settings.flags.join.is_empty() {
-            return self.find_others(&identity);
+            return self.find_others(cx, &identity);
         }
         log::info!(target: PROCESS, "checking that supplied join addresses don't serve HTTP(S)");
-        probe(settings.flags.join.clone()).then(self, move |cx, serves_http| match serves_http {
+        let this = Arc::clone(self);
+        probe(settings.flags.join.clone()).then(cx, move |cx, serves_http| match serves_http {
             Some(address) => Step::Done(Err(FormError::ServesHttp(address))),
-            None => cx.find_others(&identity),
+            None => this.find_others(cx, &identity),
         })
     }
 
-    fn find_others(&self, identity: &Identity) -> Step<Formed> {
-        self.begin_bootstrap(identity);
-        let flags = &self.settings.flags;
+    fn find_others(self: &Arc<Self>, cx: &Context, identity: &Identity) -> Step<Formed> {
+        self.begin_bootstrap(cx, identity);
+        let flags = &cx.settings.flags;
         match flags.disco.is_none() && flags.bootstrap_expect == 0 {
-            true => self.join(self.joiner(identity.incarnation, flags.join.clone())),
-            false => Bootstrap::run(self, identity.incarnation),
+            true => join(cx, Joiner::new(&cx.settings, identity.incarnation, flags.join.clone())),
+            false => Bootstrap::run(cx, Arc::clone(self), identity.incarnation),
         }
-    }
-
-    pub(super) fn join(&self, joiner: Joiner) -> Step<Formed> {
-        let incarnation = Some(joiner.request.incarnation);
-        joiner.run(self).map(self, move |_, joined| {
-            let cluster = joined.map_err(FormError::Join)?;
-            Ok(Formation { origin: Origin::Joined { cluster }, incarnation })
-        })
-    }
-
-    /// Creates a cluster with this node as its only member. The decision is saved before the log is
-    /// created, because an empty log does not show whether its node has created the cluster or
-    /// joined it.
-    pub(super) fn found_alone(&self) -> Step<Formed> {
-        random().map(self, |cx, drawn| {
-            let settings = &cx.settings;
-            let mut identity = identity::draft(&settings.data_dir, &settings.node)?;
-            let incarnation = identity.incarnation;
-            let plan = match &identity.forming.founding {
-                Some(plan) => plan.clone(),
-                None => {
-                    let (id, address) = (settings.node.clone(), settings.address.as_str().into());
-                    let me = Member { id, incarnation, suffrage: Suffrage::Voter, address };
-                    let membership = Membership::new(vec![me]).map_err(FormError::Membership)?;
-                    let cluster = ClusterId(drawn.map_err(FormError::Random)?);
-                    ClusterPlan { cluster, membership }
-                }
-            };
-            identity.forming =
-                FormingRecord { founding: Some(plan.clone()), ..FormingRecord::default() };
-            identity::write(&settings.data_dir, &identity)?;
-            Ok(Formation { origin: formed(plan), incarnation: Some(incarnation) })
-        })
     }
 
     /// Joins the cluster that has a member at `address`, however long that takes.
-    pub(crate) fn join_at(&self, address: String) -> Step<Formed> {
-        self.join_as(address, false)
+    pub(crate) fn join_at(&self, cx: &Context, address: String) -> Step<Formed> {
+        self.join_as(cx, address, false)
     }
 
     /// The same. `is_replica`: as a read replica, also without the flag.
-    pub(super) fn join_as(&self, address: String, is_replica: bool) -> Step<Formed> {
-        self.join_any(Some(address), is_replica)
+    pub(super) fn join_as(&self, cx: &Context, address: String, is_replica: bool) -> Step<Formed> {
+        self.join_any(cx, Some(address), is_replica)
     }
 
     /// The same. Without an address, it joins a cluster that the flags lead to, and founds none.
-    pub(super) fn join_any(&self, address: Option<String>, is_replica: bool) -> Step<Formed> {
-        let identity = check!(identity::prepare(&self.settings.data_dir, &self.settings.node));
-        self.begin_bootstrap(&identity);
-        self.with_bootstrap_state(BootstrapState::begin_joining);
-        self.keep_joining(identity.incarnation, address, is_replica)
-    }
-
-    fn keep_joining(
+    pub(super) fn join_any(
         &self,
-        own: Incarnation,
+        cx: &Context,
         address: Option<String>,
         is_replica: bool,
     ) -> Step<Formed> {
-        // The node at the address may be gone by now, and discovery may find others later.
-        look_up().then(self, move |cx, targets| {
-            let mut joiner = cx.joiner(own, targets.unwrap_or_default());
-            joiner.targets.retain(|target| Some(target) != address.as_ref());
-            joiner.targets.splice(..0, address.clone());
-            joiner.request.voter &= !is_replica;
-            // A round ends with a pause, unless it is the last.
-            joiner.attempts = joiner.attempts.max(2);
-            cx.join(joiner).then(cx, move |cx, joined| match joined {
-                Err(FormError::Join(JoinError::Failed)) => {
-                    cx.keep_joining(own, address, is_replica)
-                }
-                joined => Step::Done(joined),
-            })
-        })
+        let identity = check!(identity::prepare(&cx.settings.data_dir, &cx.settings.node));
+        self.begin_bootstrap(cx, &identity);
+        self.with_state(BootstrapState::begin_joining);
+        keep_joining(cx, identity.incarnation, address, is_replica)
     }
 
     /// From now on, other nodes get answers about forming a cluster.
-    pub(super) fn begin_bootstrap(&self, identity: &Identity) {
-        let settings = &self.settings;
+    fn begin_bootstrap(&self, cx: &Context, identity: &Identity) {
+        let settings = &cx.settings;
         let me = Candidate {
             id: settings.node.to_string(),
             address: settings.address.clone(),
@@ -198,18 +166,131 @@ impl Context<'_> {
         let expect = settings.flags.bootstrap_expect;
         let mut state = BootstrapState::new(me, expect, identity.forming.clone(), keep);
         state.open();
-        *self.bootstrap_state.lock() = Some(state);
+        *self.state.lock() = Some(state);
     }
 
-    pub(super) fn joiner(&self, incarnation: Incarnation, targets: Vec<String>) -> Joiner {
-        let flags = &self.settings.flags;
-        Joiner {
-            targets,
-            request: self.settings.join_request(incarnation),
-            attempts: flags.join_attempts,
-            interval: flags.join_interval,
+    /// The database is open.
+    pub(super) fn end_bootstrap(&self) {
+        *self.state.lock() = None;
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_bootstrapping(&self) -> bool {
+        self.state.lock().is_some()
+    }
+
+    /// The time as `BootstrapState` counts it.
+    pub(super) fn bootstrap_ms(&self, now: Instant) -> u64 {
+        u64::try_from(now.duration_since(self.started).as_millis()).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn with_state<T>(&self, act: impl FnOnce(&mut BootstrapState) -> T) -> T {
+        act(self.state.lock().as_mut().expect("a node without a cluster is bootstrapping"))
+    }
+
+    /// Whether a cluster was formed with this node, or enough other nodes are known to form one.
+    pub(super) fn can_end_bootstrap(&self, now: Instant) -> bool {
+        self.with_state(|state| {
+            state.formed_cluster().is_some() || state.may_start_forming(self.bootstrap_ms(now))
+        })
+    }
+
+    /// Handles a node that waits for a cluster. A member answers at once. A node that also waits
+    /// first checks that the address of the other one can be resolved.
+    pub(super) fn on_notify(
+        self: &Arc<Self>,
+        cx: &Context,
+        candidate: Candidate,
+        deadline: Instant,
+    ) -> Step<CallAnswer> {
+        if let Some(control) = cx.control() {
+            let (members, id) = (control.configuration().members, candidate.id.as_str());
+            return Step::Done(
+                match is_member(&members, &NodeId(id.into()), candidate.incarnation) {
+                    true => CallAnswer::Joined { cluster: control.cluster() },
+                    false => CallAnswer::Done,
+                },
+            );
+        }
+        if cx.settings.flags.bootstrap_expect == 0 {
+            return Step::Done(self.answer_bootstrap(cx, |state| state.on_notify(candidate, 0)));
+        }
+        let this = Arc::clone(self);
+        resolve(cx, &candidate.address, deadline).map(cx, move |cx, resolved| match resolved {
+            Ok(()) => this.answer_bootstrap(cx, |state| {
+                state.on_notify(candidate, this.bootstrap_ms(cx.now))
+            }),
+            Err(error) => failed(cx, error),
+        })
+    }
+
+    /// Uses the bootstrap state to answer. A node whose database is being opened has no bootstrap
+    /// state; it can say more when it is asked again.
+    pub(super) fn answer_bootstrap(
+        &self,
+        cx: &Context,
+        act: impl FnOnce(&mut BootstrapState) -> CallAnswer,
+    ) -> CallAnswer {
+        match self.state.lock().as_mut() {
+            Some(state) => act(state),
+            None if cx.control().is_some() => refused("belongs to a cluster"),
+            None => not_ready("node is starting"),
         }
     }
+}
+
+pub(super) fn join(cx: &Context, joiner: Joiner) -> Step<Formed> {
+    let incarnation = Some(joiner.request.incarnation);
+    joiner.run(cx).map(cx, move |_, joined| {
+        let cluster = joined.map_err(FormError::Join)?;
+        Ok(Formation { origin: Origin::Joined { cluster }, incarnation })
+    })
+}
+
+/// Creates a cluster with this node as its only member. The decision is saved before the log is
+/// created, because an empty log does not show whether its node has created the cluster or
+/// joined it.
+pub(super) fn found_alone(cx: &Context) -> Step<Formed> {
+    random().map(cx, |cx, drawn| {
+        let settings = &cx.settings;
+        let mut identity = identity::draft(&settings.data_dir, &settings.node)?;
+        let incarnation = identity.incarnation;
+        let plan = match &identity.forming.founding {
+            Some(plan) => plan.clone(),
+            None => {
+                let (id, address) = (settings.node.clone(), settings.address.as_str().into());
+                let me = Member { id, incarnation, suffrage: Suffrage::Voter, address };
+                let membership = Membership::new(vec![me]).map_err(FormError::Membership)?;
+                let cluster = ClusterId(drawn.map_err(FormError::Random)?);
+                ClusterPlan { cluster, membership }
+            }
+        };
+        identity.forming =
+            FormingRecord { founding: Some(plan.clone()), ..FormingRecord::default() };
+        identity::write(&settings.data_dir, &identity)?;
+        Ok(Formation { origin: formed(plan), incarnation: Some(incarnation) })
+    })
+}
+
+fn keep_joining(
+    cx: &Context,
+    own: Incarnation,
+    address: Option<String>,
+    is_replica: bool,
+) -> Step<Formed> {
+    // The node at the address may be gone by now, and discovery may find others later.
+    look_up().then(cx, move |cx, targets| {
+        let mut joiner = Joiner::new(&cx.settings, own, targets.unwrap_or_default());
+        joiner.targets.retain(|target| Some(target) != address.as_ref());
+        joiner.targets.splice(..0, address.clone());
+        joiner.request.voter &= !is_replica;
+        // A round ends with a pause, unless it is the last.
+        joiner.attempts = joiner.attempts.max(2);
+        join(cx, joiner).then(cx, move |cx, joined| match joined {
+            Err(FormError::Join(JoinError::Failed)) => keep_joining(cx, own, address, is_replica),
+            joined => Step::Done(joined),
+        })
+    })
 }
 
 impl ClusterSettings {
@@ -235,7 +316,7 @@ fn formed(plan: ClusterPlan) -> Origin {
 }
 
 /// Whether a node is a member in this incarnation.
-pub(super) fn is_member(members: &[raft::Member], id: &NodeId, incarnation: Incarnation) -> bool {
+fn is_member(members: &[raft::Member], id: &NodeId, incarnation: Incarnation) -> bool {
     members.iter().any(|member| member.id == *id && member.incarnation == incarnation)
 }
 

@@ -1,7 +1,10 @@
 //! Forms and joins clusters in virtual time, over a network that loses and reorders calls and
 //! answers. The replicas are models.
 
+use super::super::announce::refuse_to_join_elsewhere;
 use super::super::bootstrap_state::Attempt;
+use super::super::jobs::Jobs;
+use super::super::join::join_through;
 use super::super::step::Answer;
 use super::super::tasks::{Slot, Tasks, slot};
 use super::super::testing::{Clock, FakeNode, TempDir, settings};
@@ -106,7 +109,8 @@ impl World {
     fn live(&mut self, n: usize, flags: &[&str]) {
         self.start(n, flags);
         let now = self.clock.now();
-        self.node(n).forming = self.node(n).tasks.spawn(now, |cx| cx.form(false));
+        self.node(n).forming =
+            self.node(n).tasks.spawn(now, |cx, jobs| jobs.bootstrapper.form(cx, false));
     }
 
     fn settle(&mut self, n: usize, formation: &Formation) {
@@ -185,7 +189,11 @@ impl World {
     }
 
     /// Runs a machine of node `n` until it has its result.
-    fn run<T: Send + 'static>(&mut self, n: usize, start: impl FnOnce(&Context) -> Step<T>) -> T {
+    fn run<T: Send + 'static>(
+        &mut self,
+        n: usize,
+        start: impl FnOnce(&Context, &Jobs) -> Step<T>,
+    ) -> T {
         let now = self.clock.now();
         let result = self.node(n).tasks.spawn(now, start);
         self.run_until(|_| result.lock().is_some());
@@ -237,12 +245,12 @@ fn a_joining_node_follows_redirects_and_tries_again() {
     world.attach(2, follower, &EXISTING);
 
     world.start(3, &[&format!("-join=127.0.0.1:9,{}", address(2))]);
-    let formation = world.run(3, |cx| cx.form(false)).expect("joins");
+    let formation = world.run(3, |cx, jobs| jobs.bootstrapper.form(cx, false)).expect("joins");
     assert!(matches!(formation.origin, Origin::Joined { cluster } if cluster == ClusterId(77)));
     let member = fake.configuration_of("n3").expect("it was let in");
     assert_eq!(Some(member.incarnation), formation.incarnation);
     // A start that ended before the log was created continues with the same incarnation.
-    let again = world.run(3, |cx| cx.form(false)).expect("joins");
+    let again = world.run(3, |cx, jobs| jobs.bootstrapper.form(cx, false)).expect("joins");
     assert_eq!(again.incarnation, formation.incarnation);
     assert_eq!(fake.changes().len(), 1);
 }
@@ -251,10 +259,11 @@ fn a_joining_node_follows_redirects_and_tries_again() {
 fn the_last_node_left_starts_with_its_old_flags_and_joins_no_other_cluster() {
     let mut world = World::new("form-last");
     world.start(1, &["-join=127.0.0.1:9", "-join-attempts=1"]);
-    let formation = world.run(1, |cx| cx.form(true)).expect("its own state is enough");
+    let formation =
+        world.run(1, |cx, jobs| jobs.bootstrapper.form(cx, true)).expect("its own state is enough");
     let alone = FakeNode::leading(&[("n1", &address(1), 1)]);
     let starts =
-        |world: &mut World| world.run(1, |cx| cx.refuse_to_join_elsewhere(&*alone, &formation));
+        |world: &mut World| world.run(1, |cx, _| refuse_to_join_elsewhere(cx, &*alone, &formation));
     starts(&mut world).expect("nobody is there any more");
     world.start(9, &[]);
     starts(&mut world).expect("it belongs to no cluster");
@@ -278,7 +287,8 @@ fn a_member_asks_to_join_again_in_the_background_unless_it_is_another_cluster() 
         world.start(2, &[&join_flag(1), "-join-attempts=1"]);
         identity::settle(&world.dir(2), &NodeId("n2".into()), ClusterId(77), None, false)
             .expect("settles");
-        let formation = world.run(2, |cx| cx.form(true)).expect("it has lived");
+        let formation =
+            world.run(2, |cx, jobs| jobs.bootstrapper.form(cx, true)).expect("it has lived");
         let own = FakeNode::leading(&[("n2", &address(2), 2), ("n1", &address(1), 1)]);
         own.set_leader("n1");
         world.attach(2, own, &formation);
@@ -299,8 +309,8 @@ fn redirects_have_an_end() {
         world.attach(n, replica, &EXISTING);
     }
     world.start(3, &[]);
-    let joined =
-        world.run(3, |cx| cx.join_through(&address(1), &cx.settings.join_request(Incarnation(1))));
+    let joined = world
+        .run(3, |cx, _| join_through(cx, &address(1), &cx.settings.join_request(Incarnation(1))));
     assert_eq!(joined.expect_err("a circle").to_string(), "max redirects exceeded");
 }
 
@@ -311,7 +321,7 @@ fn a_lost_founder_does_not_block_the_others_for_ever() {
     world.live(2, &flags);
     world.live(3, &flags);
     world.run_until(|world| {
-        world.nodes.values().all(|it| it.tasks.state.bootstrap_state.lock().is_some())
+        world.nodes.values().all(|it| it.tasks.jobs.bootstrapper.is_bootstrapping())
     });
     // n1 has notified them, has got their promises, and may have decided. No node will ever know.
     let candidate = |n: usize| {

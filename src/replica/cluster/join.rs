@@ -1,11 +1,12 @@
 //! Asks to join a cluster: one address after the other, and the leaders that they name, for a
 //! number of rounds.
 
+use super::ClusterSettings;
 use super::ask::RequestError;
 use super::disco::list;
 use super::step::{Context, Step, sleep};
 use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest};
-use raft::ClusterId;
+use raft::{ClusterId, Incarnation};
 use std::time::Duration;
 
 /// The timeout of one call.
@@ -42,6 +43,20 @@ pub struct Joiner {
 type Joined = Result<ClusterId, JoinError>;
 
 impl Joiner {
+    /// For a node without a log, with the attempts that its flags allow.
+    pub fn new(
+        settings: &ClusterSettings,
+        incarnation: Incarnation,
+        targets: Vec<String>,
+    ) -> Joiner {
+        Joiner {
+            targets,
+            request: settings.join_request(incarnation),
+            attempts: settings.flags.join_attempts,
+            interval: settings.flags.join_interval,
+        }
+    }
+
     /// Joins through the first target that lets this node in.
     pub fn run(self, cx: &Context) -> Step<Joined> {
         if self.request.id.is_empty() {
@@ -57,7 +72,7 @@ impl Joiner {
         if cx.is_cancelled {
             return Step::Done(Err(JoinError::Cancelled));
         }
-        cx.join_through(target, &self.request).then(cx, move |cx, joined| match joined {
+        join_through(cx, target, &self.request).then(cx, move |cx, joined| match joined {
             Ok((cluster, address)) => {
                 log::info!(target: TARGET, "successfully joined cluster at {address}");
                 Step::Done(Ok(cluster))
@@ -97,28 +112,31 @@ impl Joiner {
 /// The cluster and the address of the node that let this one in, or the reason of a failure.
 type Admission = Result<(ClusterId, String), RequestError>;
 
-impl Context<'_> {
-    /// Asks one node, and then the leader that it names.
-    pub(super) fn join_through(&self, target: &str, request: &JoinRequest) -> Step<Admission> {
-        self.ask_to_join(target.to_owned(), request.clone(), 0)
-    }
+/// Asks one node, and then the leader that it names.
+pub(super) fn join_through(cx: &Context, target: &str, request: &JoinRequest) -> Step<Admission> {
+    ask_to_join(cx, target.to_owned(), request.clone(), 0)
+}
 
-    fn ask_to_join(&self, address: String, request: JoinRequest, hops: usize) -> Step<Admission> {
-        if hops > REDIRECTS_MAX {
-            return Step::Done(Err(RequestError::NoLeader("max redirects exceeded")));
-        }
-        let call = Call::Join(request.clone());
-        self.ask(&address, call, JOIN_TIMEOUT).then(self, move |cx, answer| match answer {
-            Ok(CallAnswer::Joined { cluster }) => Step::Done(Ok((cluster, address))),
-            Ok(CallAnswer::NotLeader { leader: Some(leader) }) => {
-                cx.ask_to_join(leader.address, request, hops + 1)
-            }
-            Ok(CallAnswer::NotLeader { leader: None }) => {
-                Step::Done(Err(RequestError::NoLeader("no leader")))
-            }
-            other => Step::Done(Err(other.into())),
-        })
+fn ask_to_join(
+    cx: &Context,
+    address: String,
+    request: JoinRequest,
+    hops: usize,
+) -> Step<Admission> {
+    if hops > REDIRECTS_MAX {
+        return Step::Done(Err(RequestError::NoLeader("max redirects exceeded")));
     }
+    let call = Call::Join(request.clone());
+    cx.ask(&address, call, JOIN_TIMEOUT).then(cx, move |cx, answer| match answer {
+        Ok(CallAnswer::Joined { cluster }) => Step::Done(Ok((cluster, address))),
+        Ok(CallAnswer::NotLeader { leader: Some(leader) }) => {
+            ask_to_join(cx, leader.address, request, hops + 1)
+        }
+        Ok(CallAnswer::NotLeader { leader: None }) => {
+            Step::Done(Err(RequestError::NoLeader("no leader")))
+        }
+        other => Step::Done(Err(other.into())),
+    })
 }
 
 /// The log line for a node that did not let this one in.

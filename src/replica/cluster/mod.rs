@@ -2,15 +2,17 @@
 //! removed, and what happens when members fail.
 //!
 //! The decisions are state machines without clock, thread or socket. Read `step` first: it is the
-//! protocol between them and their driver. `state` is what they share, and `control` their view of
-//! the running node. Then, in this order:
+//! protocol between them and their driver. `state` is the little that all of them share, and
+//! `control` their view of the running node. All other state belongs to one job each, and `jobs`
+//! connects those. Then, in this order:
 //!
 //! - A node starts: `open` (what its directory holds, and what an operator has decided), `identity`
 //!   (which node a directory belongs to), `form` (how it finds its cluster), `join` (`-join`),
 //!   `bootstrap` and `bootstrap_state` (`-bootstrap-expect`), `register` (a key-value service),
-//!   `announce`.
-//! - The leader changes the membership: `service` (calls from other nodes), `admit`, `readmit`
-//!   (keeps removed nodes out), `reaper` (removes dead members), `leave` (a graceful stop).
+//!   `announce`, `lookup` (where a running node finds others).
+//! - The leader changes the membership: `service` (calls from other nodes), `changes` (one change
+//!   at a time), `admit`, `readmit` (removes nodes and keeps them out), `reaper` (removes dead
+//!   members), `reaped` (brings them back), `leave` (a graceful stop).
 //! - Recovery: `peers_json` (by hand), `survivors` (which log is used then), `recovery` (the new
 //!   epoch), `claimed` (a member that has lost its data and forgot its cluster), `rejoin`.
 //! - Other histories: `neighbours` (how nodes ask each other), `histories` (who gives way),
@@ -33,6 +35,7 @@ mod announce;
 mod ask;
 mod bootstrap;
 mod bootstrap_state;
+mod changes;
 pub mod claimed;
 mod conflicts;
 mod control;
@@ -41,9 +44,11 @@ mod driver;
 mod form;
 mod histories;
 pub mod identity;
+mod jobs;
 mod join;
 pub mod lan_address;
 mod leave;
+mod lookup;
 mod neighbours;
 pub mod open;
 pub mod peers_json;
@@ -67,14 +72,15 @@ mod testing;
 mod watch;
 
 pub use ask::{Ask, Asked, NetAsk};
+pub(crate) use changes::step_down;
 pub use control::{CurrentMembership, NodeControl};
 pub use driver::Cluster;
 pub use form::{FormError, Formation};
 pub use join::JoinError;
 pub use leave::LEAVE_TIME_MAX;
-pub(crate) use survivors::Epochs;
+pub use state::Watched;
 pub use survivors::SurvivorStanding;
-pub use watch::Watched;
+pub(crate) use survivors::{Epochs, survey};
 
 #[doc(hidden)]
 pub use crate::released::cluster::place;

@@ -12,6 +12,7 @@
 //! Earlier releases refuse the call. Of them, only `Call::Meta` is known.
 
 use super::step::{Context, Step, ask_all, read_entry};
+use super::watch::{Suspects, own_history};
 use crate::db::checksums;
 use crate::net::call::{Call, CallAnswer, NodeInfo};
 use crate::net::handshake::{clone_text, printable};
@@ -105,97 +106,93 @@ pub(super) struct HistoryRequest {
     pub is_clone: bool,
 }
 
-impl Context<'_> {
-    /// Returns the nodes that answer at these addresses.
-    pub(super) fn inquire(
-        &self,
-        addresses: Vec<String>,
-        request: HistoryRequest,
-        timeout: Duration,
-    ) -> Step<Vec<Neighbour>> {
-        if addresses.is_empty() {
-            return Step::Done(Vec::new());
-        }
-        let conflict = request.is_conflict.then_some(&self.settings.address);
-        let clone = request.is_clone.then_some([&*self.settings.node.0, &self.settings.address]);
-        let entry = request.entry.map(|index| index.0);
-        let text = json!({"entry": entry, "conflict": conflict, "clone": clone});
-        let calls = addresses.iter().flat_map(|address| {
-            [Call::Meta, Call::History(text.to_string())].map(|call| (address.clone(), call))
-        });
-        ask_all(calls.collect(), timeout).map(self, |_, answers| {
-            let neighbour = |(address, answers): (String, &[_])| {
-                let Ok(CallAnswer::Meta(info)) = &answers[0] else { return None };
-                let answer = match &answers[1] {
-                    Ok(CallAnswer::History(text)) => serde_json::from_str(text).ok(),
-                    _ => None,
-                };
-                Some(Neighbour::new(address, info.clone(), &answer.unwrap_or_default()))
+/// Returns the nodes that answer at these addresses.
+pub(super) fn inquire(
+    cx: &Context,
+    addresses: Vec<String>,
+    request: HistoryRequest,
+    timeout: Duration,
+) -> Step<Vec<Neighbour>> {
+    if addresses.is_empty() {
+        return Step::Done(Vec::new());
+    }
+    let conflict = request.is_conflict.then_some(&cx.settings.address);
+    let clone = request.is_clone.then_some([&*cx.settings.node.0, &cx.settings.address]);
+    let entry = request.entry.map(|index| index.0);
+    let text = json!({"entry": entry, "conflict": conflict, "clone": clone});
+    let calls = addresses.iter().flat_map(|address| {
+        [Call::Meta, Call::History(text.to_string())].map(|call| (address.clone(), call))
+    });
+    ask_all(calls.collect(), timeout).map(cx, |_, answers| {
+        let neighbour = |(address, answers): (String, &[_])| {
+            let Ok(CallAnswer::Meta(info)) = &answers[0] else { return None };
+            let answer = match &answers[1] {
+                Ok(CallAnswer::History(text)) => serde_json::from_str(text).ok(),
+                _ => None,
             };
-            addresses.into_iter().zip(answers.chunks(2)).filter_map(neighbour).collect()
-        })
-    }
-
-    /// As `inquire`, and also asks the leaders that those nodes name.
-    pub(super) fn inquire_with_leaders(
-        &self,
-        addresses: Vec<String>,
-        timeout: Duration,
-    ) -> Step<Vec<Neighbour>> {
-        let mut asked = BTreeSet::from_iter(addresses);
-        asked.remove(&self.settings.address);
-        let first =
-            self.inquire(asked.iter().cloned().collect(), HistoryRequest::default(), timeout);
-        first.then(self, move |cx, first| {
-            let mut leaders: BTreeSet<_> =
-                first.iter().filter_map(|it| it.leader.clone()).collect();
-            leaders.retain(|it| !asked.contains(it) && *it != cx.settings.address);
-            let more = cx.inquire(Vec::from_iter(leaders), HistoryRequest::default(), timeout);
-            more.map(cx, move |cx, mut all| {
-                all.splice(..0, first);
-                // This node may be among the targets, under another name of its address.
-                all.retain(|it| it.advertised.as_ref() != Some(&cx.settings.address));
-                all
-            })
-        })
-    }
-
-    pub(super) fn on_history(&self, request: &str) -> Step<CallAnswer> {
-        let request: Value = serde_json::from_str(request).unwrap_or_default();
-        if let Some(address) = request["conflict"].as_str() {
-            self.suspect(printable(address));
-        }
-        let epoch = Epoch::read_any(&self.settings.data_dir).map(|epoch| epoch.to_json());
-        let mut answer = json!({"address": self.settings.address, "epoch": epoch});
-        let Some(own) = self.own_history() else {
-            return Step::Done(CallAnswer::History(answer.to_string()));
+            Some(Neighbour::new(address, info.clone(), &answer.unwrap_or_default()))
         };
-        let original = own.members.iter().find(|it| request["clone"][0] == *it.id.0);
-        if let Some((original, address)) = original.zip(request["clone"][1].as_str()) {
-            let text = clone_text(&original.id, address, &original.address);
-            let node = &self.watched.get().expect("the node runs").node;
-            if node.shared().alarms.raise(Alarm::TwoProcesses, "", &text) {
-                log::error!(target: "cluster", "{text}");
-            }
-        }
-        let (replicas, voters): (Vec<_>, Vec<_>) =
-            own.members.iter().partition(|member| member.suffrage == Suffrage::NonVoter);
-        for (key, members) in [("voters", voters), ("replicas", replicas)] {
-            answer[key] = members.iter().map(|member| &*member.id.0).collect();
-        }
-        answer["leader"] = json!(own.leader);
-        answer["seeks"] = json!(own.seeks(&self.settings));
-        answer["blank"] = json!(!self.holds_writes());
-        if let Some(node) = self.watched.get().map(|watched| &watched.node) {
-            let has_bad_pages = !checksums::damaged_pages(node.readers().path()).is_empty();
-            answer["damaged"] = json!(has_bad_pages || node.shared().damage.is_proven());
-        }
-        let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
-        answer["outlived_by"] = ancestors.map(ToString::to_string).collect();
-        let entry = request["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));
-        entry.map(self, move |_, entry| {
-            answer["entry"] = json!(entry.map(|entry| entry.to_string()));
-            CallAnswer::History(answer.to_string())
+        addresses.into_iter().zip(answers.chunks(2)).filter_map(neighbour).collect()
+    })
+}
+
+/// As `inquire`, and also asks the leaders that those nodes name.
+pub(super) fn inquire_with_leaders(
+    cx: &Context,
+    addresses: Vec<String>,
+    timeout: Duration,
+) -> Step<Vec<Neighbour>> {
+    let mut asked = BTreeSet::from_iter(addresses);
+    asked.remove(&cx.settings.address);
+    let first = inquire(cx, asked.iter().cloned().collect(), HistoryRequest::default(), timeout);
+    first.then(cx, move |cx, first| {
+        let mut leaders: BTreeSet<_> = first.iter().filter_map(|it| it.leader.clone()).collect();
+        leaders.retain(|it| !asked.contains(it) && *it != cx.settings.address);
+        let more = inquire(cx, Vec::from_iter(leaders), HistoryRequest::default(), timeout);
+        more.map(cx, move |cx, mut all| {
+            all.splice(..0, first);
+            // This node may be among the targets, under another name of its address.
+            all.retain(|it| it.advertised.as_ref() != Some(&cx.settings.address));
+            all
         })
+    })
+}
+
+pub(super) fn on_history(cx: &Context, suspects: &Suspects, request: &str) -> Step<CallAnswer> {
+    let request: Value = serde_json::from_str(request).unwrap_or_default();
+    if let Some(address) = request["conflict"].as_str() {
+        suspects.insert(printable(address));
     }
+    let epoch = Epoch::read_any(&cx.settings.data_dir).map(|epoch| epoch.to_json());
+    let mut answer = json!({"address": cx.settings.address, "epoch": epoch});
+    let Some(own) = own_history(cx) else {
+        return Step::Done(CallAnswer::History(answer.to_string()));
+    };
+    let original = own.members.iter().find(|it| request["clone"][0] == *it.id.0);
+    if let Some((original, address)) = original.zip(request["clone"][1].as_str()) {
+        let text = clone_text(&original.id, address, &original.address);
+        let node = &cx.watched().expect("the node runs").node;
+        if node.shared().alarms.raise(Alarm::TwoProcesses, "", &text) {
+            log::error!(target: "cluster", "{text}");
+        }
+    }
+    let (replicas, voters): (Vec<_>, Vec<_>) =
+        own.members.iter().partition(|member| member.suffrage == Suffrage::NonVoter);
+    for (key, members) in [("voters", voters), ("replicas", replicas)] {
+        answer[key] = members.iter().map(|member| &*member.id.0).collect();
+    }
+    answer["leader"] = json!(own.leader);
+    answer["seeks"] = json!(own.seeks(&cx.settings));
+    answer["blank"] = json!(!cx.holds_writes());
+    if let Some(node) = cx.watched().map(|watched| &watched.node) {
+        let has_bad_pages = !checksums::damaged_pages(node.readers().path()).is_empty();
+        answer["damaged"] = json!(has_bad_pages || node.shared().damage.is_proven());
+    }
+    let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
+    answer["outlived_by"] = ancestors.map(ToString::to_string).collect();
+    let entry = request["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));
+    entry.map(cx, move |_, entry| {
+        answer["entry"] = json!(entry.map(|entry| entry.to_string()));
+        CallAnswer::History(answer.to_string())
+    })
 }

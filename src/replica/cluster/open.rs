@@ -2,13 +2,14 @@
 //! operator may have decided something about them (`peers.json`, `-rejoin`), another cluster may
 //! know this node as its member, or another history may have replaced its own.
 
-use super::form::{FormError, Formation, Formed};
+use super::form::{Bootstrapper, FormError, Formation, Formed};
 use super::histories::{Own, Verdict, decide};
 use super::identity::IdentityError;
-use super::neighbours::{HistoryRequest, Neighbour};
+use super::neighbours::{HistoryRequest, Neighbour, inquire, inquire_with_leaders};
 use super::peers_json::{Peers, PeersError};
 use super::step::{Context, FOR_EVER, Step, check, look_up, sleep};
 use super::superseded::Superseded;
+use super::watch::Suspects;
 use super::{claimed, conflicts, identity};
 use crate::coordinator::Coordinator;
 use crate::net::Claimant;
@@ -73,9 +74,11 @@ pub trait Files: Send {
 
 /// Opens the store of one start.
 pub struct Opener {
-    pub files: Box<dyn Files>,
+    pub(super) files: Box<dyn Files>,
     /// Answers clients and other nodes meanwhile.
-    pub coordinator: Arc<Coordinator>,
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) bootstrapper: Arc<Bootstrapper>,
+    pub(super) suspects: Arc<Suspects>,
 }
 
 impl Opener {
@@ -104,7 +107,10 @@ impl Opener {
             // With `-bootstrap-expect` or a key-value service, it could found a cluster too.
             log::warn!(target: "store", "waiting for a leader to join: {refusal}");
             self.coordinator.seeks_cluster();
-            return cx.join_any(None, false).map(cx, move |_, formed| self.create(formed));
+            return self
+                .bootstrapper
+                .join_any(cx, None, false)
+                .map(cx, move |_, formed| self.create(formed));
         }
         self.open_as_it_is(cx, exists)
     }
@@ -116,7 +122,7 @@ impl Opener {
                 .open(cx, false)
                 .map(cx, |_, it| it.map(|(_, store, formation)| (store, formation)));
         }
-        cx.form(true).then(cx, |cx, formed| {
+        self.bootstrapper.form(cx, true).then(cx, |cx, formed| {
             let opened = self.create(formed).and_then(|(mut store, formation)| {
                 Ok((Own::of(&store.inventory()?, &cx.settings.data_dir), store, formation))
             });
@@ -172,7 +178,7 @@ impl Opener {
         };
         let addresses = targets.map(cx, |_, targets| [others, targets].concat());
         addresses
-            .then(cx, |cx, addresses| cx.inquire_with_leaders(addresses, ASK_TIMEOUT))
+            .then(cx, |cx, addresses| inquire_with_leaders(cx, addresses, ASK_TIMEOUT))
             .then(cx, move |cx, found| self.judge(cx, own, &found, (store, formation)))
     }
 
@@ -202,13 +208,13 @@ impl Opener {
                     + ". To move the node instead, stop the first process and start this one again. To make a separate cluster of it, \
                        run ferrolite recover on its directory";
                 let notice = HistoryRequest { is_clone: true, ..HistoryRequest::default() };
-                let told = cx.inquire(own.addresses(cx), notice, ASK_TIMEOUT);
+                let told = inquire(cx, own.addresses(cx), notice, ASK_TIMEOUT);
                 return told.then(cx, |cx, _| self.bar(cx, why));
             }
         }
         let clone = found.iter().find(|other| own.is_clone(settings, other));
         let conflicts = found.iter().filter(|other| own.is_foreign(settings, other));
-        conflicts.for_each(|other| cx.suspect(other.address.clone()));
+        conflicts.for_each(|other| self.suspects.insert(other.address.clone()));
         let leads = |it: &&Neighbour| it.info.is_leader && it.info.cluster == Some(own.cluster);
         let Some(leader) = found.iter().find(leads).filter(|_| clone.is_none()).cloned() else {
             return Step::Done(Ok((store, formation)));
@@ -270,22 +276,26 @@ impl Opener {
             check!(self.give_way(&superseded.by, inventory.is_none_or(has_more)));
         }
         self.coordinator.seeks_cluster();
-        cx.join_as(superseded.address, superseded.is_replica).map(cx, move |cx, formed| {
-            let created = self.create(formed)?;
-            if let Some(epoch) = superseded.epoch.filter(|it| it.cluster == created.0.cluster()) {
-                epoch.write(&cx.settings.data_dir)?;
-            }
-            Superseded::forget(&cx.settings.data_dir)?;
-            claimed::forget(&cx.settings.data_dir)?;
-            conflicts::forget(&cx.settings.data_dir)?;
-            Ok(created)
-        })
+        self.bootstrapper.join_as(cx, superseded.address, superseded.is_replica).map(
+            cx,
+            move |cx, formed| {
+                let created = self.create(formed)?;
+                if let Some(epoch) = superseded.epoch.filter(|it| it.cluster == created.0.cluster())
+                {
+                    epoch.write(&cx.settings.data_dir)?;
+                }
+                Superseded::forget(&cx.settings.data_dir)?;
+                claimed::forget(&cx.settings.data_dir)?;
+                conflicts::forget(&cx.settings.data_dir)?;
+                Ok(created)
+            },
+        )
     }
 
     /// Serves nobody until the old cluster proves to be alive, or this node may join the new one.
     fn stay_barred(self, cx: &Context, own: Own, superseded: Superseded) -> Step<Opened> {
         let addresses = [own.addresses(cx), vec![superseded.address.clone()]].concat();
-        cx.inquire_with_leaders(addresses, ASK_TIMEOUT).then(cx, |cx, found| {
+        inquire_with_leaders(cx, addresses, ASK_TIMEOUT).then(cx, |cx, found| {
             let (settings, dir) = (&cx.settings, &cx.settings.data_dir);
             match decide(settings, &own, &found) {
                 Verdict::Resume => {
@@ -328,7 +338,7 @@ impl Opener {
         if !exists {
             self.coordinator.seeks_cluster();
         }
-        cx.form(exists).map(cx, |_, formed| {
+        self.bootstrapper.form(cx, exists).map(cx, |_, formed| {
             self.create(formed).map(|(store, formation)| (self, store, formation))
         })
     }
@@ -361,7 +371,7 @@ impl Opener {
                 moved_to.display(), claim.by
             );
         }
-        cx.join_at(claim.address).map(cx, move |cx, formed| {
+        self.bootstrapper.join_at(cx, claim.address).map(cx, move |cx, formed| {
             let created = self.create(formed)?;
             claimed::forget(&cx.settings.data_dir)?;
             Ok(created)
@@ -416,7 +426,7 @@ impl Own {
 fn contradicts(cx: &Context, leader: String, mut marks: Vec<(Mark, bool)>) -> Step<bool> {
     let Some((own, is_applied)) = marks.pop() else { return Step::Done(false) };
     let request = HistoryRequest { entry: Some(own.id.index), ..HistoryRequest::default() };
-    cx.inquire(vec![leader.clone()], request, ASK_TIMEOUT).then(cx, move |cx, answers| {
+    inquire(cx, vec![leader.clone()], request, ASK_TIMEOUT).then(cx, move |cx, answers| {
         let theirs = answers.first().and_then(|leader| leader.entry);
         match theirs.is_some_and(|it| it.contradicts(own) && (is_applied || it.id == own.id)) {
             true => Step::Done(true),

@@ -1,4 +1,4 @@
-//! Keeps a node out that an operator has removed, until its process is started again.
+//! Removes a node for an operator, and keeps it out until its process is started again.
 //!
 //! A node that is started with `-join` asks to be added if it is no member. Such a request may
 //! still be on its way, or be repeated, when an operator removes the node. The request itself does
@@ -14,13 +14,15 @@
 //! A node that was removed because it did not answer (`reaper`) is not notified: no one has decided
 //! that it must go, and it comes back by itself (`reaped`).
 
-use super::admit::Changed;
+use super::changes::{Changed, as_leader, failed, remove_member};
+use super::reaped::ReapedList;
 use super::step::{Context, Step};
 use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest, Readmission, refused};
 use crate::node::handle::AdminError;
 use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, Member, NodeId};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long to wait for the answer of the process. A removal of a node that cannot be reached takes
@@ -30,15 +32,16 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const UNNOTIFIED_MAX: usize = 1000;
 
 /// What a process remembers of removals by operators.
-#[derive(Default)]
-pub(super) struct Removals {
+pub(crate) struct Removals {
+    /// This node, and when its process started.
+    node: NodeId,
+    started: Instant,
     /// The cluster that has removed this node since the process started, and the incarnation that
     /// was removed.
     own: Mutex<Option<(ClusterId, Incarnation)>>,
     /// The nodes that this leader has removed and could not tell.
     unnotified: Mutex<VecDeque<Unnotified>>,
-    /// Held while the list of `reaped` is changed.
-    pub(super) saving: Mutex<()>,
+    reaped: Arc<ReapedList>,
 }
 
 struct Unnotified {
@@ -48,6 +51,10 @@ struct Unnotified {
 }
 
 impl Removals {
+    pub(super) fn new(node: NodeId, started: Instant, reaped: Arc<ReapedList>) -> Removals {
+        Removals { node, started, own: Mutex::default(), unnotified: Mutex::default(), reaped }
+    }
+
     /// Whether an operator has removed this node since the process started.
     pub(super) fn has_own(&self) -> bool {
         self.own.lock().is_some()
@@ -59,7 +66,7 @@ impl Removals {
     }
 
     /// Notes that a node was removed now, and could not be notified.
-    pub(super) fn note_unnotified(&self, member: &Member, now: Instant) {
+    fn note_unnotified(&self, member: &Member, now: Instant) {
         let mut unnotified = self.unnotified.lock();
         if unnotified.len() >= UNNOTIFIED_MAX {
             unnotified.pop_front();
@@ -76,16 +83,53 @@ impl Removals {
                 && running > now.duration_since(removal.at)
         })
     }
-}
 
-impl Context<'_> {
+    /// Removes a node for an operator, or because it stops; it may be this one. The process that
+    /// runs now does not add it again. It is no error if the node is not a member.
+    pub(crate) fn remove(
+        self: &Arc<Self>,
+        cx: &Context,
+        id: NodeId,
+        deadline: Instant,
+    ) -> Step<CallAnswer> {
+        if cx.control().is_none() {
+            return Step::Done(cx.not_leader());
+        }
+        let this = Arc::clone(self);
+        as_leader(cx, deadline, move |cx| {
+            this.reaped
+                .revoke_reaping(cx, &id)
+                .then(cx, move |cx, ()| this.notify_and_remove(cx, id, deadline))
+        })
+        .map(cx, |cx, removed| removed.map_or_else(|it| failed(cx, it), |()| CallAnswer::Done))
+    }
+
+    fn notify_and_remove(
+        self: Arc<Self>,
+        cx: &Context,
+        id: NodeId,
+        deadline: Instant,
+    ) -> Step<Changed> {
+        log::info!(target: "store", "received request to remove node {id}");
+        let member = cx.node().configuration().members.into_iter().find(|it| it.id == id);
+        let unnotified = member.map_or(Step::Done(None), |member| self.notify_removed(cx, member));
+        unnotified.then(cx, move |cx, unnotified| {
+            remove_member(cx, id.clone(), deadline).map(cx, move |cx, removed| {
+                if let Some(member) = unnotified {
+                    self.note_unnotified(&member, cx.now);
+                }
+                removed.map(|()| log::info!(target: "store", "node {id} removed successfully"))
+            })
+        })
+    }
+
     /// Answers a leader that removes this node for an operator, or is about to add it.
-    pub(super) fn on_readmission(&self, question: &Readmission) -> CallAnswer {
-        let me = &self.settings.node;
+    pub(super) fn on_readmission(&self, question: &Readmission, now: Instant) -> CallAnswer {
+        let me = &self.node;
         if question.id != *me {
             return refused(&format!("this is node {me}"));
         }
-        let mut own = self.removals.own.lock();
+        let mut own = self.own.lock();
         if question.removed {
             *own = Some((question.cluster, question.incarnation));
             return CallAnswer::Done;
@@ -95,33 +139,34 @@ impl Context<'_> {
         };
         match own.is_some_and(is_meant) {
             true => refused(&stays_out(me)),
-            false => CallAnswer::Readmissible { running: self.now.duration_since(self.started) },
+            false => CallAnswer::Readmissible { running: now.duration_since(self.started) },
         }
     }
 
     /// Tells the process of a member that an operator removes it. Returns the member if it could
     /// not be notified.
-    pub(super) fn notify_removed(&self, member: Member) -> Step<Option<Member>> {
+    fn notify_removed(&self, cx: &Context, member: Member) -> Step<Option<Member>> {
         let (id, incarnation) = (member.id.clone(), member.incarnation);
-        let news = Readmission { id, cluster: self.node().cluster(), incarnation, removed: true };
-        let answer = match member.id == self.settings.node {
-            true => Step::Done(Ok(self.on_readmission(&news))),
-            false => self.ask(&member.address, Call::Readmit(news), ASK_TIMEOUT),
+        let news = Readmission { id, cluster: cx.node().cluster(), incarnation, removed: true };
+        let answer = match member.id == cx.settings.node {
+            true => Step::Done(Ok(self.on_readmission(&news, cx.now))),
+            false => cx.ask(&member.address, Call::Readmit(news), ASK_TIMEOUT),
         };
-        answer.map(self, |_, answer| (answer != Ok(CallAnswer::Done)).then_some(member))
+        answer.map(cx, |_, answer| (answer != Ok(CallAnswer::Done)).then_some(member))
     }
 
     /// Asks the process of a node that is no member whether it may be added. The caller holds the
     /// lock for changes. Fails if an operator has removed the node since its process started, or if
     /// the process does not answer.
     pub(super) fn check_readmission(
-        &self,
+        self: &Arc<Self>,
+        cx: &Context,
         request: &JoinRequest,
         deadline: Instant,
     ) -> Step<Changed> {
         let question = Readmission {
             id: NodeId(request.id.as_str().into()),
-            cluster: self.node().cluster(),
+            cluster: cx.node().cluster(),
             incarnation: request.incarnation,
             removed: false,
         };
@@ -129,9 +174,10 @@ impl Context<'_> {
         let ask = move |cx: &Context, question| {
             cx.ask(&address, Call::Readmit(question), cx.time_until(deadline).min(ASK_TIMEOUT))
         };
-        ask(self, question.clone()).then(self, move |cx, answer| match answer {
+        let this = Arc::clone(self);
+        ask(cx, question.clone()).then(cx, move |cx, answer| match answer {
             Ok(CallAnswer::Readmissible { running })
-                if cx.removals.was_removed(&question, running, cx.now) =>
+                if this.was_removed(&question, running, cx.now) =>
             {
                 // Now it can be notified. Later leaders would not know.
                 let refusal = AdminError::Invalid(stays_out(&question.id));

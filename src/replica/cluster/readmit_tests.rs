@@ -6,7 +6,6 @@ use super::super::testing::{Doors, FakeNode, Process, TempDir, cluster_among};
 use super::*;
 use crate::net::call::{CallFailure, NodeInfo};
 use raft::{Index, LogId, Term};
-use std::sync::Arc;
 
 const ADDRESS: &str = "127.0.0.1:2";
 const MEMBERS: [(&str, &str, u64); 2] = [("a", "127.0.0.1:1", 1), ("b", ADDRESS, 2)];
@@ -45,8 +44,9 @@ impl Scene {
     }
 
     fn remove_silently(&self) {
-        let remove =
-            |cx: &Context| cx.remove_member(NodeId("b".into()), cx.now + Process::CHANGE_TIME);
+        let remove = |cx: &Context, _: &_| {
+            remove_member(cx, NodeId("b".into()), cx.now + Process::CHANGE_TIME)
+        };
         self.leader.run(remove).expect("it is a member");
     }
 
@@ -98,7 +98,7 @@ fn a_node_that_was_down_or_cut_off_at_the_removal_comes_back_only_with_a_new_pro
     scene.answers(&process);
     assert!(!scene.lets_in());
     // Now the process knows it, so every later leader learns it.
-    assert!(process.state().removals.has_own());
+    assert!(process.removals().has_own());
     scene.answers(&scene.start());
     assert!(scene.lets_in());
 }
@@ -107,7 +107,7 @@ fn a_node_that_was_down_or_cut_off_at_the_removal_comes_back_only_with_a_new_pro
 fn a_node_that_left_does_not_come_back_before_its_next_start() {
     let scene = Scene::new("readmit-leave");
     let process = scene.start();
-    process.state().removals.stay_out(scene.node.cluster());
+    process.removals().stay_out(scene.node.cluster());
     scene.answers(&process);
     scene.remove_silently();
     assert!(!scene.lets_in());
@@ -124,8 +124,7 @@ fn only_the_removed_node_of_that_cluster_stays_out() {
     let question = |id: &str, cluster: u128, incarnation: u64, removed: bool| {
         let (id, cluster) = (NodeId(id.into()), ClusterId(cluster));
         let incarnation = Incarnation(incarnation);
-        process
-            .run(|cx| cx.answer(Call::Readmit(Readmission { id, cluster, incarnation, removed })))
+        process.answer(Call::Readmit(Readmission { id, cluster, incarnation, removed }))
     };
     assert!(matches!(question("c", 77, 2, true), CallAnswer::Failed(_)), "its address is reused");
     assert!(matches!(question("b", 77, 2, false), CallAnswer::Readmissible { .. }));

@@ -11,15 +11,20 @@
 //! Lists travel as answers to `Call::History`. Anybody may make that call, so a voter takes no list
 //! from a caller: it is told that there is news, and asks its leader.
 
-use super::announce::Background;
-use super::join::join_failure_text;
+use super::announce::saved_incarnation;
+use super::join::{join_failure_text, join_through};
+use super::lookup::PeerLookup;
+use super::neighbours::inquire_with_leaders;
+use super::readmit::Removals;
 use super::step::{Context, Step, ask_all};
 use crate::net::call::{Call, CallAnswer, JoinRequest};
 use crate::sys::durable;
+use parking_lot::Mutex;
 use raft::{Incarnation, Member, NodeId, Suffrage};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 const FILE: &str = "reaped";
@@ -84,11 +89,18 @@ pub(super) fn request_in(text: &str) -> Option<Value> {
     serde_json::from_str::<Value>(text).ok()?.get_mut("reaped").map(Value::take)
 }
 
-impl Context<'_> {
+/// This node's copy of the list.
+#[derive(Default)]
+pub(super) struct ReapedList {
+    /// Held while the file is changed.
+    saving: Mutex<()>,
+}
+
+impl ReapedList {
     /// Notes on all voters that this leader is about to remove a silent member.
-    pub(super) fn record_reaping(&self, id: &str) -> Step<()> {
-        let member = self.node().configuration().members.into_iter().find(|it| *it.id.0 == *id);
-        let record = member.zip(self.watched.get()).map(|(member, watched)| Record {
+    pub(super) fn record_reaping(&self, cx: &Context, id: &str) -> Step<()> {
+        let member = cx.node().configuration().members.into_iter().find(|it| *it.id.0 == *id);
+        let record = member.zip(cx.watched()).map(|(member, watched)| Record {
             id: id.to_owned(),
             incarnation: member.incarnation,
             address: member.address.to_string(),
@@ -96,103 +108,102 @@ impl Context<'_> {
             index: watched.node.shared().raft_status().commit_index,
             revoked: false,
         });
-        record.map_or(Step::Done(()), |record| self.share_record(record))
+        record.map_or(Step::Done(()), |record| self.share_record(cx, record))
     }
 
     /// An operator removes this node, which may be out for its silence already.
-    pub(super) fn revoke_reaping(&self, id: &NodeId) -> Step<()> {
-        let record = self.saved_records().into_iter().find(|record| *record.id == *id.0);
-        record.map_or(Step::Done(()), |it| self.share_record(Record { revoked: true, ..it }))
+    pub(super) fn revoke_reaping(&self, cx: &Context, id: &NodeId) -> Step<()> {
+        let record = saved_records(cx).into_iter().find(|record| *record.id == *id.0);
+        record.map_or(Step::Done(()), |it| self.share_record(cx, Record { revoked: true, ..it }))
     }
 
-    fn share_record(&self, record: Record) -> Step<()> {
-        let (voters, news) = (self.voters_but(&record.id), json!({"id": record.id, "news": true}));
-        self.save_records(vec![record]);
-        self.ask_for_records(voters, &news, SHARE_TIMEOUT).map(self, |_, _| ())
+    fn share_record(&self, cx: &Context, record: Record) -> Step<()> {
+        let (voters, news) = (voters_but(cx, &record.id), json!({"id": record.id, "news": true}));
+        self.save_records(cx, vec![record]);
+        ask_for_records(cx, voters, &news, SHARE_TIMEOUT).map(cx, |_, _| ())
     }
 
-    /// The addresses of the other voters, without that of node `id`.
-    fn voters_but(&self, id: &str) -> Vec<String> {
-        let mut members = self.node().configuration().members;
-        members.retain(|it| {
-            it.suffrage != Suffrage::NonVoter && it.id != self.settings.node && *it.id.0 != *id
-        });
-        members.iter().map(|member| member.address.to_string()).collect()
-    }
-
-    pub(super) fn on_reaped(&self, question: &Value) -> Step<CallAnswer> {
-        let Some(node) = self.control() else { return Step::Done(self.not_leader()) };
+    pub(super) fn on_reaped(self: &Arc<Self>, cx: &Context, question: &Value) -> Step<CallAnswer> {
+        let Some(node) = cx.control() else { return Step::Done(cx.not_leader()) };
         if question["news"] == true {
             let leader = Vec::from_iter(node.leader().map(|leader| leader.address));
-            return self.copy_records(leader).map(self, |_, ()| CallAnswer::Done);
+            return self.copy_records(cx, leader).map(cx, |_, ()| CallAnswer::Done);
         }
-        let mut records = self.saved_records();
+        let mut records = saved_records(cx);
         records.retain(|record| question["id"].as_str().is_none_or(|id| id == record.id));
-        Step::Done(CallAnswer::History(self.list_of(&records)))
+        Step::Done(CallAnswer::History(list_of(cx, &records)))
     }
 
-    fn copy_records(&self, from: Vec<String>) -> Step<()> {
-        self.ask_for_records(from, &json!({}), ASK_TIMEOUT).map(self, |cx, it| cx.save_records(it))
+    fn copy_records(self: &Arc<Self>, cx: &Context, from: Vec<String>) -> Step<()> {
+        let this = Arc::clone(self);
+        ask_for_records(cx, from, &json!({}), ASK_TIMEOUT)
+            .map(cx, move |cx, it| this.save_records(cx, it))
     }
 
-    fn ask_for_records(
-        &self,
-        addresses: Vec<String>,
-        question: &Value,
-        timeout: Duration,
-    ) -> Step<Vec<Record>> {
-        if addresses.is_empty() {
-            return Step::Done(Vec::new());
-        }
-        let call = Call::History(json!({"reaped": question}).to_string());
-        let calls = addresses.into_iter().map(|address| (address, call.clone())).collect();
-        ask_all(calls, timeout).map(self, |cx, answers| {
-            let lists = answers.iter().filter_map(|answer| match answer {
-                Ok(CallAnswer::History(list)) => cx.records_in(list),
-                _ => None,
-            });
-            latest(lists.flatten().collect())
-        })
-    }
-
-    fn list_of(&self, records: &[Record]) -> String {
-        let records: Vec<_> = records.iter().map(Record::to_json).collect();
-        json!({"cluster": self.node().cluster().to_string(), "reaped": records}).to_string()
-    }
-
-    /// `None`: the text is no list of this cluster.
-    fn records_in(&self, list: &str) -> Option<Vec<Record>> {
-        let list: Value = serde_json::from_str(list).ok()?;
-        let cluster = self.node().cluster().to_string();
-        let records = list["reaped"].as_array().filter(|_| list["cluster"] == cluster)?;
-        records.iter().map(Record::from_json).collect()
-    }
-
-    fn saved_records(&self) -> Vec<Record> {
-        let list =
-            durable::read_unsealed(&self.settings.data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
-        list.and_then(|list| self.records_in(&list)).unwrap_or_default()
-    }
-
-    fn save_records(&self, more: Vec<Record>) {
-        let _saving = self.removals.saving.lock();
-        let (dir, before) = (&self.settings.data_dir, self.saved_records());
+    fn save_records(&self, cx: &Context, more: Vec<Record>) {
+        let _saving = self.saving.lock();
+        let (dir, before) = (&cx.settings.data_dir, saved_records(cx));
         let all = latest([before.clone(), more].concat());
         if all != before
-            && let Err(error) = durable::replace_sealed(dir, FILE, &self.list_of(&all))
+            && let Err(error) = durable::replace_sealed(dir, FILE, &list_of(cx, &all))
         {
             log::warn!(target: "store", "{} cannot be written: {error}", dir.join(FILE).display());
         }
     }
-
-    /// The machine that brings this node back.
-    pub(super) fn watch_membership(&self) -> Option<Background> {
-        self.watched.get().map(|_| ("reaped", MembershipWatch::default().wait(self)))
-    }
 }
 
-#[derive(Default)]
-struct MembershipWatch {
+/// The addresses of the other voters, without that of node `id`.
+fn voters_but(cx: &Context, id: &str) -> Vec<String> {
+    let mut members = cx.node().configuration().members;
+    members.retain(|it| {
+        it.suffrage != Suffrage::NonVoter && it.id != cx.settings.node && *it.id.0 != *id
+    });
+    members.iter().map(|member| member.address.to_string()).collect()
+}
+
+fn ask_for_records(
+    cx: &Context,
+    addresses: Vec<String>,
+    question: &Value,
+    timeout: Duration,
+) -> Step<Vec<Record>> {
+    if addresses.is_empty() {
+        return Step::Done(Vec::new());
+    }
+    let call = Call::History(json!({"reaped": question}).to_string());
+    let calls = addresses.into_iter().map(|address| (address, call.clone())).collect();
+    ask_all(calls, timeout).map(cx, |cx, answers| {
+        let lists = answers.iter().filter_map(|answer| match answer {
+            Ok(CallAnswer::History(list)) => records_in(cx, list),
+            _ => None,
+        });
+        latest(lists.flatten().collect())
+    })
+}
+
+fn list_of(cx: &Context, records: &[Record]) -> String {
+    let records: Vec<_> = records.iter().map(Record::to_json).collect();
+    json!({"cluster": cx.node().cluster().to_string(), "reaped": records}).to_string()
+}
+
+/// `None`: the text is no list of this cluster.
+fn records_in(cx: &Context, list: &str) -> Option<Vec<Record>> {
+    let list: Value = serde_json::from_str(list).ok()?;
+    let cluster = cx.node().cluster().to_string();
+    let records = list["reaped"].as_array().filter(|_| list["cluster"] == cluster)?;
+    records.iter().map(Record::from_json).collect()
+}
+
+fn saved_records(cx: &Context) -> Vec<Record> {
+    let list = durable::read_unsealed(&cx.settings.data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
+    list.and_then(|list| records_in(cx, &list)).unwrap_or_default()
+}
+
+/// The machine that brings this node back.
+pub(super) struct MembershipWatch {
+    list: Arc<ReapedList>,
+    lookup: Arc<PeerLookup>,
+    removals: Arc<Removals>,
     /// The last committed configuration with this node. Earlier removals were undone.
     member_index: u64,
     /// The last term in which this node copied the lists of the other voters.
@@ -204,12 +215,28 @@ struct MembershipWatch {
 }
 
 impl MembershipWatch {
-    fn wait(self, cx: &Context) -> Step<()> {
+    pub(super) fn new(
+        list: Arc<ReapedList>,
+        lookup: Arc<PeerLookup>,
+        removals: Arc<Removals>,
+    ) -> MembershipWatch {
+        MembershipWatch {
+            list,
+            lookup,
+            removals,
+            member_index: 0,
+            copied_term: 0,
+            pause: Duration::ZERO,
+            logged: String::new(),
+        }
+    }
+
+    pub(super) fn wait(self, cx: &Context) -> Step<()> {
         cx.after(self.pause.max(PAUSE_MIN), |cx| self.check(cx))
     }
 
     fn check(mut self, cx: &Context) -> Step<()> {
-        let raft = cx.watched.get().expect("the node runs").node.shared().raft_status();
+        let raft = cx.watched().expect("the node runs").node.shared().raft_status();
         let members = cx.node().configuration().members;
         let own = members.iter().find(|member| member.id == cx.settings.node);
         if own.is_some() && raft.configuration_index <= raft.commit_index {
@@ -223,12 +250,13 @@ impl MembershipWatch {
         let is_first = self.pause.is_zero();
         self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
         // `-raft-remove-shutdown` makes every removal final.
-        if is_first || cx.removals.has_own() || raft.state == "Shutdown" {
+        if is_first || self.removals.has_own() || raft.state == "Shutdown" {
             return self.wait(cx);
         }
-        cx.others().then(cx, |cx, others| cx.inquire_with_leaders(others, ASK_TIMEOUT)).then(
-            cx,
-            |cx, mut found| {
+        self.lookup
+            .others(cx)
+            .then(cx, |cx, others| inquire_with_leaders(cx, others, ASK_TIMEOUT))
+            .then(cx, |cx, mut found| {
                 found.retain(|it| it.info.cluster == Some(cx.node().cluster()));
                 match found.iter().find(|it| it.info.is_leader && !it.lists(&cx.settings.node)) {
                     Some(leader) => {
@@ -237,23 +265,22 @@ impl MembershipWatch {
                     }
                     None => self.wait(cx),
                 }
-            },
-        )
+            })
     }
 
     /// A voter may have been down at a removal, or have joined after it.
     fn catch_up(mut self, cx: &Context, own: &Member, term: u64) -> Step<()> {
         let is_new_term = std::mem::replace(&mut self.copied_term, term) != term;
-        if !is_new_term || !cx.reaps() || own.suffrage == Suffrage::NonVoter {
+        if !is_new_term || !cx.settings.reaps() || own.suffrage == Suffrage::NonVoter {
             return self.wait(cx);
         }
-        cx.copy_records(cx.voters_but(&own.id.0)).then(cx, |cx, ()| self.wait(cx))
+        self.list.copy_records(cx, voters_but(cx, &own.id.0)).then(cx, |cx, ()| self.wait(cx))
     }
 
     fn join_if_reaped(self, cx: &Context, leader: String, members: Vec<String>) -> Step<()> {
-        let Some(incarnation) = cx.saved_incarnation() else { return Step::Done(()) };
+        let Some(incarnation) = saved_incarnation(cx) else { return Step::Done(()) };
         let request = cx.settings.join_request(incarnation);
-        let records = cx.ask_for_records(members, &json!({"id": request.id}), ASK_TIMEOUT);
+        let records = ask_for_records(cx, members, &json!({"id": request.id}), ASK_TIMEOUT);
         records.then(cx, move |cx, records| {
             // At another address, this may be a clone of the node that was removed.
             let own = records.iter().find(|it| {
@@ -270,7 +297,7 @@ impl MembershipWatch {
     }
 
     fn join(mut self, cx: &Context, leader: String, request: &JoinRequest) -> Step<()> {
-        cx.join_through(&leader, request).then(cx, move |cx, joined| {
+        join_through(cx, &leader, request).then(cx, move |cx, joined| {
             let failure = joined.err().map(|why| join_failure_text(cx, &leader, &why));
             let what = "this node was removed while it could not be reached";
             match &failure {

@@ -2,14 +2,18 @@
 //! leader does this, because only it knows which members answer. It uses only what it has seen
 //! since it became leader.
 
-use super::announce::Background;
+use super::ClusterSettings;
+use super::changes::remove_member;
 use super::control::CONTACTS_AGE_MAX;
+use super::reaped::ReapedList;
 use super::step::{Context, Step, sleep};
 use crate::node::PeerContact;
 use crate::node::handle::AdminError;
 use crate::telemetry::vars;
+use parking_lot::Mutex;
 use raft::NodeId;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
@@ -100,30 +104,38 @@ impl Announced {
     }
 }
 
-impl Context<'_> {
+impl ClusterSettings {
     pub(super) fn reaps(&self) -> bool {
-        self.settings.reap_after.or(self.settings.reap_read_only_after).is_some()
+        self.reap_after.or(self.reap_read_only_after).is_some()
+    }
+}
+
+/// The machine that removes dead members.
+pub(super) struct Reaper {
+    state: ReaperState,
+    announced: Arc<Mutex<Announced>>,
+    reaped: Arc<ReapedList>,
+}
+
+impl Reaper {
+    pub(super) fn new(announced: Arc<Mutex<Announced>>, reaped: Arc<ReapedList>) -> Reaper {
+        Reaper { state: ReaperState::default(), announced, reaped }
     }
 
-    /// The machine that removes dead members, if any timeout is set.
-    pub(super) fn reaper(&self) -> Option<Background> {
-        self.reaps().then(|| ("reaper", self.check_members(ReaperState::default())))
-    }
-
-    fn check_members(&self, mut watch: ReaperState) -> Step<()> {
-        self.after(CHECK_INTERVAL, |cx| {
+    pub(super) fn check_members(mut self, cx: &Context) -> Step<()> {
+        cx.after(CHECK_INTERVAL, |cx| {
             let (voters, read_only) = (cx.settings.reap_after, cx.settings.reap_read_only_after);
             let (leading, contacts) =
                 (cx.is_leader().then(|| cx.node().term()), cx.node().contacts());
             let overdue =
-                watch.overdue(leading, &contacts, ReapLimits { voters, read_only }, cx.now);
-            cx.reap(watch, overdue.into_iter())
+                self.state.overdue(leading, &contacts, ReapLimits { voters, read_only }, cx.now);
+            self.reap(cx, overdue.into_iter())
         })
     }
 
-    fn reap(&self, mut watch: ReaperState, mut overdue: IntoIter<PeerContact>) -> Step<()> {
-        let Some(contact) = overdue.next() else { return self.check_members(watch) };
-        self.reap_one(contact.clone()).then(self, move |cx, reaped| {
+    fn reap(mut self, cx: &Context, mut overdue: IntoIter<PeerContact>) -> Step<()> {
+        let Some(contact) = overdue.next() else { return self.check_members(cx) };
+        self.reap_one(cx, contact.clone()).then(cx, move |cx, reaped| {
             let kind = if contact.voter { "voting" } else { "non-voting" };
             match reaped {
                 Ok(()) => {
@@ -133,46 +145,49 @@ impl Context<'_> {
                 Err(why) => {
                     vars::store::NODES_REAPED_FAILED.add(1);
                     log::warn!(target: "store", "failed to reap {kind} node {}: {why}", contact.id);
-                    watch.failed(&contact.id, cx.now);
+                    self.state.failed(&contact.id, cx.now);
                 }
             }
-            cx.reap(watch, overdue)
+            self.reap(cx, overdue)
         })
     }
 
-    fn reap_one(&self, contact: PeerContact) -> Step<Result<(), ReapError>> {
-        let deadline = self.now + REAP_TIME_MAX;
+    fn reap_one(&self, cx: &Context, contact: PeerContact) -> Step<Result<(), ReapError>> {
+        let deadline = cx.now + REAP_TIME_MAX;
+        let (announced, reaped) = (Arc::clone(&self.announced), Arc::clone(&self.reaped));
         // The member may have come back during the wait for the lock, and `contacts` may be out of
         // date. While the lock is held no node is added, so the result after this pause is about
         // the same member.
         let body = move |cx: &Context| {
-            cx.record_reaping(&contact.id)
+            reaped
+                .record_reaping(cx, &contact.id)
                 .then(cx, |_, ()| sleep(CONTACTS_AGE_MAX))
-                .then(cx, move |cx, ()| cx.remove_if_silent(&contact, deadline))
+                .then(cx, move |cx, ()| remove_if_silent(cx, &announced, &contact, deadline))
         };
-        self.exclusively(deadline, body).map(self, |_, it| {
+        cx.exclusively(deadline, body).map(cx, |_, it| {
             it.unwrap_or(Err(ReapError::Postponed("another membership change is in progress")))
         })
     }
+}
 
-    fn remove_if_silent(
-        &self,
-        contact: &PeerContact,
-        deadline: Instant,
-    ) -> Step<Result<(), ReapError>> {
-        if self.is_cancelled {
-            return Step::Done(Err(ReapError::Postponed("the node is stopping")));
-        }
-        let still = self.node().contacts().into_iter().find(|known| known.id == contact.id);
-        if still.is_none_or(|still| still.last_contact_ms < contact.last_contact_ms) {
-            return Step::Done(Err(ReapError::Postponed("it answers again")));
-        }
-        if self.announced.lock().has(&contact.id, self.now) {
-            return Step::Done(Err(ReapError::Postponed("it has just started")));
-        }
-        self.remove_member(NodeId(contact.id.as_str().into()), deadline)
-            .map(self, |_, removed| Ok(removed?))
+fn remove_if_silent(
+    cx: &Context,
+    announced: &Mutex<Announced>,
+    contact: &PeerContact,
+    deadline: Instant,
+) -> Step<Result<(), ReapError>> {
+    if cx.is_cancelled {
+        return Step::Done(Err(ReapError::Postponed("the node is stopping")));
     }
+    let still = cx.node().contacts().into_iter().find(|known| known.id == contact.id);
+    if still.is_none_or(|still| still.last_contact_ms < contact.last_contact_ms) {
+        return Step::Done(Err(ReapError::Postponed("it answers again")));
+    }
+    if announced.lock().has(&contact.id, cx.now) {
+        return Step::Done(Err(ReapError::Postponed("it has just started")));
+    }
+    remove_member(cx, NodeId(contact.id.as_str().into()), deadline)
+        .map(cx, |_, removed| Ok(removed?))
 }
 
 #[cfg(test)]
@@ -181,7 +196,6 @@ mod tests {
     use super::*;
     use crate::net::call::{CallAnswer, JoinRequest};
     use raft::{Incarnation, LogId};
-    use std::sync::Arc;
 
     fn contact(id: &str, voter: bool, last_contact_ms: u64) -> PeerContact {
         PeerContact {
@@ -248,7 +262,10 @@ mod tests {
                 let answer = cluster.admit(&request);
                 assert!(matches!(answer, CallAnswer::Joined { .. }), "{answer:?}");
             }
-            assert_eq!(cluster.run(|cx| cx.reap_one(contact("b", true, 0))).is_err(), announces);
+            assert_eq!(
+                cluster.run(|cx, jobs| jobs.reaper().reap_one(cx, contact("b", true, 0))).is_err(),
+                announces
+            );
             assert_eq!(node.suffrage("b").is_some(), announces);
         }
     }

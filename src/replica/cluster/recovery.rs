@@ -8,7 +8,9 @@ use super::open::{Opened, Opener, StartError, StoreError, refuse_empty_start};
 use super::peers_json::Peers;
 use super::step::{Context, Step, check, random};
 use super::superseded::Superseded;
-use super::survivors::{Epochs, NO_DATA, Survey, SurvivorStanding, voters};
+use super::survivors::{
+    Epochs, NO_DATA, Survey, SurvivorStanding, await_survivors, survey, voters,
+};
 use super::{claimed, identity};
 use crate::db::changes::ForkPoint;
 use crate::node::Store;
@@ -42,7 +44,7 @@ impl Opener {
         log::info!(target: "store", "[recovery] this node has no data: waiting for a leader among the nodes of {}", peers.path.display());
         self.coordinator.seeks_cluster();
         self.coordinator.recovers(NO_DATA, LogId::default());
-        cx.await_survivors(&peers.members).then(cx, |cx, leader| match check!(leader.map_err(StartError::Cluster)) {
+        await_survivors(cx, &peers.members).then(cx, |cx, leader| match check!(leader.map_err(StartError::Cluster)) {
             Some(address) => self.join_recovered(cx, peers, address),
             None => Step::Done(Err(StoreError::Undecided(
                 "peers.json recovers what is there, and this directory is empty, as are those of all voters in the file: remove it, and \
@@ -52,7 +54,7 @@ impl Opener {
     }
 
     fn join_recovered(self, cx: &Context, peers: Peers, address: String) -> Step<Opened> {
-        cx.join_at(address).map(cx, move |_, formed| {
+        self.bootstrapper.join_at(cx, address).map(cx, move |_, formed| {
             let created = self.create(formed)?;
             // Not earlier: after a crash, an empty node without the file might found a cluster.
             peers.used()?;
@@ -79,7 +81,7 @@ impl Opener {
         let old = cluster_to_recover(&held);
         let epochs = Epochs { old, new: shared_id(old, &members).unwrap_or(drawn) };
         self.coordinator.recovers(old, held.log_end);
-        let survey = cx.survey(&peers.members, epochs, held.log_end, held.is_blank());
+        let survey = survey(cx, &peers.members, epochs, held.log_end, held.is_blank());
         survey.then(cx, move |cx, survey| {
             let survey = check!(survey.map_err(StartError::Cluster));
             if let Some(other) = survey.yields_to {

@@ -8,7 +8,7 @@
 //! unrelated cluster is no other epoch. A node that finds no leader for ten seconds starts as it
 //! would without the flag, because the others may need its vote.
 
-use super::neighbours::Neighbour;
+use super::neighbours::{Neighbour, inquire_with_leaders};
 use super::open::{Opened, Opener, StartError, StoreError};
 use super::step::{Context, Step, check, look_up, sleep};
 use super::superseded::Superseded;
@@ -179,7 +179,7 @@ impl Opener {
             if !cx.settings.flags.rejoin {
                 targets.extend(other_voters(&cx.settings.data_dir));
             }
-            cx.inquire_with_leaders(targets, ASK_TIMEOUT)
+            inquire_with_leaders(cx, targets, ASK_TIMEOUT)
         });
         found.then(cx, move |cx, mut found| {
             // Only an operator may send a node to another history.

@@ -20,10 +20,12 @@ impl Cluster {
         else {
             return;
         };
+        let lookup = &self.jobs.lookup;
         let mut reported: Option<Instant> = None;
         while !self.cancel.sleep(POLL_INTERVAL) {
             if !control.is_leader() {
-                (reported, *self.state.discovery_error.lock()) = (None, None);
+                reported = None;
+                lookup.replace_error(None);
                 continue;
             }
             if reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
@@ -35,15 +37,14 @@ impl Cluster {
                         let url = registry.api_url();
                         log::info!(target: TARGET, "updated Leader API address to {url} due to leadership change");
                     }
-                    (reported, *self.state.discovery_error.lock()) = (Some(Instant::now()), None);
+                    reported = Some(Instant::now());
+                    lookup.replace_error(None);
                 }
                 // Another node leads, or has just written. The next poll shows which.
                 Ok(false) => {}
                 Err(_) if self.cancel.is_cancelled() => {}
                 Err(error) => {
-                    if self.state.discovery_error.lock().replace(error.clone()).as_ref()
-                        != Some(&error)
-                    {
+                    if lookup.replace_error(Some(error.clone())).as_ref() != Some(&error) {
                         log::warn!(target: TARGET, "failed to update discovery service with Leader details: {error}");
                     }
                 }

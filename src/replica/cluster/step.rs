@@ -25,7 +25,7 @@ pub(super) const READ_ENTRY_TIME_MAX: Duration = Duration::from_secs(2);
 /// The answer to a call, or why there is none.
 pub(super) type Answer = Result<CallAnswer, CallError>;
 
-/// What a machine may read during one step.
+/// What every machine may read during one step. It holds the state of no job.
 pub struct Context<'a> {
     pub state: &'a ClusterState,
     pub now: Instant,
@@ -84,7 +84,7 @@ pub enum Effect {
     Sleep(Duration),
     /// Wait, even if the process stops.
     Pause(Duration),
-    /// Sleep until `ClusterState::can_end_bootstrap`, or until the deadline.
+    /// Sleep until `Bootstrapper::can_end_bootstrap`, or until the deadline.
     WaitForBootstrap {
         deadline: Instant,
     },

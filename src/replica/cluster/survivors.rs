@@ -22,7 +22,7 @@
 //! A read replica takes no part. It waits for a leader, and joins.
 
 use super::form::FormError;
-use super::neighbours::{HistoryRequest, Neighbour};
+use super::neighbours::{HistoryRequest, Neighbour, inquire};
 use super::step::{Context, Step, sleep};
 use crate::node::epoch::Epoch;
 use raft::{ClusterId, LogId, Member, NodeId, Suffrage};
@@ -146,80 +146,72 @@ impl Known {
     }
 }
 
-impl Context<'_> {
-    fn other_voters(&self, members: &[Member]) -> Vec<Member> {
-        voters(members).filter(|it| it.id != self.settings.node).cloned().collect()
-    }
+fn other_voters(cx: &Context, members: &[Member]) -> Vec<Member> {
+    voters(members).filter(|it| it.id != cx.settings.node).cloned().collect()
+}
 
-    /// What those of `others` that answer say about themselves.
-    fn hear_from(&self, others: Vec<Member>) -> Step<Vec<Neighbour>> {
-        let addresses = others.iter().map(|it| it.address.to_string()).collect();
-        self.inquire(addresses, HistoryRequest::default(), ASK_TIMEOUT).map(
-            self,
-            move |_, mut heard| {
-                heard.retain(|it| {
-                    others
-                        .iter()
-                        .any(|other| *other.id.0 == *it.info.id && *other.address == *it.address)
-                });
-                heard
-            },
-        )
-    }
+/// What those of `others` that answer say about themselves.
+fn hear_from(cx: &Context, others: Vec<Member>) -> Step<Vec<Neighbour>> {
+    let addresses = others.iter().map(|it| it.address.to_string()).collect();
+    inquire(cx, addresses, HistoryRequest::default(), ASK_TIMEOUT).map(cx, move |_, mut heard| {
+        heard.retain(|it| {
+            others.iter().any(|other| *other.id.0 == *it.info.id && *other.address == *it.address)
+        });
+        heard
+    })
+}
 
-    /// Waits for this many rounds. Fails if the process stops.
-    fn wait_rounds(&self, count: u32) -> Step<Result<(), FormError>> {
-        sleep(count * ROUND_INTERVAL).map(self, |cx, ()| {
-            if cx.is_cancelled { Err(FormError::BootCancelled) } else { Ok(()) }
-        })
-    }
+/// Waits for this many rounds. Fails if the process stops.
+fn wait_rounds(cx: &Context, count: u32) -> Step<Result<(), FormError>> {
+    sleep(count * ROUND_INTERVAL)
+        .map(cx, |cx, ()| if cx.is_cancelled { Err(FormError::BootCancelled) } else { Ok(()) })
+}
 
-    /// Waits until another node of the file leads, and returns its address. `None`: no other voter
-    /// has data.
-    pub(super) fn await_survivors(
-        &self,
-        members: &[Member],
-    ) -> Step<Result<Option<String>, FormError>> {
-        let others = self.other_voters(members);
-        self.hear_from(others.clone()).then(self, move |cx, heard| {
-            if let Some(leader) = heard.iter().find(|other| other.info.is_leader) {
-                return Step::Done(Ok(Some(leader.address.clone())));
-            }
-            let empty = heard.iter().filter(|other| other.info.recovering == Some(NO_DATA));
-            if empty.count() == others.len() {
-                // The others must hear this node before it ends.
-                return cx.wait_rounds(2).map(cx, |_, _| Ok(None));
-            }
-            cx.wait_rounds(1).and_then(cx, move |cx, ()| cx.await_survivors(&others))
-        })
-    }
+/// Waits until another node of the file leads, and returns its address. `None`: no other voter
+/// has data.
+pub(super) fn await_survivors(
+    cx: &Context,
+    members: &[Member],
+) -> Step<Result<Option<String>, FormError>> {
+    let others = other_voters(cx, members);
+    hear_from(cx, others.clone()).then(cx, move |cx, heard| {
+        if let Some(leader) = heard.iter().find(|other| other.info.is_leader) {
+            return Step::Done(Ok(Some(leader.address.clone())));
+        }
+        let empty = heard.iter().filter(|other| other.info.recovering == Some(NO_DATA));
+        if empty.count() == others.len() {
+            // The others must hear this node before it ends.
+            return wait_rounds(cx, 2).map(cx, |_, _| Ok(None));
+        }
+        wait_rounds(cx, 1).and_then(cx, move |cx, ()| await_survivors(cx, &others))
+    })
+}
 
-    /// Compares the log of this node, whose last entry is `own`, with those of the others in the
-    /// file, once a majority of them is present. Meanwhile this node must give the others the same
-    /// information (`Coordinator::recovers`).
-    /// `is_blank`: this node holds no write.
-    pub(crate) fn survey(
-        &self,
-        members: &[Member],
-        epochs: Epochs,
-        own: LogId,
-        is_blank: bool,
-    ) -> Step<Result<Survey, FormError>> {
-        let others = self.other_voters(members);
-        let voters = voters(members).count();
-        let comparison = Comparison {
-            epochs,
-            own,
-            is_blank,
-            quorum: voters / 2 + 1,
-            votes: voters > others.len(),
-            others,
-            known: Known::default(),
-            majority_since: None,
-            is_logged: false,
-        };
-        comparison.round(self)
-    }
+/// Compares the log of this node, whose last entry is `own`, with those of the others in the
+/// file, once a majority of them is present. Meanwhile this node must give the others the same
+/// information (`Coordinator::recovers`).
+/// `is_blank`: this node holds no write.
+pub(crate) fn survey(
+    cx: &Context,
+    members: &[Member],
+    epochs: Epochs,
+    own: LogId,
+    is_blank: bool,
+) -> Step<Result<Survey, FormError>> {
+    let others = other_voters(cx, members);
+    let voters = voters(members).count();
+    let comparison = Comparison {
+        epochs,
+        own,
+        is_blank,
+        quorum: voters / 2 + 1,
+        votes: voters > others.len(),
+        others,
+        known: Known::default(),
+        majority_since: None,
+        is_logged: false,
+    };
+    comparison.round(cx)
 }
 
 /// A survivor that compares its log with those of the others.
@@ -246,7 +238,7 @@ impl Comparison {
         } else if self.known.ends.len() + self.known.empty.len() >= self.others.len() {
             return self.finish(cx);
         }
-        cx.hear_from(self.others.clone()).then(cx, |cx, heard| {
+        hear_from(cx, self.others.clone()).then(cx, |cx, heard| {
             heard.into_iter().for_each(|other| self.known.hear(self.epochs, other));
             self.end_round(cx)
         })
@@ -287,7 +279,7 @@ impl Comparison {
                 missing.join(", ")
             );
         }
-        cx.wait_rounds(1).and_then(cx, |cx, ()| self.round(cx))
+        wait_rounds(cx, 1).and_then(cx, |cx, ()| self.round(cx))
     }
 
     fn finish(self, cx: &Context) -> Step<Result<Survey, FormError>> {
@@ -308,7 +300,7 @@ impl Comparison {
             return Step::Done(Ok(survey));
         }
         // The last of the others may have answered before it could ask this node.
-        cx.wait_rounds(2).map(cx, |_, waited| waited.map(|()| survey))
+        wait_rounds(cx, 2).map(cx, |_, waited| waited.map(|()| survey))
     }
 }
 
@@ -345,7 +337,7 @@ mod tests {
             }
         }
         let cluster = cluster_among(doors, "n1", dir.path(), None);
-        let survey = cluster.run(|cx| cx.survey(&members, EPOCHS, at(2, 5), false));
+        let survey = cluster.run(|cx, _| survey(cx, &members, EPOCHS, at(2, 5), false));
         survey.expect("nobody cancels it").standing
     }
 
@@ -398,7 +390,7 @@ mod tests {
             let cluster = cluster_among(doors, "n1", dir.path(), None);
             let members: Vec<Member> = (1..=3).map(member).collect();
             cluster.cancel_after(3 * MINORITY_WAIT_MAX);
-            assert!(cluster.run(|cx| cx.survey(&members, EPOCHS, at(2, 5), false)).is_err());
+            assert!(cluster.run(|cx, _| survey(cx, &members, EPOCHS, at(2, 5), false)).is_err());
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Runs the state machines of one process in virtual time, for tests and the simulator. It never
 //! blocks: its owner calls [`Tasks::poll`] after each answer and at the next deadline.
 
+use super::jobs::Jobs;
 use super::state::ClusterState;
 use super::step::{Answer, Context, Effect, Next, Outcome, READ_ENTRY_TIME_MAX, Step};
-use super::{Ask, ClusterSettings, Formation, NodeControl};
+use super::{Ask, ClusterSettings, Formation, NodeControl, service};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
 use crate::node::epoch::Mark;
@@ -19,6 +20,7 @@ pub(crate) type Slot<T> = Arc<Mutex<Option<T>>>;
 /// The membership state machines of one simulated process. The only discovery source is `-join`.
 pub(crate) struct Tasks {
     pub state: Arc<ClusterState>,
+    pub jobs: Jobs,
     /// The process is stopping.
     pub is_cancelled: bool,
     ask: Arc<dyn Ask>,
@@ -48,9 +50,10 @@ enum Wait {
 
 impl Tasks {
     pub fn new(settings: ClusterSettings, ask: Arc<dyn Ask>, seed: u64, now: Instant) -> Tasks {
-        let state = Arc::new(ClusterState::new(settings, false, now));
+        let jobs = Jobs::new(settings.node.clone(), now);
+        let state = Arc::new(ClusterState::new(settings, false));
         let random = blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof();
-        Tasks { state, is_cancelled: false, ask, random, is_locked: false, tasks: Vec::new() }
+        Tasks { state, jobs, is_cancelled: false, ask, random, is_locked: false, tasks: Vec::new() }
     }
 
     fn context(&self, now: Instant) -> Context<'_> {
@@ -62,25 +65,27 @@ impl Tasks {
     pub fn spawn<T: Send + 'static>(
         &mut self,
         now: Instant,
-        start: impl FnOnce(&Context) -> Step<T>,
+        start: impl FnOnce(&Context, &Jobs) -> Step<T>,
     ) -> Slot<T> {
         let (slot, fill) = slot();
         let cx = self.context(now);
-        let step = start(&cx).map(&cx, |_, result| fill(result));
+        let step = start(&cx, &self.jobs).map(&cx, |_, result| fill(result));
         self.begin(now, step);
         slot
     }
 
     /// As `Cluster::attach`.
     pub fn attach(&mut self, now: Instant, control: Arc<dyn NodeControl>, formation: &Formation) {
-        for (_, step) in self.context(now).attach(control, formation) {
+        for (_, step) in self.jobs.attach(&self.context(now), control, formation) {
             self.begin(now, step);
         }
     }
 
     /// As `Membership::answer`.
     pub fn answer(&mut self, now: Instant, call: Call, done: Box<dyn FnOnce(CallAnswer) + Send>) {
-        self.spawn(now, |cx| cx.answer(call).map(cx, |_, answer| done(answer)));
+        self.spawn(now, |cx, jobs| {
+            service::answer(cx, jobs, call).map(cx, |_, answer| done(answer))
+        });
     }
 
     /// Lets every machine run as far as it can.
@@ -156,7 +161,9 @@ impl Tasks {
             || match &task.wait {
                 Wait::Time(_) => false,
                 Wait::Sleep => self.is_cancelled,
-                Wait::BootstrapState => self.is_cancelled || self.state.can_end_bootstrap(now),
+                Wait::BootstrapState => {
+                    self.is_cancelled || self.jobs.bootstrapper.can_end_bootstrap(now)
+                }
                 Wait::Lock => !self.is_locked,
                 Wait::Answers(slots) => slots.iter().all(|slot| slot.lock().is_some()),
                 Wait::Change(slot) => slot.lock().is_some(),

@@ -1,6 +1,10 @@
 //! Helpers for the tests of this module.
 
+use super::changes::step_down;
 use super::control::LeadershipDone;
+use super::jobs::Jobs;
+use super::readmit::Removals;
+use super::service::answer;
 use super::state::ClusterState;
 use super::step::{Context, Step};
 use super::tasks::Tasks;
@@ -293,7 +297,7 @@ impl Clock {
 pub struct Doors {
     clock: Clock,
     answers: Mutex<BTreeMap<String, NodeInfo>>,
-    processes: Mutex<BTreeMap<String, Arc<ClusterState>>>,
+    processes: Mutex<BTreeMap<String, Arc<Removals>>>,
     meanwhile: Mutex<Option<Box<dyn Fn() + Send>>>,
 }
 
@@ -304,7 +308,7 @@ impl Doors {
 
     /// A node with this process answers from now on.
     pub fn run(&self, address: &str, meta: NodeInfo, process: &Process) {
-        self.processes.lock().insert(address.to_owned(), process.state());
+        self.processes.lock().insert(address.to_owned(), process.removals());
         self.open(address, meta);
     }
 
@@ -322,11 +326,7 @@ impl Ask for Doors {
         match (self.answers.lock().get(address), call) {
             (Some(meta), Call::Meta) => Ok(CallAnswer::Meta(meta.clone())),
             (Some(_), Call::Readmit(question)) => Ok(match self.processes.lock().get(address) {
-                Some(state) => {
-                    let now = self.clock.now();
-                    Context { state, now, is_cancelled: false, is_anonymous: true }
-                        .on_readmission(&question)
-                }
+                Some(removals) => removals.on_readmission(&question, self.clock.now()),
                 None => CallAnswer::Readmissible { running: Duration::ZERO },
             }),
             (_, call) => Nowhere.ask(address, call, timeout),
@@ -360,12 +360,16 @@ impl Process {
         Arc::clone(&self.tasks.borrow().state)
     }
 
+    pub fn removals(&self) -> Arc<Removals> {
+        Arc::clone(&self.tasks.borrow().jobs.removals)
+    }
+
     pub fn cancel_after(&self, time: Duration) {
         self.cancelled_at.set(Some(self.doors.clock.now() + time));
     }
 
     /// Runs a machine until it has its result.
-    pub fn run<T: Send + 'static>(&self, start: impl FnOnce(&Context) -> Step<T>) -> T {
+    pub fn run<T: Send + 'static>(&self, start: impl FnOnce(&Context, &Jobs) -> Step<T>) -> T {
         let (mut tasks, clock) = (self.tasks.borrow_mut(), &self.doors.clock);
         let result = tasks.spawn(clock.now(), start);
         loop {
@@ -380,15 +384,23 @@ impl Process {
     }
 
     pub fn admit(&self, request: &JoinRequest) -> CallAnswer {
-        self.run(|cx| cx.admit(request.clone(), cx.now + Process::CHANGE_TIME))
+        self.run(|cx, jobs| {
+            jobs.admission.admit(cx, request.clone(), cx.now + Process::CHANGE_TIME)
+        })
     }
 
     pub fn remove(&self, id: &str) -> CallAnswer {
-        self.run(|cx| cx.remove(NodeId(id.into()), cx.now + Process::CHANGE_TIME))
+        self.run(|cx, jobs| {
+            jobs.removals.remove(cx, NodeId(id.into()), cx.now + Process::CHANGE_TIME)
+        })
+    }
+
+    pub fn answer(&self, call: Call) -> CallAnswer {
+        self.run(|cx, jobs| answer(cx, jobs, call))
     }
 
     pub fn step_down(&self, target: Option<NodeId>, wait: bool) -> CallAnswer {
-        self.run(|cx| cx.step_down(target, wait))
+        self.run(|cx, _| step_down(cx, target, wait))
     }
 }
 

@@ -4,18 +4,20 @@
 //! when it has a reason: it has no leader, it has fewer members than its flags suggest, or a node
 //! of another history has called it.
 
+use super::changes::remove_member;
 use super::conflicts::{self, Conflict, Conflicts};
 use super::histories::{Own, Verdict, decide};
-use super::neighbours::{HistoryRequest, Neighbour};
-use super::state::ClusterState;
+use super::neighbours::{HistoryRequest, Neighbour, inquire, inquire_with_leaders};
+use super::reaped::ReapedList;
 use super::step::{Context, Step, look_up, read_entry};
 use super::superseded::Superseded;
 use crate::node::NodeHandle;
 use crate::node::epoch::Epoch;
 use crate::telemetry::alarms::Alarm;
+use parking_lot::Mutex;
 use raft::{Index, Member, Suffrage};
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const TICK: Duration = Duration::from_millis(500);
@@ -28,53 +30,43 @@ const LEADERLESS_TIME_MIN: Duration = Duration::from_secs(2);
 const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
 const SUSPECTS_MAX: usize = 64;
 
-/// The running node, with what only its start knows.
-pub struct Watched {
-    pub node: NodeHandle,
-    /// See [`Inventory`](crate::node::inventory::Inventory).
-    pub was_unused: bool,
-    /// It has `-auto-restore`.
-    pub restores: bool,
-}
+/// The addresses of nodes that may have another history, for the next survey.
+#[derive(Default)]
+pub(super) struct Suspects(Mutex<BTreeSet<String>>);
 
-impl ClusterState {
-    /// Call it before the node is attached.
-    pub(crate) fn watch_histories(&self, watched: Watched) {
-        let _ = self.watched.set(watched);
-    }
-
-    /// The node at this address may have another history.
-    pub(super) fn suspect(&self, address: String) {
-        let mut suspects = self.suspects.lock();
+impl Suspects {
+    pub(super) fn insert(&self, address: String) {
+        let mut suspects = self.0.lock();
         if suspects.len() < SUSPECTS_MAX {
             suspects.insert(address);
         }
     }
 
-    pub(super) fn holds_writes(&self) -> bool {
-        let changed = |it: &Watched| it.node.shared().applier.changed_index.load(Ordering::Acquire);
-        self.watched.get().is_some_and(|watched| changed(watched) > 0)
+    fn take(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.0.lock())
     }
+}
 
-    /// `None`: the node does not run.
-    pub(super) fn own_history(&self) -> Option<Own> {
-        let (node, watched) = (self.control()?, self.watched.get()?);
-        let (cluster, members) = (node.cluster(), node.configuration().members);
-        Some(Own {
-            epoch: Epoch::read(&self.settings.data_dir, cluster),
-            is_unused: watched.was_unused && members.len() == 1 && !self.holds_writes(),
-            leader: node.leader().map(|leader| leader.address),
-            log_end: Index(watched.node.shared().raft_status().last_log_index),
-            files: None,
-            rivals: conflicts::rivals(&self.settings.data_dir, cluster),
-            cluster,
-            members,
-        })
-    }
+/// `None`: the node does not run.
+pub(super) fn own_history(cx: &Context) -> Option<Own> {
+    let (node, watched) = (cx.control()?, cx.watched()?);
+    let (cluster, members) = (node.cluster(), node.configuration().members);
+    Some(Own {
+        epoch: Epoch::read(&cx.settings.data_dir, cluster),
+        is_unused: watched.was_unused && members.len() == 1 && !cx.holds_writes(),
+        leader: node.leader().map(|leader| leader.address),
+        log_end: Index(watched.node.shared().raft_status().last_log_index),
+        files: None,
+        rivals: conflicts::rivals(&cx.settings.data_dir, cluster),
+        cluster,
+        members,
+    })
 }
 
 pub(super) struct Watch {
     node: NodeHandle,
+    suspects: Arc<Suspects>,
+    reaped: Arc<ReapedList>,
     /// As of the last tick: the term of its leader, and what this node had applied and logged.
     term: Option<u64>,
     applied: Index,
@@ -94,13 +86,19 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub fn start(cx: &Context) -> Option<Step<()>> {
-        let node = cx.watched.get()?.node.clone();
+    pub fn start(
+        cx: &Context,
+        suspects: Arc<Suspects>,
+        reaped: Arc<ReapedList>,
+    ) -> Option<Step<()>> {
+        let node = cx.watched()?.node.clone();
         let saved = conflicts::read(&cx.settings.data_dir, cx.node().cluster());
         let mut watch = Watch {
             applied: node.shared().facts.applied_at_start,
             logged: Index(node.shared().raft_status().last_log_index),
             node,
+            suspects,
+            reaped,
             term: None,
             unchecked: BTreeSet::new(),
             check_until: cx.now,
@@ -145,7 +143,7 @@ impl Watch {
     fn compare(mut self, cx: &Context, leader: String, index: Index) -> Step<()> {
         let (request, term) =
             (HistoryRequest { entry: Some(index), ..HistoryRequest::default() }, self.term);
-        cx.inquire(vec![leader], request, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
+        inquire(cx, vec![leader], request, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
             let is_leader = |it: &Neighbour| {
                 it.info.is_leader
                     && it.info.cluster == Some(cx.node().cluster())
@@ -160,7 +158,7 @@ impl Watch {
                 let has_own = own.is_some();
                 let differs = own.zip(leader.entry).is_some_and(|(a, b)| a.contradicts(b));
                 if differs || leader.info.log_end.index < index {
-                    let own = cx.own_history().expect("the node runs");
+                    let own = own_history(cx).expect("the node runs");
                     return self.leave(cx, &Superseded::by_leader(&cx.settings, &own, &leader));
                 }
                 // The leader may still have to apply the entry.
@@ -189,7 +187,7 @@ impl Watch {
         let is_leaderless = cx.now - self.led_at >= LEADERLESS_TIME_MIN;
         let is_short = members.len() < cx.settings.flags.bootstrap_expect.max(2);
         let seeks = cx.settings.seeks_peers() && (is_short || is_leaderless || self.is_first);
-        let mut addresses = std::mem::take(&mut *cx.suspects.lock());
+        let mut addresses = self.suspects.take();
         let is_news = !addresses.is_subset(&self.seen);
         if !(seeks || is_leaderless || is_news || !known.is_empty()) {
             self.pause = TICK;
@@ -210,15 +208,15 @@ impl Watch {
         targets.then(cx, move |cx, targets| {
             let mut targets = targets.unwrap_or_default();
             targets.retain(|target| members.iter().all(|member| *member.address != **target));
-            cx.inquire_with_leaders(targets, ASK_TIMEOUT).then(cx, move |cx, mut found| {
+            inquire_with_leaders(cx, targets, ASK_TIMEOUT).then(cx, move |cx, mut found| {
                 // Only the nodes that the flags lead to can end an unused cluster.
-                let own = cx.own_history().expect("the node runs");
+                let own = own_history(cx).expect("the node runs");
                 if matches!(decide(&cx.settings, &own, &found), Verdict::Unite) {
                     cx.restart();
                     return Step::Done(());
                 }
                 addresses.retain(|address| found.iter().all(|it| it.address != *address));
-                cx.inquire_with_leaders(Vec::from_iter(addresses), ASK_TIMEOUT).then(
+                inquire_with_leaders(cx, Vec::from_iter(addresses), ASK_TIMEOUT).then(
                     cx,
                     move |cx, more| {
                         found.extend(more);
@@ -237,23 +235,25 @@ impl Watch {
         members: Vec<Member>,
         is_leaderless: bool,
     ) -> Step<()> {
-        let (own, settings) = (cx.own_history().expect("the node runs"), &cx.settings);
+        let (own, settings) = (own_history(cx).expect("the node runs"), &cx.settings);
         let by = |other| Superseded::by(settings, &own, other);
         let removal = match decide(settings, &own, found) {
             Verdict::Follow(it) if is_leaderless => return self.leave(cx, &by(it).followed()),
             Verdict::Bar(it) if is_leaderless => return self.leave(cx, &by(it)),
             // An election may still end, and the members have not been asked.
             Verdict::Follow(it) | Verdict::Bar(it) => {
-                cx.suspect(it.address.clone());
+                self.suspects.insert(it.address.clone());
                 return self.wait(cx);
             }
-            Verdict::Remove(member) => remove(cx, member.clone(), members),
+            Verdict::Remove(member) => {
+                remove(cx, Arc::clone(&self.reaped), member.clone(), members)
+            }
             _ => Step::Done(()),
         };
         let unaware = self.note_conflicts(cx, &own, found);
         let notice = HistoryRequest { is_conflict: true, ..HistoryRequest::default() };
         removal
-            .then(cx, move |cx, ()| cx.inquire(unaware, notice, ASK_TIMEOUT))
+            .then(cx, move |cx, ()| inquire(cx, unaware, notice, ASK_TIMEOUT))
             .then(cx, |cx, _| self.wait(cx))
     }
 
@@ -322,7 +322,12 @@ impl Watch {
 
 /// Removes a member that answers from a successor. That commit proves to every later start that the
 /// quorum has outlived the recovery. If it fails, the next survey tries again.
-fn remove(cx: &Context, member: Member, surveyed: Vec<Member>) -> Step<()> {
+fn remove(
+    cx: &Context,
+    reaped: Arc<ReapedList>,
+    member: Member,
+    surveyed: Vec<Member>,
+) -> Step<()> {
     let deadline = cx.now + ASK_TIMEOUT;
     let removal = cx.exclusively(deadline, move |cx| {
         // The node may have joined again since it answered.
@@ -332,7 +337,7 @@ fn remove(cx: &Context, member: Member, surveyed: Vec<Member>) -> Step<()> {
         let Member { id, address, .. } = member;
         log::warn!(target: "cluster", "removing node {id} at {address}, which now belongs to a cluster that was recovered or restored from this one");
         // No operator has removed it, so its original directory may come back.
-        cx.record_reaping(&id.0).then(cx, move |cx, ()| cx.remove_member(id, deadline))
+        reaped.record_reaping(cx, &id.0).then(cx, move |cx, ()| remove_member(cx, id, deadline))
     });
     removal.map(cx, |_, _| ())
 }

@@ -1,6 +1,6 @@
 //! Old names in `cluster`, and the blocking form of some of its state machines.
 
-use crate::cluster::{Cluster, Epochs, FormError, Formation, SurvivorStanding};
+use crate::cluster::{Cluster, Epochs, FormError, Formation, SurvivorStanding, step_down, survey};
 use crate::net::call::{CallAnswer, JoinRequest};
 use raft::{ClusterId, LogId, Member, NodeId};
 use std::time::Instant;
@@ -20,11 +20,11 @@ pub(crate) mod registry {
 #[doc(hidden)]
 impl Cluster {
     pub fn form(&self, exists: bool) -> Result<Formation, FormError> {
-        self.run(|cx| cx.form(exists))
+        self.run(|cx| self.jobs.bootstrapper.form(cx, exists))
     }
 
     pub fn join_at(&self, address: &str) -> Result<Formation, FormError> {
-        self.run(|cx| cx.join_at(address.to_owned()))
+        self.run(|cx| self.jobs.bootstrapper.join_at(cx, address.to_owned()))
     }
 
     pub fn compare_logs(
@@ -34,18 +34,18 @@ impl Cluster {
         own: LogId,
     ) -> Result<SurvivorStanding, FormError> {
         let epochs = Epochs { old: cluster, new: cluster };
-        self.run(|cx| cx.survey(members, epochs, own, false)).map(|survey| survey.standing)
+        self.run(|cx| survey(cx, members, epochs, own, false)).map(|survey| survey.standing)
     }
 
     pub fn admit(&self, request: &JoinRequest, deadline: Instant) -> CallAnswer {
-        self.run(|cx| cx.admit(request.clone(), deadline))
+        self.run(|cx| self.jobs.admission.admit(cx, request.clone(), deadline))
     }
 
     pub fn remove(&self, id: &NodeId, deadline: Instant) -> CallAnswer {
-        self.run(|cx| cx.remove(id.clone(), deadline))
+        self.run(|cx| self.jobs.removals.remove(cx, id.clone(), deadline))
     }
 
     pub fn step_down(&self, target: Option<NodeId>, wait: bool) -> CallAnswer {
-        self.run(|cx| cx.step_down(target, wait))
+        self.run(|cx| step_down(cx, target, wait))
     }
 }

@@ -6,7 +6,7 @@ use super::network::Transport;
 use super::process::Post;
 use super::secs;
 use super::world::World;
-use crate::cluster::open::{Files, Opened, Opener, is_unused, settle};
+use crate::cluster::open::{Files, Opened, is_unused, settle};
 use crate::cluster::tasks::Tasks;
 use crate::cluster::{Ask, Asked, ClusterSettings, NodeControl, Watched, peers_json};
 use crate::config::Config;
@@ -47,7 +47,10 @@ impl Membership for Transport {
     fn claimed(&self, claim: Claimant) {
         let at = self.from;
         self.post.send(move |world| {
-            world.process(at).cluster.spawn(clock::now(), |cx| cx.on_claim(claim));
+            world
+                .process(at)
+                .cluster
+                .spawn(clock::now(), |cx, jobs| jobs.claims.on_claim(cx, claim));
         });
     }
 }
@@ -109,10 +112,9 @@ impl World {
         let files = HostFiles { log: self.hosts[at].log.clone(), options: self.node_options(at) };
         let (exists, by_hand) = (files.exist(), peers_json::find(&self.hosts[at].dir).unwrap());
         let process = self.process(at);
-        let opener =
-            Opener { files: Box::new(files), coordinator: Arc::clone(&process.coordinator) };
+        let opener = process.cluster.jobs.opener(Box::new(files), Arc::clone(&process.coordinator));
         let post = process.post.clone();
-        process.cluster.spawn(clock::now(), |cx| {
+        process.cluster.spawn(clock::now(), |cx, _| {
             opener.run(cx, exists, by_hand).map(cx, move |_, opened| {
                 post.send(move |world| world.on_opened(at, exists, opened));
             })
@@ -220,8 +222,8 @@ impl World {
     /// What `-raft-cluster-remove-shutdown` does before a stop.
     pub fn leave(&mut self, at: usize) -> Reply<Result<(), String>> {
         self.request(at, |process, done| {
-            process.cluster.spawn(clock::now(), |cx| {
-                cx.leave().map(cx, |_, left| done(left.map_err(|it| it.to_string())))
+            process.cluster.spawn(clock::now(), |cx, jobs| {
+                jobs.leave(cx).map(cx, |_, left| done(left.map_err(|it| it.to_string())))
             });
         })
     }
