@@ -171,6 +171,7 @@ impl BootstrapState {
         promise: Option<&Promise>,
         founding: Option<ClusterPlan>,
     ) -> Result<(), IdentityError> {
+        debug_assert_ne!(self.stage, Stage::Decided, "a saved decision is never overwritten");
         let promised =
             promise.map(|p| SavedPromise { founder: p.founder.clone(), plans: p.plans.clone() });
         (self.keep)(&FormingRecord { promised, founding, refused: self.refused.clone() })
@@ -183,13 +184,17 @@ impl BootstrapState {
 
     /// What this node tells others. The caller must keep it until they have answered.
     pub fn notification(&self) -> Notification {
+        debug_assert_eq!(self.me.refused, self.refused, "others hear exactly the saved refusals");
         Notification { me: self.me.clone(), promise: self.promise.clone() }
     }
 
     /// The cluster that was formed with this node as a member.
     pub fn formed_cluster(&self) -> Option<ClusterId> {
         match self.stage {
-            Stage::Formed(cluster) => Some(cluster),
+            Stage::Formed(cluster) => {
+                debug_assert!(!self.refuses(cluster), "a refusal is never taken back");
+                Some(cluster)
+            }
             _ => None,
         }
     }
@@ -485,6 +490,7 @@ impl BootstrapState {
         let plan = attempt.plan().ok().filter(|_| asking);
         let decided = plan.is_some_and(|plan| self.keep(None, Some(plan)).is_ok());
         if decided {
+            debug_assert!(self.promise.is_none(), "a node with an open promise founds no cluster");
             self.stage = Stage::Decided;
         }
         decided

@@ -116,6 +116,7 @@ pub(super) fn rivals(data_dir: &Path, own: ClusterId) -> Vec<ClusterId> {
 
 /// Durable on return. The proof of a conflict that has ended by itself ends with it.
 pub(super) fn write(data_dir: &Path, own: ClusterId, conflicts: &Conflicts) -> io::Result<()> {
+    debug_assert!(conflicts.values().all(|it| it.lasts), "only lasting conflicts are saved");
     let (before, mut rivals) = (read(data_dir, own), BTreeSet::from_iter(rivals(data_dir, own)));
     let has = |all: &Conflicts, cluster| all.values().any(|it| it.cluster == cluster);
     rivals.retain(|it| has(conflicts, *it) || !has(&before, *it));

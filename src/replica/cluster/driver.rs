@@ -72,7 +72,10 @@ impl Cluster {
         let mut lock = None;
         loop {
             match step {
-                Step::Done(result) => return result,
+                Step::Done(result) => {
+                    debug_assert!(lock.is_none(), "a machine releases the lock before it ends");
+                    return result;
+                }
                 Step::Wait(effect, next) => {
                     let outcome = self.perform(effect, &mut lock);
                     step = next(&self.context(), outcome);
@@ -91,6 +94,7 @@ impl Cluster {
     }
 
     fn perform<'a>(&'a self, effect: Effect, lock: &mut Option<MutexGuard<'a, ()>>) -> Outcome {
+        debug_assert!(lock.is_some() || !effect.needs_lock(), "changes wait for each other");
         match effect {
             // The network may extend the timeout of a call on a slow link. `ask_all` does not.
             Effect::Ask { mut calls, timeout } if calls.len() == 1 => {
@@ -123,6 +127,7 @@ impl Cluster {
                 Outcome::Transferred(wait(Instant::now() + timeout, transfer))
             }
             Effect::Lock { deadline } => {
+                debug_assert!(lock.is_none(), "a machine would wait for its own lock");
                 *lock = self.changes.try_lock_until(deadline);
                 Outcome::Locked(lock.is_some())
             }

@@ -151,6 +151,10 @@ impl Bootstrapper {
 
     /// From now on, other nodes get answers about forming a cluster.
     fn begin_bootstrap(&self, cx: &Context, identity: &Identity) {
+        debug_assert!(
+            identity.cluster.is_none(),
+            "a node that has lost its log has a new incarnation"
+        );
         let settings = &cx.settings;
         let me = Candidate {
             id: settings.node.to_string(),

@@ -66,11 +66,33 @@ pub(super) fn decide<'a>(
     found: &'a [Neighbour],
 ) -> Verdict<'a> {
     let view = View { settings, own, found };
-    view.among_clones()
+    let verdict = view
+        .among_clones()
         .or_else(|| view.with_quorum())
         .or_else(|| view.without_leader())
         .or_else(|| view.as_old_copy())
-        .unwrap_or(Verdict::Serve)
+        .unwrap_or(Verdict::Serve);
+    match verdict {
+        Verdict::Follow(other) | Verdict::Bar(other) => {
+            debug_assert!(own.leader.is_none(), "a cluster with a leader gives way to nobody");
+            debug_assert!(other.voters.contains(&other.info.id), "only a voter is proof");
+            debug_assert_ne!(
+                other.info.cluster,
+                Some(own.cluster),
+                "a successor is another cluster"
+            );
+        }
+        Verdict::Remove(member) => {
+            debug_assert_eq!(own.leader.as_ref(), Some(&settings.address), "only a leader removes");
+            debug_assert_ne!(
+                member.id, settings.node,
+                "a leader never removes itself for a successor"
+            );
+        }
+        Verdict::Unite => debug_assert!(own.is_unused, "a used cluster is never given up"),
+        _ => {}
+    }
+    verdict
 }
 
 /// The arguments of [`decide`]. Its first four methods are the rules, in their order.

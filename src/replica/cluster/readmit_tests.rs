@@ -44,10 +44,11 @@ impl Scene {
     }
 
     fn remove_silently(&self) {
-        let remove = |cx: &Context, _: &_| {
-            remove_member(cx, NodeId("b".into()), cx.now + Process::CHANGE_TIME)
-        };
-        self.leader.run(remove).expect("it is a member");
+        let removed = self.leader.run(|cx, _| {
+            let deadline = cx.now + Process::CHANGE_TIME;
+            as_leader(cx, deadline, move |cx| remove_member(cx, NodeId("b".into()), deadline))
+        });
+        removed.expect("it is a member");
     }
 
     /// The request that each process of `b` sends when it has started.

@@ -135,6 +135,8 @@ fn keep_log(
     former: &[Member],
     survey: Survey,
 ) -> Result<(), StartError> {
+    debug_assert!(survey.yields_to.is_none(), "a node that gives way keeps no log");
+    debug_assert!(!survey.left_out.contains(&cx.settings.node), "a node with data stays a member");
     let quarantine = Quarantine::open(&cx.settings.data_dir)?;
     members.retain(|member| !survey.left_out.contains(&member.id));
     if let SurvivorStanding::Behind(by) = survey.standing {

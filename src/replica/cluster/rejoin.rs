@@ -225,6 +225,14 @@ impl Opener {
 
     fn start_over(self, cx: &Context, findings: &Findings, leader: &Neighbour) -> Step<Opened> {
         let node = &cx.settings.node;
+        debug_assert!(
+            leader.info.is_leader && findings.has_reason(node, leader),
+            "files are set aside only for a reason, and for a leader that can replace them"
+        );
+        debug_assert!(
+            cx.settings.flags.rejoin || leader.info.cluster == findings.cluster,
+            "only an operator sends a node to another history"
+        );
         let was_replica = |it: &Member| it.id == *node && it.suffrage == Suffrage::NonVoter;
         let superseded = Superseded {
             cluster: findings.cluster.unwrap_or(ClusterId(0)),

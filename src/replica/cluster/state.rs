@@ -42,6 +42,7 @@ impl ClusterState {
 
     /// Call it before the node is attached.
     pub(crate) fn watch_histories(&self, watched: Watched) {
+        debug_assert!(self.control().is_none(), "the watches start when the node is attached");
         let _ = self.watched.set(watched);
     }
 

@@ -90,6 +90,20 @@ pub enum Effect {
     },
 }
 
+impl Effect {
+    /// Whether a machine must hold the lock of `Effect::Lock`. It covers the questions of `readmit`
+    /// too, so that no other change comes between a question and its change.
+    pub(super) fn needs_lock(&self) -> bool {
+        match self {
+            Effect::Change { .. } | Effect::Unlock => true,
+            Effect::Ask { calls, .. } => {
+                calls.iter().any(|(_, call)| matches!(call, Call::Readmit(_)))
+            }
+            _ => false,
+        }
+    }
+}
+
 /// What came of an [`Effect`].
 #[derive(Debug)]
 pub enum Outcome {

@@ -252,6 +252,13 @@ impl Comparison {
         }
         self.known.settle_equal(self.own);
         let known = &self.known;
+        debug_assert!(
+            known
+                .ends
+                .keys()
+                .all(|id| !known.empty.contains(id) && !known.running.contains_key(id)),
+            "a node that runs or has no data does not count as a survivor"
+        );
         // With a running node the comparison cannot end, even if the leader itself took part in it.
         if let Some(leader) = known.leaders.values().next().filter(|_| !known.running.is_empty()) {
             let standing = SurvivorStanding::Late(leader.address.clone());
@@ -283,10 +290,15 @@ impl Comparison {
     }
 
     fn finish(self, cx: &Context) -> Step<Result<Survey, FormError>> {
+        debug_assert!(self.votes, "a read replica takes no part in a recovery");
         let Comparison { own, quorum, known, .. } = self;
         let survivors: BTreeSet<_> =
             known.ends.keys().chain([&cx.settings.node]).cloned().collect();
         let has_quorum = survivors.len() >= quorum;
+        debug_assert!(
+            has_quorum || known.ends.len() + known.empty.len() >= self.others.len(),
+            "a minority goes on only when it has heard every voter"
+        );
         let first_equal = known.ends.iter().find(|(_, end)| **end == own).map(|(id, _)| id.clone());
         let survey = Survey {
             standing: known.standing(own),

@@ -105,6 +105,7 @@ impl Tasks {
 
     fn begin(&mut self, now: Instant, step: Step<()>) {
         let Step::Wait(effect, next) = step else { return };
+        debug_assert!(self.is_locked || !effect.needs_lock(), "changes wait for each other");
         let at_once = |outcome| (Wait::Time(outcome), now);
         let (wait, deadline) = match effect {
             Effect::Ask { calls, timeout } => {
