@@ -115,7 +115,10 @@ impl Admission {
                 let was_member = request.has_log
                     && is_of_cluster
                     && !this.displaced.lock().contains(&request.incarnation);
-                if let Some(known) = known.filter(|_| !is_replaced && !was_member) {
+                if let Some(known) = known
+                    && !is_replaced
+                    && !was_member
+                {
                     check!(check_silent(cx, &known, contact.as_ref()));
                 }
                 return check_extensions(cx, request, deadline);
@@ -276,8 +279,14 @@ fn ask_who_answers(
 
 fn move_member(cx: &Context, known: Member, address: &str, deadline: Instant) -> Step<Changed> {
     log::info!(target: STORE, "node {} has moved from {} to {address}", known.id, known.address);
-    change(cx, Change::SetAddress { id: known.id.clone(), address: address.into() }, deadline)
-        .map(cx, move |_, moved| moved.map(|()| log_rejoin(&known.id)))
+    change(cx, Change::SetAddress { id: known.id.clone(), address: address.into() }, deadline).map(
+        cx,
+        move |_, moved| {
+            moved?;
+            log_rejoin(&known.id);
+            Ok(())
+        },
+    )
 }
 
 /// Returns the member with the id of the node.

@@ -49,7 +49,7 @@ pub(super) fn refuse_to_join_elsewhere(
         return Step::Done(Ok(()));
     }
     of_other_clusters(cx, control.cluster(), flags.join.clone())
-        .map(cx, |_, others| others.is_empty().then_some(()).ok_or(FormError::OnlyNode))
+        .map(cx, |_, others| if others.is_empty() { Ok(()) } else { Err(FormError::OnlyNode) })
 }
 
 /// Returns the addresses at which nodes of other clusters answer.
@@ -57,7 +57,7 @@ fn of_other_clusters(cx: &Context, own: ClusterId, addresses: Vec<String>) -> St
     let calls = addresses.iter().map(|address| (address.clone(), Call::Meta)).collect();
     ask_all(calls, FORMED_TIMEOUT).map(cx, move |_, answers| {
         let other = |(address, answer)| match answer {
-            Ok(CallAnswer::Meta(meta)) => (meta.cluster? != own).then_some(address),
+            Ok(CallAnswer::Meta(meta)) if meta.cluster.is_some_and(|it| it != own) => Some(address),
             _ => None,
         };
         addresses.into_iter().zip(answers).filter_map(other).collect()

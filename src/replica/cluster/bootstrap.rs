@@ -117,10 +117,10 @@ impl Bootstrap {
                 _ => None,
             };
             let existing: Existing = targets.into_iter().zip(metas).filter_map(member).collect();
-            match !existing.is_empty() && self.shared.with_state(BootstrapState::begin_joining) {
-                true => self.join(cx, existing, 0),
-                false => self.form_unless(cx, &existing),
+            if !existing.is_empty() && self.shared.with_state(BootstrapState::begin_joining) {
+                return self.join(cx, existing, 0);
             }
+            self.form_unless(cx, &existing)
         })
     }
 
@@ -232,7 +232,8 @@ impl Bootstrap {
             let start = |state: &mut BootstrapState| {
                 state.start_forming(ClusterId(drawn), self.shared.bootstrap_ms(cx.now))
             };
-            match may_form.then(|| self.shared.with_state(start)).flatten() {
+            let attempt = if may_form { self.shared.with_state(start) } else { None };
+            match attempt {
                 Some(attempt) => self.attempt(cx, attempt),
                 None => {
                     wait_for_bootstrap(self.deadline.min(cx.now + jitter(PASS_INTERVAL, drawn)))
@@ -261,9 +262,9 @@ impl Bootstrap {
         ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, answers| {
             for (other, answer) in others.iter().zip(answers) {
                 if answer != Ok(CallAnswer::Done) {
- let why = format!("node {}: {}", other.id, RequestError::from(answer));
- return self.back_off(cx, &attempt, &why);
-}
+                    let why = format!("node {}: {}", other.id, RequestError::from(answer));
+                    return self.back_off(cx, &attempt, &why);
+                }
             }
             if !self.shared.with_state(|state| state.decide(&attempt)) {
                 return self.back_off(cx, &attempt, "another node is bootstrapping a cluster");

@@ -419,8 +419,9 @@ impl BootstrapState {
         let Some(promise) = self.promise.clone().filter(|promise| asked == Some(promise)) else {
             return;
         };
-        let plans = promise.plans.iter().filter(|plan| plan.cluster == cluster).cloned().collect();
-        let left = Some(Promise { plans, ..promise }).filter(|promise| !promise.plans.is_empty());
+        let plans: Vec<_> =
+            promise.plans.iter().filter(|plan| plan.cluster == cluster).cloned().collect();
+        let left = if plans.is_empty() { None } else { Some(Promise { plans, ..promise }) };
         if self.stage == Stage::Waiting && self.keep(left.as_ref(), None).is_ok() {
             self.promise = left;
             self.drop_void_promise();
@@ -486,14 +487,16 @@ impl BootstrapState {
     /// All others have promised. If this returns true, the cluster is formed, and this node must
     /// create its log, now or after a crash.
     pub fn decide(&mut self, attempt: &Attempt) -> bool {
-        let asking = self.stage == Stage::Asking(attempt.cluster);
-        let plan = attempt.plan().ok().filter(|_| asking);
-        let decided = plan.is_some_and(|plan| self.keep(None, Some(plan)).is_ok());
-        if decided {
-            debug_assert!(self.promise.is_none(), "a node with an open promise founds no cluster");
-            self.stage = Stage::Decided;
+        if self.stage != Stage::Asking(attempt.cluster) {
+            return false;
         }
-        decided
+        debug_assert!(self.promise.is_none(), "a node with an open promise founds no cluster");
+        let Ok(plan) = attempt.plan() else { return false };
+        if self.keep(None, Some(plan)).is_err() {
+            return false;
+        }
+        self.stage = Stage::Decided;
+        true
     }
 
     /// Not all nodes have promised.
@@ -521,7 +524,11 @@ impl BootstrapState {
             members.iter().map(|member| member.address.as_str()).collect();
         addresses.sort_unstable();
         let unique = addresses.windows(2).all(|pair| pair[0] != pair[1]);
-        (members.len() == self.expect && unique && members[0].id == self.me.id).then_some(members)
+        if members.len() != self.expect || !unique {
+            return None;
+        }
+        let is_founder = members[0].id == self.me.id;
+        is_founder.then_some(members)
     }
 }
 

@@ -78,9 +78,10 @@ pub(super) fn remove_member(cx: &Context, id: NodeId, deadline: Instant) -> Step
         Err(error @ (AdminError::Unknown | AdminError::NotLeader)) => {
             let is_removed = move |cx: &Context| {
                 let now = cx.node().configuration();
-                (now.committed && now.members.iter().all(|it| it.id != id)).then_some(())
+                now.committed && now.members.iter().all(|it| it.id != id)
             };
-            cx.poll(deadline, is_removed).map(cx, |_, removed| removed.ok_or(error))
+            cx.wait_until(deadline, is_removed)
+                .map(cx, |_, is_removed| if is_removed { Ok(()) } else { Err(error) })
         }
         outcome => Step::Done(outcome),
     })
@@ -98,9 +99,11 @@ pub(super) fn change(cx: &Context, wanted: Change, deadline: Instant) -> Step<Ch
 
 /// Waits until the current membership is committed. Before that it may still change back.
 pub(super) fn wait_committed(cx: &Context, deadline: Instant) -> Step<Changed> {
-    let outcome = |cx: &Context| match cx.is_leader() {
-        true => cx.node().configuration().committed.then_some(Ok(())),
-        false => Some(Err(AdminError::NotLeader)),
+    let outcome = |cx: &Context| {
+        if !cx.is_leader() {
+            return Some(Err(AdminError::NotLeader));
+        }
+        if cx.node().configuration().committed { Some(Ok(())) } else { None }
     };
     cx.poll(deadline, outcome).map(cx, |_, it| it.unwrap_or(Err(AdminError::NotReady)))
 }

@@ -101,9 +101,12 @@ impl ClaimChecker {
     /// A node of another cluster has called this node as its own member.
     pub(crate) fn on_claim(self: &Arc<Self>, cx: &Context, claim: Claimant) -> Step<()> {
         self.suspects.insert(claim.address.clone());
-        if !cx.control().is_some_and(|control| may_give_up_cluster(cx, control))
-            || self.is_checking.swap(true, Ordering::AcqRel)
-        {
+        let Some(control) = cx.control() else { return Step::Done(()) };
+        if !may_give_up_cluster(cx, control) {
+            return Step::Done(());
+        }
+        let was_checking = self.is_checking.swap(true, Ordering::AcqRel);
+        if was_checking {
             return Step::Done(());
         }
         let asked =
@@ -115,17 +118,19 @@ impl ClaimChecker {
                     && other.info.cluster == Some(claim.cluster)
                     && !replaces_only_voter(cx, other)
             });
-            this.is_checking.store(is_confirmed && accept_claim(cx, &claim), Ordering::Release);
+            let will_restart = is_confirmed && accept_claim(cx, &claim);
+            this.is_checking.store(will_restart, Ordering::Release);
         })
     }
 }
 
 fn may_give_up_cluster(cx: &Context, control: &dyn NodeControl) -> bool {
-    let epoch = || Epoch::read(&cx.settings.data_dir, control.cluster());
+    let is_recovered_or_restored =
+        || Epoch::read(&cx.settings.data_dir, control.cluster()).is_some_and(|it| it.is_decided());
     cx.can_restart()
         && cx.is_alone(control)
         && control.age() < CLUSTER_AGE_MAX
-        && !epoch().is_some_and(|epoch| epoch.is_decided())
+        && !is_recovered_or_restored()
 }
 
 /// The other cluster can never have a leader again, and this node has data or is to get them.

@@ -37,20 +37,22 @@ pub(super) struct Conflict {
 impl Conflict {
     /// `None`: `other` has no other history.
     pub fn with(settings: &ClusterSettings, own: &Own, other: &Neighbour) -> Option<Conflict> {
-        let cluster = other.info.cluster.filter(|_| own.is_foreign(settings, other))?;
+        let cluster = other.info.cluster?;
+        if !own.is_foreign(settings, other) {
+            return None;
+        }
         let (here, there) = (&settings.address, &other.address);
         let is_ancestor =
             own.descends_from(cluster) && own.epoch.as_ref().is_some_and(Epoch::is_decided);
         let lasts = is_ancestor || other.succeeds(own.cluster);
-        let cause = match lasts {
-            _ if is_ancestor => {
-                "it belongs to the cluster that this one was recovered or restored from"
-            }
-            true => "it was recovered or restored from this cluster",
-            _ if cluster == own.cluster => {
-                "one of the two runs on a clone or an old copy of a data directory"
-            }
-            false => "the two belong to different clusters",
+        let cause = if is_ancestor {
+            "it belongs to the cluster that this one was recovered or restored from"
+        } else if lasts {
+            "it was recovered or restored from this cluster"
+        } else if cluster == own.cluster {
+            "one of the two runs on a clone or an old copy of a data directory"
+        } else {
+            "the two belong to different clusters"
         };
         let remedy = if lasts {
             let (new, old) = if is_ancestor { (here, there) } else { (there, here) };
@@ -84,8 +86,10 @@ fn read_list(data_dir: &Path, file: &str, own: ClusterId) -> Vec<Value> {
     let text =
         durable::read_unsealed(data_dir, file, FILE_BYTES_MAX).ok().flatten().unwrap_or_default();
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
-    let list = value["list"].as_array().filter(|_| parse_cluster(&value["cluster"]) == Some(own));
-    list.cloned().unwrap_or_default()
+    if parse_cluster(&value["cluster"]) != Some(own) {
+        return Vec::new();
+    }
+    value["list"].as_array().cloned().unwrap_or_default()
 }
 
 fn write_list(data_dir: &Path, file: &str, own: ClusterId, list: Vec<Value>) -> io::Result<()> {

@@ -120,13 +120,16 @@ impl<'a> View<'a, '_> {
         // Its own original may just be restarting.
         let has_moved =
             own.members.iter().any(|it| it.id == *me && *it.address != *settings.address);
+        if !has_moved {
+            return None;
+        }
         let is_clone = |other: &&Neighbour| {
             other.info.cluster.is_none()
                 && other.advertised.is_some()
                 && originals()
                     .any(|it| it.info.id == other.info.id && it.advertised != other.advertised)
         };
-        found.iter().find(is_clone).filter(|_| has_moved).map(Verdict::ClonedWith)
+        found.iter().find(is_clone).map(Verdict::ClonedWith)
     }
 
     /// A cluster that has kept its quorum gives way to nobody.
@@ -142,10 +145,14 @@ impl<'a> View<'a, '_> {
         // A removal shrinks the quorum at once, so the voters must have one before it.
         let (present, absent): (Vec<_>, Vec<_>) =
             voters(&own.members).partition(|it| self.answers(it));
-        let may = own.leader.as_ref() == Some(&settings.address) && present.len() > absent.len();
+        let may_remove =
+            own.leader.as_ref() == Some(&settings.address) && present.len() > absent.len();
         let gone =
             found.iter().filter(|it| it.succeeds(own.cluster)).find_map(|it| self.member_at(it));
-        Some(gone.filter(|it| may && !self.answers(it)).map_or(Verdict::Resume, Verdict::Remove))
+        match gone {
+            Some(member) if may_remove && !self.answers(member) => Some(Verdict::Remove(member)),
+            _ => Some(Verdict::Resume),
+        }
     }
 
     /// Given a proven successor, voters bar themselves and read replicas follow.
@@ -162,16 +169,22 @@ impl<'a> View<'a, '_> {
         // It may have the last sound copy, and would get none in its place.
         let is_spare = other.is_damaged && own.is_replica(settings);
         let can_join = is_wanted && other.leader.is_some() && !other.has_id(me) && !is_spare;
-        Some(match own.is_replica(settings) {
-            is_replica if can_join && (is_replica || is_expected) => Verdict::Follow(other),
-            true => Verdict::Serve,
-            false => Verdict::Bar(other),
+        let is_replica = own.is_replica(settings);
+        Some(if can_join && (is_replica || is_expected) {
+            Verdict::Follow(other)
+        } else if is_replica {
+            Verdict::Serve
+        } else {
+            Verdict::Bar(other)
         })
     }
 
     fn as_old_copy(self) -> Option<Verdict<'a>> {
         let starts_alone = self.own.files.is_some() && self.own.is_only_voter(self.settings);
-        let ahead = self.ours().find(|it| starts_alone && it.info.commit_index > self.own.log_end);
+        if !starts_alone {
+            return None;
+        }
+        let ahead = self.ours().find(|it| it.info.commit_index > self.own.log_end);
         ahead.map(Verdict::Behind)
     }
 
@@ -180,7 +193,10 @@ impl<'a> View<'a, '_> {
         let View { settings, own, found } = self;
         let may_succeed = other.voters.contains(&other.info.id)
             && other.info.cluster.is_some_and(|it| it != own.cluster && !own.descends_from(it));
-        let Some(epoch) = other.epoch.as_ref().filter(|_| may_succeed) else { return false };
+        if !may_succeed {
+            return false;
+        }
+        let Some(epoch) = &other.epoch else { return false };
         let is_taken = |member: &Member| {
             found.iter().any(|it| it.info.cluster == other.info.cluster && it.answers_as(member))
         };
@@ -237,7 +253,10 @@ impl Own {
 
     fn only_voter(&self) -> Option<&Member> {
         let mut voters = voters(&self.members);
-        voters.next().filter(|_| voters.next().is_none())
+        match (voters.next(), voters.next()) {
+            (Some(only), None) => Some(only),
+            _ => None,
+        }
     }
 
     fn is_only_voter(&self, settings: &ClusterSettings) -> bool {

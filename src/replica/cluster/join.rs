@@ -66,13 +66,14 @@ impl Joiner {
     }
 
     fn ask_target(mut self, cx: &Context, round: usize, index: usize) -> Step<Joined> {
-        let Some(target) = self.targets.get(index).filter(|_| round <= self.attempts) else {
+        if round > self.attempts || index >= self.targets.len() {
             return self.end_round(cx, round);
-        };
+        }
         if cx.is_cancelled {
             return Step::Done(Err(JoinError::Cancelled));
         }
-        join_through(cx, target, &self.request).then(cx, move |cx, joined| match joined {
+        let joined = join_through(cx, &self.targets[index], &self.request);
+        joined.then(cx, move |cx, joined| match joined {
             Ok((cluster, address)) => {
                 log::info!(target: TARGET, "successfully joined cluster at {address}");
                 Step::Done(Ok(cluster))

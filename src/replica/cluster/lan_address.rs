@@ -79,7 +79,9 @@ fn name(config: &Config) -> io::Result<String> {
     let inspect = || inventory::inspect(&config.data_dir, &Node::lock(&config.data_dir)?);
     let is_unused = || inspect().is_ok_and(|held| held.is_unused);
     let stays = config.cluster.bootstrap_expect == 1 || peers_json::is_there(&config.data_dir);
-    if let Some(known) = known.filter(|_| stays || !is_unused()) {
+    if let Some(known) = known
+        && (stays || !is_unused())
+    {
         return Ok(known.to_string());
     }
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -98,9 +100,11 @@ pub struct Watch {
 impl Watch {
     /// `asked` is the configuration from the flags, `found` the result of [`find`].
     pub fn new(asked: &Config, found: &Config) -> Watch {
-        let own = is_open(&asked.raft.adv_addr)
-            .then(|| split_host_port(&found.raft.adv_addr)?.0.parse().ok())
-            .flatten();
+        let own = if is_open(&asked.raft.adv_addr) {
+            split_host_port(&found.raft.adv_addr).and_then(|(host, _)| host.parse().ok())
+        } else {
+            None
+        };
         Watch { own, gone_since: None }
     }
 

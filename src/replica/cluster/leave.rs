@@ -80,9 +80,8 @@ fn try_to_leave(cx: &Context, removals: Arc<Removals>, deadline: Instant) -> Ste
     // which is good for its log. But a removed node no longer gets every entry, so this
     // may not happen.
     removed.and_then(cx, move |cx, ()| {
-        let is_gone =
-            |cx: &Context| members(cx).iter().all(|it| it.id != cx.settings.node).then_some(());
-        cx.poll(deadline.min(cx.now + SEEN_TIME_MAX), is_gone).map(cx, |_, _| Ok(()))
+        let is_gone = |cx: &Context| members(cx).iter().all(|it| it.id != cx.settings.node);
+        cx.wait_until(deadline.min(cx.now + SEEN_TIME_MAX), is_gone).map(cx, |_, _| Ok(()))
     })
 }
 

@@ -169,7 +169,9 @@ pub(super) fn on_history(cx: &Context, suspects: &Suspects, request: &str) -> St
         return Step::Done(CallAnswer::History(answer.to_string()));
     };
     let original = own.members.iter().find(|it| request["clone"][0] == *it.id.0);
-    if let Some((original, address)) = original.zip(request["clone"][1].as_str()) {
+    if let Some(original) = original
+        && let Some(address) = request["clone"][1].as_str()
+    {
         let text = clone_text(&original.id, address, &original.address);
         let node = &cx.watched().expect("the node runs").node;
         if node.shared().alarms.raise(Alarm::TwoProcesses, "", &text) {
@@ -190,7 +192,10 @@ pub(super) fn on_history(cx: &Context, suspects: &Suspects, request: &str) -> St
     }
     let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
     answer["outlived_by"] = ancestors.map(ToString::to_string).collect();
-    let entry = request["entry"].as_u64().map_or(Step::Done(None), |it| read_entry(Index(it)));
+    let entry = match request["entry"].as_u64() {
+        Some(index) => read_entry(Index(index)),
+        None => Step::Done(None),
+    };
     entry.map(cx, move |_, entry| {
         answer["entry"] = json!(entry.map(|entry| entry.to_string()));
         CallAnswer::History(answer.to_string())

@@ -116,8 +116,7 @@ impl Opener {
     }
 
     fn open_as_it_is(self, cx: &Context, exists: bool) -> Step<Opened> {
-        let exists = exists && !check!(self.drops_unused_image(cx));
-        if !exists {
+        if !exists || check!(self.drops_unused_image(cx)) {
             return self
                 .open(cx, false)
                 .map(cx, |_, it| it.map(|(_, store, formation)| (store, formation)));
@@ -139,14 +138,18 @@ impl Opener {
     /// The directory of another node is refused, unless it is from the first boot of an image.
     fn drops_unused_image(&self, cx: &Context) -> Result<bool, StartError> {
         let (dir, name) = (&cx.settings.data_dir, &cx.settings.node);
-        let is_foreign = identity::owner(dir).is_ok_and(|it| it.is_some_and(|it| it != *name));
-        let inventory = || self.files.open(Origin::Existing)?.inventory();
-        if !is_foreign || !cx.settings.seeks_peers() || !inventory().is_ok_and(|it| it.is_unused) {
+        let is_foreign = matches!(identity::owner(dir), Ok(Some(owner)) if owner != *name);
+        if !is_foreign || !cx.settings.seeks_peers() {
+            return Ok(false);
+        }
+        let inventory = self.files.open(Origin::Existing).and_then(|mut store| store.inventory());
+        if !inventory.is_ok_and(|it| it.is_unused) {
             return Ok(false);
         }
         // In this order, a crash leaves a directory that any node can use.
         durable::remove(dir, identity::IDENTITY_FILE)?;
-        self.drop_unused().map(|()| true)
+        self.drop_unused()?;
+        Ok(true)
     }
 
     fn drop_unused(&self) -> Result<(), StartError> {
@@ -212,11 +215,14 @@ impl Opener {
                 return told.then(cx, |cx, _| self.bar(cx, why));
             }
         }
-        let clone = found.iter().find(|other| own.is_clone(settings, other));
-        let conflicts = found.iter().filter(|other| own.is_foreign(settings, other));
-        conflicts.for_each(|other| self.suspects.insert(other.address.clone()));
+        for other in found.iter().filter(|other| own.is_foreign(settings, other)) {
+            self.suspects.insert(other.address.clone());
+        }
+        if found.iter().any(|other| own.is_clone(settings, other)) {
+            return Step::Done(Ok((store, formation)));
+        }
         let leads = |it: &&Neighbour| it.info.is_leader && it.info.cluster == Some(own.cluster);
-        let Some(leader) = found.iter().find(leads).filter(|_| clone.is_none()).cloned() else {
+        let Some(leader) = found.iter().find(leads).cloned() else {
             return Step::Done(Ok((store, formation)));
         };
         // Before Raft can put the leader's entries on top of those of another history.
@@ -265,9 +271,10 @@ impl Opener {
             }
             if !superseded.follows {
                 let why = superseded.why_barred(dir);
-                let Some(inventory) = inventory.filter(|_| !cx.settings.flags.rejoin) else {
+                if cx.settings.flags.rejoin {
                     return self.bar(cx, why);
-                };
+                }
+                let Some(inventory) = inventory else { return self.bar(cx, why) };
                 log::error!(target: "store", "{why}");
                 self.coordinator.bar(why);
                 return self.stay_barred(cx, Own::of(&inventory, dir), superseded);

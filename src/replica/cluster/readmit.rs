@@ -112,13 +112,18 @@ impl Removals {
     ) -> Step<Changed> {
         log::info!(target: "store", "received request to remove node {id}");
         let member = cx.node().configuration().members.into_iter().find(|it| it.id == id);
-        let unnotified = member.map_or(Step::Done(None), |member| self.notify_removed(cx, member));
+        let unnotified = match member {
+            Some(member) => self.notify_removed(cx, member),
+            None => Step::Done(None),
+        };
         unnotified.then(cx, move |cx, unnotified| {
             remove_member(cx, id.clone(), deadline).map(cx, move |cx, removed| {
                 if let Some(member) = unnotified {
                     self.note_unnotified(&member, cx.now);
                 }
-                removed.map(|()| log::info!(target: "store", "node {id} removed successfully"))
+                removed?;
+                log::info!(target: "store", "node {id} removed successfully");
+                Ok(())
             })
         })
     }
@@ -152,7 +157,10 @@ impl Removals {
             true => Step::Done(Ok(self.on_readmission(&news, cx.now))),
             false => cx.ask(&member.address, Call::Readmit(news), ASK_TIMEOUT),
         };
-        answer.map(cx, |_, answer| (answer != Ok(CallAnswer::Done)).then_some(member))
+        answer.map(cx, |_, answer| match answer {
+            Ok(CallAnswer::Done) => None,
+            _ => Some(member),
+        })
     }
 
     /// Asks the process of a node that is no member whether it may be added. The caller holds the

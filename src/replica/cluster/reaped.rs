@@ -100,21 +100,23 @@ impl ReapedList {
     /// Notes on all voters that this leader is about to remove a silent member.
     pub(super) fn record_reaping(&self, cx: &Context, id: &str) -> Step<()> {
         let member = cx.node().configuration().members.into_iter().find(|it| *it.id.0 == *id);
-        let record = member.zip(cx.watched()).map(|(member, watched)| Record {
+        let (Some(member), Some(watched)) = (member, cx.watched()) else { return Step::Done(()) };
+        let record = Record {
             id: id.to_owned(),
             incarnation: member.incarnation,
             address: member.address.to_string(),
             voter: member.suffrage != Suffrage::NonVoter,
             index: watched.node.shared().raft_status().commit_index,
             revoked: false,
-        });
-        record.map_or(Step::Done(()), |record| self.share_record(cx, record))
+        };
+        self.share_record(cx, record)
     }
 
     /// An operator removes this node, which may be out for its silence already.
     pub(super) fn revoke_reaping(&self, cx: &Context, id: &NodeId) -> Step<()> {
         let record = saved_records(cx).into_iter().find(|record| *record.id == *id.0);
-        record.map_or(Step::Done(()), |it| self.share_record(cx, Record { revoked: true, ..it }))
+        let Some(record) = record else { return Step::Done(()) };
+        self.share_record(cx, Record { revoked: true, ..record })
     }
 
     fn share_record(&self, cx: &Context, record: Record) -> Step<()> {
@@ -130,7 +132,9 @@ impl ReapedList {
             return self.copy_records(cx, leader).map(cx, |_, ()| CallAnswer::Done);
         }
         let mut records = saved_records(cx);
-        records.retain(|record| question["id"].as_str().is_none_or(|id| id == record.id));
+        if let Some(id) = question["id"].as_str() {
+            records.retain(|record| record.id == id);
+        }
         Step::Done(CallAnswer::History(list_of(cx, &records)))
     }
 
@@ -190,8 +194,10 @@ fn list_of(cx: &Context, records: &[Record]) -> String {
 fn records_in(cx: &Context, list: &str) -> Option<Vec<Record>> {
     let list: Value = serde_json::from_str(list).ok()?;
     let cluster = cx.node().cluster().to_string();
-    let records = list["reaped"].as_array().filter(|_| list["cluster"] == cluster)?;
-    records.iter().map(Record::from_json).collect()
+    if list["cluster"] != cluster {
+        return None;
+    }
+    list["reaped"].as_array()?.iter().map(Record::from_json).collect()
 }
 
 fn saved_records(cx: &Context) -> Vec<Record> {
@@ -242,7 +248,9 @@ impl MembershipWatch {
         if own.is_some() && raft.configuration_index <= raft.commit_index {
             self.member_index = raft.configuration_index;
         }
-        if let Some(own) = own.filter(|_| cx.node().leader().is_some()) {
+        if let Some(own) = own
+            && cx.node().leader().is_some()
+        {
             self.pause = Duration::ZERO;
             return self.catch_up(cx, own, raft.term);
         }
@@ -270,7 +278,8 @@ impl MembershipWatch {
 
     /// A voter may have been down at a removal, or have joined after it.
     fn catch_up(mut self, cx: &Context, own: &Member, term: u64) -> Step<()> {
-        let is_new_term = std::mem::replace(&mut self.copied_term, term) != term;
+        let is_new_term = self.copied_term != term;
+        self.copied_term = term;
         if !is_new_term || !cx.settings.reaps() || own.suffrage == Suffrage::NonVoter {
             return self.wait(cx);
         }

@@ -125,8 +125,8 @@ impl Reaper {
     pub(super) fn check_members(mut self, cx: &Context) -> Step<()> {
         cx.after(CHECK_INTERVAL, |cx| {
             let (voters, read_only) = (cx.settings.reap_after, cx.settings.reap_read_only_after);
-            let (leading, contacts) =
-                (cx.is_leader().then(|| cx.node().term()), cx.node().contacts());
+            let leading = if cx.is_leader() { Some(cx.node().term()) } else { None };
+            let contacts = cx.node().contacts();
             let overdue =
                 self.state.overdue(leading, &contacts, ReapLimits { voters, read_only }, cx.now);
             self.reap(cx, overdue.into_iter())

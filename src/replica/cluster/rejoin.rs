@@ -195,12 +195,19 @@ impl Opener {
             // A leader of its own cluster lifts the bar, as it does without the flag.
             let leads = |it: &Neighbour| it.info.is_leader && it.info.cluster == findings.cluster;
             let dir = &cx.settings.data_dir;
-            if found.iter().any(leads) && check!(Superseded::read(dir)).is_some_and(|it| !it.follows) {
+            if found.iter().any(leads)
+                && let Some(superseded) = check!(Superseded::read(dir))
+                && !superseded.follows
+            {
                 check!(Superseded::forget(dir));
                 self.coordinator.unbar();
                 return self.resume(cx, true);
             }
-            if until.is_none_or(|until| cx.now < until && findings.expects_leader(&cx.settings.node, &found)) {
+            let keeps_waiting = match until {
+                Some(until) => cx.now < until && findings.expects_leader(&cx.settings.node, &found),
+                None => true,
+            };
+            if keeps_waiting {
                 return sleep(ASK_INTERVAL).then(cx, move |cx, ()| self.seek_leader(cx, findings, until));
             }
             match (findings.damage, leader) {
@@ -248,7 +255,7 @@ impl Opener {
         // First, so that no later start takes the empty directory for that of a new node.
         check!(superseded.write(&cx.settings.data_dir));
         let is_own = findings.cluster.is_none() || findings.cluster == leader.info.cluster;
-        if let Some(damage) = findings.damage.as_ref().filter(|_| is_own) {
+        if is_own && let Some(damage) = &findings.damage {
             let moved_to = check!(self.files.retire("damaged"));
             metrics::DAMAGE_FOUND.fetch_add(1, Ordering::Relaxed);
             if !cx.settings.flags.rejoin {

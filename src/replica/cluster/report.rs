@@ -44,7 +44,8 @@ impl Cluster {
                 Ok(false) => {}
                 Err(_) if self.cancel.is_cancelled() => {}
                 Err(error) => {
-                    if lookup.replace_error(Some(error.clone())).as_ref() != Some(&error) {
+                    let previous = lookup.replace_error(Some(error.clone()));
+                    if previous.as_ref() != Some(&error) {
                         log::warn!(target: TARGET, "failed to update discovery service with Leader details: {error}");
                     }
                 }

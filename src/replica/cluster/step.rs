@@ -285,6 +285,16 @@ impl Context<'_> {
         })
     }
 
+    /// Waits until `condition` holds. Returns false if it does not by the deadline.
+    pub(super) fn wait_until(
+        &self,
+        deadline: Instant,
+        condition: impl Fn(&Context) -> bool + Send + 'static,
+    ) -> Step<bool> {
+        let find = move |cx: &Context| if condition(cx) { Some(()) } else { None };
+        self.poll(deadline, find).map(self, |_, found| found.is_some())
+    }
+
     /// Calls `find` until it finds something, or until the deadline.
     pub(super) fn poll<T: 'static>(
         &self,

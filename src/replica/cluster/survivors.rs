@@ -115,7 +115,9 @@ impl Known {
                 self.running
                     .insert(id.clone(), (meta.cluster == Some(new)).then_some(meta.log_end));
             }
-            self.leaders.extend(meta.is_leader.then(|| (id.clone(), other.clone())));
+            if meta.is_leader {
+                self.leaders.insert(id.clone(), other.clone());
+            }
         } else if meta.recovering.or(meta.cluster).is_some() {
             let succeeds = |epoch: &Epoch| epoch.is_decided() && epoch.descends_from(old);
             match other.epoch.as_ref().is_some_and(succeeds) {
@@ -239,14 +241,17 @@ impl Comparison {
             return self.finish(cx);
         }
         hear_from(cx, self.others.clone()).then(cx, |cx, heard| {
-            heard.into_iter().for_each(|other| self.known.hear(self.epochs, other));
+            for other in heard {
+                self.known.hear(self.epochs, other);
+            }
             self.end_round(cx)
         })
     }
 
     fn end_round(mut self, cx: &Context) -> Step<Result<Survey, FormError>> {
-        let stranger = self.known.stranger.take().filter(|_| self.is_blank);
-        if let Some(other) = self.known.successor.take().or(stranger) {
+        let (successor, stranger) = (self.known.successor.take(), self.known.stranger.take());
+        let yields_to = if self.is_blank { successor.or(stranger) } else { successor };
+        if let Some(other) = yields_to {
             let standing = SurvivorStanding::Behind(NodeId(other.info.id.as_str().into()));
             return Step::Done(Ok(Survey::cut_short(standing, other)));
         }
@@ -260,20 +265,22 @@ impl Comparison {
             "a node that runs or has no data does not count as a survivor"
         );
         // With a running node the comparison cannot end, even if the leader itself took part in it.
-        if let Some(leader) = known.leaders.values().next().filter(|_| !known.running.is_empty()) {
+        if !known.running.is_empty()
+            && let Some(leader) = known.leaders.values().next()
+        {
             let standing = SurvivorStanding::Late(leader.address.clone());
             return Step::Done(Ok(Survey::cut_short(standing, leader.clone())));
         }
         let is_enough =
             known.ends.len() + 1 >= self.quorum && (!self.is_blank || known.has_gone_on);
-        if known.running.is_empty()
-            && is_enough
-            && self.votes
-            && cx.now - *self.majority_since.get_or_insert(cx.now) >= MINORITY_WAIT_MAX
-        {
-            return self.finish(cx);
+        if known.running.is_empty() && is_enough && self.votes {
+            let since = *self.majority_since.get_or_insert(cx.now);
+            if cx.now - since >= MINORITY_WAIT_MAX {
+                return self.finish(cx);
+            }
         }
-        if !std::mem::replace(&mut self.is_logged, true) {
+        if !self.is_logged {
+            self.is_logged = true;
             let missing = self.others.iter().filter(|other| {
                 !known.ends.contains_key(&other.id) && !known.empty.contains(&other.id)
             });

@@ -120,8 +120,11 @@ impl Tasks {
             Effect::Register { .. } => unreachable!("there is no registry"),
             Effect::Resolve { address, .. } => {
                 // Every host exists, if its name is possible.
-                let is_known = !address.contains(' ');
-                let found = is_known.then_some(()).ok_or_else(|| io::Error::other("unknown host"));
+                let found = if address.contains(' ') {
+                    Err(io::Error::other("unknown host"))
+                } else {
+                    Ok(())
+                };
                 at_once(Outcome::Resolved(found))
             }
             Effect::Probe(_) => at_once(Outcome::ServesHttp(None)),

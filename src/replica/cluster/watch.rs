@@ -131,11 +131,13 @@ impl Watch {
         }
         let logged = Index(self.node.shared().raft_status().last_log_index);
         (self.term, self.applied, self.logged) = (term, applied, logged);
-        match leader.filter(|leader| *leader.id != *cx.settings.node.0).zip(self.unchecked.first())
+        if let Some(leader) = leader
+            && *leader.id != *cx.settings.node.0
+            && let Some(&index) = self.unchecked.first()
         {
-            Some((leader, &index)) => self.compare(cx, leader.address, index),
-            None => self.survey_if_due(cx),
+            return self.compare(cx, leader.address, index);
         }
+        self.survey_if_due(cx)
     }
 
     /// Raft trusts that an index and a term name one entry. That is wrong if the leader or this
@@ -150,7 +152,9 @@ impl Watch {
                     && Some(it.info.term.0) >= term
             };
             let Some(leader) = answers.pop().filter(is_leader) else {
-                self.unchecked.retain(|_| cx.now < self.check_until + 6 * CHECK_TIME_MAX);
+                if cx.now >= self.check_until + 6 * CHECK_TIME_MAX {
+                    self.unchecked.clear();
+                }
                 return self.survey_if_due(cx);
             };
             learn_epoch(cx, &leader);
@@ -189,7 +193,8 @@ impl Watch {
         let seeks = cx.settings.seeks_peers() && (is_short || is_leaderless || self.is_first);
         let mut addresses = self.suspects.take();
         let is_news = !addresses.is_subset(&self.seen);
-        if !(seeks || is_leaderless || is_news || !known.is_empty()) {
+        let has_reason = seeks || is_leaderless || is_news || !known.is_empty();
+        if !has_reason {
             self.pause = TICK;
             return self.wait(cx);
         }
@@ -309,8 +314,9 @@ impl Watch {
             }
         }
         let alarms = &self.node.shared().alarms;
-        let ended = self.raised.keys().filter(|address| !now.contains_key(*address));
-        ended.for_each(|address| alarms.clear(Alarm::OtherHistory, address));
+        for address in self.raised.keys().filter(|address| !now.contains_key(*address)) {
+            alarms.clear(Alarm::OtherHistory, address);
+        }
         for (address, Conflict { alarm, .. }) in &now {
             if alarms.raise(Alarm::OtherHistory, address, alarm) {
                 log::error!(target: "cluster", "{alarm}");

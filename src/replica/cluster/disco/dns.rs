@@ -73,7 +73,10 @@ impl Dns {
             }
             _ => {
                 let own = split_host_port(own).and_then(|(_, port)| port.parse().ok());
-                let port = port.map_or(own, |port| u16::deserialize(&port).ok());
+                let port = match port {
+                    Some(port) => u16::deserialize(&port).ok(),
+                    None => own,
+                };
                 let wrong = || SettingsError::invalid("\"port\" must be a port number");
                 Query::Addresses { name, port: port.filter(|port| *port > 0).ok_or_else(wrong)? }
             }

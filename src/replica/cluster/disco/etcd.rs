@@ -78,10 +78,13 @@ impl Etcd {
         let wrong = SettingsError::invalid(
             "\"dial-timeout\" must be a duration such as \"5s\", or a number of nanoseconds",
         );
-        let ns = dial_timeout.map_or(Some(0), |time| match time {
-            Value::String(text) => duration::parse_setting_ns(&text).ok()?.try_into().ok(),
-            ns => ns.as_u64(),
-        });
+        let ns = match dial_timeout {
+            None => Some(0),
+            Some(Value::String(text)) => {
+                duration::parse_setting_ns(&text).ok().and_then(|ns| ns.try_into().ok())
+            }
+            Some(ns) => ns.as_u64(),
+        };
         if let ns @ 1.. = ns.ok_or(bad(wrong))? {
             client.connect_timeout = Duration::from_nanos(ns).max(DIAL_TIME_MIN);
         }

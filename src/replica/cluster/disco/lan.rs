@@ -92,7 +92,10 @@ impl Lan {
         let theirs = fact(CLUSTER)?;
         let keys = self.keys.lock();
         let is_ours = theirs.split(',').any(|name| keys.iter().any(|key| key == name));
-        fact(ADDRESS).filter(|address| is_ours && split_host_port(address).is_some())
+        if !is_ours {
+            return None;
+        }
+        fact(ADDRESS).filter(|address| split_host_port(address).is_some())
     }
 }
 
