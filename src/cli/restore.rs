@@ -3,13 +3,12 @@
 use super::command::{Command, Flag, Given, flag};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::command_line::say;
-use ferrolite_base::sys::access;
+use ferrolite_base::sys::{access, clock};
 use ferrolite_base::text::time;
 use ferrolite_services::backup::continuous::catalog::Moment;
 use ferrolite_services::backup::continuous::{RestoreOptions, Wanted, parse_cluster, restore};
 use raft::Index;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(super) const CLUSTER: Flag =
     flag("cluster", "ID", "Which cluster, if the source has backups of several.");
@@ -93,7 +92,7 @@ pub(super) fn advise_on_owner(dir: &Path) {
 
 /// The time that a flag names, in microseconds since 1970.
 pub(super) fn moment_us(flag: &str, text: &str) -> Result<i64> {
-    let now_us = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros() as i64;
+    let now_us = clock::wall_us();
     let time_us = time::parse_us(text).or_else(|| Some(now_us - time::parse_ago_us(text)?));
     time_us.with_context(|| {
         format!("-{flag} must be a time such as 2026-12-18T17:05:00Z, 20m or \"20 minutes ago\", not {text:?}")

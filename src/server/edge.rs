@@ -85,7 +85,9 @@ impl EdgeServer {
 
     pub fn stop(self, config: &ServerConfig) {
         let following = self.api.stop(config);
-        self.slow_log.lock().take().into_iter().for_each(SlowLog::stop);
+        if let Some(slow_log) = self.slow_log.lock().take() {
+            slow_log.stop();
+        }
         following.stop();
         self.follower.stop();
         self.timer.stop();

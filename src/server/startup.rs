@@ -79,8 +79,12 @@ impl Startup<'_> {
         let changes = change_list::wanted(self.config);
         // Clients may still hold the old indexes, so every rebuilt cluster skips them.
         let replaced = self.restore.map(|restore| {
-            let find = || continuous::fork_point(restore, &self.cluster.canceller());
-            (!exists).then(find).flatten().unwrap_or(ForkPoint::of_restore(Index(0), None))
+            let found = if exists {
+                None
+            } else {
+                continuous::fork_point(restore, &self.cluster.canceller())
+            };
+            found.unwrap_or(ForkPoint::of_restore(Index(0), None))
         });
         let (mut store, mut formation) =
             self.cluster.run(|cx| self.opener().run(cx, exists, by_hand))?;

@@ -111,7 +111,9 @@ impl Temporary {
     fn created_by(sql: &str) -> Option<Temporary> {
         let mut tokens = Tokens::new(sql).peekable();
         let mut take = |word| tokens.next_if(|token| token.is(word)).is_some();
-        take("create").then_some(())?;
+        if !take("create") {
+            return None;
+        }
         let mut is_temporary = take("temp") || take("temporary");
         let [is_trigger, ..] =
             ["trigger", "virtual", "table", "view", "if", "not", "exists"].map(take);

@@ -495,7 +495,9 @@ impl Session {
         match self.open.take() {
             Some(open) if is_complete => open.commit(&mut self.nodes),
             open => {
-                open.into_iter().for_each(|open| open.roll_back(&mut self.nodes));
+                if let Some(open) = open {
+                    open.roll_back(&mut self.nodes);
+                }
                 shown
             }
         }

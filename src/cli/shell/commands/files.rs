@@ -104,8 +104,13 @@ fn download(session: &mut Session, path: &str, name: &str) -> Result<()> {
 
 /// Fails for the dump of another database. A pipe is not read, because it can be read only once.
 fn refuse_foreign_dump(name: &str, refusal: fn(File) -> Option<String>) -> Result<()> {
-    let file = Path::new(name).is_file().then(|| File::open(name).ok()).flatten();
-    file.and_then(refusal).map_or(Ok(()), |text| bail!("{name}: {text}"))
+    if Path::new(name).is_file()
+        && let Ok(file) = File::open(name)
+        && let Some(text) = refusal(file)
+    {
+        bail!("{name}: {text}");
+    }
+    Ok(())
 }
 
 /// The first bytes of a file that is to be loaded.
