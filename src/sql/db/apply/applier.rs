@@ -21,6 +21,7 @@ use crate::db::apply::schema::SchemaMemory;
 use crate::db::apply::sequences::{self, LargestRowids};
 use crate::db::apply::statement_metrics::StatementMetrics;
 use crate::db::apply::step_budget;
+use crate::db::apply::wal_frames;
 use crate::db::apply::written_tables::WrittenTables;
 use crate::db::builtins;
 use crate::db::digest::Digest;
@@ -29,9 +30,8 @@ use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::Record;
 use crate::db::own_table::{self, catalogue};
-use crate::db::policy::context::{self, Changes};
 use crate::db::policy::settings::{FLAGS, PragmaSettings};
-use crate::db::policy::{authorizer, functions, work};
+use crate::db::policy::{authorizer, change_counts, clock, functions, random, work};
 use crate::db::sqlite::page_cache::PageCache;
 use crate::db::sqlite::{Connection, PreparedStatement};
 use crate::sys::budget;
@@ -267,7 +267,7 @@ impl Applier {
         connection.set_authorizer(authorizer::authorize_write);
         if rules.is_reproducible {
             connection.authorize_all_reads();
-            connection.make_reproducible(functions::draw);
+            connection.make_reproducible(random::draw);
             connection.set_write_hook_for_bytes(sequences::note_rowid);
         } else {
             connection.set_write_hook_for_bytes(rowids::on_write);
@@ -284,7 +284,7 @@ impl Applier {
         if rules.cancels_all_work {
             connection.meter_functions(work::charge_for_sqlite);
         }
-        connection.set_wal_hook(|pages| context::with(|c| c.wal_pages.set(pages)));
+        wal_frames::track(&connection);
         let names_own_table = format!(
             "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%{0}%' AND name <> '{0}' LIMIT 1",
             authorizer::RESERVED_TABLE
@@ -332,8 +332,8 @@ impl Applier {
         })
     }
 
-    /// Runs `apply` with everything in place that SQLite's callbacks look up in the context of the
-    /// thread. Between batches it is kept here, because a writer may move to another thread.
+    /// Runs `apply` with everything in place that SQLite's callbacks look up in thread-locals.
+    /// Between batches it is kept here, because a writer may move to another thread.
     pub fn in_context<T>(&mut self, apply: impl FnOnce(&mut Applier) -> T) -> T {
         let _cache = self.page_cache.map(PageCache::enter);
         self.observers.full_tables.enter_context();
@@ -341,11 +341,8 @@ impl Applier {
         let result = apply(self);
         self.observers.full_tables.leave_context();
         self.observers.schema.leave_context();
-        context::with(|c| {
-            c.now_us.set(None);
-            c.hides_rootpage.set(false);
-            c.allows_temporary.set(false);
-        });
+        clock::unfreeze();
+        authorizer::reset_settings();
         result
     }
 
@@ -482,7 +479,7 @@ impl Applier {
 
     /// Makes `changes()` 0.
     pub fn reset_changes(&mut self) -> Result<(), Fatal> {
-        context::with(|c| c.changes.set(Changes::Counted));
+        change_counts::clear_override();
         self.with_foreign_keys_off(|applier| {
             run(&mut applier.statements.reset_changes, "resetting changes()")
         })

@@ -33,8 +33,7 @@ use crate::db::own_table::changes::{
     row_behind, row_of,
 };
 use crate::db::policy::authorizer::RESERVED_TABLE;
-use crate::db::policy::captured_rows::{Captured, on_row};
-use crate::db::policy::context;
+use crate::db::policy::captured_rows::{self, on_row};
 use crate::db::sqlite::{Cached, Connection, PreparedStatement};
 use crate::db::{own_table, table_info};
 use raft::Index;
@@ -159,7 +158,7 @@ impl Changes {
             return Ok(Began::default());
         }
         let capacity = ENTRY_BYTES_MAX.saturating_sub(self.entry.listed().bytes);
-        context::with(|c| c.captured.replace(Captured::with_limit(capacity)));
+        captured_rows::begin(capacity);
         let copies = info.facts.creates_table_as_select();
         Ok(Began {
             total_changes: connection.total_changes(),
@@ -177,7 +176,7 @@ impl Changes {
         rules: Rules,
     ) -> Result<(), Fatal> {
         let Some(list) = &mut self.list else { return Ok(()) };
-        let captured = context::with(|c| c.captured.take());
+        let captured = captured_rows::take();
         let (statement, info) = (&compiled.statement, &compiled.meta);
         let has_failed = fate != Fate::Succeeded;
         if fate == Fate::FailedWholly || has_failed && connection.is_autocommit() {

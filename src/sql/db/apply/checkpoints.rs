@@ -18,9 +18,9 @@
 
 use crate::db::apply::checkpointer::Checkpointer;
 use crate::db::apply::observer::Observer;
+use crate::db::apply::wal_frames;
 use crate::db::fatal::{self, Fatal};
 use crate::db::own_table;
-use crate::db::policy::context;
 use crate::db::read::pool::Readers;
 use crate::db::read::slow_reads::SHORT_READ_TIME;
 use crate::db::sqlite::room::{Metered, Room};
@@ -258,13 +258,13 @@ impl Checkpoints {
         self.truncate_at = (!done).then(|| clock::now() + READ_TIME_PRESSED);
         if done {
             self.attempts = Attempts::default();
-            context::with(|c| c.wal_pages.set(0));
+            wal_frames::set(0);
         }
         Ok(done)
     }
 
     fn wal_pages(&self) -> u32 {
-        self.pages_of(context::with(|c| c.wal_pages.get()))
+        self.pages_of(wal_frames::get())
     }
 
     fn pages_of(&self, frames: u32) -> u32 {
@@ -366,7 +366,7 @@ impl Checkpoints {
         match drained {
             Drained::Done => {
                 self.attempts = Attempts::default();
-                context::with(|c| c.wal_pages.set(0));
+                wal_frames::set(0);
                 return Ok(());
             }
             Drained::HeldOutside => {

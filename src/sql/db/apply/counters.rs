@@ -3,7 +3,7 @@
 
 use crate::db::apply::observer::{EntryStart, Observer};
 use crate::db::fatal::Fatal;
-use crate::db::policy::context;
+use crate::db::policy::change_counts;
 use crate::db::policy::functions::NO_ROWID;
 use crate::db::sqlite::Connection;
 
@@ -34,26 +34,20 @@ impl Observer for Counters {
         } else {
             NO_ROWID
         });
-        let base = connection.total_changes() - progress.total_changes;
-        context::with(|c| c.total_changes_base.set(base));
+        change_counts::set_total(connection.total_changes(), progress.total_changes);
         Ok(())
     }
 }
 
 /// What `total_changes()` gives to a client now.
 pub(super) fn total(connection: &Connection) -> i64 {
-    connection.total_changes() - context::with(|c| c.total_changes_base.get())
-}
-
-/// Takes so many rows out of `total_changes()`.
-pub(super) fn discount(rows: i64) {
-    context::with(|c| c.total_changes_base.set(c.total_changes_base.get() + rows));
+    change_counts::total(connection.total_changes())
 }
 
 /// The counters at one moment.
 pub struct Saved {
+    /// What `total_changes()` gave to a client.
     total_changes: i64,
-    total_changes_base: i64,
     pub last_insert_rowid: i64,
     /// Last insert id and rows affected, as results show them.
     pub shown: (i64, i64),
@@ -62,8 +56,7 @@ pub struct Saved {
 impl Saved {
     pub fn new(connection: &Connection, shown: (i64, i64)) -> Saved {
         Saved {
-            total_changes: connection.total_changes(),
-            total_changes_base: context::with(|c| c.total_changes_base.get()),
+            total_changes: total(connection),
             last_insert_rowid: connection.last_insert_rowid(),
             shown,
         }
@@ -71,7 +64,6 @@ impl Saved {
 
     /// Rows changed since that moment do not count for `total_changes()`.
     pub fn forget_changes(&self, connection: &Connection) {
-        let since = connection.total_changes() - self.total_changes;
-        context::with(|c| c.total_changes_base.set(self.total_changes_base + since));
+        change_counts::set_total(connection.total_changes(), self.total_changes);
     }
 }

@@ -20,7 +20,6 @@
 
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, record::WRITTEN_UNIT_BYTES};
-use crate::db::policy::context::{self, Context};
 use crate::db::sqlite::{self, Connection, bytes_written, page_cache};
 use std::cell::Cell;
 
@@ -98,22 +97,14 @@ impl Bytes {
         counts_occupied() && self.written() > bytes_max.saturating_add(self.extra)
     }
 
-    /// Sets the limit for [`is_passed`].
-    pub fn watch(self, bytes_max: u64) {
-        context::with(|c| c.bytes_written_max.set(self.used_max(bytes_max)));
-    }
-
-    fn used_max(self, bytes_max: u64) -> u64 {
+    /// The limit as [`passes`] takes it.
+    pub(super) fn used_max(self, bytes_max: u64) -> u64 {
         (bytes_max + self.began_at).saturating_add(self.extra).saturating_sub(self.before)
     }
 }
 
 /// Whether the running statement must end.
-pub fn is_passed(context: &Context) -> bool {
-    passes(context.bytes_written_max.get())
-}
-
-fn passes(used_max: u64) -> bool {
+pub(super) fn passes(used_max: u64) -> bool {
     let Some(left) = used_max.checked_sub(used()) else { return true };
     let passes = counts_occupied()
         && (sqlite::occupied().temporary_bytes > left || page_cache::changed_pages_exceed(left));

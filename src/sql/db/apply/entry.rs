@@ -15,7 +15,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, EntryProgress};
 use crate::db::own_table::settings;
-use crate::db::policy::context;
+use crate::db::policy;
 use crate::db::policy::grants::Restriction;
 use crate::db::session::kind::{self, Agreed};
 use raft::LogId;
@@ -352,7 +352,7 @@ impl Entry<'_> {
         if !matches!(command.action, Action::Batch(_) | Action::Commit(_) | Action::Reserve(_)) {
             self.db.switch_settings(progress.settings)?;
         }
-        context::with(|c| c.now_us.set(Some(self.db.record.time_us)));
+        policy::clock::freeze(self.db.record.time_us);
         let time_us = self.db.record.time_us;
         let entry = EntryStart { index: id.index, time_us, command, progress: &progress, is_alone };
         self.db.observers.entry_began(&self.db.connection, &entry)?;

@@ -74,6 +74,7 @@ mod step_budget;
 pub(super) mod supervision;
 mod temporary_objects;
 mod temporary_pages;
+pub(super) mod wal_frames;
 pub(super) mod wal_squashing;
 mod written_tables;
 

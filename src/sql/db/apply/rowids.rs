@@ -14,37 +14,52 @@
 
 use crate::db::apply::observer::{EntryStart, Observer};
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::policy::context;
 use crate::db::quote::identifier;
 use crate::db::sqlite::Connection;
 use crate::db::table_info;
 use crate::db::tables::TableSet;
 use parking_lot::Mutex;
+use std::cell::{Cell, RefCell};
 
 /// The tables in which a connection of this process has found or written the largest rowid. A table
 /// is added before the commit, so that whoever can read the row also sees this.
 static SUSPECTS: Mutex<TableSet> = Mutex::new(TableSet::NONE);
 
+thread_local! {
+    /// During a batch: the ordinary tables that hold the largest rowid, or may hold it.
+    static FULL_TABLES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    static DIGEST: Cell<u64> = const { Cell::new(0) };
+}
+
 /// The write hook of the applier's connection.
 pub fn on_write(table: &[u8], rowid: i64) {
     let table = str::from_utf8(table).unwrap_or("");
-    context::with(|c| {
-        let mut full = c.full_tables.borrow_mut();
+    FULL_TABLES.with_borrow_mut(|full| {
+        let is_full = full.iter().any(|t| t == table);
         if rowid == i64::MAX {
             SUSPECTS.lock().add(TableSet::of(table));
-            if !full.iter().any(|t| t == table) {
+            if !is_full {
                 full.push(table.to_owned());
             }
-        } else if !full.is_empty() && full.iter().any(|t| t == table) {
+        } else if is_full {
             // FNV-1a over the rowids; never 0, which stands for "none".
-            let digest = c.suspect_digest.get() ^ rowid as u64;
-            c.suspect_digest.set(digest.wrapping_mul(0x0000_0100_0000_01b3) | 1 << 63);
+            let digest = DIGEST.get() ^ rowid as u64;
+            DIGEST.set(digest.wrapping_mul(0x0000_0100_0000_01b3) | 1 << 63);
         }
     });
 }
 
-/// The tables that hold the largest rowid. During a batch they are in the context of the thread,
-/// where the write hook finds them.
+/// A digest of the other rowids that the last statement has written into full tables; 0: none.
+pub(super) fn digest() -> u64 {
+    DIGEST.get()
+}
+
+pub(super) fn reset_digest() {
+    DIGEST.set(0);
+}
+
+/// The tables that hold the largest rowid. During a batch they are in a thread-local, where the
+/// write hook finds them.
 #[derive(Default)]
 pub struct FullTables(Vec<String>);
 
@@ -76,16 +91,16 @@ impl FullTables {
     }
 
     pub fn enter_context(&mut self) {
-        context::with(|c| c.full_tables.replace(std::mem::take(&mut self.0)));
+        FULL_TABLES.replace(std::mem::take(&mut self.0));
     }
 
     pub fn leave_context(&mut self) {
-        self.0 = context::with(|c| c.full_tables.take());
+        self.0 = FULL_TABLES.take();
     }
 
     /// Some table may hold the largest rowid. Only during a batch.
     pub fn is_any(&self) -> bool {
-        context::with(|c| !c.full_tables.borrow().is_empty())
+        FULL_TABLES.with_borrow(|full| !full.is_empty())
     }
 }
 
@@ -93,12 +108,10 @@ impl Observer for FullTables {
     /// Drops the tables that no longer hold the largest rowid.
     fn entry_began(&mut self, connection: &Connection, _: &EntryStart<'_>) -> Result<(), Fatal> {
         if self.is_any() {
-            let tables = context::with(|c| c.full_tables.take());
+            let tables = FULL_TABLES.take();
             let tables = with_largest_rowid(connection, tables)?;
-            context::with(|c| {
-                c.full_tables.replace(tables);
-                c.suspect_digest.set(0);
-            });
+            FULL_TABLES.replace(tables);
+            reset_digest();
         }
         Ok(())
     }
@@ -106,7 +119,7 @@ impl Observer for FullTables {
 
 /// After ALTER TABLE, a full table may have another name.
 pub fn follow_renames(connection: &Connection, is_temporary: bool) -> Result<(), Fatal> {
-    if context::with(|c| c.full_tables.borrow().is_empty()) {
+    if FULL_TABLES.with_borrow(Vec::is_empty) {
         return Ok(());
     }
     let tables = match is_temporary {
@@ -115,8 +128,7 @@ pub fn follow_renames(connection: &Connection, is_temporary: bool) -> Result<(),
             .map_err(|error| Fatal::sqlite("looking for full tables", &error))?,
         false => FullTables::open(connection)?.0,
     };
-    context::with(|c| {
-        let mut full = c.full_tables.borrow_mut();
+    FULL_TABLES.with_borrow_mut(|full| {
         full.extend(tables);
         full.sort();
         full.dedup();

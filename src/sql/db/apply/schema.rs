@@ -17,7 +17,7 @@
 use crate::db::apply::observer::Observer;
 use crate::db::apply::rules::Rules;
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::policy::context::{self, StatementFacts};
+use crate::db::policy::facts::StatementFacts;
 use crate::db::policy::grants::Allowed;
 use crate::db::policy::settings::PragmaSettings;
 use crate::db::policy::shadow::{self, Names};
@@ -66,7 +66,7 @@ impl StatementInfo {
 /// Call it before the schema changes. A virtual table reads the schema when it is first used, and
 /// may fail to connect afterwards. It must not matter whether this process has used it before.
 pub(super) fn connect_virtual_tables(connection: &Connection) -> Result<(), Fatal> {
-    for name in context::with(|c| c.names.borrow().virtual_tables.clone()) {
+    for name in shadow::with_names(|names| names.virtual_tables.clone()) {
         let query = format!("SELECT 1 FROM main.{}", identifier(&name));
         if let Err(error) = connection.prepare(&query)
             && blame(&error) == Blame::Machine
@@ -106,8 +106,8 @@ pub struct SchemaMemory {
     pub has_temporary: bool,
     /// They belong to a request. Otherwise they end with the open transaction.
     pub(super) keeps_temporary: bool,
-    /// Virtual tables and their shadow tables. During a batch they are in the context of the
-    /// thread.
+    /// Virtual tables and their shadow tables. During a batch they are in force on the thread:
+    /// see [`shadow::replace_names`].
     names: Names,
     /// There is an index or a foreign key on a shadow table. Clients can no longer make them, but a
     /// database from elsewhere may hold some.
@@ -217,11 +217,11 @@ impl SchemaMemory {
     }
 
     pub fn enter_context(&mut self) {
-        context::with(|c| c.names.replace(std::mem::take(&mut self.names)));
+        shadow::replace_names(std::mem::take(&mut self.names));
     }
 
     pub fn leave_context(&mut self) {
-        self.names = context::with(|c| c.names.take());
+        self.names = shadow::replace_names(Names::NONE);
     }
 
     /// The open transaction has changed the schema, or has tried to.
@@ -243,7 +243,7 @@ impl SchemaMemory {
             self.caches.iter_mut().for_each(StatementCache::clear);
             let names = Names::read(connection)?;
             self.is_tampered = shadow::is_tampered(connection, &names)?;
-            context::with(|c| c.names.replace(names));
+            shadow::replace_names(names);
         }
         Ok(())
     }
@@ -261,7 +261,7 @@ impl SchemaMemory {
         self.has_statistics = has_statistics(connection)?;
         // What SQLite knows of the tables of extensions may have changed with the schema.
         let names = Names::read(connection)?;
-        context::with(|c| c.names.replace(names));
+        shadow::replace_names(names);
         Ok(())
     }
 

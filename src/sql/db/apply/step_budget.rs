@@ -18,7 +18,7 @@
 use crate::db::apply::disk_limit::{self, Bytes, bytes_max};
 use crate::db::apply::{large, supervision};
 use crate::db::fatal::Fatal;
-use crate::db::policy::{context, work};
+use crate::db::policy::work;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::sys::cancel;
 use std::cell::Cell;
@@ -49,7 +49,34 @@ const BATCHED_ENTRY_STEPS_MAX: u64 = 1_000_000_000;
 /// handler for the statement itself.
 static OWN_DEPTH: OnceLock<usize> = OnceLock::new();
 
+/// What the running statement may still use.
+struct Meter {
+    steps_left: Cell<u64>,
+    /// For the statements inside it.
+    inner_steps_left: Cell<u64>,
+    /// See [`Bytes::used_max`].
+    bytes_used_max: Cell<u64>,
+    is_exceeded: Cell<bool>,
+    /// It is a step of a session. Only those run on a thread that has a client.
+    is_session: Cell<bool>,
+}
+
+impl Meter {
+    fn has_client_gone(&self) -> bool {
+        self.is_session.get() && cancel::is_work_unwanted()
+    }
+}
+
 thread_local! {
+    static METER: Meter = const {
+        Meter {
+            steps_left: Cell::new(0),
+            inner_steps_left: Cell::new(0),
+            bytes_used_max: Cell::new(u64::MAX),
+            is_exceeded: Cell::new(false),
+            is_session: Cell::new(false),
+        }
+    };
     /// The least and the greatest depth seen while measuring.
     static DEPTHS: Cell<(usize, usize)> = const { Cell::new((usize::MAX, 0)) };
 }
@@ -120,11 +147,11 @@ impl Limit {
 
     /// `bytes`: of the entry so far.
     pub fn begin(self, connection: &Connection, statement: &mut PreparedStatement, bytes: Bytes) {
-        bytes.watch(self.bytes);
-        context::with(|c| {
-            c.steps_left.set(self.steps);
-            c.inner_steps_left.set(self.inner_steps);
-            c.steps_exceeded.set(false);
+        METER.with(|meter| {
+            meter.bytes_used_max.set(bytes.used_max(self.bytes));
+            meter.steps_left.set(self.steps);
+            meter.inner_steps_left.set(self.inner_steps);
+            meter.is_exceeded.set(false);
         });
         statement.forget_steps();
         connection.set_progress_handler(STEPS_PER_PORTION as i32, |depth| {
@@ -138,29 +165,47 @@ impl Limit {
     pub fn end(self, connection: &Connection) -> u64 {
         connection.remove_progress_handler();
         work::stop_metering();
-        self.steps - context::with(|c| c.steps_left.get())
+        self.steps - METER.with(|meter| meter.steps_left.get())
+    }
+}
+
+/// Whether a limit has ended the last statement that had one.
+pub(super) fn is_exceeded() -> bool {
+    METER.with(|meter| meter.is_exceeded.get())
+}
+
+/// While it exists, statements are steps of a session, and end when their client has gone.
+pub(super) struct SessionGuard(());
+
+impl SessionGuard {
+    pub(super) fn begin() -> SessionGuard {
+        METER.with(|meter| meter.is_session.set(true));
+        SessionGuard(())
+    }
+}
+
+impl Drop for SessionGuard {
+    fn drop(&mut self) {
+        METER.with(|meter| meter.is_session.set(false));
     }
 }
 
 /// Counts a portion of steps. True ends the statement.
 fn count(is_own: bool) -> bool {
-    context::with(|c| {
-        if c.steps_exceeded.get() {
+    METER.with(|meter| {
+        if meter.is_exceeded.get() {
             return true;
         }
-        let counter = if is_own { &c.steps_left } else { &c.inner_steps_left };
+        let counter = if is_own { &meter.steps_left } else { &meter.inner_steps_left };
         let left = counter.get();
         counter.set(left.saturating_sub(STEPS_PER_PORTION));
-        // Only the statement of an open transaction runs on a thread that has a client.
-        let is_unwanted = left % STEPS_PER_CHECK < STEPS_PER_PORTION
-            && c.is_session.get()
-            && cancel::is_work_unwanted();
+        let is_unwanted = left % STEPS_PER_CHECK < STEPS_PER_PORTION && meter.has_client_gone();
         let exceeded = left < STEPS_PER_PORTION
-            || disk_limit::is_passed(c)
+            || disk_limit::passes(meter.bytes_used_max.get())
             || large::must_split()
             || is_unwanted
             || supervision::count(is_own);
-        c.steps_exceeded.set(exceeded);
+        meter.is_exceeded.set(exceeded);
         exceeded
     })
 }
@@ -168,11 +213,11 @@ fn count(is_own: bool) -> bool {
 /// Counts work that may have taken so many steps. It brings the statement closer to being
 /// cancellable, but uses no budget, because it may have taken far fewer. True ends the statement.
 pub(super) fn estimate(steps: u64) -> bool {
-    context::with(|c| {
-        let exceeded = c.steps_exceeded.get()
-            || c.is_session.get() && cancel::is_work_unwanted()
+    METER.with(|meter| {
+        let exceeded = meter.is_exceeded.get()
+            || meter.has_client_gone()
             || (0..steps / STEPS_PER_PORTION).any(|_| supervision::count(true));
-        c.steps_exceeded.set(exceeded);
+        meter.is_exceeded.set(exceeded);
         exceeded
     })
 }

@@ -7,8 +7,8 @@
 //! A crash in the middle loses these commits. So they must be ones that the log still has: never
 //! any from before the database was last made durable. Nothing here changes its content.
 
+use crate::db::apply::wal_frames;
 use crate::db::fatal::Fatal;
-use crate::db::policy::context;
 use crate::db::read::pool::Readers;
 use crate::db::sqlite::wal::{Squashed, Wal, WalPosition};
 use crate::db::sqlite::{Connection, SqliteError};
@@ -51,7 +51,7 @@ impl Squashing {
     }
 
     fn is_due(&self) -> bool {
-        let pages = context::with(|c| c.wal_pages.get());
+        let pages = wal_frames::get();
         let kept_pages = self.kept.map_or(0, |kept| kept.frames);
         // With fewer pages than before, the WAL has started again.
         let added = pages.checked_sub(kept_pages).unwrap_or(u32::MAX);
@@ -87,7 +87,7 @@ impl Squashing {
         };
         // What will not be squashed goes to the disk early, so that no sync has much to wait for.
         wal.delay_writeback(if goes_on { TAIL_BYTES_MAX } else { 0 }).map_err(failed)?;
-        context::with(|c| c.wal_pages.set(wal.frames()));
+        wal_frames::set(wal.frames());
         self.keep(Some(&wal));
         Ok(())
     }

@@ -20,7 +20,7 @@ mod vector;
 pub(super) mod vector_index;
 
 use crate::command::Extensions;
-use crate::db::policy::{context, work};
+use crate::db::policy::{self, work};
 use crate::db::sqlite::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
 use crate::sys::random;
 use crate::tls::digest;
@@ -91,7 +91,7 @@ pub(super) fn add_for_writes(
     taken.extend(refused.iter().filter(|name| *name != "uuid4").cloned());
     add(connection, &taken, has_second_set, |call| {
         let mut bytes = [0; 16];
-        context::with(|c| c.random.borrow_mut().fill(&mut bytes));
+        policy::random::fill(&mut bytes);
         call.return_text(&uuid(bytes));
     })
 }

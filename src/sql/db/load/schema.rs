@@ -11,8 +11,10 @@ use crate::command::Extensions;
 use crate::db::builtins;
 use crate::db::extensions;
 use crate::db::limits;
-use crate::db::policy::authorizer::{self, RESERVED_TABLE, belongs_to_sqlite, is_reserved};
-use crate::db::policy::context::{self, Authority, AuthorityGuard, StatementFacts};
+use crate::db::policy::authorizer::{
+    self, Authority, AuthorityGuard, RESERVED_TABLE, belongs_to_sqlite, is_reserved,
+};
+
 use crate::db::policy::functions;
 use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::literal;
@@ -78,13 +80,10 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
         .collect();
     let made = {
         // Shadow tables are created with their virtual tables, and are checked above.
-        let before = context::with(|c| c.names.replace(Names::NONE));
+        let before = shadow::replace_names(Names::NONE);
         let made = recreate(&wanted, &names, extensions);
-        context::with(|c| {
-            c.names.replace(before);
-            c.facts.set(StatementFacts::NOTHING);
-            c.refusal.set(None);
-        });
+        shadow::replace_names(before);
+        authorizer::clear_findings();
         made?
     };
     let listed = |objects: Vec<Object>| {
@@ -187,7 +186,7 @@ fn make(empty: &Connection, sql: &str) -> Result<(), LoadError> {
         return invalid(refusal);
     }
     let _guard = AuthorityGuard::new(Authority::Client);
-    context::with(|c| c.refusal.set(None));
+    authorizer::clear_refusal();
     let (statement, used) = empty.prepare(sql).map_err(refused)?;
     if !sql[used..].bytes().all(|byte| byte == b';' || byte.is_ascii_whitespace()) {
         return invalid("its definition has something behind it");
@@ -199,7 +198,7 @@ fn make(empty: &Connection, sql: &str) -> Result<(), LoadError> {
 
 /// The authorizer's own text, if it has refused.
 fn refused(error: SqliteError) -> LoadError {
-    let refusal = context::with(|c| c.refusal.take());
+    let refusal = authorizer::take_refusal();
     match refusal {
         Some(refusal) if error.primary() == code::SQLITE_AUTH => {
             LoadError::Invalid(refusal.to_owned())

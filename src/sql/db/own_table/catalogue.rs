@@ -9,7 +9,8 @@
 
 use crate::db::fatal::Fatal;
 use crate::db::policy::authorizer::RESERVED_TABLE;
-use crate::db::policy::context::{self, Changes, StatementFacts};
+use crate::db::policy::change_counts;
+use crate::db::policy::facts::StatementFacts;
 use crate::db::quote::literal;
 use crate::db::sqlite::Connection;
 
@@ -106,16 +107,13 @@ pub fn write(
     write: impl FnOnce(&Connection) -> Result<(), Fatal>,
 ) -> Result<(), Fatal> {
     let failed = |error| Fatal::sqlite("opening the catalogue for writing", &error);
-    let changes =
-        context::with(|c| c.changes.get().seen(connection.total_changes(), connection.changes()));
+    let changes = change_counts::changes(connection.total_changes(), connection.changes());
     let (total, rowid) = (connection.total_changes(), connection.last_insert_rowid());
     connection.allow_catalogue_writes(true).map_err(failed)?;
     write(connection)?;
     connection.allow_catalogue_writes(false).map_err(failed)?;
     connection.set_last_insert_rowid(rowid);
-    context::with(|c| {
-        c.total_changes_base.set(c.total_changes_base.get() + connection.total_changes() - total);
-        c.changes.set(Changes::Hidden { changes, total_changes: connection.total_changes() });
-    });
+    change_counts::discount(connection.total_changes() - total);
+    change_counts::override_changes(connection.total_changes(), changes);
     Ok(())
 }

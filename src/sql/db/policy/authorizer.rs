@@ -5,12 +5,13 @@
 //! connection. Internal SQL (`Authority::Internal`, the default of a thread) may do everything that
 //! the connection's DEFENSIVE mode allows.
 
-use crate::db::policy::context::{self, Authority, Context, Control};
+use crate::db::policy::facts::{Control, StatementFacts};
 use crate::db::policy::pragma::{self, Rule};
 use crate::db::policy::{callable, shadow};
 use crate::db::sqlite::{AuthRequest, Verdict, code};
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Token, Tokens};
+use std::cell::Cell;
 
 /// The table that holds the applied index. The prefix is reserved by SQLite: no client can create,
 /// index or alter it.
@@ -48,59 +49,182 @@ const FUNCTIONS_OF_TIME: [&str; 10] = [
     "current_timestamp",
 ];
 
+/// For whom SQL is compiled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Authority {
+    /// Internal SQL: everything is allowed.
+    Internal,
+    /// A client's statement while it is compiled. It contains only what the client has written.
+    Client,
+    /// A client's statement while it runs. Virtual tables run SQL of their own.
+    Running,
+    /// An ALTER TABLE of a client. It cannot contain a query, so everything that is read is read by
+    /// SQLite itself.
+    Altering,
+    /// VACUUM while it runs: SQLite attaches a nameless scratch database.
+    Vacuum,
+}
+
+/// The settings of the thread's authorizer, and what it has found in the current statement.
+struct Authorizer {
+    authority: Cell<Authority>,
+    /// The statement may use the temporary database.
+    allows_temporary: Cell<bool>,
+    /// It reads `sqlite_schema.rootpage` as NULL.
+    hides_rootpage: Cell<bool>,
+    /// Why it was refused, if SQLite's own text would say too little.
+    refusal: Cell<Option<&'static str>>,
+    facts: Cell<StatementFacts>,
+}
+
+thread_local! {
+    static AUTHORIZER: Authorizer = const {
+        Authorizer {
+            authority: Cell::new(Authority::Internal),
+            allows_temporary: Cell::new(false),
+            hides_rootpage: Cell::new(false),
+            refusal: Cell::new(None),
+            facts: Cell::new(StatementFacts::NOTHING),
+        }
+    };
+}
+
+impl Authorizer {
+    fn begin_statement(&self, facts: StatementFacts) {
+        self.refusal.set(None);
+        self.facts.set(facts);
+    }
+}
+
+/// Gives the thread an authority. Dropping it restores the previous one. The other settings stay
+/// until [`reset_settings`], and the findings until the next statement.
+pub struct AuthorityGuard(Authority);
+
+impl AuthorityGuard {
+    pub fn new(authority: Authority) -> AuthorityGuard {
+        AuthorityGuard(AUTHORIZER.with(|state| state.authority.replace(authority)))
+    }
+
+    /// For a client's statement that is about to be compiled.
+    pub(crate) fn compiling(
+        authority: Authority,
+        hides_rootpage: bool,
+        allows_temporary: bool,
+    ) -> AuthorityGuard {
+        AUTHORIZER.with(|state| {
+            state.begin_statement(StatementFacts::NOTHING);
+            state.hides_rootpage.set(hides_rootpage);
+            state.allows_temporary.set(allows_temporary);
+            AuthorityGuard(state.authority.replace(authority))
+        })
+    }
+
+    /// For a client's statement that is about to run. Others may have been compiled since, and
+    /// SQLite may compile this one again.
+    pub(crate) fn running(
+        authority: Authority,
+        hides_rootpage: bool,
+        facts: StatementFacts,
+    ) -> AuthorityGuard {
+        AUTHORIZER.with(|state| {
+            state.begin_statement(facts);
+            state.hides_rootpage.set(hides_rootpage);
+            AuthorityGuard(state.authority.replace(authority))
+        })
+    }
+}
+
+impl Drop for AuthorityGuard {
+    fn drop(&mut self) {
+        AUTHORIZER.with(|state| state.authority.set(self.0));
+    }
+}
+
+/// For whom this thread compiles SQL now.
+pub(crate) fn authority() -> Authority {
+    AUTHORIZER.with(|state| state.authority.get())
+}
+
+/// The facts of the statement that was compiled or run last.
+pub(crate) fn facts() -> StatementFacts {
+    AUTHORIZER.with(|state| state.facts.get())
+}
+
+/// Why the authorizer has refused, if it has a text of its own for that.
+pub(crate) fn take_refusal() -> Option<&'static str> {
+    AUTHORIZER.with(|state| state.refusal.take())
+}
+
+pub(crate) fn clear_refusal() {
+    AUTHORIZER.with(|state| state.refusal.set(None));
+}
+
+/// Clears both the facts and the refusal.
+pub(crate) fn clear_findings() {
+    AUTHORIZER.with(|state| state.begin_statement(StatementFacts::NOTHING));
+}
+
+/// Takes back the settings of the last client's statement.
+pub(crate) fn reset_settings() {
+    AUTHORIZER.with(|state| {
+        state.hides_rootpage.set(false);
+        state.allows_temporary.set(false);
+    });
+}
+
 fn is_one_of(name: &str, names: &[&str]) -> bool {
     names.iter().any(|other| name.eq_ignore_ascii_case(other))
 }
 
 /// For the connection that applies entries.
 pub fn authorize_write(request: &AuthRequest<'_>) -> Verdict {
-    context::with(|c| match c.authority.get() {
+    AUTHORIZER.with(|state| match state.authority.get() {
         Authority::Internal => Verdict::Allow,
-        Authority::Vacuum => vacuum(c, request),
-        Authority::Client | Authority::Running | Authority::Altering => client(c, request),
+        Authority::Vacuum => vacuum(state, request),
+        Authority::Client | Authority::Running | Authority::Altering => client(state, request),
     })
 }
 
 /// VACUUM runs SQL of SQLite's own. The only thing that it may not do is write to a named file.
-fn vacuum(c: &Context, request: &AuthRequest<'_>) -> Verdict {
+fn vacuum(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
     if request.action == code::SQLITE_ATTACH && !request.first.unwrap_or("").is_empty() {
-        return refuse_with_later_statements(c, TEXT_VACUUM_INTO);
+        return refuse_with_later_statements(state, TEXT_VACUUM_INTO);
     }
     Verdict::Allow
 }
 
 /// What a client may do in the temporary database, which ends with its entry.
-fn temporary(c: &Context, request: &AuthRequest<'_>) -> Verdict {
+fn temporary(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
     let name = request.first.unwrap_or("");
     match request.action {
         code::SQLITE_CREATE_VTABLE | code::SQLITE_ANALYZE => {
-            return refuse_with_later_statements(c, TEXT_TEMP_KIND);
+            return refuse_with_later_statements(state, TEXT_TEMP_KIND);
         }
         code::SQLITE_PRAGMA => {
             return match pragma::rule(name) {
-                Rule::Schema | Rule::Report => pragma_verdict(c, request),
-                _ => refuse(c, TEXT_PRAGMA),
+                Rule::Schema | Rule::Report => pragma_verdict(state, request),
+                _ => refuse(state, TEXT_PRAGMA),
             };
         }
         // Whatever is created gets a row in the catalogue.
-        code::SQLITE_INSERT if belongs_to_sqlite(name) => note_fact(c, |n| n.temporary = true),
+        code::SQLITE_INSERT if belongs_to_sqlite(name) => note_fact(state, |n| n.temporary = true),
         // `count(*)` reports the schema as it is written, and `temp.dbstat` is `main.dbstat`.
-        code::SQLITE_READ => return table(c, request),
+        code::SQLITE_READ => return table(state, request),
         code::SQLITE_INSERT | code::SQLITE_UPDATE | code::SQLITE_DELETE => {}
         code::SQLITE_CREATE_TABLE | code::SQLITE_CREATE_TEMP_TABLE => {
-            note_fact(c, |n| (n.creates_table, n.temporary) = (true, true));
+            note_fact(state, |n| (n.creates_table, n.temporary) = (true, true));
         }
         // An ordinary table that is dropped takes its temporary triggers along.
-        _ => note_fact(c, |n| n.temporary |= !n.drops),
+        _ => note_fact(state, |n| n.temporary |= !n.drops),
     }
     Verdict::Allow
 }
 
-fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
-    if c.allows_temporary.get() {
+fn client(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
+    if state.allows_temporary.get() {
         let alters = request.action == code::SQLITE_ALTER_TABLE;
         if Some("temp") == if alters { request.first } else { request.database } {
-            return temporary(c, request);
+            return temporary(state, request);
         }
     }
     // The qualified form, `CREATE TABLE temp.t`, is reported as an ordinary action on this
@@ -108,11 +232,15 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
     if request.database == Some("temp") {
         let is_scan = [code::SQLITE_READ, code::SQLITE_UPDATE].contains(&request.action)
             && matches!(request.first, Some("sqlite_temp_master" | "sqlite_temp_schema"));
-        return if is_scan { Verdict::Allow } else { refuse_with_later_statements(c, TEXT_TEMP) };
+        return if is_scan {
+            Verdict::Allow
+        } else {
+            refuse_with_later_statements(state, TEXT_TEMP)
+        };
     }
     match request.action {
         code::SQLITE_READ | code::SQLITE_INSERT | code::SQLITE_UPDATE | code::SQLITE_DELETE => {
-            table(c, request)
+            table(state, request)
         }
         code::SQLITE_FUNCTION => match request.second {
             Some(name)
@@ -121,15 +249,15 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
                 Verdict::Deny
             }
             Some(name) if is_one_of(name, &FUNCTIONS_OF_TIME) => {
-                note_fact(c, |n| n.asks_clock = true);
+                note_fact(state, |n| n.asks_clock = true);
                 Verdict::Allow
             }
             _ => Verdict::Allow,
         },
-        code::SQLITE_PRAGMA => pragma_verdict(c, request),
+        code::SQLITE_PRAGMA => pragma_verdict(state, request),
         // FTS3 protects its `optimize` in this way. A client's words about transactions are
         // compiled and never run.
-        code::SQLITE_SAVEPOINT if c.authority.get() != Authority::Client => Verdict::Allow,
+        code::SQLITE_SAVEPOINT if state.authority.get() != Authority::Client => Verdict::Allow,
         code::SQLITE_TRANSACTION | code::SQLITE_SAVEPOINT => {
             let control = match (request.action, request.first) {
                 (code::SQLITE_TRANSACTION, Some("BEGIN")) => Control::Begin,
@@ -138,12 +266,14 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
                 (code::SQLITE_SAVEPOINT, Some("BEGIN")) => Control::Savepoint,
                 (code::SQLITE_SAVEPOINT, Some("RELEASE")) => Control::Release,
                 (code::SQLITE_SAVEPOINT, Some("ROLLBACK")) => Control::RollbackTo,
-                _ => return refuse_with_later_statements(c, TEXT_TRANSACTION),
+                _ => return refuse_with_later_statements(state, TEXT_TRANSACTION),
             };
-            note_fact(c, |n| n.control = Some(control));
+            note_fact(state, |n| n.control = Some(control));
             Verdict::Allow
         }
-        code::SQLITE_ATTACH | code::SQLITE_DETACH => refuse_with_later_statements(c, TEXT_ATTACH),
+        code::SQLITE_ATTACH | code::SQLITE_DETACH => {
+            refuse_with_later_statements(state, TEXT_ATTACH)
+        }
         code::SQLITE_CREATE_TEMP_INDEX
         | code::SQLITE_CREATE_TEMP_TABLE
         | code::SQLITE_CREATE_TEMP_TRIGGER
@@ -151,46 +281,46 @@ fn client(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         | code::SQLITE_DROP_TEMP_INDEX
         | code::SQLITE_DROP_TEMP_TABLE
         | code::SQLITE_DROP_TEMP_TRIGGER
-        | code::SQLITE_DROP_TEMP_VIEW => refuse_with_later_statements(c, TEXT_TEMP),
+        | code::SQLITE_DROP_TEMP_VIEW => refuse_with_later_statements(state, TEXT_TEMP),
         code::SQLITE_CREATE_VTABLE => {
-            note_fact(c, |n| n.writes_virtual = true);
+            note_fact(state, |n| n.writes_virtual = true);
             if shows_pages(request.second.unwrap_or("")) {
-                refuse(c, TEXT_PHYSICAL)
+                refuse(state, TEXT_PHYSICAL)
             } else {
                 Verdict::Allow
             }
         }
         code::SQLITE_SELECT => {
-            note_fact(c, |n| n.selects = true);
+            note_fact(state, |n| n.selects = true);
             Verdict::Allow
         }
         code::SQLITE_CREATE_TABLE => {
-            note_fact(c, |n| n.creates_table = true);
+            note_fact(state, |n| n.creates_table = true);
             Verdict::Allow
         }
-        code::SQLITE_CREATE_INDEX if c.names.borrow().is_shadow(request.second.unwrap_or("")) => {
-            refuse(c, shadow::TEXT_SHADOW)
+        code::SQLITE_CREATE_INDEX if shadow::is_shadow(request.second.unwrap_or("")) => {
+            refuse(state, shadow::TEXT_SHADOW)
         }
         code::SQLITE_ALTER_TABLE => {
             let name = request.second.unwrap_or("");
-            if c.names.borrow().is_virtual(name) {
-                note_fact(c, |n| n.writes_virtual = true);
+            if shadow::with_names(|names| names.is_virtual(name)) {
+                note_fact(state, |n| n.writes_virtual = true);
             }
             Verdict::Allow
         }
         code::SQLITE_DROP_VTABLE => {
-            note_fact(c, |n| (n.writes_virtual, n.drops) = (true, true));
+            note_fact(state, |n| (n.writes_virtual, n.drops) = (true, true));
             Verdict::Allow
         }
         code::SQLITE_DROP_INDEX
         | code::SQLITE_DROP_TABLE
         | code::SQLITE_DROP_TRIGGER
         | code::SQLITE_DROP_VIEW => {
-            note_fact(c, |n| n.drops = true);
+            note_fact(state, |n| n.drops = true);
             Verdict::Allow
         }
         code::SQLITE_ANALYZE => {
-            note_fact(c, |n| n.statistics = true);
+            note_fact(state, |n| n.statistics = true);
             Verdict::Allow
         }
         _ => Verdict::Allow,
@@ -238,54 +368,54 @@ fn shows_pages(module: &str) -> bool {
     ["dbstat", "sqlite_dbpage"].iter().any(|m| m.eq_ignore_ascii_case(module))
 }
 
-fn table(c: &Context, request: &AuthRequest<'_>) -> Verdict {
+fn table(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
     let name = request.first.unwrap_or("");
     if request.action == code::SQLITE_READ {
-        note_fact(c, |n| n.reads = true);
-    } else if c.names.borrow().is_virtual(name) {
-        let written = c.names.borrow().written_with(name);
-        note_fact(c, |n| {
+        note_fact(state, |n| n.reads = true);
+    } else if let Some(written) = shadow::written_with_virtual(name) {
+        note_fact(state, |n| {
             n.writes_virtual = true;
             n.writes.add(written);
         });
     } else {
-        note_fact(c, |n| n.writes.add(TableSet::of(name)));
+        note_fact(state, |n| n.writes.add(TableSet::of(name)));
     }
     // The first letter is enough to exclude nearly all names.
     match name.as_bytes().first().map(u8::to_ascii_lowercase) {
-        Some(b's') if is_reserved(name) => refuse(c, TEXT_RESERVED),
-        Some(b's') if name.eq_ignore_ascii_case("sqlite_dbpage") => refuse(c, TEXT_PHYSICAL),
+        Some(b's') if is_reserved(name) => refuse(state, TEXT_RESERVED),
+        Some(b's') if name.eq_ignore_ascii_case("sqlite_dbpage") => refuse(state, TEXT_PHYSICAL),
         Some(b's')
             if request.action == code::SQLITE_READ
                 && is_one_of(name, &["sqlite_master", "sqlite_schema"]) =>
         {
-            note_fact(c, |n| n.reads_catalogue = true);
+            note_fact(state, |n| n.reads_catalogue = true);
             // Replicas do not agree on page numbers. So they must not get into the data, nor decide
             // whether a transaction commits.
-            let is_of_sqlite = c.authority.get() == Authority::Altering || c.facts.get().drops;
+            let is_of_sqlite =
+                state.authority.get() == Authority::Altering || state.facts.get().drops;
             let is_page = !is_of_sqlite && request.second == Some("rootpage");
-            note_fact(c, |n| n.reads_rootpage |= is_page);
-            if is_page && c.hides_rootpage.get() { Verdict::Ignore } else { Verdict::Allow }
+            note_fact(state, |n| n.reads_rootpage |= is_page);
+            if is_page && state.hides_rootpage.get() { Verdict::Ignore } else { Verdict::Allow }
         }
         Some(b's') if request.action != code::SQLITE_READ && is_statistics(name) => {
-            note_fact(c, |n| n.statistics = true);
+            note_fact(state, |n| n.statistics = true);
             Verdict::Allow
         }
         Some(b'p') if name.get(..7).is_some_and(|start| start.eq_ignore_ascii_case("pragma_")) => {
             // ALTER TABLE uses this to check the new rows. It only tells whether a row violates the
             // definition.
-            if c.authority.get() == Authority::Altering {
+            if state.authority.get() == Authority::Altering {
                 return Verdict::Allow;
             }
             match pragma::rule(&name[7..]) {
                 Rule::Schema | Rule::Data | Rule::Unknown => Verdict::Allow,
-                _ => refuse(c, TEXT_LIST),
+                _ => refuse(state, TEXT_LIST),
             }
         }
         // Replicas do not agree on the layout of pages, so it must not get into the data. Readers
         // may see it (`read::policy`): it shows names of tables and sizes, but no content, and a
         // read ends at its deadline.
-        Some(b'd') if name.eq_ignore_ascii_case("dbstat") => refuse(c, TEXT_PHYSICAL),
+        Some(b'd') if name.eq_ignore_ascii_case("dbstat") => refuse(state, TEXT_PHYSICAL),
         _ => Verdict::Allow,
     }
 }
@@ -294,21 +424,21 @@ fn is_statistics(name: &str) -> bool {
     ["sqlite_stat1", "sqlite_stat3", "sqlite_stat4"].iter().any(|s| s.eq_ignore_ascii_case(name))
 }
 
-fn pragma_verdict(c: &Context, request: &AuthRequest<'_>) -> Verdict {
+fn pragma_verdict(state: &Authorizer, request: &AuthRequest<'_>) -> Verdict {
     let name = request.first.unwrap_or("");
     if request.second.is_some_and(is_reserved) {
         return Verdict::Ignore;
     }
     if name.eq_ignore_ascii_case("table_list") {
-        note_fact(c, |n| n.lists_tables = true);
+        note_fact(state, |n| n.lists_tables = true);
     }
     match (pragma::rule(name), request.second) {
         (Rule::Schema | Rule::Report | Rule::Data, _) => Verdict::Allow,
         (Rule::Hint, Some(_)) => Verdict::Ignore,
         (Rule::Fixed(_), Some(value)) if pragma::is_usual(name, value) => Verdict::Ignore,
-        (Rule::Fixed(why), Some(_)) => refuse_with_later_statements(c, why),
+        (Rule::Fixed(why), Some(_)) => refuse_with_later_statements(state, why),
         (Rule::Holds(setting), Some(value)) => {
-            note_fact(c, |n| n.setting = Some((setting, pragma::value(setting, value))));
+            note_fact(state, |n| n.setting = Some((setting, pragma::value(setting, value))));
             Verdict::Ignore
         }
         // Virtual tables read some of these themselves. If a client's query wants to store one,
@@ -317,10 +447,10 @@ fn pragma_verdict(c: &Context, request: &AuthRequest<'_>) -> Verdict {
         (Rule::Unknown, _) => Verdict::Ignore,
         (Rule::Optimize, _) => {
             let mask = optimize_mask(request.second);
-            note_fact(c, |n| n.optimize = Some(mask));
+            note_fact(state, |n| n.optimize = Some(mask));
             Verdict::Ignore
         }
-        (Rule::Never, _) => refuse_with_later_statements(c, TEXT_PRAGMA),
+        (Rule::Never, _) => refuse_with_later_statements(state, TEXT_PRAGMA),
     }
 }
 
@@ -336,19 +466,19 @@ fn optimize_mask(argument: Option<&str>) -> u32 {
     parsed.unwrap_or(OPTIMIZE_MASK_DEFAULT)
 }
 
-fn refuse(c: &Context, text: &'static str) -> Verdict {
-    c.refusal.set(Some(text));
+fn refuse(state: &Authorizer, text: &'static str) -> Verdict {
+    state.refusal.set(Some(text));
     Verdict::Deny
 }
 
 /// Refuses a statement on which later statements of the request rely. Those must not run either.
-fn refuse_with_later_statements(c: &Context, text: &'static str) -> Verdict {
-    note_fact(c, |n| n.affects_later_statements = true);
-    refuse(c, text)
+fn refuse_with_later_statements(state: &Authorizer, text: &'static str) -> Verdict {
+    note_fact(state, |n| n.affects_later_statements = true);
+    refuse(state, text)
 }
 
-fn note_fact(c: &Context, change: impl FnOnce(&mut context::StatementFacts)) {
-    let mut facts = c.facts.get();
+fn note_fact(state: &Authorizer, change: impl FnOnce(&mut StatementFacts)) {
+    let mut facts = state.facts.get();
     change(&mut facts);
-    c.facts.set(facts);
+    state.facts.set(facts);
 }

@@ -2,9 +2,14 @@
 //! notes them here, and `apply::changes` takes them when the statement has ended.
 
 use crate::command::change::{EncodeRow, encode_row};
-use crate::db::policy::authorizer;
-use crate::db::policy::context::{self, Authority};
+use crate::db::policy::authorizer::{self, Authority};
+use crate::db::policy::shadow;
 use crate::db::sqlite::RowAccess;
+use std::cell::RefCell;
+
+thread_local! {
+    static CAPTURED: RefCell<Captured> = const { RefCell::new(Captured::NOTHING) };
+}
 
 #[derive(Debug, Default)]
 pub struct Captured {
@@ -27,7 +32,7 @@ pub struct Run {
 }
 
 impl Captured {
-    pub const NOTHING: Captured = Captured {
+    const NOTHING: Captured = Captured {
         rows: Vec::new(),
         runs: Vec::new(),
         unlisted: Vec::new(),
@@ -35,20 +40,6 @@ impl Captured {
         is_full: false,
         ends_with_deletion: false,
     };
-
-    /// For the next statement, which may list changes up to this size.
-    pub fn with_limit(bytes_max: usize) -> Captured {
-        Captured { bytes_max, ..Captured::NOTHING }
-    }
-
-    /// For a statement that an unforeseen error has ended. REPLACE announces the deletion of a row
-    /// before it checks the one that will overwrite it, so that may never have happened.
-    pub(crate) fn doubt_last_deletion(&mut self) {
-        if self.ends_with_deletion {
-            self.rows.clear();
-            std::mem::take(&mut self.runs).iter().for_each(|run| self.note_unlisted(&run.table));
-        }
-    }
 
     fn note_unlisted(&mut self, table: &str) {
         if !self.unlisted.iter().any(|noted| noted == table) {
@@ -76,17 +67,39 @@ impl Captured {
     }
 }
 
+/// Begins to capture the rows of the next statement, which may list changes up to this size.
+pub(crate) fn begin(bytes_max: usize) {
+    CAPTURED.with(|captured| captured.replace(Captured { bytes_max, ..Captured::NOTHING }));
+}
+
+/// The rows of the statement that has ended.
+pub(crate) fn take() -> Captured {
+    CAPTURED.take()
+}
+
+/// For a statement that an unforeseen error has ended. REPLACE announces the deletion of a row
+/// before it checks the one that will overwrite it, so that may never have happened.
+pub(crate) fn doubt_last_deletion() {
+    CAPTURED.with_borrow_mut(|captured| {
+        if captured.ends_with_deletion {
+            captured.rows.clear();
+            for run in std::mem::take(&mut captured.runs) {
+                captured.note_unlisted(&run.table);
+            }
+        }
+    });
+}
+
 /// The hook for rows. What internal SQL changes does not count.
 pub fn on_row(row: &RowAccess<'_>) {
-    context::with(|c| {
-        if c.authority.get() != Authority::Running || authorizer::belongs_to_sqlite(row.table) {
-            return;
-        }
-        let mut captured = c.captured.borrow_mut();
-        match c.names.borrow().owner(row.table) {
+    if authorizer::authority() != Authority::Running || authorizer::belongs_to_sqlite(row.table) {
+        return;
+    }
+    CAPTURED.with_borrow_mut(|captured| {
+        shadow::with_names(|names| match names.owner(row.table) {
             Some(owner) => captured.note_unlisted(owner),
             None if row.is_overwritten() => captured.note_unlisted(row.table),
             None => captured.add(row),
-        }
+        });
     });
 }

@@ -1,9 +1,9 @@
 //! SQL functions of the applier's connection whose built-in versions depend on the machine or on
 //! earlier entries.
 //!
-//! They run on the applier thread inside a step and read `context` only.
+//! They run on the applier thread inside a step.
 
-use crate::db::policy::{context, geopoly};
+use crate::db::policy::{change_counts, geopoly, random};
 use crate::db::sqlite::{Arguments, Connection, SqliteError, Volatility};
 
 /// The connection's `last_insert_rowid` is set to this when an entry begins. It means "nothing
@@ -20,13 +20,8 @@ pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     connection.create_function(c"total_changes", 0, Volatility::PerRow, total_changes)
 }
 
-/// The next random number of the statement. SQLite calls it too, for a random rowid.
-pub(crate) extern "C" fn draw() -> u64 {
-    context::with(|c| c.random.borrow_mut().next_u64())
-}
-
 fn random(arguments: &Arguments<'_>) {
-    let value = draw() as i64;
+    let value = random::draw() as i64;
     // As in SQLite: never the one value whose abs() overflows.
     arguments.return_integer(if value < 0 { -(value & i64::MAX) } else { value });
 }
@@ -37,7 +32,7 @@ fn randomblob(arguments: &Arguments<'_>) {
         return arguments.return_too_big();
     }
     let mut bytes = vec![0; usize::try_from(length).expect("bounded by a positive i32")];
-    context::with(|c| c.random.borrow_mut().fill(&mut bytes));
+    random::fill(&mut bytes);
     arguments.return_blob(&bytes);
 }
 
@@ -49,12 +44,11 @@ fn last_insert_rowid(arguments: &Arguments<'_>) {
 
 /// Rows changed by the last statement (or by the last one of the running trigger).
 fn changes(arguments: &Arguments<'_>) {
-    let hidden = context::with(|c| c.changes.get());
-    arguments.return_integer(hidden.seen(arguments.total_changes(), arguments.changes()));
+    arguments
+        .return_integer(change_counts::changes(arguments.total_changes(), arguments.changes()));
 }
 
 /// Rows changed since the entry began.
 fn total_changes(arguments: &Arguments<'_>) {
-    let base = context::with(|c| c.total_changes_base.get());
-    arguments.return_integer(arguments.total_changes() - base);
+    arguments.return_integer(change_counts::total(arguments.total_changes()));
 }

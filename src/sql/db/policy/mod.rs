@@ -1,10 +1,14 @@
 //! What a client's SQL may do, and what keeps its results equal on all nodes.
+//!
+//! SQLite's callbacks run on the thread that steps a statement. So each module that has callbacks
+//! keeps their state in a thread-local of its own, which the applier sets through that module.
 
 pub mod authorizer;
 pub mod callable;
 pub mod captured_rows;
+pub(crate) mod change_counts;
 pub mod clock;
-pub mod context;
+pub mod facts;
 pub mod functions;
 pub mod geopoly;
 pub(crate) mod grants;

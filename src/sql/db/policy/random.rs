@@ -1,13 +1,39 @@
 //! The random numbers that SQL sees while an entry is applied: a ChaCha8 keystream keyed by (log
 //! index, the entry's seed, number of the statement).
 //!
-//! The numbers are the same on every node, and one number reveals nothing about the others. Pure;
-//! any thread. Source: Bernstein, "ChaCha, a variant of Salsa20" (2008); 8 rounds, 64-bit block
-//! counter.
+//! The numbers are the same on every node, and one number reveals nothing about the others.
+//! Source: Bernstein, "ChaCha, a variant of Salsa20" (2008); 8 rounds, 64-bit block counter.
+
+use std::cell::RefCell;
 
 const CONSTANTS: [u32; 4] = [0x6170_7865, 0x3320_646e, 0x7962_2d32, 0x6b20_6574];
 const DOUBLE_ROUNDS: usize = 4;
 const BLOCK_WORDS: usize = 16;
+
+thread_local! {
+    /// The generator of the statement that this thread runs.
+    static GENERATOR: RefCell<Random> = const { RefCell::new(Random::new([0; 8])) };
+}
+
+/// Starts the random numbers of one statement of one entry.
+pub(crate) fn begin_statement(index: u64, seed: u64, statement: u64) {
+    GENERATOR.with(|generator| generator.replace(Random::for_statement(index, seed, statement)));
+}
+
+/// The next random number of the statement. SQLite calls it too, for a random rowid.
+pub(crate) extern "C" fn draw() -> u64 {
+    GENERATOR.with_borrow_mut(Random::next_u64)
+}
+
+/// The next random bytes of the statement.
+pub(crate) fn fill(bytes: &mut [u8]) {
+    GENERATOR.with_borrow_mut(|generator| generator.fill(bytes));
+}
+
+/// How many words the statement has drawn.
+pub(crate) fn drawn() -> u64 {
+    GENERATOR.with_borrow(Random::drawn)
+}
 
 pub struct Random {
     key: [u32; 8],

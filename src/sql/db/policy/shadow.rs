@@ -5,12 +5,12 @@
 //! FTS5 writes whenever a savepoint is set, so this would go on until the stack is used up.
 
 use crate::db::fatal::{self, Fatal};
-use crate::db::policy::context;
 use crate::db::quote;
 use crate::db::sqlite::{Connection, SqliteError};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Token, Tokens};
+use std::cell::RefCell;
 
 pub const TEXT_SHADOW: &str =
     "indexes and foreign keys on tables that belong to virtual tables are not allowed";
@@ -96,6 +96,31 @@ impl Names {
         let owners = self.virtual_tables.iter().filter(|name| begins_with(shadow, name));
         owners.map(|name| &**name).max_by_key(|name| name.len())
     }
+}
+
+thread_local! {
+    /// The names in the database to which this thread applies a batch. Otherwise there are none.
+    static NAMES: RefCell<Names> = const { RefCell::new(Names::NONE) };
+}
+
+/// Puts these names in force on this thread. Returns the previous ones.
+pub(crate) fn replace_names(names: Names) -> Names {
+    NAMES.with(|current| current.replace(names))
+}
+
+/// Reads the names that are in force.
+pub(crate) fn with_names<T>(read: impl FnOnce(&Names) -> T) -> T {
+    NAMES.with_borrow(read)
+}
+
+/// Whether this is a shadow table, by the names that are in force.
+pub fn is_shadow(name: &str) -> bool {
+    with_names(|names| names.is_shadow(name))
+}
+
+/// What a write to this table changes, if it is a virtual table.
+pub(super) fn written_with_virtual(name: &str) -> Option<TableSet> {
+    with_names(|names| names.is_virtual(name).then(|| names.written_with(name)))
 }
 
 /// Whether a virtual table with this definition keeps its data in its shadow tables.
@@ -246,11 +271,6 @@ pub fn has_triggers(connection: &Connection, names: &Names) -> Result<bool, Fata
         connection.query_texts("SELECT tbl_name FROM sqlite_schema WHERE type = 'trigger'");
     let tables = tables.map_err(|error| Fatal::sqlite("looking for triggers", &error))?;
     Ok(tables.iter().any(|name| names.is_shadow(name)))
-}
-
-/// Whether this is a shadow table. For the authorizer.
-pub fn is_shadow(name: &str) -> bool {
-    context::with(|c| c.names.borrow().is_shadow(name))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::db::apply::statement::Used;
 use crate::db::fatal::{self, Fatal};
 use crate::db::limits;
 use crate::db::own_table::record::{self, Record};
-use crate::db::policy::{context, shadow};
+use crate::db::policy::{self, shadow};
 use crate::db::spill::{Charge, Spill};
 use crate::db::sqlite::overlay::Overlay;
 use crate::db::sqlite::pages::PageReader;
@@ -197,7 +197,7 @@ impl SessionOverlay {
         // Each result has a limit of its own, and written bytes are counted for each thread.
         session.scope.used = Used { steps: session.scope.used.steps, ..Used::nothing() };
         let run = |applier: &mut Applier| {
-            context::with(|c| c.now_us.set(Some(time_us)));
+            policy::clock::freeze(time_us);
             if !kind::checks_integrity(&step.sql) {
                 return session.run_step(applier, step);
             }

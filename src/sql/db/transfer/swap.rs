@@ -8,9 +8,9 @@
 //! nothing without its WAL. Then the new one first takes the name `*.next`. From that moment the
 //! exchange counts as made, and [`finish_interrupted`] completes it after a crash.
 
+use crate::db::apply::wal_frames;
 use crate::db::checksums;
 use crate::db::fatal::Fatal;
-use crate::db::policy::context;
 use crate::db::sqlite::sums::wal_file::HEADER_BYTES;
 use crate::db::transfer::writer::Incoming;
 use crate::db::writer::{Writer, WriterOptions};
@@ -61,7 +61,7 @@ impl Writer {
             return Err(Fatal::new("the snapshot changed while it was installed").within(&path));
         }
         // The new WAL is empty.
-        context::with(|c| c.wal_pages.set(0));
+        wal_frames::set(0);
         if let Some(readers) = readers {
             writer.attach_readers(readers);
         }

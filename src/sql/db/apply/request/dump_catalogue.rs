@@ -13,8 +13,7 @@ use super::RequestRun;
 use crate::db::apply::restored_tables::VirtualTable;
 use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::{self, catalogue};
-use crate::db::policy::authorizer;
-use crate::db::policy::context::{self, Authority, AuthorityGuard};
+use crate::db::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::db::policy::shadow::{self, Names};
 use crate::db::quote::literal;
 use crate::db::sqlite::{Connection, Script, SqliteError, code};
@@ -209,11 +208,11 @@ fn check(connection: &Connection, name: &str, sql: &str) -> Result<(), SqliteErr
         return refuse(&format!("no such module: {module}"));
     }
     let _guard = AuthorityGuard::new(Authority::Client);
-    context::with(|c| c.refusal.set(None));
+    authorizer::clear_refusal();
     match connection.prepare(sql) {
         Ok((Some(_), used)) if used == sql.len() => Ok(()),
         Ok(_) => refuse("its definition has something behind it"),
-        Err(error) => context::with(|c| c.refusal.take()).map_or(Err(error), refuse),
+        Err(error) => authorizer::take_refusal().map_or(Err(error), refuse),
     }
 }
 

@@ -10,7 +10,7 @@ use crate::db::apply::statement::Compiled;
 use crate::db::apply::temporary_objects::{TEXT_UNUSED, refuse_at_end_of_request};
 use crate::db::bind::{BindError, Binder};
 use crate::db::fatal::Fatal;
-use crate::db::policy::context::Control;
+use crate::db::policy::facts::Control;
 use crate::db::slow;
 use crate::db::sqlite::Script;
 use crate::db::tokens::{self, Leading};

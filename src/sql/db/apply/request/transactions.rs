@@ -14,13 +14,14 @@
 use super::RequestRun;
 use crate::command::{Outcome, StatementResult};
 use crate::db::apply::applier::SavepointStep;
-use crate::db::apply::counters;
+
 use crate::db::apply::result::{PendingRows, Ran};
 use crate::db::apply::schema::may_gather_statistics;
 use crate::db::apply::statement::{TEXT_FOREIGN_KEY, Used};
 use crate::db::apply::temporary_objects;
 use crate::db::fatal::Fatal;
-use crate::db::policy::context::Control;
+use crate::db::policy::change_counts;
+use crate::db::policy::facts::Control;
 use crate::db::policy::functions::NO_ROWID;
 use crate::db::policy::settings::PragmaSettings;
 use crate::db::tokens;
@@ -332,7 +333,7 @@ impl RequestRun<'_> {
             if self.db.rules.knows_effects {
                 // The counters of one client's request must not show what it was queued with.
                 (self.scope.changes, self.scope.last_insert_rowid) = (0, NO_ROWID);
-                counters::discount(counters::total(&self.db.connection));
+                change_counts::set_total(self.db.connection.total_changes(), 0);
             }
         }
         self.scope.was_refused = false;

@@ -13,8 +13,7 @@ use crate::command::Code;
 use crate::db::apply::statement::{Core, TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
-use crate::db::policy::context::{self};
-use crate::db::policy::random::Random;
+use crate::db::policy::random;
 use crate::db::policy::settings::PragmaSetting;
 use crate::db::policy::{authorizer, shadow};
 use crate::db::quote::{identifier, literal};
@@ -121,9 +120,8 @@ impl AlterColumn<'_> {
     /// Runs the statement, or leaves nothing of it. The entry must be alone. `Some`: it has failed,
     /// with this text as its result.
     pub(super) fn run(&self, core: &mut Core<'_>) -> Result<Option<String>, Fatal> {
-        let random =
-            Random::for_statement(core.scope.index, core.scope.seed, core.scope.statements);
-        context::with(|c| c.random.replace(random));
+        random::begin_statement(core.scope.index, core.scope.seed, core.scope.statements);
+
         core.scope.statements += 1;
         if core.scope.is_out_of_steps() {
             return Ok(Some(TEXT_WRITE_TIMEOUT.to_owned()));

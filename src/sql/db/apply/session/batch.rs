@@ -7,7 +7,7 @@ use crate::command::{
 };
 use crate::db::apply::applier::Applier;
 use crate::db::fatal::Fatal;
-use crate::db::policy::context;
+use crate::db::policy;
 use crate::db::session::statement::{conflict, matches_observed};
 use crate::sys::mutant::mutant;
 use raft::Index;
@@ -55,7 +55,7 @@ impl SessionRun {
             // Its node had not heard of the new level yet, at which no replica decides.
             return Ok(Some(Err(conflict())));
         }
-        context::with(|c| c.now_us.set(Some(observed.time_us)));
+        policy::clock::freeze(observed.time_us);
         for (number, (step, digest)) in batch.steps.iter().zip(&observed.digests).enumerate() {
             let is_last = number + 1 == batch.steps.len();
             // An earlier COMMIT has failed for the client, and must not succeed now.

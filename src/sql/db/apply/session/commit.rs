@@ -11,7 +11,7 @@ use crate::db::apply::reserved_rowids::RowidPool;
 use crate::db::apply::result::Applied;
 use crate::db::apply::sequences::{self, LargestRowids};
 use crate::db::fatal::Fatal;
-use crate::db::policy::context;
+use crate::db::policy;
 use crate::db::session::statement::{conflict, has_digest};
 use crate::db::writer::Writer;
 use parking_lot::Mutex;
@@ -78,7 +78,7 @@ impl SessionRun {
         db: &mut Applier,
         commit: &Commit,
     ) -> Result<Option<Result<Agreement, SqlError>>, Fatal> {
-        context::with(|c| c.now_us.set(Some(commit.time_us)));
+        policy::clock::freeze(commit.time_us);
         let mut agreement = Agreement::Equal;
         for (at, step) in commit.steps.iter().enumerate() {
             // An earlier COMMIT has failed for the client, and must not succeed now.

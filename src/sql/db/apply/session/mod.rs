@@ -31,11 +31,12 @@ use crate::db::apply::statement::{
     Compiled, Core, Policy, Route, Scope, TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT, TEXT_TOO_LARGE,
     TEXT_WRITE_TIMEOUT,
 };
-use crate::db::apply::step_budget::STEPS_PER_PORTION;
+use crate::db::apply::step_budget::{STEPS_PER_PORTION, SessionGuard};
 use crate::db::fatal::Fatal;
-use crate::db::policy::context::{self, Changes, StatementFacts};
-use crate::db::policy::grants;
+
+use crate::db::policy::facts::StatementFacts;
 use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
+use crate::db::policy::{change_counts, grants, shadow};
 use crate::db::session::kind::{self, Kind};
 use crate::db::session::statement;
 use crate::db::slow;
@@ -158,22 +159,6 @@ fn as_read(compiled: &Compiled) -> Option<StatementInfo> {
     (compiled.meta.readonly || compiled.meta.leading == Leading::Pragma).then_some(read)
 }
 
-/// Marks the statements on this thread as those of a session until it is dropped.
-struct SessionPolicy;
-
-impl SessionPolicy {
-    fn begin() -> SessionPolicy {
-        context::with(|c| c.is_session.set(true));
-        SessionPolicy
-    }
-}
-
-impl Drop for SessionPolicy {
-    fn drop(&mut self) {
-        context::with(|c| c.is_session.set(false));
-    }
-}
-
 impl SessionRun {
     /// Puts the session's PRAGMAs in force. A transaction of ours must be open, and
     /// `uses_changes` must be set if a step may call `changes()`.
@@ -215,7 +200,7 @@ impl SessionRun {
         let is_undoable = supply.is_first_run;
         // Virtual tables notice a savepoint, so with those every run of the step needs one.
         let has_savepoint =
-            is_undoable || context::with(|c| !c.names.borrow().virtual_tables.is_empty());
+            is_undoable || shadow::with_names(|names| !names.virtual_tables.is_empty());
         if has_savepoint && let Some(text) = db.try_set_savepoint()? {
             db.roll_back()?;
             self.supply = Some(supply);
@@ -240,11 +225,11 @@ impl SessionRun {
     }
 
     fn run_step_as_it_is(&mut self, db: &mut Applier, step: &Statement) -> Result<Stepped, Fatal> {
-        let _policy = SessionPolicy::begin();
+        let _session = SessionGuard::begin();
         (self.scope.sqlite_code, self.scope.has_effects) = (None, false);
         self.scope.policy.discards_rows = self.state.ignores_rows;
         let total_before = db.connection.total_changes();
-        context::with(|c| c.total_changes_base.set(total_before - self.total_changes));
+        change_counts::set_total(total_before, self.total_changes);
         let leader_decides = db.rules.leader_decides;
         let kind = match Kind::of(&step.sql) {
             Kind::Write if !leader_decides && kind::optimizes_full_text(&step.sql) => Kind::Read,
@@ -298,7 +283,7 @@ impl SessionRun {
         if AlterColumn::parse(sql).is_some() {
             return Ok(Ok(Description::default()));
         }
-        let _policy = SessionPolicy::begin();
+        let _session = SessionGuard::begin();
         self.core(db).reset_for(sql)?;
         Ok(match self.prepare_step(db, sql)? {
             Ok(compiled) => Ok(statement::describe(&compiled.statement)),
@@ -497,8 +482,7 @@ impl SessionRun {
     fn show_counters(&self, db: &Applier) {
         let state = &self.state;
         db.connection.set_last_insert_rowid(state.last_insert_rowid);
-        let (changes, total_changes) = (state.changes, db.connection.total_changes());
-        context::with(|c| c.changes.set(Changes::Hidden { changes, total_changes }));
+        change_counts::override_changes(db.connection.total_changes(), state.changes);
     }
 
     fn run_session_setting(
@@ -538,7 +522,7 @@ fn switch_session_settings(db: &mut Applier, settings: PragmaSettings) -> Result
 /// Where a read could make full-text tables flush, leaves it nothing to flush. Gives the error
 /// if that has ended the transaction.
 fn flush_ahead_of_reads(db: &mut Applier) -> Result<Option<Stepped>, Fatal> {
-    if !context::with(|c| c.names.borrow().reads_may_flush) || db.connection.is_autocommit() {
+    if !shadow::with_names(|names| names.reads_may_flush) || db.connection.is_autocommit() {
         return Ok(None);
     }
     let refused = match db.try_set_savepoint()? {

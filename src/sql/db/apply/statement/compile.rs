@@ -5,8 +5,8 @@ use crate::command::Grants;
 use crate::db::apply::result::Ran;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::fatal::{Blame, Fatal, blame};
-use crate::db::policy::context::{self, Authority, AuthorityGuard, StatementFacts};
-use crate::db::policy::{authorizer, grants, shadow};
+use crate::db::policy::authorizer::{self, Authority, AuthorityGuard};
+use crate::db::policy::{grants, shadow};
 use crate::db::session::kind::{self, Agreed};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code};
@@ -76,20 +76,15 @@ impl Core<'_> {
         shows_pages: bool,
     ) -> Result<Option<Compiled>, SqliteError> {
         let (policy, leading) = (self.scope.policy, tokens::leading(script.rest()));
-        let _guard = AuthorityGuard::new(match leading {
+        let authority = match leading {
             Leading::Alter => Authority::Altering,
             Leading::Other if self.db.rules.explains_alterations && kind::alters(script.rest()) => {
                 Authority::Altering
             }
             _ => Authority::Client,
-        });
+        };
+        let _guard = AuthorityGuard::compiling(authority, !shows_pages, policy.allows_temporary);
         let _budget = Budget::begin();
-        context::with(|c| {
-            c.refusal.set(None);
-            c.facts.set(StatementFacts::NOTHING);
-            c.hides_rootpage.set(!shows_pages);
-            c.allows_temporary.set(policy.allows_temporary);
-        });
         let describe = |statement: &PreparedStatement| {
             describe(statement, leading, self.db.connection.flags())
         };
@@ -154,7 +149,7 @@ fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> Stat
     let readonly = statement.is_readonly();
     let dml = leading == Leading::Dml || leading == Leading::With && !readonly;
     let ddl = !readonly && !dml;
-    let mut facts = context::with(|c| c.facts.get());
+    let mut facts = authorizer::facts();
     if statement.is_explain() {
         (facts.control, facts.setting) = (None, None);
     }

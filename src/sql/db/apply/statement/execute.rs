@@ -14,10 +14,9 @@ use crate::db::builtins::vector_index;
 use crate::db::fatal::Fatal;
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::db::own_table::catalogue;
-use crate::db::policy::authorizer;
-use crate::db::policy::context::{self, Authority, AuthorityGuard, Changes};
+use crate::db::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::db::policy::functions::NO_ROWID;
-use crate::db::policy::random::Random;
+use crate::db::policy::{captured_rows, change_counts, random};
 use crate::db::session::{self, spool};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
@@ -76,17 +75,17 @@ impl Core<'_> {
         executed.is_stopped = self.count_steps(limit);
         let db = &mut *self.db;
         // SQLite may have compiled the statement again while it ran, for other tables.
-        let written = context::with(|c| c.facts.get().writes);
+        let written = authorizer::facts().writes;
         db.observers.written.add(if meta.ddl { TableSet::ALL } else { written });
         // Virtual tables write rows of their own when they are created.
         if meta.dml || db.connection.total_changes() != total_before {
             db.record.rows_affected = db.connection.changes();
         }
         if meta.dml {
-            context::with(|c| c.changes.set(Changes::Counted));
+            change_counts::clear_override();
         }
         if rules.knows_effects && executed.aftermath == Some(Aftermath::Unjournaled) {
-            context::with(|c| c.captured.borrow_mut().doubt_last_deletion());
+            captured_rows::doubt_last_deletion();
         }
         let fate = match (&executed.stepped, rules.knows_effects) {
             (Ok(_), _) => Fate::Succeeded,
@@ -120,27 +119,23 @@ impl Core<'_> {
             (&db.connection, &compiled.meta, &mut compiled.statement);
         if db.rules.knows_effects || db.rules.leader_decides && scope.policy.is_session() {
             connection.set_changes(scope.changes);
-            context::with(|c| c.changes.set(Changes::Counted));
+            change_counts::clear_override();
         }
         if db.rules.knows_effects {
             connection.set_last_insert_rowid(scope.last_insert_rowid);
         }
-        context::with(|c| {
-            c.random.replace(Random::for_statement(scope.index, scope.seed, scope.statements - 1));
-            c.refusal.set(None);
-            c.facts.set(meta.facts);
-            c.suspect_digest.set(0);
-            // Other statements may have been compiled since, and SQLite may compile this one again.
-            c.hides_rootpage
-                .set(scope.policy.is_session() || db.rules.is_reproducible && !meta.is_local);
-        });
+        random::begin_statement(scope.index, scope.seed, scope.statements - 1);
+        rowids::reset_digest();
+        let hides_rootpage =
+            scope.policy.is_session() || db.rules.is_reproducible && !meta.is_local;
         let page_writes = connection.page_writes();
         let stepped = {
-            let _guard = AuthorityGuard::new(match meta.leading {
+            let authority = match meta.leading {
                 Leading::Vacuum => Authority::Vacuum,
                 Leading::Alter => Authority::Altering,
                 _ => Authority::Running,
-            });
+            };
+            let _guard = AuthorityGuard::running(authority, hides_rootpage, meta.facts);
             let _budget = (meta.leading != Leading::Vacuum).then(Budget::begin);
             let step = || step_through(statement, scope, meta, db.rules.hides_checks);
             db.observers.sequences.choosing_rowids(connection, step)
@@ -213,7 +208,7 @@ impl Core<'_> {
         // uses up the budget as well.
         let steps = STEPS_PER_PORTION + limit.map_or(0, |limit| limit.end(&self.db.connection));
         self.scope.used.steps = self.scope.used.steps.saturating_add(steps);
-        limit.is_some() && context::with(|c| c.steps_exceeded.get())
+        limit.is_some() && step_budget::is_exceeded()
     }
 }
 

@@ -8,7 +8,7 @@ use crate::db::apply::result::Ran;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::{maintenance, rowids};
 use crate::db::fatal::Fatal;
-use crate::db::policy::{context, shadow};
+use crate::db::policy::shadow;
 use crate::db::sqlite::{Connection, SqliteError, code};
 use crate::db::{table_info, tokens};
 
@@ -64,7 +64,7 @@ impl Legacy<'_, '_> {
         let ran = self.run_once()?;
         let Core { db, scope, in_transaction, .. } = &*self.core;
         let gone = db.connection.is_autocommit();
-        let chosen = context::with(|c| c.suspect_digest.get()) != 0;
+        let chosen = rowids::digest() != 0;
         // A request that is a transaction is undone as a whole.
         let undo = self.must_undo && (scope.policy.is_session() || !in_transaction);
         let violated = !in_transaction && db.connection.counts_deferred_violations();
@@ -87,7 +87,7 @@ impl Legacy<'_, '_> {
         }
         let steps_before = self.core.scope.used.steps;
         let mut ran = self.run_once()?;
-        let digest = context::with(|c| c.suspect_digest.get());
+        let digest = rowids::digest();
         if digest != 0 && self.ending == Ending::Done {
             // SQLite may have chosen rowids at random. Then it chooses others in a second run. If a
             // second run is impossible because the transaction is gone, the rowids count as random:
@@ -98,7 +98,7 @@ impl Legacy<'_, '_> {
                 before.forget_changes(&self.core.db.connection);
                 self.core.scope.used.steps = steps_before;
                 ran = self.run_once()?;
-                chosen = context::with(|c| c.suspect_digest.get()) != digest;
+                chosen = rowids::digest() != digest;
             }
             if chosen {
                 self.core.db.restore_counters(&before);

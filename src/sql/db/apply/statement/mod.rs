@@ -37,13 +37,13 @@ pub(crate) use scope::{Policy, Route, Scope, Used};
 
 use crate::command::Ending;
 use crate::db::apply::applier::Applier;
-use crate::db::apply::counters::{self, Saved};
+use crate::db::apply::counters::Saved;
 use crate::db::apply::result::{Ran, Rows};
 use crate::db::apply::schema::{self, StatementInfo};
 use crate::db::apply::{large, maintenance, supervision, temporary_objects};
 use crate::db::fatal::{Blame, Fatal, blame};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
-use crate::db::policy::context;
+use crate::db::policy::{authorizer, change_counts, random};
 use crate::db::sqlite::{Aftermath, Cached, SqliteError, code};
 use crate::db::tokens::Leading;
 use crate::db::{digest, extensions};
@@ -146,7 +146,7 @@ impl Core<'_> {
         let Scope { index, statements, changes, last_insert_rowid, .. } = *self.scope;
         // After other statements, these show what virtual tables have flushed.
         let (changes, rowid) = if meta.dml { (changes, last_insert_rowid) } else { (0, 0) };
-        let drawn = context::with(|c| c.random.borrow().drawn());
+        let drawn = random::drawn();
         self.db.record.digest.add([index, statements, changes as u64, rowid as u64, drawn]);
     }
 
@@ -274,7 +274,7 @@ impl Core<'_> {
     fn undo_statement(&mut self, compiled: &Compiled, has_savepoint: bool) -> Result<(), Fatal> {
         if compiled.statement.counts_changes() {
             // As in SQLite, the rows of its triggers still count, and so does its last rowid.
-            counters::discount(std::mem::take(&mut self.scope.changes));
+            change_counts::discount(std::mem::take(&mut self.scope.changes));
             self.db.record.rows_affected = 0;
         }
         match has_savepoint && !self.db.connection.is_autocommit() {
@@ -303,9 +303,9 @@ impl Core<'_> {
     pub fn sql_error(&mut self, error: SqliteError) -> Result<String, Fatal> {
         self.scope.sqlite_code = Some(error.code);
         if error.primary() == code::SQLITE_AUTH
-            && let Some(refusal) = context::with(|c| c.refusal.take())
+            && let Some(refusal) = authorizer::take_refusal()
         {
-            self.scope.was_refused |= context::with(|c| c.facts.get().affects_later_statements);
+            self.scope.was_refused |= authorizer::facts().affects_later_statements;
             return Ok(refusal.to_owned());
         }
         match blame(&error) {

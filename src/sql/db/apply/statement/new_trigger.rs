@@ -7,7 +7,7 @@
 
 use crate::db::apply::rules::Rules;
 use crate::db::fatal::{Blame, blame};
-use crate::db::policy::context::{self, Authority, AuthorityGuard, StatementFacts};
+use crate::db::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::db::quote::identifier;
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Connection, Message, SqliteError, code};
@@ -48,10 +48,7 @@ pub fn check(connection: &Connection, rules: Rules) -> Result<(), SqliteError> {
     let _guard = AuthorityGuard::new(Authority::Client);
     let _budget = Budget::begin();
     for sql in fires {
-        context::with(|c| {
-            c.refusal.set(None);
-            c.facts.set(StatementFacts::NOTHING);
-        });
+        authorizer::clear_findings();
         let Err(error) = connection.prepare(&sql) else { continue };
         if error.primary() == code::SQLITE_AUTH
             || Message::of(&error.text) == Message::NotAuthorized

@@ -5,7 +5,7 @@ use super::{Core, TEXT_WRITE_TIMEOUT};
 use crate::command::Ending;
 use crate::db::apply::supervision;
 use crate::db::fatal::Fatal;
-use crate::db::policy::context::{Authority, AuthorityGuard};
+use crate::db::policy::authorizer::{Authority, AuthorityGuard};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{PreparedStatement, Script, SqliteError, Step, code};
 
