@@ -2,8 +2,9 @@
 //!
 //! Reading order: `caller` (a client's credentials), `operation` (what nodes ask of each other),
 //! `password`, `file` and `roles` (what the file holds), `memory` (what was checked lately),
-//! `attempts` (who guesses too much), this file (decides), `names` (audit lines), `recheck`. All
-//! threads share it. When the file changes, all users are replaced at once.
+//! `attempts` (who guesses too much), `hash_queue` (who waits for a slow hash), this file
+//! (decides), `names` (audit lines), `recheck`. All threads share it. When the file changes, all
+//! users are replaced at once.
 //!
 //! Access is checked in two places: `http::front` checks a client's request, and
 //! `coordinator::inbound` checks what another node forwards. No password may reach the log, so that
@@ -12,6 +13,7 @@
 mod attempts;
 mod caller;
 mod file;
+mod hash_queue;
 mod memory;
 mod names;
 mod operation;
@@ -27,13 +29,14 @@ pub use operation::Operation;
 use crate::config::TransactionMode;
 use crate::sys::{clock, random};
 use attempts::Attempts;
+use hash_queue::{HashQueue, WAITING_MAX, WAITING_MAX_FOR_EDGES};
 use memory::{Finding, Memory};
 use names::Refusal;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use password::{Password, PasswordHash};
 use roles::{Combinations, LazyGrants, Role};
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -148,15 +151,6 @@ impl Permissions {
     }
 }
 
-/// Most clients whose passwords wait to be checked against a slow hash. Each blocks a worker of the
-/// HTTP engine, which has 64 unless `-http-workers` says otherwise.
-const WAITING_MAX: usize = 48;
-/// An edge replica joins that queue only while it is shorter than this. A whole fleet returns at
-/// once, and asks again by itself.
-const WAITING_MAX_FOR_EDGES: usize = 6;
-/// When a client should retry if the queue is full.
-const BUSY_WAIT: Duration = Duration::from_secs(1);
-
 /// Whether a caller may do something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -225,11 +219,7 @@ struct Guard {
     attempts: Attempts,
     /// For [`User::proven`].
     key: [u8; blake3::KEY_LEN],
-    /// Only one slow hash is computed for clients at a time, and one for other nodes. So they need
-    /// little memory, and no flood of passwords takes all processors.
-    client_permit: Mutex<()>,
-    node_permit: Mutex<()>,
-    waiting: AtomicUsize,
+    hash_queue: HashQueue,
 }
 
 impl fmt::Debug for AccessControl {
@@ -254,9 +244,7 @@ impl AccessControl {
             version: AtomicU64::new(0),
             attempts: Attempts::new(random::bytes()?, Instant::now()),
             key: random::bytes()?,
-            client_permit: Mutex::new(()),
-            node_permit: Mutex::new(()),
-            waiting: AtomicUsize::new(0),
+            hash_queue: HashQueue::default(),
         };
         Ok(AccessControl { guard: Some(guard) })
     }
@@ -467,9 +455,7 @@ impl Guard {
             None => match users.slow_hash_for(caller) {
                 None => None,
                 Some(hash) => {
-                    let _slot = self.waiting_slot(is_client, waiting_max)?;
-                    let permit = if is_client { &self.client_permit } else { &self.node_permit };
-                    let _permit = permit.lock();
+                    let _permit = self.hash_queue.acquire(is_client, waiting_max)?;
                     // The same client may have sent several requests at the same time.
                     let now = Instant::now();
                     if let Some(finding) = users.memory.recall(&fingerprint, now) {
@@ -511,25 +497,6 @@ impl Guard {
             origin.and_then(|origin| attempts.wait(origin, caller.username(), Instant::now()));
         let wait = wait.inspect(|_| self.audit(caller, origin, Refusal::RateLimit));
         wait.map_or(Ok(()), Err)
-    }
-
-    /// Other nodes always get a slot: they have one connection each.
-    fn waiting_slot(
-        &self,
-        is_client: bool,
-        waiting_max: usize,
-    ) -> Result<WaitingSlot<'_>, Duration> {
-        let slot = WaitingSlot(&self.waiting);
-        let before = self.waiting.fetch_add(1, Ordering::Relaxed);
-        if is_client && before >= waiting_max { Err(BUSY_WAIT) } else { Ok(slot) }
-    }
-}
-
-struct WaitingSlot<'a>(&'a AtomicUsize);
-
-impl Drop for WaitingSlot<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -912,7 +879,7 @@ mod tests {
     #[test]
     fn edge_replicas_leave_room_in_the_queue_and_need_one_slow_hash_each() {
         let access = AccessControl::of(&mixed()).expect("random numbers");
-        let waiting = &access.guard.as_ref().expect("on").waiting;
+        let waiting = access.guard.as_ref().expect("on").hash_queue.waiting();
         let check = |password: &str, address| {
             access.check(&caller("ann", password), client(address), &[Permission::Query])
         };
@@ -920,7 +887,7 @@ mod tests {
         let verdict = access.check_replicate(&caller("ann", "ann"), client("10.0.0.1"));
         assert_eq!(
             (verdict, check("ann", "10.0.0.1")),
-            (Verdict::Later(BUSY_WAIT), Verdict::Permitted)
+            (Verdict::Later(hash_queue::BUSY_WAIT), Verdict::Permitted)
         );
 
         waiting.store(WAITING_MAX, Ordering::Relaxed);
@@ -958,6 +925,6 @@ mod tests {
             }
         });
         let guard = access.guard.as_ref().expect("on");
-        assert_eq!(guard.waiting.load(Ordering::Relaxed), 0);
+        assert_eq!(guard.hash_queue.waiting().load(Ordering::Relaxed), 0);
     }
 }
