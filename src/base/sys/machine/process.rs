@@ -28,18 +28,35 @@ pub fn usage() -> Usage {
     let field = |number: usize| fields.get(number - 4).copied().unwrap_or(0);
     Usage {
         cpu_seconds: (field(14) + field(15)) as f64 / constant(libc::_SC_CLK_TCK, 100) as f64,
-        resident_bytes: field(24) * constant(libc::_SC_PAGESIZE, 4096),
+        resident_bytes: field(24) * page_bytes(),
         virtual_bytes: field(23),
         open_files: fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
         threads: field(20),
     }
 }
 
+/// The memory of this process in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MemorySize {
+    pub virtual_bytes: u64,
+    pub resident_bytes: u64,
+}
+
+/// A cheaper way to two figures of [`usage`].
+pub(crate) fn memory_size() -> Option<MemorySize> {
+    let statm = fs::read_to_string("/proc/self/statm").ok()?;
+    let mut fields = statm.split_ascii_whitespace();
+    let mut next_bytes = || Some(fields.next()?.parse::<u64>().ok()? * page_bytes());
+    Some(MemorySize { virtual_bytes: next_bytes()?, resident_bytes: next_bytes()? })
+}
+
 /// A cheaper way to one figure of [`usage`].
 pub fn resident_bytes() -> Option<usize> {
-    let sizes = fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: usize = sizes.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * constant(libc::_SC_PAGESIZE, 4096) as usize)
+    memory_size().map(|size| size.resident_bytes as usize)
+}
+
+pub(crate) fn page_bytes() -> u64 {
+    constant(libc::_SC_PAGESIZE, 4096)
 }
 
 fn constant(name: libc::c_int, otherwise: u64) -> u64 {

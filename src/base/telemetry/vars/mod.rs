@@ -7,6 +7,7 @@ mod table;
 
 pub use table::*;
 
+use crate::sys::machine::process::{self, MemorySize};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A number that can be increased or set.
@@ -66,11 +67,8 @@ fn render_group(group: &table::Group) -> String {
 /// The memory of this process as JSON, from the kernel. The names are those of Go's memory
 /// statistics, because clients' charts read them.
 pub fn memstats() -> String {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let mut pages = statm.split_ascii_whitespace().map(|number| number.parse().unwrap_or(0u64));
-    let (size, resident) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
-    let page_bytes = page_bytes();
-    let (size, resident) = (size * page_bytes, resident * page_bytes);
+    let MemorySize { virtual_bytes: size, resident_bytes: resident } =
+        process::memory_size().unwrap_or_default();
     format!(
         "{{\"Alloc\": {resident}, \"HeapAlloc\": {resident}, \"HeapInuse\": {resident}, \"HeapSys\": {size}, \
          \"NumGC\": 0, \"Sys\": {size}}}"
@@ -79,9 +77,7 @@ pub fn memstats() -> String {
 
 /// Size of a memory page in bytes.
 pub fn page_bytes() -> u64 {
-    // SAFETY: sysconf reads a constant of the system and touches no memory of ours.
-    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    u64::try_from(bytes).unwrap_or(4096)
+    process::page_bytes()
 }
 
 #[cfg(test)]
