@@ -301,6 +301,24 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
     }
 }
 
+/// A function that writes bytes at an offset of `file`. Its error is SQLite's code.
+///
+/// # Safety
+/// `methods` are those that `file` was opened with, and it stays open while the function is used.
+pub(super) unsafe fn write_through(
+    methods: &'static ffi::sqlite3_io_methods,
+    file: *mut ffi::sqlite3_file,
+) -> impl Fn(u64, &[u8]) -> Result<(), c_int> {
+    move |offset, bytes| {
+        let write = methods.xWrite.expect("every file has this method");
+        // SAFETY: the file is open, and the buffer has this size.
+        match unsafe { write(file, bytes.as_ptr().cast(), bytes.len() as c_int, offset as i64) } {
+            ffi::SQLITE_OK => Ok(()),
+            rc => Err(rc),
+        }
+    }
+}
+
 /// Gives SQLite's code for what `act` does with the window of a file.
 ///
 /// # Safety
@@ -309,16 +327,8 @@ unsafe fn with_window(
     file: *mut ffi::sqlite3_file,
     act: impl FnOnce(&mut Window, Write) -> Result<(), c_int>,
 ) -> c_int {
-    let write = |offset: u64, bytes: &[u8]| {
-        let (data, length) = (bytes.as_ptr().cast(), bytes.len() as c_int);
-        // SAFETY: the file is open, and the buffer has this size.
-        match unsafe {
-            original(file).xWrite.expect("it was replaced")(file, data, length, offset as i64)
-        } {
-            ffi::SQLITE_OK => Ok(()),
-            rc => Err(rc),
-        }
-    };
+    // SAFETY: see above.
+    let write = unsafe { write_through(original(file), file) };
     // SAFETY: see above.
     act(&mut unsafe { written(file) }.window, &write).err().unwrap_or(ffi::SQLITE_OK)
 }

@@ -5,7 +5,7 @@
 use super::cached_reads::{CacheUse, page_in_database};
 use super::review::Trust;
 use super::{Finding, Place, Read, Sums, appends, wal_file};
-use crate::db::sqlite::vfs::{Default, register_changed};
+use crate::db::sqlite::vfs::{Default, register_changed, write_through};
 use crate::db::sqlite::wal_index::{Block, Header, Index};
 use crate::db::sqlite::writeback::descriptor;
 use parking_lot::Mutex;
@@ -267,14 +267,8 @@ unsafe fn with_appends(
 ) -> c_int {
     // SAFETY: see above. The database is open for as long as its WAL.
     let (this, database) = unsafe { (handle(wal), handle(handle(wal).database)) };
-    let write = |at: u64, bytes: &[u8]| {
-        let (data, length) = (bytes.as_ptr().cast(), bytes.len() as c_int);
-        // SAFETY: the file is open, and the buffer has this size.
-        match unsafe { this.original.xWrite.expect(HAS_IT)(wal, data, length, at as i64) } {
-            ffi::SQLITE_OK => Ok(()),
-            rc => Err(rc),
-        }
-    };
+    // SAFETY: see above.
+    let write = unsafe { write_through(this.original, wal) };
     let failure = act(&mut database.appends.borrow_mut(), &write).err();
     database.failure.set(database.failure.get().or(failure));
     failure.unwrap_or(ffi::SQLITE_OK)
