@@ -30,7 +30,10 @@ impl Credentials {
 
     fn split(text: &str, name_bytes: usize) -> Option<Credentials> {
         let fits = name_bytes.max(text.len() - name_bytes - 1) <= CREDENTIAL_BYTES_MAX;
-        fits.then(|| Credentials { text: (text != ":").then(|| text.into()), name_bytes })
+        if !fits {
+            return None;
+        }
+        Some(Credentials { text: (text != ":").then(|| text.into()), name_bytes })
     }
 
     pub fn anonymous() -> Credentials {

@@ -36,8 +36,12 @@ pub struct Memory {
 
 impl Memory {
     pub fn new(key: [u8; blake3::KEY_LEN]) -> Memory {
-        let (right, wrong, counted) = Default::default();
-        Memory { key, right, wrong, counted }
+        Memory {
+            key,
+            right: RwLock::default(),
+            wrong: RwLock::default(),
+            counted: RwLock::default(),
+        }
     }
 
     pub fn fingerprint(&self, caller: &Credentials, origin: Option<Origin>) -> Fingerprint {

@@ -344,9 +344,14 @@ impl AccessControl {
     /// counts a wrong one as a guess.
     #[doc(hidden)]
     pub fn count_guess(&self, caller: &Credentials, origin: Origin) -> Verdict {
-        let guard = self.guard.as_ref().filter(|_| !caller.is_anonymous());
-        let wait = guard.and_then(|guard| guard.authenticate(caller, Some(origin)).err());
-        wait.map_or(Verdict::Permitted, Verdict::Later)
+        let Some(guard) = &self.guard else { return Verdict::Permitted };
+        if caller.is_anonymous() {
+            return Verdict::Permitted;
+        }
+        match guard.authenticate(caller, Some(origin)) {
+            Ok(_) => Verdict::Permitted,
+            Err(wait) => Verdict::Later(wait),
+        }
     }
 
     /// Whether a client has the name and password of a user. Costs as much as `check`.
@@ -465,12 +470,13 @@ impl Guard {
                         self.may_guess(attempts, caller, origin)?;
                     }
                     let fits = hash.fits(caller.password());
-                    users
-                        .named
-                        .get(caller.username())
-                        .filter(|user| fits && user.is_hashed())
-                        .inspect(|_| users.prove(caller, &self.key))
-                        .map(|user| user.permissions)
+                    match users.named.get(caller.username()) {
+                        Some(user) if fits && user.is_hashed() => {
+                            users.prove(caller, &self.key);
+                            Some(user.permissions)
+                        }
+                        _ => None,
+                    }
                 }
             },
         };
@@ -495,8 +501,9 @@ impl Guard {
     ) -> Result<(), Duration> {
         let wait =
             origin.and_then(|origin| attempts.wait(origin, caller.username(), Instant::now()));
-        let wait = wait.inspect(|_| self.audit(caller, origin, Refusal::RateLimit));
-        wait.map_or(Ok(()), Err)
+        let Some(wait) = wait else { return Ok(()) };
+        self.audit(caller, origin, Refusal::RateLimit);
+        Err(wait)
     }
 }
 
@@ -546,7 +553,9 @@ impl Users {
             if expires_us.is_some() {
                 permissions = permissions.with(Permissions::EXPIRING);
             }
-            users.ever_restricted.extend(grants.iter().map(|_| entry.username.clone()));
+            if grants.is_some() {
+                users.ever_restricted.insert(entry.username.clone());
+            }
             let sees_all_changes = entry.role.tables.is_empty()
                 && permissions.include(Permissions::of(&[Permission::Changes]));
             let user = User {

@@ -193,7 +193,7 @@ impl AccessControl {
         let grants = match (users.named.get(caller.username()), &users.everybodys_grants) {
             // A name alone can only take rights away.
             (Some(user), common) if common.is_none() || guard.is_known(caller) => {
-                user.grants.as_ref().filter(|_| !user.sees_all_changes)
+                if user.sees_all_changes { None } else { user.grants.as_ref() }
             }
             (_, common) => common.as_ref(),
         };

@@ -119,7 +119,9 @@ impl Commit {
         out.extend_from_slice(&self.follows.unwrap_or_default().0.to_le_bytes());
         let Commit { is_resent, has_asked_for_lock, is_concurrent, row_hash, .. } = *self;
         out.push(encode_flags([is_resent, has_asked_for_lock, is_concurrent, row_hash.is_some()]));
-        row_hash.iter().for_each(|hash| out.extend_from_slice(&hash.to_le_bytes()));
+        if let Some(hash) = row_hash {
+            out.extend_from_slice(&hash.to_le_bytes());
+        }
         out.extend_from_slice(&self.state.encode());
         out.extend_from_slice(&self.vm_steps_max.to_le_bytes());
         encode_length(out, self.steps.len());
@@ -129,7 +131,9 @@ impl Commit {
             out.extend_from_slice(&step.number.to_le_bytes());
             out.extend_from_slice(&step.digest.to_le_bytes());
             encode_statement(out, &step.statement);
-            step.rowids.iter().for_each(|rowids| RowidRange::encode_all(rowids, out));
+            if let Some(rowids) = &step.rowids {
+                RowidRange::encode_all(rowids, out);
+            }
         }
     }
 

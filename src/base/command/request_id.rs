@@ -168,8 +168,12 @@ impl RequestId {
         out.extend_from_slice(&self.key);
         out.extend_from_slice(&self.issued_after.0.to_le_bytes());
         out.extend_from_slice(&self.fingerprint.to_le_bytes());
-        owner.iter().for_each(|owner| out.extend_from_slice(&owner.to_le_bytes()));
-        grants.iter().for_each(|grants| grants.encode(out));
+        if let Some(owner) = owner {
+            out.extend_from_slice(&owner.to_le_bytes());
+        }
+        if let Some(grants) = grants {
+            grants.encode(out);
+        }
     }
 
     /// Reads the flags of a command, and the id that they announce.

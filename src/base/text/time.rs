@@ -75,7 +75,10 @@ pub fn parse_us(text: &str) -> Option<i64> {
 
 /// Reads how long ago something was, in microseconds: `20m`, `1h30m` or `20 minutes ago`.
 pub fn parse_ago_us(text: &str) -> Option<i64> {
-    let span: Span = text.trim().parse().ok().filter(|_| !text.starts_with('+'))?;
+    if text.starts_with('+') {
+        return None;
+    }
+    let span: Span = text.trim().parse().ok()?;
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     duration.as_micros().abs().try_into().ok()
 }

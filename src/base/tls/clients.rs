@@ -21,8 +21,8 @@ struct State {
 
 impl Clients {
     pub fn new(trust: Trust) -> Clients {
-        let (open, intermediates) = Default::default();
-        Clients(Mutex::new(State { trust: Arc::new(trust), open, intermediates }))
+        let state = State { trust: Arc::new(trust), open: Vec::new(), intermediates: Vec::new() };
+        Clients(Mutex::new(state))
     }
 
     pub fn trust(&self) -> Arc<Trust> {

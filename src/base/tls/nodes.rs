@@ -91,8 +91,13 @@ impl NodeTls {
     fn new(credentials: Credentials) -> Result<NodeTls, SetupError> {
         let digest = Mutex::new(credentials.digest());
         let current = RwLock::new(credentials.read()?);
-        let (reminder, watchers) = Default::default();
-        let tls = NodeTls { credentials, current, reminder, digest, watchers };
+        let tls = NodeTls {
+            credentials,
+            current,
+            reminder: Default::default(),
+            digest,
+            watchers: Default::default(),
+        };
         tls.remind();
         Ok(tls)
     }

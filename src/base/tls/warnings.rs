@@ -36,7 +36,7 @@ pub fn of_node(settings: &NodeCertificates, host: &str) -> Option<String> {
         };
         Some(format!("when it calls them: {why}"))
     };
-    let why = settings.verifies.then(as_server).flatten().or_else(as_caller)?;
+    let why = if settings.verifies { as_server().or_else(as_caller)? } else { as_caller()? };
     Some(format!("nodes with these flags refuse the certificate in {} {why}", file.display()))
 }
 

@@ -228,10 +228,11 @@ impl<T: Target> Batcher<T> {
 
     fn send(&mut self) -> bool {
         let batches = std::mem::take(&mut self.full);
-        batches.is_empty() || {
-            let request = encode::<T>(&batches);
-            self.batch_tx.send((batches, request)).is_ok()
+        if batches.is_empty() {
+            return true;
         }
+        let request = encode::<T>(&batches);
+        self.batch_tx.send((batches, request)).is_ok()
     }
 }
 
@@ -267,14 +268,17 @@ pub fn write_rows<T: Target>(
             let began = Instant::now();
             let is_stored =
                 batches.len() <= allowed && write_whole(&batches, request, target, outcome)?;
-            wanted = match is_stored {
-                true => batches_after(batches.len(), began.elapsed()),
-                false => 1,
-            };
-            for batch in batches.chunks(1).filter(|_| !is_stored) {
-                report(outcome)?;
-                if batches.len() == 1 || !write_whole(batch, encode::<T>(batch), target, outcome)? {
-                    write_each_row(&batch[0], target, outcome)?;
+            if is_stored {
+                wanted = batches_after(batches.len(), began.elapsed());
+            } else {
+                wanted = 1;
+                for batch in batches.chunks(1) {
+                    report(outcome)?;
+                    if batches.len() == 1
+                        || !write_whole(batch, encode::<T>(batch), target, outcome)?
+                    {
+                        write_each_row(&batch[0], target, outcome)?;
+                    }
                 }
             }
         }

@@ -164,9 +164,12 @@ fn backslash_note(seen: &Backslashes, dialect: Dialect, options: &Options) -> Op
     let has_nulls = seen.nulls && !options.is_null("\\N");
     let note = Message::new(format!("backslashes stay in the text, but may be escapes, {origin}"))
         .hint("escapes", "yes", "reads them so");
-    match has_nulls {
-        true => Some(note.hint("null", "\\N", "only makes that NULL")),
-        false => (!seen.foreign && !seen.quotes && !seen.nulls).then_some(note),
+    if has_nulls {
+        Some(note.hint("null", "\\N", "only makes that NULL"))
+    } else if seen.foreign || seen.quotes || seen.nulls {
+        None
+    } else {
+        Some(note)
     }
 }
 

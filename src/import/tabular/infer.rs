@@ -210,7 +210,10 @@ impl<'a> Inference<'a> {
         let value = &reading.most_doubtful;
         let is_usual = reading.doubt == Doubt::Exponent
             && (value.count < reading.reals || seen.small_integers == 0);
-        let Some(number) = number::parse(&value.sample, mark).filter(|_| !is_usual) else { return };
+        if is_usual {
+            return;
+        }
+        let Some(number) = number::parse(&value.sample, mark) else { return };
         let read = number.integer.map_or(format!("{:?}", number.real), |it| it.to_string());
         let note = about(name, value, &format!("is read as the number {read}")).changing();
         self.notes.push(match is_new {

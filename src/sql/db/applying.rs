@@ -14,7 +14,7 @@ use super::slow::beginning;
 use super::sqlite::room;
 use crate::command::{Decision, Ending, RequestId, StatementId};
 use crate::sys::clock;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use raft::{Index, LogId};
 use std::ops::RangeInclusive;
 use std::sync::OnceLock;
@@ -333,8 +333,10 @@ impl Applying {
             return Err(false);
         }
         let state = self.state.lock();
-        let ending = state.ending(id).filter(|_| !state.is_stale);
-        ending.ok_or(state.is_stale || id.entry <= state.obsolete_to)
+        if state.is_stale {
+            return Err(true);
+        }
+        state.ending(id).ok_or(id.entry <= state.obsolete_to)
     }
 
     /// Waits for the decision about a long statement that has ended. `None`: none will come.
@@ -342,7 +344,7 @@ impl Applying {
         // The simulator has one thread. There the statement seems to run until `end_statement`.
         if self.is_replay || clock::is_simulated() {
             let state = self.state.lock();
-            return state.ending(id).filter(|_| !state.is_stale);
+            return if state.is_stale { None } else { state.ending(id) };
         }
         self.end_statement();
         self.await_decision(id.entry, REMINDER_INTERVAL, |state| state.ending(id))
@@ -360,7 +362,7 @@ impl Applying {
                 |it: &mut State| !it.is_stale && decision(it).is_none() && entry > it.obsolete_to;
             self.changed.wait_while_for(&mut state, is_open, pause);
             if !is_open(&mut state) {
-                return decision(&state).filter(|_| !state.is_stale);
+                return if state.is_stale { None } else { decision(&state) };
             }
             drop(state);
             if pause == REMINDER_INTERVAL && room::starves_log() {
@@ -501,8 +503,11 @@ impl Applying {
     }
 
     pub fn open_case(&self) -> Option<OpenCase> {
-        let state = self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock())?;
-        let running = state.undecided().filter(|_| !state.is_stale)?;
+        let state = self.lock_if_eventful()?;
+        if state.is_stale {
+            return None;
+        }
+        let running = state.undecided()?;
         let since =
             state.terms.timeout.filter(|_| running.is_cancellable).map(|scope| match scope {
                 Scope::Statement => running.since,
@@ -519,7 +524,12 @@ impl Applying {
     }
 
     pub fn open_space_case(&self) -> Option<SpaceCase> {
-        self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock().open_space_case())?
+        self.lock_if_eventful()?.open_space_case()
+    }
+
+    /// Usually there is nothing to see, and then no lock is taken.
+    fn lock_if_eventful(&self) -> Option<MutexGuard<'_, State>> {
+        if self.is_eventful.load(Ordering::Acquire) { Some(self.state.lock()) } else { None }
     }
 
     /// These decisions are final.
@@ -572,7 +582,7 @@ impl Applying {
     }
 
     pub fn take_reminder(&self) -> Option<Index> {
-        self.is_eventful.load(Ordering::Acquire).then(|| self.state.lock().reminded.take())?
+        self.lock_if_eventful()?.reminded.take()
     }
 
     /// Asks the leader's raft thread to cancel the statement as soon as it can.

@@ -47,7 +47,10 @@ impl TableSet {
     fn bits(self) -> impl Iterator<Item = usize> {
         self.0.into_iter().enumerate().flat_map(|(word, mut left)| {
             std::iter::from_fn(move || {
-                let bit = (left != 0).then(|| left.trailing_zeros() as usize)?;
+                if left == 0 {
+                    return None;
+                }
+                let bit = left.trailing_zeros() as usize;
                 left &= left - 1;
                 Some(word * 64 + bit)
             })

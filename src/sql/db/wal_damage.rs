@@ -18,7 +18,7 @@ use std::path::Path;
 
 impl Writer {
     fn wal(&self) -> Option<Wal<'_>> {
-        (!self.connection().has_snapshot()).then(|| Wal::of(self.connection()))?
+        if self.connection().has_snapshot() { None } else { Wal::of(self.connection()) }
     }
 
     /// Whether a recovery would lose commits. It reads the whole file.
@@ -63,7 +63,7 @@ impl Writer {
             return None;
         }
         let source = move |page, out: &mut [u8]| {
-            read(page, out).then_some(()).ok_or(SqliteError::from_code(code::SQLITE_IOERR))
+            if read(page, out) { Ok(()) } else { Err(SqliteError::from_code(code::SQLITE_IOERR)) }
         };
         let overlay = Overlay::new(page_bytes as usize, pages, Box::new(source));
         let record = record::read(&overlay.connect().ok()?).ok()??;

@@ -57,8 +57,12 @@ impl Catalog {
         };
         for mut row in database.query(&sql)?.into_iter().filter(|row| row.len() == 5) {
             let flags = row.split_off(3);
-            table.primary_key.extend((flags[0] != "0").then(|| row[0].clone()));
-            table.generated.extend((flags[1] != "0").then_some(table.columns.len()));
+            if flags[0] != "0" {
+                table.primary_key.push(row[0].clone());
+            }
+            if flags[1] != "0" {
+                table.generated.push(table.columns.len());
+            }
             table.columns.extend(TableColumn::from_row(row));
         }
         Ok(Some(table))

@@ -70,7 +70,9 @@ impl DefaultValue {
                 let first =
                     arguments.next().and_then(bare).and_then(|mut it| it.of_kind(Kind::Text));
                 let is_utc = |zone: &Token| zone.text().eq_ignore_ascii_case("utc");
-                words.is_empty().then_some(())?;
+                if !words.is_empty() {
+                    return None;
+                }
                 Some(DefaultValue::Computed(match function.as_str() {
                     "nextval" => return Some(DefaultValue::Sequence(first?.text().to_owned())),
                     "timezone" if first.is_some_and(is_utc) => {

@@ -80,13 +80,17 @@ impl CopyFormat {
             "default" => self.default = Some(value()?.bytes.clone()),
             "encoding" => self.encoding = Some(charset::named(value()?.text())?),
             "header" => {
-                let value = is_listed.then(value).flatten().filter(|it| !same(it.text())(&"match"));
-                self.has_header = value.map_or(Some(true), |it| boolean(&it.bytes))?;
+                let value = if is_listed { value() } else { None };
+                self.has_header = match value {
+                    Some(it) if !it.text().eq_ignore_ascii_case("match") => boolean(&it.bytes)?,
+                    _ => true,
+                };
             }
             "force_null" => self.force_null = positions(words, columns)?,
             "force_not_null" => self.force_not_null = positions(words, columns)?,
             "on_error" if same(value()?.text())(&"stop") => {}
-            "freeze" | "log_verbosity" => _ = is_listed.then(value),
+            "freeze" | "log_verbosity" if is_listed => _ = value(),
+            "freeze" | "log_verbosity" => {}
             _ => return None,
         }
         Some(())

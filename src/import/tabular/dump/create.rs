@@ -135,7 +135,9 @@ impl Creator<'_> {
                 column.default.as_ref().and_then(|it| it.sql(self.engine, target.conversion));
             items.push(default.map_or_else(|| item.clone(), |sql| format!("{item} DEFAULT {sql}")));
         }
-        items.extend((key.len() > 1).then(|| format!("PRIMARY KEY ({})", listed(&key))));
+        if key.len() > 1 {
+            items.push(format!("PRIMARY KEY ({})", listed(&key)));
+        }
         for foreign in &table.foreign_keys {
             match self.foreign_key(table, destination, foreign) {
                 Ok(item) => items.push(item),

@@ -164,7 +164,8 @@ impl Definitions {
             let mut start =
                 words.until(|mut rest| rest.symbol(b'(') || rest.starts("as") || rest.starts("on"));
             let modifiers = start.until(|rest| OBJECTS.iter().any(|object| rest.starts(object)));
-            if let Some(object) = start.eat_any(&OBJECTS).filter(|_| !modifiers.has("table"))
+            if let Some(object) = start.eat_any(&OBJECTS)
+                && !modifiers.has("table")
                 && let Some(name) = start.name(namespace)
             {
                 what = format!("the {object} {name}");
@@ -198,12 +199,14 @@ impl Definitions {
             return Ok(true);
         }
         let find = |schema: &Schema, mut words: Words| schema.find(&words.name(context.namespace)?);
-        let whole = words.eat("partition of").then(|| find(&self.schema, words)).flatten();
-        let Some(items) = whole.map_or_else(|| words.group(), |_| Some(Words(&[]))) else {
+        let whole = if words.eat("partition of") { find(&self.schema, words) } else { None };
+        let items = if whole.is_some() { Some(Words(&[])) } else { words.group() };
+        let Some(items) = items else {
             return Ok(false);
         };
-        let parents = words.eat("inherits").then(|| words.group()).flatten().into_iter();
-        let parents = parents.flat_map(Words::list).filter_map(|item| find(&self.schema, item));
+        let parents = if words.eat("inherits") { words.group() } else { None };
+        let parents =
+            parents.into_iter().flat_map(Words::list).filter_map(|item| find(&self.schema, item));
         let parents: Vec<usize> = parents.chain(whole).collect();
         let at = self.schema.add_table(name, context.line);
         for parent in parents {
@@ -310,11 +313,15 @@ impl Definitions {
                 return Some(());
             }
             // Rows that exist would get the default, and a position would move other columns.
-            let is_simple = table.rows == 0 && !words.has("first") && !words.has("after");
-            is_simple.then_some(())?;
+            if table.rows > 0 || words.has("first") || words.has("after") {
+                return None;
+            }
             words.eat("column");
             words.eat("if not exists");
-            table.position(&{ words }.identifier()?).is_none().then_some(())?;
+            let mut lookahead = words;
+            if table.position(&lookahead.identifier()?).is_some() {
+                return None;
+            }
             let column = context.column(table, words)?;
             table.defined_columns = Some(table.columns.len() + 1);
             self.schema.add_column(at, column).ok()?;
@@ -322,23 +329,36 @@ impl Definitions {
             // phpMyAdmin adds AUTO_INCREMENT so, behind the rows.
             let is_moved = words.has("first") || words.has("after");
             let column = context.column(table, words)?;
-            let position = table.position(&column.name).filter(|_| !is_moved)?;
+            if is_moved {
+                return None;
+            }
+            let position = table.position(&column.name)?;
             let old = &mut table.columns[position];
-            (table.rows == 0 || old.declared == column.declared).then_some(())?;
+            if table.rows > 0 && old.declared != column.declared {
+                return None;
+            }
             let has_default = old.default.is_some() || column.default.is_some();
-            (old.seen.fields >= table.rows || !has_default).then_some(())?;
+            if has_default && old.seen.fields < table.rows {
+                return None;
+            }
             let (name, seen) = (std::mem::take(&mut old.name), std::mem::take(&mut old.seen));
             *old = Column { name, seen, ..column };
         } else {
             words.eat_any(&["alter column", "alter"])?;
             let position = table.position(&words.identifier()?)?;
             let column = &mut table.columns[position];
-            match words.eat_any(&["set default", "set not null", "add"])? {
+            let is_understood = match words.eat_any(&["set default", "set not null", "add"])? {
                 // The earlier rows that leave the column out would get the new default.
-                "set default" if column.seen.fields < table.rows => return None,
-                "set default" => context.set_default(column, words).then_some(())?,
-                "add" => context.set_generated(column, words, &mut words).then_some(())?,
-                _ => column.is_required = true,
+                "set default" if column.seen.fields < table.rows => false,
+                "set default" => context.set_default(column, words),
+                "add" => context.set_generated(column, words, &mut words),
+                _ => {
+                    column.is_required = true;
+                    true
+                }
+            };
+            if !is_understood {
+                return None;
             }
         }
         Some(())
@@ -373,8 +393,11 @@ impl Definitions {
 
 /// MySQL's option `AUTO_INCREMENT=4` names the next id.
 fn last_id(mut options: Words) -> Option<i64> {
-    (options.seek("auto_increment") && options.symbol(b'='))
-        .then(|| Some(options.integer()? - 1))?
+    if options.seek("auto_increment") && options.symbol(b'=') {
+        Some(options.integer()? - 1)
+    } else {
+        None
+    }
 }
 
 /// Restoring the zone of the session, from a variable, counts too.

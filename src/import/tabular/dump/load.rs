@@ -41,7 +41,9 @@ impl Shape {
         let targets: Vec<_> = targets.collect();
         let mut names: Vec<&str> = targets.iter().flatten().map(|target| &*target.name).collect();
         // Unlike `DEFAULT VALUES`, a NULL for the rowid can be repeated in one statement.
-        names.extend(names.is_empty().then_some("_rowid_"));
+        if names.is_empty() {
+            names.push("_rowid_");
+        }
         let mut insert = Insert::new(&destination.name, &names, keeps_going);
         (insert.table, insert.ignores_foreign_keys) = (route.table, true);
         match plan.schema.tables[route.table].on_conflict {

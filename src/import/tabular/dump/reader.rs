@@ -167,14 +167,20 @@ impl<'a> Reader<'a> {
         encoding: Option<&'static Encoding>,
     ) -> io::Result<Reader<'a>> {
         let schema = if engine == Engine::Postgres { "public" } else { "" }.to_owned();
-        let (casts, bytes, ends) = Default::default();
+
         let mut lexer = Lexer::new(input, engine)?;
         lexer.encoding = encoding.unwrap_or(UTF_8);
         Ok(Reader {
             lexer,
             engine,
             position: Position::BetweenStatements,
-            row: Row { line: 0, casts, bytes, ends, encoding: encoding.unwrap_or(UTF_8) },
+            row: Row {
+                line: 0,
+                casts: Vec::new(),
+                bytes: Vec::new(),
+                ends: Vec::new(),
+                encoding: encoding.unwrap_or(UTF_8),
+            },
             line: Vec::new(),
             copy: CopyFormat::default(),
             now: Timestamp::now(),
@@ -251,7 +257,7 @@ impl<'a> Reader<'a> {
         let is_qualified = path.len() > 1;
         let table = Name::new(path, &self.namespace).ok_or_else(unreadable)?;
         let has_list = { words }.symbol(b'(');
-        let columns = has_list.then(|| words.columns()).flatten();
+        let columns = if has_list { words.columns() } else { None };
         words.eat("overriding system value");
         if words.eat("default values") {
             self.statement(false)?;
@@ -295,7 +301,9 @@ impl<'a> Reader<'a> {
             CopyFormat::default()
         });
         self.position = Position::InCopy;
-        if let Some(encoding) = self.copy.encoding.filter(|_| !self.is_encoding_fixed) {
+        if let Some(encoding) = self.copy.encoding
+            && !self.is_encoding_fixed
+        {
             self.row.encoding = encoding;
         }
         self.lexer.rest_of_line(&mut self.line)?;
@@ -402,7 +410,11 @@ impl<'a> Reader<'a> {
 
     fn set_schema(&mut self, schema: String, is_local: bool) {
         let before = std::mem::replace(&mut self.namespace.schema, schema);
-        self.outer_schema = is_local.then(|| self.outer_schema.take().unwrap_or(before));
+        if is_local {
+            self.outer_schema.get_or_insert(before);
+        } else {
+            self.outer_schema = None;
+        }
     }
 
     /// Some statements change how the later ones are read.
@@ -571,7 +583,9 @@ impl<'a> Reader<'a> {
             Kind::Number => Literal::Number,
             Kind::Binary => Literal::Binary,
             Kind::Symbol(sign @ (b'-' | b'+')) => {
-                self.row.bytes.extend((sign == b'-').then_some(sign));
+                if sign == b'-' {
+                    self.row.bytes.push(sign);
+                }
                 match self.next()? {
                     Kind::Number => Literal::Number,
                     kind => return Ok((Literal::Expression, kind)),

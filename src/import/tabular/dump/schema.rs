@@ -160,7 +160,9 @@ impl Schema {
     /// The table that a statement means. MySQL on Windows and macOS ignores the case of its name.
     pub fn resolve(&self, name: &Name) -> Option<usize> {
         self.find(name).or_else(|| {
-            name.namespace.schema.is_empty().then_some(())?;
+            if !name.namespace.schema.is_empty() {
+                return None;
+            }
             self.only(|it| {
                 it.namespace == name.namespace && it.bare.eq_ignore_ascii_case(&name.bare)
             })
@@ -212,8 +214,10 @@ impl Schema {
         let is_on_path = |it: &Name| {
             it.bare == head.table.bare && it.namespace.database == head.table.namespace.database
         };
-        let table = self.resolve(&head.table);
-        let table = table.or_else(|| self.only(is_on_path).filter(|_| !head.is_qualified));
+        let mut table = self.resolve(&head.table);
+        if table.is_none() && !head.is_qualified {
+            table = self.only(is_on_path);
+        }
         let table = table.unwrap_or_else(|| self.add_table(head.table.clone(), line));
         self.numbers.insert(head.table.clone(), table);
         table

@@ -69,8 +69,8 @@ fn phrase<'a>(words: &mut Words<'a>) -> Words<'a> {
 
 /// The number before the first one that a sequence with these options hands out.
 pub fn before_start(mut options: Words) -> Option<i64> {
-    (options.seek("start with") || options.seek("start") || options.seek("minvalue"))
-        .then(|| Some(options.integer()? - 1))?
+    let has_start = options.seek("start with") || options.seek("start") || options.seek("minvalue");
+    if has_start { Some(options.integer()? - 1) } else { None }
 }
 
 /// Whether these options of a sequence count as SQLite's ids do.
@@ -238,20 +238,27 @@ impl Context<'_> {
     fn add_constraint(&self, table: &mut Table, mut words: Words) -> Option<()> {
         // MySQL allows the word without a name.
         let has_name = words.eat("constraint") && !self.is_constraint(words);
-        let mut name = has_name.then(|| words.identifier()).flatten();
+        let mut name = if has_name { words.identifier() } else { None };
         let kinds = ["primary key", "foreign key", "not null", "unique key", "unique index"];
         let kind = words.eat_any(&kinds).or_else(|| words.eat_any(&["unique", "key", "index"]))?;
         if kind == "not null" {
             let at = table.position(&words.identifier()?)?;
             // Its rows may still have NULL.
-            return (!words.has("not valid")).then(|| table.columns[at].is_required = true);
+            if words.has("not valid") {
+                return None;
+            }
+            table.columns[at].is_required = true;
+            return Some(());
         }
         if !words.starts("using") && !words.starts("nulls") {
             name = words.identifier().or(name);
         }
         if kind == "foreign key" {
             let columns = words.columns()?;
-            words.eat("references").then(|| self.references(table, columns, &mut words))??;
+            if !words.eat("references") {
+                return None;
+            }
+            self.references(table, columns, &mut words)?;
             if !words.is_empty() {
                 table.leave_out(self.line, format_args!("{words} in a foreign key"));
             }
@@ -284,7 +291,9 @@ impl Context<'_> {
             // MySQL can index the first characters of a column.
             if let Some(length) = item.group() {
                 has_prefix = true;
-                matches!(length.0, [only] if only.kind == Kind::Number).then_some(())?;
+                if !matches!(length.0, [only] if only.kind == Kind::Number) {
+                    return None;
+                }
             }
             let order = item.eat_any(&["asc", "desc"]);
             item.eat_any(&["nulls first", "nulls last"]);

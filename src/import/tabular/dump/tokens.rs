@@ -170,9 +170,12 @@ impl<'a> Words<'a> {
     /// The items of a list with commas.
     pub fn list(mut self) -> impl Iterator<Item = Words<'a>> {
         std::iter::from_fn(move || {
-            let item = (!self.is_empty()).then(|| self.until(|mut rest| rest.symbol(b',')));
+            if self.is_empty() {
+                return None;
+            }
+            let item = self.until(|mut rest| rest.symbol(b','));
             self.take();
-            item
+            Some(item)
         })
     }
 

@@ -191,7 +191,9 @@ impl<'a> Tokens<'a> {
         out.push(char::from(open));
         let (mut count, mut key) = (0, String::new());
         while self.next_item(close, &mut count)? {
-            out.extend((count > 1).then_some(','));
+            if count > 1 {
+                out.push(',');
+            }
             if open == b'{' {
                 self.key(&mut key)?;
                 if is_kept {

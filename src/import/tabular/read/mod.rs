@@ -87,7 +87,9 @@ impl Choice {
 
     /// Says what was chosen, if that was a guess.
     pub fn note(&self) -> Option<Message> {
-        self.is_guess.then_some(())?;
+        if !self.is_guess {
+            return None;
+        }
         let mut others = self.names.clone();
         let text =
             format!("the rows are those of the {} {}", self.option, shown(&others.remove(self.at)));

@@ -191,7 +191,8 @@ impl PartialResults {
 
     /// Frees the results of an entry that is applied.
     pub fn forget(&mut self) {
-        (self.remembered, self.of_entry.results) = Default::default();
+        self.remembered = Remembered::default();
+        self.of_entry.results = Vec::new();
     }
 
     /// The gathered results from a position on, to correct them.

@@ -111,7 +111,7 @@ impl Watch {
             return false;
         }
         let is_due = self.portions.is_multiple_of(PORTIONS_PER_POLL);
-        let polled = is_due.then(|| with(|applying| applying.poll(self.id))).flatten();
+        let polled = if is_due { with(|applying| applying.poll(self.id)) } else { None };
         self.portions += 1;
         self.is_abandoned |= polled == Some(Err(true));
         self.is_abandoned || matches!(polled, Some(Ok(ending)) if ending != Ending::Done)

@@ -73,10 +73,16 @@ impl Automaton {
                     }
                     State::Assert(holds, target) => {
                         may_match_later = true;
-                        current.extend(holds(before, after).then_some(target));
+                        if holds(before, after) {
+                            current.push(*target);
+                        }
                     }
                     State::Split(targets) => current.extend(targets),
-                    State::TextStart(target) => current.extend((at == 0).then_some(target)),
+                    State::TextStart(target) => {
+                        if at == 0 {
+                            current.push(*target);
+                        }
+                    }
                     State::Match => return Ok(true),
                 }
             }

@@ -145,8 +145,10 @@ impl Zone {
 
 /// A time that is skipped or repeated has the offset from before the change.
 fn converted(reading: Reading, from: &TimeZone, to: &TimeZone) -> Option<Reading> {
-    let reading =
-        (reading.form != Form::Time).then_some(Reading { form: Form::Both, ..reading })?;
+    if reading.form == Form::Time {
+        return None;
+    }
+    let reading = Reading { form: Form::Both, ..reading };
     let (AmbiguousOffset::Unambiguous { offset }
     | AmbiguousOffset::Gap { before: offset, .. }
     | AmbiguousOffset::Fold { before: offset, .. }) =

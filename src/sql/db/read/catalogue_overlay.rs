@@ -113,7 +113,11 @@ fn read_page(source: &mut PreparedStatement, page: u32, out: &mut [u8]) -> Resul
     }
     source.reset();
     step?;
-    let missing =
-        || SqliteError { code: code::SQLITE_IOERR, text: format!("page {page} is missing") };
-    is_whole.then_some(()).ok_or_else(missing)
+    if !is_whole {
+        return Err(SqliteError {
+            code: code::SQLITE_IOERR,
+            text: format!("page {page} is missing"),
+        });
+    }
+    Ok(())
 }

@@ -46,7 +46,12 @@ impl<'a> Validation<'a> {
                 Ok(overlay) => (Box::new(overlay), true),
                 Err(error) => return Some(Err(error.into())),
             },
-            Stage::Open(mut overlay) => (overlay.begin_next(start).then_some(overlay)?, false),
+            Stage::Open(mut overlay) => {
+                if !overlay.begin_next(start) {
+                    return None;
+                }
+                (overlay, false)
+            }
             Stage::Closed => return None,
         };
         let (verdict, is_sound) = match first_difference(&mut overlay, commit) {

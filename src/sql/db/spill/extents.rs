@@ -35,8 +35,12 @@ struct State {
 
 impl Extents {
     pub(super) fn new(dir: &Path, min_free: u64) -> Extents {
-        let (state, unchecked) = Default::default();
-        Extents { dir: dir.to_owned(), min_free, state, unchecked }
+        Extents {
+            dir: dir.to_owned(),
+            min_free,
+            state: Mutex::default(),
+            unchecked: AtomicU64::new(0),
+        }
     }
 
     /// The file, and an extent of it that may hold anything.

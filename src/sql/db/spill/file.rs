@@ -41,9 +41,15 @@ struct Group {
 impl SpillFile {
     /// `block_bytes` is a power of two, up to the largest page of SQLite.
     pub(crate) fn new(spill: &Arc<Spill>, block_bytes: usize) -> SpillFile {
-        let (memory, groups, disk, len) = Default::default();
-        let charge = spill.held.charge();
-        SpillFile { spill: Arc::clone(spill), block_bytes, len, memory, groups, disk, charge }
+        SpillFile {
+            spill: Arc::clone(spill),
+            block_bytes,
+            len: 0,
+            memory: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            disk: None,
+            charge: spill.held.charge(),
+        }
     }
 
     pub(crate) fn len(&self) -> u64 {

@@ -162,15 +162,12 @@ fn stays_under_another_key(staged: &Staged<'_>) -> Option<String> {
         list(staged.columns.iter().filter(is_value), ", ", |at| format!("quote({side}{at})"))
     };
     let (old, new) = (values('o'), values('n'));
-    (staged.difference.deleted > 0 && staged.difference.inserted > 0 && !old.is_empty()).then(
-        || {
-            let kept = format!(
-                "SELECT {new} FROM {} WHERE kind = {INSERTED} AND why <> ''",
-                staged.staging
-            );
-            format!("kind = {DELETED} AND ({old}) IN ({kept})")
-        },
-    )
+    if staged.difference.deleted == 0 || staged.difference.inserted == 0 || old.is_empty() {
+        return None;
+    }
+    let kept =
+        format!("SELECT {new} FROM {} WHERE kind = {INSERTED} AND why <> ''", staged.staging);
+    Some(format!("kind = {DELETED} AND ({old}) IN ({kept})"))
 }
 
 /// The terms of the index are computed for a subquery that looks like a row of the table.

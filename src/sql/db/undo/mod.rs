@@ -179,7 +179,9 @@ fn refuse_conflicts(live: &Connection, tables: &[Staged<'_>]) -> Result<(), Undo
     }
     named.truncate(NAMED_MAX);
     let more = count - named.len() as u64;
-    named.extend((more > 0).then(|| format!("and {more} more")));
+    if more > 0 {
+        named.push(format!("and {more} more"));
+    }
     Err(UndoError::Refused(match open {
         0 => "it was taken back already: every row is as it was before".to_owned(),
         _ => format!(
@@ -200,12 +202,18 @@ fn describe(
     let mut parts = Vec::new();
     for (kind, verb) in [(DELETED, "restore"), (UPDATED, "change back"), (INSERTED, "remove")] {
         let count = table.count(live, &format!("kind = {kind} AND why = ''"))?;
-        parts.extend((count > 0).then(|| format!("{verb} {}", rows(count))));
+        if count > 0 {
+            parts.push(format!("{verb} {}", rows(count)));
+        }
     }
     let name = identifier(&changes::aside_name(&table.table.name, options));
-    parts.extend((aside > 0).then(|| format!("put {} into {name}", rows(aside))));
+    if aside > 0 {
+        parts.push(format!("put {} into {name}", rows(aside)));
+    }
     let left = table.count(live, "why <> ''")? - aside;
-    parts.extend((left > 0).then(|| format!("leave {} unchanged", rows(left))));
+    if left > 0 {
+        parts.push(format!("leave {} unchanged", rows(left)));
+    }
     Ok(format!("{}: {}", table.table.name, parts.join(", ")))
 }
 

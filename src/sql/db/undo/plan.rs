@@ -60,7 +60,9 @@ impl Plan {
             let is_own =
                 |it: &&Object| it.name.rsplit_once('_').is_some_and(|(name, _)| name == owner.name);
             for table in all().filter(|it| it.is_table()).filter(is_own) {
-                shadows.extend(past.protects(&table.name)?.then_some((owner, table)));
+                if past.protects(&table.name)? {
+                    shadows.push((owner, table));
+                }
             }
         }
         let counts = |object: &&Object| {
@@ -97,7 +99,9 @@ impl Plan {
                 Some(new) if new == old => Fate::Kept,
                 Some(_) => Fate::Altered,
             };
-            plan.dropped.extend((fate == Fate::Dropped).then(|| old.clone()));
+            if fate == Fate::Dropped {
+                plan.dropped.push(old.clone());
+            }
             if !old.is_table() {
                 continue;
             }
@@ -119,7 +123,8 @@ impl Plan {
                 Storage::Opaque if differs => {
                     refuse(format!("the virtual table {} has changed", old.name), &old.name)?
                 }
-                _ => plan.indexes.extend(differs.then(|| old.name.clone())),
+                _ if differs => plan.indexes.push(old.name.clone()),
+                _ => {}
             }
         }
         if plan.tables.is_empty() && plan.dropped.is_empty() && plan.indexes.is_empty() {

@@ -220,7 +220,9 @@ impl Table {
         let (mut primary, mut generated) = (Vec::new(), Vec::new());
         for (declared, affinity) in declared.iter().zip(types) {
             if declared.is_plain {
-                primary.extend((declared.key > 0).then_some((declared.key, columns.len())));
+                if declared.key > 0 {
+                    primary.push((declared.key, columns.len()));
+                }
                 columns.push(column(&declared.name, affinity));
             } else if storage == Storage::Ordinary {
                 generated.push(declared.name.clone());
@@ -228,7 +230,9 @@ impl Table {
         }
         primary.sort_unstable();
         let mut primary = Vec::from_iter(primary.into_iter().map(|(_, at)| at));
-        primary.extend((storage == Storage::RTree).then_some(0));
+        if storage == Storage::RTree {
+            primary.push(0);
+        }
         if is_rowid_declared || primary.is_empty() {
             let id = identifier(&columns[primary.first().copied().unwrap_or(0)].name);
             uniques.insert(0, Unique { terms: vec![(id, "BINARY".into())], filter: "1".into() });

@@ -72,7 +72,9 @@ impl<'a> Script<'a> {
         self.add_all(tables.map(|table| format!("DROP TABLE {table}")))?;
         self.add("COMMIT")?;
         // A shell would keep them off for the rest of its session.
-        self.add_all(foreign_keys.then(|| "PRAGMA foreign_keys = ON".to_owned()))?;
+        if foreign_keys {
+            self.add("PRAGMA foreign_keys = ON")?;
+        }
         Ok(self.out.flush()?)
     }
 }

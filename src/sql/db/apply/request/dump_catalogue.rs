@@ -40,9 +40,10 @@ fn leading_form(sql: &str) -> Option<(Form, usize)> {
     let begins = |word: &str| first.is(word);
     let form = if begins("insert") {
         Form::VirtualTable(inserted_table(&mut tokens)?)
-    } else if begins("create") {
-        are(&mut tokens, "table if not exists sqlite_sequence ( name , seq )")
-            .then_some(Form::Sequence)?
+    } else if begins("create")
+        && are(&mut tokens, "table if not exists sqlite_sequence ( name , seq )")
+    {
+        Form::Sequence
     } else if begins("pragma") && is(&mut tokens, "writable_schema") {
         let value =
             Tokens::new(tokens.rest()).take_while(|token| *token != Token::Symbol(';')).count();

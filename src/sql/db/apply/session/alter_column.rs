@@ -40,15 +40,21 @@ impl<'a> AlterColumn<'a> {
         let name = |token: Token<'_>| (!matches!(token, Token::Symbol(_))).then(|| token.name());
         let mut tokens = Tokens::new(sql);
         let first = tokens.find(|token| *token != Token::Symbol(';'))?;
-        (first.is("alter") && tokens.next()?.is("table")).then_some(())?;
+        if !first.is("alter") || !tokens.next()?.is("table") {
+            return None;
+        }
         let (mut schema, mut table) = ("main".to_owned(), name(tokens.next()?)?);
         let mut next = tokens.next()?;
         if next == Token::Symbol('.') {
             (schema, table, next) = (table, name(tokens.next()?)?, tokens.next()?);
         }
-        (next.is("alter") && tokens.next()?.is("column")).then_some(())?;
+        if !next.is("alter") || !tokens.next()?.is("column") {
+            return None;
+        }
         let column = name(tokens.next()?)?;
-        tokens.next()?.is("to").then_some(())?;
+        if !tokens.next()?.is("to") {
+            return None;
+        }
         let new_name = name(tokens.next()?)?;
         let rest = tokens.rest();
         let last = with_positions(rest).filter(|(token, _)| *token != Token::Symbol(';')).last();

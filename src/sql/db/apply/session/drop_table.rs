@@ -41,7 +41,9 @@ impl DropTable {
     /// `None`: it is another statement.
     pub fn parse(sql: &str) -> Option<DropTable> {
         let mut tokens = Tokens::new(sql).filter(|token| *token != Token::Symbol(';'));
-        (tokens.next()?.is("drop") && tokens.next()?.is("table")).then_some(())?;
+        if !tokens.next()?.is("drop") || !tokens.next()?.is("table") {
+            return None;
+        }
         let rest: Vec<_> = tokens.take(6).collect();
         let name = match &rest[..] {
             [first, second, name @ ..] if first.is("if") && second.is("exists") => name,

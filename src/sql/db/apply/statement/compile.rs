@@ -22,14 +22,22 @@ impl Core<'_> {
     pub fn compile(&mut self, script: &mut Script<'_>) -> Result<Option<Compiled>, SqliteError> {
         let start = script.position();
         let Some(mut compiled) = self.compile_for_schema(script)? else { return Ok(None) };
-        if let Some(grants) = grants::in_force() {
-            self.judge_grants(&grants, &mut compiled).inspect_err(|_| _ = script.resume(start))?;
-        }
-        if compiled.meta.dml && self.db.rules.refuses_copied_names {
-            let checked = self.check_copied_names(compiled.statement.sql());
-            checked.inspect_err(|_| _ = script.resume(start))?;
+        if let Err(refusal) = self.check_compiled(&mut compiled) {
+            script.resume(start);
+            return Err(refusal);
         }
         Ok(Some(compiled))
+    }
+
+    /// The checks that the authorizer cannot make.
+    fn check_compiled(&mut self, compiled: &mut Compiled) -> Result<(), SqliteError> {
+        if let Some(grants) = grants::in_force() {
+            self.judge_grants(&grants, compiled)?;
+        }
+        if compiled.meta.dml && self.db.rules.refuses_copied_names {
+            self.check_copied_names(compiled.statement.sql())?;
+        }
+        Ok(())
     }
 
     fn judge_grants(&self, grants: &Grants, compiled: &mut Compiled) -> Result<(), SqliteError> {

@@ -143,7 +143,8 @@ impl Legacy<'_, '_> {
     /// by itself.
     fn begins_without_changes(&self) -> bool {
         let Core { scope, in_transaction, .. } = &*self.core;
-        !scope.has_set_changes || scope.is_alone && !in_transaction && !scope.policy.is_session()
+        let commits_by_itself = scope.is_alone && !in_transaction && !scope.policy.is_session();
+        commits_by_itself || !scope.has_set_changes
     }
 
     fn needs_savepoint(&self) -> bool {

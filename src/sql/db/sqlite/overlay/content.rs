@@ -54,9 +54,9 @@ impl Content {
     }
 
     pub fn reset(&mut self, pages: u32) -> Result<(), SqliteError> {
-        let count = match self.count.filter(|_| !self.is_changed()) {
-            Some(count) => count,
-            None => {
+        let count = match self.count {
+            Some(count) if !self.is_changed() => count,
+            _ => {
                 let mut first = vec![0; self.page_bytes];
                 self.read_page(1, &mut first)?;
                 self.changed = SpillFile::new(&self.spill, self.page_bytes);

@@ -221,8 +221,14 @@ impl Sums {
         let (inode, mut open) = (paths.inode(), OPEN.lock());
         open.retain(|sums| sums.strong_count() > 0);
         let sums = Sums::among(&open, &paths, inode).unwrap_or_else(|| {
-            let (shared, cache, saving, has_writer) = Default::default();
-            let sums = Arc::new(Sums { paths, inode, shared, cache, saving, has_writer });
+            let sums = Arc::new(Sums {
+                paths,
+                inode,
+                shared: Default::default(),
+                cache: Default::default(),
+                saving: Default::default(),
+                has_writer: Default::default(),
+            });
             open.push(Arc::downgrade(&sums));
             sums
         });

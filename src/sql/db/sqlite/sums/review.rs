@@ -91,8 +91,9 @@ impl Sums {
     ) {
         if !shared.state.adopt(header) {
             shared.has_other_writer |= shared.state.commit.is_some();
-            let state = (!shared.has_other_writer).then(|| State::load(&self.paths, index, false));
-            self.replace(shared, state.flatten().unwrap_or_default());
+            let state =
+                if shared.has_other_writer { None } else { State::load(&self.paths, index, false) };
+            self.replace(shared, state.unwrap_or_default());
         }
         if shared.state.commit == Some(header) {
             shared.state.follow_checkpoints(header, backfilled);

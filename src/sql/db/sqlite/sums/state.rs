@@ -73,10 +73,10 @@ impl State {
         let follows = |known: &Header| {
             known.salt() == header.salt() && (1..=header.frames()).contains(&known.frames())
         };
-        let Some(known) = before.filter(follows).filter(|_| self.frames.count() == committed)
-        else {
+        let Some(known) = before.filter(follows) else { return false };
+        if self.frames.count() != committed {
             return false;
-        };
+        }
         let wal = WalFile::open(&paths.wal).filter(|wal| Some(wal.salt) == self.salt);
         let is_chain = wal.and_then(|mut wal| {
             wal.skip(committed, known.last_checksum());

@@ -91,7 +91,10 @@ impl Handle {
     fn place(&self, offset: i64) -> Option<(Place, Index<'_>)> {
         // SAFETY: the database is open for as long as its WAL.
         let is_recovering = unsafe { handle(self.database) }.is_recovering.get();
-        let index = self.index().filter(|_| !is_recovering)?;
+        if is_recovering {
+            return None;
+        }
+        let index = self.index()?;
         Some((
             Place { is_wal: self.is_wal, offset: offset as u64, snapshot: self.snapshot()? },
             index,
