@@ -219,6 +219,11 @@ impl Command {
             Some(id) => id.encode(&mut out),
         }
         encode_action(&mut out, action);
+        debug_assert_eq!(
+            Tag::peek(&out),
+            Some(Tag::of(action)),
+            "every tag that is written can be read"
+        );
         out
     }
 
@@ -239,6 +244,7 @@ impl Command {
             if version == VERSION_WITHOUT_IDS { None } else { RequestId::decode(&mut input)? };
         let action = decode_action(&mut input, action)?;
         input.end()?;
+        debug_assert_eq!(Tag::of(&action) as u8, bytes[1], "a command keeps its tag");
         Ok(Command { unix_time_us, seed, action, request })
     }
 }
@@ -386,6 +392,7 @@ fn encode_request(out: &mut Vec<u8>, request: &Request) {
 }
 
 pub(super) fn encode_statement(out: &mut Vec<u8>, statement: &Statement) {
+    let start = out.len();
     encode_bytes(out, statement.sql.as_bytes());
     encode_length(out, statement.parameters.len());
     for Parameter { name, value } in &statement.parameters {
@@ -395,6 +402,10 @@ pub(super) fn encode_statement(out: &mut Vec<u8>, statement: &Statement) {
         }
         encode_value(out, value.as_ref());
     }
+    debug_assert!(
+        out.len() - start >= STATEMENT_BYTES_MIN + statement.parameters.len() * PARAMETER_BYTES_MIN,
+        "the decoder accepts its counts"
+    );
 }
 
 fn decode_request(input: &mut Input<'_>) -> Result<Request, DecodeError> {

@@ -113,10 +113,16 @@ impl Commit {
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let start = out.len();
         out.extend_from_slice(&self.seed.to_le_bytes());
         out.extend_from_slice(&self.time_us.to_le_bytes());
         out.extend_from_slice(&self.base.0.to_le_bytes());
         out.extend_from_slice(&self.follows.unwrap_or_default().0.to_le_bytes());
+        debug_assert_eq!(
+            out.len() - start,
+            BYTES_BEFORE_FLAGS,
+            "the flags are found without decoding"
+        );
         let Commit { is_resent, has_asked_for_lock, is_concurrent, row_hash, .. } = *self;
         out.push(encode_flags([is_resent, has_asked_for_lock, is_concurrent, row_hash.is_some()]));
         if let Some(hash) = row_hash {

@@ -54,7 +54,7 @@ impl Shares {
         let rest = total_bytes - PROGRAM_BYTES;
         let unit = lesser(rest / UNITS, UNIT_BYTES_MAX);
         let eighth = (rest - UNITS * unit) / 8;
-        Shares {
+        let shares = Shares {
             total_bytes,
             source,
             writer_cache_bytes: unit + 2 * eighth,
@@ -67,7 +67,15 @@ impl Shares {
             large_bytes: 10 * unit + 2 * eighth,
             read_bytes_max: 8 * unit,
             body_bytes_max: (total_bytes / BODY_COPIES) as u64,
-        }
+        };
+        let caches = shares.writer_cache_bytes + shares.read_cache_bytes + shares.page_cache_bytes;
+        let work = shares.transaction_bytes + shares.queue_bytes + shares.common_bytes;
+        debug_assert!(caches + work + shares.large_bytes <= rest, "the shares fit into the budget");
+        debug_assert!(
+            shares.read_bytes_max <= shares.large_bytes,
+            "a read fits into the large share"
+        );
+        shares
     }
 
     /// What one request may take if it runs alone.

@@ -60,7 +60,8 @@ fn take_up_to(count: usize, used_max: usize) -> Result<Descriptors, Exhausted> {
 
 impl Drop for Descriptors {
     fn drop(&mut self) {
-        USED.fetch_sub(self.0, Ordering::Relaxed);
+        let used = USED.fetch_sub(self.0, Ordering::Relaxed);
+        debug_assert!(used >= self.0, "only descriptors that were taken are returned");
     }
 }
 

@@ -70,7 +70,12 @@ impl Ledger {
         let at = self.position(id);
         let may_begin = self.may_begin(at, share);
         if may_begin {
-            self.admitted.push(self.waiting.remove(at));
+            let (id, claim) = self.waiting.remove(at);
+            debug_assert!(
+                !(claim.is_strict && self.is_gate_full(&claim)),
+                "a strict gate is never exceeded"
+            );
+            self.admitted.push((id, claim));
         }
         may_begin
     }

@@ -101,6 +101,11 @@ impl Outcome {
         }
     }
 
+    /// The rows that are dealt with.
+    fn rows(&self) -> u64 {
+        self.stored + self.ignored + self.refused
+    }
+
     fn count(&mut self, batch: &Batch, results: &[Result<u64, Message>]) {
         let mut accepted = batch.lines.len() as u64;
         for (line, result) in batch.lines.iter().zip(results) {
@@ -180,6 +185,10 @@ fn encode<T: Target>(batches: &[Batch]) -> T::Request {
 }
 
 fn encode_with<T: Target>(batches: &[Batch], rows_each: usize) -> T::Request {
+    debug_assert!(
+        batches.iter().all(|it| Arc::ptr_eq(&it.insert, &batches[0].insert)),
+        "joined batches are of one table"
+    );
     let pragma = || Sql { text: "PRAGMA foreign_keys = OFF".to_owned(), values: &[] };
     let pragma = batches[0].insert.ignores_foreign_keys.then(pragma);
     let statements = batches.iter().flat_map(|batch| batch.statements(rows_each));
@@ -211,6 +220,10 @@ impl<T: Target> Batcher<T> {
         let batch = self.batch.get_or_insert_with(|| Batch::new(insert));
         values.for_each(|value| batch.push(value));
         batch.lines.push(line);
+        debug_assert!(
+            batch.values.len() == batch.lines.len() * insert.width || batch.values.is_empty(),
+            "no value moves into another row"
+        );
         if batch.bytes > 2 * BATCH_BYTES {
             // A huge row might not fit into a request with others.
             return self.send() && self.flush();
@@ -261,7 +274,8 @@ pub fn write_rows<T: Target>(
         // After an error, the thread notices that nobody takes its batches.
         let mut wanted = 1;
         for (batches, request) in batch_rx {
-            let mut report = |it: &Outcome| progress(it.stored + it.ignored + it.refused, rows);
+            let mut report = |it: &Outcome| progress(it.rows(), rows);
+            let rows_before = outcome.rows();
             report(outcome)?;
             let allowed = target.batches_allowed(wanted.max(batches.len()));
             joined.store(allowed.min(wanted), Relaxed);
@@ -281,6 +295,11 @@ pub fn write_rows<T: Target>(
                     }
                 }
             }
+            debug_assert_eq!(
+                outcome.rows() - rows_before,
+                batches.iter().map(|batch| batch.lines.len() as u64).sum::<u64>(),
+                "every row is stored or reported"
+            );
         }
         reading.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })

@@ -78,6 +78,7 @@ pub(super) fn pin(path: &Path) -> Result<(Connection, Record), Fatal> {
             // Indexes and computed columns may need them.
             let in_force = InForce::read(&connection).map_err(|fatal| fatal.within(path))?;
             add_for_reads(&connection, &in_force.extensions).map_err(failed)?;
+            debug_assert!(connection.has_snapshot(), "later reads see the state of this record");
             Ok((connection, record))
         }
         Ok(None) => Err(Fatal::new("it holds no applied row").within(path)),

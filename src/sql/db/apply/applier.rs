@@ -30,8 +30,9 @@ use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::Record;
 use crate::db::own_table::{self, catalogue};
+use crate::db::policy::authorizer::{self, Authority};
 use crate::db::policy::settings::{FLAGS, PragmaSettings};
-use crate::db::policy::{authorizer, change_counts, clock, functions, random, work};
+use crate::db::policy::{change_counts, clock, functions, random, work};
 use crate::db::sqlite::page_cache::PageCache;
 use crate::db::sqlite::{Connection, PreparedStatement};
 use crate::sys::budget;
@@ -335,6 +336,11 @@ impl Applier {
     /// Runs `apply` with everything in place that SQLite's callbacks look up in thread-locals.
     /// Between batches it is kept here, because a writer may move to another thread.
     pub fn in_context<T>(&mut self, apply: impl FnOnce(&mut Applier) -> T) -> T {
+        debug_assert_eq!(
+            authorizer::authority(),
+            Authority::Internal,
+            "no client's statement is under way"
+        );
         let _cache = self.page_cache.map(PageCache::enter);
         self.observers.full_tables.enter_context();
         self.observers.schema.enter_context();
@@ -530,6 +536,15 @@ impl Applier {
             // The page of the record remains for the frame that commits.
             self.connection.flush_cache().map_err(|error| Fatal::sqlite(doing, &error))?;
         }
+        debug_assert!(
+            !self.connection.is_autocommit(),
+            "the applied index commits with its changes"
+        );
+        debug_assert_eq!(
+            authorizer::authority(),
+            Authority::Internal,
+            "only we write the applied index"
+        );
         self.record.write(&self.connection)?;
         wait();
         large::before_commit(self)?;
@@ -624,6 +639,10 @@ impl Applier {
         };
         self.connection.set_last_insert_rowid(rowid);
         if refused.is_none() {
+            debug_assert!(
+                step == SavepointStep::Set || number < self.savepoints,
+                "observers know of every savepoint"
+            );
             match step {
                 SavepointStep::Set => self.savepoint_is_set(),
                 SavepointStep::Release => self.savepoint_is_released(number),

@@ -32,6 +32,11 @@ impl Checkpointer {
         self.0.borrow().as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
+    /// No checkpoint runs, and the result of the last one was taken.
+    pub fn is_finished(&self) -> bool {
+        self.0.borrow().is_none()
+    }
+
     /// Waits for the checkpoint. Call it before any other, which could hide a failed sync.
     pub fn finish(&self) -> Result<(), Fatal> {
         let Some(thread) = self.0.take() else { return Ok(()) };

@@ -275,6 +275,10 @@ impl Checkpoints {
     fn keep_wal_small(&mut self, connection: &Connection, pages: u32) -> Result<(), Fatal> {
         let Some(readers) = self.readers.clone() else {
             // No client waits.
+            debug_assert!(
+                self.background.is_finished(),
+                "another checkpoint could hide a failed sync"
+            );
             return if pages >= MOVE_PAGES { checkpoint(connection) } else { Ok(()) };
         };
         readers.set_wal_large(pages >= ALARM_PAGES || self.truncate_at.is_some());
@@ -351,6 +355,7 @@ impl Checkpoints {
         pages: u32,
         is_forced: bool,
     ) -> Result<(), Fatal> {
+        debug_assert!(self.background.is_finished(), "another checkpoint could hide a failed sync");
         let is_urgent = pages >= RESTART_PAGES;
         let hold_time = doubled(HOLD_TIME, self.attempts.failures, HOLD_TIME_MAX);
         let wait = if is_urgent { hold_time } else { 2 * SHORT_READ_TIME };

@@ -33,6 +33,12 @@ impl Entry<'_> {
     /// Applies the entry inside the open transaction. `None`: it must be applied alone, and the
     /// caller must roll back.
     pub fn apply_in_group(&mut self, item: &Item) -> Result<Option<Outcome>, Fatal> {
+        debug_assert_eq!(
+            self.id.index,
+            self.db.record.applied.index.next(),
+            "entries apply in order"
+        );
+        debug_assert!(!self.db.connection.is_autocommit(), "the group has a transaction");
         let (item, index) = (item.open(self.id)?, self.id.index);
         let applied = match &*item {
             Item::Noop => Applied::default(),
@@ -250,6 +256,8 @@ impl Entry<'_> {
                 return Err(Fatal::new(format!("committing entry {id}: {text}")));
             }
         }
+        debug_assert!(self.db.connection.is_autocommit(), "the entry has committed");
+        debug_assert_eq!(self.db.record.applied, id, "its last commit has recorded it");
         self.db.observers.partial_results.forget();
         Ok(applied.outcome)
     }
@@ -340,6 +348,10 @@ impl Entry<'_> {
 
     /// Sets the clock and the state of the connection to what the entry may know.
     fn start(&mut self, command: &Command, is_alone: bool) -> Result<(), Fatal> {
+        debug_assert_eq!(
+            self.db.rules.level, self.db.record.level,
+            "an entry runs by the rules of its level"
+        );
         let (id, progress) = (self.id, self.db.record.progress);
         let refusals = supervision::entry_begins(id, command, self.db.rules);
         large::entry_begins(self.db, id, command, is_alone, refusals);

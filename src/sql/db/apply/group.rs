@@ -47,7 +47,14 @@ pub(crate) fn apply_batch(
         db.check_follows_at(*id, expected)?;
     }
     let _metered = db.observers.checkpoints.meter(&db.connection);
-    db.in_context(|db| Groups { db, outcomes, await_durable }.apply_all(entries))
+    let (outcomes_before, index_before) = (outcomes.len(), db.record.applied.index);
+    db.in_context(|db| Groups { db, outcomes, await_durable }.apply_all(entries))?;
+    debug_assert_eq!(
+        (outcomes.len() - outcomes_before) as u64,
+        db.record.applied.index.0 - index_before.0,
+        "each applied entry has one outcome"
+    );
+    Ok(())
 }
 
 struct Groups<'a> {
@@ -77,6 +84,10 @@ impl Groups<'_> {
             } else {
                 self.apply_together(rest)?
             };
+            debug_assert!(
+                together == 0 || self.db.connection.is_autocommit(),
+                "a group ends with its commit"
+            );
             rest = &rest[together..];
             if let (Next::Alone, [(id, item), after @ ..]) = (next, rest) {
                 // It may take minutes, and the clients of earlier entries must not wait for that.
@@ -98,6 +109,10 @@ impl Groups<'_> {
     /// Applies entries in one transaction: up to the first that needs transactions of its own, or
     /// until the transaction has taken long. Gives their number and what the next entry needs.
     fn apply_together(&mut self, entries: &[(LogId, Item)]) -> Result<(usize, Next), Fatal> {
+        debug_assert_eq!(
+            self.db.record.progress.statements, 0,
+            "a half-applied entry goes on alone"
+        );
         let began = clock::now();
         let before = self.db.record.clone();
         let mut next = Next::Alone;

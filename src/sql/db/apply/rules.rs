@@ -9,6 +9,7 @@ use crate::sys::mutant::mutant;
 /// The rules of one level. A connection is opened anew when the level rises.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
+    pub level: FeatureLevel,
     /// Writes may call the functions of `builtins`.
     pub has_builtins: bool,
     /// The disk limit counts occupied pages, so the page cache may have any size.
@@ -75,6 +76,7 @@ impl Rules {
         let (fourth, fifth) = (level >= FeatureLevel::FOURTH, level >= FeatureLevel::FIFTH);
         let sixth = level >= FeatureLevel::SIXTH;
         Rules {
+            level,
             has_builtins: fourth,
             counts_occupied_pages: fourth,
             leader_decides: fourth,

@@ -179,7 +179,8 @@ pub(super) struct SessionGuard(());
 
 impl SessionGuard {
     pub(super) fn begin() -> SessionGuard {
-        METER.with(|meter| meter.is_session.set(true));
+        let was_session = METER.with(|meter| meter.is_session.replace(true));
+        debug_assert!(!was_session, "the steps of sessions do not nest");
         SessionGuard(())
     }
 }

@@ -78,6 +78,11 @@ impl Squashing {
             _ if self.kept.is_none() => true,
             Some(tail) if tail.frames < SLOW_PAGES => true,
             Some(tail) if tail.pages() <= tail.frames * 3 / 4 && !is_read_long && may_begin() => {
+                debug_assert!(
+                    self.kept.is_some_and(|kept| kept.salt != wal.end().salt
+                        || kept.frames + tail.frames <= wal.frames()),
+                    "durable commits are never squashed"
+                );
                 match wal.squash(&tail).map_err(failed)? {
                     Some(squashed) => replace_tail(&mut wal, &squashed, readers).map_err(failed)?,
                     None => false,

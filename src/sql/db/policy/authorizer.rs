@@ -97,7 +97,7 @@ impl Authorizer {
 }
 
 /// Gives the thread an authority. Dropping it restores the previous one. The other settings stay
-/// until [`reset_settings`], and the findings until the next statement.
+/// until `reset_settings`, and the findings until the next statement.
 pub struct AuthorityGuard(Authority);
 
 impl AuthorityGuard {
@@ -112,6 +112,11 @@ impl AuthorityGuard {
         allows_temporary: bool,
     ) -> AuthorityGuard {
         AUTHORIZER.with(|state| {
+            debug_assert_eq!(
+                state.authority.get(),
+                Authority::Internal,
+                "clients' statements do not nest"
+            );
             state.begin_statement(StatementFacts::NOTHING);
             state.hides_rootpage.set(hides_rootpage);
             state.allows_temporary.set(allows_temporary);
@@ -127,6 +132,11 @@ impl AuthorityGuard {
         facts: StatementFacts,
     ) -> AuthorityGuard {
         AUTHORIZER.with(|state| {
+            debug_assert_eq!(
+                state.authority.get(),
+                Authority::Internal,
+                "clients' statements do not nest"
+            );
             state.begin_statement(facts);
             state.hides_rootpage.set(hides_rootpage);
             AuthorityGuard(state.authority.replace(authority))

@@ -28,3 +28,7 @@ pub(crate) fn freeze(time_us: i64) {
 pub(crate) fn unfreeze() {
     NOW_US.set(None);
 }
+
+pub(crate) fn is_frozen() -> bool {
+    NOW_US.get().is_some()
+}

@@ -696,6 +696,7 @@ impl Pool {
     fn take_back(&mut self, id: u64) {
         self.in_use -= 1;
         self.lent.retain(|(other, _)| *other != id);
+        debug_assert_eq!(self.lent.len(), self.in_use, "checkpoints know of every running read");
     }
 
     fn count_wait(&mut self, since: Option<Instant>) {

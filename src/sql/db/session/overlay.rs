@@ -123,6 +123,8 @@ impl SessionOverlay {
     /// Begins another transaction. `None`: the schema or the feature level has changed, and a new
     /// overlay is needed.
     pub fn reuse(mut self, start: Start) -> Result<Option<SessionOverlay>, Fatal> {
+        debug_assert!(!self.file.is_changed(), "no page of the last transaction remains");
+        debug_assert!(!self.applier.connection.has_snapshot(), "its cache holds no old snapshot");
         fatal::forget_failures();
         let snapshot = self.source.lock().hold().map_err(failed)?;
         if snapshot.schema_version != self.schema_version {

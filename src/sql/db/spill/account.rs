@@ -52,7 +52,8 @@ impl Charge {
     pub(crate) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
-            self.account.used.fetch_add(bytes.wrapping_sub(before), Relaxed);
+            let used = self.account.used.fetch_add(bytes.wrapping_sub(before), Relaxed);
+            debug_assert!(used >= before, "the account includes every charge");
         }
     }
 }

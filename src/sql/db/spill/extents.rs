@@ -67,12 +67,17 @@ impl Extents {
         }
         let mut state = self.state.lock();
         state.free.extend(extents.into_iter().rev());
+        debug_assert!(state.free.len() <= state.count as usize, "no extent is released twice");
         if state.free.len() == state.count as usize {
             *state = State::default();
         }
     }
 
     pub(super) fn write(&self, file: &File, offset: u64, bytes: &[u8]) -> Result<(), SpillError> {
+        debug_assert!(
+            offset % EXTENT_BYTES + bytes.len() as u64 <= EXTENT_BYTES,
+            "a write stays out of other files' extents"
+        );
         let take = |left: u64| left.checked_sub(bytes.len() as u64);
         if self.unchecked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             self.check_free(CHECK_BYTES)?;

@@ -126,6 +126,10 @@ impl SpillFile {
         }
         let (group, at) = self.locate(block);
         let group = self.groups.get(&group).filter(|group| group.on_disk >> at & 1 != 0);
+        debug_assert!(
+            group.is_none_or(|group| group.extent.is_some() && self.disk.is_some()),
+            "a spilled block never reads as zeros"
+        );
         match group.and_then(|group| group.extent).zip(self.disk.as_ref()) {
             Some((extent, disk)) => {
                 disk.read_exact_at(out, self.disk_offset(extent, at) + from as u64)?;
@@ -180,6 +184,11 @@ impl SpillFile {
     fn evict(&mut self, block: u64) -> Result<(), SpillError> {
         let (extents, (number, at)) = (self.spill.extents()?, self.locate(block));
         let mut group = self.groups[&number];
+        debug_assert_eq!(
+            (group.written >> at & 1, group.on_disk >> at & 1),
+            (1, 0),
+            "a block in memory is newer than the disk"
+        );
         if group.extent.is_none() {
             let (disk, extent) = extents.allocate()?;
             (self.disk, group.extent) = (Some(disk), Some(extent));

@@ -161,6 +161,15 @@ impl<'a> Wal<'a> {
     /// A write failed, and the process must stop. The locks stay until then, so that nobody reads
     /// the database without its last commits.
     pub fn replace_tail(&mut self, squashed: &Squashed) -> Result<bool, SqliteError> {
+        debug_assert!(
+            squashed.header.frames() <= self.header.frames(),
+            "squashing never adds frames"
+        );
+        debug_assert_eq!(
+            squashed.bytes.len(),
+            squashed.frames.len() * self.frame_bytes(),
+            "the index gets exactly the frames that are written"
+        );
         if !self.lock(WRITER_LOCKS, ffi::SQLITE_SHM_LOCK) {
             return Ok(false);
         }

@@ -198,6 +198,10 @@ impl SnapshotReader {
     }
 
     fn read_chunk(&mut self, from_page: u64, out: &mut Vec<u8>) -> Result<usize, Fatal> {
+        debug_assert!(
+            from_page.min(self.meta.pages) <= self.hashed,
+            "the checksum leaves out no page"
+        );
         out.clear();
         let page_bytes = self.meta.page_bytes as usize;
         let upto =

@@ -140,6 +140,7 @@ impl SnapshotWriter {
         hash: SnapshotChecksum,
         received: u64,
     ) -> SnapshotWriter {
+        debug_assert!(received <= meta.bytes(), "no more is received than the snapshot has");
         let (dir, meta) = (dir.to_owned(), meta.clone());
         let writeback = Some(Writeback::default());
         SnapshotWriter { dir, meta, file, progress, hash, received, writeback }
@@ -197,6 +198,11 @@ impl SnapshotWriter {
                 self.progress.note(&self.meta, self.received, state)?;
             }
         }
+        debug_assert_eq!(
+            self.hash.state().is_some(),
+            self.received.is_multiple_of(PIECE_BYTES as u64),
+            "the checksum is in step with the file"
+        );
         Ok(())
     }
 

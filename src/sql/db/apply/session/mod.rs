@@ -163,6 +163,10 @@ impl SessionRun {
     /// Puts the session's PRAGMAs in force. A transaction of ours must be open, and
     /// `uses_changes` must be set if a step may call `changes()`.
     pub fn enter(&self, db: &mut Applier) -> Result<(), Fatal> {
+        debug_assert!(
+            !db.connection.is_autocommit(),
+            "a session runs inside a transaction of ours"
+        );
         // Triggers can see SQLite's own `changes()`, which must not depend on the node. Between two
         // steps it is too late: any write makes full-text tables flush, on this node only.
         if db.observers.counters.uses_changes && !db.rules.leader_decides {

@@ -16,7 +16,7 @@ use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::db::own_table::catalogue;
 use crate::db::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::db::policy::functions::NO_ROWID;
-use crate::db::policy::{captured_rows, change_counts, random};
+use crate::db::policy::{captured_rows, change_counts, clock, random};
 use crate::db::session::{self, spool};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
@@ -50,6 +50,10 @@ pub(super) enum Stepped {
 impl Core<'_> {
     /// Runs the bound statement that was admitted last.
     pub(super) fn execute(&mut self, compiled: &mut Compiled) -> Result<Executed, Fatal> {
+        debug_assert!(
+            clock::is_frozen(),
+            "a statement sees the time of its entry, not of the machine"
+        );
         let (meta, rules) = (compiled.meta, self.db.rules);
         let marked = match meta.readonly || !rules.reserves_rowids {
             true => MarkedTables::new(),

@@ -96,6 +96,13 @@ impl Core<'_> {
             return legacy::run(self, compiled);
         }
         let meta = &compiled.meta;
+        debug_assert!(
+            !self.db.connection.is_autocommit()
+                || meta.readonly
+                || self.vacuums(meta)
+                || self.scope.policy.is_session(),
+            "a request's write commits only with its progress"
+        );
         if self.db.large.refuses_statement(self.scope.statements - 1) {
             return self.refuse(meta);
         }
@@ -286,6 +293,7 @@ impl Core<'_> {
     /// Removes every trace of a cancelled statement that depends on how far it came, and gives its
     /// error. The other statements of its request do not run.
     fn undo_cancelled(&mut self, ending: Ending, before: &Saved) -> Result<String, Fatal> {
+        debug_assert!(ending != Ending::Done, "only a cancelled statement is undone here");
         self.db.roll_back()?;
         self.db.restore_counters(before);
         self.scope.used.cancel();

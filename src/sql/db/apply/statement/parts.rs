@@ -17,6 +17,7 @@ impl Core<'_> {
         sql: &str,
         work: impl FnOnce(&mut Self) -> Result<Result<T, String>, Fatal>,
     ) -> Result<Result<T, String>, Fatal> {
+        debug_assert!(self.scope.is_alone, "a cancellation would roll back the whole group");
         if !self.db.rules.cancels_all_work {
             supervision::show(sql, self.scope.statements);
             return work(self);

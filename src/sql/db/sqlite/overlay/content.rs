@@ -90,6 +90,10 @@ impl Content {
     }
 
     pub fn read_page(&mut self, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
+        debug_assert!(
+            self.source_pages <= self.pages,
+            "truncated pages do not come back from the source"
+        );
         let block = u64::from(page.saturating_sub(1));
         if page > self.source_pages || self.changed.is_written(block) {
             let offset = block * self.page_bytes as u64;

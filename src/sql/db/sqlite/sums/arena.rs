@@ -225,6 +225,7 @@ impl Arena {
     fn place_of(&self, page: u32) -> (usize, usize) {
         let run = ((u128::from(page) * u128::from(self.reciprocal)) >> 64) as u32;
         let slot = page - run * self.slots_per_chunk;
+        debug_assert!(slot < self.slots_per_chunk, "the reciprocal divides exactly");
         let chunk = chunk_of(run as usize, self.limit.load(Relaxed));
         (chunk, slot as usize * self.slot_bytes() + size_of::<Label>())
     }
@@ -308,11 +309,21 @@ impl Editor<'_> {
     ) {
         assert!(bytes.len() == self.arena.page_bytes && times.start > 0);
         let (chunk, offset) = self.arena.place_of(page);
+        debug_assert!(
+            chunk < self.arena.limit.load(Relaxed),
+            "only chunks within the limit are mapped"
+        );
+        debug_assert!(
+            offset + bytes.len() + size_of::<Label>() <= CHUNK_BYTES,
+            "a page and its padding lie within the chunk"
+        );
         if self.slot(chunk, offset).is_none()
             && let Some(mapping) = Mapping::new().map(Arc::new)
         {
             self.arena.starts[chunk].store(mapping.0, SeqCst);
-            self.chunks.mapped.insert(chunk, Chunk { mapping, filled: 0, is_huge: false });
+            let old =
+                self.chunks.mapped.insert(chunk, Chunk { mapping, filled: 0, is_huge: false });
+            debug_assert!(old.is_none(), "a chunk is unmapped only after its withdrawal");
         }
         let Some((label, content)) = self.slot(chunk, offset) else { return };
         let (old, from) = (label.page.load(Relaxed), label.from.load(Relaxed));
@@ -377,6 +388,16 @@ impl Editor<'_> {
 
     /// The withdrawn chunks that no reader holds. Dropping them frees their memory.
     pub fn take_unused(&mut self) -> Vec<Arc<Mapping>> {
+        debug_assert_eq!(
+            self.chunks
+                .mapped
+                .values()
+                .chain(&self.chunks.withdrawn)
+                .map(|it| it.filled as usize)
+                .sum::<usize>(),
+            self.chunks.filled,
+            "every resident slot is counted"
+        );
         let Chunks { withdrawn, filled, .. } = &mut *self.chunks;
         let unused = withdrawn.extract_if(.., |chunk| {
             !is_pinned(chunk.mapping.0.addr()..chunk.mapping.0.addr() + CHUNK_BYTES)

@@ -123,7 +123,8 @@ impl Cache {
 impl Drop for Cache {
     fn drop(&mut self) {
         let used_bytes = self.arena.get().map_or(0, |arena| arena.edit().used_bytes());
-        PAGE_CACHE_USED.fetch_sub(used_bytes, Relaxed);
+        let counted = PAGE_CACHE_USED.fetch_sub(used_bytes, Relaxed);
+        debug_assert!(counted >= used_bytes, "all memory of the cache was counted");
     }
 }
 

@@ -133,6 +133,11 @@ impl Sums {
         let page = shared.page_at(&read.place, content.len(), index);
         let Some((page, end)) = page.zip(shared.end_of(&read.place.snapshot)) else { return };
         let (frame, times) = shared.state.frames.times(page, end);
+        debug_assert!(
+            end > shared.state.frames.count()
+                || times.contains(&shared.state.frames.time(end).stamp),
+            "a page is cached for the time of the snapshot that has read it"
+        );
         let sum = frame.map_or_else(|| shared.state.table.get(page), |frame| frame.sum);
         if sum != UNKNOWN && sum == read.sum(page) {
             self.cache.insert(page, times, content, || user.may_evict());

@@ -74,6 +74,10 @@ impl Frames {
     pub fn push(&mut self, page: u32, sum: u32) {
         let previous = self.newest.insert(page, self.count() + 1).unwrap_or(0);
         let stamp = new_stamp();
+        debug_assert!(
+            stamp > self.time(self.count()).stamp,
+            "a frame is later than every snapshot before it"
+        );
         self.all.push(Frame { page, sum, is_copied: false, previous, stamp });
         if let Some(cache) = &self.cache {
             cache.expire(page, stamp);
