@@ -606,6 +606,19 @@ impl Node {
 }
 
 #[test]
+fn the_kept_statements_of_a_skipped_entry_run_by_the_same_rules() {
+    let mut node = Node::new();
+    node.execute(&["CREATE VIRTUAL TABLE words USING fts5(a)", "CREATE TABLE t(x)"]);
+    let refused = "CREATE INDEX on_shadow ON words_content(c0)";
+    let action = execute(&[refused, "INSERT INTO t VALUES(1)", "INSERT INTO t VALUES(2)"]);
+    let item = Item::Command(Command { unix_time_us: 2, seed: 14, action, request: None });
+    let id = LogId { term: Term(1), index: Index(2) };
+    node.writer.skip_after(id, Some(&item), 2).unwrap();
+    assert_eq!(node.integer("SELECT sum(x) FROM t"), 1);
+    assert_eq!(node.integer("SELECT count(*) FROM sqlite_schema WHERE name = 'on_shadow'"), 0);
+}
+
+#[test]
 fn a_crash_at_any_statement_applies_an_entry_exactly_once() {
     let schema = [
         "CREATE TABLE t(id INTEGER PRIMARY KEY, x, l, c, n)",

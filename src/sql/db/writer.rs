@@ -348,7 +348,7 @@ impl Writer {
             && self.applier.record.progress.statements < kept
         {
             self.applier.statements_max = Some(kept);
-            let applied = Entry { db: &mut self.applier, id }.apply_alone(item);
+            let applied = self.applier.in_context(|db| Entry { db, id }.apply_alone(item));
             self.applier.statements_max = None;
             match applied {
                 Err(_) if self.applier.record.progress.statements >= kept => self.start_over()?,
