@@ -1,6 +1,7 @@
 //! The clocks of this machine. State machines take the time as a value; their drivers read it
 //! here, where the simulator can replace it.
 
+use rustix::time::{ClockId, clock_gettime};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -11,6 +12,11 @@ pub fn now() -> Instant {
         return now;
     }
     Instant::now()
+}
+
+/// The CPU time that this thread has used. It costs a system call.
+pub fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 pub fn since(earlier: Instant) -> Duration {

@@ -6,9 +6,9 @@ use super::load::{Load, Tally};
 use super::workload::{READ, WRITE};
 use anyhow::{Result, bail};
 use ferrolite_api::http::engine::Poller;
+use ferrolite_base::sys::clock::thread_cpu_time;
 use parking_lot::Mutex;
 use rustix::thread::set_current_timer_slack;
-use rustix::time::{ClockId, clock_gettime};
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
 use std::sync::atomic::Ordering;
@@ -85,7 +85,7 @@ impl<'a> Sender<'a> {
     pub fn run(&mut self, begin: Instant, tally: &Mutex<Tally>) {
         // Otherwise the kernel may wake this thread 50 us too late. If it refuses, it does that.
         let _ = set_current_timer_slack(NonZeroU64::new(1));
-        let cpu_before = cpu_of_thread();
+        let cpu_before = thread_cpu_time();
         self.end = begin + self.load.settings.duration;
         self.pace.begin = begin;
         let (mut events, mut swept, mut checked, mut is_over) = (Vec::new(), begin, begin, false);
@@ -117,7 +117,7 @@ impl<'a> Sender<'a> {
                 self.proceed(event.token as usize, tally);
             }
         }
-        tally.lock().own_cpu = cpu_of_thread().saturating_sub(cpu_before);
+        tally.lock().own_cpu = thread_cpu_time().saturating_sub(cpu_before);
     }
 
     /// Counts the requests that were due when this thread last checked, but have found no
@@ -266,9 +266,4 @@ impl Mix {
 
 fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
-}
-
-fn cpu_of_thread() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::try_from(time).unwrap_or_default()
 }

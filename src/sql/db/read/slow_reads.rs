@@ -4,9 +4,8 @@
 //! A read is known by the shape of its SQL, and is slow if its last run was. It waits at most a few
 //! times as long as that run took. Any thread; other reads take no lock here.
 
-use crate::sys::clock;
+use crate::sys::clock::{self, thread_cpu_time};
 use parking_lot::{Condvar, Mutex};
-use rustix::time::{ClockId, clock_gettime};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -33,9 +32,12 @@ pub struct SlowReads {
 
 impl Default for SlowReads {
     fn default() -> SlowReads {
-        let (running, deferred_until, admitted) = Default::default();
-        let known = [const { AtomicU64::new(0) }; SHAPES];
-        SlowReads { known, running, deferred_until, admitted }
+        SlowReads {
+            known: [const { AtomicU64::new(0) }; SHAPES],
+            running: AtomicUsize::new(0),
+            deferred_until: Mutex::new(None),
+            admitted: Condvar::new(),
+        }
     }
 }
 
@@ -81,7 +83,13 @@ impl SlowReads {
             // Under the lock, so that whoever defers reads sees all that have passed.
             self.running.fetch_add(1, Relaxed);
         }
-        Turn { of: self, shape, is_slow, began: Instant::now(), cpu: usual.map(|_| cpu_time()) }
+        Turn {
+            of: self,
+            shape,
+            is_slow,
+            began: Instant::now(),
+            cpu: usual.map(|_| thread_cpu_time()),
+        }
     }
 }
 
@@ -103,7 +111,9 @@ impl Drop for Turn<'_> {
         match self.cpu {
             None if took > SHORT_READ_TIME => note(0),
             None => {}
-            Some(before) if took > SHORT_READ_TIME && cpu_time() - before > SLOW_CPU_TIME => {
+            Some(before)
+                if took > SHORT_READ_TIME && thread_cpu_time() - before > SLOW_CPU_TIME =>
+            {
                 note(took.as_millis().try_into().unwrap_or(u32::MAX));
             }
             Some(_) => slot.store(0, Relaxed),
@@ -112,10 +122,6 @@ impl Drop for Turn<'_> {
             self.of.running.fetch_sub(1, Relaxed);
         }
     }
-}
-
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// A hash (FNV-1a) without digits and string literals, since not all clients use parameters.
@@ -169,8 +175,8 @@ mod tests {
             turn.is_slow
         };
         let computes = || {
-            let end = cpu_time() + 2 * SHORT_READ_TIME;
-            while cpu_time() < end {}
+            let end = thread_cpu_time() + 2 * SHORT_READ_TIME;
+            while thread_cpu_time() < end {}
         };
         assert!(!is_slow("SELECT f(1, 'a')", computes));
         assert!(!is_slow("SELECT f(22, 'b')", computes));
