@@ -340,8 +340,8 @@ impl AccessControl {
         }
     }
 
-    /// For a request that everybody may make, but whose answer shows whether its password is right:
-    /// counts a wrong one as a guess.
+    /// For a request that everybody may make, but whose response shows whether its password is
+    /// right: counts a wrong one as a guess.
     #[doc(hidden)]
     pub fn count_guess(&self, caller: &Credentials, origin: Origin) -> Verdict {
         let Some(guard) = &self.guard else { return Verdict::Permitted };

@@ -84,7 +84,7 @@ impl Condition {
     }
 }
 
-/// What a step answers if it succeeds.
+/// What a step returns if it succeeds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StepRows {
     /// The declared types are as they are written in the schema.
@@ -197,7 +197,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Commits nothing. Its answer is that of the COMMIT with the same idempotency key.
+    /// Commits nothing. Its result is that of the COMMIT with the same idempotency key.
     #[doc(hidden)]
     pub fn outcome_query() -> Batch {
         Batch { told: Some(Observed::default()), ..Batch::default() }

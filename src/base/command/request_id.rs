@@ -49,7 +49,7 @@ pub fn commit_key(client_key: &[u8], transaction: &TransactionId) -> Box<[u8]> {
     [client_key, TRANSACTION_MARK, transaction].concat().into()
 }
 
-/// The answer to a request whose id is older than the stored ones.
+/// The response to a request whose id is older than the stored ones.
 pub const TEXT_EXPIRED: &str = "outcome unknown: the time to ask again has passed, and the request was not applied a second time";
 
 /// The id of a request. If two requests have the same key, the second is a repetition of the first.

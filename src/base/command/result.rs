@@ -19,7 +19,8 @@ pub enum StatementResult {
     /// A write, or any statement sent to `/db/execute`. The numbers are those that SQLite reports
     /// after the statement.
     Write { last_insert_id: i64, rows_affected: i64, time: f64 },
-    /// SQLite's error text. With `is_read`, the associative form of the answer has an empty `rows`.
+    /// SQLite's error text. With `is_read`, the associative form of the response has an empty
+    /// `rows`.
     Error { text: String, is_read: bool },
     /// The results of a session's steps. Only a session gets it.
     Batch(Box<BatchResult>),
@@ -42,7 +43,7 @@ impl StatementResult {
     }
 }
 
-/// The answer has reached its size limit, and the sink accepts no more rows.
+/// The response has reached its size limit, and the sink accepts no more rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SinkFull;
 

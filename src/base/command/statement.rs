@@ -32,7 +32,7 @@ pub struct Request {
     /// One transaction around all statements: any error rolls all of them back.
     pub transaction: bool,
     /// These are queued writes. Each HTTP request in here has the limits of a whole one, so that it
-    /// takes nothing from the others. No statement answers rows: nobody would get them.
+    /// takes nothing from the others. No statement returns rows: nobody would get them.
     pub queued: bool,
     /// Put the name of the table before the names of result columns (reads only).
     pub qualify_columns: bool,

@@ -262,7 +262,7 @@ pub struct DbConfig {
     pub auto_vacuum_interval: Option<Duration>,
     /// Time between automatic runs of PRAGMA optimize. `None`: never.
     pub auto_optimize_interval: Option<Duration>,
-    /// Largest answer of one request in bytes.
+    /// Largest response of one request in bytes.
     pub result_bytes_max: u64,
     /// Time limit of any read. `None`: no limit.
     pub read_timeout: Option<Duration>,

@@ -55,7 +55,7 @@ pub fn find(raw: &RawFlags) -> Vec<String> {
     warnings
 }
 
-/// Why no node can ever answer at this address of `-join`.
+/// Why no node can ever respond at this address of `-join`.
 pub fn of_join_address(address: &str) -> Option<String> {
     let is_valid = |(host, port): (&str, &str)| is_port(port) && !is_padded(host);
     (!split_host_port(address).is_some_and(is_valid))

@@ -21,7 +21,7 @@ pub use crate::released::sys::admission::*;
 /// A request body of this size or more is large. It is in memory three times: as text, as a log
 /// entry and as SQLite's copy.
 pub const LARGE_BODY_BYTES: u64 = 1024 * 1024;
-/// An answer of this size or more is large.
+/// A response of this size or more is large.
 pub const LARGE_RESULT_BYTES: usize = 1024 * 1024;
 /// Large results that are made at the same time, with a small memory budget.
 pub const LARGE_RESULTS_MAX: usize = 2;
@@ -31,7 +31,7 @@ pub const RESULT_STEP_BYTES: usize = 16 * 1024 * 1024;
 pub const TEXT_RESULTS_BUSY: &str =
     "the node is busy with other large results (-memory-budget): try again, or select less";
 
-/// Held by a large request until it is answered.
+/// Held by a large request until it has its response.
 pub static LARGE_BODIES: Semaphore = Semaphore::of(Kind::Data, 2);
 /// Held while a large result is made. What is made and not yet sent goes to a scratch file.
 pub static LARGE_RESULTS: Semaphore = Semaphore::of(Kind::Data, LARGE_RESULTS_MAX);

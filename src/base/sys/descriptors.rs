@@ -47,7 +47,7 @@ pub fn take(count: usize) -> Result<Descriptors, Exhausted> {
     take_up_to(count, share())
 }
 
-/// Takes a descriptor from the reserve, for a connection that only gets a short answer.
+/// Takes a descriptor from the reserve, for a connection that only gets a short response.
 pub fn borrow() -> Result<Descriptors, Exhausted> {
     take_up_to(1, share() + (limit() - share()) / 4)
 }

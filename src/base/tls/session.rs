@@ -34,7 +34,7 @@ const HANDSHAKE_RECORDS_MAX: u32 = 256;
 /// Most records in a row without data. An honest client sends a few at most.
 const EMPTY_RECORDS_MAX: u32 = 32;
 /// Most encrypted bytes that wait for the kernel. Data are at most one record of them; the rest are
-/// answers of OpenSSL to what the other end sends.
+/// responses of OpenSSL to what the other end sends.
 const UNSENT_BYTES_MAX: usize = 4 * RECORD_BYTES_MAX;
 
 /// Codes of OpenSSL (`err.h`, `sslerr.h`), for which its crate has no names.

@@ -71,7 +71,7 @@ pub struct Outcome {
     pub refusals: Vec<Message>,
     /// The line of the last row that is dealt with.
     pub last_line: u64,
-    /// The first and the last line of a batch whose answer was lost.
+    /// The first and the last line of a batch whose response was lost.
     pub uncertain: Option<(u64, u64)>,
     pub error: Option<Message>,
     /// What was found when all rows were stored.

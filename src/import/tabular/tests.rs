@@ -6,7 +6,7 @@ use crate::command::Value;
 /// The note on a header of words above words.
 pub const GUESS: &str = "header, which is a guess";
 
-/// Takes so many requests, and loses the answer to the next one.
+/// Takes so many requests, and loses the response to the next one.
 struct Memory {
     values: Vec<Value>,
     requests_left: usize,

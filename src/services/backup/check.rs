@@ -125,7 +125,7 @@ fn writable(dir: &Path) -> Verdict {
 
 fn bucket(directory: &Location, needs_list: bool) -> Verdict {
     let storage = directory.open_directory(&Cancel::default())?;
-    // A prefix without objects keeps the answer short.
+    // A prefix without objects keeps the response short.
     match storage.list("ferrolite-check", PROBE_TIME_MAX) {
         Ok(_) => Ok(None),
         Err(error) if error.is_denial() && !needs_list => Ok(Some(format!(

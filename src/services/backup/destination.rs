@@ -1,5 +1,5 @@
-//! The destination of either kind of backup. If it does not answer a read, it is asked again for a
-//! while.
+//! The destination of either kind of backup. If it does not respond to a read, it is asked again
+//! for a while.
 
 use crate::backup::encryption::{KeyError, Keys};
 use crate::backup::error::BackupError;
@@ -105,7 +105,7 @@ impl Destination {
     /// Reads a whole object.
     ///
     /// # Errors
-    /// It is missing or larger than `bytes_max`, or the destination does not answer.
+    /// It is missing or larger than `bytes_max`, or the destination does not respond.
     pub fn read(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RestoreError> {
         let read = || -> io::Result<Vec<u8>> {
             let (input, mut content) = (self.storage.get(name, TRANSFER_TIME_MAX)?, Vec::new());

@@ -26,8 +26,8 @@ pub enum BackupError {
     /// A reason that has no cause.
     #[error("{0}")]
     Failed(String),
-    /// The destination has answered, and holds nothing. Credentials for continuous backups may lack
-    /// the right to list periodic ones.
+    /// The destination has responded, and holds nothing. Credentials for continuous backups may
+    /// lack the right to list periodic ones.
     #[error("{text}")]
     NoBackup { text: String, lists_periodic: bool },
     /// `what` names the file, the object or the step.

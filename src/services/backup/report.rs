@@ -20,7 +20,7 @@ pub struct Report<S> {
     pub destination: String,
     pub access: Arc<Access>,
     pub state: Mutex<S>,
-    /// Since when the destination has not answered. A file server can hang for ever.
+    /// Since when the destination has not responded. A file server can hang for ever.
     pub waiting: Mutex<Option<Instant>>,
 }
 
@@ -55,7 +55,7 @@ impl<S: Default + 'static> Report<S> {
         result
     }
 
-    /// For how many seconds the destination has not answered, if that is longer than `usual`.
+    /// For how many seconds the destination has not responded, if that is longer than `usual`.
     pub fn silence_s(&self, usual: Duration) -> Option<u64> {
         let silence = self.waiting.lock().map(|since| since.elapsed())?;
         (silence > usual).then_some(silence.as_secs())

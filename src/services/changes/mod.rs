@@ -5,7 +5,7 @@
 //! ones in memory ([`Hub`]). Who is further behind reads the database itself. A slow follower costs
 //! nobody else anything: it only asks later.
 //!
-//! Who watches the answer to a query waits here, too, until a table that it reads is written
+//! Who watches the result of a query waits here, too, until a table that it reads is written
 //! ([`Basis`]). This needs no list of changes.
 //!
 //! Nobody waits in a thread. A follower that has seen everything leaves a [`Wake`] and goes away.
@@ -67,7 +67,7 @@ pub enum Next {
     NotReady,
 }
 
-/// What an answer depends on: the tables that were read, and when.
+/// What a result depends on: the tables that were read, and when.
 #[derive(Clone, Copy)]
 pub struct Basis {
     tables: TableSet,
@@ -75,7 +75,7 @@ pub struct Basis {
 }
 
 impl Basis {
-    /// For an answer that may have other reasons than the tables that it reads, such as an error.
+    /// For a result that may have other reasons than the tables that it reads, such as an error.
     pub fn on_all_tables(self) -> Basis {
         Basis { tables: TableSet::ALL, ..self }
     }
@@ -114,7 +114,7 @@ pub struct Following {
 }
 
 impl Following {
-    /// Starts a hub. It answers [`Next::NotReady`] until it has a node.
+    /// Starts a hub. It returns [`Next::NotReady`] until it has a node.
     ///
     /// # Errors
     /// There are no more threads.
@@ -183,7 +183,7 @@ impl Follower {
         rest.saturating_mul(self.hub.live.load(Ordering::Relaxed))
     }
 
-    /// Calls `wake` when an answer with this basis may have changed.
+    /// Calls `wake` when a result with this basis may have changed.
     pub fn when_outdated(&self, basis: Basis, wake: Wake) {
         self.hub.recent.lock().watchers.insert(self.number, (basis, wake));
         self.hub.poke();
@@ -277,7 +277,7 @@ impl Hub {
         Index(self.node.get().map_or(0, changed))
     }
 
-    /// What the answer to a request will depend on. To be called before the request is answered.
+    /// What the result of a request will depend on. To be called before the request runs.
     /// `None`: this node has no database yet.
     pub fn basis(&self, request: &Request) -> Option<Basis> {
         let readers = self.node.get()?.readers();
@@ -285,7 +285,7 @@ impl Hub {
         Some(Basis { tables: readers.tables_read(request), time })
     }
 
-    /// Whether the answer may be another one now.
+    /// Whether the result may be another one now.
     pub fn is_outdated(&self, basis: &Basis) -> bool {
         self.node
             .get()

@@ -23,7 +23,7 @@ pub struct Recent {
     generation: u64,
     /// Those who wait for the next change, by their numbers.
     pub followers: HashMap<u64, Wake>,
-    /// Those who wait until an answer is outdated.
+    /// Those who wait until a result is outdated.
     pub watchers: HashMap<u64, (Basis, Wake)>,
 }
 

@@ -1,7 +1,7 @@
 //! What a source knows of the leader, for its heartbeats. Any thread.
 //!
 //! That a member hears the leader does not say how much it lacks, so it asks the leader for its
-//! index. One answer serves all followers.
+//! index. One response serves all followers.
 
 use crate::coordinator::{Coordinator, ReportNodes};
 use crate::node::NodeHandle;
@@ -11,13 +11,13 @@ use raft::Index;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// An older answer is renewed.
+/// An older response is renewed.
 const RENEWED_AFTER: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Contact {
     coordinator: Weak<Coordinator>,
-    /// The last answer with the time of its question, and whether another is under way.
+    /// The last response with the time of its question, and whether another is under way.
     state: Mutex<(Option<(Index, Instant)>, bool)>,
 }
 
@@ -56,10 +56,10 @@ impl Contact {
     fn ask(self: &Arc<Self>) {
         let Some(coordinator) = self.coordinator.upgrade() else { return };
         let (contact, asked) = (Arc::clone(self), clock::boot_now());
-        let answered = move |index: Result<Index, _>| {
+        let on_response = move |index: Result<Index, _>| {
             let mut state = contact.state.lock();
             *state = (index.ok().map(|index| (index, asked)).or(state.0), false);
         };
-        coordinator.leader_commit(TIMEOUT, Box::new(answered));
+        coordinator.leader_commit(TIMEOUT, Box::new(on_response));
     }
 }

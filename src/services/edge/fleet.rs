@@ -22,7 +22,7 @@ struct Listed {
     /// As of its report.
     edge: Edge,
     heard: Instant,
-    /// The number of its open answer.
+    /// The number of its open response.
     open: Option<u64>,
     closed: Instant,
 }
@@ -40,10 +40,10 @@ type List = Mutex<HashMap<Key, Listed>>;
 pub(super) struct Fleet {
     node_id: String,
     list: Arc<List>,
-    answers: AtomicU64,
+    responses: AtomicU64,
 }
 
-/// An open answer.
+/// An open response.
 pub(super) struct Presence {
     pub number: u64,
     key: Key,
@@ -62,14 +62,14 @@ impl Drop for Presence {
 
 impl Fleet {
     pub fn new(node_id: &str) -> Fleet {
-        Fleet { node_id: node_id.to_owned(), list: Arc::default(), answers: AtomicU64::new(0) }
+        Fleet { node_id: node_id.to_owned(), list: Arc::default(), responses: AtomicU64::new(0) }
     }
 
     /// `cluster` and `applied` are the source's.
     pub fn enter(&self, report: Report, cluster: ClusterId, applied: Index) -> Presence {
         let mut edge = report.edge;
         let key = (edge.user.clone(), edge.id.clone(), edge.name.clone());
-        let (number, now) = (self.answers.fetch_add(1, Ordering::Relaxed), Instant::now());
+        let (number, now) = (self.responses.fetch_add(1, Ordering::Relaxed), Instant::now());
         edge.source.clone_from(&self.node_id);
         edge.lag_entries = applied.0.saturating_sub(edge.applied_index);
         if report.cluster != cluster && report.cluster != ClusterId::default() {
@@ -98,7 +98,7 @@ impl Fleet {
         Presence { number, key, list: Arc::clone(&self.list) }
     }
 
-    /// The number of open answers.
+    /// The number of open responses.
     pub fn connected(&self) -> usize {
         Arc::strong_count(&self.list) - 1
     }

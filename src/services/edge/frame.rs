@@ -20,7 +20,7 @@ pub(super) const HEARTBEAT: u8 = b'B';
 pub(super) const GONE: u8 = b'G';
 /// The log has another entry at the requested index.
 pub(super) const DIFFERS: u8 = b'X';
-/// The clusters whose edge replicas this one adopts, 16 bytes each. It begins an answer.
+/// The clusters whose edge replicas this one adopts, 16 bytes each. It begins a response.
 pub(super) const ADOPTED: u8 = b'A';
 /// A [`Description`].
 pub(super) const DESCRIPTION: u8 = b'H';

@@ -1,6 +1,6 @@
 //! Sends the applied log to one follower, with heartbeats. Runs on HTTP workers.
 //!
-//! An answer ends after a while, and the follower asks again. So each request is also its report,
+//! A response ends after a while, and the follower asks again. So each request is also its report,
 //! and a device that has vanished holds nothing for long.
 //!
 //! A heartbeat names an index and an age. The follower counts the age from when it sent the
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// The time between two heartbeats, and that of an answer.
+/// The time between two heartbeats, and that of a response.
 pub(super) const fn pace(is_metered: bool) -> (Duration, Duration) {
     match is_metered {
         // Proxies end a connection after a minute of silence.

@@ -150,7 +150,7 @@ impl Rivals {
         }
     }
 
-    /// Judges what the source at `url` has answered to a request that was sent at `asked`.
+    /// Judges what the source at `url` has sent in response to a request that was sent at `asked`.
     pub fn judge(&self, found: &Description, url: &str, asked: Instant) -> Verdict {
         let heartbeats = 2 * self.interval();
         let state = &mut *self.state.lock();

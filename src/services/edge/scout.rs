@@ -1,5 +1,5 @@
 //! The thread `scout` of an edge replica: asks the sources which history they have, while the
-//! thread `follow` listens to one of them. So a source that does not answer delays no write.
+//! thread `follow` listens to one of them. So a source that does not respond delays no write.
 
 use super::SNAPSHOT_PATH;
 use super::frame::{self, Description};

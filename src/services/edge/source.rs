@@ -18,10 +18,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The most that one step of an answer adds to the memory of its connection.
+/// The most that one step of a response adds to the memory of its connection.
 pub(super) const PIECE_BYTES: usize = 32 * 1024;
 
-/// An answer that is made step by step, so that no thread waits for its client.
+/// A response that is made step by step, so that no thread waits for its client.
 pub trait Frames: Send {
     /// Adds the next bytes to `out`. `wake` makes what is called when a wait can end early.
     fn next(&mut self, out: &mut Vec<u8>, wake: &dyn Fn() -> Wake) -> Step;
@@ -35,7 +35,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// For an answer that has found the source busy. The random part spreads those that wait.
+    /// For a response that has found the source busy. The random part spreads those that wait.
     pub(super) fn later() -> Step {
         Step::Wait(Duration::from_millis(50 + crate::sys::random::u64().unwrap_or(0) % 200))
     }

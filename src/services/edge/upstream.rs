@@ -22,7 +22,7 @@ const SCAN_ATTEMPTS: u32 = 5;
 pub(super) enum Trouble {
     /// It passes by itself.
     Offline(String),
-    /// The same, but a source has answered. Another one behind the same URL may do better.
+    /// The same, but a source has responded. Another one behind the same URL may do better.
     Declined(String),
     /// It needs a person.
     Stopped(String),
@@ -137,7 +137,7 @@ impl Upstream {
         let request = client.post(&format!("{}{path}", self.url())).body(body);
         match self.send(request.repeatable().attempts(1)) {
             Err(Trouble::Stopped(_)) => self.get(path),
-            answer => answer,
+            response => response,
         }
     }
 

@@ -170,7 +170,7 @@ struct State {
     /// Transactions that end before this statement may commit.
     fits_to: Option<StatementId>,
     space_case: Option<SpaceCase>,
-    /// The last case, for the answer to its client.
+    /// The last case, for the response to its client.
     needed: (Index, u64),
     /// The first size of the database that was measured within this entry.
     size: (LogId, u64),

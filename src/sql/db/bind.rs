@@ -16,7 +16,7 @@ pub struct Binder<'a> {
 /// Why a statement's values cannot be bound.
 #[derive(Debug, PartialEq)]
 pub enum BindError {
-    /// The client's mistake, with the text to answer.
+    /// The client's mistake, with the text to return.
     Client(String),
     /// SQLite refused a value (too big).
     Sqlite(SqliteError),

@@ -6,8 +6,8 @@
 //!
 //! # Which errors are the machine's
 //!
-//! Replicas must agree on an error that an entry causes: every node must answer it, and none may
-//! stop. An error of this machine must never become an answer, because the other nodes have applied
+//! Replicas must agree on an error that an entry causes: every node must return it, and none may
+//! stop. An error of this machine must never become a result, because the other nodes have applied
 //! the entry. SQLite's codes do not tell the two apart. It says "malformed" about a view that it
 //! has just stored and cannot read back, and "disk full" when rowids are used up. So [`blame`]
 //! decides in this way:
@@ -24,13 +24,13 @@
 //!
 //! Why all nodes get the same result: without a failure of the machine, SQLite computes a function
 //! of the database and of the entry. Both are equal on all nodes, so each finds the same error and
-//! answers it. A file that is damaged on one node is noticed in case 1, by the damage that SQLite
+//! returns it. A file that is damaged on one node is noticed in case 1, by the damage that SQLite
 //! reports, or when the schema is read again. Then the process stops. That is always safe and needs
 //! no agreement between the nodes. If an entry stops all nodes in this way, they agree to let it
-//! fail (`node::suspect`). If a machine reads wrong data without noticing, the answer can still be
+//! fail (`node::suspect`). If a machine reads wrong data without noticing, the result can still be
 //! wrong, as it can be without any error. The divergence check finds that.
 //!
-//! An error that is answered leaves nothing behind. If a change of the schema fails, all of its
+//! An error that is returned leaves nothing behind. If a change of the schema fails, all of its
 //! rows in `sqlite_schema` are undone, by a savepoint or the whole transaction, before any other
 //! SQL runs. SQLite alone would keep the text that it cannot read. So every later reader of the
 //! schema finds the old one: this connection, the readers, and the node after a restart.

@@ -105,17 +105,17 @@ fn check_needs<'a>(
 ) {
     let mut wrong = Vec::new();
     for (sql, rights) in needs {
-        let answer = run(rights, sql);
-        wrong.extend(answer.starts_with("error").then(|| format!("{sql}: {answer}")));
+        let result = run(rights, sql);
+        wrong.extend(result.starts_with("error").then(|| format!("{sql}: {result}")));
         for missing in rights.split_terminator(' ') {
             let (right, table) = missing.split_once(':').unwrap();
             let others: Vec<_> = rights.split(' ').filter(|it| *it != missing).collect();
-            let answer = run(&others.join(" "), sql);
+            let result = run(&others.join(" "), sql);
             let expected =
                 format!("permission denied for table {table}: the right {right:?} is missing");
             wrong.extend(
-                (!answer.ends_with(&expected))
-                    .then(|| format!("{sql} without {missing}: {answer}")),
+                (!result.ends_with(&expected))
+                    .then(|| format!("{sql} without {missing}: {result}")),
             );
         }
     }
@@ -127,9 +127,9 @@ fn a_logged_statement_needs_exactly_its_rights() {
     let mut node = node();
     check_needs(NEEDS.iter(), |rights, sql| {
         let before = node.dump();
-        let answer = run(&mut node, rights, sql);
-        assert!(!answer.starts_with("error") || node.dump() == before, "{sql}");
-        answer
+        let result = run(&mut node, rights, sql);
+        assert!(!result.starts_with("error") || node.dump() == before, "{sql}");
+        result
     });
 }
 
@@ -166,8 +166,8 @@ fn grants_change_nothing_but_rows() {
         "PRAGMA foreign_keys = off",
         "PRAGMA ignore_check_constraints = on",
     ] {
-        let answer = run(&mut node, &format!("{ALL_RIGHTS} query"), sql);
-        assert!(answer.starts_with("error: permission denied"), "{sql}: {answer}");
+        let result = run(&mut node, &format!("{ALL_RIGHTS} query"), sql);
+        assert!(result.starts_with("error: permission denied"), "{sql}: {result}");
     }
     assert_eq!(node.dump(), before);
     for sql in ["PRAGMA foreign_key_check", "SELECT rtreecheck('boxes')", "PRAGMA page_count"] {

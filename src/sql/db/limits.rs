@@ -35,7 +35,7 @@ pub const APPLIER_STACK_BYTES: usize = 64 * 1024 * 1024;
 pub const WORKER_STACK_BYTES: usize =
     if cfg!(target_pointer_width = "64") { APPLIER_STACK_BYTES } else { 8 * 1024 * 1024 };
 
-/// Most bytes of rows that one log entry may answer; they are held in memory until the client has
+/// Most bytes of rows that one log entry may return; they are held in memory until the client has
 /// them.
 pub const ENTRY_RESULT_BYTES_MAX: usize = crate::command::outcome::VALUES_BYTES_MAX;
 

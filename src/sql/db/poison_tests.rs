@@ -593,7 +593,7 @@ fn damage(node: &Node, from: &str, to: &str) {
     node.writer.connection().release_memory();
 }
 
-/// Otherwise this node would answer an error, although the other nodes apply the entry.
+/// Otherwise this node would return an error, although the other nodes apply the entry.
 #[test]
 fn a_damaged_file_is_never_reported_to_a_client() {
     let mut fatals = Vec::new();

@@ -50,7 +50,7 @@ pub fn rowid_name<'a>(columns: impl Iterator<Item = &'a str> + Clone) -> Option<
 
 /// False for tables WITHOUT ROWID.
 pub fn has_rowids(connection: &Connection, table: &str) -> Result<bool, SqliteError> {
-    // SQLite answers this by the name of a table only if it is WITHOUT ROWID. The list of all
+    // SQLite returns this for the name of a table only if it is WITHOUT ROWID. The list of all
     // tables would tell it too, but it compiles every view first, and a few views that name each
     // other twice use up all memory.
     Ok(ask(connection, "main.index_info", table, |_| ())?.is_empty())

@@ -1,11 +1,11 @@
 //! Which tables a statement reads, and when they were last written. So a query that is watched is
-//! answered again only after a write that can change its answer.
+//! run again only after a write that can change its result.
 //!
 //! # The invariant
 //!
 //! Somebody reads [`TableClock::now`], and after that the database. If a later commit changes what
 //! was read, [`TableClock::is_written_since`] is true for that time as soon as the commit is
-//! noted, and it stays true. It may also be true without a change: that only costs an answer.
+//! noted, and it stays true. It may also be true without a change: that only costs a rerun.
 //!
 //! Writers note each commit, whether anybody watches or not. So a set of tables is 256 bits, and a
 //! table is one of them. Two tables with the same bit count as written together.

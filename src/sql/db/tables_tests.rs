@@ -1,4 +1,4 @@
-//! A query that is watched misses no change: compared with answering it after every write.
+//! A query that is watched misses no change: compared with running it after every write.
 
 use super::tests::{Node, execute, request_of, transaction};
 use super::{ReaderOptions, Readers};
@@ -11,10 +11,10 @@ struct Watched {
     sql: &'static str,
     tables: TableSet,
     time: u64,
-    answer: String,
+    result: String,
 }
 
-fn answer(readers: &Readers, sql: &str) -> String {
+fn result_of(readers: &Readers, sql: &str) -> String {
     let mut results: Vec<StatementResult> = Vec::new();
     readers.query(&request_of(&[sql]), None, &mut results).expect("the node can read");
     match &results[0] {
@@ -26,7 +26,7 @@ fn answer(readers: &Readers, sql: &str) -> String {
 fn watch(readers: &Readers, sql: &'static str) -> Watched {
     let time = readers.written().now();
     let tables = readers.tables_read(&request_of(&[sql]));
-    Watched { sql, tables, time, answer: answer(readers, sql) }
+    Watched { sql, tables, time, result: result_of(readers, sql) }
 }
 
 fn is_outdated(readers: &Readers, watched: &Watched) -> bool {
@@ -141,7 +141,7 @@ fn write(random: &mut impl FnMut(u64) -> u64) -> String {
 }
 
 #[test]
-fn no_change_of_an_answer_is_missed() {
+fn no_change_of_a_result_is_missed() {
     let mut node = Node::with_foreign_keys(true);
     let readers = Arc::new(Readers::open(&node.scratch.file(), ReaderOptions::default()));
     node.writer.attach_readers(Arc::clone(&readers));
@@ -149,7 +149,7 @@ fn no_change_of_an_answer_is_missed() {
     let mut rng = Rng::new(1);
     let mut random = |bound: u64| rng.below(bound);
     let mut watched: Vec<Watched> = WATCHED.iter().map(|sql| watch(&readers, sql)).collect();
-    let (mut changed, mut answered, mut asked) = (0, 0, 0);
+    let (mut changed, mut reruns, mut asked) = (0, 0, 0);
     for _ in 0..600 {
         // Several entries in one commit, and several statements in one entry.
         let actions: Vec<Action> = (0..1 + random(3))
@@ -163,21 +163,21 @@ fn no_change_of_an_answer_is_missed() {
         node.apply(actions);
         for one in &mut watched {
             asked += 1;
-            let now = answer(&readers, one.sql);
+            let now = result_of(&readers, one.sql);
             let is_outdated = is_outdated(&readers, one);
-            assert!(is_outdated || now == one.answer, "{}: missed {shown}", one.sql);
-            changed += u32::from(now != one.answer);
+            assert!(is_outdated || now == one.result, "{}: missed {shown}", one.sql);
+            changed += u32::from(now != one.result);
             if is_outdated {
-                answered += 1;
+                reruns += 1;
                 *one = watch(&readers, one.sql);
             }
         }
     }
-    assert!(changed > 1000 && answered < asked * 2 / 3, "{changed} {answered} {asked}");
+    assert!(changed > 1000 && reruns < asked * 2 / 3, "{changed} {reruns} {asked}");
 }
 
 #[test]
-fn a_write_to_another_table_costs_no_answer() {
+fn a_write_to_another_table_costs_no_rerun() {
     let mut node = Node::with_foreign_keys(true);
     let readers = Arc::new(Readers::open(&node.scratch.file(), ReaderOptions::default()));
     node.writer.attach_readers(Arc::clone(&readers));
@@ -265,7 +265,7 @@ fn indirect_dependencies_are_followed() {
         node.execute(&[setup]);
         let one = watch(&readers, sql);
         node.execute(&[write]);
-        assert_ne!(answer(&readers, sql), one.answer, "{setup}: {sql}");
+        assert_ne!(result_of(&readers, sql), one.result, "{setup}: {sql}");
         missed.extend((!is_outdated(&readers, &one)).then_some((setup, sql)));
     }
     assert_eq!(missed, []);

@@ -416,7 +416,7 @@ impl Writer {
         self.applier.observers.checkpoints.readers()
     }
 
-    /// Keeps the WAL small. To be called after each batch, when its clients are answered.
+    /// Keeps the WAL small. To be called after each batch, when its clients have their responses.
     /// `is_pinned`: something reads an old state of the database and will do so for long.
     ///
     /// # Errors
@@ -427,9 +427,9 @@ impl Writer {
     }
 
     /// Squashes the last commits in the WAL into one from time to time, so that less is written to
-    /// the disk. To be called after each batch, when its clients are answered. If the process ends
-    /// after `may_begin` has returned true, the database may lack entries since the last
-    /// [`Writer::commit_full`], as after a power cut.
+    /// the disk. To be called after each batch, when its clients have their responses. If the
+    /// process ends after `may_begin` has returned true, the database may lack entries since the
+    /// last [`Writer::commit_full`], as after a power cut.
     ///
     /// # Errors
     /// The machine failed; the process must stop.

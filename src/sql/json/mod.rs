@@ -1,10 +1,10 @@
 //! Writes JSON exactly like rqlite, byte for byte: escapes, numbers, the order of members, and
 //! indentation.
 //!
-//! Reading order: [`ResultEncoder`] writes the answers of `/db/execute`, `/db/query` and
+//! Reading order: [`ResultEncoder`] writes the responses of `/db/execute`, `/db/query` and
 //! `/db/request`; `text`, `number`, `time` and `blob` write single values; [`to_json`] and
 //! [`ObjectWriter`] are for the other endpoints. Nothing here does I/O or panics because of the
-//! data in the database. Only [`ResultEncoder`] may block: a large answer waits until few others
+//! data in the database. Only [`ResultEncoder`] may block: a large response waits until few others
 //! are made.
 //!
 //! There are three intended differences from rqlite:

@@ -1,9 +1,10 @@
-//! Writes the answer of `/db/execute`, `/db/query` and `/db/request` into one buffer while the
+//! Writes the response of `/db/execute`, `/db/query` and `/db/request` into one buffer while the
 //! results arrive, so that a large result is in memory only once.
 //!
-//! The answer is `{"results":[...],"error":...,"time":...,"sequence_number":...,"raft_index":...}`.
-//! There is one object for each statement. Its rows are arrays, or with `associative` objects with
-//! sorted members.
+//! The response is
+//! `{"results":[...],"error":...,"time":...,"sequence_number":...,"raft_index":...}`. There is one
+//! object for each statement. Its rows are arrays, or with `associative` objects with sorted
+//! members.
 
 use super::columns::{ColumnKind, Columns};
 use super::indent::Indenter;
@@ -13,7 +14,7 @@ use super::{advice, blob, number, text, time};
 use crate::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
 use crate::sys::admission::{self, PERMIT_WAIT_MAX, Permit, RESULT_STEP_BYTES};
 
-/// Most bytes of an answer by default. The statement that exceeds the limit gets an error instead
+/// Most bytes of a response by default. The statement that exceeds the limit gets an error instead
 /// of its rows, so that one large SELECT cannot use up the memory of a small machine.
 pub const DEFAULT_RESULT_BYTES_MAX: usize = 16 << 20;
 
@@ -33,7 +34,7 @@ pub struct EncodeOptions {
     pub exact: bool,
     /// Indent by four spaces per level.
     pub pretty: bool,
-    /// Most bytes of an answer. The last value may exceed it.
+    /// Most bytes of a response. The last value may exceed it.
     pub bytes_max: usize,
 }
 
@@ -50,7 +51,7 @@ impl Default for EncodeOptions {
     }
 }
 
-/// The members of the answer after `results`.
+/// The members of the response after `results`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResponseTail<'a> {
     /// The error of the whole request. There are no results then.
@@ -63,18 +64,18 @@ pub struct ResponseTail<'a> {
     pub raft_index: u64,
 }
 
-/// Writes one answer. It gets the results through [`ResultSink`]; [`ResultEncoder::finish`] returns
-/// the answer.
+/// Writes one response. It gets the results through [`ResultSink`]; [`ResultEncoder::finish`]
+/// returns the response.
 pub struct ResultEncoder {
     options: EncodeOptions,
-    /// The memory that a large answer has reserved, one for each `RESULT_STEP_BYTES`.
+    /// The memory that a large response has reserved, one for each `RESULT_STEP_BYTES`.
     permits: Vec<Permit>,
     /// The first limit that a statement has met, if its error does not name it.
     limit: Option<String>,
     names_limits: bool,
-    /// The answer became large, and there was no permission in time.
+    /// The response became large, and there was no permission in time.
     is_turned_away: bool,
-    /// JSON without spaces: the whole answer, or with `pretty` the part that is not indented yet.
+    /// JSON without spaces: the whole response, or with `pretty` the part that is not indented yet.
     out: Vec<u8>,
     /// With `pretty`: the part that is indented.
     indented: Vec<u8>,
@@ -95,11 +96,11 @@ enum Stage {
     Columns,
     /// Rows are written.
     Rows,
-    /// The answer is too large. Only `error` may follow.
+    /// The response is too large. Only `error` may follow.
     Full,
 }
 
-/// A position in the answer to which the encoder can return.
+/// A position in the response to which the encoder can return.
 #[derive(Clone, Copy, Default)]
 struct Mark {
     len: usize,
@@ -145,7 +146,7 @@ impl ResultEncoder {
         self.limit.take()
     }
 
-    /// Writes the end of the answer and returns the answer.
+    /// Writes the end of the response and returns the response.
     pub fn finish(mut self, tail: &ResponseTail<'_>) -> Vec<u8> {
         if tail.error.is_some() {
             return empty_response(tail, self.options.pretty);
@@ -189,13 +190,13 @@ impl ResultEncoder {
         }
     }
 
-    /// The bytes of the answer so far.
+    /// The bytes of the response so far.
     fn len(&self) -> usize {
         self.out.len() + self.indented.len()
     }
 
-    /// Whether the answer must not become larger. When it becomes a large answer, this waits for
-    /// the permission to make one.
+    /// Whether the response must not become larger. When it becomes a large response, this waits
+    /// for the permission to make one.
     fn is_over_limit(&mut self) -> bool {
         let bytes = self.len();
         if bytes > admission::LARGE_RESULT_BYTES {
@@ -256,7 +257,7 @@ impl ResultEncoder {
         }
     }
 
-    /// Writes one row. Stops when the answer becomes too large.
+    /// Writes one row. Stops when the response becomes too large.
     fn write_row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
         if !self.options.associative {
             self.out.push(b'[');
@@ -461,7 +462,7 @@ impl ResultSink for ResultEncoder {
     }
 }
 
-/// An answer without results, for a request that failed as a whole and for a queued write.
+/// A response without results, for a request that failed as a whole and for a queued write.
 pub fn empty_response(tail: &ResponseTail<'_>, pretty: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);
     out.extend_from_slice(b"{\"results\":[");

@@ -1,4 +1,4 @@
-//! Tests of the JSON answers.
+//! Tests of the JSON responses.
 
 use super::*;
 use crate::command::{Value, ValueRef as V};
@@ -28,8 +28,8 @@ fn rows(encoder: &mut ResultEncoder, of: &[(&str, &str)], rows: &[&[V<'_>]]) {
     encoder.end_rows(0.5);
 }
 
-/// The answer after one call of `feed`. Also checks that `pretty` only adds spaces and line ends.
-fn answer(options: EncodeOptions, feed: impl Fn(&mut ResultEncoder)) -> String {
+/// The response after one call of `feed`. Also checks that `pretty` only adds spaces and line ends.
+fn response(options: EncodeOptions, feed: impl Fn(&mut ResultEncoder)) -> String {
     let encode = |options| {
         let mut encoder = ResultEncoder::new(options);
         feed(&mut encoder);
@@ -44,7 +44,7 @@ fn answer(options: EncodeOptions, feed: impl Fn(&mut ResultEncoder)) -> String {
 
 /// The JSON of one value.
 fn value(options: EncodeOptions, decl_type: &str, value: V<'_>) -> String {
-    let whole = answer(options, |e| rows(e, &[("c", decl_type)], &[&[value]]));
+    let whole = response(options, |e| rows(e, &[("c", decl_type)], &[&[value]]));
     let (_, rest) = whole.split_once("\"values\":[[").expect("one row");
     rest.strip_suffix("]]}]}").expect("one value").to_owned()
 }
@@ -52,25 +52,26 @@ fn value(options: EncodeOptions, decl_type: &str, value: V<'_>) -> String {
 #[test]
 fn rows_are_arrays_by_default() {
     let of = [("id", "integer"), ("name", "text"), ("id", "")];
-    let some =
-        answer(PLAIN, |e| rows(e, &of, &[&[V::Integer(1), V::Text(b"a"), V::Null], &[V::Null; 3]]));
+    let some = response(PLAIN, |e| {
+        rows(e, &of, &[&[V::Integer(1), V::Text(b"a"), V::Null], &[V::Null; 3]])
+    });
     assert_eq!(
         some,
         r#"{"results":[{"columns":["id","name","id"],"types":["integer","text",""],"values":[[1,"a",null],[null,null,null]]}]}"#
     );
-    let none = answer(PLAIN, |e| rows(e, &of, &[]));
+    let none = response(PLAIN, |e| rows(e, &of, &[]));
     assert_eq!(
         none,
         r#"{"results":[{"columns":["id","name","id"],"types":["integer","text",""]}]}"#
     );
-    assert_eq!(answer(PLAIN, |e| rows(e, &[], &[])), r#"{"results":[{}]}"#, "no columns");
-    assert_eq!(answer(TIMED, |e| rows(e, &[], &[])), r#"{"results":[{"time":0.5}]}"#);
-    let timed = answer(TIMED, |e| rows(e, &of[..1], &[&[V::Integer(7)]]));
+    assert_eq!(response(PLAIN, |e| rows(e, &[], &[])), r#"{"results":[{}]}"#, "no columns");
+    assert_eq!(response(TIMED, |e| rows(e, &[], &[])), r#"{"results":[{"time":0.5}]}"#);
+    let timed = response(TIMED, |e| rows(e, &of[..1], &[&[V::Integer(7)]]));
     assert_eq!(
         timed,
         r#"{"results":[{"columns":["id"],"types":["integer"],"values":[[7]],"time":0.5}]}"#
     );
-    let timed = answer(TIMED, |e| rows(e, &of[..1], &[]));
+    let timed = response(TIMED, |e| rows(e, &of[..1], &[]));
     assert_eq!(timed, r#"{"results":[{"columns":["id"],"types":["integer"],"time":0.5}]}"#);
 }
 
@@ -78,23 +79,23 @@ fn rows_are_arrays_by_default() {
 fn associative_rows_are_objects_with_sorted_members() {
     let of = [("z", "text"), ("a<", "integer"), ("z", "blob"), ("B", "")];
     let row: [V<'_>; 4] = [V::Text(b"1"), V::Integer(2), V::Blob(b"\xff"), V::Real(0.5)];
-    let some = answer(ASSOCIATIVE, |e| rows(e, &of, &[&row, &row]));
+    let some = response(ASSOCIATIVE, |e| rows(e, &of, &[&row, &row]));
     assert_eq!(
         some,
         r#"{"results":[{"types":{"B":"real","a\u003c":"integer","z":"blob"},"rows":[{"B":0.5,"a\u003c":2,"z":"/w=="},{"B":0.5,"a\u003c":2,"z":"/w=="}]}]}"#
     );
-    let none = answer(ASSOCIATIVE, |e| rows(e, &of[..1], &[]));
+    let none = response(ASSOCIATIVE, |e| rows(e, &of[..1], &[]));
     assert_eq!(none, r#"{"results":[{"types":{"z":"text"},"rows":[]}]}"#);
-    assert_eq!(answer(ASSOCIATIVE, |e| rows(e, &[], &[])), r#"{"results":[{"rows":[]}]}"#);
+    assert_eq!(response(ASSOCIATIVE, |e| rows(e, &[], &[])), r#"{"results":[{"rows":[]}]}"#);
     let timed = EncodeOptions { timings: true, ..ASSOCIATIVE };
-    assert_eq!(answer(timed, |e| rows(e, &[], &[])), r#"{"results":[{"rows":[],"time":0.5}]}"#);
-    let one = answer(timed, |e| rows(e, &of[..1], &[&[V::Null]]));
+    assert_eq!(response(timed, |e| rows(e, &[], &[])), r#"{"results":[{"rows":[],"time":0.5}]}"#);
+    let one = response(timed, |e| rows(e, &of[..1], &[&[V::Null]]));
     assert_eq!(one, r#"{"results":[{"types":{"z":"text"},"rows":[{"z":null}],"time":0.5}]}"#);
 }
 
 #[test]
 fn the_result_of_a_write_has_no_zeros() {
-    let write = |options, id, affected| answer(options, |e| e.write(id, affected, 0.25));
+    let write = |options, id, affected| response(options, |e| e.write(id, affected, 0.25));
     assert_eq!(write(PLAIN, 0, 0), r#"{"results":[{}]}"#);
     assert_eq!(
         write(PLAIN, i64::MIN, 0),
@@ -117,11 +118,11 @@ fn an_error_has_no_time_and_a_failed_associative_read_has_empty_rows() {
         e.error("no", false);
     };
     assert_eq!(
-        answer(TIMED, both),
+        response(TIMED, both),
         r#"{"results":[{"error":"no such table: \u003cx\u003e"},{"error":"no"}]}"#
     );
     assert_eq!(
-        answer(ASSOCIATIVE, both),
+        response(ASSOCIATIVE, both),
         r#"{"results":[{"rows":[],"error":"no such table: \u003cx\u003e"},{"error":"no"}]}"#
     );
 }
@@ -140,13 +141,13 @@ fn an_error_removes_the_rows_of_its_statement() {
                 rows(e, &[("b", "")], &[&[V::Integer(1)]]);
             }
         };
-        let without = answer(options, |e| {
+        let without = response(options, |e| {
             e.write(1, 1, 0.5);
             e.error("query timeout", true);
             rows(e, &[("b", "")], &[&[V::Integer(1)]]);
         });
         for rows_before in [0, 1, 2, 50] {
-            assert_eq!(answer(options, feed(rows_before)), without);
+            assert_eq!(response(options, feed(rows_before)), without);
         }
     }
 }
@@ -158,7 +159,7 @@ fn a_column_without_a_declared_type_gets_the_type_of_the_first_row() {
         [V::Integer(1), V::Real(1.0), V::Text(b"t"), V::Blob(b"b"), V::Null, V::Integer(1)];
     let second: [V<'_>; 6] = [V::Blob(b"\x00"); 6];
     assert_eq!(
-        answer(PLAIN, |e| rows(e, &of, &[&first, &second])),
+        response(PLAIN, |e| rows(e, &of, &[&first, &second])),
         concat!(
             r#"{"results":[{"columns":["i","r","t","b","n","d"],"types":["integer","real","text","text","","foo"],"#,
             r#""values":[[1,1,"t","b",null,1],["AA==","AA==","\u0000","\u0000","\u0000","AA=="]]}]}"#
@@ -215,13 +216,13 @@ fn a_result_above_the_limit_becomes_an_error_that_names_the_limit() {
         assert!((1..=10).contains(&written), "{written}");
         encoder.error("full", true);
         rows(&mut encoder, &[("next", "")], &[&[V::Integer(2)]]);
-        let answer = encoder.finish(&ResponseTail::default());
-        let answer: serde_json::Value = serde_json::from_slice(&answer).expect("valid JSON");
-        assert_eq!(answer["results"][0]["columns"][0], "small");
-        let error = answer["results"][1]["error"].as_str().expect("an error");
+        let response = encoder.finish(&ResponseTail::default());
+        let response: serde_json::Value = serde_json::from_slice(&response).expect("valid JSON");
+        assert_eq!(response["results"][0]["columns"][0], "small");
+        let error = response["results"][1]["error"].as_str().expect("an error");
         assert!(error.contains("1000 bytes"), "{error}");
-        assert_eq!(answer["results"][1].as_object().expect("an object").len(), 1);
-        assert_eq!(answer["results"][2]["columns"][0], "next");
+        assert_eq!(response["results"][1].as_object().expect("an object").len(), 1);
+        assert_eq!(response["results"][2]["columns"][0], "next");
     }
 }
 
@@ -251,7 +252,7 @@ fn a_collected_result_is_written_like_a_streamed_one() {
         },
         StatementResult::Error { text: "no".to_owned(), is_read: false },
     ];
-    let text = answer(ASSOCIATIVE, |e| collected.iter().for_each(|r| e.push(r)));
+    let text = response(ASSOCIATIVE, |e| collected.iter().for_each(|r| e.push(r)));
     assert_eq!(
         text,
         r#"{"results":[{"last_insert_id":1,"rows_affected":1,"rows":null},{"types":{"a":"text"},"rows":[{"a":"x"},{"a":null}]},{"error":"no"}]}"#
@@ -262,11 +263,11 @@ fn a_collected_result_is_written_like_a_streamed_one() {
         rows: vec![vec![Value::Text(vec![b'x'; 200])]],
         time: 0.5,
     };
-    assert!(answer(tiny, |e| e.push(&large)).contains("result larger than 150 bytes"));
+    assert!(response(tiny, |e| e.push(&large)).contains("result larger than 150 bytes"));
 }
 
 #[test]
-fn the_answer_ends_with_error_time_number_and_index() {
+fn the_response_ends_with_error_time_number_and_index() {
     let finish = |tail: ResponseTail<'_>| {
         let mut encoder = ResultEncoder::new(PLAIN);
         encoder.write(0, 0, 0.0);
@@ -288,11 +289,11 @@ fn the_answer_ends_with_error_time_number_and_index() {
     let queued = empty_response(&queued, false);
     assert_eq!(queued, br#"{"results":[],"sequence_number":1653314298877648934}"#);
     assert_eq!(empty_response(&ResponseTail::default(), true), b"{\n    \"results\": []\n}");
-    assert_eq!(answer(PLAIN, |_| ()), r#"{"results":[]}"#);
+    assert_eq!(response(PLAIN, |_| ()), r#"{"results":[]}"#);
 }
 
 #[test]
-fn pretty_answers_are_indented_by_four_spaces() {
+fn pretty_responses_are_indented_by_four_spaces() {
     let mut encoder = ResultEncoder::new(EncodeOptions { pretty: true, ..PLAIN });
     rows(
         &mut encoder,

@@ -20,7 +20,7 @@ const PAUSE_MIN: Duration = Duration::from_micros(250);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Between two syncs of a file, so many times the duration of the first one must pass.
 const TIME_PER_SYNC: u32 = 2;
-/// Bytes per second that a file server must get, also if it needs 10 ms for each answer.
+/// Bytes per second that a file server must get, also if it needs 10 ms for each response.
 const SPEED_MIN: u32 = 32 * 1024 * 1024;
 const SERVER_PORTION_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
@@ -166,9 +166,9 @@ mod tests {
 
     #[test]
     fn a_slow_file_server_does_not_make_a_backup_endless() {
-        let took = |answer: Duration| PAUSE_MIN + 2 * answer + answer;
-        let after_some = |bytes: u64, answer: Duration| {
-            (0..10).fold(bytes, |bytes, _| next_portion(bytes, took(answer)))
+        let took = |latency: Duration| PAUSE_MIN + 2 * latency + latency;
+        let after_some = |bytes: u64, latency: Duration| {
+            (0..10).fold(bytes, |bytes, _| next_portion(bytes, took(latency)))
         };
         let first = u64::from(PORTION_BYTES);
         let (disk, server) = (Duration::from_micros(100), Duration::from_millis(10));

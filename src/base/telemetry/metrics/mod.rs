@@ -142,26 +142,26 @@ pub fn ended_transactions() -> impl Iterator<Item = (&'static str, u64)> {
 pub struct Endpoint {
     pub name: &'static str,
     pub duration: Histogram,
-    /// Answers with status 1xx, 2xx and so on.
-    answers: [AtomicU64; 5],
+    /// Responses with status 1xx, 2xx and so on.
+    responses: [AtomicU64; 5],
 }
 
 impl Endpoint {
     pub const fn new(name: &'static str) -> Endpoint {
-        let answers = [const { AtomicU64::new(0) }; 5];
-        Endpoint { name, duration: Histogram::of_times(), answers }
+        let responses = [const { AtomicU64::new(0) }; 5];
+        Endpoint { name, duration: Histogram::of_times(), responses }
     }
 
-    /// An answer with this status is ready to be sent, so long after the request arrived.
+    /// A response with this status is ready to be sent, so long after the request arrived.
     pub fn answered(&self, status: u16, after: Duration) {
         let class = usize::from(status / 100).clamp(1, 5);
-        self.answers[class - 1].fetch_add(1, Ordering::Relaxed);
+        self.responses[class - 1].fetch_add(1, Ordering::Relaxed);
         self.duration.took(after);
     }
 
-    /// The classes of status codes, and how many answers each has.
+    /// The classes of status codes, and how many responses each has.
     pub fn answers(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        let counts = self.answers.iter().map(|count| count.load(Ordering::Relaxed));
+        let counts = self.responses.iter().map(|count| count.load(Ordering::Relaxed));
         ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts)
     }
 }

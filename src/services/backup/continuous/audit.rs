@@ -83,7 +83,7 @@ impl Audit {
             let recorder = Recorder::new(&calls.storage);
             let calls = Calls { storage: recorder.clone(), ..calls.for_another_thread() };
             let destination = Destination { storage: recorder.clone(), ..destination.clone() };
-            // This one answers the narrower lists of base backups.
+            // This one serves the narrower lists of base backups.
             calls.list(BASES).map_err(failed)?;
             self.check(&calls, &destination, node, expected, true)?;
             self.idle = Some(recorder.watch(timeline::TIMELINES));

@@ -18,7 +18,7 @@ const OBJECTS_PER_REQUEST: usize = 1000;
 /// A prefix and its objects.
 type Listing = (String, Vec<Entry>);
 
-/// Keeps each list, and answers from it where it can.
+/// Keeps each list, and serves calls from it where it can.
 #[derive(Debug)]
 pub struct Recorder {
     storage: Arc<dyn Storage>,

@@ -18,7 +18,7 @@ pub fn beside(backup: &str) -> String {
     format!("{backup}.{NAME}")
 }
 
-/// Fails if a node without `encrypt` must not upload. `presumed`: the answer for credentials that
+/// Fails if a node without `encrypt` must not upload. `presumed`: the result for credentials that
 /// may not look.
 pub fn refuse_plain(storage: &dyn Storage, name: &str, presumed: bool) -> Result<(), BackupError> {
     match is_there(storage, name)?.unwrap_or(presumed) {

@@ -1,6 +1,6 @@
 //! Loads a backup into a new cluster (`-auto-restore`).
 //!
-//! Up to the end, nobody else reaches the node: it answers clients and other nodes that the store
+//! Up to the end, nobody else reaches the node: it tells clients and other nodes that the store
 //! is not open. So nobody can write to the empty database, and a node that could not be restored
 //! never looks healthy. The leader loads the backup through the log, and the others wait for it.
 //! A node that is alone adopts the file before it runs, which needs far less disk space.

@@ -1,7 +1,7 @@
 //! The first start of a node on a directory that `ferrolite import` has made.
 //!
 //! The node forms a cluster of its own, and the database goes through its log, as with `/boot`. Up
-//! to the end nobody else reaches the node: it answers clients and other nodes that the store is
+//! to the end nobody else reaches the node: it tells clients and other nodes that the store is
 //! not open. The file is removed when the database is applied, and only then the node serves. So a
 //! crash in between loses nothing: the next start loads the file again, and nobody has written
 //! meanwhile.

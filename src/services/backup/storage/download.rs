@@ -7,56 +7,56 @@ use std::io::{self, Read};
 
 /// The body of an object. `request` asks for the object again, with the value of a `Range` header.
 pub struct Download<F> {
-    answer: Answer,
+    response: Answer,
     request: F,
     /// Parts of two versions of an object must never be joined.
     version: Option<String>,
     /// Bytes that the reader has got.
     offset: u64,
-    /// Bytes at the start of `answer` that the reader has got already.
+    /// Bytes at the start of `response` that the reader has got already.
     repeated: u64,
     retries: Retries,
 }
 
-fn version(answer: &Answer) -> Option<String> {
-    answer.header("x-goog-generation").or_else(|| answer.header("etag")).map(str::to_owned)
+fn version(response: &Answer) -> Option<String> {
+    response.header("x-goog-generation").or_else(|| response.header("etag")).map(str::to_owned)
 }
 
 /// The offset of the body in the object. A proxy may ignore `Range` and send everything.
-fn start(answer: &Answer) -> Option<u64> {
-    if answer.status() != 206 {
+fn start(response: &Answer) -> Option<u64> {
+    if response.status() != 206 {
         return Some(0);
     }
-    answer.header("content-range")?.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok()
+    response.header("content-range")?.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok()
 }
 
 impl<F: Fn(&str) -> Result<Answer, Error>> Download<F> {
-    pub fn new(answer: Answer, retries: Retries, request: F) -> Download<F> {
-        Download { version: version(&answer), answer, request, offset: 0, repeated: 0, retries }
+    pub fn new(response: Answer, retries: Retries, request: F) -> Download<F> {
+        Download { version: version(&response), response, request, offset: 0, repeated: 0, retries }
     }
 
     fn resume(&mut self) -> Result<(), Error> {
         // One byte is repeated: a range that begins at the end of the object would be refused.
-        let answer = (self.request)(&format!("bytes={}-", self.offset.saturating_sub(1)))?;
+        let response = (self.request)(&format!("bytes={}-", self.offset.saturating_sub(1)))?;
         let failed = |text| Error::new(ErrorKind::Temporary, text);
-        if version(&answer) != self.version {
+        if version(&response) != self.version {
             return Err(failed("the object was replaced during its download"));
         }
-        let repeated = start(&answer).and_then(|start| self.offset.checked_sub(start));
+        let repeated = start(&response).and_then(|start| self.offset.checked_sub(start));
         self.repeated = repeated.ok_or_else(|| failed("the download resumed at a wrong offset"))?;
-        self.answer = answer;
+        self.response = response;
         Ok(())
     }
 
     fn read_new(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.repeated > 0 {
-            let mut known = self.answer.by_ref().take(self.repeated);
+            let mut known = self.response.by_ref().take(self.repeated);
             if io::copy(&mut known, &mut io::sink())? < self.repeated {
                 return Err(io::Error::other("the resumed download ends too early"));
             }
             self.repeated = 0;
         }
-        self.answer.read(buffer)
+        self.response.read(buffer)
     }
 }
 

@@ -92,7 +92,7 @@ struct Key {
     token_uri: Option<String>,
 }
 
-/// The answer to a request for a token.
+/// The response to a request for a token.
 #[derive(Default, Deserialize)]
 struct Grant {
     access_token: Option<String>,
@@ -182,12 +182,12 @@ impl Gcs {
         Ok(format!("{}/{}", self.objects(), encode(&self.key(name)?)))
     }
 
-    /// Sends a request. The answer may have any status.
+    /// Sends a request. The response may have any status.
     fn send(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
-        let answer = self.send_once(client, call, until)?;
+        let response = self.send_once(client, call, until)?;
         // A token may be revoked, or expire while the machine is suspended.
-        let was_stale = answer.status() == 401 && self.token.lock().take().is_some();
-        if was_stale { self.send_once(client, call, until) } else { Ok(answer) }
+        let was_stale = response.status() == 401 && self.token.lock().take().is_some();
+        if was_stale { self.send_once(client, call, until) } else { Ok(response) }
     }
 
     fn send_once(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
@@ -198,12 +198,16 @@ impl Gcs {
     }
 
     fn succeed(&self, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
-        let answer = self.send(&self.clients.usual, call, until)?;
-        if (200..300).contains(&answer.status()) { Ok(answer) } else { Err(self.refused(answer)) }
+        let response = self.send(&self.clients.usual, call, until)?;
+        if (200..300).contains(&response.status()) {
+            Ok(response)
+        } else {
+            Err(self.refused(response))
+        }
     }
 
-    fn read_json<T: DeserializeOwned>(&self, answer: Answer) -> Result<T, Error> {
-        let text = answer.text().map_err(web::failure)?;
+    fn read_json<T: DeserializeOwned>(&self, response: Answer) -> Result<T, Error> {
+        let text = response.text().map_err(web::failure)?;
         serde_json::from_str(&text).map_err(|error| self.misunderstood(error))
     }
 
@@ -223,9 +227,9 @@ impl Gcs {
         Error::new(ErrorKind::Temporary, text)
     }
 
-    fn refused(&self, answer: Answer) -> Error {
-        let status = answer.status();
-        let found: Value = serde_json::from_str(&web::refusal_text(answer)).unwrap_or_default();
+    fn refused(&self, response: Answer) -> Error {
+        let status = response.status();
+        let found: Value = serde_json::from_str(&web::refusal_text(response)).unwrap_or_default();
         let reason = found["error"]["message"].as_str().unwrap_or("no reason is given");
         let text = format!("gs://{}: HTTP status {status}: {reason}", self.bucket);
         Error::new(web::by_status(status), text).denial_if(status == 403)
@@ -238,7 +242,7 @@ impl Gcs {
             return Ok(Some(format!("Bearer {}", token.text)));
         }
         let limit = left(until).min(TOKEN_TIME_MAX);
-        let answer = match &self.account {
+        let response = match &self.account {
             Account::Nobody => return Ok(None),
             Account::Machine => self
                 .clients
@@ -259,20 +263,20 @@ impl Gcs {
                         .header("content-type", "application/x-www-form-urlencoded");
                     request.body(body.as_bytes()).repeatable().timeout(limit).send()
                 };
-                let answer = ask(assertion(&key, now_s())?);
-                let refusal = answer.as_ref().ok().filter(|answer| answer.status() != 200);
+                let response = ask(assertion(&key, now_s())?);
+                let refusal = response.as_ref().ok().filter(|response| response.status() != 200);
                 match refusal.and_then(|refusal| clock_error_s(refusal, 0)) {
                     Some(error_s) => ask(assertion(&key, now_s() + error_s)?),
-                    None => answer,
+                    None => response,
                 }
             }
         };
-        let answer = answer.map_err(|error| {
+        let response = response.map_err(|error| {
             let text = format!("no token for gs://{}: {error}", self.bucket);
             Error::new(web::failure(error).kind(), text)
         })?;
-        let status = answer.status();
-        let text = answer.text().map_err(web::failure)?;
+        let status = response.status();
+        let text = response.text().map_err(web::failure)?;
         let grant: Grant = serde_json::from_str(&text).unwrap_or_default();
         let Some(text) = grant.access_token else {
             let reason = grant.error_description.as_deref().unwrap_or("no reason is given");
@@ -298,9 +302,9 @@ impl Gcs {
         let body = json!({ "metadata": metadata }).to_string();
         let headers = &[("content-type", "application/json; charset=UTF-8")];
         let call = Call { method: "POST", url: &url, headers, body: body.as_bytes() };
-        let answer = self.succeed(&call, until)?;
+        let response = self.succeed(&call, until)?;
         let location =
-            answer.header("location").ok_or_else(|| self.misunderstood("no Location"))?;
+            response.header("location").ok_or_else(|| self.misunderstood("no Location"))?;
         // Emulators may name a host that is only known where they run.
         match location.find("/upload/") {
             Some(path) if self.endpoint != ENDPOINT => {
@@ -341,19 +345,19 @@ impl Gcs {
                 };
                 let headers = &[("content-range", range.as_str())];
                 let call = Call { method: "PUT", url, headers, body: rest };
-                let answer = self.send(&self.clients.usual, &call, until)?;
-                if is_last && (200..300).contains(&answer.status()) {
+                let response = self.send(&self.clients.usual, &call, until)?;
+                if is_last && (200..300).contains(&response.status()) {
                     // A proxy or the portal of a network may say "200 OK" to everything.
-                    return match self.read_json::<Object>(answer)?.size {
+                    return match self.read_json::<Object>(response)?.size {
                         Some(size) if size == total => Ok(end),
                         _ => Err(self.misunderstood("the response lacks the size of the object")),
                     };
                 }
-                if answer.status() != 308 {
-                    return Err(self.refused(answer));
+                if response.status() != 308 {
+                    return Err(self.refused(response));
                 }
                 // The service says how much it has; it need not take all of a piece.
-                let has = answer.header("range").and_then(|range| range.rsplit_once('-'));
+                let has = response.header("range").and_then(|range| range.rsplit_once('-'));
                 let has = has.and_then(|(_, last)| last.parse::<u64>().ok()).map_or(0, |n| n + 1);
                 if has < sent || has > end || has == sent && !retries.wait() {
                     return Err(self.misunderstood("it did not accept the bytes that were sent"));
@@ -392,8 +396,8 @@ impl Storage for Gcs {
         let get = move |headers: &[(&str, &str)]| {
             storage.succeed(&Call { method: "GET", url: &url, headers, body: &[] }, until)
         };
-        let (answer, retries) = (get(&[])?, self.clients.retries(until));
-        Ok(Box::new(Download::new(answer, retries, move |range: &str| get(&[("range", range)]))))
+        let (response, retries) = (get(&[])?, self.clients.retries(until));
+        Ok(Box::new(Download::new(response, retries, move |range: &str| get(&[("range", range)]))))
     }
 
     fn head(&self, name: &str, timeout: Duration) -> Result<Option<Head>, Error> {

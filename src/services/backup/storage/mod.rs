@@ -27,7 +27,7 @@ mod directory;
 mod download;
 mod error;
 #[cfg(test)]
-mod foreign_answer_tests;
+mod foreign_response_tests;
 mod gcs;
 mod location;
 mod mount;
@@ -79,7 +79,7 @@ pub struct Entry {
 /// part is empty or begins with a dot.
 ///
 /// A call ends at its `timeout`, and soon after the destination's `Cancel` is cancelled. A
-/// directory on a network file system that does not answer can block longer than that.
+/// directory on a network file system that does not respond can block longer than that.
 pub trait Storage: fmt::Debug + Send + Sync {
     /// Stores all that `content` gives under `name`, and replaces what was there. Returns the
     /// number of bytes. With `bytes`, the content must have exactly this size. Memory does not grow
@@ -146,7 +146,7 @@ pub trait Storage: fmt::Debug + Send + Sync {
 /// Like [`Storage::probe`], but it returns in time also if a file system hangs.
 ///
 /// # Errors
-/// Those of the probe, or there is no answer.
+/// Those of the probe, or there is no response.
 pub fn probe_in_time(
     storage: &Arc<dyn Storage>,
     name: &str,

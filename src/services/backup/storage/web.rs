@@ -60,7 +60,7 @@ impl Clients {
     pub fn direct(&self) -> Result<Client, Error> {
         client(ClientSettings {
             proxies: Proxies::none(),
-            // Outside of a cloud, nothing answers there.
+            // Outside of a cloud, nothing responds there.
             connect_timeout: Duration::from_secs(2),
             silence_max: Duration::from_secs(5),
             cancel: self.cancel.clone(),
@@ -69,7 +69,7 @@ impl Clients {
     }
 }
 
-/// Exponential backoff with jitter, for failures that only the body of an answer shows. The HTTP
+/// Exponential backoff with jitter, for failures that only the body of a response shows. The HTTP
 /// client repeats a request after the others.
 pub struct Retries {
     failures: u32,
@@ -97,14 +97,14 @@ pub fn now_s() -> i64 {
     i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
 }
 
-pub fn service_time_s(answer: &Answer) -> Option<i64> {
-    answer.header("date").and_then(parse_http)
+pub fn service_time_s(response: &Answer) -> Option<i64> {
+    response.header("date").and_then(parse_http)
 }
 
 /// How far the service is ahead of this machine's clock plus `offset_s`, if that matters to a
 /// signature.
-pub fn clock_error_s(answer: &Answer, offset_s: i64) -> Option<i64> {
-    Some(service_time_s(answer)? - now_s() - offset_s).filter(|it| it.abs() > CLOCK_ERROR_MAX_S)
+pub fn clock_error_s(response: &Answer, offset_s: i64) -> Option<i64> {
+    Some(service_time_s(response)? - now_s() - offset_s).filter(|it| it.abs() > CLOCK_ERROR_MAX_S)
 }
 
 fn client(settings: ClientSettings) -> Result<Client, Error> {
@@ -150,13 +150,13 @@ pub fn send<'a>(
 }
 
 /// The start of a refusal's body. Its status matters more than an error in reading it.
-pub fn refusal_text(answer: Answer) -> String {
+pub fn refusal_text(response: Answer) -> String {
     let mut text = Vec::new();
-    let _ = answer.take(ERROR_BYTES_MAX).read_to_end(&mut text);
+    let _ = response.take(ERROR_BYTES_MAX).read_to_end(&mut text);
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// A request that got no answer.
+/// A request that got no response.
 pub fn failure(error: client::Error) -> Error {
     use client::ErrorKind as Kind;
     let kind = match error.kind() {

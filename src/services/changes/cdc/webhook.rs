@@ -9,8 +9,8 @@ use std::time::Duration;
 /// Statuses that mean that the receiver has the message.
 const STATUSES_OF_SUCCESS: [u16; 2] = [200, 202];
 const REDIRECTS_MAX: usize = 10;
-/// A longer answer is not read to its end, which costs the connection.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// A longer response is not read to its end, which costs the connection.
+const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// A shorter message is sent whole before the receiver can break it off.
 const BUFFERED_BYTES: usize = 64 << 10;
@@ -57,14 +57,14 @@ impl Post<'_> {
     pub fn deliver(&self, url: &str) -> Result<(), DeliveryError> {
         let mut url = url.to_owned();
         for _ in 0..=REDIRECTS_MAX {
-            let mut answer = match self.send(&url) {
+            let mut response = match self.send(&url) {
                 // The receiver may have closed the idle connection at this very moment.
                 Err(error) if error.kind() == ErrorKind::Broken => self.send(&url),
-                answer => answer,
+                response => response,
             }?;
-            // A connection is used again only if its answer was read.
-            let _ = io::copy(&mut answer, &mut io::sink());
-            url = match (answer.status(), answer.header("location")) {
+            // A connection is used again only if its response was read.
+            let _ = io::copy(&mut response, &mut io::sink());
+            url = match (response.status(), response.header("location")) {
                 (status, _) if STATUSES_OF_SUCCESS.contains(&status) => return Ok(()),
                 (307 | 308, Some(location)) => redirected(&url, location)?,
                 (status @ 301..=303, _) => return Err(DeliveryError::RedirectToGet(status)),
@@ -81,7 +81,7 @@ impl Post<'_> {
             .header("x-ferrolite-cluster", self.cluster)
             .body(self.message)
             .timeout(self.timeout)
-            .answer_bytes_max(ANSWER_BYTES_MAX)
+            .answer_bytes_max(RESPONSE_BYTES_MAX)
             .repeatable()
             .attempts(1)
             .send()

@@ -41,7 +41,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const METERED_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// If a source has brought no news for so long, the next one may know more.
 const SOURCE_AGE_MAX: Duration = Duration::from_secs(5);
-/// If so many answers in a row break so deep within a segment, it is too large for the link. The
+/// If so many responses in a row break so deep within a segment, it is too large for the link. The
 /// pages that differ are fetched instead, because that transfer can be resumed.
 const STALLS_MAX: u32 = 3;
 const STALL_BYTES_MIN: u64 = 64 * 1024;
@@ -293,8 +293,8 @@ impl Following {
             (2 * self.pause).min(if self.is_metered { METERED_PAUSE_MAX } else { PAUSE_MAX });
     }
 
-    fn next_frame(&self, answer: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
-        let frame = frame::read(answer).map_err(broken)?;
+    fn next_frame(&self, response: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
+        let frame = frame::read(response).map_err(broken)?;
         // A source that only describes itself may still refuse all else.
         let describes = |kind: &u8| [frame::DESCRIPTION, frame::GONE].contains(kind);
         if let Some((_, payload)) = frame.as_ref().filter(|(kind, _)| !describes(kind)) {
@@ -316,19 +316,19 @@ impl Following {
         Mark { id: self.replica().applied(), hash: self.hash }
     }
 
-    /// Follows one answer to its end.
+    /// Follows one response to its end.
     fn follow_log(&mut self) -> Result<(), Trouble> {
         let mut report = self.own_report();
         report.edge.followers = self.source.fleet.edges();
         let (path, body) = (format!("{LOG_PATH}?{}", report.query()), report.body());
         let (asked, began) = (clock::boot_now(), Instant::now());
-        let mut answer = self.upstream.get_with(&path, body.as_deref())?;
+        let mut response = self.upstream.get_with(&path, body.as_deref())?;
         let (mut is_source_behind, began_at) = (false, report.at.id.index);
         let (mut adopted, mut is_first) = (Vec::new(), true);
         let mut is_report_outdated =
             report.edge.alarms.iter().any(|it| it.name == Alarm::EdgeOffline.row().name);
         is_report_outdated |= report.edge.state == STOPPED;
-        while let Some((kind, payload)) = self.next_log_frame(&mut answer)? {
+        while let Some((kind, payload)) = self.next_log_frame(&mut response)? {
             if kind == frame::ADOPTED {
                 adopted = frame::decode_clusters(&payload);
             } else if kind != frame::GONE && std::mem::take(&mut is_first) {
@@ -376,7 +376,7 @@ impl Following {
         let is_stuck = !is_fresh && self.replica().applied().index == began_at;
         match began.elapsed() {
             _ if self.is_log_gone => {}
-            // A source that is about to stop ends its answers at once.
+            // A source that is about to stop ends its responses at once.
             time if time < PAUSE_MIN => return Err(broken("the source has ended its answer")),
             time if is_source_behind && time > SOURCE_AGE_MAX => return self.meet_old_copy(),
             // Behind a single URL, a new connection may lead to another member.
@@ -386,8 +386,8 @@ impl Following {
         Ok(())
     }
 
-    fn next_log_frame(&mut self, answer: &mut Answer) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
-        let mut counted = answer.take(u64::MAX);
+    fn next_log_frame(&mut self, response: &mut Answer) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
+        let mut counted = response.take(u64::MAX);
         let frame = self.next_frame(&mut counted);
         self.stalls += u32::from(frame.is_err() && u64::MAX - counted.limit() > STALL_BYTES_MIN);
         frame

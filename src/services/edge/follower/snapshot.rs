@@ -31,7 +31,7 @@ fn has_left(cluster: ClusterId) -> Trouble {
 }
 
 impl Following {
-    /// Goes on as long as the source answers, until a snapshot is installed. If another history is
+    /// Goes on as long as the source responds, until a snapshot is installed. If another history is
     /// `wanted`, any but the own one is considered.
     pub(super) fn take_snapshot(&mut self, wanted: Option<ClusterId>) -> Result<(), Trouble> {
         let dir = self.options.data_dir.clone();
@@ -43,15 +43,15 @@ impl Following {
         let query = if self.is_log_gone { String::new() } else { format!("?{}", report.query()) };
         let mut description = self.insist(|this| {
             let asked = clock::boot_now();
-            let mut answer = this.upstream.get(&format!("{SNAPSHOT_PATH}{query}"))?;
-            let found = this.read_description(&mut answer, None)?;
+            let mut response = this.upstream.get(&format!("{SNAPSHOT_PATH}{query}"))?;
+            let found = this.read_description(&mut response, None)?;
             let own = this.rivals.with_own(|own| own.cluster);
             if let Some(wanted) = wanted.filter(|_| own == Some(found.cluster)) {
                 // Its own cluster is behind this URL too, so the next round comes soon.
                 this.pause = this.pause.min(2 * pace(this.is_metered).0);
                 return Err(has_left(wanted));
             }
-            this.next_frame(&mut answer)?;
+            this.next_frame(&mut response)?;
             this.check_history(&found, asked)?;
             this.check_fitness(&found).map(|()| found)
         })?;
@@ -95,19 +95,19 @@ impl Following {
         for _ in 1..ATTEMPTS.start + more {
             match ask(self) {
                 Err(Trouble::Declined(_)) => self.upstream.reconnect(),
-                answer => return answer,
+                response => return response,
             }
         }
         ask(self)
     }
 
-    /// Reads the first frame of an answer, which must be of the `wanted` cluster if there is one.
+    /// Reads the first frame of a response, which must be of the `wanted` cluster if there is one.
     fn read_description(
         &self,
-        answer: &mut Answer,
+        response: &mut Answer,
         wanted: Option<ClusterId>,
     ) -> Result<Description, Trouble> {
-        let frame = self.next_frame(answer)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
+        let frame = self.next_frame(response)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
         let found = frame.and_then(|(_, it)| Description::decode(&it)).ok_or_else(invalid)?;
         wanted.filter(|it| *it != found.cluster).map_or(Ok(found), |it| Err(has_left(it)))
     }
@@ -124,7 +124,7 @@ impl Following {
             )
         };
         if matches!(verdict, Verdict::Outranked(_)) {
-            // Its own cluster gets many chances to answer.
+            // Its own cluster gets many chances to respond.
             self.pause = self.pause.min(2 * pace(self.is_metered).0);
         }
         match verdict {
@@ -179,17 +179,17 @@ impl Following {
         description: &mut Description,
         ask: impl Fn(&mut Upstream) -> Result<Answer, Trouble>,
     ) -> Result<Option<([u8; 32], SnapshotHeader)>, Trouble> {
-        let (wanted, mut answer) = (Some(description.cluster), None);
+        let (wanted, mut response) = (Some(description.cluster), None);
         *description = self.insist(|this| {
-            let answer = answer.insert(ask(&mut this.upstream)?);
-            let found = this.read_description(answer, wanted)?;
+            let response = response.insert(ask(&mut this.upstream)?);
+            let found = this.read_description(response, wanted)?;
             this.check_fitness(&found).map(|()| found)
         })?;
-        let mut answer = answer.expect("it has a description");
+        let mut response = response.expect("it has a description");
         if description.page_bytes != download.page_bytes {
             return Ok(None);
         }
-        while let Some((kind, payload)) = self.next_frame(&mut answer)? {
+        while let Some((kind, payload)) = self.next_frame(&mut response)? {
             if kind == frame::PAGES {
                 let end = download.store(&payload, description.pages).map_err(on_disk)?;
                 self.progress.0.lock().pages = Some((end, description.pages));

@@ -443,10 +443,10 @@ impl Applier {
         self.observers.schema.follow_changes(&self.connection)
     }
 
-    /// What to answer if the command's request was applied before.
-    pub fn answer_repeat(&mut self, command: &Command) -> Result<Option<Outcome>, Fatal> {
+    /// The outcome to return if the command's request was applied before.
+    pub fn outcome_of_repeat(&mut self, command: &Command) -> Result<Option<Outcome>, Fatal> {
         match &command.request {
-            Some(id) => self.observers.request_ids.answer(id),
+            Some(id) => self.observers.request_ids.lookup(id),
             None => Ok(None),
         }
     }

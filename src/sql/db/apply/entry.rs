@@ -49,7 +49,7 @@ impl Entry<'_> {
                 })?;
                 Applied::default()
             }
-            Item::Command(command) => match self.db.answer_repeat(command)? {
+            Item::Command(command) => match self.db.outcome_of_repeat(command)? {
                 Some(repeat) => {
                     self.note_time(command.unix_time_us);
                     if let Action::LoadCommit(commit)
@@ -235,8 +235,9 @@ impl Entry<'_> {
                 "entry {id} holds no SQL, yet could not be applied in a transaction"
             )));
         };
-        // Only entries that are not repeats get here: a repeat is answered inside its group.
-        if self.db.record.progress.statements == 0 && self.db.answer_repeat(command)?.is_some() {
+        // Only entries that are not repeats get here: a repeat gets its outcome inside its group.
+        if self.db.record.progress.statements == 0 && self.db.outcome_of_repeat(command)?.is_some()
+        {
             return Err(Fatal::new(format!("entry {id} repeats another, yet was to be applied")));
         }
         if std::mem::take(&mut self.db.observers.schema.wants_reload)
@@ -317,7 +318,7 @@ impl Entry<'_> {
         let mut outcome = None;
         if let Some(command) = command {
             self.note_time(command.unix_time_us);
-            outcome = self.db.answer_repeat(command)?;
+            outcome = self.db.outcome_of_repeat(command)?;
         }
         let outcome = outcome.unwrap_or_else(|| Outcome::error(TEXT_SKIPPED, Repeat::First));
         let kept = self.db.record.progress.statements;
@@ -356,7 +357,7 @@ impl Entry<'_> {
         let refusals = supervision::entry_begins(id, command, self.db.rules);
         large::entry_begins(self.db, id, command, is_alone, refusals);
         self.note_time(command.unix_time_us);
-        // A request that writes no row answers the numbers of the write before it, by any user.
+        // A request that writes no row returns the numbers of the write before it, by any user.
         if command.grants().is_some() && progress.statements == 0 {
             (self.db.record.last_insert_id, self.db.record.rows_affected) = (0, 0);
         }

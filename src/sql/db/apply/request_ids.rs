@@ -1,5 +1,5 @@
 //! The requests that were applied recently, by their ids, with their outcomes. A repeated request
-//! is answered and not applied again.
+//! gets its outcome and is not applied again.
 //!
 //! Applier thread only. This is part of the replicated state. A row is written in the transaction
 //! of its entry, and how long it is kept depends only on log indexes and entry times. So every node
@@ -326,26 +326,26 @@ impl RequestIds {
         }
     }
 
-    /// The answer to a repeated request. `None`: the request is new.
-    pub fn answer(&mut self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
+    /// The outcome of a repeated request. `None`: the request is new.
+    pub fn lookup(&mut self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
         if let Some((transaction, of_client)) = id.split() {
             return self
-                .answer(&transaction)?
-                .map_or_else(|| self.answer(&of_client), |it| Ok(Some(it)));
+                .lookup(&transaction)?
+                .map_or_else(|| self.lookup(&of_client), |it| Ok(Some(it)));
         }
         let hash = self.known.hasher.hash_one(id.key());
         let candidates: Vec<_> = self.known.candidates(hash).collect();
         for index in candidates {
-            let answer = self.answer_from(index, id);
+            let result = self.lookup_at(index, id);
             self.select.reset();
-            if let Some(outcome) = answer? {
+            if let Some(outcome) = result? {
                 return Ok(Some(outcome));
             }
         }
         let mut trimmed_to = self.trimmed_to[Class::of(id.is_from_client()) as usize];
         // A node that did not know the feature level yet has left the lifetime out.
         for on_disk in self.on_disk.iter_mut().filter(|_| id.is_from_client()) {
-            if let Some(outcome) = on_disk.answer(id)? {
+            if let Some(outcome) = on_disk.lookup(id)? {
                 return Ok(Some(outcome));
             }
             if on_disk.store == Store::Daily || id.is_short_lived {
@@ -359,7 +359,7 @@ impl RequestIds {
         Ok(None)
     }
 
-    fn answer_from(&mut self, index: Index, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
+    fn lookup_at(&mut self, index: Index, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
         let failed = |error| Fatal::sqlite("reading a request id", &error);
         self.select.bind(1, ValueRef::Integer(rowid_of(index))).map_err(failed)?;
         if self.select.step().map_err(failed)? == Step::Done {
@@ -525,7 +525,8 @@ impl Observer for RequestIds {
     }
 }
 
-/// The answer to `id`, whose key the entry `first` had too. `outcome` is `None` if it is not kept.
+/// The outcome for `id`, whose key the entry `first` had too. `outcome` is `None` if it is not
+/// kept.
 pub(super) fn repeat_of(
     id: &RequestId,
     first: LogId,

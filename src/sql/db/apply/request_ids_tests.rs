@@ -73,7 +73,7 @@ fn without_times(outcome: &Outcome) -> Outcome {
     Outcome::decode(&outcome.encode_timeless(usize::MAX).unwrap()).unwrap()
 }
 
-/// Checks that `outcome` is the answer to a repeat: the same as `first`, which was entry `index`.
+/// Checks that `outcome` is the outcome of a repeat: the same as `first`, which was entry `index`.
 fn assert_repeats(outcome: &Outcome, first: &Outcome, index: u64) {
     let expected = Outcome { repeat: Repeat::Of(id_at(index)), ..without_times(first) };
     assert_eq!(*outcome, expected);

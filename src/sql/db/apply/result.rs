@@ -40,7 +40,7 @@ pub enum End {
     NeedsAlone,
 }
 
-/// The rows that a string will answer if no later statement of it has any.
+/// The rows that a string will return if no later statement of it has any.
 #[derive(Clone, Default)]
 pub enum PendingRows {
     #[default]
@@ -51,7 +51,7 @@ pub enum PendingRows {
 }
 
 impl PendingRows {
-    /// The rows to answer after one more statement, which has these rows or none. The last
+    /// The rows to return after one more statement, which has these rows or none. The last
     /// statement that has columns counts. A read without columns counts only until something is
     /// written after it.
     pub fn then(self, rows: Option<Rows>) -> PendingRows {

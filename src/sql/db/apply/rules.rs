@@ -63,7 +63,7 @@ pub(crate) struct Rules {
     pub asks_for_room: bool,
     /// `EXPLAIN ALTER TABLE` may compile the checks that `ALTER TABLE` itself may.
     pub explains_alterations: bool,
-    /// `ALTER TABLE` does not answer the columns of the queries with which SQLite checks it.
+    /// `ALTER TABLE` does not return the columns of the queries with which SQLite checks it.
     pub hides_checks: bool,
     /// A skipped entry records how many of its statements were committed before.
     pub records_kept_statements: bool,

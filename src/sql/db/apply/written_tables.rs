@@ -1,6 +1,6 @@
 //! Tells the readers which tables each commit has written, for queries that are watched.
 //!
-//! Everything that can change the answer to a query passes here: each statement of a client
+//! Everything that can change the result of a query passes here: each statement of a client
 //! (`statement`), and the few that we run ourselves for the content (`maintenance`,
 //! `dump_catalogue`).
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub struct WrittenTables {
-    /// Since the last commit. What was rolled back stays: one answer too many does no harm.
+    /// Since the last commit. What was rolled back stays: one rerun too many does no harm.
     tables: TableSet,
     readers: Option<Arc<Readers>>,
 }

@@ -355,12 +355,12 @@ fn content(connection: &Connection) -> String {
         }
     }
     for query in queries {
-        writeln!(dump, "{query}: {:?}", answer(connection, &query)).unwrap();
+        writeln!(dump, "{query}: {:?}", result_of(connection, &query)).unwrap();
     }
     dump
 }
 
-fn answer(connection: &Connection, query: &str) -> Result<Vec<String>, String> {
+fn result_of(connection: &Connection, query: &str) -> Result<Vec<String>, String> {
     let (statement, _) = connection.prepare(query).map_err(|error| error.text)?;
     let mut statement = statement.unwrap();
     let mut rows = Vec::new();
@@ -421,9 +421,9 @@ fn check(sql: &[String]) -> Result<(), String> {
     plain.execute(&text).map_err(|error| format!("SQLite refuses the text: {error}\n{text}"))?;
     differs("text in SQLite", &expected, &content(&plain))?;
     let mut other = Node::new();
-    let answer = show(&other.apply(script(&text))).join("|");
-    if answer.contains("error") {
-        return Err(format!("the text is refused: {answer}\n{text}"));
+    let result = show(&other.apply(script(&text))).join("|");
+    if result.contains("error") {
+        return Err(format!("the text is refused: {result}\n{text}"));
     }
     differs("text", &expected, &content(other.writer().connection()))?;
     let again = backup(&other, Format::Text { tables: Vec::new() })?;

@@ -252,8 +252,8 @@ fn a_compressed_backup_is_one_gzip_stream_with_the_same_content() {
 fn loaded(sql: &str) -> Node {
     let mut node = Node::new();
     let statements = vec![Statement { sql: sql.to_owned(), parameters: Vec::new() }];
-    let answer = show(&node.one(Action::Script(Request { statements, ..Request::default() })));
-    assert!(answer.len() == 1 && !answer[0].contains("error"), "{answer:?}");
+    let result = show(&node.one(Action::Script(Request { statements, ..Request::default() })));
+    assert!(result.len() == 1 && !result[0].contains("error"), "{result:?}");
     node
 }
 

@@ -47,7 +47,7 @@ impl<const OPERATION: u8> Aggregate for Bits<OPERATION> {
         self.change(value, -1)
     }
 
-    fn answer(&mut self, call: &Arguments<'_>) {
+    fn set_result(&mut self, call: &Arguments<'_>) {
         let bit = |set: i64| match OPERATION {
             AND => set == self.count,
             OR => set > 0,
@@ -94,7 +94,7 @@ impl Aggregate for AnyValue {
         Ok(())
     }
 
-    fn answer(&mut self, call: &Arguments<'_>) {
+    fn set_result(&mut self, call: &Arguments<'_>) {
         if let Some((value, _)) = self.first.as_ref().or(self.newest.as_ref())
             && self.count > 0
         {

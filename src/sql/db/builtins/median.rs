@@ -62,7 +62,7 @@ impl Aggregate for Median {
         Ok(())
     }
 
-    fn answer(&mut self, call: &Arguments<'_>) {
+    fn set_result(&mut self, call: &Arguments<'_>) {
         self.sort();
         let count = self.values.len();
         if count > 0 {

@@ -87,7 +87,7 @@ pub(super) fn add_for_writes(
     has_second_set: bool,
 ) -> Result<bool, SqliteError> {
     let mut taken = names_in_use(connection, extensions)?;
-    // Ours must not answer in writes where the extension answers in reads, unless both are random.
+    // Ours must not run in writes where the extension's runs in reads, unless both are random.
     taken.extend(refused.iter().filter(|name| *name != "uuid4").cloned());
     add(connection, &taken, has_second_set, |call| {
         let mut bytes = [0; 16];

@@ -36,7 +36,7 @@ fn ask(node: &mut Node, sql: &str) -> String {
 }
 
 #[track_caller]
-fn assert_answers(node: &mut Node, cases: &[(&str, &str)]) {
+fn assert_results(node: &mut Node, cases: &[(&str, &str)]) {
     for (sql, expected) in cases {
         assert_eq!(ask(node, sql), *expected, "{sql}");
     }
@@ -45,8 +45,8 @@ fn assert_answers(node: &mut Node, cases: &[(&str, &str)]) {
 #[track_caller]
 fn assert_errors(node: &mut Node, cases: &[(&str, &str)]) {
     for (sql, part) in cases {
-        let answer = ask(node, sql);
-        assert!(answer.starts_with("error: ") && answer.contains(part), "{sql}: {answer}");
+        let result = ask(node, sql);
+        assert!(result.starts_with("error: ") && result.contains(part), "{sql}: {result}");
     }
 }
 
@@ -154,7 +154,7 @@ fn sha256_hashes_texts_blobs_and_numbers() {
         ("SELECT hex(sha256(x'616263'))", abc),
         ("SELECT sha256(12) = sha256('12'), length(sha256('')), sha256(NULL)", "1,32,null"),
     ];
-    assert_answers(&mut node(&[]), &cases);
+    assert_results(&mut node(&[]), &cases);
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn median_works_on_groups_and_windows() {
         ("SELECT count(m) FROM (SELECT median(random()) OVER (ROWS 1 PRECEDING) m FROM t)", "7"),
         (sliding, "5 3 3 5.25 5.75 2 1.5"),
     ];
-    assert_answers(&mut node, &cases);
+    assert_results(&mut node, &cases);
     assert_errors(&mut node, &[("SELECT median('1')", "input to median() is not numeric")]);
 }
 
@@ -187,14 +187,14 @@ fn regexp_searches_anywhere_in_a_text() {
         // A backtracking engine would never end.
         ("SELECT printf('%.5000c', 'a') REGEXP '^(a+)+b'", "0"),
     ];
-    assert_answers(&mut node(&[]), &cases);
+    assert_results(&mut node(&[]), &cases);
 }
 
 /// If this fails, a new `regex-lite` or compiler has changed which writes succeed.
 #[test]
 fn the_limits_of_regexp_are_those_of_level_4() {
     let mut node = node(&[]);
-    assert_answers(&mut node, &[("SELECT 'a' REGEXP 'a{8188}'", "0")]);
+    assert_results(&mut node, &[("SELECT 'a' REGEXP 'a{8188}'", "0")]);
     let cases = [
         ("SELECT 'a' REGEXP 'a{8189}'", "invalid REGEXP pattern: compiled regex exceeded size"),
         ("SELECT 'a' REGEXP '(?:(?:){99999}){99999}'", "exceeded size limit"),
@@ -273,7 +273,7 @@ fn vectors_have_the_blobs_and_texts_of_libsql() {
         ("SELECT vector_distance_l2('[1,2,3]', '[3,1,2]')", "2.4494898319244385"),
         ("SELECT vector_distance_cos('[0,0]', '[1,2]')", "null"),
     ];
-    assert_answers(&mut node, &cases);
+    assert_results(&mut node, &cases);
     let cases = [
         ("SELECT vector(NULL)", "vector: unexpected value type: got NULL"),
         ("SELECT vector('[1,2')", "must end with ']'"),
@@ -337,7 +337,7 @@ fn a_search_gives_the_nearest_rows_in_order() {
         (joined, "4"),
         (for_each, "5,2 6,6"),
     ];
-    assert_answers(&mut node, &cases);
+    assert_results(&mut node, &cases);
     node.execute(&[
         "DELETE FROM t WHERE id IN (SELECT id FROM vector_top_k('by_angle', '[1,0]', 2))",
         "INSERT INTO t(e) SELECT vector('[1,0]') FROM vector_top_k('by_angle', '[1,0]', 1)",
@@ -348,7 +348,7 @@ fn a_search_gives_the_nearest_rows_in_order() {
         ("SELECT id FROM vector_top_k('by_angle', '[1,0]', 9)", "7 4 6 1"),
         ("PRAGMA integrity_check", "ok"),
     ];
-    assert_answers(&mut node, &cases);
+    assert_results(&mut node, &cases);
 }
 
 #[test]

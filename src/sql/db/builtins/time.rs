@@ -159,7 +159,7 @@ fn converted(reading: Reading, from: &TimeZone, to: &TimeZone) -> Option<Reading
     utc.plus(i64::from(to.to_offset(instant.unwrap_or(Timestamp::MAX)).seconds()) * SECOND)
 }
 
-fn answer(call: &Arguments<'_>, reading: Option<Reading>) {
+fn set_result(call: &Arguments<'_>, reading: Option<Reading>) {
     if let Some(text) = reading.and_then(Reading::text) {
         call.return_text(&text);
     }
@@ -170,7 +170,7 @@ pub fn convert_zone(call: &Arguments<'_>) -> Result<(), SqliteError> {
     work::charge(STEPS_PER_CALL)?;
     if let (Some(from), Some(to)) = (Zone::of(call, 1)?, Zone::of(call, 2)?) {
         let reading = Reading::parse(call.value(0));
-        answer(call, reading.and_then(|reading| converted(reading, &from.rules, &to.rules)));
+        set_result(call, reading.and_then(|reading| converted(reading, &from.rules, &to.rules)));
     }
     Ok(())
 }
@@ -186,8 +186,8 @@ pub fn add(call: &Arguments<'_>) -> Result<(), SqliteError> {
     let moved = |index, by| Reading::parse(call.value(index))?.plus(by);
     match (duration(0), duration(1)) {
         (Some(a), Some(b)) => a.checked_add(b).into_iter().for_each(|sum| call.return_integer(sum)),
-        (Some(by), None) => answer(call, moved(1, by)),
-        (None, Some(by)) => answer(call, moved(0, by)),
+        (Some(by), None) => set_result(call, moved(1, by)),
+        (None, Some(by)) => set_result(call, moved(0, by)),
         (None, None) => {}
     }
     Ok(())

@@ -91,7 +91,7 @@ impl<const OF_SAMPLE: bool, const AS_DEVIATION: bool> Aggregate
         self.change(value, -1)
     }
 
-    fn answer(&mut self, call: &Arguments<'_>) {
+    fn set_result(&mut self, call: &Arguments<'_>) {
         let freedom = self.count - i64::from(OF_SAMPLE);
         if freedom > 0 {
             let count = Wide::of(self.count);

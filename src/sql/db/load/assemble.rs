@@ -48,7 +48,7 @@ impl Writer {
         let Item::Command(command) = item else { return Ok(None) };
         let Action::LoadCommit(commit) = &command.action else { return Ok(None) };
         self.applier.check_follows(id)?;
-        if self.applier.answer_repeat(command)?.is_some()
+        if self.applier.outcome_of_repeat(command)?.is_some()
             || !self.applier.observers.load_parts.has(commit)
         {
             return Ok(None);

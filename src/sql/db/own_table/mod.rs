@@ -46,7 +46,7 @@ pub fn write_row(
     run_with(statement, &[ValueRef::Integer(id), ValueRef::Blob(value)], doing)
 }
 
-/// Runs a statement that answers no rows, with these parameters.
+/// Runs a statement that returns no rows, with these parameters.
 pub fn run_with(
     statement: &mut PreparedStatement,
     parameters: &[ValueRef<'_>],

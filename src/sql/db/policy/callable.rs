@@ -2,7 +2,7 @@
 //!
 //! The authorizers of the writer and of the readers ask here while a statement is compiled.
 //!
-//! The answer depends on nothing but the name, so it is the same on all nodes. Names that SQLite
+//! The verdict depends on nothing but the name, so it is the same on all nodes. Names that SQLite
 //! does not have are allowed. They belong to extensions, which the operator has chosen, and each
 //! connection has only those functions that it may use. SQLite also asks for names that the
 //! connection does not have, for example in the DEFAULT of a column.

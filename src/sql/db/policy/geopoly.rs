@@ -35,14 +35,14 @@ impl Originals {
 /// Registers both in place of SQLite's own.
 pub fn install(connection: &Connection) -> Result<(), SqliteError> {
     connection.create_function(c"geopoly_xform", 7, Volatility::Constant, |arguments| {
-        answer(arguments, |originals| &mut originals.transform);
+        call_original(arguments, |originals| &mut originals.transform);
     })?;
     connection.create_function(c"geopoly_regular", 4, Volatility::Constant, |arguments| {
-        answer(arguments, |originals| &mut originals.regular);
+        call_original(arguments, |originals| &mut originals.regular);
     })
 }
 
-fn answer(arguments: &Arguments<'_>, choose: fn(&mut Originals) -> &mut PreparedStatement) {
+fn call_original(arguments: &Arguments<'_>, choose: fn(&mut Originals) -> &mut PreparedStatement) {
     let outcome = ORIGINALS.with_borrow_mut(|originals| {
         if originals.is_none() {
             *originals = Some(Originals::open()?);

@@ -33,7 +33,7 @@ const DENIED: &str = "permission denied";
 const FREE_TABLE_FUNCTIONS: [&str; 5] =
     ["json_each", "json_tree", "jsonb_each", "jsonb_tree", "vector_top_k"];
 
-/// What they answer depends on the content of any table.
+/// What they return depends on the content of any table.
 const PRAGMAS_ON_CONTENT: [&str; 7] = [
     "data_version",
     "foreign_key_check",

@@ -39,7 +39,7 @@ impl PragmaSetting {
         }
     }
 
-    /// Whether its value may change what this read answers. A read sees the settings for writes
+    /// Whether its value may change what this read returns. A read sees the settings for writes
     /// only in its plan, in a check, or by their names.
     pub fn affects_read(self, sql: &str) -> bool {
         let mentions = |word: &str| tokens::mentions(sql, word);

@@ -1,7 +1,7 @@
-//! Finds the tables on which the answer to a query depends.
+//! Finds the tables on which the result of a query depends.
 //!
 //! SQLite's authorizer names every table that a statement reads, also inside views. This module
-//! adds what the names stand for. If that is not clear, the answer is "all tables".
+//! adds what the names stand for. If that is not clear, the result is "all tables".
 
 use crate::db::policy::shadow;
 use crate::db::quote::literal;

@@ -213,7 +213,7 @@ impl Readers {
         self.is_wal_large.load(Ordering::Relaxed)
     }
 
-    /// The writer tells what [`Readers::is_wal_large`] answers.
+    /// The writer tells what [`Readers::is_wal_large`] returns.
     pub(in crate::db) fn set_wal_large(&self, is_large: bool) {
         self.is_wal_large.store(is_large, Ordering::Relaxed);
     }
@@ -333,13 +333,13 @@ impl Readers {
         Ok(lease.reader().only_reads(request))
     }
 
-    /// The same on an edge replica, which answers a mistyped read with its error.
+    /// The same on an edge replica, which responds to a mistyped read with its error.
     #[doc(hidden)]
     pub fn only_reads_or_fails(&self, request: &Request) -> Result<bool, ReadError> {
         Ok(self.lend(self.deadline(None))?.reader().only_reads_or_fails(request))
     }
 
-    /// The tables on which the answers of a request depend. If that is not clear, or not known now:
+    /// The tables on which the results of a request depend. If that is not clear, or not known now:
     /// all tables.
     pub fn tables_read(&self, request: &Request) -> TableSet {
         let lease = self.lend(self.deadline(None));
@@ -357,11 +357,11 @@ impl Readers {
         ask: impl FnOnce(&Connection) -> Result<T, SqliteError>,
     ) -> Result<T, ReadError> {
         let mut lease = self.lend(self.deadline(None))?;
-        let answer = lease.reader().ask(ask);
-        if answer.is_err() {
+        let result = lease.reader().ask(ask);
+        if result.is_err() {
             lease.discard();
         }
-        answer.map_err(ReadError::Broken)
+        result.map_err(ReadError::Broken)
     }
 
     /// New statistics for SQLite's planner are committed: reads that begin from now on use them.

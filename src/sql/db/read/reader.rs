@@ -279,7 +279,7 @@ impl Reader {
         HOLDS_TRANSACTIONS.set(begins && tokens::ends_what_it_begins(&mut texts));
         let outcome = match self.begin() {
             Ok(()) => statements.try_for_each(|statement| {
-                slow::watched(&statement.sql, false, || self.answer(statement, form, sink))
+                slow::watched(&statement.sql, false, || self.execute(statement, form, sink))
             }),
             Err(error) => {
                 statements.try_for_each(|_| send_error(Failure::Sqlite(error.clone()), sink))
@@ -304,7 +304,7 @@ impl Reader {
             .and_then(|()| Ok(self.begin()?))
         {
             Ok(()) => slow::watched(&statement.sql, false, || {
-                self.answer(statement, Form::Session, &mut sink)
+                self.execute(statement, Form::Session, &mut sink)
             }),
             Err(failure) => send_error(failure, &mut sink),
         };
@@ -349,7 +349,7 @@ impl Reader {
     /// Whether every statement only reads. A statement that cannot be prepared counts as a write:
     /// the log then tells why it fails. There are two exceptions. In a transaction, a SELECT that
     /// cannot be prepared counts as a read. Through the log, its error would roll back nothing but
-    /// still end the request, and the later reads would not be answered. The same holds for a
+    /// still end the request, and the later reads would get no result. The same holds for a
     /// SELECT that needs much memory to prepare.
     pub fn only_reads(&mut self, request: &Request) -> bool {
         self.classify(request, |sql| {
@@ -392,7 +392,7 @@ impl Reader {
         only_reads
     }
 
-    /// The tables on which the answers of a request depend. If that is not clear: all tables.
+    /// The tables on which the results of a request depend. If that is not clear: all tables.
     pub fn tables_read(&mut self, request: &Request) -> TableSet {
         let _budget = self.small_budget();
         let tables = self.begin().and_then(|()| {
@@ -407,7 +407,7 @@ impl Reader {
 
     /// Holds a snapshot until [`Reader::end`]. Everything prepared after this uses the schema of
     /// the snapshot. SQLite itself would check the schema only when a statement runs. That is too
-    /// late for statements that answer from the schema.
+    /// late for statements that take their result from the schema.
     fn begin(&mut self) -> Result<(), SqliteError> {
         policy::without_client_policy(|| self.snapshot.step())?;
         let schemas_seen = self.snapshot.times_reprepared();
@@ -424,7 +424,7 @@ impl Reader {
 
     /// Runs one string and gives its result or its error to the sink. `Err`: the database itself is
     /// damaged.
-    fn answer(
+    fn execute(
         &mut self,
         sql: &command::Statement,
         form: Form,
@@ -446,8 +446,8 @@ impl Reader {
                     is_schema_fresh = true;
                 }
                 Err(Failure::ReadsCatalogue) => {
-                    let answered = self.answer_on_overlay(sql, form, sink);
-                    return answered.or_else(|error| send_error(Failure::Sqlite(error), sink));
+                    let executed = self.execute_on_overlay(sql, form, sink);
+                    return executed.or_else(|error| send_error(Failure::Sqlite(error), sink));
                 }
                 Err(Failure::Sqlite(_)) if memory::is_budget_exceeded() => {
                     if permit.is_some() {
@@ -504,7 +504,7 @@ impl Reader {
     }
 
     /// Runs a string that reads the catalogue, on the same snapshot without our own table.
-    fn answer_on_overlay(
+    fn execute_on_overlay(
         &mut self,
         sql: &command::Statement,
         form: Form,
@@ -514,12 +514,12 @@ impl Reader {
             Some(overlay) => overlay,
             None => Box::new(CatalogueOverlay::new(&self.connection, &self.options)?),
         };
-        let answered = overlay
+        let executed = overlay
             .follow(&self.connection, self.statistics)
             .and_then(|()| overlay.reader.begin())
-            .and_then(|()| overlay.reader.answer(sql, form, sink));
+            .and_then(|()| overlay.reader.execute(sql, form, sink));
         overlay.reader.end();
-        answered.map_err(|error| overlay.cause(error))?;
+        executed.map_err(|error| overlay.cause(error))?;
         self.overlay = Some(overlay);
         Ok(())
     }
@@ -585,15 +585,15 @@ impl Reader {
         if is_deadline_passed() || cancel::is_cancelled() {
             return Err(Failure::TimedOut);
         }
-        let answers = parts.iter().rposition(|part| !part.meta.columns.is_empty());
-        // No statement changes anything. So the one whose rows are answered can run last, and no
+        let result_position = parts.iter().rposition(|part| !part.meta.columns.is_empty());
+        // No statement changes anything. So the one whose rows are returned can run last, and no
         // error follows its rows.
         for (position, part) in parts.iter_mut().enumerate() {
-            if answers != Some(position) {
+            if result_position != Some(position) {
                 discard_rows(&mut part.statement)?;
             }
         }
-        if let Some(position) = answers {
+        if let Some(position) = result_position {
             return self.stream(&mut parts[position], form, started, sink);
         }
         sink.begin_rows(&[]);

@@ -1,4 +1,4 @@
-//! Collects what a reader answers to a step of a session.
+//! Collects what a reader returns for a step of a session.
 
 use crate::command::{
     Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, ValueRef,

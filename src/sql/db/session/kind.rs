@@ -10,7 +10,7 @@ use crate::db::tokens::{self, Token, Tokens, statement_tokens, verb};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     Control(Control),
-    /// Any read-only connection can answer it. What is no valid SQL counts as a read.
+    /// Any read-only connection can run it. What is no valid SQL counts as a read.
     Read,
     /// It writes nothing, but it reads or sets something of the session.
     OfSession,
@@ -84,7 +84,7 @@ impl Kind {
     }
 }
 
-/// Whether the PRAGMAs of a session may change what this read answers. Then it needs an overlay,
+/// Whether the PRAGMAs of a session may change what this read returns. Then it needs an overlay,
 /// where the limits and refusals of writes apply.
 pub fn depends_on_pragmas(sql: &str, state: &SessionState) -> bool {
     let PragmaSettings { unusual, analysis_limit, .. } = PragmaSettings::decode(state.pragmas);

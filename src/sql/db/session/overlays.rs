@@ -332,7 +332,7 @@ pub struct OpenOverlay {
     has_unlogged_taint: bool,
     /// Set it before a write that takes its rowids from a reservation, and take it afterwards.
     pub supply: Option<RowidPool>,
-    /// The next steps are part of a script. Before feature level 4, they answer rows nevertheless.
+    /// The next steps are part of a script. Before feature level 4, they return rows nevertheless.
     pub ignores_rows: bool,
     /// These are as after the last step.
     pub state: SessionState,

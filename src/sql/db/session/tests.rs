@@ -176,7 +176,7 @@ const STATEMENTS: [&str; 36] = [
     "INSERT INTO log VALUES (abs(-9223372036854775807 - #))",
 ];
 
-/// These answer otherwise in SQLite itself, or in another entry.
+/// These have other results in SQLite itself, or in another entry.
 const UNREPEATABLE: [&str; 6] = [
     "INSERT INTO log VALUES (random()), (hex(randomblob(4))) RETURNING what",
     "INSERT INTO log VALUES (datetime('now', 'subsec')) RETURNING what, CURRENT_TIMESTAMP",

@@ -124,7 +124,7 @@ pub(crate) trait Aggregate: Default {
     /// A value that was added leaves the window.
     fn remove(&mut self, value: ValueRef<'_>) -> Result<(), SqliteError>;
     /// Sets the result for the present values.
-    fn answer(&mut self, call: &Arguments<'_>);
+    fn set_result(&mut self, call: &Arguments<'_>);
 }
 
 impl Connection {
@@ -153,8 +153,8 @@ impl Connection {
                 ffi::SQLITE_UTF8 | ffi::SQLITE_INNOCUOUS | ffi::SQLITE_DETERMINISTIC,
                 ptr::null_mut(),
                 Some(step::<A, true>),
-                Some(answer::<A, true>),
-                Some(answer::<A, false>),
+                Some(set_result::<A, true>),
+                Some(set_result::<A, false>),
                 Some(step::<A, false>),
                 None,
             )
@@ -194,11 +194,13 @@ unsafe extern "C" fn step<A: Aggregate, const ADDS: bool>(
 }
 
 /// SQLite also makes the last call if the statement fails, so the state is always dropped.
-unsafe extern "C" fn answer<A: Aggregate, const IS_LAST: bool>(context: *mut ffi::sqlite3_context) {
+unsafe extern "C" fn set_result<A: Aggregate, const IS_LAST: bool>(
+    context: *mut ffi::sqlite3_context,
+) {
     // SAFETY: this is a call of `A`, and the state does not outlive it.
     let Some(state) = (unsafe { state::<A>(context, 0) }) else { return };
     if let Some(state) = state {
-        state.answer(&Arguments { context, values: &[] });
+        state.set_result(&Arguments { context, values: &[] });
     }
     if IS_LAST {
         *state = None;

@@ -27,7 +27,7 @@ pub struct AuthRequest<'a> {
     pub within: Option<&'a str>,
 }
 
-/// The authorizer's answer.
+/// The authorizer's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
 pub enum Verdict {

@@ -4,7 +4,7 @@
 //! - It is enlarged behind SQLite's back. `PRAGMA cache_size` stays the same on all nodes, and with
 //!   it the memory of sorts and of VACUUM.
 //! - Its pages do not count for the memory budget of a statement.
-//! - [`changed_pages_exceed`] gives the same answer whether pages have spilled or not.
+//! - [`changed_pages_exceed`] gives the same result whether pages have spilled or not.
 //!
 //! The same wrapper lets a long scan of a read bypass its cache: see [`scanning`].
 

@@ -1,8 +1,8 @@
 //! Sends only the pages of a snapshot that the receiver lacks. No IO.
 //!
 //! The snapshot is compared in segments. For each, the sender sends a hash of every page, the
-//! receiver answers with one bit for every page (1: needed, lowest bit first), and the needed pages
-//! follow.
+//! receiver responds with one bit for every page (1: needed, lowest bit first), and the needed
+//! pages follow.
 //!
 //! The hashes are short, but keyed with the random id of the snapshot. If two pages collide, the
 //! checksum of the whole snapshot fails, and the next snapshot has another key.

@@ -233,7 +233,7 @@ impl Archiver {
             }
             let fork = audit.detector.fork.clone();
             (known.maintenance.rivalry, known.maintenance.audit) = (audit.rivalry.clone(), audit);
-            self.answer(known, fork);
+            self.handle_fork(known, fork);
             self.end_audit(known, &base, result);
         }
         let Known { maintenance, bases, is_broken, .. } = known;
@@ -259,7 +259,7 @@ impl Archiver {
     }
 
     /// Raises the alarm, and sees to it that a restore finds both histories.
-    fn answer(&self, known: &mut Known, fork: Option<DetectedFork>) {
+    fn handle_fork(&self, known: &mut Known, fork: Option<DetectedFork>) {
         let maintenance = &mut known.maintenance;
         let Some(DetectedFork { alarm, tips }) = fork else {
             known.is_outdated |= maintenance.fork.take().is_some();

@@ -5,7 +5,7 @@
 //! on both, and the names of their objects never collide with other content. A clone is no such
 //! leader: see `forks`.
 //!
-//! Nobody waits for this thread. While the destination does not answer, the log is kept for it up
+//! Nobody waits for this thread. While the destination does not respond, the log is kept for it up
 //! to `ARCHIVE_LOG_BYTES_MAX`. Entries that this node lacks come from another member. If none has
 //! them, a new base backup begins where the log cannot go on.
 //!
@@ -188,7 +188,7 @@ impl Archive {
 }
 
 impl Archiving {
-    /// Sends the last entries if this node leads and the destination answers soon. Call it before
+    /// Sends the last entries if this node leads and the destination responds soon. Call it before
     /// another node is to lead: that one may be about to stop too.
     pub fn send_last(&self) {
         let (sent_tx, sent_rx) = bounded(0);
@@ -202,7 +202,7 @@ impl Archiving {
         drop(self.send_tx);
         let _ = self.done_rx.recv_timeout(STOP_TIME_MAX);
         self.cancel.cancel();
-        // A file system that does not answer can hold the thread for ever. It may be left.
+        // A file system that does not respond can hold the thread for ever. It may be left.
         let _ = self.done_rx.recv_timeout(POLL_INTERVAL);
     }
 }

@@ -50,7 +50,7 @@ pub(super) struct Sent {
 pub(super) struct Source {
     node: NodeHandle,
     coordinator: Arc<Coordinator>,
-    /// The member that has answered last. It is asked first, so that one that is away costs its
+    /// The member that has responded last. It is asked first, so that one that is away costs its
     /// timeout only once.
     preferred: Option<String>,
 }
@@ -60,7 +60,7 @@ impl Source {
         Source { node: node.clone(), coordinator: Arc::clone(coordinator), preferred: None }
     }
 
-    /// `None`: no member that answers has the first entry.
+    /// `None`: no member that responds has the first entry.
     pub fn segment(&mut self, request: &Request) -> Result<Option<Made>, BackupError> {
         Ok(make(&self.node, request)?.or_else(|| self.fetch(request)))
     }
@@ -69,19 +69,19 @@ impl Source {
         let mut addresses = self.coordinator.log_sources();
         addresses.sort_by_key(|address| Some(address) != self.preferred.as_ref());
         addresses.into_iter().find_map(|address| {
-            let answer = self.coordinator.fetch_log(&address, request.encode().as_bytes());
-            let answer = answer.inspect_err(|error| {
+            let response = self.coordinator.fetch_log(&address, request.encode().as_bytes());
+            let response = response.inspect_err(|error| {
                 log::debug!(target: "archive", "no log segment from {address}: {error}");
             });
-            let made = Made::decode(answer.ok()?, request)?;
+            let made = Made::decode(response.ok()?, request)?;
             self.preferred = Some(address);
             Some(made)
         })
     }
 }
 
-/// Answers the leader with a line that describes the segment, and the segment. The answer is empty
-/// if this node lacks the first entry.
+/// Responds to the leader with a line that describes the segment, and the segment. The response is
+/// empty if this node lacks the first entry.
 pub fn serve_log(node: &NodeHandle, request: &[u8]) -> Result<Vec<u8>, String> {
     let request = Request::decode(request).ok_or("the request for a log segment cannot be read")?;
     let Some(made) = make(node, &request)? else { return Ok(Vec::new()) };
@@ -228,9 +228,9 @@ impl Made {
         Ok(Sent { name, bytes: object.len() as u64, entry_bytes, position })
     }
 
-    fn decode(mut answer: Vec<u8>, request: &Request) -> Option<Made> {
-        let object = answer.split_off(memchr::memchr(b'\n', &answer)? + 1);
-        let line: Value = serde_json::from_slice(&answer).ok()?;
+    fn decode(mut response: Vec<u8>, request: &Request) -> Option<Made> {
+        let object = response.split_off(memchr::memchr(b'\n', &response)? + 1);
+        let line: Value = serde_json::from_slice(&response).ok()?;
         let name = SegmentName::parse(line["name"].as_str()?)
             .filter(|it| it.before == request.after.last && it.last.index <= request.upto)?;
         Segment::open(&name, object.clone()).ok()?;

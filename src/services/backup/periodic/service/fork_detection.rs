@@ -21,7 +21,7 @@ pub(super) struct ForkDetector {
     /// What the next backup excludes. The first is the newest.
     pub excluded: Vec<Mark>,
     /// The one against which a backup was last forced.
-    answered: Option<Mark>,
+    handled: Option<Mark>,
 }
 
 impl ForkDetector {
@@ -52,7 +52,7 @@ impl Uploader {
                 let by_log = backup.last_entry().and_then(|entry| history::owns(node, entry));
                 by_log.or_else(|| history::is_since_election(node, identity.id).then_some(false))
             };
-            // An entry beyond this node's log may lack its verdict because no quorum answered.
+            // An entry beyond this node's log may lack its verdict because no quorum responded.
             let known = detector.verdicts.get(&identity).copied();
             let known = known.filter(|it| it.is_some() || identity.id.index < node.leads_from());
             verdicts.insert(identity, known.unwrap_or_else(judge));
@@ -81,11 +81,11 @@ impl Uploader {
             names.chain(rivals.iter().flat_map(|it| &it.own)).cloned().collect();
 
         // Until a backup excludes the other history, a restore takes that one.
-        let is_hidden = forks.is_empty() && excluded.first() != detector.answered.as_ref();
+        let is_hidden = forks.is_empty() && excluded.first() != detector.handled.as_ref();
         let is_over = foreign.is_empty() && detector.has_fork();
         let is_taken = known.current.as_ref().is_some_and(|it| foreign.contains(&it.name));
         if is_hidden || is_over || is_taken {
-            detector.answered = excluded.first().copied();
+            detector.handled = excluded.first().copied();
             (known.current, known.is_urgent) = (None, true);
         }
         (detector.foreign, detector.excluded) = (foreign, excluded);

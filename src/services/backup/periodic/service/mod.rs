@@ -150,7 +150,7 @@ impl Backups {
     /// Ends an upload that is under way, and gives it a moment to clean up.
     pub fn stop(self) {
         self.cancel.cancel();
-        // A file server that does not answer can hold the thread. Nothing needs its end.
+        // A file server that does not respond can hold the thread. Nothing needs its end.
         let _ = self.ended.recv_timeout(STOP_TIME_MAX);
     }
 }

@@ -21,9 +21,9 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A service on the machine or in the platform answers fast, or is not there.
+/// A service on the machine or in the platform responds fast, or is not there.
 const ASK_TIME_MAX: Duration = Duration::from_secs(10);
-/// In a container, the hop limit of the machine may drop the answer with the IMDSv2 token.
+/// In a container, the hop limit of the machine may drop the response with the IMDSv2 token.
 const TOKEN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Between two attempts to renew keys that S3 still accepts.
 const RENEW_PAUSE: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ impl CredentialsProvider {
     /// The keys that are valid now.
     ///
     /// # Errors
-    /// There are none, or the service that has them does not answer.
+    /// There are none, or the service that has them does not respond.
     pub fn keys(&self, clients: &Clients, region: &str, until: Instant) -> Result<Keys, Error> {
         if let Some(given) = pair(self.given.clone(), ["access_key_id", "secret_access_key"])? {
             // A temporary key is valid only with its token.
@@ -326,6 +326,8 @@ fn read(file: &str) -> Result<String, Error> {
     Ok(text.trim().to_owned())
 }
 
-fn keys_in(answer: Answer) -> Result<Keys, Error> {
-    Keys::read(answer)?.0.ok_or_else(|| none("the response of the metadata service contains none"))
+fn keys_in(response: Answer) -> Result<Keys, Error> {
+    Keys::read(response)?
+        .0
+        .ok_or_else(|| none("the response of the metadata service contains none"))
 }

@@ -26,15 +26,15 @@ impl Keys {
         Keys { id, secret, token: None, renew_at: None }
     }
 
-    /// The temporary keys in an answer, if it has some, and its text.
-    pub fn read(answer: Answer) -> Result<(Option<Keys>, String), Error> {
+    /// The temporary keys in a response, if it has some, and its text.
+    pub fn read(response: Answer) -> Result<(Option<Keys>, String), Error> {
         // The clock of this machine may be wrong, or be set later.
-        let issued_s = service_time_s(&answer).unwrap_or_else(now_s);
-        let text = answer.text().map_err(web::failure)?;
+        let issued_s = service_time_s(&response).unwrap_or_else(now_s);
+        let text = response.text().map_err(web::failure)?;
         Ok((Keys::parse(&text, issued_s), text))
     }
 
-    /// STS answers with XML, a container or a machine with JSON.
+    /// STS responds with XML, a container or a machine with JSON.
     fn parse(text: &str, issued_s: i64) -> Option<Keys> {
         let json: Value = serde_json::from_str(text).unwrap_or_default();
         let part = |name: &str| {
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_of_a_machine_holds_keys_that_end() {
+    fn the_response_of_a_machine_holds_keys_that_end() {
         let text = r#"{"Code": "Success", "AccessKeyId": "a", "SecretAccessKey": "b", "Token": "c",
                        "Expiration": "2026-01-02T03:04:05Z"}"#;
         let earliest = end_of(Duration::from_secs(3300));

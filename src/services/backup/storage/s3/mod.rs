@@ -90,7 +90,7 @@ pub struct S3 {
     learned: Arc<Mutex<Learned>>,
 }
 
-/// What answers of the service have corrected.
+/// What responses of the service have corrected.
 #[derive(Clone, Debug)]
 struct Learned {
     region: String,
@@ -216,15 +216,15 @@ impl S3 {
         let (mut retries, mut has_renewed) = (self.clients.retries(until), false);
         loop {
             let learned = self.learned.lock().clone();
-            let answer = self.try_once(client, call, &learned, until)?;
-            let is_success = (200..300).contains(&answer.status());
-            // An answer without a tag may be an error, whatever its status says.
+            let response = self.try_once(client, call, &learned, until)?;
+            let is_success = (200..300).contains(&response.status());
+            // A response without a tag may be an error, whatever its status says.
             let needs_tag = matches!(call.method, "PUT" | "HEAD");
-            if is_success && (!needs_tag || answer.header("etag").is_some()) {
-                return Ok(answer);
+            if is_success && (!needs_tag || response.header("etag").is_some()) {
+                return Ok(response);
             }
-            let was_skewed = self.learn_clock(&answer, &learned);
-            let refusal = Refusal::read(answer);
+            let was_skewed = self.learn_clock(&response, &learned);
+            let refusal = Refusal::read(response);
             if is_success && refusal.code.is_empty() {
                 if call.method == "HEAD" && retries.wait() {
                     continue;
@@ -276,9 +276,9 @@ impl S3 {
     }
 
     /// Takes the time from a refusal. Returns whether the request was signed with a wrong one.
-    fn learn_clock(&self, answer: &Answer, before: &Learned) -> bool {
-        let error_s = clock_error_s(answer, before.clock_s);
-        let (400 | 401 | 403, Some(error_s)) = (answer.status(), error_s) else { return false };
+    fn learn_clock(&self, response: &Answer, before: &Learned) -> bool {
+        let error_s = clock_error_s(response, before.clock_s);
+        let (400 | 401 | 403, Some(error_s)) = (response.status(), error_s) else { return false };
         let clock_s = before.clock_s + error_s;
         self.learned.lock().clock_s = clock_s;
         log::warn!(
@@ -320,7 +320,7 @@ impl S3 {
         display_url(&self.settings, key)
     }
 
-    /// The XML of an answer, which must hold the whole element `wanted`. The service may send
+    /// The XML of a response, which must hold the whole element `wanted`. The service may send
     /// "200 OK" before it knows the result, and then an error or nothing.
     fn text(&self, call: &Call<'_>, wanted: &str, until: Instant) -> Result<String, Error> {
         let mut retries = self.clients.retries(until);
@@ -344,33 +344,33 @@ impl S3 {
         Error::new(ErrorKind::Temporary, text)
     }
 
-    /// The tag of an object. Without one, it is not the service that has answered: a proxy or the
+    /// The tag of an object. Without one, it is not the service that has responded: a proxy or the
     /// portal of a network may say "200 OK" to everything.
-    fn tag(&self, answer: &Answer) -> Result<String, Error> {
-        let tag = answer.header("etag").ok_or_else(|| self.misunderstood("no ETag"))?;
+    fn tag(&self, response: &Answer) -> Result<String, Error> {
+        let tag = response.header("etag").ok_or_else(|| self.misunderstood("no ETag"))?;
         Ok(tag.to_owned())
     }
 
     fn head_object(&self, key: &str, until: Instant) -> Result<Option<Head>, Error> {
         let call = Call { method: "HEAD", key, query: &[], headers: &[], body: &[] };
-        let answer = match self.send(&self.clients.usual, &call, until) {
+        let response = match self.send(&self.clients.usual, &call, until) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            answer => answer?,
+            response => response?,
         };
-        let bytes = answer.header("content-length").and_then(|bytes| bytes.parse().ok());
+        let bytes = response.header("content-length").and_then(|bytes| bytes.parse().ok());
         let bytes = bytes.ok_or_else(|| self.misunderstood("no Content-Length"))?;
         let own = |(name, value): (&str, &str)| {
             Some((name.strip_prefix(METADATA_PREFIX)?.to_owned(), value.to_owned()))
         };
-        Ok(Some(Head { bytes, metadata: answer.headers().filter_map(own).collect() }))
+        Ok(Some(Head { bytes, metadata: response.headers().filter_map(own).collect() }))
     }
 
     /// Begins an upload in parts and returns its id.
     fn begin(&self, key: &str, headers: &[(&str, &str)], until: Instant) -> Result<String, Error> {
         let query = &[("uploads", "")];
-        let answer =
+        let response =
             self.text(&Call { method: "POST", key, query, headers, body: &[] }, "UploadId", until)?;
-        let id = element(&answer, "UploadId").ok_or_else(|| self.misunderstood("no UploadId"))?;
+        let id = element(&response, "UploadId").ok_or_else(|| self.misunderstood("no UploadId"))?;
         Ok(xml::unescape(id))
     }
 
@@ -408,8 +408,8 @@ impl S3 {
             let headers: Vec<_> = sum.iter().map(|sum| ("content-md5", sum.as_str())).collect();
             let query = &[("partNumber", number.as_str()), ("uploadId", id)];
             let call = Call { method: "PUT", key, query, headers: &headers, body: &part };
-            let answer = self.send(&self.clients.usual, &call, until)?;
-            tags.push(self.tag(&answer)?);
+            let response = self.send(&self.clients.usual, &call, until)?;
+            tags.push(self.tag(&response)?);
             sent += part.len() as u64;
             web::next_part(content, &mut part, PART_BYTES << (tags.len() / EQUAL_PARTS))?;
         }
@@ -422,14 +422,14 @@ impl S3 {
         let query = &[("uploadId", id)];
         let call = Call { method: "POST", key, query, headers: &[], body: body.as_bytes() };
         match self.text(&call, "ETag", until) {
-            // It was done already, and the answer was lost.
+            // It was done already, and the response was lost.
             Err(error)
                 if error.kind() == ErrorKind::NotFound
                     && self.is_last_upload(key, sent, metadata, until) =>
             {
                 Ok(sent)
             }
-            answer => answer.map(|_| sent),
+            response => response.map(|_| sent),
         }
     }
 }
@@ -492,21 +492,21 @@ impl Storage for S3 {
         };
         let mut retries = self.clients.retries(until);
         loop {
-            let mut answer = get(&[])?;
-            if answer.header("etag").is_some() {
+            let mut response = get(&[])?;
+            if response.header("etag").is_some() {
                 let resume = move |range: &str| get(&[("range", range)]);
-                return Ok(Box::new(Download::new(answer, self.clients.retries(until), resume)));
+                return Ok(Box::new(Download::new(response, self.clients.retries(until), resume)));
             }
             // A proxy has dropped the tag, or this is an error in spite of its status.
             let mut start = Vec::new();
-            let read = answer.by_ref().take(ERROR_START_BYTES).read_to_end(&mut start);
+            let read = response.by_ref().take(ERROR_START_BYTES).read_to_end(&mut start);
             let refusal = Refusal::of(500, &String::from_utf8_lossy(&start));
             let error = match read {
                 Err(error) => self.misunderstood(error),
                 Ok(_) if start.trim_ascii_start().starts_with(b"<") && !refusal.code.is_empty() => {
                     self.refused(name, &refusal)
                 }
-                Ok(_) => return Ok(Box::new(Cursor::new(start).chain(answer))),
+                Ok(_) => return Ok(Box::new(Cursor::new(start).chain(response))),
             };
             if !retries.wait() {
                 return Err(error);
@@ -562,7 +562,7 @@ impl Storage for S3 {
         let call = Call { method: "DELETE", key: &key, query: &[], headers: &[], body: &[] };
         match self.send(&self.clients.usual, &call, end_of(timeout)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(answer) if answer.header("x-amz-delete-marker") == Some("true") => {
+            Ok(response) if response.header("x-amz-delete-marker") == Some("true") => {
                 static WARNING: Once = Once::new();
                 WARNING.call_once(|| {
                     log::warn!(

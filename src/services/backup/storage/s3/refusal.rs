@@ -29,7 +29,7 @@ const TRANSIENT: [&str; 18] = [
 
 pub struct Refusal {
     pub status: u16,
-    /// Such as `NoSuchBucket`; empty if the answer has none, as for every `HEAD`.
+    /// Such as `NoSuchBucket`; empty if the response has none, as for every `HEAD`.
     pub code: String,
     message: String,
     /// Where the bucket is.
@@ -38,10 +38,10 @@ pub struct Refusal {
 
 impl Refusal {
     /// Takes only the reason: the rest may repeat a token of the request.
-    pub fn read(answer: Answer) -> Refusal {
-        let status = answer.status();
-        let region = answer.header("x-amz-bucket-region").and_then(region);
-        let refusal = Refusal::of(status, &web::refusal_text(answer));
+    pub fn read(response: Answer) -> Refusal {
+        let status = response.status();
+        let region = response.header("x-amz-bucket-region").and_then(region);
+        let refusal = Refusal::of(status, &web::refusal_text(response));
         Refusal { region: region.or(refusal.region), ..refusal }
     }
 

@@ -28,9 +28,9 @@ impl Sts<'_> {
         let body = form(role, options, proof);
         let (mut retries, mut clock_s) = (self.clients.retries(self.until), 0);
         loop {
-            let answer = self.send(&body, proof, now_s() + clock_s)?;
-            let (status, error_s) = (answer.status(), clock_error_s(&answer, clock_s));
-            let refusal = match Keys::read(answer)? {
+            let response = self.send(&body, proof, now_s() + clock_s)?;
+            let (status, error_s) = (response.status(), clock_error_s(&response, clock_s));
+            let refusal = match Keys::read(response)? {
                 (Some(keys), _) => return Ok(keys),
                 (None, text) => Refusal::of(status, &text),
             };

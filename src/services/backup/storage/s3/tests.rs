@@ -35,7 +35,7 @@ fn error(status: &str, code: &str) -> Reply {
     reply(status, "", &format!("<Error><Code>{code}</Code></Error>"))
 }
 
-/// An answer whose body breaks off after `body`.
+/// A response whose body breaks off after `body`.
 fn broken(status: &str, headers: &str, body: &str) -> Reply {
     let head = format!("HTTP/1.1 {status}\r\nTransfer-Encoding: chunked\r\n{headers}");
     Reply::Send(format!("{head}\r\n{:x}\r\n{body}\r\nbroken\r\n", body.len()).into_bytes())

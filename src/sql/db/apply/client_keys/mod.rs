@@ -292,26 +292,26 @@ impl ClientKeys {
         }
     }
 
-    /// The answer to a repeated request. `None`: its key is not kept.
-    pub fn answer(&mut self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
+    /// The outcome of a repeated request. `None`: its key is not kept.
+    pub fn lookup(&mut self, id: &RequestId) -> Result<Option<Outcome>, Fatal> {
         if self.state.kept.is_empty() {
             return Ok(None);
         }
-        let (digest, mut answer) = (digest_of(id), None);
+        let (digest, mut result) = (digest_of(id), None);
         for number in self.index.find(hash_of(&digest), &self.state.kept)? {
             self.records.read(number..number + 1, |_, record| {
                 let owners = record.owner.zip(id.sender.owner);
                 if record.digest == digest && owners.is_some_and(|(first, now)| first != now) {
-                    answer =
+                    result =
                         Some(Outcome::error(TEXT_OTHER_USER, Repeat::OtherRequest(record.entry)));
                 } else if record.digest == digest {
                     let outcome = Some(record.outcome).filter(|bytes| !bytes.is_empty());
-                    answer = Some(repeat_of(id, record.entry, record.fingerprint, outcome)?);
+                    result = Some(repeat_of(id, record.entry, record.fingerprint, outcome)?);
                 }
                 Ok(false)
             })?;
         }
-        Ok(answer)
+        Ok(result)
     }
 
     /// Keeps the outcome of an entry inside its transaction. `outcome` is `None` if it is known to

@@ -61,8 +61,8 @@ fn add_keys(node: &mut Node, keys: Range<u64>, time_us: i64) {
 
 /// Asks without an entry, which could remove keys.
 fn is_known(node: &mut Node, key: u64) -> bool {
-    let answer = node.writer.applier.answer_repeat(&keyed(key, 0, Action::Barrier)).unwrap();
-    answer.is_some_and(|outcome| matches!(outcome.repeat, Repeat::Of(_)))
+    let result = node.writer.applier.outcome_of_repeat(&keyed(key, 0, Action::Barrier)).unwrap();
+    result.is_some_and(|outcome| matches!(outcome.repeat, Repeat::Of(_)))
 }
 
 /// Applies enough entries to remove up to `trims` thousand old keys.
@@ -77,7 +77,7 @@ fn bytes_on_disk(node: &Node) -> i64 {
 }
 
 #[test]
-fn a_retry_is_answered_after_more_keys_than_level_3_keeps() {
+fn a_retry_is_recognised_after_more_keys_than_level_3_keeps() {
     let mut node = node_at(FeatureLevel::FOURTH);
     let first = apply(&mut node, [keyed(0, TIME_US, insert())]).remove(0);
     let keys = CLIENT_IDS_MAX as u64 + 2048;
@@ -112,7 +112,7 @@ fn the_budget_removes_the_oldest_keys_and_says_so_until_it_has_capacity() {
     assert_eq!(retention.at(now_us), Duration::from_secs(3600));
     assert!(retention.is_cut_short(TIME_US + CLIENT_IDS_KEPT_US - 1));
     assert!(!retention.is_cut_short(TIME_US + CLIENT_IDS_KEPT_US), "they would be gone by now");
-    // A client that says since when its key exists is told that the answer is lost.
+    // A client that says since when its key exists is told that the outcome is lost.
     let dated = |index| {
         let id = RequestId::from_client(b"other", Index(index), &insert());
         Command { request: Some(id.unwrap()), ..plain(now_us, insert()) }
@@ -260,8 +260,8 @@ fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
     // From level 6 on, the key of a barrier is not kept.
     let write = || execute(&["DELETE FROM t WHERE 0"]);
     let is_known = |node: &mut Node, key| {
-        let answer = node.writer.applier.answer_repeat(&keyed(key, 0, write())).unwrap();
-        answer.is_some_and(|outcome| matches!(outcome.repeat, Repeat::Of(_)))
+        let result = node.writer.applier.outcome_of_repeat(&keyed(key, 0, write())).unwrap();
+        result.is_some_and(|outcome| matches!(outcome.repeat, Repeat::Of(_)))
     };
     let mut node = node_at(FeatureLevel::SIXTH);
     let settings = Settings { keys_max: 1000, ..Settings::new(FeatureLevel::SIXTH, false) };

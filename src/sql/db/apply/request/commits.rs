@@ -82,7 +82,7 @@ impl RequestRun<'_> {
     /// rolls back and gives SQLite's message.
     pub fn commit_statement(&mut self, ran: &Ran) -> Result<Option<String>, Fatal> {
         let (db, scope) = (&mut *self.db, &self.scope);
-        // The string still answers the rows of a transaction that was rolled back.
+        // The string still returns the rows of a transaction that was rolled back.
         let earlier = match (&self.string.rows, ran) {
             (PendingRows::Kept(Rows { columns, rows }), Ran::Done(None))
                 if self.string.has_unrecorded_rows && !columns.is_empty() =>

@@ -387,9 +387,9 @@ mod tests {
             ("UPDATE sqlite_schema SET sql = 'x';".to_owned(), "may not be modified"),
             ("DELETE FROM sqlite_master;".to_owned(), "may not be modified"),
         ] {
-            let answer =
+            let result =
                 load(&mut node, &format!("BEGIN; PRAGMA writable_schema=ON; {sql} COMMIT"));
-            assert!(answer.contains("error: ") && answer.contains(expected), "{sql}: {answer}");
+            assert!(result.contains("error: ") && result.contains(expected), "{sql}: {result}");
             assert_eq!(node.dump(), before, "{sql}");
         }
         assert!(load(&mut node, &insert("f", fts)).contains("between BEGIN and COMMIT"));
@@ -408,7 +408,7 @@ mod tests {
             "CREATE TABLE before(x); {DUMP} INSERT INTO a(x) VALUES('behind'); CREATE TABLE more(x)"
         );
         let mut whole = Node::new();
-        let answer = load(&mut whole, &text);
+        let result = load(&mut whole, &text);
         let mut crashes = 0;
         for after in 1..40 {
             let mut node = Node::new();
@@ -430,7 +430,7 @@ mod tests {
                 node = node.restart();
                 assert_eq!(
                     show(&node.writer.apply_batch(&entry).unwrap()[0]),
-                    [answer.as_str()],
+                    [result.as_str()],
                     "{after}"
                 );
             }

@@ -56,7 +56,7 @@ struct StringRun {
     /// How far it has come, without and with the statement that runs.
     start: Position,
     position: Position,
-    /// The rows that it will answer if no later statement has any.
+    /// The rows that it will return if no later statement has any.
     rows: PendingRows,
     /// They come from a transaction that no commit has followed.
     has_unrecorded_rows: bool,
@@ -81,7 +81,7 @@ impl<'a> RequestRun<'a> {
         let is_shared = request.queued && request.transaction;
         let policy = Policy {
             route,
-            answers_reads: matches!(command.action, Action::Request(_)),
+            returns_read_rows: matches!(command.action, Action::Request(_)),
             discards_rows: route != Route::Request || request.queued,
             qualifies_columns: request.qualify_columns,
             allows_temporary: db.rules.has_temporary_in_requests && !is_shared,
@@ -181,9 +181,9 @@ impl<'a> RequestRun<'a> {
         self.request.transaction || self.has_begun()
     }
 
-    /// What a statement answers that neither reads nor writes.
+    /// The result of a statement that neither reads nor writes.
     fn no_columns(&self) -> Option<Rows> {
-        self.scope.policy.answers_reads.then(|| Rows { columns: Vec::new(), rows: Vec::new() })
+        self.scope.policy.returns_read_rows.then(|| Rows { columns: Vec::new(), rows: Vec::new() })
     }
 
     fn is_staged(&self) -> bool {

@@ -228,7 +228,7 @@ impl RequestRun<'_> {
             self.client.transaction = ClientTransaction::Open(open);
             return Ok(Ran::failed(&text));
         }
-        // The rows that the string would answer so far come from inside the transaction. They are
+        // The rows that the string would return so far come from inside the transaction. They are
         // recorded only now.
         let (rows, others) = match std::mem::take(&mut self.string.rows).then(self.no_columns()) {
             PendingRows::Kept(rows) => (Some(rows), PendingRows::None),

@@ -80,7 +80,7 @@ impl SessionRun {
     pub fn new(state: SessionState, index: u64, seed: u64, steps_max: u64, is_alone: bool) -> Self {
         let policy = Policy {
             route: Route::Session,
-            answers_reads: true,
+            returns_read_rows: true,
             discards_rows: false,
             qualifies_columns: false,
             allows_temporary: true,

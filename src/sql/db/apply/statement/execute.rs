@@ -216,7 +216,7 @@ impl Core<'_> {
     }
 }
 
-/// Runs a statement to its end. Collects the rows if the entry answers them.
+/// Runs a statement to its end. Collects the rows if the entry returns them.
 fn step_through(
     statement: &mut PreparedStatement,
     scope: &mut Scope,
@@ -227,7 +227,7 @@ fn step_through(
     let may_spool = || meta.readonly && spool::is_open();
     while statement.step_watched()? == Step::Row {
         let is_own_table = || statement.column_bytes(1) == authorizer::RESERVED_TABLE.as_bytes();
-        if !scope.policy.answers_rows(meta) || meta.facts.lists_tables && is_own_table() {
+        if !scope.policy.returns_rows(meta) || meta.facts.lists_tables && is_own_table() {
             continue;
         }
         let columns = statement.column_count();
@@ -255,7 +255,7 @@ fn step_through(
     }
     let is_check = || hides_checks && meta.leading == Leading::Alter;
     let has_shape = statement.column_count() > 0 && !is_check() || scope.policy.is_read(meta);
-    if !scope.policy.answers_rows(meta) || !has_shape {
+    if !scope.policy.returns_rows(meta) || !has_shape {
         return Ok(Stepped::Rows(None));
     }
     let qualify = scope.policy.qualifies_columns && meta.readonly;

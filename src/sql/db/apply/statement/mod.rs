@@ -106,7 +106,7 @@ impl Core<'_> {
         if self.db.large.refuses_statement(self.scope.statements - 1) {
             return self.refuse(meta);
         }
-        self.scope.has_local_result |= meta.is_local && self.scope.policy.answers_rows(meta);
+        self.scope.has_local_result |= meta.is_local && self.scope.policy.returns_rows(meta);
         let ran = match self.scope.is_alone {
             true => self.run_alone(compiled)?,
             false => self.run_in_group(compiled)?,

@@ -11,8 +11,8 @@ const TEXT_AFTER_CANCEL: &str = "not executed: an earlier statement of the reque
 #[derive(Clone, Copy)]
 pub(crate) struct Policy {
     pub route: Route,
-    /// Statements that only read answer rows too.
-    pub answers_reads: bool,
+    /// Statements that only read return rows too.
+    pub returns_read_rows: bool,
     /// Nobody gets rows: loads, queued writes and the scripts of sessions.
     pub discards_rows: bool,
     pub qualifies_columns: bool,
@@ -42,11 +42,11 @@ impl Policy {
 
     /// The result of the statement has the form of a read.
     pub fn is_read(&self, meta: &StatementInfo) -> bool {
-        self.answers_reads && meta.readonly
+        self.returns_read_rows && meta.readonly
     }
 
-    pub fn answers_rows(&self, meta: &StatementInfo) -> bool {
-        !self.discards_rows && (self.answers_reads || meta.dml)
+    pub fn returns_rows(&self, meta: &StatementInfo) -> bool {
+        !self.discards_rows && (self.returns_read_rows || meta.dml)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The functions of feature level 6. `tests/outside/python` compares them with Django's.
 
-use super::{ask, assert_answers, assert_errors, at_level};
+use super::{ask, assert_errors, assert_results, at_level};
 use crate::command::{Action, FeatureLevel, Request};
 use crate::db::tests::{Node, execute, request_of, show};
 use crate::rng::Rng;
@@ -106,9 +106,9 @@ fn a_damaged_zone_gives_a_result_or_an_error() {
              ('2020-03-29 02:30'), ('2020-10-25 02:30'), ('2500-06-01'), ('9999-12-31 23:59'))",
             literal(&zone)
         );
-        let answer = ask(&mut node, &sql);
-        assert!(answer.len() == 1 || answer.contains("TZif"), "{answer}");
-        accepted += usize::from(answer.len() == 1);
+        let result = ask(&mut node, &sql);
+        assert!(result.len() == 1 || result.contains("TZif"), "{result}");
+        accepted += usize::from(result.len() == 1);
     }
     assert!(accepted > 100, "{accepted}");
 }
@@ -129,7 +129,7 @@ fn times_are_added_and_subtracted_in_microseconds() {
         ("SELECT time_diff('0000-01-01', '9999-12-31')", "-315569433600000000"),
         ("SELECT time_diff('10:00', '10:01'), time_diff('10:00', '2024-01-01')", "-60000000,null"),
     ];
-    assert_answers(&mut node(&[]), &cases);
+    assert_results(&mut node(&[]), &cases);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn texts_are_hashed_and_reversed() {
         ("SELECT reverse(x'c3a900') = x'00a9c3', reverse(x'') = x''", "1,1"),
         ("SELECT hex(reverse(CAST(x'80ff61' AS TEXT)))", "61FF80"),
     ];
-    assert_answers(&mut node, &cases);
+    assert_results(&mut node, &cases);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn aggregates_work_on_groups_and_windows() {
     for (name, groups, windows) in cases {
         let sliding = format!("SELECT {name}(x) OVER (ORDER BY rowid ROWS 1 PRECEDING) FROM t");
         let grouped = format!("SELECT {name}(x) FROM t GROUP BY g");
-        assert_answers(&mut node, &[(&grouped, groups), (&sliding, windows)]);
+        assert_results(&mut node, &[(&grouped, groups), (&sliding, windows)]);
     }
     let cases = [
         ("SELECT stddev_samp(x) = sqrt(2) FROM t WHERE g = 3", "1"),
@@ -191,7 +191,7 @@ fn aggregates_work_on_groups_and_windows() {
         ),
         ("SELECT any_value('a'), typeof(any_value(x'00')), any_value(1.5)", "a,blob,1.5"),
     ];
-    assert_answers(&mut node, &cases);
+    assert_results(&mut node, &cases);
     let cases = [
         ("SELECT var_pop('1')", "is not a number"),
         ("SELECT var_pop(1e200)", "is not a number"),

@@ -21,16 +21,16 @@ fn family(level: FeatureLevel) -> Db {
     db
 }
 
-/// The answer to the COMMIT after statements that all succeed. An overlay and the applier must
+/// The result of the COMMIT after statements that all succeed. An overlay and the applier must
 /// agree.
 fn commit(db: &mut Db, script: &[&str]) -> String {
     let mut open = db.begin();
     script.iter().for_each(|sql| assert_eq!(open.ask(sql), "", "{sql}"));
-    let answer = open.ask("COMMIT");
+    let result = open.ask("COMMIT");
     drop(open);
     let applied = db.run(&[&["BEGIN"], script, &["COMMIT", "ROLLBACK"]].concat());
-    assert_eq!(applied[script.len() + 1], answer, "{script:?}");
-    answer
+    assert_eq!(applied[script.len() + 1], result, "{script:?}");
+    result
 }
 
 #[test]
@@ -67,13 +67,13 @@ fn a_commit_fails_while_rows_lack_their_parent() {
         &["SAVEPOINT a", drop, "RELEASE a", "SAVEPOINT b", "ROLLBACK TO b"],
         &["CREATE TABLE __new_p AS SELECT * FROM p", drop],
     ] {
-        let answer = commit(&mut db, script);
-        assert!(answer.starts_with("SQLITE_CONSTRAINT_FOREIGNKEY"), "{script:?}: {answer}");
-        assert!(answer.contains("Cannot commit: rows of"), "{script:?}: {answer}");
+        let result = commit(&mut db, script);
+        assert!(result.starts_with("SQLITE_CONSTRAINT_FOREIGNKEY"), "{script:?}: {result}");
+        assert!(result.contains("Cannot commit: rows of"), "{script:?}: {result}");
         assert_eq!(db.run(&[MEMBERS]), ["2 1 2"]);
     }
-    let answer = commit(&mut db, &["DROP TABLE c", "DROP TABLE n", "DROP TABLE late", drop]);
-    assert!(answer.contains("constraint failed. Cannot commit: rows of strict"), "{answer}");
+    let result = commit(&mut db, &["DROP TABLE c", "DROP TABLE n", "DROP TABLE late", drop]);
+    assert!(result.contains("constraint failed. Cannot commit: rows of strict"), "{result}");
     let released = db.run(&["SAVEPOINT a", drop, "RELEASE a", "ROLLBACK"]);
     assert!(released[2].contains("Cannot commit"), "{released:?}");
 }
@@ -113,8 +113,8 @@ fn parents_are_found_as_sqlite_finds_them_and_old_orphans_do_not_count() {
     let create = create("other");
     for (b, commits) in [("'0' || b", false), ("b", true)] {
         let fill = format!("INSERT INTO other SELECT a, {b} FROM p WHERE a = 'Ann'");
-        let answer = commit(&mut db, &[&create, &fill, REPLACE[0], REPLACE[1]]);
-        assert_eq!(answer.is_empty(), commits, "{answer}");
+        let result = commit(&mut db, &[&create, &fill, REPLACE[0], REPLACE[1]]);
+        assert_eq!(result.is_empty(), commits, "{result}");
     }
     assert_eq!(db.run(&["SELECT count(*) FROM c", "SELECT a FROM p"]), ["3", "Ann"]);
 }
@@ -131,11 +131,11 @@ fn single_statements_know_the_copies_of_more_tools_from_level_4_on() {
         for level in [FeatureLevel::THIRD, FeatureLevel::FOURTH] {
             let mut db = family(level);
             db.run(&[&format!("CREATE TABLE {copy} AS SELECT {columns} FROM p")]);
-            let answer = db.run(&["DROP TABLE p"]).remove(0);
+            let result = db.run(&["DROP TABLE p"]).remove(0);
             assert_eq!(
-                answer.is_empty(),
+                result.is_empty(),
                 is_known && level == FeatureLevel::FOURTH,
-                "{copy}: {answer}"
+                "{copy}: {result}"
             );
             assert_eq!(db.run(&["SELECT p FROM c", "SELECT sum(p) FROM n"]), ["1", "2"]);
         }
@@ -177,8 +177,8 @@ fn a_rebuild_keeps_old_orphans_and_commits_no_new_violation() {
         ]
         .concat(),
     ] {
-        let answer = commit(&mut db, script);
-        assert!(answer.contains("have no parent"), "{script:?}: {answer}");
+        let result = commit(&mut db, script);
+        assert!(result.contains("have no parent"), "{script:?}: {result}");
     }
     let rename = "ALTER TABLE strict RENAME TO renamed";
     assert_eq!(commit(&mut db, &[save, drop, create, orphan, rename, fill, "DELETE FROM r"]), "");

@@ -19,12 +19,12 @@ const INDEXED: [&str; 6] = [
 ];
 const COUNTERS: &str = "SELECT changes(), last_insert_rowid()";
 
-/// The answer to the last step: in a transaction, and in a batch without one.
-fn last_answers(level: FeatureLevel, script: &[&str]) -> [String; 2] {
+/// The result of the last step: in a transaction, and in a batch without one.
+fn last_results(level: FeatureLevel, script: &[&str]) -> [String; 2] {
     let mut db = at_level(level, &INDEXED);
     let mut open = db.begin();
     let observed = script.iter().map(|sql| open.ask(sql)).collect();
-    [observed, db.run(script)].map(|mut answers: Vec<_>| answers.pop().unwrap())
+    [observed, db.run(script)].map(|mut results: Vec<_>| results.pop().unwrap())
 }
 
 #[test]
@@ -38,8 +38,8 @@ fn counters_are_those_of_the_last_write_from_level_4_on() {
         (&[insert, "INSERT OR FAIL INTO t VALUES (7, 'd'), (8, 'a')", COUNTERS], "2 2", "1 7"),
         (&[insert, "INSERT INTO missing VALUES (1)", COUNTERS], "2 2", "2 2"),
     ] {
-        assert_eq!(last_answers(FeatureLevel::THIRD, script)[0], third, "{script:?}");
-        assert_eq!(last_answers(FeatureLevel::FOURTH, script), [fourth; 2], "{script:?}");
+        assert_eq!(last_results(FeatureLevel::THIRD, script)[0], third, "{script:?}");
+        assert_eq!(last_results(FeatureLevel::FOURTH, script), [fourth; 2], "{script:?}");
     }
 }
 
@@ -61,8 +61,8 @@ fn the_error_of_one_savepoint_too_many_keeps_its_text_at_level_4() {
         (FeatureLevel::FOURTH, "more than 256 savepoints are open"),
         (FeatureLevel::FIFTH, "too many savepoints: the limit is 256, and BEGIN counts as one"),
     ] {
-        let answers = at_level(level, &INDEXED).run(&script);
-        assert!(!answers[255].contains("savepoints") && answers[256].contains(text), "{answers:?}");
+        let results = at_level(level, &INDEXED).run(&script);
+        assert!(!results[255].contains("savepoints") && results[256].contains(text), "{results:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Answers that do not come from the storage: a proxy, or the portal of a hotel's network, says
+//! Responses that do not come from the storage: a proxy, or the portal of a hotel's network, says
 //! "200 OK" to everything.
 
 use super::{Error, ErrorKind, Location, Metadata, Storage};
