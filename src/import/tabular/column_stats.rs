@@ -3,7 +3,7 @@
 use super::date::{self, Date, ORDERS};
 use super::literal::{is_blob, is_missing};
 use super::message::Sighting;
-use super::number::{self, Doubt, Mark, Number};
+use super::number::{self, Ambiguity, Mark, Number};
 use super::options::Options;
 use super::record::{Cell, Kind};
 
@@ -23,10 +23,10 @@ pub struct Reading {
     /// Numbers that are none with the other mark.
     pub proof: Sighting,
     /// Numbers that may be identifiers.
-    pub doubtful: Sighting,
-    /// The highest doubt, and the numbers that have it.
-    pub doubt: Doubt,
-    pub most_doubtful: Sighting,
+    pub ambiguous: Sighting,
+    /// The highest ambiguity, and the numbers that have it.
+    pub ambiguity: Ambiguity,
+    pub most_ambiguous: Sighting,
     /// An amount is negative as accountants write it: `(3.50)` or `1,200-`.
     pub has_rare_minus: bool,
     /// Integers that a REAL would round.
@@ -62,7 +62,7 @@ pub struct Evidence {
     small_sum: f64,
     readings: [Reading; 2],
     /// Numbers whose value depends on the mark.
-    pub ambiguous: Sighting,
+    pub ambiguous_marks: Sighting,
     /// A value such as `1,2,3` or `1.2.3` is no number with either mark.
     pub has_list: bool,
     /// Numbers with the unit that was seen first.
@@ -154,7 +154,7 @@ impl Evidence {
             }
         }
         if matches!(numbers, [Some(point), Some(comma)] if point.real != comma.real) {
-            self.ambiguous.add(line, text);
+            self.ambiguous_marks.add(line, text);
         }
         for (at, reading) in self.readings.iter_mut().enumerate() {
             let Some(number) = numbers[at] else {
@@ -162,7 +162,7 @@ impl Evidence {
                 continue;
             };
             reading.take(number, text, line);
-            if numbers[1 - at].is_none() && number.doubt < Doubt::Alone {
+            if numbers[1 - at].is_none() && number.ambiguity < Ambiguity::Alone {
                 reading.proof.add(line, text);
             }
         }
@@ -171,7 +171,8 @@ impl Evidence {
     /// The number with each mark.
     fn numbers(&mut self, kind: Kind, text: &str, line: u64) -> [Option<Number>; 2] {
         if kind == Kind::Number {
-            let certain = |number| Number { doubt: Doubt::None, is_decorated: true, ..number };
+            let certain =
+                |number| Number { ambiguity: Ambiguity::None, is_decorated: true, ..number };
             return [number::parse(text, Mark::Point).map(certain); 2];
         }
         let both = |text: &str| {
@@ -212,17 +213,17 @@ impl Reading {
     fn take(&mut self, number: Number, text: &str, line: u64) {
         self.sum += number.real;
         self.plain_integers += u64::from(number.integer.is_some() && !number.is_decorated);
-        self.has_rare_minus |= matches!(number.doubt, Doubt::Slight | Doubt::Alone)
+        self.has_rare_minus |= matches!(number.ambiguity, Ambiguity::Slight | Ambiguity::Alone)
             && (text.starts_with('(') || text.ends_with('-'));
         self.is_decorated |= number.is_decorated;
-        if number.doubt > self.doubt {
-            (self.doubt, self.most_doubtful) = (number.doubt, Sighting::default());
+        if number.ambiguity > self.ambiguity {
+            (self.ambiguity, self.most_ambiguous) = (number.ambiguity, Sighting::default());
         }
-        if number.doubt == self.doubt && number.doubt > Doubt::None {
-            self.most_doubtful.add(line, text);
+        if number.ambiguity == self.ambiguity && number.ambiguity > Ambiguity::None {
+            self.most_ambiguous.add(line, text);
         }
-        if number.doubt >= Doubt::Alone {
-            self.doubtful.add(line, text);
+        if number.ambiguity >= Ambiguity::Alone {
+            self.ambiguous.add(line, text);
         }
         match number.integer {
             Some(integer) if integer.unsigned_abs() > 1 << f64::MANTISSA_DIGITS => {

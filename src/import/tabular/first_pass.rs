@@ -244,10 +244,10 @@ impl<'a> Survey<'a> {
     }
 
     pub fn faults(&self) -> Faults {
-        let is_in_doubt = self.quoting.iter().any(|it| it.quoted > 0)
+        let is_ambiguous = self.quoting.iter().any(|it| it.quoted > 0)
             && !self.quoting.iter().any(Quoting::is_proven);
         Faults {
-            stray_quote_line: self.quotation_line.or(self.bare_quote_line).filter(|_| is_in_doubt),
+            stray_quote_line: self.quotation_line.or(self.bare_quote_line).filter(|_| is_ambiguous),
             has_quotations: self.quotation_line.is_some(),
             ragged: self.ragged + self.uneven.count,
             longest_row: self.longest_row,
@@ -301,13 +301,13 @@ impl<'a> Survey<'a> {
             return label == "```"
                 || record.is_blank() && !has_quotes(record) && !self.options.keeps_empty_rows;
         }
-        let is_apart = is_set_off || !self.footer.is_empty();
+        let is_separate = is_set_off || !self.footer.is_empty();
         let is_remark = record.len() == 1
             && self.format == Format::Csv
             && (is_comment(record) || label.starts_with('(') && label.contains(" row"))
             || REMARKS.iter().any(|start| starts_with(label, start))
                 && record.filled().count() == 1
-            || is_apart
+            || is_separate
                 && record.filled().count() == 1
                 && !is_typed(label)
                 && (label.contains(':') || label.split(' ').count() > 3);

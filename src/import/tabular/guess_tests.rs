@@ -46,7 +46,7 @@ fn a_first_row_that_is_like_the_others_is_kept() {
 
 #[test]
 fn a_header_stays_a_header() {
-    for (file, is_doubtful) in [
+    for (file, is_ambiguous) in [
         ("name,city\nAnn,Rome\nBob,Oslo\n", false),
         ("c1,c2\nv1,v2\n", true),
         ("q1,q2\nq1,q2\nyes,no\n", false),
@@ -70,7 +70,7 @@ fn a_header_stays_a_header() {
         let (table, notes) = import(file.as_bytes(), "");
         let last = file.lines().next().and_then(|line| line.rsplit(',').next()).expect("a name");
         assert!(table.contains(&format!(",{}(", last.trim_matches('"'))), "{file:?}: {table}");
-        assert_eq!(notes.contains("header=0"), is_doubtful, "{file:?}: {notes}");
+        assert_eq!(notes.contains("header=0"), is_ambiguous, "{file:?}: {notes}");
     }
 }
 

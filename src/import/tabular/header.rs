@@ -12,7 +12,7 @@ use super::record::{Cell, Kind, Record};
 use super::sample::{Sample, is_comment, is_name, is_typed};
 
 /// A year is a value if most numbers below it are this close.
-const YEARS_APART_MAX: u64 = 150;
+const YEAR_DISTANCE_MAX: u64 = 150;
 /// So many hexadecimal digits are a hash or a UUID.
 const HASH_BYTES_MIN: usize = 16;
 
@@ -92,7 +92,7 @@ fn vote(text: &str, column: usize, rows: &[&Record]) -> Vote {
     let class = Class::of(text);
     if let Some(year) = small_integer(text).filter(|_| is_name(text)) {
         let is_near = |text: &str| {
-            small_integer(text).is_some_and(|other| other.abs_diff(year) <= YEARS_APART_MAX)
+            small_integer(text).is_some_and(|other| other.abs_diff(year) <= YEAR_DISTANCE_MAX)
         };
         return if is_usual(&is_near) { Vote::Value } else { Vote::Year };
     }
@@ -189,13 +189,13 @@ pub fn is_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool 
         return false;
     }
     // One year may be an amount. Several hardly are.
-    let is_doubtful = |vote: Vote| match vote {
+    let is_ambiguous = |vote: Vote| match vote {
         Vote::Value => true,
         Vote::Suspect | Vote::Label => names == 0,
         Vote::Year => names == 0 && years == 1,
         Vote::Name | Vote::Neutral => false,
     };
-    if let Some((_, value)) = votes.iter().find(|(vote, _)| is_doubtful(*vote)) {
+    if let Some((_, value)) = votes.iter().find(|(vote, _)| is_ambiguous(*vote)) {
         let text =
             format!("this line names the columns, though {} looks like a value", shown(value));
         notes.push(Message::at(record.line, text).hint("header", 0, "makes it a row"));

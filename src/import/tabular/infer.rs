@@ -15,7 +15,7 @@ use super::column_stats::Evidence;
 use super::date::{Date, Order};
 use super::layout::{self, TableColumn};
 use super::message::{Message, Sighting, counted, shown};
-use super::number::{self, Doubt, Mark};
+use super::number::{self, Ambiguity, Mark};
 use super::options::{Named, Options, Type};
 use std::cmp::Ordering;
 
@@ -167,7 +167,7 @@ impl<'a> Inference<'a> {
                 self.check_mark(name, seen, mark);
                 self.check_misfits(name, seen, mark, chosen.is_some());
                 if chosen.is_none() {
-                    self.check_doubts(name, seen, mark, existing.is_none());
+                    self.check_ambiguity(name, seen, mark, existing.is_none());
                 }
                 let unit = chosen.map(|_| seen.unit.clone()).unwrap_or_default();
                 Conversion::Number { mark, unit }
@@ -205,10 +205,10 @@ impl<'a> Inference<'a> {
     }
 
     /// Says what a spelling such as `10-` or `12e5` has become.
-    fn check_doubts(&mut self, name: &str, seen: &Evidence, mark: Mark, is_new: bool) {
+    fn check_ambiguity(&mut self, name: &str, seen: &Evidence, mark: Mark, is_new: bool) {
         let reading = seen.reading(mark);
-        let value = &reading.most_doubtful;
-        let is_usual = reading.doubt == Doubt::Exponent
+        let value = &reading.most_ambiguous;
+        let is_usual = reading.ambiguity == Ambiguity::Exponent
             && (value.count < reading.reals || seen.small_integers == 0);
         if is_usual {
             return;
@@ -284,15 +284,15 @@ impl<'a> Inference<'a> {
             (&seen.strings, "is a string")
         } else if seen.with_unit.any() {
             (&seen.with_unit, "has a unit")
-        } else if reading.doubtful.count == seen.values
-            || reading.doubtful.any() && is_version_name(name)
+        } else if reading.ambiguous.count == seen.values
+            || reading.ambiguous.any() && is_version_name(name)
         {
-            (&reading.doubtful, "may be an identifier")
-        } else if reading.doubt == Doubt::Strong
-            && !(self.has_rare_minus && reading.most_doubtful.sample.ends_with([')', '-']))
-            && reading.doubtful.count + seen.small_integers + reading.plain_integers == seen.values
+            (&reading.ambiguous, "may be an identifier")
+        } else if reading.ambiguity == Ambiguity::Strong
+            && !(self.has_rare_minus && reading.most_ambiguous.sample.ends_with([')', '-']))
+            && reading.ambiguous.count + seen.small_integers + reading.plain_integers == seen.values
         {
-            (&reading.most_doubtful, "may be an identifier")
+            (&reading.most_ambiguous, "may be an identifier")
         } else if kind == Type::Real && reading.wide.any() {
             (&reading.wide, "would be rounded")
         } else if may_be_version
@@ -327,7 +327,7 @@ impl<'a> Inference<'a> {
             let real = number::parse(&amount, mark).unwrap_or_default().real;
             about(name, value, &format!("is read as {real}")).changing()
         };
-        let (reading, value) = (seen.reading(mark), &seen.ambiguous);
+        let (reading, value) = (seen.reading(mark), &seen.ambiguous_marks);
         let is_mixed =
             [Mark::Point, Mark::Comma].iter().all(|mark| seen.reading(*mark).proof.any());
         if !value.any() || own_mark(seen).is_some() && !is_mixed {

@@ -21,12 +21,12 @@ pub struct Number {
     pub decimals: usize,
     /// It has a sign, an exponent or marks between thousands, as no version has.
     pub is_decorated: bool,
-    pub doubt: Doubt,
+    pub ambiguity: Ambiguity,
 }
 
 /// How likely it is that a text with the spelling of a number means something else.
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
-pub enum Doubt {
+pub enum Ambiguity {
     #[default]
     None,
     /// It is unusual beside plain integers: `1e-5`.
@@ -76,7 +76,12 @@ pub fn parse(text: &str, mark: Mark) -> Option<Number> {
     };
     if ["inf", "infinity", "9e999"].iter().any(|word| word.eq_ignore_ascii_case(body)) {
         let real = if is_negative { f64::NEG_INFINITY } else { f64::INFINITY };
-        return Some(Number { real, is_decorated: true, doubt: Doubt::Alone, ..Number::default() });
+        return Some(Number {
+            real,
+            is_decorated: true,
+            ambiguity: Ambiguity::Alone,
+            ..Number::default()
+        });
     }
     let (point, comma) = if mark == Mark::Point { (b'.', b',') } else { (b',', b'.') };
     let is_grouping = |byte: u8| byte == comma || byte == b' ' || byte == b'\'';
@@ -104,28 +109,40 @@ pub fn parse(text: &str, mark: Mark) -> Option<Number> {
     let is_decorated = body.len() < text.len() || grouping.is_some() || !exponent.is_empty();
     if has_mark || !exponent.is_empty() {
         let real = plain.parse().ok().filter(|real| keeps_digits(*real, plain))?;
-        let doubt = match text.as_bytes()[0] {
-            _ if fraction.is_empty() && !exponent.contains(['+', '-']) => Doubt::Strong,
-            b'(' if has_mark && mark == Mark::Comma && fraction.len() != 2 => Doubt::Alone,
-            _ if has_rare_sign && is_negative => Doubt::Slight,
-            _ if fraction.is_empty() => Doubt::Exponent,
-            _ => Doubt::None,
+        let ambiguity = match text.as_bytes()[0] {
+            _ if fraction.is_empty() && !exponent.contains(['+', '-']) => Ambiguity::Strong,
+            b'(' if has_mark && mark == Mark::Comma && fraction.len() != 2 => Ambiguity::Alone,
+            _ if has_rare_sign && is_negative => Ambiguity::Slight,
+            _ if fraction.is_empty() => Ambiguity::Exponent,
+            _ => Ambiguity::None,
         };
-        return Some(Number { real, integer: None, decimals: fraction.len(), is_decorated, doubt });
+        return Some(Number {
+            real,
+            integer: None,
+            decimals: fraction.len(),
+            is_decorated,
+            ambiguity,
+        });
     }
     if text.starts_with('+') && length >= PHONE_DIGITS {
         return None;
     }
     let integer: i64 = plain.parse().ok()?;
-    let doubt = match grouping {
-        None if has_rare_sign && is_negative => Doubt::Strong,
-        _ if has_rare_sign => Doubt::Alone,
-        Some(' ') if !is_negative && length >= PHONE_DIGITS => Doubt::Alone,
-        Some('.') if whole.parse::<std::net::Ipv4Addr>().is_ok() => Doubt::Strong,
-        Some(',') if whole.matches(',').count() > 1 => Doubt::Slight,
-        _ => Doubt::None,
+    let ambiguity = match grouping {
+        None if has_rare_sign && is_negative => Ambiguity::Strong,
+        _ if has_rare_sign => Ambiguity::Alone,
+        Some(' ') if !is_negative && length >= PHONE_DIGITS => Ambiguity::Alone,
+        Some('.') if whole.parse::<std::net::Ipv4Addr>().is_ok() => Ambiguity::Strong,
+        Some(',') if whole.matches(',').count() > 1 => Ambiguity::Slight,
+        _ => Ambiguity::None,
     };
-    Some(Number { real: integer as f64, integer: Some(integer), decimals: 0, is_decorated, doubt })
+    Some(Number {
+        real: integer as f64,
+        integer: Some(integer),
+        decimals: 0,
+        is_decorated,
+        ambiguity,
+    })
 }
 
 /// Splits a text behind its first ASCII bytes of a kind.

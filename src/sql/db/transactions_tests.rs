@@ -320,15 +320,15 @@ fn orphans_do_not_make_a_result_depend_on_the_entries_that_are_applied_with_it()
         vec![execute(&[adopts]), execute(&[violates])],
         vec![execute(&[adopts, violates])],
     ] {
-        let [mut together, mut apart] = [(); 2].map(|()| {
+        let [mut together, mut separate] = [(); 2].map(|()| {
             let mut node = Node::with_foreign_keys(true);
             node.execute(&["CREATE TABLE t(id INTEGER PRIMARY KEY, up REFERENCES t DEFERRABLE INITIALLY DEFERRED)"]);
             node.execute(&["PRAGMA foreign_keys = OFF", "INSERT INTO t VALUES(50, 7)"]);
             node
         });
-        let expected: Vec<_> = actions.iter().map(|it| show(&apart.one(it.clone()))).collect();
+        let expected: Vec<_> = actions.iter().map(|it| show(&separate.one(it.clone()))).collect();
         assert_eq!(together.apply(actions).iter().map(show).collect::<Vec<_>>(), expected);
-        assert_eq!((together.ids(), apart.ids()), ("50".to_owned(), "50".to_owned()));
+        assert_eq!((together.ids(), separate.ids()), ("50".to_owned(), "50".to_owned()));
     }
 }
 

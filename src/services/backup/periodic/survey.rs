@@ -216,7 +216,7 @@ impl Survey {
             _ if heads.len() > 1 => {
                 heads.iter().filter_map(|it| self.newest_of(&it.cluster)).collect()
             }
-            [.., before, last] if self.is_doubtful(before, last) => vec![before, last],
+            [.., before, last] if self.is_order_uncertain(before, last) => vec![before, last],
             [.., last] => match self.unrestored_by(last) {
                 Some(unrestored) => vec![unrestored, last],
                 None => return Ok(Some(last)),
@@ -243,15 +243,15 @@ impl Survey {
     }
 
     /// Only the time of its file speaks for `last`, and copying files changes their times.
-    fn is_doubtful(&self, before: &PeriodicBackup, last: &PeriodicBackup) -> bool {
-        let has_doubt = match &self.last_upload {
+    fn is_order_uncertain(&self, before: &PeriodicBackup, last: &PeriodicBackup) -> bool {
+        let is_uncertain = match &self.last_upload {
             Some(name) => *name != last.entry.name,
             None => {
                 before.stored_us()
                     > last.stored_us().min(before.made_us().saturating_add(COPIED_US))
             }
         };
-        last.id.is_none() && last.stamp_us.is_none() && has_doubt
+        last.id.is_none() && last.stamp_us.is_none() && is_uncertain
     }
 
     /// The metadata that put a new backup behind all of these.

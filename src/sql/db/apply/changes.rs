@@ -398,9 +398,9 @@ fn remains(
     }
     // What triggers have changed counts even if it is undone, so that the rows must tell. To look
     // at them takes far longer than the statement.
-    let is_doubtful = connection.total_changes() != began.total_changes
+    let is_uncertain = connection.total_changes() != began.total_changes
         || may_fail_partly(connection, [sql].into_iter())?;
-    Ok(is_doubtful && changed_tables::are_in_force(connection, records)?)
+    Ok(is_uncertain && changed_tables::are_in_force(connection, records)?)
 }
 
 fn schema_version(connection: &Connection) -> Result<i64, Fatal> {

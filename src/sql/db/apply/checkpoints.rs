@@ -450,7 +450,7 @@ impl Observer for Checkpoints {
     }
 }
 
-/// `None`: the index of the WAL is in doubt.
+/// `None`: the index of the WAL is suspect.
 fn moved(connection: &Connection) -> Option<WalPosition> {
     Wal::of(connection).map(|wal| wal.moved())
 }

@@ -83,7 +83,7 @@ pub struct RequestIds {
     insert: PreparedStatement,
     select: PreparedStatement,
     delete: PreparedStatement,
-    known: Known,
+    in_memory: MemoryIndex,
     /// The stores that the feature level has, [`Store::Daily`] first. The connection is opened anew
     /// when the settings change.
     on_disk: Vec<ClientKeys>,
@@ -108,7 +108,7 @@ impl Class {
 
 /// The part of a kept id that is in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Kept {
+struct IndexedId {
     index: Index,
     time_us: i64,
     /// The hash of the key.
@@ -118,13 +118,13 @@ struct Kept {
 
 enum Undo {
     Added(Class),
-    Trimmed(Class, Kept),
+    Trimmed(Class, IndexedId),
 }
 
 /// Ids in memory. The keys themselves are only in the table: a hash leads to the row, and the row
 /// decides.
 #[derive(Default)]
-struct Known {
+struct MemoryIndex {
     /// It has a new key in each process, so that no client can choose request keys with equal
     /// hashes.
     hasher: RandomState,
@@ -132,17 +132,17 @@ struct Known {
     /// Ids whose hash already stands for another id in `by_hash`.
     collided: Vec<(u64, Index)>,
     /// The ids in log order, for each class.
-    kept: [VecDeque<Kept>; 2],
+    kept: [VecDeque<IndexedId>; 2],
     outcomes_bytes: u64,
 }
 
-impl Known {
-    fn push_back(&mut self, class: Class, kept: Kept) {
+impl MemoryIndex {
+    fn push_back(&mut self, class: Class, kept: IndexedId) {
         self.insert(&kept);
         self.kept[class as usize].push_back(kept);
     }
 
-    fn push_front(&mut self, class: Class, kept: Kept) {
+    fn push_front(&mut self, class: Class, kept: IndexedId) {
         self.insert(&kept);
         self.kept[class as usize].push_front(kept);
     }
@@ -152,13 +152,13 @@ impl Known {
         self.remove(&kept);
     }
 
-    fn pop_front(&mut self, class: Class) -> Kept {
+    fn pop_front(&mut self, class: Class) -> IndexedId {
         let kept = self.kept[class as usize].pop_front().expect("the caller has checked");
         self.remove(&kept);
         kept
     }
 
-    fn insert(&mut self, kept: &Kept) {
+    fn insert(&mut self, kept: &IndexedId) {
         self.outcomes_bytes += u64::from(kept.outcome_bytes);
         match self.by_hash.entry(kept.hash) {
             Entry::Vacant(vacant) => {
@@ -168,7 +168,7 @@ impl Known {
         }
     }
 
-    fn remove(&mut self, kept: &Kept) {
+    fn remove(&mut self, kept: &IndexedId) {
         self.outcomes_bytes -= u64::from(kept.outcome_bytes);
         if self.by_hash.get(&kept.hash) == Some(&kept.index) {
             self.by_hash.remove(&kept.hash);
@@ -257,7 +257,7 @@ impl RequestIds {
             insert: own_table::prepare_insert(connection)?,
             select: prepare(format!("SELECT value FROM {RESERVED_TABLE} WHERE id = ?1"))?,
             delete: prepare(format!("DELETE FROM {RESERVED_TABLE} WHERE id = ?1"))?,
-            known: Known::default(),
+            in_memory: MemoryIndex::default(),
             on_disk: Vec::new(),
             trimmed_to: [Index(0); 2],
             undo: Vec::new(),
@@ -286,14 +286,14 @@ impl RequestIds {
             let id = rows.column_integer(0).ok_or_else(unreadable)?;
             let row = Row::decode(rows.column_bytes(1)).ok_or_else(unreadable)?;
             let id_of = RequestId::is_client_key(row.key);
-            let hash = self.known.hasher.hash_one(row.key);
-            let kept = Kept {
+            let hash = self.in_memory.hasher.hash_one(row.key);
+            let kept = IndexedId {
                 index: index_of(id),
                 time_us: row.time_us,
                 hash,
                 outcome_bytes: row.outcome_bytes(),
             };
-            self.known.push_back(Class::of(id_of), kept);
+            self.in_memory.push_back(Class::of(id_of), kept);
         }
         Ok(())
     }
@@ -305,7 +305,7 @@ impl RequestIds {
 
     /// To be called between transactions.
     pub(crate) fn retention(&self) -> KeyRetention {
-        let earlier = &self.known.kept[Class::Client as usize];
+        let earlier = &self.in_memory.kept[Class::Client as usize];
         if let Some(on_disk) = self.on_disk.first() {
             let retention = on_disk.retention();
             let bytes = self.on_disk.iter().map(|keys| keys.retention().bytes).sum();
@@ -333,8 +333,8 @@ impl RequestIds {
                 .lookup(&transaction)?
                 .map_or_else(|| self.lookup(&of_client), |it| Ok(Some(it)));
         }
-        let hash = self.known.hasher.hash_one(id.key());
-        let candidates: Vec<_> = self.known.candidates(hash).collect();
+        let hash = self.in_memory.hasher.hash_one(id.key());
+        let candidates: Vec<_> = self.in_memory.candidates(hash).collect();
         for index in candidates {
             let result = self.lookup_at(index, id);
             self.select.reset();
@@ -401,9 +401,10 @@ impl RequestIds {
         let (row, outcome_bytes) = self.row(id, entry, time_us, outcome);
         let rowid = rowid_of(entry.index);
         own_table::write_row(&mut self.insert, rowid, &row, "keeping a request id")?;
-        let hash = self.known.hasher.hash_one(id.key());
+        let hash = self.in_memory.hasher.hash_one(id.key());
         let class = Class::of(id.is_from_client());
-        self.known.push_back(class, Kept { index: entry.index, time_us, hash, outcome_bytes });
+        self.in_memory
+            .push_back(class, IndexedId { index: entry.index, time_us, hash, outcome_bytes });
         self.undo.push(Undo::Added(class));
         Ok(())
     }
@@ -435,7 +436,7 @@ impl RequestIds {
         time_us: i64,
         outcome: Option<&Outcome>,
     ) -> (Vec<u8>, u32) {
-        let is_full = self.known.outcomes_bytes > OUTCOMES_BYTES_MAX;
+        let is_full = self.in_memory.outcomes_bytes > OUTCOMES_BYTES_MAX;
         let bytes_max = if is_full { SHORT_OUTCOME_BYTES_MAX } else { OUTCOME_BYTES_MAX };
         let outcome = outcome.and_then(|outcome| outcome.encode_timeless(bytes_max));
         let (key, fingerprint) = (id.key(), id.fingerprint);
@@ -450,13 +451,13 @@ impl RequestIds {
         }
         self.on_disk.iter_mut().try_for_each(|keys| keys.trim(entry))?;
         let has_lasted =
-            |kept: &Kept, kept_us| has_lasted(entry, kept.index, kept.time_us, kept_us);
+            |kept: &IndexedId, kept_us| has_lasted(entry, kept.index, kept.time_us, kept_us);
         let is_old_server =
-            |kept: &Kept| is_far(entry, kept.index) && has_lasted(kept, SERVER_IDS_KEPT_US);
+            |kept: &IndexedId| is_far(entry, kept.index) && has_lasted(kept, SERVER_IDS_KEPT_US);
         let mut any = false;
         for class in [Class::Server, Class::Client] {
             for _ in 0..TRIM_ROWS_MAX {
-                let queue = &self.known.kept[class as usize];
+                let queue = &self.in_memory.kept[class as usize];
                 let Some(oldest) = queue.front() else { break };
                 let is_old = match class {
                     Class::Server => is_old_server(oldest) || queue.len() > SERVER_IDS_MAX,
@@ -467,7 +468,7 @@ impl RequestIds {
                 if !is_old {
                     break;
                 }
-                let kept = self.known.pop_front(class);
+                let kept = self.in_memory.pop_front(class);
                 own_table::run_with(
                     &mut self.delete,
                     &[ValueRef::Integer(rowid_of(kept.index))],
@@ -516,8 +517,8 @@ impl Observer for RequestIds {
         self.on_disk.iter_mut().for_each(ClientKeys::rolled_back);
         while let Some(undo) = self.undo.pop() {
             match undo {
-                Undo::Added(class) => self.known.pop_back(class),
-                Undo::Trimmed(class, kept) => self.known.push_front(class, kept),
+                Undo::Added(class) => self.in_memory.pop_back(class),
+                Undo::Trimmed(class, kept) => self.in_memory.push_front(class, kept),
             }
         }
         self.trimmed_to = self.trimmed_to_before;

@@ -93,7 +93,7 @@ impl Brought {
     }
 
     /// What writes may use only if the operator trusts it.
-    fn doubtful(self) -> Vec<String> {
+    fn needing_trust(self) -> Vec<String> {
         let unmarked = self.functions.into_iter().filter(|function| !function.is_deterministic);
         let names = unmarked.map(|function| function.name).chain(self.replaced).chain(self.tables);
         sorted(names.collect())
@@ -146,9 +146,9 @@ pub fn provide(
         log::logger().flush();
         let brought = Brought::by(&[*library]).map_err(|error| cannot_load(name, &error.text))?;
         if trusted.iter().any(|word| origins.names(word, name)) {
-            let doubtful = brought.doubtful();
-            log::info!(target: "store", "-extensions-trust covers in {name}: [{}]", doubtful.join(" "));
-            names.extend(doubtful);
+            let needing_trust = brought.needing_trust();
+            log::info!(target: "store", "-extensions-trust covers in {name}: [{}]", needing_trust.join(" "));
+            names.extend(needing_trust);
         }
     }
     let trusted = sorted(names.iter().map(|name| name.to_lowercase()).collect());

@@ -56,12 +56,12 @@ fn compare(node: &Node, stock: &Connection) {
 #[test]
 fn a_write_reads_the_same_catalogue_as_in_sqlite() {
     // If each statement runs alone, `changes()` starts again at 0 for each of them.
-    let apart = WRITES.map(|sql| sql.replace(" changes()", " 0").replace("(changes()", "(0"));
-    let apart = apart.each_ref().map(String::as_str);
+    let separate = WRITES.map(|sql| sql.replace(" changes()", " 0").replace("(changes()", "(0"));
+    let separate = separate.each_ref().map(String::as_str);
     for action in [
-        crate::db::tests::execute(&apart),
-        request(&apart),
-        transaction(&apart),
+        crate::db::tests::execute(&separate),
+        request(&separate),
+        transaction(&separate),
         transaction(&WRITES),
     ] {
         let mut node = Node::new();

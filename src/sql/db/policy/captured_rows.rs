@@ -79,7 +79,7 @@ pub(crate) fn take() -> Captured {
 
 /// For a statement that an unforeseen error has ended. REPLACE announces the deletion of a row
 /// before it checks the one that will overwrite it, so that may never have happened.
-pub(crate) fn doubt_last_deletion() {
+pub(crate) fn mark_last_deletion_uncertain() {
     CAPTURED.with_borrow_mut(|captured| {
         if captured.ends_with_deletion {
             captured.rows.clear();

@@ -310,17 +310,17 @@ fn replicas_agree_on_every_commit_however_they_apply_the_log() {
 #[test]
 fn a_transaction_conflicts_only_if_a_result_has_changed() {
     let mut db = Db::new(&SCHEMA);
-    let (mut first, mut skewed, mut apart) = (db.begin(), db.begin(), db.begin());
+    let (mut first, mut skewed, mut separate) = (db.begin(), db.begin(), db.begin());
     for (open, id) in [(&mut first, 1), (&mut skewed, 2)] {
         assert_eq!(open.ask("SELECT sum(n) FROM parent WHERE id < 3"), "3");
         open.run(&format!("UPDATE parent SET n = 0 WHERE id = {id}")).unwrap();
     }
-    apart.run("UPDATE parent SET n = n + 10 WHERE id = 1").unwrap();
+    separate.run("UPDATE parent SET n = n + 10 WHERE id = 1").unwrap();
     assert_eq!(db.run(&["SELECT sum(n) FROM parent"]), ["6"]);
     assert_eq!(db.commit(first), Ok(()));
     assert_eq!(skewed.ask("SELECT n FROM parent WHERE id = 1"), "1");
     assert_eq!(db.commit(skewed), Err(Code::BUSY));
-    assert_eq!(db.commit(apart), Ok(()));
+    assert_eq!(db.commit(separate), Ok(()));
     assert_eq!(db.run(&["SELECT n FROM parent", "SELECT * FROM log"]), ["10 2 3", "0 10"]);
 }
 

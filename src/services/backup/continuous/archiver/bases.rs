@@ -3,7 +3,7 @@
 //! goes on.
 
 use super::segments::Small;
-use super::{Archiver, Known, Position, RETRY_MIN};
+use super::{ArchiveState, Archiver, Position, RETRY_MIN};
 use crate::backup::age;
 use crate::backup::continuous::base::{self, BaseSnapshot, Pace, Sending};
 use crate::backup::continuous::name::{BaseName, SegmentName};
@@ -41,49 +41,49 @@ pub(super) enum BaseWork {
 impl Archiver {
     /// Takes one step with a base, if one is under way or due. Returns whether there may be more to
     /// do at once.
-    pub(super) fn work_on_base(&mut self, known: &mut Known) -> Result<bool, BackupError> {
-        match std::mem::replace(&mut known.work, BaseWork::None) {
-            BaseWork::None => self.begin_work(known),
+    pub(super) fn work_on_base(&mut self, state: &mut ArchiveState) -> Result<bool, BackupError> {
+        match std::mem::replace(&mut state.work, BaseWork::None) {
+            BaseWork::None => self.begin_work(state),
             BaseWork::Compressing(compressed_rx) => match compressed_rx.try_recv() {
                 Ok(Ok(sending)) => {
-                    known.base_problem = None;
+                    state.base_problem = None;
                     // The destination may have been emptied, or marked by another cluster.
                     self.admitted = None;
-                    known.work = BaseWork::Sending(Box::new(sending));
+                    state.work = BaseWork::Sending(Box::new(sending));
                     Ok(true)
                 }
                 Err(TryRecvError::Empty) => {
-                    known.work = BaseWork::Compressing(compressed_rx);
+                    state.work = BaseWork::Compressing(compressed_rx);
                     Ok(false)
                 }
                 failed => {
                     let why =
                         failed.ok().and_then(Result::err).map(String::from).unwrap_or_default();
-                    let pause = known.base_retry();
+                    let pause = state.base_retry();
                     log::warn!(
                         target: "archive",
                         "no base backup could be made for continuous backups, next attempt in {pause:?}: {why}"
                     );
                     counters::NUM_FAILURES.add(1);
-                    known.base_problem = Some(format!("no base backup can be made: {why}"));
-                    known.next_base = Instant::now() + pause;
+                    state.base_problem = Some(format!("no base backup can be made: {why}"));
+                    state.next_base = Instant::now() + pause;
                     Ok(false)
                 }
             },
             BaseWork::Sending(mut sending) => {
-                let sent = self.send_base(known, &mut sending);
+                let sent = self.send_base(state, &mut sending);
                 if !matches!(sent, Ok(false)) {
-                    known.work = BaseWork::Sending(sending);
+                    state.work = BaseWork::Sending(sending);
                 }
                 sent.map(|_| true)
             }
             BaseWork::Testing(tested_rx) => {
                 match tested_rx.try_recv() {
-                    Err(TryRecvError::Empty) => known.work = BaseWork::Testing(tested_rx),
+                    Err(TryRecvError::Empty) => state.work = BaseWork::Testing(tested_rx),
                     tested => {
                         let died =
                             || Err(RestoreError::Failed("the restore test was interrupted".into()));
-                        self.end_restore_test(known, tested.unwrap_or_else(|_| died()));
+                        self.end_restore_test(state, tested.unwrap_or_else(|_| died()));
                     }
                 }
                 Ok(false)
@@ -94,40 +94,40 @@ impl Archiver {
     /// Begins a base or a restore test, if one is due. A restore test comes before a base that only
     /// renews a usable one. Otherwise, where bases take longer than their interval, none would ever
     /// be tested, and so no old one deleted.
-    fn begin_work(&self, known: &mut Known) -> Result<bool, BackupError> {
+    fn begin_work(&self, state: &mut ArchiveState) -> Result<bool, BackupError> {
         let now = Instant::now();
-        let restore_test = known.untested.clone().filter(|_| now >= known.next_restore_test);
+        let restore_test = state.untested.clone().filter(|_| now >= state.next_restore_test);
         let fingerprint = self.history.now().digest();
         let last_repair = &self.node.shared().last_repair;
-        let usable = known.bases.last().filter(|base| {
-            !known.is_broken
+        let usable = state.bases.last().filter(|base| {
+            !state.is_broken
                 && base.rules == fingerprint
                 && !last_repair.outdates(base.applied.index)
         });
         let is_due =
-            usable.is_none_or(|base| restore_test.is_none() && self.is_outdated(base, known));
-        if is_due && now >= known.next_base {
-            known.next_base = now + RETRY_MIN;
-            return self.begin_base(known);
+            usable.is_none_or(|base| restore_test.is_none() && self.is_outdated(base, state));
+        if is_due && now >= state.next_base {
+            state.next_base = now + RETRY_MIN;
+            return self.begin_base(state);
         }
         if let Some(name) = restore_test {
             let (destination, dir) = (self.archive.destination.clone(), self.dir.clone());
             let test =
                 move || base::test_restore(&destination, &name, &dir, Pace::Background).map(drop);
-            known.work = BaseWork::Testing(task::spawn_in_background("archive-test", test)?);
+            state.work = BaseWork::Testing(task::spawn_in_background("archive-test", test)?);
         }
         Ok(false)
     }
 
-    fn is_outdated(&self, newest: &BaseName, known: &Known) -> bool {
+    fn is_outdated(&self, newest: &BaseName, state: &ArchiveState) -> bool {
         let changed = self.node.shared().applier.changed_index.load(Ordering::Acquire);
-        let is_old = known.base_wait.left().is_zero();
+        let is_old = state.base_wait.left().is_zero();
         let is_far =
-            known.base_bytes.is_some_and(|bytes| known.log_bytes > LOG_BYTES_MIN.max(2 * bytes));
+            state.base_bytes.is_some_and(|bytes| state.log_bytes > LOG_BYTES_MIN.max(2 * bytes));
         changed > newest.applied.index.0 && (is_old || is_far)
     }
 
-    fn begin_base(&self, known: &mut Known) -> Result<bool, BackupError> {
+    fn begin_base(&self, state: &mut ArchiveState) -> Result<bool, BackupError> {
         let node = &self.node;
         let snapshot = node.open_snapshot().map_err(BackupError::other)?;
         let begun = BaseSnapshot::begin(snapshot, self.history.now())?;
@@ -135,27 +135,31 @@ impl Archiver {
         let BaseName { applied, time_us, .. } = base.name;
         let hash = history::own_mark(node, applied.index).and_then(|mark| mark.hash);
         (base.entry, base.writer) = (hash, Some(history::writer(node, &self.dir)));
-        if known.position.is_none() {
-            known.position =
+        if state.position.is_none() {
+            state.position =
                 Some(Position { log_chain: applied.index, last: applied, hash, time_us });
             node.keep_log_after(Some(applied.index));
         }
         let (dir, keys) = (self.dir.clone(), self.archive.settings.keys.clone());
         let compressed_rx =
             task::spawn_in_background("archive-base", move || base.run(&dir, &keys))?;
-        known.work = BaseWork::Compressing(compressed_rx);
+        state.work = BaseWork::Compressing(compressed_rx);
         Ok(false)
     }
 
     /// Sends the next part. `false`: the base is complete.
-    fn send_base(&mut self, known: &mut Known, sending: &mut Sending) -> Result<bool, BackupError> {
+    fn send_base(
+        &mut self,
+        state: &mut ArchiveState,
+        sending: &mut Sending,
+    ) -> Result<bool, BackupError> {
         if let Some((name, part)) = sending.next(self.calls.batch_size.bytes())? {
             self.calls.put(&name, &part)?;
             sending.sent(&part);
             return Ok(true);
         }
         // The next leader goes on after the newest base. So nothing before it may be missing.
-        self.send_log(known)?;
+        self.send_log(state)?;
         self.send_rival(&sending.name)?;
         let is_pending = self.send_timeline(&sending.name)?;
         self.calls.put(&sending.name.text(), &sending.description())?;
@@ -168,24 +172,24 @@ impl Archiver {
             target: "archive",
             "a base backup up to {applied} is at {} ({} bytes)", self.calls.report.destination, sending.bytes
         );
-        known.bases.push(sending.name.clone());
-        known.base_wait = Wait::new(self.base_rest(&sending.name));
-        known
+        state.bases.push(sending.name.clone());
+        state.base_wait = Wait::new(self.base_rest(&sending.name));
+        state
             .maintenance
             .segments
             .retain(|name, _| SegmentName::parse(name).is_some_and(|it| it.last > applied));
         // If the log has broken off meanwhile, this base does not lead to what follows.
-        known.is_broken = known.position.is_none();
-        (known.base_bytes, known.log_bytes) = (Some(sending.bytes), 0);
-        if let Some(position) = &mut known.position {
+        state.is_broken = state.position.is_none();
+        (state.base_bytes, state.log_bytes) = (Some(sending.bytes), 0);
+        if let Some(position) = &mut state.position {
             position.log_chain = applied.index;
-            known.small = Small::default();
+            state.small = Small::default();
         }
         if self.archive.settings.verify {
-            known.untested = Some(sending.name.clone());
+            state.untested = Some(sending.name.clone());
         } else {
-            known.base_failures = 0;
-            known.old.is_search_due = true;
+            state.base_failures = 0;
+            state.old.is_search_due = true;
         }
         Ok(false)
     }
@@ -223,8 +227,8 @@ impl Archiver {
         self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))
     }
 
-    fn end_restore_test(&mut self, known: &mut Known, tested: Result<(), RestoreError>) {
-        let Some(name) = known.untested.take() else { return };
+    fn end_restore_test(&mut self, state: &mut ArchiveState, tested: Result<(), RestoreError>) {
+        let Some(name) = state.untested.take() else { return };
         let index = name.applied.index;
         let problem = tested.as_ref().err().map(RestoreError::to_string);
         let backup = format!("the base backup up to entry {index}");
@@ -232,32 +236,32 @@ impl Archiver {
         match tested {
             Ok(()) => {
                 counters::NUM_VERIFIES_OK.add(1);
-                known.base_failures = 0;
+                state.base_failures = 0;
                 // If this fails, the next leader tests it once more.
                 let _ = self.calls.put(&name.passed(), b"");
                 // Older ones stay as long as no newer one is known to be good.
-                known.old.is_search_due = true;
+                state.old.is_search_due = true;
             }
             Err(error) => {
                 counters::NUM_VERIFIES_FAIL.add(1);
-                let next = Instant::now() + known.base_retry();
+                let next = Instant::now() + state.base_retry();
                 if matches!(error, RestoreError::Bad { .. }) {
                     // A destination that spoils everything must not be flooded with base backups.
-                    known.next_base = next;
-                    known.bases.retain(|base| *base != name);
-                    known.is_broken = true;
+                    state.next_base = next;
+                    state.bases.retain(|base| *base != name);
+                    state.is_broken = true;
                     // The next leader must not rely on it.
-                    known.old.names.push_back(name.text());
+                    state.old.names.push_back(name.text());
                 } else {
-                    known.next_restore_test = next;
-                    known.untested = Some(name);
+                    state.next_restore_test = next;
+                    state.untested = Some(name);
                 }
             }
         }
     }
 }
 
-impl Known {
+impl ArchiveState {
     /// The pause after one more failure.
     pub(super) fn base_retry(&mut self) -> Duration {
         self.base_failures += 1;

@@ -118,8 +118,8 @@ impl Backfill {
         let assumed = assumed.filter(|(it, _)| it.foreign_keys == self.history.now().foreign_keys);
         let (first, last) = (gap.after.last.index.next(), gap.last.index);
         while gap.after.last.index < last {
-            let known = self.history.at(gap.after.last.index.next());
-            let Some((fingerprint, upto)) = known.or(assumed) else { return Ok(false) };
+            let recorded = self.history.at(gap.after.last.index.next());
+            let Some((fingerprint, upto)) = recorded.or(assumed) else { return Ok(false) };
             let request = Request {
                 after: gap.after,
                 upto: upto.min(last),

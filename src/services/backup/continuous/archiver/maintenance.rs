@@ -5,7 +5,7 @@ use super::bases::BaseWork;
 use super::gaps::{Backfill, Remaining};
 use super::segments::Small;
 use super::source::Source;
-use super::{Archiver, Known, retry_pause};
+use super::{ArchiveState, Archiver, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
 use crate::backup::continuous::catalog::BadObjects;
 use crate::backup::continuous::fork_detection::{self, DetectedFork, ForkDetector};
@@ -166,8 +166,8 @@ impl Maintenance {
 }
 
 impl Archiver {
-    pub(super) fn backfill(&self, known: &mut Known) -> Result<(), BackupError> {
-        let Known { maintenance, bases, is_broken, .. } = known;
+    pub(super) fn backfill(&self, state: &mut ArchiveState) -> Result<(), BackupError> {
+        let ArchiveState { maintenance, bases, is_broken, .. } = state;
         maintenance.end_backfill();
         let is_due = maintenance.backfilled != *bases
             || maintenance.failed_backfills > 0 && maintenance.backfilling.is_due();
@@ -191,18 +191,18 @@ impl Archiver {
         maintenance.backfilling.start("archive-gaps", || backfill.run())
     }
 
-    pub(super) fn delete_old(&self, known: &mut Known) -> Result<(), BackupError> {
-        known.end_deleting();
+    pub(super) fn delete_old(&self, state: &mut ArchiveState) -> Result<(), BackupError> {
+        state.end_deleting();
         let is_sound =
-            !known.is_broken && known.untested.is_none() && !self.node.shared().damage.is_proven();
-        let keep = self.archive.settings.keep.filter(|_| known.old.is_search_due && is_sound);
-        if !known.maintenance.deleting.is_due() || keep.is_none() && known.old.names.is_empty() {
+            !state.is_broken && state.untested.is_none() && !self.node.shared().damage.is_proven();
+        let keep = self.archive.settings.keep.filter(|_| state.old.is_search_due && is_sound);
+        if !state.maintenance.deleting.is_due() || keep.is_none() && state.old.names.is_empty() {
             return Ok(());
         }
-        let (mut old, mut bases) = (std::mem::take(&mut known.old), known.bases.clone());
+        let (mut old, mut bases) = (std::mem::take(&mut state.old), state.bases.clone());
         let (calls, cluster) = (self.calls.for_another_thread(), self.node.shared().facts.cluster);
         let (destination, node) = (self.archive.destination.clone(), self.node.clone());
-        known.maintenance.deleting.start("archive-delete", move || {
+        state.maintenance.deleting.start("archive-delete", move || {
             let mut work = || {
                 // Another history may need what this one does not, even a segment that was joined.
                 let mut detector = ForkDetector::default();
@@ -226,17 +226,17 @@ impl Archiver {
         })
     }
 
-    pub(super) fn audit(&mut self, known: &mut Known) -> Result<(), BackupError> {
-        if let Some((audit, base, result)) = known.maintenance.auditing.result() {
-            if let (None, Some(rivalry)) = (&known.maintenance.rivalry, &audit.rivalry) {
+    pub(super) fn audit(&mut self, state: &mut ArchiveState) -> Result<(), BackupError> {
+        if let Some((audit, base, result)) = state.maintenance.auditing.result() {
+            if let (None, Some(rivalry)) = (&state.maintenance.rivalry, &audit.rivalry) {
                 log::warn!(target: "archive", "{rivalry}");
             }
             let fork = audit.detector.fork.clone();
-            (known.maintenance.rivalry, known.maintenance.audit) = (audit.rivalry.clone(), audit);
-            self.handle_fork(known, fork);
-            self.end_audit(known, &base, result);
+            (state.maintenance.rivalry, state.maintenance.audit) = (audit.rivalry.clone(), audit);
+            self.handle_fork(state, fork);
+            self.end_audit(state, &base, result);
         }
-        let Known { maintenance, bases, is_broken, .. } = known;
+        let ArchiveState { maintenance, bases, is_broken, .. } = state;
         let Some(base) = bases.last().filter(|_| !*is_broken && maintenance.auditing.is_due())
         else {
             return Ok(());
@@ -259,10 +259,10 @@ impl Archiver {
     }
 
     /// Raises the alarm, and sees to it that a restore finds both histories.
-    fn handle_fork(&self, known: &mut Known, fork: Option<DetectedFork>) {
-        let maintenance = &mut known.maintenance;
+    fn handle_fork(&self, state: &mut ArchiveState, fork: Option<DetectedFork>) {
+        let maintenance = &mut state.maintenance;
         let Some(DetectedFork { alarm, tips }) = fork else {
-            known.is_outdated |= maintenance.fork.take().is_some();
+            state.is_outdated |= maintenance.fork.take().is_some();
             maintenance.is_announced = false;
             return;
         };
@@ -274,21 +274,26 @@ impl Archiver {
         match maintenance.hidden {
             1 => {
                 history::distinguish(&self.node);
-                known.next_log = Instant::now();
+                state.next_log = Instant::now();
             }
             // The other history has no log at that entry.
-            2 => known.is_broken = true,
+            2 => state.is_broken = true,
             // The other leader lists all bases, but only the newest segments.
             0 if !std::mem::replace(&mut maintenance.is_announced, true) => {
-                let newest = known.bases.last().map(|base| base.applied.index);
-                known.is_broken |= newest < Some(self.node.applied());
+                let newest = state.bases.last().map(|base| base.applied.index);
+                state.is_broken |= newest < Some(self.node.applied());
             }
             _ => {}
         }
     }
 
-    fn end_audit(&mut self, known: &mut Known, base: &BaseName, result: Result<(), RestoreError>) {
-        let (maintenance, pause) = (&mut known.maintenance, self.archive.settings.lag * AUDIT_LAGS);
+    fn end_audit(
+        &mut self,
+        state: &mut ArchiveState,
+        base: &BaseName,
+        result: Result<(), RestoreError>,
+    ) {
+        let (maintenance, pause) = (&mut state.maintenance, self.archive.settings.lag * AUDIT_LAGS);
         maintenance.auditing.next =
             Some(Instant::now() + pause.clamp(AUDIT_PAUSE_MIN, AUDIT_PAUSE_MAX));
         let was_failing = maintenance.auditing.problem.take().is_some();
@@ -305,15 +310,15 @@ impl Archiver {
             // Meanwhile a newer base backup or a joined segment may have made it needless.
             Err(RestoreError::Bad { name, text }) => {
                 let is_needed = !name.starts_with(LOG) || maintenance.segments.contains_key(&name);
-                if is_needed && known.bases.last() == Some(base) {
-                    self.repair(known, &name, &text);
+                if is_needed && state.bases.last() == Some(base) {
+                    self.repair(state, &name, &text);
                 }
             }
         }
     }
 
     /// Goes on with a new base backup, because the object `name` is lost.
-    fn repair(&mut self, known: &mut Known, name: &str, why: &str) {
+    fn repair(&mut self, state: &mut ArchiveState, name: &str, why: &str) {
         let loss = format!("the destination has lost {name}: {why}");
         log::error!(target: "archive", "{loss}. Making a new base backup");
         counters::NUM_FAILURES.add(1);
@@ -321,25 +326,25 @@ impl Archiver {
         if let Some(restore_test) = &mut self.restore_test {
             restore_test.problem = Some(loss.clone());
         }
-        if known.maintenance.loss.replace(loss).is_some() {
+        if state.maintenance.loss.replace(loss).is_some() {
             // A destination that loses everything must not be flooded.
-            known.next_base = Instant::now() + known.base_retry();
+            state.next_base = Instant::now() + state.base_retry();
         }
         if name.starts_with(LOG) {
-            known.maintenance.damaged.insert(name.to_owned());
+            state.maintenance.damaged.insert(name.to_owned());
             // An attempt that is under way does not know of it.
-            known.maintenance.backfilling.thread = None;
+            state.maintenance.backfilling.thread = None;
         } else {
-            known.old.names.extend(known.bases.pop().map(|base| base.text()));
+            state.old.names.extend(state.bases.pop().map(|base| base.text()));
         }
         // A base backup that is under way may have lost parts too.
-        (known.work, known.untested, known.small) = (BaseWork::None, None, Small::default());
-        known.is_broken = true;
-        known.maintenance.segments.clear();
+        (state.work, state.untested, state.small) = (BaseWork::None, None, Small::default());
+        state.is_broken = true;
+        state.maintenance.segments.clear();
     }
 }
 
-impl Known {
+impl ArchiveState {
     fn end_deleting(&mut self) {
         let maintenance = &mut self.maintenance;
         let Some((mut old, staying, result)) = maintenance.deleting.result() else { return };

@@ -172,10 +172,10 @@ impl Archive {
             node,
             dir: dir.to_owned(),
             history,
-            known: None,
+            state: None,
             admitted: None,
             started: Instant::now(),
-            doubtful: None,
+            log_end_missing_since: None,
             restore_test: None,
             failures: 0,
             logged_failure: None,
@@ -232,12 +232,12 @@ struct Archiver {
     dir: PathBuf,
     history: History,
     /// What this node has found out as the leader. `None`: it has not asked yet.
-    known: Option<Known>,
+    state: Option<ArchiveState>,
     /// The term in which this node has last checked the marker of encryption.
     admitted: Option<Term>,
     started: Instant,
     /// When it has not found an end of the log at the destination that it can continue.
-    doubtful: Option<Instant>,
+    log_end_missing_since: Option<Instant>,
     /// The last one of this leader.
     restore_test: Option<RestoreTest>,
     failures: u32,
@@ -248,7 +248,7 @@ struct Archiver {
 }
 
 /// What the destination has, and what is on its way there.
-struct Known {
+struct ArchiveState {
     /// `None`: the log cannot go on there. A new base must begin.
     position: Option<Position>,
     /// Complete ones, in log order.
@@ -320,9 +320,9 @@ impl Archiver {
 
     /// Where nothing had to be sent, nothing has shown yet that the destination is still there.
     fn find_ends(&self) -> Result<(), BackupError> {
-        let Some(known) = &self.known else { return Ok(()) };
-        let segment = known.maintenance.segments.keys().next_back().cloned();
-        for name in known.bases.last().map(BaseName::text).into_iter().chain(segment) {
+        let Some(state) = &self.state else { return Ok(()) };
+        let segment = state.maintenance.segments.keys().next_back().cloned();
+        for name in state.bases.last().map(BaseName::text).into_iter().chain(segment) {
             match self.calls.report.watched(|| self.calls.storage.head(&name, ASK_TIME_MAX)) {
                 Ok(None) => return Err(Failed(format!("the destination has lost {name}"))),
                 // The credentials may lack the right to read.
@@ -337,16 +337,16 @@ impl Archiver {
     /// this node does not lead, or stops.
     fn send_until(&mut self, until: Instant) -> Option<Result<(), BackupError>> {
         // The cause may be gone, so a missing base backup is tried again at once.
-        if let Some(known) = self.known.as_mut().filter(|known| known.is_broken)
-            && known.base_problem.take().is_some()
+        if let Some(state) = self.state.as_mut().filter(|state| state.is_broken)
+            && state.base_problem.take().is_some()
         {
-            known.next_base = Instant::now();
+            state.next_base = Instant::now();
         }
         while self.node.is_leader() {
             let sent = if self.leads() { self.send_all() } else { Ok(false) };
             let Ok(false) = sent else { return Some(sent.map(drop)) };
-            let broken = self.known.as_ref().filter(|known| known.is_broken);
-            let problem = broken.and_then(|known| known.base_problem.clone());
+            let broken = self.state.as_ref().filter(|state| state.is_broken);
+            let problem = broken.and_then(|state| state.base_problem.clone());
             if problem.is_some() || Instant::now() >= until {
                 let why =
                     problem.unwrap_or("there is no base backup yet to which they belong".into());
@@ -363,16 +363,16 @@ impl Archiver {
     /// Returns whether the last entry can be restored now. If not, the next call goes on.
     fn send_all(&mut self) -> Result<bool, BackupError> {
         self.admit()?;
-        if self.known.is_none() {
+        if self.state.is_none() {
             self.begin()?;
         }
-        let Some(mut known) = self.known.take() else { return Ok(false) };
-        let sent = self.send_log(&mut known).and_then(|()| match known.is_broken {
+        let Some(mut state) = self.state.take() else { return Ok(false) };
+        let sent = self.send_log(&mut state).and_then(|()| match state.is_broken {
             // Without a base backup before it, nobody can restore what was sent.
-            true => self.work_on_base(&mut known).map(|_| !known.is_broken),
+            true => self.work_on_base(&mut state).map(|_| !state.is_broken),
             false => Ok(true),
         });
-        self.known = Some(known);
+        self.state = Some(state);
         sent
     }
 
@@ -402,15 +402,15 @@ impl Archiver {
                 false => POLL_INTERVAL.min(self.archive.settings.lag),
             };
         }
-        let done = self.admit().and_then(|()| match self.known.take() {
-            Some(mut known) => {
-                let done = self.lead(&mut known);
-                self.known = Some(known).filter(|known| !known.is_outdated);
+        let done = self.admit().and_then(|()| match self.state.take() {
+            Some(mut state) => {
+                let done = self.lead(&mut state);
+                self.state = Some(state).filter(|state| !state.is_outdated);
                 done
             }
             None => self.begin(),
         });
-        if self.known.is_none()
+        if self.state.is_none()
             && let Some((_, oldest)) = self.applied.front().copied()
         {
             // The destination does not tell what it has. So this node needs all that it has kept,
@@ -431,7 +431,7 @@ impl Archiver {
     /// Another node leads. If this one must go on, it needs the log.
     fn follow(&mut self) {
         let now = Instant::now();
-        if let Some(position) = self.known.take().and_then(|known| known.position) {
+        if let Some(position) = self.state.take().and_then(|state| state.position) {
             self.applied.push_back((now, position.last.index));
         }
         if self.applied.back().is_none_or(|(at, _)| now - *at >= FOLLOWER_NOTE_INTERVAL) {
@@ -442,7 +442,7 @@ impl Archiver {
         }
         let oldest = self.applied.front().map(|(_, index)| *index);
         self.node.keep_log_after(oldest);
-        (self.logged_failure, self.failures, self.restore_test, self.doubtful) =
+        (self.logged_failure, self.failures, self.restore_test, self.log_end_missing_since) =
             (None, 0, None, None);
         self.show(false);
     }
@@ -451,8 +451,8 @@ impl Archiver {
         self.failures = 0;
         if self.logged_failure.take().is_some() {
             log::info!(target: "archive", "continuous backups have resumed");
-            if let Some(known) = &mut self.known {
-                known.maintenance.audit_anew();
+            if let Some(state) = &mut self.state {
+                state.maintenance.audit_anew();
             }
         }
     }
@@ -475,10 +475,10 @@ impl Archiver {
     }
 
     fn show(&self, is_active: bool) {
-        let known = self.known.as_ref();
+        let state = self.state.as_ref();
         // Without a base before it, nobody can restore what was sent.
-        let whole = known.filter(|known| !known.is_broken);
-        let position = whole.and_then(|known| known.position);
+        let whole = state.filter(|state| !state.is_broken);
+        let position = whole.and_then(|state| state.position);
         let restore_test = self.restore_test.as_ref().and_then(|test| test.alarm("base backup"));
         let ahead = position.map(|it| it.time_us).filter(|it| super::is_to_come(*it));
         let ahead = ahead.map(|time_us| {
@@ -488,40 +488,40 @@ impl Archiver {
         *self.calls.report.state.lock() = State {
             is_active,
             sent: position.map(|position| (position.last.index, position.time_us)),
-            base: known.and_then(|known| known.bases.last()).map(|base| base.applied.index),
+            base: state.and_then(|state| state.bases.last()).map(|base| base.applied.index),
             failures: [failure, restore_test, ahead]
                 .into_iter()
                 .flatten()
-                .chain(known.into_iter().flat_map(Known::alarms))
+                .chain(state.into_iter().flat_map(ArchiveState::alarms))
                 .collect(),
             restore_test: self.restore_test.clone(),
         };
     }
 
-    fn lead(&mut self, known: &mut Known) -> Result<Duration, BackupError> {
-        if Instant::now() >= known.next_log {
+    fn lead(&mut self, state: &mut ArchiveState) -> Result<Duration, BackupError> {
+        if Instant::now() >= state.next_log {
             let next_log = Instant::now() + self.archive.settings.lag;
-            self.send_log(known)?;
-            self.join_small(known)?;
-            known.next_log = next_log;
+            self.send_log(state)?;
+            self.join_small(state)?;
+            state.next_log = next_log;
         }
-        self.audit(known)?;
-        let has_more = self.work_on_base(known)?;
-        self.delete_old(known)?;
-        self.backfill(known)?;
+        self.audit(state)?;
+        let has_more = self.work_on_base(state)?;
+        self.delete_old(state)?;
+        self.backfill(state)?;
         if has_more {
             return Ok(Duration::ZERO);
         }
-        let wait = known.next_log.saturating_duration_since(Instant::now());
-        Ok(match known.work {
+        let wait = state.next_log.saturating_duration_since(Instant::now());
+        Ok(match state.work {
             BaseWork::Compressing(_) => wait.min(BUSY_POLL_INTERVAL),
-            _ if known.maintenance.is_busy() => wait.min(BUSY_POLL_INTERVAL),
+            _ if state.maintenance.is_busy() => wait.min(BUSY_POLL_INTERVAL),
             _ => wait,
         })
     }
 }
 
-impl Known {
+impl ArchiveState {
     fn alarms(&self) -> impl Iterator<Item = String> {
         self.maintenance.alarms().chain(self.base_problem.clone())
     }

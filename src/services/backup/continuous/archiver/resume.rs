@@ -4,7 +4,7 @@ use super::bases::BaseWork;
 use super::maintenance::Maintenance;
 use super::segments::Small;
 use super::source::Source;
-use super::{Archiver, Known, Position};
+use super::{ArchiveState, Archiver, Position};
 use crate::backup::age::unix_us;
 use crate::backup::continuous::catalog::{self, Backups, Segment};
 use crate::backup::continuous::forks;
@@ -25,35 +25,38 @@ const LIST_LAG: Duration = Duration::from_secs(5);
 impl Archiver {
     /// Finds out where to go on.
     pub(super) fn begin(&mut self) -> Result<Duration, BackupError> {
-        if let Some(since) = self.doubtful
+        if let Some(since) = self.log_end_missing_since
             && since.elapsed() < LIST_LAG
         {
             return Ok(LIST_LAG.saturating_sub(since.elapsed()));
         }
-        let mut known = self.look_up()?;
-        if known.position.is_none() && self.doubtful.is_none() && self.has_begun(&known)? {
+        let mut state = self.look_up()?;
+        if state.position.is_none()
+            && self.log_end_missing_since.is_none()
+            && self.has_begun(&state)?
+        {
             // To begin again makes a gap. Perhaps the list was only old.
-            self.doubtful = Some(Instant::now());
+            self.log_end_missing_since = Some(Instant::now());
             return Ok(LIST_LAG);
         }
-        match known.position {
+        match state.position {
             Some(position) => self.node.keep_log_after(Some(position.last.index)),
-            None if known.bases.is_empty() => {}
-            None => known.maintenance.report_gap("no member that answers has its last entry"),
+            None if state.bases.is_empty() => {}
+            None => state.maintenance.report_gap("no member that answers has its last entry"),
         }
-        self.known = Some(known);
-        self.doubtful = None;
+        self.state = Some(state);
+        self.log_end_missing_since = None;
         self.applied.clear();
         Ok(Duration::ZERO)
     }
 
     /// Whether this cluster has stored anything. If not, its first writes must not wait.
-    fn has_begun(&self, known: &Known) -> Result<bool, BackupError> {
-        Ok(!known.bases.is_empty()
+    fn has_begun(&self, state: &ArchiveState) -> Result<bool, BackupError> {
+        Ok(!state.bases.is_empty()
             || self.calls.has(&timeline::name(self.node.shared().facts.cluster))?)
     }
 
-    fn look_up(&self) -> Result<Known, BackupError> {
+    fn look_up(&self) -> Result<ArchiveState, BackupError> {
         let cluster = self.node.shared().facts.cluster;
         let found = self.calls.list(&BaseName::prefix(cluster))?;
         let mut bases: Vec<_> =
@@ -79,7 +82,7 @@ impl Archiver {
         let now = Instant::now();
         let mut maintenance = Maintenance::default();
         maintenance.segments.extend(segments.iter().map(|it| (it.name.text(), it.bytes)));
-        Ok(Known {
+        Ok(ArchiveState {
             // After a change of keys, a restore of the newest state must not need the old ones.
             is_broken: position.is_none() || has_other_keys,
             position,
@@ -199,7 +202,7 @@ impl Archiver {
                 let entry = &piece.entries[0];
                 let hash = EntryHash::of(entry);
                 let is_same =
-                    entry.id == found.last && found.hash.is_none_or(|known| known == hash);
+                    entry.id == found.last && found.hash.is_none_or(|expected| expected == hash);
                 Ok(is_same.then_some(Position { hash: Some(hash), ..found }))
             }
             Err(LogReadError::Dropped(first)) => Ok((first == found.last).then_some(found)),

@@ -1,7 +1,7 @@
 //! The leader sends the log in objects, and joins small ones. Runs on the thread `archive`.
 
 use super::source::{self, Request, Sent, Source};
-use super::{Archiver, Known, Position};
+use super::{ArchiveState, Archiver, Position};
 use crate::backup::continuous::base::PART_BYTES;
 use crate::backup::error::BackupError;
 use crate::backup::history;
@@ -26,32 +26,32 @@ pub(super) struct Small {
 
 impl Archiver {
     /// Sends everything that is applied now.
-    pub(super) fn send_log(&mut self, known: &mut Known) -> Result<(), BackupError> {
+    pub(super) fn send_log(&mut self, state: &mut ArchiveState) -> Result<(), BackupError> {
         let upto = self.node.applied();
         let mut source = Source::new(&self.node, &self.coordinator);
-        while let Some(position) = known.position
+        while let Some(position) = state.position
             && position.last.index < upto
         {
             let request = self.request(position, upto, self.calls.batch_size.bytes());
             let Some(made) = request.as_ref().map_or(Ok(None), |it| source.segment(it))? else {
-                known.maintenance.report_gap(match request {
+                state.maintenance.report_gap(match request {
                     Some(_) => "no member that answers has the next entries",
                     None => "it is not known which build has applied the next entries",
                 });
-                (known.position, known.is_broken) = (None, true);
-                known.small = Small::default();
+                (state.position, state.is_broken) = (None, true);
+                state.small = Small::default();
                 return Ok(());
             };
             let sent = made.send(&mut self.calls, &self.archive.settings.keys)?;
-            known.maintenance.segments.insert(sent.name.clone(), sent.bytes);
+            state.maintenance.segments.insert(sent.name.clone(), sent.bytes);
             debug_assert!(
                 sent.position.last.index <= upto,
                 "only what is applied here is archived"
             );
-            known.log_bytes += sent.bytes;
-            known.position = Some(sent.position);
-            known.small.add(position, &sent);
-            let needed = known.small.from.unwrap_or(sent.position);
+            state.log_bytes += sent.bytes;
+            state.position = Some(sent.position);
+            state.small.add(position, &sent);
+            let needed = state.small.from.unwrap_or(sent.position);
             self.node.keep_log_after(Some(needed.last.index));
         }
         Ok(())
@@ -75,11 +75,11 @@ impl Archiver {
     }
 
     /// Replaces many small objects of the log by one with the same entries.
-    pub(super) fn join_small(&mut self, known: &mut Known) -> Result<(), BackupError> {
-        let (Some(from), Some(end)) = (known.small.from, known.position) else { return Ok(()) };
-        let (count, batch_size) = (known.small.objects.len(), self.calls.batch_size.bytes() as u64);
+    pub(super) fn join_small(&mut self, state: &mut ArchiveState) -> Result<(), BackupError> {
+        let (Some(from), Some(end)) = (state.small.from, state.position) else { return Ok(()) };
+        let (count, batch_size) = (state.small.objects.len(), self.calls.batch_size.bytes() as u64);
         let is_large =
-            known.small.bytes >= batch_size || known.small.entry_bytes >= PART_BYTES as u64;
+            state.small.bytes >= batch_size || state.small.entry_bytes >= PART_BYTES as u64;
         if count < JOINED_MAX && !is_large {
             return Ok(());
         }
@@ -89,16 +89,16 @@ impl Archiver {
             && let Some(made) = source::make(&self.node, &request)?
         {
             let sent = made.send(&mut self.calls, &self.archive.settings.keys)?;
-            let objects = known.small.objects.iter();
+            let objects = state.small.objects.iter();
             let replaced = objects.filter(|(_, last)| *last <= sent.position.last.index);
             let replaced = replaced.map(|(name, _)| name.clone());
             for name in replaced.filter(|name| *name != sent.name) {
-                known.maintenance.segments.remove(&name);
-                known.old.names.push_back(name);
+                state.maintenance.segments.remove(&name);
+                state.old.names.push_back(name);
             }
-            known.maintenance.segments.insert(sent.name, sent.bytes);
+            state.maintenance.segments.insert(sent.name, sent.bytes);
         }
-        known.small = Small::default();
+        state.small = Small::default();
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Makes sure that a restore would give the newest backup. Only then are older ones deleted.
 
-use super::{Known, Plan, Uploader};
+use super::{LeaderState, Plan, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::audit::Finding;
 use crate::backup::destination::Destination;
@@ -18,38 +18,38 @@ impl Uploader {
     /// Lists what the destination holds now, and forgets a backup that it has lost.
     pub(super) fn check_destination(&mut self) {
         let fork = self.renew_survey().map(|()| self.detect_fork());
-        self.known.is_surveyed = fork.is_ok();
-        let doubt = match fork.and_then(|fork| self.detect_loss().map(|()| fork)) {
+        self.leader_state.is_surveyed = fork.is_ok();
+        let restore_risk = match fork.and_then(|fork| self.detect_loss().map(|()| fork)) {
             Ok(fork) => fork.or_else(|| self.rivalry()).or_else(|| self.unrestored_alarm()),
             Err(_) if self.plan.destination.cancel.is_cancelled() => return,
             Err(error) => self.unchecked(&error),
         };
         let mut state = self.report.state.lock();
-        if let (None, Some(doubt)) = (&state.doubt, &doubt) {
-            log::warn!(target: "uploader", "{doubt}");
+        if let (None, Some(restore_risk)) = (&state.restore_risk, &restore_risk) {
+            log::warn!(target: "uploader", "{restore_risk}");
         }
-        state.doubt = doubt;
+        state.restore_risk = restore_risk;
     }
 
     fn renew_survey(&mut self) -> Result<(), Error> {
         let Plan { destination, name, .. } = &self.plan;
-        let survey = match self.known.survey.renewed(&*destination.storage, name) {
+        let survey = match self.leader_state.survey.renewed(&*destination.storage, name) {
             // Without the right to list, an object that could be read before has gone.
-            Err(error) if !error.may_pass() && self.known.survey.unlisted.is_some() => {
-                self.known.survey = Default::default();
-                self.known.current = None;
+            Err(error) if !error.may_pass() && self.leader_state.survey.unlisted.is_some() => {
+                self.leader_state.survey = Default::default();
+                self.leader_state.current = None;
                 return Err(error);
             }
             survey => survey?,
         };
-        if self.known.current.is_none() || self.known.replaced.is_none() {
+        if self.leader_state.current.is_none() || self.leader_state.replaced.is_none() {
             // A member may have heard of the restore only after its start.
             self.origin = lineage::Origin::read(&self.dir, self.node.shared().facts.cluster);
             let replaced =
                 lineage::replaced_by(&self.cluster(), self.origin.as_ref(), &survey.timelines);
-            self.known.replaced.get_or_insert_default().extend(replaced);
+            self.leader_state.replaced.get_or_insert_default().extend(replaced);
         }
-        self.known.survey = survey;
+        self.leader_state.survey = survey;
         Ok(())
     }
 
@@ -71,7 +71,9 @@ impl Uploader {
 
     fn detect_loss(&mut self) -> Result<(), Error> {
         let cluster = self.cluster();
-        let Known { current: Some(current), survey, .. } = &mut self.known else { return Ok(()) };
+        let LeaderState { current: Some(current), survey, .. } = &mut self.leader_state else {
+            return Ok(());
+        };
         let storage = &self.plan.destination.storage;
         let found = survey.named(&current.name);
         // Two idle clusters would overwrite each other for ever. `rivalry` tells of it.
@@ -99,7 +101,7 @@ impl Uploader {
         };
         let loss = format!("the backup {} {what} at the destination", current.name);
         log::error!(target: "uploader", "{loss}: making a new one");
-        self.known.current = None;
+        self.leader_state.current = None;
         let mut state = self.report.state.lock();
         if let Some(restore_test) = &mut state.restore_test {
             restore_test.problem = Some(loss.clone());
@@ -111,7 +113,8 @@ impl Uploader {
     /// Whether the object without a time in its name may be a backup that this cluster has failed
     /// to restore.
     pub(super) fn may_hold_unrestored(&self) -> bool {
-        let (Known { survey, current, is_surveyed, .. }, name) = (&self.known, &self.plan.name);
+        let (LeaderState { survey, current, is_surveyed, .. }, name) =
+            (&self.leader_state, &self.plan.name);
         if self.plan.settings.timestamp || !empty_start::is_recorded(&self.dir) {
             return false;
         }
@@ -126,7 +129,7 @@ impl Uploader {
     /// With `timestamp` nothing is overwritten. But a backup without metadata names no cluster, so
     /// it would pass for an older one of this cluster.
     pub(super) fn stamped_unrestored(&self) -> Option<&PeriodicBackup> {
-        let survey = &self.known.survey;
+        let survey = &self.leader_state.survey;
         if !self.plan.settings.timestamp {
             return None;
         }
@@ -150,7 +153,7 @@ impl Uploader {
     }
 
     fn rivalry(&self) -> Option<String> {
-        let (cluster, Known { current, survey, .. }) = (self.cluster(), &self.known);
+        let (cluster, LeaderState { current, survey, .. }) = (self.cluster(), &self.leader_state);
         let Some(current) = current else {
             // Until its first backup, a new cluster is nobody's rival.
             let mut records = survey.timelines.iter().filter_map(|it| it.replaces.as_ref());
@@ -169,7 +172,7 @@ impl Uploader {
 
     /// Restores the newest backup into a temporary file, if that is still to be done.
     pub(super) fn test_restore(&mut self) {
-        let Some(current) = &mut self.known.current else { return };
+        let Some(current) = &mut self.leader_state.current else { return };
         let Some(hash) = current.untested else { return };
         let (name, index) = (&current.name, Index(current.index));
         let Destination { storage, keys, cancel } = &self.plan.destination;
@@ -198,20 +201,20 @@ impl Uploader {
             Err(failure) => {
                 vars::uploader::NUM_VERIFIES_FAIL.add(1);
                 // A new backup is made, even if nothing is written meanwhile.
-                self.known.current.take_if(|_| failure.is_final);
+                self.leader_state.current.take_if(|_| failure.is_final);
             }
         }
     }
 
     pub(super) fn delete_old(&mut self) {
-        if self.known.detector.has_fork()
+        if self.leader_state.detector.has_fork()
             || self.stamped_unrestored().is_some()
             || self.node.shared().damage.is_proven()
         {
             return;
         }
         let cluster = self.cluster();
-        let Known { current, survey, .. } = &mut self.known;
+        let LeaderState { current, survey, .. } = &mut self.leader_state;
         let good = current
             .as_mut()
             .filter(|it| it.has_older && it.untested.is_none() && it.listed.is_some());

@@ -37,8 +37,8 @@ impl ForkDetector {
 impl Uploader {
     /// Gives the alarm. Forgets the current backup if a new one is needed.
     pub(super) fn detect_fork(&mut self) -> Option<String> {
-        let (cluster, node, known) = (self.cluster(), &self.node, &mut self.known);
-        let (survey, detector) = (&known.survey, &mut known.detector);
+        let (cluster, node, leader_state) = (self.cluster(), &self.node, &mut self.leader_state);
+        let (survey, detector) = (&leader_state.survey, &mut leader_state.detector);
         let mut verdicts = HashMap::new();
         for backup in survey.backups.iter().filter(|it| it.is_of(&cluster)) {
             let Some(identity) = backup.identity() else { continue };
@@ -53,9 +53,10 @@ impl Uploader {
                 by_log.or_else(|| history::is_since_election(node, identity.id).then_some(false))
             };
             // An entry beyond this node's log may lack its verdict because no quorum responded.
-            let known = detector.verdicts.get(&identity).copied();
-            let known = known.filter(|it| it.is_some() || identity.id.index < node.leads_from());
-            verdicts.insert(identity, known.unwrap_or_else(judge));
+            let verdict = detector.verdicts.get(&identity).copied();
+            let verdict =
+                verdict.filter(|it| it.is_some() || identity.id.index < node.leads_from());
+            verdicts.insert(identity, verdict.unwrap_or_else(judge));
         }
         let own = verdicts.keys().filter(|mark| detector.uploads.contains(mark));
         let oldest = own.map(|mark| mark.id.index).min().unwrap_or_default();
@@ -83,10 +84,10 @@ impl Uploader {
         // Until a backup excludes the other history, a restore takes that one.
         let is_hidden = forks.is_empty() && excluded.first() != detector.handled.as_ref();
         let is_over = foreign.is_empty() && detector.has_fork();
-        let is_taken = known.current.as_ref().is_some_and(|it| foreign.contains(&it.name));
+        let is_taken = leader_state.current.as_ref().is_some_and(|it| foreign.contains(&it.name));
         if is_hidden || is_over || is_taken {
             detector.handled = excluded.first().copied();
-            (known.current, known.is_urgent) = (None, true);
+            (leader_state.current, leader_state.is_urgent) = (None, true);
         }
         (detector.foreign, detector.excluded) = (foreign, excluded);
         detector.has_fork().then(|| history::alarm(&rivals))

@@ -139,7 +139,7 @@ impl Plan {
             report,
             origin,
             first_wait,
-            known: Known::default(),
+            leader_state: LeaderState::default(),
         };
         let ended = task::spawn_in_background("backup", move || uploader.run())?;
         Ok(Backups { cancel, ended })
@@ -170,7 +170,7 @@ struct Current {
 
 /// What this node has found out as the leader of one term.
 #[derive(Default)]
-struct Known {
+struct LeaderState {
     /// `None`: there is none that can be restored.
     current: Option<Current>,
     survey: Survey,
@@ -182,7 +182,7 @@ struct Known {
     is_urgent: bool,
 }
 
-impl Known {
+impl LeaderState {
     /// Whether the backup is from before two histories parted.
     fn is_shared(&self, name: &String) -> bool {
         let mut forks = self.survey.forks.values().flatten();
@@ -199,7 +199,7 @@ struct Uploader {
     origin: Option<Origin>,
     /// Until the first backup of a cluster is due.
     first_wait: Wait,
-    known: Known,
+    leader_state: LeaderState,
 }
 
 impl Uploader {
@@ -211,7 +211,7 @@ impl Uploader {
         loop {
             if let Some(term) = leading_term(&self.node) {
                 self.lead(term);
-                self.known = Known::default();
+                self.leader_state = LeaderState::default();
                 *self.report.state.lock() = State { interval, ..State::default() };
             } else if !self.node.is_leader() {
                 self.coordinator.demands.rx.try_iter().for_each(drop);
@@ -231,16 +231,16 @@ impl Uploader {
             && leading_term(&self.node) == Some(term)
         {
             let demands: Vec<_> = self.coordinator.demands.rx.try_iter().collect();
-            let is_urgent = std::mem::take(&mut self.known.is_urgent) || !demands.is_empty();
+            let is_urgent = std::mem::take(&mut self.leader_state.is_urgent) || !demands.is_empty();
             let is_due = is_urgent || backup.left().is_zero();
             if !is_due && !check.left().is_zero() {
                 continue;
             }
             let began = Wait::new(interval);
-            let had_one = self.known.current.is_some();
+            let had_one = self.leader_state.current.is_some();
             self.check_destination();
-            let is_urgent = std::mem::take(&mut self.known.is_urgent);
-            let is_due = is_due || is_urgent || had_one && self.known.current.is_none();
+            let is_urgent = std::mem::take(&mut self.leader_state.is_urgent);
+            let is_due = is_due || is_urgent || had_one && self.leader_state.current.is_none();
             if is_due {
                 self.back_up();
             }
@@ -257,7 +257,7 @@ impl Uploader {
             };
             check = began.with_length(CHECK_INTERVAL.min(retry));
             let is_missing = state.problem.is_some()
-                || state.restore_test.is_some() && self.known.current.is_none();
+                || state.restore_test.is_some() && self.leader_state.current.is_none();
             backup = match (is_due, is_missing) {
                 (true, true) => began.with_length(interval.min(retry)),
                 (true, false) => began,
@@ -272,8 +272,8 @@ impl Uploader {
         self.check_destination();
         let (cluster, index, settings) =
             (self.cluster(), self.changed_index(), &self.plan.settings);
-        let (survey, foreign) = (&self.known.survey, &self.known.detector.foreign);
-        if self.known.is_urgent {
+        let (survey, foreign) = (&self.leader_state.survey, &self.leader_state.detector.foreign);
+        if self.leader_state.is_urgent {
             return Wait::new(Duration::ZERO);
         }
         let is_displaced = !foreign.is_empty() || self.may_hold_unrestored();
@@ -301,7 +301,7 @@ impl Uploader {
         if id.index == index {
             vars::uploader::NUM_UPLOADS_SKIPPED_ID.add(1);
         }
-        self.known.current = Some(Current {
+        self.leader_state.current = Some(Current {
             name: newest.entry.name.clone(),
             index: id.index,
             bytes: newest.entry.bytes,
@@ -326,17 +326,23 @@ impl Uploader {
         if self.plan.destination.cancel.is_cancelled() {
             return Some("the leader is stopping".to_owned());
         }
-        let (Known { current, survey, is_surveyed, .. }, cluster) = (&self.known, self.cluster());
+        let (LeaderState { current, survey, is_surveyed, .. }, cluster) =
+            (&self.leader_state, self.cluster());
         let found = current.as_ref().and_then(|current| survey.named(&current.name));
         let is_unsure = !is_surveyed || found.is_some_and(|it| !it.is_of(&cluster));
         let state = self.report.state.lock();
         let loss = state.loss.as_ref().filter(|_| current.is_none());
-        state.problem.as_ref().or(loss).or(state.doubt.as_ref().filter(|_| is_unsure)).cloned()
+        state
+            .problem
+            .as_ref()
+            .or(loss)
+            .or(state.restore_risk.as_ref().filter(|_| is_unsure))
+            .cloned()
     }
 
     /// Makes a backup if there is something new.
     fn back_up(&mut self) {
-        let (cluster, Known { current, survey, .. }) = (self.cluster(), &self.known);
+        let (cluster, LeaderState { current, survey, .. }) = (self.cluster(), &self.leader_state);
         // Neither an empty database nor one that a restore has replaced may overwrite a backup.
         let replaced = survey.timelines.iter().filter_map(|it| it.replaces.as_ref()?.get(&cluster));
         let covered = replaced.chain(current.as_ref().map(|current| &current.index)).max();

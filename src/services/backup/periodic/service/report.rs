@@ -25,7 +25,7 @@ pub struct State {
     /// What has happened to a backup, until a later check finds the next one unchanged.
     pub loss: Option<String>,
     /// Why a restore may not give the newest backup of this cluster.
-    pub doubt: Option<String>,
+    pub restore_risk: Option<String>,
     /// Why old backups stay.
     pub retention: Option<String>,
 }
@@ -44,7 +44,7 @@ impl State {
     }
 
     fn findings(&self) -> impl Iterator<Item = String> {
-        [&self.loss, &self.doubt, &self.retention].into_iter().flatten().cloned()
+        [&self.loss, &self.restore_risk, &self.retention].into_iter().flatten().cloned()
     }
 }
 

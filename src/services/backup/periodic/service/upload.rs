@@ -1,7 +1,7 @@
 //! Makes one backup and stores it.
 
 use super::report::{Report, Upload};
-use super::{Current, Known, Plan, Uploader};
+use super::{Current, LeaderState, Plan, Uploader};
 use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
 use crate::backup::error::BackupError;
@@ -35,16 +35,16 @@ impl Uploader {
     pub(super) fn upload(&mut self) -> Result<(), BackupError> {
         let Destination { storage, keys, cancel } = self.plan.destination.clone();
         let was_encrypted =
-            self.known.survey.backups.last().and_then(PeriodicBackup::recipients).is_some();
+            self.leader_state.survey.backups.last().and_then(PeriodicBackup::recipients).is_some();
         marker::admit(&*storage, &marker::beside(&self.plan.name), &keys, was_encrypted)?;
         let (began, time) = (Instant::now(), SystemTime::now());
-        if self.known.detector.has_fork() {
+        if self.leader_state.detector.has_fork() {
             history::distinguish(&self.node);
         }
         let LeaderBackup { index, hash, stream } = self.snapshot()?;
         // After the snapshot, so that it stands for all that is in there.
         let entry = history::own_mark(&self.node, self.node.applied());
-        self.known.detector.note_upload(entry);
+        self.leader_state.detector.note_upload(entry);
         let pins = Arc::clone(&self.node.shared().copy.pins);
         // The node must not wait for the storage when it stops or gets another database.
         let must_end = move || pins.cancelled().load(Ordering::Acquire) || cancel.is_cancelled();
@@ -62,10 +62,10 @@ impl Uploader {
         let (name, kind) = (self.next_name(time), self.plan.settings.location.kind());
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
         let replaced =
-            self.known.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
-        metadata.extend(self.known.survey.marks(self.node.term().0, replaced));
+            self.leader_state.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
+        metadata.extend(self.leader_state.survey.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
-        metadata.extend(forks::metadata(entry, &self.known.detector.excluded, writer));
+        metadata.extend(forks::metadata(entry, &self.leader_state.detector.excluded, writer));
         metadata.extend(recipients);
         if self.may_hold_unrestored() {
             metadata.insert(UNRESTORED.to_owned(), UNSTAMPED.to_owned());
@@ -95,7 +95,7 @@ impl Uploader {
         );
         self.report.access.prove();
         self.report.state.lock().last = Some(Upload { time, took, index });
-        self.known.current =
+        self.leader_state.current =
             Some(Current { name, index, bytes, listed: None, untested: hash, has_older: true });
         Ok(())
     }
@@ -105,7 +105,7 @@ impl Uploader {
     pub(super) fn interim_metadata(&self, name: &str) -> Option<PathBuf> {
         let (settings, location) = (&self.plan.settings, &self.plan.settings.location);
         let is_needed =
-            settings.keep.is_some() || settings.verify || self.known.detector.has_fork();
+            settings.keep.is_some() || settings.verify || self.leader_state.detector.has_fork();
         (location.kind() == Kind::File && !is_needed)
             .then(|| metadata_path(&Path::new(&location.to_string()).with_file_name(name), "meta"))
     }
@@ -144,11 +144,11 @@ impl Uploader {
     /// What ordering needs to know of older backups: the last of each other cluster or history,
     /// and the one without a time in its name. They may have no metadata of their own.
     fn earlier(&self, name: &str) -> Vec<Value> {
-        let (survey, cluster) = (&self.known.survey, self.cluster());
+        let (survey, cluster) = (&self.leader_state.survey, self.cluster());
         let others = survey.timelines.iter().rev().filter(|it| it.cluster != cluster);
         let last = others.take(REPLACED_MAX).filter_map(|it| survey.newest_of(&it.cluster));
         let is_rival = |it: &&PeriodicBackup| {
-            it.identity().is_some_and(|it| self.known.detector.excluded.contains(&it))
+            it.identity().is_some_and(|it| self.leader_state.detector.excluded.contains(&it))
         };
         last.chain(survey.backups.iter().filter(is_rival))
             .chain(survey.named(&self.plan.name))
@@ -160,13 +160,13 @@ impl Uploader {
     /// The backup of another history is never overwritten, nor one that was not restored. Without
     /// `timestamp`, this history then keeps its one backup under a name with a time.
     fn next_name(&self, time: SystemTime) -> String {
-        let (Plan { settings, name, .. }, known) = (&self.plan, &self.known);
-        match &known.current {
+        let (Plan { settings, name, .. }, leader_state) = (&self.plan, &self.leader_state);
+        match &leader_state.current {
             _ if settings.timestamp => self.free_name(time),
-            _ if !known.detector.foreign.contains(name) && !self.may_hold_unrestored() => {
+            _ if !leader_state.detector.foreign.contains(name) && !self.may_hold_unrestored() => {
                 name.clone()
             }
-            Some(current) if current.name != *name && !known.is_shared(&current.name) => {
+            Some(current) if current.name != *name && !leader_state.is_shared(&current.name) => {
                 current.name.clone()
             }
             _ => self.free_name(time),
@@ -175,12 +175,12 @@ impl Uploader {
 
     /// A clock that was set back must not overwrite an older backup.
     fn free_name(&self, mut time: SystemTime) -> String {
-        let Known { survey, current, .. } = &self.known;
+        let LeaderState { survey, current, .. } = &self.leader_state;
         loop {
             let name = objects::stamped(&self.plan.name, time);
             // Within one second, a backup replaces the one before it.
             let is_own = current.as_ref().is_some_and(|it| it.name == name);
-            if survey.named(&name).is_none() || is_own && !self.known.is_shared(&name) {
+            if survey.named(&name).is_none() || is_own && !self.leader_state.is_shared(&name) {
                 return name;
             }
             time += Duration::from_secs(1);

@@ -89,7 +89,7 @@ impl Core<'_> {
             change_counts::clear_override();
         }
         if rules.knows_effects && executed.aftermath == Some(Aftermath::Unjournaled) {
-            captured_rows::doubt_last_deletion();
+            captured_rows::mark_last_deletion_uncertain();
         }
         let fate = match (&executed.stepped, rules.knows_effects) {
             (Ok(_), _) => Fate::Succeeded,

@@ -1,7 +1,7 @@
 //! Which version of a page a read must get, and so what it may take from the shared cache.
 //!
 //! The record is reviewed whenever a snapshot begins, so it has every commit of that snapshot, also
-//! those of other programs. While it is in doubt, the cache is not used.
+//! those of other programs. While it is suspect, the cache is not used.
 
 use super::arena::Pins;
 use super::cache::Time;

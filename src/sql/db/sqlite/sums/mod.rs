@@ -277,7 +277,7 @@ impl Sums {
 
     fn end_write(&self, database: &Handle, index: &Index<'_>) {
         let mut shared = self.shared.write();
-        // Also while the index is in doubt, so that its rebuild must reach this commit.
+        // Also while the index is suspect, so that its rebuild must reach this commit.
         if !index.header().is_some_and(|header| shared.state.adopt(header)) {
             self.catch_up(&mut shared, database, index);
         }
@@ -298,7 +298,7 @@ impl Sums {
             number > state.committed && state.frames.get(number).is_none_or(is_wanted);
         match is_admitted {
             true => state.write(number, within, bytes),
-            false => self.doubt(&mut shared),
+            false => self.mark_suspect(&mut shared),
         }
         is_admitted
     }
@@ -348,7 +348,7 @@ impl Sums {
         let finding = read.judge(&shared.state, index);
         match finding {
             Finding::Unknown(page) => shared.state.learn(page, read.sum(page), read.bytes),
-            Finding::Misled if is_current => self.doubt(&mut shared),
+            Finding::Misled if is_current => self.mark_suspect(&mut shared),
             _ => {}
         }
         finding

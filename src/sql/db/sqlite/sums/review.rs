@@ -27,7 +27,7 @@ pub(super) enum Trust {
     /// Another thread or process is changing it at this moment.
     Changing,
     /// It must be rebuilt.
-    Doubtful,
+    Suspect,
     /// The rebuilt index lacks commits, so the WAL is damaged too. Only the Raft log has them.
     Lost,
 }
@@ -73,7 +73,7 @@ impl Sums {
         if is_confirmed {
             state.follow_checkpoints(header, backfilled);
         } else if index.has(&header) {
-            self.doubt(shared);
+            self.mark_suspect(shared);
         } else {
             return Trust::Changing;
         }
@@ -101,9 +101,9 @@ impl Sums {
     }
 
     #[cold]
-    pub(super) fn doubt(&self, shared: &mut Shared) {
+    pub(super) fn mark_suspect(&self, shared: &mut Shared) {
         if shared.trust == Trust::Sound && self.has_writer.load(Relaxed) {
-            shared.trust = Trust::Doubtful;
+            shared.trust = Trust::Suspect;
             if shared.state.commit.is_some() {
                 let file = self.paths.database.display();
                 log::warn!(target: "store", "{file}-shm is rebuilt: it is damaged, or another program has written to the database");
@@ -139,7 +139,7 @@ impl Sums {
                 log::error!(target: "store", "{} has lost commits", self.paths.wal.display());
                 Trust::Lost
             }
-            None if has_writer && known.is_some() => Trust::Doubtful,
+            None if has_writer && known.is_some() => Trust::Suspect,
             new => {
                 self.replace(&mut shared, new.unwrap_or_default());
                 Trust::Sound

@@ -114,7 +114,7 @@ impl Handle {
         self.review() == Trust::Sound
     }
 
-    /// An index in doubt is left so that SQLite rebuilds it when it next reads the header.
+    /// A suspect index is left so that SQLite rebuilds it when it next reads the header.
     fn review(&self) -> Trust {
         let Some(index) = self.index() else { return Trust::Sound };
         let trust = self.sums.review(self, &index);
@@ -123,8 +123,8 @@ impl Handle {
             // SAFETY: the file is open and has an index.
             unsafe { lock.expect(HAS_IT)(self.database, WRITE_LOCK, 1, flags) == ffi::SQLITE_OK }
         };
-        if trust == Trust::Doubtful && !self.has_write_lock.get() && lock(ffi::SQLITE_SHM_LOCK) {
-            if self.sums.review(self, &index) == Trust::Doubtful {
+        if trust == Trust::Suspect && !self.has_write_lock.get() && lock(ffi::SQLITE_SHM_LOCK) {
+            if self.sums.review(self, &index) == Trust::Suspect {
                 index.invalidate();
             }
             lock(ffi::SQLITE_SHM_UNLOCK);
@@ -243,7 +243,7 @@ unsafe extern "C" fn delete(
     // SAFETY: SQLite passes a C string.
     let database = unsafe { CStr::from_ptr(name) }.to_bytes().strip_suffix(b"-wal");
     let sums = database.and_then(|path| Sums::find(Path::new(OsStr::from_bytes(path))));
-    // With an index in doubt, the last checkpoint may have left out frames.
+    // With a suspect index, the last checkpoint may have left out frames.
     let is_kept = |sums: Arc<Sums>| {
         sums.shared.read().trust != Trust::Sound || sums.empty_wal().unwrap_or(false)
     };
@@ -437,7 +437,7 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
             return ffi::SQLITE_OK;
         }
         // A checkpoint takes the size from the index, at a close without any lock that is reviewed.
-        if !this.is_wal && matches!(this.review(), Trust::Doubtful | Trust::Lost) {
+        if !this.is_wal && matches!(this.review(), Trust::Suspect | Trust::Lost) {
             return BAD_INDEX;
         }
         this.original.xTruncate.expect(HAS_IT)(file, bytes)
