@@ -39,7 +39,7 @@ pub(super) fn coordinator(config: &Config, timer: &Timer, reloader: &Reloader) -
         version: build_info::VERSION.to_owned(),
     };
     let (coordinator, files) = (Coordinator::new(settings, timer.handle()), reloader.clone());
-    coordinator.board().watch(Alarm::Reload, move || files.rejections());
+    coordinator.alarm_registry().watch(Alarm::Reload, move || files.rejections());
     coordinator
 }
 

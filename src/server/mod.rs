@@ -289,7 +289,7 @@ struct Server {
 }
 
 fn watch_expiry(coordinator: &Coordinator, https: Option<Arc<Https>>, tls: Option<Arc<NodeTls>>) {
-    coordinator.board().watch(Alarm::CertificateExpired, move || {
+    coordinator.alarm_registry().watch(Alarm::CertificateExpired, move || {
         let of_api = ("-http-cert", https.as_ref().and_then(|https| https.expiry_alarm()));
         let of_node = ("-node-cert", tls.as_ref().and_then(|tls| tls.expiry_alarm()));
         [of_api, of_node]

@@ -2,7 +2,7 @@
 //!
 //! Each address has some wrong guesses for free, and then one more in each [`INTERVAL`]. Until
 //! then, its further guesses are refused without checking the password. Who is known to have the
-//! right password is not asked here at all (`memory`), so that a guesser cannot lock out the other
+//! right password is not asked here at all (`cache`), so that a guesser cannot lock out the other
 //! users behind the same address.
 //!
 //! The names of users are divided into a few groups, and each group has its own account. So a

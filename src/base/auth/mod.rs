@@ -1,7 +1,7 @@
 //! Access control: the users of the credentials file (`-auth`), their passwords and permissions.
 //!
 //! Reading order: `caller` (a client's credentials), `operation` (what nodes ask of each other),
-//! `password`, `file` and `roles` (what the file holds), `memory` (what was checked lately),
+//! `password`, `file` and `roles` (what the file holds), `cache` (what was checked lately),
 //! `attempts` (who guesses too much), `hash_queue` (who waits for a slow hash), this file
 //! (decides), `names` (audit lines), `recheck`. All threads share it. When the file changes, all
 //! users are replaced at once.
@@ -11,10 +11,10 @@
 //! every type that holds one hides it in `Debug`.
 
 mod attempts;
+mod cache;
 mod caller;
 mod file;
 mod hash_queue;
-mod memory;
 mod names;
 mod operation;
 pub mod password;
@@ -29,8 +29,8 @@ pub use operation::Operation;
 use crate::config::TransactionMode;
 use crate::sys::{clock, random};
 use attempts::Attempts;
+use cache::{AuthResult, CredentialCache};
 use hash_queue::{HashQueue, WAITING_MAX, WAITING_MAX_FOR_EDGES};
-use memory::{Finding, Memory};
 use names::Refusal;
 use parking_lot::RwLock;
 use password::{Password, PasswordHash};
@@ -199,7 +199,7 @@ struct Users {
     removed: HashSet<String>,
     /// The slow hashes of all users.
     hashes: Vec<PasswordHash>,
-    memory: Memory,
+    cache: CredentialCache,
     /// The wrong guesses through other nodes. They end with the file, because a node that was given
     /// a new file earlier sends passwords that only seem wrong.
     node_attempts: Attempts,
@@ -395,7 +395,7 @@ impl Guard {
         &self,
         caller: &Credentials,
         origin: Option<Origin>,
-    ) -> Result<Finding, Duration> {
+    ) -> Result<AuthResult, Duration> {
         self.authenticate_within(caller, origin, WAITING_MAX)
     }
 
@@ -405,18 +405,18 @@ impl Guard {
         caller: &Credentials,
         origin: Option<Origin>,
         waiting_max: usize,
-    ) -> Result<Finding, Duration> {
+    ) -> Result<AuthResult, Duration> {
         let has_expired = || {
             let users = self.users.read();
             let expires_us = users.named.get(caller.username()).and_then(|user| user.expires_us);
             expires_us.is_some_and(|at| at <= clock::wall_us())
         };
-        let finding = self.check_password(caller, origin, waiting_max)?;
-        if finding.is_some_and(|own| own.has(Permissions::EXPIRING)) && has_expired() {
+        let auth_result = self.check_password(caller, origin, waiting_max)?;
+        if auth_result.is_some_and(|own| own.has(Permissions::EXPIRING)) && has_expired() {
             self.audit(caller, origin, Refusal::Expired);
             return Ok(None);
         }
-        Ok(finding)
+        Ok(auth_result)
     }
 
     fn check_password(
@@ -424,21 +424,21 @@ impl Guard {
         caller: &Credentials,
         origin: Option<Origin>,
         waiting_max: usize,
-    ) -> Result<Finding, Duration> {
+    ) -> Result<AuthResult, Duration> {
         let (users, fingerprint) = {
             let users = self.users.read();
-            let fingerprint = users.memory.fingerprint(caller, origin);
-            if let Some(finding) = users.memory.recall(&fingerprint, Instant::now()) {
-                return Ok(finding);
+            let fingerprint = users.cache.fingerprint(caller, origin);
+            if let Some(auth_result) = users.cache.lookup(&fingerprint, Instant::now()) {
+                return Ok(auth_result);
             }
             // The lock must be free during a slow hash.
             (Arc::clone(&users), fingerprint)
         };
         if origin.is_none()
-            && let Some(finding) = users.recheck(caller, &self.key)
+            && let Some(auth_result) = users.recheck(caller, &self.key)
         {
-            users.memory.remember(fingerprint, finding, Instant::now());
-            return Ok(finding);
+            users.cache.insert(fingerprint, auth_result, Instant::now());
+            return Ok(auth_result);
         }
         let attempts = match origin.is_some_and(Origin::is_node) {
             true => &users.node_attempts,
@@ -451,11 +451,11 @@ impl Guard {
         // It still takes the time of a slow hash.
         let is_counted = proven == Some(None);
         if let Some(origin) = origin.filter(|_| is_counted)
-            && users.memory.is_new_guess(fingerprint, Instant::now())
+            && users.cache.is_new_guess(fingerprint, Instant::now())
         {
             attempts.failed(origin, caller.username(), Instant::now());
         }
-        let finding = match users.compare_plain(caller).or(proven.flatten()) {
+        let auth_result = match users.compare_plain(caller).or(proven.flatten()) {
             Some(permissions) => Some(permissions),
             None => match users.slow_hash_for(caller) {
                 None => None,
@@ -463,8 +463,8 @@ impl Guard {
                     let _permit = self.hash_queue.acquire(is_client, waiting_max)?;
                     // The same client may have sent several requests at the same time.
                     let now = Instant::now();
-                    if let Some(finding) = users.memory.recall(&fingerprint, now) {
-                        return Ok(finding);
+                    if let Some(auth_result) = users.cache.lookup(&fingerprint, now) {
+                        return Ok(auth_result);
                     }
                     if !is_counted {
                         self.may_guess(attempts, caller, origin)?;
@@ -481,7 +481,7 @@ impl Guard {
             },
         };
         let now = Instant::now();
-        if finding.is_none()
+        if auth_result.is_none()
             && let Some(origin) = origin
         {
             if !is_counted {
@@ -489,8 +489,8 @@ impl Guard {
             }
             self.audit(caller, Some(origin), Refusal::Credentials);
         }
-        users.memory.remember(fingerprint, finding, now);
-        Ok(finding)
+        users.cache.insert(fingerprint, auth_result, now);
+        Ok(auth_result)
     }
 
     fn may_guess(
@@ -538,7 +538,7 @@ impl Users {
             named: HashMap::new(),
             removed: HashSet::new(),
             hashes: Vec::new(),
-            memory: Memory::new(random::bytes()?),
+            cache: CredentialCache::new(random::bytes()?),
             node_attempts: Attempts::new(random::bytes()?, Instant::now()),
             key: random::bytes()?,
         };
@@ -781,7 +781,7 @@ mod tests {
         let users = Arc::clone(&access.guard.as_ref().expect("on").users.read());
         let here = client("10.0.0.1");
         for name in ["ann", "bob", "plain"] {
-            // The second time it is remembered.
+            // The second time it is cached.
             for _ in 0..2 {
                 let right = access.check(&caller(name, name), here, &[Permission::Query]);
                 assert_eq!(right, Verdict::Permitted, "{name}");

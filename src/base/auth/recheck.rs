@@ -2,7 +2,7 @@
 //! would take minutes, in which a removed user stays in. So the new users inherit what needs no
 //! slow hash. For the same reason, a fleet's next requests need none.
 
-use super::memory::Finding;
+use super::cache::AuthResult;
 use super::{Credentials, Secret, User, Users};
 
 impl Users {
@@ -33,7 +33,7 @@ impl Users {
         &self,
         caller: &Credentials,
         key: &[u8; blake3::KEY_LEN],
-    ) -> Option<Finding> {
+    ) -> Option<AuthResult> {
         if self.removed.contains(caller.username()) {
             return Some(None);
         }
@@ -45,7 +45,7 @@ impl Users {
         &self,
         caller: &Credentials,
         key: &[u8; blake3::KEY_LEN],
-    ) -> Option<Finding> {
+    ) -> Option<AuthResult> {
         let given = blake3::keyed_hash(key, caller.password().as_bytes());
         let user = self.named.get(caller.username())?;
         Some((*user.proven.get()? == given).then_some(user.permissions))

@@ -1,8 +1,8 @@
 //! Small files in the data directory that decide how a node starts. A file is written completely or
 //! not at all, and it survives a power failure. Every error names its file.
 //!
-//! A text may end with a seal: its CRC32C as 32 spaces and tabs, and a line break. Earlier releases
-//! and JSON parsers skip that as white space.
+//! A text may end with a checksum: its CRC32C as 32 spaces and tabs, and a line break. Earlier
+//! releases and JSON parsers skip that as white space.
 
 use super::access::naming;
 use super::files::if_found;
@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-const SEAL_BYTES: usize = 33;
+const CHECKSUM_BYTES: usize = 33;
 /// Of a damaged file that was set aside when the node repaired it.
 const DAMAGED_SUFFIX: &str = ".damaged";
 
@@ -34,23 +34,25 @@ pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     sync(dir)
 }
 
-/// As [`replace`], with a seal by which [`read_unsealed`] notices damage.
-pub fn replace_sealed(dir: &Path, name: &str, text: &str) -> io::Result<()> {
-    replace(dir, name, sealed(text).as_bytes())
+/// As [`replace`], with a checksum by which [`read_checksummed`] notices damage.
+pub fn replace_checksummed(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+    replace(dir, name, with_checksum(text).as_bytes())
 }
 
-pub fn sealed(text: &str) -> String {
+pub fn with_checksum(text: &str) -> String {
     let crc = crc32c::crc32c(text.as_bytes());
     let bits = (0..32).map(|bit| if crc >> bit & 1 == 0 { ' ' } else { '\t' });
     text.chars().chain(bits).chain(['\n']).collect()
 }
 
-/// `None`: the bytes are damaged. Earlier releases and operators write no seal.
-pub fn unsealed(bytes: &[u8]) -> Option<&str> {
+/// `None`: the bytes are damaged. Earlier releases and operators write no checksum.
+pub fn verify_checksum(bytes: &[u8]) -> Option<&str> {
     let whole = str::from_utf8(bytes).ok()?;
-    let is_seal = |seal: &str| seal.trim_start_matches([' ', '\t']) == "\n";
-    match whole.len().checked_sub(SEAL_BYTES).and_then(|at| whole.split_at_checked(at)) {
-        Some((text, seal)) if is_seal(seal) => (sealed(text) == whole).then_some(text),
+    let is_checksum = |checksum: &str| checksum.trim_start_matches([' ', '\t']) == "\n";
+    match whole.len().checked_sub(CHECKSUM_BYTES).and_then(|at| whole.split_at_checked(at)) {
+        Some((text, checksum)) if is_checksum(checksum) => {
+            (with_checksum(text) == whole).then_some(text)
+        }
         _ => Some(whole),
     }
 }
@@ -96,10 +98,10 @@ pub fn read(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>
     read_with(dir, name, bytes_max, |path| std::fs::read_to_string(path))
 }
 
-/// As [`read`], without the seal. A file that is not UTF-8 or does not fit its seal reads as empty,
-/// as if it were truncated.
-pub fn read_unsealed(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>> {
-    let text = |bytes: Vec<u8>| unsealed(&bytes).unwrap_or_default().to_owned();
+/// As [`read`], without the checksum. A file that is not UTF-8 or does not fit its checksum reads
+/// as empty, as if it were truncated.
+pub fn read_checksummed(dir: &Path, name: &str, bytes_max: u64) -> io::Result<Option<String>> {
+    let text = |bytes: Vec<u8>| verify_checksum(&bytes).unwrap_or_default().to_owned();
     read_with(dir, name, bytes_max, |path| std::fs::read(path).map(text))
 }
 
@@ -125,16 +127,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_flipped_bit_changes_a_sealed_text_unnoticed() {
+    fn no_flipped_bit_changes_a_checksummed_text_unnoticed() {
         let text = r#"{"level":5}"#;
         let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
-        let bytes = sealed(text).into_bytes();
-        assert_eq!((unsealed(&bytes), unsealed(text.as_bytes())), (Some(text), Some(text)));
-        assert_eq!(json(&sealed(text)), json(text), "as an earlier release reads it");
+        let bytes = with_checksum(text).into_bytes();
+        assert_eq!(
+            (verify_checksum(&bytes), verify_checksum(text.as_bytes())),
+            (Some(text), Some(text))
+        );
+        assert_eq!(json(&with_checksum(text)), json(text), "as an earlier release reads it");
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let read = unsealed(&flipped).and_then(json);
+            let read = verify_checksum(&flipped).and_then(json);
             assert!(read.is_none() || read == json(text), "bit {bit}: {read:?}");
         }
     }

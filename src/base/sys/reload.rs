@@ -52,15 +52,15 @@ struct Part {
     name: &'static str,
     files: Vec<PathBuf>,
     /// The files as they were when they were read.
-    read_at: Vec<Option<Stamp>>,
+    read_at: Vec<Option<FileVersion>>,
     /// The files as they were at the last poll, if they have changed.
-    changing: Option<Vec<Option<Stamp>>>,
+    changing: Option<Vec<Option<FileVersion>>>,
     read: Box<Read>,
 }
 
 /// Tells two versions of a file apart. `None` stands for a file that is missing.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
+struct FileVersion {
     device: u64,
     inode: u64,
     bytes: u64,
@@ -68,10 +68,10 @@ struct Stamp {
     changed: (i64, i64),
 }
 
-impl Stamp {
-    fn of(path: &Path) -> Option<Stamp> {
+impl FileVersion {
+    fn of(path: &Path) -> Option<FileVersion> {
         let file = std::fs::metadata(path).ok()?;
-        Some(Stamp {
+        Some(FileVersion {
             device: file.dev(),
             inode: file.ino(),
             bytes: file.len(),
@@ -81,8 +81,8 @@ impl Stamp {
     }
 }
 
-fn stamps(files: &[PathBuf]) -> Vec<Option<Stamp>> {
-    files.iter().map(|path| Stamp::of(path)).collect()
+fn versions(files: &[PathBuf]) -> Vec<Option<FileVersion>> {
+    files.iter().map(|path| FileVersion::of(path)).collect()
 }
 
 fn rejection(part: &str, error: &str) -> String {
@@ -116,7 +116,7 @@ impl Reloader {
     ) {
         let mut parts = self.shared.parts.lock();
         parts.retain(|other| other.name != part);
-        let read_at = stamps(&files);
+        let read_at = versions(&files);
         parts.push(Part { name: part, files, read_at, changing: None, read: Box::new(read) });
         self.shared.state.lock().set(part, None);
     }
@@ -169,7 +169,7 @@ impl Shared {
     fn poll(&self, all: bool) -> Duration {
         let mut pause = POLL_INTERVAL;
         for part in self.parts.lock().iter_mut() {
-            let now = stamps(&part.files);
+            let now = versions(&part.files);
             if !all && now == part.read_at {
                 part.changing = None;
                 continue;

@@ -59,7 +59,7 @@ impl Ledger {
     }
 
     /// Whether too many wait for this claim to wait too.
-    pub fn is_crowded(&self, id: u64) -> bool {
+    pub fn is_queue_full(&self, id: u64) -> bool {
         let gate = self.waiting[self.position(id)].1.gate;
         let at_gate = self.waiting.iter().filter(|(_, claim)| claim.gate == gate).count();
         at_gate > WAITERS_AT_GATE_MAX || self.waiting.len() > WAITERS_MAX

@@ -91,7 +91,7 @@ impl Semaphore {
         let mut ledger = LEDGER.lock();
         let id = ledger.enqueue(claim);
         let mut is_admitted = ledger.admit(id, share);
-        if !is_admitted && !ledger.is_crowded(id) {
+        if !is_admitted && !ledger.is_queue_full(id) {
             // That this owner waits may let another one go on.
             LEDGER_CHANGED.notify_all();
             let mut is_late = false;

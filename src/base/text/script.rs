@@ -9,7 +9,7 @@ use std::io;
 /// The first line that is neither.
 pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
     let mut bytes = to_utf8(bytes);
-    mend_line_ends(&mut bytes);
+    normalize_line_ends(&mut bytes);
     String::from_utf8(bytes).map_err(|error| {
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         not_utf8(memchr::memchr_iter(b'\n', valid).count() as u64 + 1)
@@ -37,14 +37,14 @@ pub fn has_cr_lines(sql: &[u8]) -> bool {
 }
 
 /// Makes LF of each such CR, except in strings and names. Other SQL, such as a dump, stays exact.
-pub fn mend_line_ends(sql: &mut [u8]) {
+pub fn normalize_line_ends(sql: &mut [u8]) {
     if has_cr_lines(sql) {
-        mend_cr_lines(sql);
+        normalize_cr_lines(sql);
     }
 }
 
 /// The same, if the file is known to have such lines. `sql` must begin with a statement.
-pub fn mend_cr_lines(sql: &mut [u8]) {
+pub fn normalize_cr_lines(sql: &mut [u8]) {
     // What ends the current string, name or comment.
     let mut end: &[u8] = b"";
     let mut at = 0;

@@ -1,7 +1,7 @@
 //! The open HTTPS connections that have shown a certificate. Those whose CA is removed are shut
 //! down, which ends whatever runs on them. Any thread.
 
-use super::trust::{Proof, Trust};
+use super::trust::{PeerIdentity, Trust};
 use openssl::x509::X509;
 use parking_lot::Mutex;
 use std::net::{Shutdown, TcpStream};
@@ -14,7 +14,7 @@ pub(super) struct Clients(Mutex<State>);
 
 struct State {
     trust: Arc<Trust>,
-    open: Vec<(Weak<TcpStream>, Proof)>,
+    open: Vec<(Weak<TcpStream>, PeerIdentity)>,
     /// Of all verified chains. A resumed session has only the client's own certificate.
     intermediates: Vec<X509>,
 }
@@ -30,12 +30,19 @@ impl Clients {
     }
 
     /// Adds a connection whose handshake began under `trust`. False: it is no longer trusted.
-    pub fn add(&self, socket: &Arc<TcpStream>, proof: Proof, trust: &Arc<Trust>) -> bool {
+    pub fn add(
+        &self,
+        socket: &Arc<TcpStream>,
+        peer_identity: PeerIdentity,
+        trust: &Arc<Trust>,
+    ) -> bool {
         let state = &mut *self.0.lock();
-        if !Arc::ptr_eq(trust, &state.trust) && !state.trust.admits(&proof, &state.intermediates) {
+        if !Arc::ptr_eq(trust, &state.trust)
+            && !state.trust.admits(&peer_identity, &state.intermediates)
+        {
             return false;
         }
-        for authority in &proof.chain {
+        for authority in &peer_identity.chain {
             if !state.intermediates.contains(authority) {
                 state.intermediates.truncate(INTERMEDIATES_MAX - 1);
                 state.intermediates.insert(0, authority.clone());
@@ -45,7 +52,7 @@ impl Clients {
             state.open.retain(|(socket, _)| socket.strong_count() > 0);
             state.open.reserve(state.open.len());
         }
-        state.open.push((Arc::downgrade(socket), proof));
+        state.open.push((Arc::downgrade(socket), peer_identity));
         true
     }
 
@@ -58,8 +65,8 @@ impl Clients {
             state.trust = Arc::clone(&trust);
             (state.open.clone(), state.intermediates.clone())
         };
-        let refused = open.iter().filter(|(socket, proof)| {
-            socket.strong_count() > 0 && !trust.admits(proof, &intermediates)
+        let refused = open.iter().filter(|(socket, peer_identity)| {
+            socket.strong_count() > 0 && !trust.admits(peer_identity, &intermediates)
         });
         let refused = refused.filter_map(|(socket, _)| socket.upgrade());
         refused.filter(|socket| socket.shutdown(Shutdown::Both).is_ok()).count()

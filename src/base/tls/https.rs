@@ -60,7 +60,9 @@ impl HttpsServer {
         let session = Session::accept(Ssl::new(&self.current.read().0)?, socket)?;
         let Some(trust) = trust else { return Ok(session) };
         let open = Arc::clone(&self.open);
-        Ok(session.admitted_by(Box::new(move |socket, proof| open.add(socket, proof, &trust))))
+        Ok(session.admitted_by(Box::new(move |socket, peer_identity| {
+            open.add(socket, peer_identity, &trust)
+        })))
     }
 
     /// Reads the files again. New connections use them, and those of a removed CA are closed.

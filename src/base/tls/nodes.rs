@@ -200,7 +200,7 @@ impl NodeTls {
     pub fn trusts(&self, session: &Session) -> bool {
         let current = self.current.read();
         let trust = if session.has_called() { &current.called } else { &current.callers };
-        session.proof().is_none_or(|proof| trust.admits(&proof, &[]))
+        session.peer_identity().is_none_or(|peer_identity| trust.admits(&peer_identity, &[]))
     }
 
     /// Whether a node that calls this one must prove that it belongs to the cluster.

@@ -12,7 +12,7 @@
 
 use super::error::{Fault, ProtocolError};
 use super::material;
-use super::trust::Proof;
+use super::trust::PeerIdentity;
 use openssl::ssl::{ErrorCode, ShutdownState, Ssl, SslRef, SslStream};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
@@ -66,7 +66,7 @@ pub struct Session {
 }
 
 /// Has the last word when the handshake is complete.
-type Admit = Box<dyn FnOnce(&Arc<TcpStream>, Proof) -> bool + Send + Sync>;
+type Admit = Box<dyn FnOnce(&Arc<TcpStream>, PeerIdentity) -> bool + Send + Sync>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SessionState {
@@ -112,8 +112,8 @@ impl Session {
     }
 
     /// `None` until the handshake is complete.
-    pub(super) fn proof(&self) -> Option<Proof> {
-        self.is_open().then(|| Proof::of(self.stream.ssl()))
+    pub(super) fn peer_identity(&self) -> Option<PeerIdentity> {
+        self.is_open().then(|| PeerIdentity::of(self.stream.ssl()))
     }
 
     pub(super) fn has_called(&self) -> bool {
@@ -158,7 +158,7 @@ impl Session {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         if let Some(admit) = self.admit.take()
-            && !admit(&self.stream.get_ref().socket, Proof::of(self.stream.ssl()))
+            && !admit(&self.stream.get_ref().socket, PeerIdentity::of(self.stream.ssl()))
         {
             let _ = self.socket().shutdown(Shutdown::Both);
             return Err(io::Error::other("its CA was removed during the handshake"));

@@ -23,17 +23,17 @@ pub(super) fn note_key(ssl: &mut SslRef, name: &str) {
 
 /// What the other end has shown in the handshake.
 #[derive(Clone)]
-pub(super) struct Proof {
+pub(super) struct PeerIdentity {
     key: Option<String>,
     certificate: Option<X509>,
     /// Empty in a resumed session.
     pub chain: Vec<X509>,
 }
 
-impl Proof {
-    pub fn of(ssl: &SslRef) -> Proof {
+impl PeerIdentity {
+    pub fn of(ssl: &SslRef) -> PeerIdentity {
         let chain = ssl.verified_chain().into_iter().flatten().skip(1);
-        Proof {
+        PeerIdentity {
             key: ssl.ex_data(*KEY_NAME).cloned(),
             certificate: ssl.peer_certificate(),
             chain: chain.map(ToOwned::to_owned).collect(),
@@ -66,15 +66,17 @@ impl Trust {
     }
 
     /// `intermediates` may complete the chain. They are not trusted themselves.
-    pub fn admits(&self, proof: &Proof, intermediates: &[X509]) -> bool {
-        match (self, &proof.certificate) {
+    pub fn admits(&self, peer_identity: &PeerIdentity, intermediates: &[X509]) -> bool {
+        match (self, &peer_identity.certificate) {
             (Trust::Anybody, _) => true,
-            (Trust::Keys(names), _) => proof.key.as_ref().is_some_and(|key| names.contains(key)),
+            (Trust::Keys(names), _) => {
+                peer_identity.key.as_ref().is_some_and(|key| names.contains(key))
+            }
             (Trust::Authorities(_), None) => false,
             (Trust::Authorities(store), Some(certificate)) => {
                 let verify = || -> Result<bool, ErrorStack> {
                     let mut chain = Stack::new()?;
-                    for other in proof.chain.iter().chain(intermediates) {
+                    for other in peer_identity.chain.iter().chain(intermediates) {
                         chain.push(other.clone())?;
                     }
                     X509StoreContext::new()?.init(store, certificate, &chain, |it| it.verify_cert())

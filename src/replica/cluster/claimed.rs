@@ -41,7 +41,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The file exists but cannot be used.
 pub fn read(data_dir: &Path) -> io::Result<Option<Claimant>> {
-    let Some(text) = durable::read_unsealed(data_dir, CLAIM_FILE, FILE_BYTES_MAX)? else {
+    let Some(text) = durable::read_checksummed(data_dir, CLAIM_FILE, FILE_BYTES_MAX)? else {
         return Ok(None);
     };
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
@@ -59,7 +59,7 @@ pub fn read(data_dir: &Path) -> io::Result<Option<Claimant>> {
 
 fn write(data_dir: &Path, claim: &Claimant) -> io::Result<()> {
     let text = json!({"cluster": claim.cluster.to_string(), "node": &*claim.by.0, "address": claim.address});
-    durable::replace_sealed(data_dir, CLAIM_FILE, &text.to_string())
+    durable::replace_checksummed(data_dir, CLAIM_FILE, &text.to_string())
 }
 
 /// Removes the saved claim: the node belongs to the cluster that claimed it, or an operator has

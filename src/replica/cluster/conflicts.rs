@@ -83,8 +83,10 @@ impl Conflict {
 
 /// A file that is damaged, or not of the cluster `own`, counts as none.
 fn read_list(data_dir: &Path, file: &str, own: ClusterId) -> Vec<Value> {
-    let text =
-        durable::read_unsealed(data_dir, file, FILE_BYTES_MAX).ok().flatten().unwrap_or_default();
+    let text = durable::read_checksummed(data_dir, file, FILE_BYTES_MAX)
+        .ok()
+        .flatten()
+        .unwrap_or_default();
     let value: Value = serde_json::from_str(&text).unwrap_or_default();
     if parse_cluster(&value["cluster"]) != Some(own) {
         return Vec::new();
@@ -97,7 +99,7 @@ fn write_list(data_dir: &Path, file: &str, own: ClusterId, list: Vec<Value>) -> 
         return durable::remove(data_dir, file);
     }
     let text = json!({"format": 1, "cluster": own.to_string(), "list": list});
-    durable::replace_sealed(data_dir, file, &text.to_string())
+    durable::replace_checksummed(data_dir, file, &text.to_string())
 }
 
 /// The lasting conflicts of the cluster `own`.

@@ -134,7 +134,7 @@ fn read_file(data_dir: &Path, name: &str) -> Result<Option<Identity>, IdentityEr
         return Err(unreadable("the file is too large"));
     }
     let bytes = std::fs::read(&path).map_err(io_error)?;
-    let text = durable::unsealed(&bytes).ok_or_else(|| unreadable("the file is damaged"))?;
+    let text = durable::verify_checksum(&bytes).ok_or_else(|| unreadable("the file is damaged"))?;
     parse(text).map(Some).map_err(unreadable)
 }
 
@@ -234,7 +234,7 @@ pub fn settle(
 
 /// Writes the files again if one is damaged, or is from an earlier release.
 fn refresh(data_dir: &Path, identity: &Identity) -> Result<(), IdentityError> {
-    let wanted = durable::sealed(&render(identity)).into_bytes();
+    let wanted = durable::with_checksum(&render(identity)).into_bytes();
     let is_good = |name| std::fs::read(data_dir.join(name)).is_ok_and(|it| it == wanted);
     if is_good(IDENTITY_FILE) && is_good(COPY_FILE) { Ok(()) } else { write(data_dir, identity) }
 }
@@ -263,7 +263,7 @@ pub fn write(data_dir: &Path, identity: &Identity) -> Result<(), IdentityError> 
             log::error!(target: "store", "{}: {why}. It is set aside and rewritten", path.display());
             std::fs::copy(path, data_dir.join(durable::damaged_name(name)))?;
         }
-        durable::replace_sealed(data_dir, name, &render(identity))
+        durable::replace_checksummed(data_dir, name, &render(identity))
     };
     // In this order, the copy is never the older one.
     replace(COPY_FILE)

@@ -149,7 +149,7 @@ impl ReapedList {
         let (dir, before) = (&cx.settings.data_dir, saved_records(cx));
         let all = latest([before.clone(), more].concat());
         if all != before
-            && let Err(error) = durable::replace_sealed(dir, FILE, &list_of(cx, &all))
+            && let Err(error) = durable::replace_checksummed(dir, FILE, &list_of(cx, &all))
         {
             log::warn!(target: "store", "{} cannot be written: {error}", dir.join(FILE).display());
         }
@@ -201,7 +201,8 @@ fn records_in(cx: &Context, list: &str) -> Option<Vec<Record>> {
 }
 
 fn saved_records(cx: &Context) -> Vec<Record> {
-    let list = durable::read_unsealed(&cx.settings.data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
+    let list =
+        durable::read_checksummed(&cx.settings.data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
     list.and_then(|list| records_in(cx, &list)).unwrap_or_default()
 }
 

@@ -214,7 +214,7 @@ impl Opener {
                 (Some(damage), _) => {
                     let text = format!("{damage}. -rejoin has found no leader to join, so the files stay in place");
                     log::error!(target: "store", "{text}");
-                    self.coordinator.board().raise(Alarm::Damaged, "", text);
+                    self.coordinator.alarm_registry().raise(Alarm::Damaged, "", text);
                 }
                 (None, Some(leader)) => log::warn!(
                     target: "store",
@@ -265,7 +265,7 @@ impl Opener {
                 );
                 let dir = moved_to.clone();
                 self.coordinator
-                    .board()
+                    .alarm_registry()
                     .watch(Alarm::Repaired, move || dir.exists().then(|| text.clone()));
             }
             log::error!(

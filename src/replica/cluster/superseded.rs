@@ -84,12 +84,12 @@ impl Superseded {
             "follows": self.follows,
             "replica": self.is_replica,
         });
-        durable::replace_sealed(data_dir, FILE, &text.to_string()).map_err(named(data_dir))
+        durable::replace_checksummed(data_dir, FILE, &text.to_string()).map_err(named(data_dir))
     }
 
     pub fn read(data_dir: &Path) -> Result<Option<Superseded>, StoreError> {
         let text =
-            durable::read_unsealed(data_dir, FILE, FILE_BYTES_MAX).map_err(named(data_dir))?;
+            durable::read_checksummed(data_dir, FILE, FILE_BYTES_MAX).map_err(named(data_dir))?;
         let parse = |text: String| {
             let value: Value = serde_json::from_str(&text).ok()?;
             Some(Superseded {

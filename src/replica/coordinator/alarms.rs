@@ -1,4 +1,4 @@
-//! Collects the alarms of a node: from its boards, from the state of its store, and from its
+//! Collects the alarms of a node: from its registries, from the state of its store, and from its
 //! services.
 
 use super::{Coordinator, activity};
@@ -6,7 +6,7 @@ use crate::node::crash_note::Suspect;
 use crate::node::shared::SharedState;
 use crate::node::{NodeHandle, diverged_database};
 use crate::sys::clock;
-use crate::telemetry::alarms::{Alarm, Raised};
+use crate::telemetry::alarms::{ActiveAlarm, Alarm};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,8 +22,8 @@ const LONG_WRITE: Duration = Duration::from_secs(5);
 impl Coordinator {
     /// The alarms that are on, in the order of their table.
     #[doc(hidden)]
-    pub fn raised(&self) -> Vec<Raised> {
-        let mut all = self.board.raised();
+    pub fn raised(&self) -> Vec<ActiveAlarm> {
+        let mut all = self.alarm_registry.raised();
         all.extend(self.replica.member().into_iter().flat_map(of_store));
         all.extend(self.parts.net.get().into_iter().flat_map(|net| net.alarms().raised()));
         let mut repairs = diverged_database::alarms(&self.settings.data_dir);
@@ -36,12 +36,13 @@ impl Coordinator {
 }
 
 /// The part `alarms` of `/status`.
-pub(super) fn status(raised: Vec<Raised>) -> Value {
-    let show = |Raised { alarm, detail, .. }| json!({"name": alarm.row().name, "detail": detail});
+pub(super) fn status(raised: Vec<ActiveAlarm>) -> Value {
+    let show =
+        |ActiveAlarm { alarm, detail, .. }| json!({"name": alarm.row().name, "detail": detail});
     raised.into_iter().map(show).collect()
 }
 
-fn of_store(node: &NodeHandle) -> Vec<Raised> {
+fn of_store(node: &NodeHandle) -> Vec<ActiveAlarm> {
     let state = node.shared();
     // Another leader may know the receiver.
     let is_stuck = node.is_leader() && state.changes_stuck.load(Ordering::Relaxed);
@@ -83,7 +84,7 @@ fn long_validation(state: &SharedState) -> Option<String> {
 }
 
 /// Also while nobody writes, when they lack no entries and so are not stalled.
-fn silent_voters(state: &SharedState) -> Vec<Raised> {
+fn silent_voters(state: &SharedState) -> Vec<ActiveAlarm> {
     let stalled = state.stalled.lock().clone();
     let peers = state.raft.peers.lock();
     let silent = peers.iter().filter(|peer| {

@@ -36,13 +36,13 @@ impl Watch {
 
     fn poll(&mut self, coordinator: &Coordinator) {
         let Some(why) = coordinator.why_no_leader() else {
-            coordinator.board().clear(Alarm::NoLeader, "");
+            coordinator.alarm_registry().clear(Alarm::NoLeader, "");
             *self = Watch::default();
             return;
         };
         self.polls += 1;
         if self.polls >= POLLS_ALARM {
-            coordinator.board().raise(Alarm::NoLeader, "", format!("no leader: {why}"));
+            coordinator.alarm_registry().raise(Alarm::NoLeader, "", format!("no leader: {why}"));
         }
         // A node that seeks its cluster logs the reasons itself.
         if self.polls >= POLLS_MIN && coordinator.replica.opened().is_some() && why != self.reported

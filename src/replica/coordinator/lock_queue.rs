@@ -2,7 +2,7 @@
 //! would let them overlap. Any thread.
 
 use crate::sys::clock;
-use crate::telemetry::alarms::{Alarm, Board};
+use crate::telemetry::alarms::{Alarm, AlarmRegistry};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -44,12 +44,12 @@ impl State {
 
 impl LockQueue {
     /// A transaction in the default mode has waited so long for the write lock.
-    pub(super) fn note_wait(&self, wait: Duration, board: &Board) {
+    pub(super) fn note_wait(&self, wait: Duration, alarm_registry: &AlarmRegistry) {
         let (mut state, now) = (self.0.lock(), clock::now());
         if !state.note(wait, now) {
             return;
         }
-        board.raise(Alarm::WriteLockQueue, "", TEXT);
+        alarm_registry.raise(Alarm::WriteLockQueue, "", TEXT);
         if state.logged_at.is_none_or(|at| now - at >= LOG_INTERVAL) {
             state.logged_at = Some(now);
             log::warn!(target: "store", "{TEXT}");

@@ -87,7 +87,7 @@ use crate::net::call::{Call, CallAnswer};
 use crate::net::{Claimant, NetHandle};
 use crate::node::NodeHandle;
 use crate::node::verify::VerifierHandle;
-use crate::telemetry::alarms::{Alarm, Board};
+use crate::telemetry::alarms::{Alarm, AlarmRegistry};
 use parking_lot::Mutex;
 use raft::{ClusterId, LogId, Term};
 use replica::LocalReplica;
@@ -180,7 +180,7 @@ pub struct Coordinator {
     pub services: services::Services,
     #[doc(hidden)]
     pub demands: backup_now::Demands,
-    board: Board,
+    alarm_registry: AlarmRegistry,
     watches_leader: Once,
     lag: readiness::Lag,
     cancellers: activity::Cancellers,
@@ -208,7 +208,7 @@ impl Coordinator {
             permissions: grants::Permissions::new(Arc::clone(&replica)),
             services: Default::default(),
             demands: Default::default(),
-            board: Board::default(),
+            alarm_registry: AlarmRegistry::default(),
             watches_leader: Once::new(),
             lag: readiness::Lag::default(),
             cancellers: activity::Cancellers::new(Arc::clone(&replica)),
@@ -244,8 +244,8 @@ impl Coordinator {
 
     /// Where any part of this node raises alarms, also before the store is open.
     #[doc(hidden)]
-    pub fn board(&self) -> &Board {
-        &self.board
+    pub fn alarm_registry(&self) -> &AlarmRegistry {
+        &self.alarm_registry
     }
 
     /// The store is open: from now on requests are served.
@@ -272,14 +272,14 @@ impl Coordinator {
     /// The store stays closed until an operator has decided something. Every request is answered
     /// with `why`, which is also an alarm.
     pub fn bar(&self, why: String) {
-        self.board.raise(Alarm::Barred, "", why.clone());
+        self.alarm_registry.raise(Alarm::Barred, "", why.clone());
         self.replica.set_barred(Some(why));
     }
 
     /// Ends what [`Coordinator::bar`] has begun.
     pub(crate) fn unbar(&self) {
         self.replica.set_barred(None);
-        self.board.clear(Alarm::Barred, "");
+        self.alarm_registry.clear(Alarm::Barred, "");
     }
 
     /// Until the store is open, other nodes can ask from which log it is recovered by hand.

@@ -1,7 +1,7 @@
 //! What a node does beside its main work, for `/status` and the alarms. Any thread.
 
 use super::Service;
-use crate::telemetry::alarms::{Alarm, Raised};
+use crate::telemetry::alarms::{ActiveAlarm, Alarm};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -29,11 +29,11 @@ impl Services {
         self.0.lock().iter().map(|(service, _)| (service.name(), service.status())).collect()
     }
 
-    pub(super) fn raised(&self) -> Vec<Raised> {
+    pub(super) fn raised(&self) -> Vec<ActiveAlarm> {
         let mut all = Vec::new();
         for (service, alarm) in self.0.lock().iter() {
             let part = if *alarm == Alarm::Embedded { service.name() } else { alarm.row().part };
-            let raised = |detail| Raised { alarm: *alarm, part, detail };
+            let raised = |detail| ActiveAlarm { alarm: *alarm, part, detail };
             all.extend(service.alarms().into_iter().map(raised));
         }
         all

@@ -5,7 +5,7 @@ use crate::command::Extensions;
 use crate::db::DbStatus;
 use crate::node::space::DiskState;
 pub use crate::node::{PeerContact, RaftStatus};
-use crate::telemetry::alarms::Raised;
+use crate::telemetry::alarms::ActiveAlarm;
 use crate::tls::NodeTls;
 use raft::{Index, Member};
 use serde_json::Value;
@@ -182,7 +182,7 @@ impl ReportStatus for Coordinator {
     }
 
     fn alarms(&self) -> Vec<String> {
-        self.raised().iter().map(Raised::line).collect()
+        self.raised().iter().map(ActiveAlarm::line).collect()
     }
 
     fn why_no_leader(&self) -> Option<String> {

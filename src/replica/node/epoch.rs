@@ -190,13 +190,13 @@ impl Epoch {
 
     /// Durable on return.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
-        durable::replace_sealed(dir, FILE, &self.to_json().to_string())
+        durable::replace_checksummed(dir, FILE, &self.to_json().to_string())
     }
 
     /// The epoch in the file, of whichever cluster. A damaged file counts as none: the cluster then
     /// supersedes no other, and an operator is asked instead.
     pub fn read_any(dir: &Path) -> Option<Epoch> {
-        let text = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX).ok()??;
+        let text = durable::read_checksummed(dir, FILE, FILE_BYTES_MAX).ok()??;
         Epoch::from_json(&serde_json::from_str(&text).ok()?)
     }
 

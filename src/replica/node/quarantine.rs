@@ -47,7 +47,7 @@ impl Quarantine {
     /// # Errors
     /// The mark is there and cannot be read: this replica must not be trusted.
     pub fn open(data_dir: &Path) -> io::Result<Quarantine> {
-        let why = durable::read_unsealed(data_dir, MARK_FILE, FILE_BYTES_MAX)?;
+        let why = durable::read_checksummed(data_dir, MARK_FILE, FILE_BYTES_MAX)?;
         let why = why.map(|text| text.trim_end_matches(MARK_FORMAT).to_owned());
         let on = AtomicBool::new(why.is_some());
         Ok(Quarantine {
@@ -135,13 +135,13 @@ impl Quarantine {
     /// Writes down the hash of the replica. It is durable when this returns.
     pub fn keep_hash(&self, index: Index, hash: Hash) -> io::Result<()> {
         let text = format!("{index} {}\n", blake3::Hash::from_bytes(hash).to_hex());
-        durable::replace_sealed(&self.dir, HASH_FILE, &text)
+        durable::replace_checksummed(&self.dir, HASH_FILE, &text)
     }
 
     /// The last hash that was written down, and its index. `None`: there is none, or the file is
     /// not valid.
     pub fn kept_hash(&self) -> io::Result<Option<(Index, Hash)>> {
-        let text = durable::read_unsealed(&self.dir, HASH_FILE, FILE_BYTES_MAX)?;
+        let text = durable::read_checksummed(&self.dir, HASH_FILE, FILE_BYTES_MAX)?;
         Ok(text.and_then(|text| parse_hash(&text)))
     }
 

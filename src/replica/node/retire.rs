@@ -124,7 +124,7 @@ fn keep_log_on_its_disk(data_dir: &Path, target: &Path) -> io::Result<()> {
 
 /// The directory that a mark names, if the mark is there.
 fn marked_dir(data_dir: &Path, mark: &str) -> io::Result<Option<PathBuf>> {
-    match durable::read_unsealed(data_dir, mark, 1024)? {
+    match durable::read_checksummed(data_dir, mark, 1024)? {
         Some(name) if name.is_empty() => Err(io::Error::other(format!(
             "{} is damaged: write the name of the directory into it whose files were being moved",
             data_dir.join(mark).display()

@@ -18,7 +18,7 @@ use crate::activity::Registry;
 use crate::config::{TransactionMode, WriteLockTimes};
 use crate::db::KeyRetention;
 use crate::db::applying::Applying;
-use crate::telemetry::alarms::Board;
+use crate::telemetry::alarms::AlarmRegistry;
 use parking_lot::Mutex;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ pub struct SharedState {
     /// The applier is at work, and not idle or stuck. It writes this.
     pub is_applying: AtomicBool,
     /// Any thread raises and clears them.
-    pub alarms: Board,
+    pub alarms: AlarmRegistry,
     /// The statement that the applier runs, and the decisions about long ones.
     pub applying: Arc<Applying>,
     /// The lowest index from which the log before the start was searched for cancellations.

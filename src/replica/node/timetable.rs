@@ -22,7 +22,7 @@ impl Timetable {
         };
         let mut timetable =
             Timetable { file: data_dir.join(name), age: Duration::MAX, known_at: clock::now() };
-        match durable::read_unsealed(data_dir, name, 64) {
+        match durable::read_checksummed(data_dir, name, 64) {
             Ok(None) => timetable.restart(),
             text => timetable.age = text.ok().flatten().and_then(age).unwrap_or(Duration::MAX),
         }

@@ -36,7 +36,7 @@ pub(super) struct Marker {
 impl Marker {
     /// Makes the file if it is missing or damaged.
     pub fn open(dir: &Path) -> io::Result<Marker> {
-        let text = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX)?.unwrap_or_default();
+        let text = durable::read_checksummed(dir, FILE, FILE_BYTES_MAX)?.unwrap_or_default();
         let value: Value = serde_json::from_str(&text).unwrap_or_default();
         let (id, mut options) = (value["id"].as_str(), File::options());
         options.read(true).write(true).create(true).truncate(false);
@@ -71,7 +71,7 @@ impl Marker {
         let mut value = json!({"format": 1, "id": self.id, "cluster": cluster, "left": left});
         value["adopted"] = self.adopted.iter().take(LEFT_MAX).map(ClusterId::to_string).collect();
         value["rewound"] = self.has_rewound.into();
-        durable::replace_sealed(&self.dir, FILE, &value.to_string())
+        durable::replace_checksummed(&self.dir, FILE, &value.to_string())
     }
 
     /// Records the cluster of the database. True: it is another one than before.
@@ -96,12 +96,12 @@ impl Marker {
     pub fn note_position(&self, at: Mark) {
         let _ = self
             .position
-            .write_all_at(durable::sealed(&format!("{:64}", at.to_string())).as_bytes(), 0);
+            .write_all_at(durable::with_checksum(&format!("{:64}", at.to_string())).as_bytes(), 0);
     }
 
     fn position(&self) -> Option<Mark> {
         let bytes = std::fs::read(self.dir.join(POSITION_FILE)).ok()?;
-        Mark::parse(durable::unsealed(&bytes)?.trim())
+        Mark::parse(durable::verify_checksum(&bytes)?.trim())
     }
 
     pub fn hash_of(&self, applied: LogId) -> Option<EntryHash> {

@@ -272,7 +272,7 @@ impl NetHandle {
     }
 
     #[doc(hidden)]
-    pub fn alarms(&self) -> &crate::telemetry::alarms::Board {
+    pub fn alarms(&self) -> &crate::telemetry::alarms::AlarmRegistry {
         &self.shared.problems.alarms
     }
 

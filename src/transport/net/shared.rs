@@ -16,7 +16,7 @@ use super::service::{NetIdentity, NetOptions};
 use super::stream::Streams;
 use super::traffic::Traffic;
 use crate::sys::random;
-use crate::telemetry::alarms::{Alarm, Board};
+use crate::telemetry::alarms::{Alarm, AlarmRegistry};
 use parking_lot::{Condvar, Mutex, RwLock};
 use raft::{ClusterId, Incarnation, NodeId};
 use std::collections::HashMap;
@@ -171,7 +171,7 @@ impl Threads {
 #[derive(Default)]
 pub struct ProblemLog {
     last: Mutex<HashMap<String, Instant>>,
-    pub(super) alarms: Board,
+    pub(super) alarms: AlarmRegistry,
 }
 
 /// How many peers are remembered. After that all are forgotten, so some lines are repeated.

@@ -65,7 +65,7 @@ fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Respon
         return json_statements(call);
     }
     let mut body = body(call)?;
-    script::mend_line_ends(&mut body);
+    script::normalize_line_ends(&mut body);
     statements::plain_statement(body).map(|statement| vec![statement]).map_err(bad_body)
 }
 

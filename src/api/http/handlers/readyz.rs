@@ -13,7 +13,7 @@ use crate::http::front::ApiCall;
 use crate::http::headers;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
-use crate::telemetry::alarms::Raised;
+use crate::telemetry::alarms::ActiveAlarm;
 use raft::Index;
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl ReadyCheck {
         let may_see = || api.access.check(caller, origin, &[Permission::Status]);
         let alarms = match coordinator.filter(|_| may_see() != Verdict::Permitted) {
             Some(coordinator) => {
-                coordinator.raised().iter().map(Raised::line_without_detail).collect()
+                coordinator.raised().iter().map(ActiveAlarm::line_without_detail).collect()
             }
             None => api.backend.alarms(),
         };

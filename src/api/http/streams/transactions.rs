@@ -49,7 +49,7 @@ pub(super) fn of_script(mut body: Vec<u8>) -> Result<Vec<u8>, Response> {
     if body.trim_ascii().is_empty() {
         return Ok(body);
     }
-    script::mend_line_ends(&mut body);
+    script::normalize_line_ends(&mut body);
     let script =
         statements::plain_statement(body).map_err(|error| reply::text_error(400, error))?;
     let mut list = Vec::new();

@@ -1,8 +1,8 @@
 //! The alarms of one node. Only a row of `table` can be raised.
 //!
-//! The coordinator has a [`Board`] from the first second, and the open store has another one in its
-//! state. `/readyz?alarms`, `/status` and `/metrics` show both. Clone a board to hand it to a
-//! module of any layer.
+//! The coordinator has an [`AlarmRegistry`] from the first second, and the open store has another
+//! one in its state. `/readyz?alarms`, `/status` and `/metrics` show both. Clone a registry to hand
+//! it to a module of any layer.
 
 mod table;
 
@@ -19,20 +19,20 @@ impl Alarm {
         &TABLE[self as usize]
     }
 
-    pub fn with(self, detail: String) -> Raised {
-        Raised { alarm: self, part: self.row().part, detail }
+    pub fn with(self, detail: String) -> ActiveAlarm {
+        ActiveAlarm { alarm: self, part: self.row().part, detail }
     }
 }
 
 /// An alarm that is on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Raised {
+pub struct ActiveAlarm {
     pub alarm: Alarm,
     pub part: &'static str,
     pub detail: String,
 }
 
-impl Raised {
+impl ActiveAlarm {
     /// As in `/readyz?alarms`.
     pub fn line(&self) -> String {
         format!("{}: {}", self.part, self.detail)
@@ -51,7 +51,7 @@ type Provider = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// Clones share their alarms. Nothing here writes to the log.
 #[derive(Clone, Default)]
-pub struct Board(Arc<Mutex<State>>);
+pub struct AlarmRegistry(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -60,7 +60,7 @@ struct State {
     watched: Vec<(Alarm, Provider)>,
 }
 
-impl Board {
+impl AlarmRegistry {
     /// Raises the alarm, or replaces its detail. `subject` tells several of a kind apart, such as
     /// one for each peer; it may be empty. Returns whether the detail is new, and so worth a line
     /// in the log.
@@ -86,7 +86,7 @@ impl Board {
     }
 
     /// The alarms that are on.
-    pub fn raised(&self) -> Vec<Raised> {
+    pub fn raised(&self) -> Vec<ActiveAlarm> {
         let mut state = self.0.lock();
         state.raised.retain(|(alarm, _), (_, at)| {
             alarm.row().lasts.is_none_or(|lasts| clock::since(*at) < lasts)
@@ -110,16 +110,16 @@ mod tests {
 
     #[test]
     fn an_alarm_is_on_for_each_subject_until_it_is_cleared() {
-        let board = Board::default();
-        let lines = || board.raised().iter().map(Raised::line).collect::<Vec<_>>();
-        assert!(board.raise(Alarm::PeerStalled, "a", "a is slow"));
-        assert!(!board.raise(Alarm::PeerStalled, "a", "a is slow"));
-        assert!(board.clone().raise(Alarm::PeerStalled, "a", "a is gone"));
-        assert!(board.raise(Alarm::PeerStalled, "b", "b is gone"));
-        board.watch(Alarm::Clock, || Some("not set".to_owned()));
+        let alarm_registry = AlarmRegistry::default();
+        let lines = || alarm_registry.raised().iter().map(ActiveAlarm::line).collect::<Vec<_>>();
+        assert!(alarm_registry.raise(Alarm::PeerStalled, "a", "a is slow"));
+        assert!(!alarm_registry.raise(Alarm::PeerStalled, "a", "a is slow"));
+        assert!(alarm_registry.clone().raise(Alarm::PeerStalled, "a", "a is gone"));
+        assert!(alarm_registry.raise(Alarm::PeerStalled, "b", "b is gone"));
+        alarm_registry.watch(Alarm::Clock, || Some("not set".to_owned()));
         assert_eq!(lines(), ["links: a is gone", "links: b is gone", "clock: not set"]);
-        board.clear(Alarm::PeerStalled, "a");
+        alarm_registry.clear(Alarm::PeerStalled, "a");
         assert_eq!(lines(), ["links: b is gone", "clock: not set"]);
-        assert_eq!(Board::default().raised(), []);
+        assert_eq!(AlarmRegistry::default().raised(), []);
     }
 }

@@ -254,7 +254,7 @@ impl QueueThread {
             let tell = |waiter: Waiter| waiter.answer(Err(Error::NoSpace(why.to_owned())));
             let is_dropped = refusals > 0 || self.options.transaction;
             if is_dropped && !queued.waiter.take().is_some_and(tell) {
-                self.coordinator.board().raise(Alarm::QueueDropped, "", &text);
+                self.coordinator.alarm_registry().raise(Alarm::QueueDropped, "", &text);
             }
         }
     }
@@ -302,7 +302,7 @@ impl QueueThread {
             is_unnoticed |= !queued.waiter.is_some_and(|waiter| waiter.answer(Err(error.clone())));
         }
         if is_unnoticed {
-            self.coordinator.board().raise(Alarm::QueueDropped, "", text);
+            self.coordinator.alarm_registry().raise(Alarm::QueueDropped, "", text);
         }
         self.go_on();
     }

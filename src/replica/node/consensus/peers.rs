@@ -129,13 +129,13 @@ impl Consensus {
     }
 
     fn raise(&mut self, alarm: raft::Alarm) {
-        let (board, text) = (&self.state.alarms, alarm_text(&alarm));
+        let (alarm_registry, text) = (&self.state.alarms, alarm_text(&alarm));
         log::error!(target: "raft", "{text}");
         match alarm {
-            raft::Alarm::DiskStalled => board.raise(Alarm::DiskStalled, "", text),
-            raft::Alarm::TwoLeaders { .. } => board.raise(Alarm::TwoLeaders, "", text),
+            raft::Alarm::DiskStalled => alarm_registry.raise(Alarm::DiskStalled, "", text),
+            raft::Alarm::TwoLeaders { .. } => alarm_registry.raise(Alarm::TwoLeaders, "", text),
             raft::Alarm::PeerLostEntries { peer, .. } => {
-                board.raise(Alarm::PeerSetBack, &peer.0, text)
+                alarm_registry.raise(Alarm::PeerSetBack, &peer.0, text)
             }
         };
     }

@@ -29,8 +29,10 @@ pub(crate) const VOTERS_FILE: &str = "other-voters";
 
 /// Whom a node can ask for the leader if its own files are unreadable.
 pub(crate) fn other_voters(data_dir: &Path) -> Vec<String> {
-    let text =
-        durable::read_unsealed(data_dir, VOTERS_FILE, 1 << 20).ok().flatten().unwrap_or_default();
+    let text = durable::read_checksummed(data_dir, VOTERS_FILE, 1 << 20)
+        .ok()
+        .flatten()
+        .unwrap_or_default();
     text.lines().map(str::to_owned).collect()
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct LastBuild {
 impl LastBuild {
     /// A damaged file is like none: the database names its level too.
     pub fn read(dir: &Path) -> Option<LastBuild> {
-        let text = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX).ok()??;
+        let text = durable::read_checksummed(dir, FILE, FILE_BYTES_MAX).ok()??;
         let found: Value = serde_json::from_str(&text).ok()?;
         Some(LastBuild {
             version: found["version"].as_str()?.to_owned(),
@@ -46,7 +46,7 @@ impl LastBuild {
             "engine_after": self.engine_after.0,
             "content_format": hash::FORMAT,
         });
-        durable::replace_sealed(dir, FILE, &content.to_string())
+        durable::replace_checksummed(dir, FILE, &content.to_string())
     }
 }
 

@@ -19,7 +19,7 @@ pub struct Origin {
 
 impl Origin {
     pub fn open(data_dir: &Path) -> Origin {
-        let sender = durable::read_unsealed(data_dir, SENDER_FILE, 4096).ok().flatten();
+        let sender = durable::read_checksummed(data_dir, SENDER_FILE, 4096).ok().flatten();
         Origin { dir: data_dir.to_owned(), sender: Mutex::new(sender), ..Origin::default() }
     }
 
@@ -34,7 +34,7 @@ impl Origin {
     /// Call it before the snapshot replaces the database.
     pub fn adopt_offer(&self) {
         let Some(sender) = self.offered.lock().take() else { return };
-        if let Err(error) = durable::replace_sealed(&self.dir, SENDER_FILE, &sender) {
+        if let Err(error) = durable::replace_checksummed(&self.dir, SENDER_FILE, &sender) {
             log::warn!(target: "store", "the sender of the snapshot cannot be saved: {error}");
         }
         *self.sender.lock() = Some(sender);

@@ -26,7 +26,7 @@ impl World {
     /// The text of an alarm on a host whose process runs.
     fn alarm(&mut self, at: usize, alarm: Alarm) -> Option<String> {
         self.show_clock(at);
-        let mut raised = self.hosts[at].process.as_ref()?.coordinator.board().raised();
+        let mut raised = self.hosts[at].process.as_ref()?.coordinator.alarm_registry().raised();
         raised.extend(self.node(at).into_iter().flat_map(|it| it.shared().alarms.raised()));
         raised.into_iter().find(|raised| raised.alarm == alarm).map(|raised| raised.detail)
     }

@@ -95,7 +95,7 @@ impl History {
     /// # Errors
     /// The file cannot be read or written.
     pub fn open(dir: &Path, now: &Fingerprint, applied: Index) -> io::Result<History> {
-        let mut parts = durable::read_unsealed(dir, FILE, FILE_BYTES_MAX)?
+        let mut parts = durable::read_checksummed(dir, FILE, FILE_BYTES_MAX)?
             .map_or_else(Vec::new, |text| parse(&text));
         if parts.last().is_none_or(|(_, fingerprint)| fingerprint != now) {
             parts.push((applied, now.clone()));
@@ -105,7 +105,7 @@ impl History {
                     .to_string()
                     + "\n"
             };
-            durable::replace_sealed(
+            durable::replace_checksummed(
                 dir,
                 FILE,
                 parts.iter().map(line).collect::<String>().trim_end(),

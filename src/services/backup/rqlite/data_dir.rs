@@ -317,7 +317,7 @@ fn check_sum(path: &Path, sum: u32) -> Result<(), BackupError> {
     let sidecar = format!("{name}.crc32");
     let unread = format!("{sidecar} cannot be read");
     let text =
-        crate::sys::durable::read_unsealed(dir, &sidecar, SIDECAR_BYTES_MAX).context(&unread)?;
+        crate::sys::durable::read_checksummed(dir, &sidecar, SIDECAR_BYTES_MAX).context(&unread)?;
     let Some(text) = text else { return Ok(()) };
     let value: serde_json::Value = serde_json::from_str(&text).context(&unread)?;
     if value["disabled"] == true || value["type"] != "castagnoli" {

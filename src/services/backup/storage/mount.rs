@@ -52,7 +52,7 @@ impl MountGuard {
         if seen.as_ref() != Some(&now) {
             // A full disk must not stop the backups.
             let text = serde_json::to_string(&now).unwrap_or_default();
-            if let Err(error) = durable::replace_sealed(data_dir, FILE, &text) {
+            if let Err(error) = durable::replace_checksummed(data_dir, FILE, &text) {
                 log::warn!(target: "uploader", "{}: {error}", data_dir.join(FILE).display());
             }
             *seen = Some(now);

@@ -131,9 +131,10 @@ fn watch_alarms(
 ) {
     let (progress, rivals, began) = (Arc::clone(progress), Arc::clone(rivals), clock::boot_now());
     let span = if is_metered { METERED_OFFLINE_MAX } else { OFFLINE_MAX };
-    let board = coordinator.board();
-    board.watch(Alarm::EdgeOffline, move || progress.offline(span, clock::boot_now() - began));
-    board.watch(Alarm::OtherHistory, move || rivals.alarm(clock::boot_now()));
+    let alarm_registry = coordinator.alarm_registry();
+    alarm_registry
+        .watch(Alarm::EdgeOffline, move || progress.offline(span, clock::boot_now() - began));
+    alarm_registry.watch(Alarm::OtherHistory, move || rivals.alarm(clock::boot_now()));
 }
 
 struct Following {

@@ -7,7 +7,7 @@ use crate::db::limits::SQL_BYTES_MAX;
 use crate::db::split;
 use crate::db::tokens::{self, Token};
 use crate::text::file::{not_utf8, utf16};
-use crate::text::script::{has_cr_lines, mend_cr_lines};
+use crate::text::script::{has_cr_lines, normalize_cr_lines};
 use encoding_rs::{Decoder, DecoderResult, UTF_8};
 use std::io;
 
@@ -141,7 +141,7 @@ impl<'a> Sections<'a> {
         }
         if self.has_cr_lines == Some(true) {
             let mut text = std::mem::take(&mut self.text).into_bytes();
-            mend_cr_lines(&mut text);
+            normalize_cr_lines(&mut text);
             self.text = String::from_utf8(text).expect("only ASCII has changed");
         }
         if is_damaged { Err(not_utf8(self.line_at(self.text.len()))) } else { Ok(()) }

@@ -241,7 +241,7 @@ impl Job {
         if self.transaction().mode != Mode::Concurrent
             && self.session.setting(&self.options.callers) == Some(TransactionMode::Standard)
         {
-            coordinator.contention.lock_queue.note_wait(waited, coordinator.board());
+            coordinator.contention.lock_queue.note_wait(waited, coordinator.alarm_registry());
         }
     }
 

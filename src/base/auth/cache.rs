@@ -1,8 +1,8 @@
-//! Remembers for a short while which credentials were right and which were wrong, so that only the
+//! Caches for a short while which credentials were right and which were wrong, so that only the
 //! first of many requests pays for a slow hash.
 //!
 //! It holds no password: only a hash with a secret key that ends with the process. What is
-//! remembered is valid only for the address that it came from. Else anybody could guess the
+//! cached is valid only for the address that it came from. Else anybody could guess the
 //! password of an active user as fast as the network allows.
 
 use super::attempts::Origin;
@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// How long right credentials are remembered.
+/// How long right credentials are cached.
 const RIGHT_TIME: Duration = Duration::from_secs(600);
 /// A program with an old password asks again and again. It costs nothing, and is not a guess.
 const WRONG_TIME: Duration = Duration::from_secs(60);
@@ -24,9 +24,9 @@ pub struct Fingerprint([u8; blake3::OUT_LEN]);
 
 /// What was found out about credentials: the permissions of their user, or `None` if they are
 /// wrong.
-pub type Finding = Option<Permissions>;
+pub type AuthResult = Option<Permissions>;
 
-pub struct Memory {
+pub struct CredentialCache {
     key: [u8; blake3::KEY_LEN],
     right: RwLock<HashMap<Fingerprint, (Permissions, Instant)>>,
     wrong: RwLock<HashMap<Fingerprint, ((), Instant)>>,
@@ -34,9 +34,9 @@ pub struct Memory {
     counted: RwLock<HashMap<Fingerprint, ((), Instant)>>,
 }
 
-impl Memory {
-    pub fn new(key: [u8; blake3::KEY_LEN]) -> Memory {
-        Memory {
+impl CredentialCache {
+    pub fn new(key: [u8; blake3::KEY_LEN]) -> CredentialCache {
+        CredentialCache {
             key,
             right: RwLock::default(),
             wrong: RwLock::default(),
@@ -57,7 +57,7 @@ impl Memory {
     }
 
     /// `None` if nothing is known.
-    pub fn recall(&self, of: &Fingerprint, now: Instant) -> Option<Finding> {
+    pub fn lookup(&self, of: &Fingerprint, now: Instant) -> Option<AuthResult> {
         if let Some((permissions, until)) = self.right.read().get(of) {
             return (now < *until).then_some(Some(*permissions));
         }
@@ -70,8 +70,8 @@ impl Memory {
         put(&self.counted, of, ((), now + WRONG_TIME), now).is_none_or(|(_, until)| until <= now)
     }
 
-    pub fn remember(&self, of: Fingerprint, finding: Finding, now: Instant) {
-        match finding {
+    pub fn insert(&self, of: Fingerprint, auth_result: AuthResult, now: Instant) {
+        match auth_result {
             Some(permissions) => _ = put(&self.right, of, (permissions, now + RIGHT_TIME), now),
             None => _ = put(&self.wrong, of, ((), now + WRONG_TIME), now),
         }
@@ -106,16 +106,16 @@ mod tests {
     }
 
     #[test]
-    fn a_finding_is_valid_for_its_credentials_its_address_and_a_while() {
-        let memory = Memory::new([3; 32]);
+    fn a_result_is_valid_for_its_credentials_its_address_and_a_while() {
+        let cache = CredentialCache::new([3; 32]);
         let now = Instant::now();
         let here = Some(Origin::new("10.0.0.1".parse().expect("valid")));
         let there = Some(Origin::new("10.0.0.2".parse().expect("valid")));
         let permissions = Permissions::of(&[Permission::Query]);
-        let right = memory.fingerprint(&caller("bob", "secret"), here);
-        memory.remember(right, Some(permissions), now);
-        assert_eq!(memory.recall(&right, now), Some(Some(permissions)));
-        assert_eq!(memory.recall(&right, now + RIGHT_TIME), None);
+        let right = cache.fingerprint(&caller("bob", "secret"), here);
+        cache.insert(right, Some(permissions), now);
+        assert_eq!(cache.lookup(&right, now), Some(Some(permissions)));
+        assert_eq!(cache.lookup(&right, now + RIGHT_TIME), None);
         for (username, password, origin) in [
             ("bob", "secret", there),
             ("bob", "secret", None),
@@ -123,26 +123,26 @@ mod tests {
             ("bobs", "ecret", here),
             ("bo", "bsecret", here),
         ] {
-            let other = memory.fingerprint(&caller(username, password), origin);
-            assert_eq!(memory.recall(&other, now), None, "{username} {password}");
+            let other = cache.fingerprint(&caller(username, password), origin);
+            assert_eq!(cache.lookup(&other, now), None, "{username} {password}");
         }
-        let wrong = memory.fingerprint(&caller("bob", "x"), here);
-        memory.remember(wrong, None, now);
-        assert_eq!(memory.recall(&wrong, now), Some(None));
-        assert_eq!(memory.recall(&wrong, now + WRONG_TIME), None);
+        let wrong = cache.fingerprint(&caller("bob", "x"), here);
+        cache.insert(wrong, None, now);
+        assert_eq!(cache.lookup(&wrong, now), Some(None));
+        assert_eq!(cache.lookup(&wrong, now + WRONG_TIME), None);
     }
 
     #[test]
     fn many_guesses_drive_out_nothing_that_is_right() {
-        let memory = Memory::new([4; 32]);
+        let cache = CredentialCache::new([4; 32]);
         let now = Instant::now();
-        let right = memory.fingerprint(&caller("bob", "secret"), None);
-        memory.remember(right, Some(Permissions::default()), now);
+        let right = cache.fingerprint(&caller("bob", "secret"), None);
+        cache.insert(right, Some(Permissions::default()), now);
         for n in 0..3 * ENTRIES_MAX {
-            let wrong = memory.fingerprint(&caller("bob", &n.to_string()), None);
-            memory.remember(wrong, None, now);
+            let wrong = cache.fingerprint(&caller("bob", &n.to_string()), None);
+            cache.insert(wrong, None, now);
         }
-        assert!(memory.recall(&right, now).is_some());
-        assert_eq!(memory.wrong.read().len(), ENTRIES_MAX);
+        assert!(cache.lookup(&right, now).is_some());
+        assert_eq!(cache.wrong.read().len(), ENTRIES_MAX);
     }
 }
