@@ -27,7 +27,8 @@
 //!   progress of a request. A node converts version 1 when it starts.
 //! - `own_table::lost_indexes`: no version. Releases up to 0.4.0 ignore it.
 //! - `apply::request_ids`, `apply::client_keys`, `hash` and `backup::options`: version 1.
-//! - `sqlite::sums::side_file`: `db.sqlite-sums`, version 1. A file of another version is replaced.
+//! - `sqlite::checksums::side_file`: `db.sqlite-sums`, version 1. A file of another version is
+//!   replaced.
 //! - `transfer::progress`: version 2. `transfer::delta` needs the feature bit `DELTA`.
 //!
 //! # Code that belongs to a feature level
@@ -37,7 +38,8 @@
 //! - Level 5: the steps that `sqlite/additions.c` charges, and the thresholds in
 //!   `apply::supervision`.
 //! - Level 6: the second set of `builtins` and the version of `jiff`, the hashes of
-//!   `sqlite/written.c`, and the sizes of large transactions in `sqlite::room` and `apply::large`.
+//!   `sqlite/written.c`, and the sizes of large transactions in `sqlite::disk_space` and
+//!   `apply::large`.
 //!
 //! The changes of `sqlite/sqlite3.patch` do nothing until a connection switches them on, so earlier
 //! levels replay as they did. Later versions of SQLite correct FTS5's `secure-delete` themselves,

@@ -84,7 +84,7 @@ impl ApplierThread {
         while let Some(wake) = self.step(first) {
             if self.applier.is_stalled() {
                 // It may have no capacity for another input.
-                self.state.applying.await_news(STALL_POLL_INTERVAL);
+                self.state.applying.await_change(STALL_POLL_INTERVAL);
                 first = None;
                 continue;
             }

@@ -17,7 +17,7 @@ use crate::db::digest::Mark;
 use crate::db::transfer::swap;
 use crate::db::transfer::writer::INCOMING_FILE;
 use crate::db::{
-    Fatal, Incoming, Item, Shortage, SnapshotReader, Supervised, Writer, WriterOptions,
+    Fatal, Incoming, Item, SnapshotReader, SpaceShortage, Supervised, Writer, WriterOptions,
 };
 use crate::db::{checksums, extensions};
 use crate::sys::clock;
@@ -38,7 +38,7 @@ pub struct EdgeReplica {
     level_max: FeatureLevel,
     scrub: JoinHandle<()>,
     /// Why the next entry could not be applied, and when.
-    shortage: Option<(Shortage, Instant)>,
+    shortage: Option<(SpaceShortage, Instant)>,
 }
 
 /// Why no more entries were applied.
@@ -221,7 +221,7 @@ impl EdgeReplica {
                 continue;
             }
             let item = item?;
-            self.database.has_room_for(entry.id.index, &item)?;
+            self.database.has_space_for(entry.id.index, &item)?;
             self.check_room()?;
             if let Some(incoming) = self.database.take_load(entry.id, &item)? {
                 self.exchange(incoming);

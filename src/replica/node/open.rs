@@ -325,7 +325,7 @@ pub(super) fn open_readers(
         crate::db::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
     readers.overlays().use_spill(spill);
     if let Some(room) = space.room() {
-        readers.use_room(Arc::clone(room));
+        readers.use_disk_space(Arc::clone(room));
     }
     writer.attach_readers(Arc::clone(&readers));
     readers

@@ -17,7 +17,7 @@ const ADVANTAGE_BYTES_MIN: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoomReport {
-    /// See [`Room::bytes`](crate::db::Room::bytes).
+    /// See [`DiskSpace::bytes`](crate::db::DiskSpace::bytes).
     pub bytes: u64,
     /// The same for its log, which may have a disk of its own.
     pub log_bytes: u64,

@@ -13,8 +13,8 @@
 //!
 //! Pages that deletes have freed inside the database count as free, because new rows take them. So
 //! a cluster that is full of its own data goes on after a delete. So does what the `-wal` file and
-//! the open transaction will give back (`db::Room`). A log on a disk of its own has these levels
-//! too, and the worse one counts.
+//! the open transaction will give back (`db::DiskSpace`). A log on a disk of its own has these
+//! levels too, and the worse one counts.
 //!
 //! An applier without room rolls back and waits (`applier::stall`). If the log finds the disk full,
 //! its thread waits here until there is space, and starts the program again. A node whose process
@@ -22,7 +22,7 @@
 
 use super::open::{DATABASE_FILE, WAL_DIR};
 use super::rooms::RoomReport;
-use crate::db::{FileSpace, Readers, Room};
+use crate::db::{DiskSpace, FileSpace, Readers};
 use crate::sys::machine::{disk, unnamed};
 use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -170,7 +170,7 @@ impl Disk {
 pub struct Space {
     disk: Disk,
     /// `None` without a minimum.
-    room: Option<Arc<Room>>,
+    room: Option<Arc<DiskSpace>>,
     free_bytes: AtomicU64,
     level: AtomicU8,
     /// The level and the free bytes of the log's own disk.
@@ -200,7 +200,8 @@ impl Space {
     pub fn new(disk: Disk) -> Space {
         let free = disk.free_bytes().unwrap_or(u64::MAX);
         let heard = bounded(1);
-        let room = || Room::new(&disk.dir.join(DATABASE_FILE), disk.min_bytes, heard.0.clone());
+        let room =
+            || DiskSpace::new(&disk.dir.join(DATABASE_FILE), disk.min_bytes, heard.0.clone());
         Space {
             room: (disk.min_bytes > 0).then(room).map(Arc::new),
             disk,
@@ -222,7 +223,7 @@ impl Space {
     }
 
     /// The one measure for all that needs much space.
-    pub(crate) fn room(&self) -> Option<&Arc<Room>> {
+    pub(crate) fn room(&self) -> Option<&Arc<DiskSpace>> {
         self.room.as_ref()
     }
 

@@ -64,7 +64,8 @@ impl World {
     /// Asks the node to cancel the long statement that it runs. False: there is none.
     pub fn cancel_write(&mut self, at: usize) -> bool {
         let applying = self.node(at).map(|node| Arc::clone(&node.shared().applying));
-        let Some((case, applying)) = applying.and_then(|it| Some((it.open_case()?, it))) else {
+        let Some((case, applying)) = applying.and_then(|it| Some((it.undecided_statement()?, it)))
+        else {
             return false;
         };
         self.note(format!("n{at} is asked to cancel {:?}", case.statement));

@@ -239,11 +239,11 @@ impl Process {
     /// The applier cannot block here. It puts a long statement down, which seems to run until this
     /// is called, and then to wait for its decision.
     fn advance_long_statement(&self) -> Instant {
-        match self.applying().open_case() {
+        match self.applying().undecided_statement() {
             Some(case) if case.has_ended => self.applying().send_reminder(case.statement.entry),
             Some(_) => self.applying().end_statement(),
             None => {
-                let case = self.applying().open_space_case().expect("the applier waits for it");
+                let case = self.applying().open_space_request().expect("the applier waits for it");
                 self.applying().send_reminder(case.commit.entry);
             }
         }

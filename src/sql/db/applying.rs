@@ -11,7 +11,7 @@
 //! (`apply::large`). That is a case of its own: a statement that is done may still be refused.
 
 use super::slow::beginning;
-use super::sqlite::room;
+use super::sqlite::disk_space;
 use crate::command::{Decision, Ending, RequestId, StatementId};
 use crate::sys::clock;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -49,7 +49,7 @@ pub enum Scope {
 
 /// How an entry is supervised.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Terms {
+pub(super) struct SupervisionRules {
     pub cancellation: Scope,
     pub timeout: Option<Scope>,
 }
@@ -71,7 +71,7 @@ pub struct Running {
 
 /// A long statement that has no committed decision.
 #[derive(Clone, Copy, Debug)]
-pub struct OpenCase {
+pub struct UndecidedStatement {
     pub statement: StatementId,
     pub has_ended: bool,
     pub is_unwanted: bool,
@@ -83,7 +83,7 @@ pub struct OpenCase {
 
 /// A transaction that waits for the leader's word on disk space, or for space.
 #[derive(Clone, Copy, Debug)]
-pub struct SpaceCase {
+pub struct SpaceRequest {
     /// The statement after it.
     pub commit: StatementId,
     /// The statement that a refusal would name. `None`: it cannot be refused.
@@ -147,7 +147,7 @@ struct Statement {
 struct State {
     entry: LogId,
     request: Option<RequestId>,
-    terms: Terms,
+    terms: SupervisionRules,
     entry_since: Option<Instant>,
     running: Option<Statement>,
     sql: String,
@@ -169,7 +169,7 @@ struct State {
     is_discarding: bool,
     /// Transactions that end before this statement may commit.
     fits_to: Option<StatementId>,
-    space_case: Option<SpaceCase>,
+    space_request: Option<SpaceRequest>,
     /// The last case, for the response to its client.
     needed: (Index, u64),
     /// The first size of the database that was measured within this entry.
@@ -184,13 +184,13 @@ impl State {
     }
 
     /// The case, if it needs a decision.
-    fn open_space_case(&self) -> Option<SpaceCase> {
-        let case = self.space_case.filter(|it| !self.is_stale && !self.fits(it.commit))?;
+    fn open_space_request(&self) -> Option<SpaceRequest> {
+        let case = self.space_request.filter(|it| !self.is_stale && !self.fits(it.commit))?;
         let refusal = case.refusal.filter(|id| {
             self.fits_to <= Some(*id)
                 && !self.cancellations.iter().any(|it| it.rules_out_refusal(*id))
         });
-        (refusal.is_some() || !case.is_short).then_some(SpaceCase { refusal, ..case })
+        (refusal.is_some() || !case.is_short).then_some(SpaceRequest { refusal, ..case })
     }
 
     fn ending(&self, id: StatementId) -> Option<Ending> {
@@ -227,10 +227,10 @@ impl State {
     }
 
     fn next(&mut self) -> Next {
-        let prepared = self.open_space_case().filter(|it| !it.is_short).map(|it| it.commit);
+        let prepared = self.open_space_request().filter(|it| !it.is_short).map(|it| it.commit);
         let undecided =
             self.suspended.filter(|id| !self.is_stale && self.ending(*id).is_none()).or(prepared);
-        let stalled = self.space_case.filter(|it| it.is_short).map(|it| it.commit);
+        let stalled = self.space_request.filter(|it| it.is_short).map(|it| it.commit);
         self.is_discarding |= undecided.or(stalled).is_some_and(|id| id.entry <= self.obsolete_to);
         match undecided {
             _ if self.is_discarding => Next::Discard,
@@ -270,14 +270,14 @@ impl Applying {
     /// The applier begins anew from what is committed.
     pub(super) fn attempt_begins(&self) {
         let mut state = self.state.lock();
-        (state.is_stale, state.suspended, state.space_case) = (false, None, None);
+        (state.is_stale, state.suspended, state.space_request) = (false, None, None);
     }
 
     pub(super) fn entry_begins(
         &self,
         id: LogId,
         request: Option<&RequestId>,
-        terms: Terms,
+        terms: SupervisionRules,
     ) -> Refusals {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.entry, id) != id {
@@ -292,7 +292,7 @@ impl Applying {
 
     /// Shows an entry whose work is no SQL, and cannot be cancelled.
     pub fn show(&self, id: LogId, request: Option<&RequestId>, work: &str) {
-        self.entry_begins(id, request, Terms::default());
+        self.entry_begins(id, request, SupervisionRules::default());
         self.statement_begins(work, 0, false);
     }
 
@@ -365,7 +365,7 @@ impl Applying {
                 return if state.is_stale { None } else { decision(&state) };
             }
             drop(state);
-            if pause == REMINDER_INTERVAL && room::starves_log() {
+            if pause == REMINDER_INTERVAL && disk_space::starves_log() {
                 return None;
             }
             self.send_reminder(entry);
@@ -374,7 +374,7 @@ impl Applying {
     }
 
     /// Waits until a large transaction may commit. False: it must not.
-    pub(super) fn await_fit(&self, case: SpaceCase) -> bool {
+    pub(super) fn await_fit(&self, case: SpaceRequest) -> bool {
         self.open(case);
         let fits = |state: &State| (state.fits(case.commit) && !state.is_stale).then_some(());
         if clock::is_simulated() {
@@ -384,7 +384,7 @@ impl Applying {
         let mut state = self.state.lock();
         // If a snapshot has ended the wait, the entries are discarded from now on.
         state.next();
-        state.space_case = None;
+        state.space_request = None;
         fits
     }
 
@@ -399,9 +399,9 @@ impl Applying {
     }
 
     /// Shows the case to the raft thread, until the applier begins anew.
-    pub fn open(&self, case: SpaceCase) {
+    pub fn open(&self, case: SpaceRequest) {
         let mut state = self.state.lock();
-        (state.space_case, state.needed) = (Some(case), (case.commit.entry, case.bytes));
+        (state.space_request, state.needed) = (Some(case), (case.commit.entry, case.bytes));
         self.is_eventful.store(true, Ordering::Release);
         drop(state);
         self.wake_raft.get().inspect(|wake| wake(()));
@@ -413,7 +413,7 @@ impl Applying {
     }
 
     /// Waits for any decision, or for a snapshot or a stop.
-    pub fn await_news(&self, timeout: Duration) {
+    pub fn await_change(&self, timeout: Duration) {
         self.changed.wait_for(&mut self.state.lock(), timeout);
     }
 
@@ -447,7 +447,7 @@ impl Applying {
         let mut state = self.state.lock();
         if state.next() == Next::Apply {
             (state.running, state.suspended) = (None, None);
-            let is_eventful = state.reminded.is_some() || state.space_case.is_some();
+            let is_eventful = state.reminded.is_some() || state.space_request.is_some();
             self.is_eventful.store(is_eventful, Ordering::Release);
         }
         if state.unwanted.is_some() {
@@ -459,7 +459,7 @@ impl Applying {
     pub fn snapshot_installed(&self) {
         let mut state = self.state.lock();
         (state.running, state.suspended, state.is_discarding) = (None, None, false);
-        state.space_case = None;
+        state.space_request = None;
     }
 }
 
@@ -502,7 +502,7 @@ impl Applying {
         self.state.lock().timeout
     }
 
-    pub fn open_case(&self) -> Option<OpenCase> {
+    pub fn undecided_statement(&self) -> Option<UndecidedStatement> {
         let state = self.lock_if_eventful()?;
         if state.is_stale {
             return None;
@@ -514,7 +514,7 @@ impl Applying {
                 Scope::Entry => running.entry_since,
             });
         let deadline = since.and_then(|since| since.checked_add(state.timeout?));
-        Some(OpenCase {
+        Some(UndecidedStatement {
             statement: running.id,
             has_ended: running.phase == Phase::Ended,
             is_unwanted: running.is_cancellable && state.is_unwanted(running.id),
@@ -523,8 +523,8 @@ impl Applying {
         })
     }
 
-    pub fn open_space_case(&self) -> Option<SpaceCase> {
-        self.lock_if_eventful()?.open_space_case()
+    pub fn open_space_request(&self) -> Option<SpaceRequest> {
+        self.lock_if_eventful()?.open_space_request()
     }
 
     /// Usually there is nothing to see, and then no lock is taken.

@@ -126,7 +126,7 @@ fn an_undecided_statement_waits_and_leaves_nothing_when_it_is_given_up() {
     assert_eq!(apply(&entries), 1, "the client of the first entry does not wait for the second");
     std::thread::scope(|scope| {
         let applier = scope.spawn(|| apply(&entries[1..]));
-        while !applying.open_case().is_some_and(|case| case.has_ended) {
+        while !applying.undecided_statement().is_some_and(|case| case.has_ended) {
             assert!(!applier.is_finished());
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -170,7 +170,7 @@ fn lead(node: &mut Node, action: &Action) -> (Vec<String>, Vec<Decision>) {
         let mut decisions = Vec::new();
         while !applier.is_finished() {
             std::thread::sleep(Duration::from_millis(1));
-            let Some(case) = applying.open_case() else { continue };
+            let Some(case) = applying.undecided_statement() else { continue };
             let ending = match case.deadline {
                 Some(deadline) if deadline <= Instant::now() => Ending::TimedOut,
                 _ if case.has_ended => Ending::Done,

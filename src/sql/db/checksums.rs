@@ -1,12 +1,13 @@
 //! What the page checksums say of a database, and how a new file gets them. Any thread.
-//! `sqlite::sums` keeps and verifies them: a damaged page fails its read with `SQLITE_IOERR_DATA`.
+//! `sqlite::checksums` keeps and verifies them: a damaged page fails its read with
+//! `SQLITE_IOERR_DATA`.
 
 use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
+use crate::db::sqlite::checksums::side_file::{self, Table, UNKNOWN};
+use crate::db::sqlite::checksums::wal_file::{self, WalFile};
+use crate::db::sqlite::checksums::{LAST_DAMAGED, PageChecksums, Paths, sum_of};
 use crate::db::sqlite::pages::PageReader;
-use crate::db::sqlite::sums::side_file::{self, Table, UNKNOWN};
-use crate::db::sqlite::sums::wal_file::{self, WalFile};
-use crate::db::sqlite::sums::{LAST_DAMAGED, Paths, Sums, sum_of};
 use crate::db::sqlite::{Access, Connection, SqliteError, Step, checking_vfs, code};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -14,7 +15,7 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-pub(crate) use crate::db::sqlite::sums::SUFFIX;
+pub(crate) use crate::db::sqlite::checksums::SUFFIX;
 
 /// So much is read at once, and from one snapshot.
 const PORTION_BYTES: u32 = 256 * 1024;
@@ -25,13 +26,13 @@ const LOCK_OFFSET: u64 = 1 << 30;
 
 /// The pages that have failed their checksums and were not written since, in order.
 pub fn damaged_pages(database: &Path) -> Vec<u32> {
-    let open = Sums::find(database).map(|sums| sums.damaged());
+    let open = PageChecksums::find(database).map(|checksums| checksums.damaged());
     open.or_else(|| Some(saved(database)?.0.damaged)).into_iter().flatten().collect()
 }
 
 /// Whether some pages may have no checksum until the next [`scrub`].
 pub fn has_unknown(database: &Path) -> bool {
-    let open = Sums::find(database).map(|sums| sums.is_complete());
+    let open = PageChecksums::find(database).map(|checksums| checksums.is_complete());
     open.or_else(|| Some(saved(database)?.0.is_complete)) != Some(true)
 }
 
@@ -67,9 +68,9 @@ pub fn scrub(database: &Path, go_on: &mut dyn FnMut(u64) -> bool) -> Result<Scru
             }
             opened => opened.map_err(failed)?,
         };
-        let sums = reader.sums();
-        let load = *load.get_or_insert(sums.load_id());
-        had_unknown |= !sums.is_complete();
+        let checksums = reader.checksums();
+        let load = *load.get_or_insert(checksums.load_id());
+        had_unknown |= !checksums.is_complete();
         let offset = |page: u32| u64::from(page - 1) * u64::from(snapshot.page_bytes);
         if offset(first).is_multiple_of(EVICT_BYTES) {
             reader.evict(offset(first), EVICT_BYTES);
@@ -84,10 +85,10 @@ pub fn scrub(database: &Path, go_on: &mut dyn FnMut(u64) -> bool) -> Result<Scru
             }
         }
         if last == snapshot.pages {
-            sums.scrubbed(load, &sound);
+            checksums.scrubbed(load, &sound);
             return Ok(Scrubbed { is_complete: true, had_unknown });
         }
-        drop((reader, sums));
+        drop((reader, checksums));
         if !go_on(PORTION_BYTES.into()) {
             return Ok(Scrubbed { is_complete: false, had_unknown });
         }
@@ -109,7 +110,7 @@ pub fn scan_closed(database: &Path) -> io::Result<Vec<u32>> {
         is_checked
             && (file.read_exact_at(&mut content, offset).is_err() || sum_of(*page, &content) != sum)
     };
-    Ok((1..=pages.unwrap_or(table.sums.len() as u32)).filter(is_damaged).collect())
+    Ok((1..=pages.unwrap_or(table.checksums.len() as u32)).filter(is_damaged).collect())
 }
 
 /// What a page belongs to: "table t" or "index i". It may read the whole database. `None`: the
@@ -162,7 +163,7 @@ pub(super) fn compute(database: &Path) -> io::Result<()> {
     let mut table = Table { page_bytes, is_complete: true, ..Table::default() };
     for page in 1..=pages {
         input.read_exact(&mut content)?;
-        table.sums.push(sum_of(page, &content));
+        table.checksums.push(sum_of(page, &content));
     }
     let record = table.full_record(wal_file::new_salt());
     side_file::write(&Paths::of(database).side, None, &[record]).map(drop)

@@ -232,7 +232,7 @@ fn a_power_cut_in_a_checkpoint_or_a_restart_of_the_wal_keeps_all_sums() {
     let path = node.scratch.file();
     for _ in 0..5 {
         (0..4).for_each(|_| change(&mut node, rng));
-        let ([mut torn, wal, sums], right) = (image(&path), content(&path));
+        let ([mut torn, wal, checksums], right) = (image(&path), content(&path));
         node.writer.checkpoint().unwrap();
         change(&mut node, rng);
         let [database, next_wal, next_sums] = image(&path);
@@ -242,7 +242,7 @@ fn a_power_cut_in_a_checkpoint_or_a_restart_of_the_wal_keeps_all_sums() {
             }
         }
         for left in [
-            [torn.clone(), wal.clone(), sums],
+            [torn.clone(), wal.clone(), checksums],
             // A copy that has taken the side file later.
             [torn, wal.clone(), next_sums.clone()],
             [database.clone(), wal.clone(), next_sums[..next_sums.len() - 9].to_vec()],

@@ -9,8 +9,8 @@
 //! Replicas must agree on an error that an entry causes: every node must return it, and none may
 //! stop. An error of this machine must never become a result, because the other nodes have applied
 //! the entry. SQLite's codes do not tell the two apart. It says "malformed" about a view that it
-//! has just stored and cannot read back, and "disk full" when rowids are used up. So [`blame`]
-//! decides in this way:
+//! has just stored and cannot read back, and "disk full" when rowids are used up. So
+//! [`error_cause`] decides in this way:
 //!
 //! 1. If an operation on a file has failed, or the system has refused memory, it is the machine,
 //!    whatever the code. (The VFS and the allocator in `sqlite` record both.) Virtual tables may
@@ -36,8 +36,8 @@
 //! schema finds the old one: this connection, the readers, and the node after a restart.
 
 use crate::db::sqlite::{
-    Message, SqliteError, code, disk_failed, forget_disk_failure, is_lock_refused, memory, room,
-    temporary_files_fill_disk,
+    Message, SqliteError, code, disk_failed, disk_space, forget_disk_failure, is_lock_refused,
+    memory, temporary_files_fill_disk,
 };
 use raft::Index;
 use std::fs::File;
@@ -256,14 +256,14 @@ pub(super) fn refusal(
 ) -> Result<Option<String>, Fatal> {
     match result {
         Ok(()) => Ok(None),
-        Err(error) if blame(&error) == Blame::Statement => Ok(Some(error.text)),
+        Err(error) if error_cause(&error) == ErrorCause::Statement => Ok(Some(error.text)),
         Err(error) => Err(Fatal::sqlite(doing, &error)),
     }
 }
 
 /// What has caused an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Blame {
+pub(super) enum ErrorCause {
     Statement,
     Machine,
     /// Not known yet. If the database proves to be intact, it is the statement.
@@ -271,16 +271,18 @@ pub(super) enum Blame {
 }
 
 /// Finds out what has caused an error of a client's statement.
-pub(super) fn blame(error: &SqliteError) -> Blame {
+pub(super) fn error_cause(error: &SqliteError) -> ErrorCause {
     if machine_failed() || error.code == code::SQLITE_IOERR_DATA {
-        return Blame::Machine;
+        return ErrorCause::Machine;
     }
     match error.primary() {
-        code::SQLITE_CORRUPT if CORRUPT_BY_SQL.contains(&error.code) => Blame::Statement,
-        code::SQLITE_CORRUPT if Message::of(&error.text) == Message::DamagedPages => Blame::Machine,
+        code::SQLITE_CORRUPT if CORRUPT_BY_SQL.contains(&error.code) => ErrorCause::Statement,
+        code::SQLITE_CORRUPT if Message::of(&error.text) == Message::DamagedPages => {
+            ErrorCause::Machine
+        }
         // SQLite also says so of a savepoint inside a write, which `optimize()` of FTS3 sets.
-        code::SQLITE_BUSY if !is_lock_refused() => Blame::Unclear,
-        primary if CODES_OF_OTHER_PROCESSES.contains(&primary) => Blame::Machine,
+        code::SQLITE_BUSY if !is_lock_refused() => ErrorCause::Unclear,
+        primary if CODES_OF_OTHER_PROCESSES.contains(&primary) => ErrorCause::Machine,
         code::SQLITE_CORRUPT
         | code::SQLITE_NOTADB
         | code::SQLITE_IOERR
@@ -289,10 +291,10 @@ pub(super) fn blame(error: &SqliteError) -> Blame {
         | code::SQLITE_PROTOCOL
         | code::SQLITE_NOLFS
         | code::SQLITE_INTERNAL
-        | code::SQLITE_MISUSE => Blame::Unclear,
+        | code::SQLITE_MISUSE => ErrorCause::Unclear,
         // This includes `SQLITE_FULL` and `SQLITE_NOMEM`: here neither the disk nor the system has
         // refused anything.
-        _ => Blame::Statement,
+        _ => ErrorCause::Statement,
     }
 }
 
@@ -303,7 +305,7 @@ fn machine_failed() -> bool {
 /// Forgets recorded failures. Call it before entries are applied.
 pub(super) fn forget_failures() {
     forget_disk_failure();
-    room::forget_shortfall();
+    disk_space::forget_shortfall();
     memory::forget_refusal();
 }
 

@@ -5,7 +5,7 @@ use super::checksums_tests::{OUTSIDE, change, filled, found, outside, rows, seed
 use super::read::pool::{ReaderOptions, Readers};
 use super::session::overlays::{OpenOverlay, Start};
 use super::sqlite::pages::open_cached;
-use super::sqlite::{Access, Connection, Step, code, sums};
+use super::sqlite::{Access, Connection, Step, checksums, code};
 use super::tests::Node;
 use crate::command::Statement;
 use crate::rng::Rng;
@@ -46,7 +46,7 @@ fn a_cached_page_outlives_commits_and_checkpoints_and_hides_no_damage_from_check
     let pages = [rot(&node, "key010"), rot(&node, "rewritten")];
     assert_eq!(rows(&cached(&path)).unwrap(), right);
     assert!(damaged_pages(&path).is_empty());
-    let uncached = sums::without_cache(|| rows(&cached(&path)));
+    let uncached = checksums::without_cache(|| rows(&cached(&path)));
     assert_eq!(uncached.unwrap_err().code, code::SQLITE_IOERR_DATA);
     assert_eq!(found(&path), pages);
 }

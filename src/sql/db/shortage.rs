@@ -1,33 +1,33 @@
-//! What the writer does when the disk has no room for a write (`sqlite::room`): it rolls back,
-//! gives back all the space that it can, and says how much it needs. Nothing is lost, because the
-//! log still has the entry.
+//! What the writer does when the disk has no room for a write (`sqlite::disk_space`): it rolls
+//! back, gives back all the space that it can, and says how much it needs. Nothing is lost, because
+//! the log still has the entry.
 
 use crate::command::{Action, StatementId};
 use crate::db::apply::item::Item;
 use crate::db::fatal::Fatal;
-use crate::db::sqlite::room::Shortfall;
+use crate::db::sqlite::disk_space::Shortfall;
 use crate::db::writer::Writer;
 use raft::Index;
 use std::fmt;
 
 /// Why the next entry cannot be applied.
 #[derive(Clone, Copy, Debug)]
-pub struct Shortage {
+pub struct SpaceShortage {
     pub entry: Index,
     /// The free space that it needs at least.
     pub bytes: u64,
     /// It is needed for temporary files, on another disk than the database's.
     pub is_elsewhere: bool,
-    /// See [`SpaceCase`](crate::db::applying::SpaceCase).
+    /// See [`SpaceRequest`](crate::db::applying::SpaceRequest).
     pub refusal: Option<StatementId>,
     pub is_large: bool,
     /// Its clients were told that it is accepted.
     pub is_queued: bool,
 }
 
-impl fmt::Display for Shortage {
+impl fmt::Display for SpaceShortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Shortage { entry, bytes, .. } = self;
+        let SpaceShortage { entry, bytes, .. } = self;
         match self.is_elsewhere {
             false => write!(f, "entry {entry} needs at least {bytes} bytes of free disk space"),
             true => write!(
@@ -42,7 +42,7 @@ impl fmt::Display for Shortage {
 impl Writer {
     /// Set if the last call has applied only some of its entries because of the disk.
     #[doc(hidden)]
-    pub fn take_shortage(&mut self) -> Option<Shortage> {
+    pub fn take_shortage(&mut self) -> Option<SpaceShortage> {
         self.shortage.take()
     }
 
@@ -67,26 +67,27 @@ impl Writer {
         } else {
             let (refusal, is_large, is_queued) = (large.refusal(), is_refusable, large.is_queued());
             self.shortage =
-                Some(Shortage { entry, bytes, is_elsewhere, refusal, is_large, is_queued });
+                Some(SpaceShortage { entry, bytes, is_elsewhere, refusal, is_large, is_queued });
         }
         Ok(())
     }
 
     /// False, with a shortage, if this entry makes a file of a load and the disk has no room.
     #[doc(hidden)]
-    pub fn has_room_for(&mut self, entry: Index, item: &Item) -> Result<bool, Fatal> {
+    pub fn has_space_for(&mut self, entry: Index, item: &Item) -> Result<bool, Fatal> {
         let Some(Action::LoadCommit(commit)) = item.command().map(|it| &it.action) else {
             return Ok(true);
         };
         let observers = &self.applier.observers;
-        let room = observers.checkpoints.room().filter(|_| observers.load_parts.has(commit));
-        let Some(room) = room.cloned() else { return Ok(true) };
+        let disk_space =
+            observers.checkpoints.disk_space().filter(|_| observers.load_parts.has(commit));
+        let Some(disk_space) = disk_space.cloned() else { return Ok(true) };
         let file_bytes = commit.bytes + self.key_retention().bytes;
-        let bytes = file_bytes + file_bytes / 100 + room.min_bytes() / 8;
-        if room.free() < bytes {
+        let bytes = file_bytes + file_bytes / 100 + disk_space.min_bytes() / 8;
+        if disk_space.free() < bytes {
             self.truncate_wal()?;
         }
-        self.shortage = (room.free() < bytes).then_some(Shortage {
+        self.shortage = (disk_space.free() < bytes).then_some(SpaceShortage {
             entry,
             bytes,
             is_elsewhere: false,

@@ -3,9 +3,9 @@
 
 use super::fatal::Fatal;
 use super::own_table::record;
+use super::sqlite::checksums::wal_file::{HEADER_BYTES, WalFile};
+use super::sqlite::checksums::{KEEPS_DAMAGED_FRAMES, Paths, side_file, sum_of};
 use super::sqlite::overlay::Overlay;
-use super::sqlite::sums::wal_file::{HEADER_BYTES, WalFile};
-use super::sqlite::sums::{KEEPS_DAMAGED_FRAMES, Paths, side_file, sum_of};
 use super::sqlite::wal::Wal;
 use super::sqlite::{SqliteError, code};
 use super::writer::Writer;
@@ -41,7 +41,7 @@ impl Writer {
         let sound = WalFile::open(&paths.wal)?;
         let (table, page_bytes) = (side_file::read(&paths.side, sound.salt)?.0, sound.page_bytes);
         let (kept, pages) = sound.committed();
-        let pages = pages.unwrap_or(table.sums.len() as u32);
+        let pages = pages.unwrap_or(table.checksums.len() as u32);
         let (frame_bytes, page_bytes) = (wal.frame_bytes() as u64, u64::from(page_bytes));
         let offsets = (1..).map(|frame| HEADER_BYTES + frame * frame_bytes - page_bytes);
         let in_wal: BTreeMap<u32, u64> = kept.iter().copied().zip(offsets).collect();

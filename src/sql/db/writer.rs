@@ -10,7 +10,7 @@ use crate::db::apply::client_keys::KeyRetention;
 use crate::db::apply::entry::Entry;
 use crate::db::apply::group;
 use crate::db::apply::item::Item;
-use crate::db::apply::wal_squashing::Squashing;
+use crate::db::apply::wal_squashing::WalSquasher;
 use crate::db::digest::Digest;
 use crate::db::extensions;
 use crate::db::fatal::Fatal;
@@ -18,8 +18,8 @@ use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, Record};
 use crate::db::policy::clock;
 use crate::db::read::pool::Readers;
-use crate::db::shortage::Shortage;
-use crate::db::sqlite::{self, Access, Connection, room};
+use crate::db::shortage::SpaceShortage;
+use crate::db::sqlite::{self, Access, Connection, disk_space};
 use crate::db::{build, limits, status};
 use raft::{ClusterId, Index, LogId};
 use std::path::{Path, PathBuf};
@@ -57,8 +57,8 @@ pub struct Writer {
     pub(super) applier: Applier,
     /// Why entries that need extensions of SQLite cannot be applied here.
     lack: Option<String>,
-    squashing: Squashing,
-    pub(super) shortage: Option<Shortage>,
+    squashing: WalSquasher,
+    pub(super) shortage: Option<SpaceShortage>,
     /// The entry, and its committed statements, that was last tried again with an empty WAL.
     pub(super) retried: Option<(Index, u64)>,
 }
@@ -98,7 +98,7 @@ impl Writer {
         let applier = Applier::open(connection, found, options.cluster, options.foreign_keys)
             .map_err(within)?;
         let lack = extensions::lack(&applier.extensions.in_force.extensions);
-        let (path, squashing) = (path.to_owned(), Squashing::new());
+        let (path, squashing) = (path.to_owned(), WalSquasher::new());
         Ok(Writer { path, applier, lack, squashing, shortage: None, retried: None })
     }
 
@@ -217,12 +217,12 @@ impl Writer {
         let (mut outcomes, before) = (Vec::with_capacity(entries.len()), self.applied().id.index);
         self.applier.digests.clear();
         for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
-            if let (Some(lack), Some(entry)) = (&self.lack, needy(part)) {
+            if let (Some(lack), Some(entry)) = (&self.lack, first_needing_extensions(part)) {
                 return Err(Fatal::of_setup(lack.clone()).at_entry(entry));
             }
             let expected = outcomes.len() + part.len();
             let applied = group::apply_batch(&mut self.applier, part, &mut outcomes, await_durable);
-            match (applied, room::shortfall()) {
+            match (applied, disk_space::shortfall()) {
                 (Err(_), Some(shortfall)) => {
                     await_durable();
                     self.recover_from(shortfall)?;
@@ -282,8 +282,8 @@ impl Writer {
         let foreign_keys = self.applier.pragmas.foreign_keys_usually;
         let mut applier =
             Applier::open(connection, found, cluster, foreign_keys).map_err(within)?;
-        applier.observers.partial_results.remembered =
-            std::mem::take(&mut self.applier.observers.partial_results.remembered);
+        applier.observers.partial_results.cached =
+            std::mem::take(&mut self.applier.observers.partial_results.cached);
         self.applier = applier;
         self.lack = extensions::lack(&self.applier.extensions.in_force.extensions);
         if let Some(readers) = readers {
@@ -314,7 +314,7 @@ impl Writer {
     /// Why the first of these entries that needs extensions of SQLite cannot be applied here.
     /// `None`: all can.
     pub fn lack_for(&self, entries: &[(LogId, Item)]) -> Option<&str> {
-        self.lack.as_deref().filter(|_| needy(entries).is_some())
+        self.lack.as_deref().filter(|_| first_needing_extensions(entries).is_some())
     }
 
     /// Why entries cannot be applied that need extensions of SQLite. `None`: they can.
@@ -484,7 +484,7 @@ impl Writer {
 }
 
 /// The first entry that may need extensions of SQLite.
-fn needy(entries: &[(LogId, Item)]) -> Option<Index> {
+fn first_needing_extensions(entries: &[(LogId, Item)]) -> Option<Index> {
     entries.iter().find(|(_, item)| item.needs_extensions()).map(|(id, _)| id.index)
 }
 

@@ -190,7 +190,7 @@ impl Applier {
         debug_assert_eq!(items.len(), waiters.len(), "each entry has its client's place");
         let count = if items[0].0.index <= self.singly_to { 1 } else { items.len() };
         let (last, item) = &items[count - 1];
-        let applied = match self.writer.has_room_for(last.index, item) {
+        let applied = match self.writer.has_space_for(last.index, item) {
             Ok(true) => {
                 self.exchange_for(*last, item).and_then(|is_exchanged| match is_exchanged {
                     true => Ok(vec![Outcome::default()]),

@@ -3,8 +3,8 @@
 
 use super::{Applier, Effect};
 use crate::command::{Outcome, StatementId};
-use crate::db::applying::{REMINDER_INTERVAL, SpaceCase};
-use crate::db::{Fatal, Shortage, TEXT_NO_SPACE};
+use crate::db::applying::{REMINDER_INTERVAL, SpaceRequest};
+use crate::db::{Fatal, SpaceShortage, TEXT_NO_SPACE};
 use crate::node::crash_note::blame_machine;
 use crate::node::handle::{ApplyDone, NodeError};
 use crate::node::snapshot_room::Errand;
@@ -24,7 +24,7 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 const WAL_HEADER_BYTES: u64 = 32;
 
 pub(super) struct Stall {
-    shortage: Shortage,
+    shortage: SpaceShortage,
     /// Otherwise the next attempt is under way.
     is_waiting: bool,
     /// The first look at the time after the last attempt.
@@ -42,8 +42,8 @@ impl Applier {
     }
 
     /// The entry is the first of those that wait. `has_client`: its answer is awaited here.
-    pub(super) fn begin_stall(&mut self, shortage: Shortage, has_client: bool) {
-        let Shortage { entry, bytes, refusal, is_large, is_queued, .. } = shortage;
+    pub(super) fn begin_stall(&mut self, shortage: SpaceShortage, has_client: bool) {
+        let SpaceShortage { entry, bytes, refusal, is_large, is_queued, .. } = shortage;
         blame_machine();
         // No other replica can have applied it, and nobody has heard of its result.
         let is_private = || {
@@ -52,8 +52,8 @@ impl Applier {
         let refusal = refusal.filter(|_| is_large || is_private());
         let commit = StatementId { entry, number: u32::MAX };
         let applying = &self.state.applying;
-        applying.open(SpaceCase { commit, refusal, bytes, is_large, is_short: true });
-        let was_open = applying.open_space_case().is_some() || applying.is_stale();
+        applying.open(SpaceRequest { commit, refusal, bytes, is_large, is_short: true });
+        let was_open = applying.open_space_request().is_some() || applying.is_stale();
         let text = format!("nothing is applied: {shortage}");
         let before = self.stall.take().filter(|it| it.shortage.entry == entry);
         if before.is_none() {
@@ -76,9 +76,9 @@ impl Applier {
     pub(super) fn stays_stalled(&mut self, now: Instant) -> bool {
         let Some(stall) = self.stall.as_mut().filter(|it| it.is_waiting) else { return false };
         let since = *stall.since.get_or_insert(now);
-        let (applying, Shortage { entry, bytes, is_elsewhere, is_large, .. }) =
+        let (applying, SpaceShortage { entry, bytes, is_elsewhere, is_large, .. }) =
             (&self.state.applying, stall.shortage);
-        let is_open = applying.open_space_case().is_some();
+        let is_open = applying.open_space_request().is_some();
         let has_room =
             || is_elsewhere || self.state.space.room().is_none_or(|it| it.spare() >= bytes);
         // A small transaction would commit without waiting for a refusal that is on its way.

@@ -9,7 +9,7 @@
 
 use super::Consensus;
 use crate::command::{Action, Command, Decision, Ending, StatementId, codec};
-use crate::db::applying::{OpenCase, SpaceCase};
+use crate::db::applying::{SpaceRequest, UndecidedStatement};
 use crate::sys::mutant::mutant;
 use raft::{Append, Entry, Index, NodeId};
 use std::time::{Duration, Instant};
@@ -75,21 +75,23 @@ impl Consensus {
 
     pub(super) fn decide(&mut self) {
         let applying = &self.state.applying;
-        let (case, reminder) = (applying.open_case(), applying.take_reminder());
+        let (case, reminder) = (applying.undecided_statement(), applying.take_reminder());
         self.skips.decisions.due_at = None;
         // After a refusal the applier begins anew, and has other cases.
         let is_refusing = self.skips.decisions.all().any(|it| it.ending == Ending::NoSpace);
         if !self.replica.is_leader() || is_refusing {
             return;
         }
-        if let Some(case) = applying.open_space_case() {
+        if let Some(case) = applying.open_space_request() {
             self.decide_space(case);
         }
         // On a replica with another release of SQLite, a statement may be long that was short here.
         if let Some(entry) = reminder {
             self.log_decision(StatementId { entry, number: u32::MAX }, Ending::Done);
         }
-        let Some(OpenCase { statement, has_ended, is_unwanted, is_late, deadline }) = case else {
+        let Some(UndecidedStatement { statement, has_ended, is_unwanted, is_late, deadline }) =
+            case
+        else {
             return;
         };
         if is_unwanted {
@@ -103,8 +105,8 @@ impl Consensus {
         }
     }
 
-    fn decide_space(&mut self, case: SpaceCase) {
-        let SpaceCase { commit, refusal, bytes, is_large, is_short } = case;
+    fn decide_space(&mut self, case: SpaceRequest) {
+        let SpaceRequest { commit, refusal, bytes, is_large, is_short } = case;
         let decisions = &self.skips.decisions;
         if decisions.all().any(|it| it.fits_to() >= Some(commit)) {
             return;

@@ -21,13 +21,13 @@ impl World {
         self.hosts.iter_mut().for_each(|host| host.statement_time = most);
     }
 
-    fn open_case(&self, at: usize) -> Option<StatementId> {
-        Some(self.node(at)?.shared().applying.open_case()?.statement)
+    fn undecided_statement(&self, at: usize) -> Option<StatementId> {
+        Some(self.node(at)?.shared().applying.undecided_statement()?.statement)
     }
 
     fn await_long_statement(&mut self) {
         self.until("all replicas to run the statement", |world| {
-            world.nodes().all(|(at, _)| world.open_case(at).is_some()).then_some(())
+            world.nodes().all(|(at, _)| world.undecided_statement(at).is_some()).then_some(())
         });
     }
 

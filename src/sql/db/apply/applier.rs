@@ -8,7 +8,7 @@ use crate::db::apply::changes::Changes as ChangeList;
 use crate::db::apply::checkpoints::{Checkpoints, WAL_BYTES_KEPT};
 use crate::db::apply::counters::{Counters, Saved};
 use crate::db::apply::disk_limit;
-use crate::db::apply::large::{self, Large};
+use crate::db::apply::large::{self, LargeTransaction};
 use crate::db::apply::load_parts::LoadParts;
 use crate::db::apply::observer::Observer;
 use crate::db::apply::observers::Observers;
@@ -68,7 +68,7 @@ pub struct Applier {
     pub(crate) needs_alone: Option<LogId>,
     /// Entries up to here share no transaction, because the disk has little room.
     pub(crate) singly_to: Index,
-    pub(crate) large: Large,
+    pub(crate) large: LargeTransaction,
     /// Foreign keys of a client's table point to our own table; see
     /// [`Applier::with_foreign_keys_off`].
     own_table_is_parent: bool,
@@ -321,7 +321,7 @@ impl Applier {
             statements_max: None,
             needs_alone: None,
             singly_to: Index(0),
-            large: Large::default(),
+            large: LargeTransaction::default(),
             own_table_is_parent: connection
                 .query_integer(names_own_table.as_str())
                 .map_err(failed)?

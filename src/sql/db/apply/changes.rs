@@ -55,7 +55,7 @@ pub struct Changes {
 
 /// What was true before a statement.
 #[derive(Default)]
-pub struct Began {
+pub struct BeforeStatement {
     /// `total_changes` of the connection.
     total_changes: i64,
     /// The version of the schema, if the statement copies rows into a new table.
@@ -64,7 +64,7 @@ pub struct Began {
 
 /// What has become of the rows of a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum RowsOutcome {
     Succeeded,
     /// The rows before its error remain.
     FailedPartly,
@@ -153,14 +153,14 @@ impl Changes {
         &self,
         connection: &Connection,
         info: StatementInfo,
-    ) -> Result<Began, Fatal> {
+    ) -> Result<BeforeStatement, Fatal> {
         if self.list.is_none() {
-            return Ok(Began::default());
+            return Ok(BeforeStatement::default());
         }
         let capacity = ENTRY_BYTES_MAX.saturating_sub(self.entry.listed().bytes);
         captured_rows::begin(capacity);
         let copies = info.facts.creates_table_as_select();
-        Ok(Began {
+        Ok(BeforeStatement {
             total_changes: connection.total_changes(),
             schema: if copies { schema_version(connection)? } else { 0 },
         })
@@ -170,16 +170,16 @@ impl Changes {
     pub(crate) fn statement_ended(
         &mut self,
         connection: &Connection,
-        began: &Began,
+        began: &BeforeStatement,
         compiled: &Cached<StatementInfo>,
-        fate: Fate,
+        fate: RowsOutcome,
         rules: Rules,
     ) -> Result<(), Fatal> {
         let Some(list) = &mut self.list else { return Ok(()) };
         let captured = captured_rows::take();
         let (statement, info) = (&compiled.statement, &compiled.meta);
-        let has_failed = fate != Fate::Succeeded;
-        if fate == Fate::FailedWholly || has_failed && connection.is_autocommit() {
+        let has_failed = fate != RowsOutcome::Succeeded;
+        if fate == RowsOutcome::FailedWholly || has_failed && connection.is_autocommit() {
             return Ok(());
         }
         let mut listed = self.entry.listed().clone();
@@ -210,7 +210,7 @@ impl Changes {
         } else {
             let without_capacity;
             (records, without_capacity) = list.tables.describe(connection, &captured, capacity)?;
-            if fate == Fate::FailedSomehow
+            if fate == RowsOutcome::FailedSomehow
                 && !remains(connection, began, statement.sql(), &records)?
             {
                 records.clear();
@@ -389,7 +389,7 @@ impl List {
 /// Whether the changes of a statement that has failed are in force.
 fn remains(
     connection: &Connection,
-    began: &Began,
+    began: &BeforeStatement,
     sql: &str,
     records: &[u8],
 ) -> Result<bool, Fatal> {

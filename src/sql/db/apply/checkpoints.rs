@@ -23,7 +23,7 @@ use crate::db::fatal::{self, Fatal};
 use crate::db::own_table;
 use crate::db::read::pool::Readers;
 use crate::db::read::slow_reads::SHORT_READ_TIME;
-use crate::db::sqlite::room::{Metered, Room};
+use crate::db::sqlite::disk_space::{DiskSpace, Metered};
 use crate::db::sqlite::wal::{Wal, WalPosition};
 use crate::db::sqlite::{Connection, SqliteError};
 use crate::sys::clock;
@@ -81,7 +81,7 @@ const READ_TIME_GRANTED: Duration = Duration::from_secs(10);
 /// The same if the disk needs the space.
 const READ_TIME_PRESSED: Duration = Duration::from_secs(1);
 /// Pages between two looks at the disk.
-const ROOM_INTERVAL_PAGES: u32 = 256;
+const SPACE_INTERVAL_PAGES: u32 = 256;
 
 pub struct Checkpoints {
     /// Page size of the database.
@@ -93,7 +93,7 @@ pub struct Checkpoints {
     is_pinned: bool,
     pub background: Checkpointer,
     /// The size in pages at the last look at the disk.
-    room_checked_at: u32,
+    space_checked_at: u32,
     /// Reads have prevented a truncation, so writes do not wait for the next before this time.
     truncate_at: Option<Instant>,
 }
@@ -166,7 +166,7 @@ impl Checkpoints {
             attempts: Attempts::default(),
             is_pinned: false,
             background: Checkpointer::default(),
-            room_checked_at: 0,
+            space_checked_at: 0,
             truncate_at: None,
         }
     }
@@ -184,7 +184,7 @@ impl Checkpoints {
     /// See [`Writer::tidy_up`](crate::db::Writer::tidy_up).
     pub fn tidy_up(&mut self, connection: &Connection, is_pinned: bool) -> Result<(), Fatal> {
         self.is_pinned = is_pinned;
-        if self.wal_pages().abs_diff(self.room_checked_at) >= ROOM_INTERVAL_PAGES {
+        if self.wal_pages().abs_diff(self.space_checked_at) >= SPACE_INTERVAL_PAGES {
             self.trim(connection)?;
         }
         let kept = self.keep_wal_small(connection, self.wal_pages());
@@ -197,19 +197,21 @@ impl Checkpoints {
         self.attempts.limit_at = pages;
     }
 
-    pub fn room(&self) -> Option<&Arc<Room>> {
-        self.readers.as_ref()?.room()
+    pub fn disk_space(&self) -> Option<&Arc<DiskSpace>> {
+        self.readers.as_ref()?.disk_space()
     }
 
     /// Measures the transactions of the connection, and keeps them within the room on the disk.
     pub(super) fn meter(&self, connection: &Connection) -> Metered {
-        Metered::begin(connection, self.page_bytes, self.room().cloned())
+        Metered::begin(connection, self.page_bytes, self.disk_space().cloned())
     }
 
     /// Some file systems need space to overwrite. The WAL keeps the pages until there is some.
     fn unless_full<T: Default>(&self, result: Result<T, Fatal>) -> Result<T, Fatal> {
         match result {
-            Err(it) if it.is_of_full_disk() && self.room().is_some_and(|it| it.is_used_up()) => {
+            Err(it)
+                if it.is_of_full_disk() && self.disk_space().is_some_and(|it| it.is_used_up()) =>
+            {
                 fatal::forget_failures();
                 Ok(T::default())
             }
@@ -219,41 +221,42 @@ impl Checkpoints {
 
     /// Truncates the WAL if it takes space that the disk is short of.
     pub fn trim(&mut self, connection: &Connection) -> Result<(), Fatal> {
-        if let Some(room) = self.room().cloned() {
-            if room.free() / 4 >= room.min_bytes() || !room.has_long_wal() {
-                room.set_wal_held(false);
+        if let Some(disk_space) = self.disk_space().cloned() {
+            if disk_space.free() / 4 >= disk_space.min_bytes() || !disk_space.has_long_wal() {
+                disk_space.set_wal_held(false);
                 self.truncate_at = None;
             } else if self.truncate_at.is_none_or(|at| clock::now() >= at) {
                 self.truncate(connection)?;
             }
         }
-        self.room_checked_at = self.wal_pages();
+        self.space_checked_at = self.wal_pages();
         Ok(())
     }
 
     /// Empties the WAL and gives its space back. False: reads have prevented that.
     pub fn truncate(&mut self, connection: &Connection) -> Result<bool, Fatal> {
-        let Some((readers, room)) = self.readers.clone().zip(self.room().cloned()) else {
+        let Some((readers, disk_space)) = self.readers.clone().zip(self.disk_space().cloned())
+        else {
             return Ok(false);
         };
         self.background.finish()?;
         let attempt = |wait| {
             checkpoint(connection)?;
             let drained = drain(connection, &readers, wait, || false)?;
-            let done = if drained == Drained::Done { truncate(connection) } else { Ok(false) };
+            let done = if drained == DrainOutcome::Done { truncate(connection) } else { Ok(false) };
             done.map_err(|error| Fatal::sqlite("truncating the -wal file", &error))
         };
         let is_long = self.is_pinned || readers.oldest_read().is_some_and(|it| it > LONG_READ_TIME);
         let mut done =
             self.unless_full(attempt(if is_long { Duration::ZERO } else { HOLD_TIME }))?;
         if !done
-            && room.is_pressed()
+            && disk_space.is_pressed()
             && let ended @ 1.. = readers.interrupt_older_than(READ_TIME_PRESSED)
         {
             log::warn!(target: "store", "the disk needs the space of the -wal file: {ended} long reads were ended");
             done = self.unless_full(attempt(HOLD_TIME))?;
         }
-        room.set_wal_held(!done);
+        disk_space.set_wal_held(!done);
         readers.set_wal_large(!done);
         self.truncate_at = (!done).then(|| clock::now() + READ_TIME_PRESSED);
         if done {
@@ -367,18 +370,18 @@ impl Checkpoints {
         // The last resort, if slow reads have ever new SQL: then all new reads wait.
         let _held = (is_forced && pages >= ALARM_PAGES).then(|| readers.hold_off());
         let drained = drain(connection, readers, wait, || !is_forced && is_slow())?;
-        readers.set_wal_held_outside(drained == Drained::HeldOutside && pages >= ALARM_PAGES);
+        readers.set_wal_held_outside(drained == DrainOutcome::HeldOutside && pages >= ALARM_PAGES);
         match drained {
-            Drained::Done => {
+            DrainOutcome::Done => {
                 self.attempts = Attempts::default();
                 wal_frames::set(0);
                 return Ok(());
             }
-            Drained::HeldOutside => {
+            DrainOutcome::HeldOutside => {
                 self.attempts.allow_for(pages);
                 self.attempts.failed();
             }
-            Drained::TimedOut if is_urgent => self.attempts.failed(),
+            DrainOutcome::TimedOut if is_urgent => self.attempts.failed(),
             _ => self.attempts.retry_at = Some(clock::now() + RETRY_PAUSE),
         }
         self.warn(readers, pages);
@@ -456,7 +459,7 @@ fn moved(connection: &Connection) -> Option<WalPosition> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Drained {
+enum DrainOutcome {
     Done,
     GivenUp,
     TimedOut,
@@ -471,7 +474,7 @@ fn drain(
     readers: &Readers,
     wait: Duration,
     gives_up: impl Fn() -> bool,
-) -> Result<Drained, Fatal> {
+) -> Result<DrainOutcome, Fatal> {
     let _held = readers.hold_transactions();
     let began = Instant::now();
     let mut progress = (moved(connection), began);
@@ -481,18 +484,18 @@ fn drain(
             let (oldest, stalled) = (readers.oldest_read(), progress.1.elapsed());
             // In steps, because SQLite would go on waiting for a lock that newer reads have taken.
             if connection.checkpoint_restart(wait.min(HOLD_STEP), BUSY_TIMEOUT_MS)? {
-                break Ok(Drained::Done);
+                break Ok(DrainOutcome::Done);
             }
             let now_moved = moved(connection);
             if now_moved != progress.0 {
                 progress = (now_moved, Instant::now());
             } else if stalled >= HOLD_TIME / 2 && oldest.is_none_or(|age| age < stalled / 4) {
-                break Ok(Drained::HeldOutside);
+                break Ok(DrainOutcome::HeldOutside);
             }
             if began.elapsed() >= wait {
-                break Ok(Drained::TimedOut);
+                break Ok(DrainOutcome::TimedOut);
             } else if gives_up() {
-                break Ok(Drained::GivenUp);
+                break Ok(DrainOutcome::GivenUp);
             }
             // SQLite does not wait for every lock.
             std::thread::sleep(HOLD_STEP / 10);

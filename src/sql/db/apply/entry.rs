@@ -17,7 +17,7 @@ use crate::db::own_table::record::{self, EntryProgress};
 use crate::db::own_table::settings;
 use crate::db::policy;
 use crate::db::policy::grants::Restriction;
-use crate::db::session::kind::{self, Agreed};
+use crate::db::session::kind::{self, Determinism};
 use raft::LogId;
 
 const TEXT_IS_ALONE: &str = "an entry that is alone needs nothing more";
@@ -67,7 +67,7 @@ impl Entry<'_> {
                 },
             },
         };
-        self.end(item.command(), &applied, How::Applied(Lost::Nothing))?;
+        self.end(item.command(), &applied, Disposition::Applied(Lost::Nothing))?;
         Ok(Some(applied.outcome))
     }
 
@@ -88,7 +88,7 @@ impl Entry<'_> {
             }
             Action::Commit(steps) => commit::apply(db, id.index, steps, false)?,
             // It stands for a refused write, whose key is not known and must stay unused.
-            Action::Barrier if db.rules.asks_for_room && command.request.is_some() => {
+            Action::Barrier if db.rules.asks_for_space && command.request.is_some() => {
                 return large::refuse(db, command).map(Some);
             }
             Action::Vacuum | Action::Optimize { .. } => None,
@@ -194,12 +194,17 @@ impl Entry<'_> {
     }
 
     /// Makes the entry the applied one, inside the open transaction. `command` is what it holds.
-    fn end(&mut self, command: Option<&Command>, applied: &Applied, how: How) -> Result<(), Fatal> {
+    fn end(
+        &mut self,
+        command: Option<&Command>,
+        applied: &Applied,
+        how: Disposition,
+    ) -> Result<(), Fatal> {
         let (id, outcome) = (self.id, &applied.outcome);
         let mut request = command.and_then(|command| command.request.as_ref());
         // After a request that only failed, a client may correct what was wrong and send the same
         // request again under the same key.
-        if let (Some(command), How::Applied(lost)) = (command, how)
+        if let (Some(command), Disposition::Applied(lost)) = (command, how)
             && request.is_some_and(|request| request.is_from_client())
             && (applied.is_refused
                 || !applied.is_cancelled && self.has_only_failed(command, applied, lost)?)
@@ -213,10 +218,10 @@ impl Entry<'_> {
             command,
             outcome,
             request,
-            is_incomplete: matches!(how, How::Applied(lost) if lost != Lost::Nothing)
+            is_incomplete: matches!(how, Disposition::Applied(lost) if lost != Lost::Nothing)
                 || applied.has_local_result
                 || command.is_some_and(has_local_results),
-            is_skipped: how == How::Skipped,
+            is_skipped: how == Disposition::Skipped,
         };
         self.db.with_foreign_keys_off(|applier| {
             applier.observers.entry_ended(&applier.connection, &entry)
@@ -305,7 +310,7 @@ impl Entry<'_> {
         self.db.with_foreign_keys_off(|applier| applier.observers.partial_results.remove_rows())?;
         self.db.restore_counters(&before);
         self.note_change(Some(command), applied);
-        self.end(Some(command), applied, How::Applied(lost))?;
+        self.end(Some(command), applied, Disposition::Applied(lost))?;
         self.db.record.progress = EntryProgress::default();
         self.db.try_commit("committing an entry")
     }
@@ -333,7 +338,7 @@ impl Entry<'_> {
             }
             record::write_skipped(&applier.connection, id, applier.record.level)
         })?;
-        self.end(command, &applied, How::Skipped)?;
+        self.end(command, &applied, Disposition::Skipped)?;
         self.db.record.progress = EntryProgress::default();
         self.db.commit("skipping an entry")?;
         Ok(applied.outcome)
@@ -386,12 +391,12 @@ impl Entry<'_> {
 fn has_local_results(command: &Command) -> bool {
     let Action::Batch(batch @ Batch { told: None, .. }) = &command.action else { return false };
     command.request.is_some()
-        && batch.steps.iter().any(|step| kind::agreed(&step.statement.sql) != Agreed::All)
+        && batch.steps.iter().any(|step| kind::determinism(&step.statement.sql) != Determinism::All)
 }
 
 /// How an entry got its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum How {
+enum Disposition {
     /// Perhaps without some results.
     Applied(Lost),
     /// It was not applied: the nodes have agreed on that, or the operator wants it.

@@ -125,7 +125,7 @@ impl Groups<'_> {
             self.db.begin()?;
             let (mut done, mut rows) = (0, 0);
             for (id, item) in &entries[..upto] {
-                let may_split = round == 0 && self.db.rules.asks_for_room;
+                let may_split = round == 0 && self.db.rules.asks_for_space;
                 self.db.large.join(*id, done == 0, may_split);
                 let outcome = Entry { db: self.db, id: *id }.apply_in_group(item);
                 let must_split = large::must_split();

@@ -3,24 +3,26 @@
 //! A transaction that may have taken more than 4 MiB waits for the leader's decision before it
 //! commits (`db::applying`). The leader may refuse only one that holds a single entry and has
 //! certainly taken 10 MiB, because replicas group entries and count pages differently
-//! (`sqlite::room`). So no replica has committed it. Each puts the entry down and applies it again.
+//! (`sqlite::disk_space`). So no replica has committed it. Each puts the entry down and applies it
+//! again.
 //!
 //! Then the whole entry fails without running. If a part of it is committed, or if it holds the
 //! queued writes of several clients, only the first statement of the transaction does, and with it
 //! the rest of its request.
 //!
 //! Many smaller transactions of one entry can fill a disk too. So some of them wait as well
-//! ([`Large::point_bytes`]), and may be refused once the entry has added 10 MiB to the database.
+//! ([`LargeTransaction::point_bytes`]), and may be refused once the entry has added 10 MiB to the
+//! database.
 
 use crate::command::{Action, Code, Command, Commit, LoadScript, Outcome, Repeat, SqlError};
 use crate::command::{StatementId, Tag};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::result::Applied;
 use crate::db::apply::supervision;
-use crate::db::applying::{Refusals, SpaceCase};
+use crate::db::applying::{Refusals, SpaceRequest};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
-use crate::db::sqlite::room::{self, LARGE_BYTES, REFUSABLE_BYTES};
+use crate::db::sqlite::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES};
 use crate::sys::mutant::mutant;
 use raft::{Index, LogId};
 use std::cell::Cell;
@@ -40,7 +42,7 @@ thread_local! {
 
 /// What is known of the open transaction.
 #[derive(Default)]
-pub(crate) struct Large {
+pub(crate) struct LargeTransaction {
     /// Its last entry that can be refused.
     subject: Option<Subject>,
     /// The statements of that entry that are refused.
@@ -64,14 +66,14 @@ struct Subject {
     is_decided: bool,
 }
 
-impl Large {
+impl LargeTransaction {
     /// The entry is the next in the transaction of a group. With `may_split`, it can still be taken
     /// out again.
     pub(super) fn join(&mut self, id: LogId, is_first: bool, may_split: bool) {
         if is_first {
             (self.subject, self.was_large) = (None, false);
-            room::restart();
-            room::set_undecided(false);
+            disk_space::restart();
+            disk_space::set_undecided(false);
         }
         self.refused.clear();
         self.shared_to = (!is_first).then_some(id.index);
@@ -87,8 +89,8 @@ impl Large {
         let subject = self.subject.filter(|_| is_entry_open);
         self.subject = subject.map(|subject| Subject { is_begun: true, ..subject });
         (self.first, self.shared_to, self.was_large) = (None, None, false);
-        room::restart();
-        room::set_undecided(self.subject.is_some_and(|it| !it.is_decided));
+        disk_space::restart();
+        disk_space::set_undecided(self.subject.is_some_and(|it| !it.is_decided));
     }
 
     /// The statement of this number is about to run. True: it must fail instead.
@@ -133,7 +135,7 @@ impl Large {
 }
 
 fn is_large() -> bool {
-    room::bytes_max() > LARGE_BYTES
+    disk_space::bytes_max() > LARGE_BYTES
 }
 
 /// Whether the running entry must be taken out of its group.
@@ -143,7 +145,7 @@ pub(super) fn must_split() -> bool {
 
 /// Whether a group should take no further entries, so that it seldom has to be split.
 pub(super) fn is_half_full() -> bool {
-    room::bytes_max() > LARGE_BYTES / 2
+    disk_space::bytes_max() > LARGE_BYTES / 2
 }
 
 /// Whatever this thread runs next shares no transaction.
@@ -159,7 +161,7 @@ pub(super) fn entry_begins(
     known: Refusals,
 ) {
     let tag = Tag::of(&command.action);
-    if !db.rules.asks_for_room || !(tag.has_sql() || tag == Tag::Vacuum) {
+    if !db.rules.asks_for_space || !(tag.has_sql() || tag == Tag::Vacuum) {
         return;
     }
     let done = db.record.progress.statements;
@@ -169,9 +171,11 @@ pub(super) fn entry_begins(
     (db.large.refused, db.large.first) = (known.statements, None);
     if is_alone {
         db.large.shared_to = None;
-        room::restart();
+        disk_space::restart();
     }
-    room::set_undecided(supervision::has_clients() && known.fits_to <= Some(statement(id, done)));
+    disk_space::set_undecided(
+        supervision::has_clients() && known.fits_to <= Some(statement(id, done)),
+    );
 }
 
 fn statement(id: LogId, number: u64) -> StatementId {
@@ -195,24 +199,24 @@ pub(super) fn refuse(db: &mut Applier, command: &Command) -> Result<Applied, Fat
 /// Call it when nothing but the COMMIT is left. A large transaction first takes all the space that
 /// it needs, and then waits for the decision.
 pub(super) fn before_commit(db: &mut Applier) -> Result<(), Fatal> {
-    check_room()?;
+    check_space()?;
     let Some(Subject { id, .. }) = db.large.subject else { return Ok(()) };
-    let point = db.large.point_bytes().filter(|bytes| room::bytes_max() > *bytes);
+    let point = db.large.point_bytes().filter(|bytes| disk_space::bytes_max() > *bytes);
     if !(db.large.was_large || is_large() || point.is_some()) || !supervision::has_clients() {
         return Ok(());
     }
     db.connection.flush_cache().map_err(|error| Fatal::sqlite("writing a large write", &error))?;
-    let bytes = room::allocate(own_table::number(&db.connection, "PRAGMA page_count")?);
+    let bytes = disk_space::allocate(own_table::number(&db.connection, "PRAGMA page_count")?);
     // After so much growth, no replica can have applied the entry in a group.
     if let Some(point) = point.filter(|_| supervision::growth(id, bytes) > REFUSABLE_BYTES) {
-        room::refuse_above(point * REFUSABLE_BYTES / LARGE_BYTES);
+        disk_space::refuse_above(point * REFUSABLE_BYTES / LARGE_BYTES);
     }
-    check_room()?;
+    check_space()?;
     let next = match db.record.progress.statements {
         0 => u64::MAX,
         done => done,
     };
-    await_decision(db, statement(id, next), room::need().0)
+    await_decision(db, statement(id, next), disk_space::need().0)
 }
 
 /// VACUUM commits by itself, so it is decided beforehand. `next` is the number of the statement
@@ -223,22 +227,22 @@ pub(super) fn before_vacuum(db: &mut Applier, next: u64) -> Result<(), Fatal> {
     };
     let pages = |name| own_table::number::<u64>(&db.connection, name);
     let used = pages("PRAGMA page_count")?.saturating_sub(pages("PRAGMA freelist_count")?);
-    let bytes = room::announce_vacuum(used);
-    check_room()?;
+    let bytes = disk_space::announce_vacuum(used);
+    check_space()?;
     if is_large() { await_decision(db, statement(id, next), bytes) } else { Ok(()) }
 }
 
 fn await_decision(db: &Applier, commit: StatementId, bytes: u64) -> Result<(), Fatal> {
-    let refusal = db.large.refusal().filter(|_| room::need().1);
-    let case = SpaceCase { commit, refusal, bytes, is_large: true, is_short: false };
+    let refusal = db.large.refusal().filter(|_| disk_space::need().1);
+    let case = SpaceRequest { commit, refusal, bytes, is_large: true, is_short: false };
     if !mutant!("commit_without_waiting") && !supervision::await_fit(case) {
         return Err(Fatal::undecided());
     }
-    room::set_undecided(false);
+    disk_space::set_undecided(false);
     Ok(())
 }
 
 /// SQLite passes over some failed writes, and a virtual table may too.
-fn check_room() -> Result<(), Fatal> {
-    room::shortfall().map_or(Ok(()), |_| Err(Fatal::undecided()))
+fn check_space() -> Result<(), Fatal> {
+    disk_space::shortfall().map_or(Ok(()), |_| Err(Fatal::undecided()))
 }

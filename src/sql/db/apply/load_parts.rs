@@ -30,7 +30,7 @@ pub const TEXT_DAMAGED: &str =
 
 /// A load of which there are parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct UnderWay {
+struct PendingLoad {
     load: u128,
     chunks: u32,
     bytes: u64,
@@ -43,7 +43,7 @@ pub struct LoadParts {
     put: PreparedStatement,
     delete_parts: PreparedStatement,
     delete_load: PreparedStatement,
-    under_way: Option<UnderWay>,
+    pending: Option<PendingLoad>,
     /// The open transaction has changed the rows.
     is_changed: bool,
     /// All parts of this load have arrived, but they are not what was sent.
@@ -59,7 +59,7 @@ impl LoadParts {
                 "DELETE FROM {RESERVED_TABLE} WHERE id >= {ROW_PART_FIRST}"
             ))?,
             delete_load: prepare(format!("DELETE FROM {RESERVED_TABLE} WHERE id = {ROW_LOAD}"))?,
-            under_way: read(connection)?,
+            pending: read(connection)?,
             is_changed: false,
             damaged: None,
         })
@@ -69,15 +69,15 @@ impl LoadParts {
     /// the text for the client.
     pub fn add(&mut self, chunk: &LoadChunk, time_us: i64) -> Result<Option<&'static str>, Fatal> {
         const DOING: &str = "keeping a part of a load";
-        let before = match self.under_way {
+        let before = match self.pending {
             Some(before) if before.load == chunk.load && before.chunks == chunk.number => before,
             _ if chunk.number == 0 => {
                 self.forget()?;
-                UnderWay { load: chunk.load, chunks: 0, bytes: 0, time_us }
+                PendingLoad { load: chunk.load, chunks: 0, bytes: 0, time_us }
             }
             _ => return Ok(Some(TEXT_GIVEN_UP)),
         };
-        let now = UnderWay {
+        let now = PendingLoad {
             chunks: before
                 .chunks
                 .checked_add(1)
@@ -90,13 +90,13 @@ impl LoadParts {
         let row = ROW_PART_FIRST + i64::from(chunk.number);
         own_table::write_row(&mut self.put, row, &chunk.bytes, DOING)?;
         own_table::write_row(&mut self.put, ROW_LOAD, &now.encode(), DOING)?;
-        self.under_way = Some(now);
+        self.pending = Some(now);
         Ok(None)
     }
 
     /// Whether exactly these parts have arrived.
     pub fn has(&self, commit: &LoadCommit) -> bool {
-        self.under_way.is_some_and(|load| {
+        self.pending.is_some_and(|load| {
             (load.load, load.chunks, load.bytes) == (commit.load, commit.chunks, commit.bytes)
         })
     }
@@ -122,15 +122,15 @@ impl LoadParts {
 
     /// Removes the parts of this load inside the open transaction, because they are not needed.
     pub fn forget_load(&mut self, load: u128) -> Result<(), Fatal> {
-        match self.under_way {
-            Some(under_way) if under_way.load == load => self.forget(),
+        match self.pending {
+            Some(pending) if pending.load == load => self.forget(),
             _ => Ok(()),
         }
     }
 
     fn forget(&mut self) -> Result<(), Fatal> {
         const DOING: &str = "deleting the parts of a load";
-        if self.under_way.take().is_some() {
+        if self.pending.take().is_some() {
             self.is_changed = true;
             own_table::run_with(&mut self.delete_parts, &[], DOING)?;
             own_table::run_with(&mut self.delete_load, &[], DOING)?;
@@ -142,7 +142,7 @@ impl LoadParts {
 impl Observer for LoadParts {
     /// Removes the parts of a load that has not continued for long.
     fn entry_ended(&mut self, _: &Connection, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
-        match self.under_way {
+        match self.pending {
             Some(load) if entry.time_us.abs_diff(load.time_us) > LOAD_KEPT_US.unsigned_abs() => {
                 self.forget()
             }
@@ -157,7 +157,7 @@ impl Observer for LoadParts {
 
     fn rolled_back(&mut self, connection: &Connection) -> Result<(), Fatal> {
         if std::mem::take(&mut self.is_changed) {
-            self.under_way = read(connection)?;
+            self.pending = read(connection)?;
         }
         Ok(())
     }
@@ -192,16 +192,16 @@ pub fn remove_before(connection: &Connection, number: u32) -> Result<(), Fatal> 
     connection.execute(&sql).map_err(|error| Fatal::sqlite("removing parts of a load", &error))
 }
 
-fn read(connection: &Connection) -> Result<Option<UnderWay>, Fatal> {
+fn read(connection: &Connection) -> Result<Option<PendingLoad>, Fatal> {
     let Some(row) = own_table::read_row(connection, ROW_LOAD, "looking for a load")? else {
         return Ok(None);
     };
-    UnderWay::decode(&row)
+    PendingLoad::decode(&row)
         .map(Some)
         .ok_or_else(|| Fatal::new("the row of the load under way cannot be read"))
 }
 
-impl UnderWay {
+impl PendingLoad {
     fn encode(&self) -> [u8; ROW_LOAD_BYTES] {
         let mut row = [0; ROW_LOAD_BYTES];
         row[..16].copy_from_slice(&self.load.to_le_bytes());
@@ -211,11 +211,11 @@ impl UnderWay {
         row
     }
 
-    fn decode(row: &[u8]) -> Option<UnderWay> {
+    fn decode(row: &[u8]) -> Option<PendingLoad> {
         let mut input = Reader::<()>::new(row);
         let load = u128::from_le_bytes(input.array().ok()?);
         let (chunks, bytes, time_us) = (input.u32().ok()?, input.u64().ok()?, input.i64().ok()?);
         input.end().ok()?;
-        Some(UnderWay { load, chunks, bytes, time_us })
+        Some(PendingLoad { load, chunks, bytes, time_us })
     }
 }

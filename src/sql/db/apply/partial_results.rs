@@ -13,12 +13,12 @@
 //! for the statement: bytes of its string used u64, parameters used u64, result bytes so far u64,
 //! how it ended u8: 0 without rows, 1 with rows that are not kept, 2 with rows (length u32 and an
 //! outcome), 3 with an error and its text, 4 the same for a read. From feature level 5 on, a row
-//! begins with [`Carried`]: its two numbers, and one byte for each of its flags.
+//! begins with [`CarriedState`]: its two numbers, and one byte for each of its flags.
 
 use crate::command::{Outcome, StatementResult};
 use crate::db::apply::observer::{EntryStart, Observer};
 use crate::db::apply::request_ids::OUTCOME_BYTES_MAX;
-use crate::db::apply::result::{PendingRows, Ran, Rows};
+use crate::db::apply::result::{PendingRows, Rows, StatementEnd};
 use crate::db::apply::rules::Rules;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
@@ -49,13 +49,13 @@ pub struct PartialResults {
     next_row: Option<(i64, Vec<u8>)>,
     /// The rows of that statement. `None`: it has failed.
     next_rows: Option<Option<Rows>>,
-    pub remembered: Remembered,
+    pub cached: CachedResults,
 }
 
 /// The results of an unfinished entry up to its last commit. They outlive the connection, and
 /// decide nothing that is stored: other replicas may not have them.
 #[derive(Default)]
-pub struct Remembered {
+pub struct CachedResults {
     /// The entry, and the number of its statements that are done.
     upto: (Index, u64),
     results: Vec<StatementResult>,
@@ -80,7 +80,7 @@ struct EntryResults {
     /// The entry has a request id, so its results may be asked for after a crash.
     keeps_results: bool,
     /// It is a request that commits statement by statement.
-    remembers: bool,
+    caches_results: bool,
     lost: Lost,
     /// Strings that have ended since the last row, and their results.
     strings: u32,
@@ -100,7 +100,7 @@ pub struct Position {
 
 /// What a request hands from one commit to the next, besides its `EntryProgress`.
 #[derive(Clone, Copy, Default)]
-pub struct Carried {
+pub struct CarriedState {
     pub changes: i64,
     /// See `temporary_pages`.
     pub temporary_pages: u32,
@@ -109,34 +109,40 @@ pub struct Carried {
     pub was_refused: bool,
 }
 
-impl Carried {
+impl CarriedState {
     fn encode(self) -> Vec<u8> {
         let flags = [self.has_committed, self.has_local_result, self.was_refused].map(u8::from);
         [&self.changes.to_le_bytes()[..], &self.temporary_pages.to_le_bytes(), &flags].concat()
     }
 
-    fn decode(input: &mut Reader<'_, ()>) -> Option<Carried> {
+    fn decode(input: &mut Reader<'_, ()>) -> Option<CarriedState> {
         let (changes, temporary_pages) = (input.i64().ok()?, input.u32().ok()?);
         let [has_committed, has_local_result, was_refused] = input.array().ok()?.map(|it| it != 0);
-        Some(Carried { changes, temporary_pages, has_committed, has_local_result, was_refused })
+        Some(CarriedState {
+            changes,
+            temporary_pages,
+            has_committed,
+            has_local_result,
+            was_refused,
+        })
     }
 }
 
 /// Where an entry continues after a crash.
 #[derive(Default)]
 pub struct Resumed {
-    pub carried: Carried,
+    pub carried: CarriedState,
     /// Strings that are done.
     pub strings: usize,
     pub results: Vec<StatementResult>,
     /// The string after them has begun.
-    pub within: Option<Within>,
+    pub within: Option<PartialString>,
     pub lost: Lost,
     pub result_bytes: usize,
 }
 
 /// A string of which some statements are done.
-pub struct Within {
+pub struct PartialString {
     pub position: Position,
     pub rows: PendingRows,
     /// The last of them failed, which ended the string: the text, and whether it was a read.
@@ -152,19 +158,19 @@ impl PartialResults {
             of_entry: EntryResults::default(),
             next_row: None,
             next_rows: None,
-            remembered: Remembered::default(),
+            cached: CachedResults::default(),
         })
     }
 
     /// Completes what the rows say, if this process has committed them.
     pub fn recall(&mut self, resumed: &mut Resumed) {
-        let (remembered, Some(within)) = (&mut self.remembered, &mut resumed.within) else {
+        let (cached, Some(within)) = (&mut self.cached, &mut resumed.within) else {
             return;
         };
-        if remembered.upto.1 > 0 {
-            (resumed.results, within.rows) = (remembered.results.clone(), remembered.rows.clone());
+        if cached.upto.1 > 0 {
+            (resumed.results, within.rows) = (cached.results.clone(), cached.rows.clone());
         } else {
-            (remembered.results, remembered.rows) = (resumed.results.clone(), within.rows.clone());
+            (cached.results, cached.rows) = (resumed.results.clone(), within.rows.clone());
         }
     }
 
@@ -191,7 +197,7 @@ impl PartialResults {
 
     /// Frees the results of an entry that is applied.
     pub fn forget(&mut self) {
-        self.remembered = Remembered::default();
+        self.cached = CachedResults::default();
         self.of_entry.results = Vec::new();
     }
 
@@ -203,7 +209,7 @@ impl PartialResults {
     /// A string has ended, with this result if it has one.
     pub fn string_ended(&mut self, result: Option<&StatementResult>) {
         self.of_entry.strings += 1;
-        if self.of_entry.remembers {
+        if self.of_entry.caches_results {
             self.of_entry.results.extend(result.cloned());
         }
     }
@@ -212,17 +218,17 @@ impl PartialResults {
     pub fn statement_ended(
         &mut self,
         number: u64,
-        carried: Option<Carried>,
-        ran: &Ran,
+        carried: Option<CarriedState>,
+        ran: &StatementEnd,
         position: Position,
         result_bytes: usize,
     ) {
         let id = -i64::try_from(number).expect("a request has fewer statements");
-        let mut row = carried.map(Carried::encode).unwrap_or_default();
+        let mut row = carried.map(CarriedState::encode).unwrap_or_default();
         row.extend(self.of_entry.row(ran, position, result_bytes));
         self.next_row = Some((id, row));
         self.next_rows = match ran {
-            Ran::Done(rows) if self.of_entry.remembers => Some(rows.clone()),
+            StatementEnd::Done(rows) if self.of_entry.caches_results => Some(rows.clone()),
             _ => None,
         };
     }
@@ -240,12 +246,12 @@ impl PartialResults {
 
 impl Observer for PartialResults {
     fn entry_began(&mut self, _: &Connection, entry: &EntryStart<'_>) -> Result<(), Fatal> {
-        let remembers = entry.is_alone
+        let caches_results = entry.is_alone
             && entry.command.action.request().is_some_and(|request| !request.transaction);
-        let keeps_results = remembers && entry.command.request.is_some();
-        self.of_entry = EntryResults { keeps_results, remembers, ..EntryResults::default() };
-        if self.remembered.upto != (entry.index, entry.progress.statements) {
-            self.remembered = Remembered { upto: (entry.index, 0), ..Remembered::default() };
+        let keeps_results = caches_results && entry.command.request.is_some();
+        self.of_entry = EntryResults { keeps_results, caches_results, ..EntryResults::default() };
+        if self.cached.upto != (entry.index, entry.progress.statements) {
+            self.cached = CachedResults { upto: (entry.index, 0), ..CachedResults::default() };
         }
         Ok(())
     }
@@ -257,12 +263,12 @@ impl Observer for PartialResults {
 
     fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {
         if let Some((id, _)) = self.next_row.take() {
-            let remembered = &mut self.remembered;
-            remembered.upto.1 = id.unsigned_abs();
-            remembered.results.append(&mut self.of_entry.results);
-            let before = std::mem::take(&mut remembered.rows);
+            let cached = &mut self.cached;
+            cached.upto.1 = id.unsigned_abs();
+            cached.results.append(&mut self.of_entry.results);
+            let before = std::mem::take(&mut cached.rows);
             let before = if self.of_entry.strings == 0 { before } else { PendingRows::None };
-            remembered.rows = self.next_rows.take().map(|it| before.then(it)).unwrap_or_default();
+            cached.rows = self.next_rows.take().map(|it| before.then(it)).unwrap_or_default();
             self.of_entry.strings = 0;
             self.of_entry.is_written = true;
         }
@@ -277,7 +283,7 @@ impl Observer for PartialResults {
 
 impl EntryResults {
     /// The row for a statement that has just ended.
-    fn row(&self, ran: &Ran, position: Position, result_bytes: usize) -> Vec<u8> {
+    fn row(&self, ran: &StatementEnd, position: Position, result_bytes: usize) -> Vec<u8> {
         let mut out = self.strings.to_le_bytes().to_vec();
         // After a result that is lost, the later ones are of no use.
         let kept = if self.keeps_results && self.lost == Lost::Nothing {
@@ -299,8 +305,8 @@ impl EntryResults {
             out.extend_from_slice(&(number as u64).to_le_bytes());
         }
         match ran {
-            Ran::Done(None) => out.push(ENDED_NO_ROWS),
-            Ran::Done(Some(Rows { columns, rows })) => {
+            StatementEnd::Done(None) => out.push(ENDED_NO_ROWS),
+            StatementEnd::Done(Some(Rows { columns, rows })) => {
                 let rows = || StatementResult::Rows {
                     columns: columns.clone(),
                     rows: rows.clone(),
@@ -314,11 +320,11 @@ impl EntryResults {
                     None => out.push(ENDED_ROWS_NOT_KEPT),
                 }
             }
-            Ran::Failed { text, is_read, .. } => {
+            StatementEnd::Failed { text, is_read, .. } => {
                 out.push(if *is_read { ENDED_ERROR_OF_READ } else { ENDED_ERROR });
                 out.extend_from_slice(text.as_bytes());
             }
-            Ran::NeedsAlone => unreachable!("an entry that is alone needs nothing more"),
+            StatementEnd::NeedsAlone => unreachable!("an entry that is alone needs nothing more"),
         }
         out
     }
@@ -358,7 +364,7 @@ pub(crate) fn resume(connection: &Connection, rules: Rules) -> Result<Resumed, F
 fn add_row(resumed: &mut Resumed, row: &[u8], rules: Rules) -> Option<()> {
     let mut input = Reader::<()>::new(row);
     if rules.knows_effects {
-        resumed.carried = Carried::decode(&mut input)?;
+        resumed.carried = CarriedState::decode(&mut input)?;
     }
     let strings = input.u32().ok()? as usize;
     let lost = match input.u8().ok()? {
@@ -394,7 +400,7 @@ fn add_row(resumed: &mut Resumed, row: &[u8], rules: Rules) -> Option<()> {
         }
         _ => return None,
     };
-    resumed.within = Some(Within { position, rows, failed });
+    resumed.within = Some(PartialString { position, rows, failed });
     Some(())
 }
 

@@ -10,7 +10,7 @@ pub struct Rows {
 }
 
 /// How a statement ended.
-pub enum Ran {
+pub enum StatementEnd {
     Done(Option<Rows>),
     /// The client's mistake, or a limit.
     Failed {
@@ -22,10 +22,10 @@ pub enum Ran {
     NeedsAlone,
 }
 
-impl Ran {
+impl StatementEnd {
     /// A statement that may write has failed.
-    pub fn failed(text: &str) -> Ran {
-        Ran::Failed { text: text.to_owned(), is_read: false }
+    pub fn failed(text: &str) -> StatementEnd {
+        StatementEnd::Failed { text: text.to_owned(), is_read: false }
     }
 }
 

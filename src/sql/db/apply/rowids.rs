@@ -13,7 +13,7 @@
 //! set is made exact, so that it depends on the data only.
 
 use crate::db::apply::observer::{EntryStart, Observer};
-use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::fatal::{ErrorCause, Fatal, error_cause};
 use crate::db::quote::identifier;
 use crate::db::sqlite::Connection;
 use crate::db::table_info;
@@ -156,7 +156,7 @@ fn holds_largest_rowid(connection: &Connection, table: &str) -> Result<bool, Fat
         Ok(found) => Ok(found.is_some()),
         // The table is WITHOUT ROWID, or it no longer exists. Any other error is a failure of the
         // machine.
-        Err(error) if blame(&error) == Blame::Statement => Ok(false),
+        Err(error) if error_cause(&error) == ErrorCause::Statement => Ok(false),
         Err(error) => Err(failed(error)),
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Rules {
     /// FTS5's `secure-delete` does not corrupt the index.
     pub corrects_secure_delete: bool,
     /// A large transaction commits only when the leader has found room for it (`large`).
-    pub asks_for_room: bool,
+    pub asks_for_space: bool,
     /// `EXPLAIN ALTER TABLE` may compile the checks that `ALTER TABLE` itself may.
     pub explains_alterations: bool,
     /// `ALTER TABLE` does not return the columns of the queries with which SQLite checks it.
@@ -98,7 +98,7 @@ impl Rules {
             resets_connection: sixth && !mutant!("connection_remembers"),
             has_second_builtins: sixth,
             corrects_secure_delete: sixth,
-            asks_for_room: sixth,
+            asks_for_space: sixth,
             explains_alterations: sixth,
             hides_checks: sixth,
             records_kept_statements: sixth,

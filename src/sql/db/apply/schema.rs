@@ -16,7 +16,7 @@
 
 use crate::db::apply::observer::Observer;
 use crate::db::apply::rules::Rules;
-use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::fatal::{ErrorCause, Fatal, error_cause};
 use crate::db::policy::facts::StatementFacts;
 use crate::db::policy::grants::Allowed;
 use crate::db::policy::settings::PragmaSettings;
@@ -69,7 +69,7 @@ pub(super) fn connect_virtual_tables(connection: &Connection) -> Result<(), Fata
     for name in shadow::with_names(|names| names.virtual_tables.clone()) {
         let query = format!("SELECT 1 FROM main.{}", identifier(&name));
         if let Err(error) = connection.prepare(&query)
-            && blame(&error) == Blame::Machine
+            && error_cause(&error) == ErrorCause::Machine
         {
             return Err(Fatal::sqlite("connecting a virtual table", &error));
         }

@@ -10,7 +10,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::assigned_rowids::{are_recorded, record};
 use crate::db::apply::observer::Observer;
 use crate::db::apply::reserved_rowids::{ROWID_MAX, RowidPool};
-use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::fatal::{ErrorCause, Fatal, error_cause};
 use crate::db::own_table::{self, rowid_marks::Marks};
 use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
@@ -103,7 +103,7 @@ fn prepare_largest(
     let table = identifier(table);
     match connection.prepare(&format!("SELECT (SELECT max({rowid}) FROM main.{table}), ({ever})")) {
         Ok((query, _)) => Ok(query),
-        Err(error) if blame(&error) == Blame::Statement => Ok(None),
+        Err(error) if error_cause(&error) == ErrorCause::Statement => Ok(None),
         Err(error) => Err(failed(error)),
     }
 }

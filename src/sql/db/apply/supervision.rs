@@ -10,9 +10,9 @@
 use crate::command::{Action, Command, Ending, StatementId};
 use crate::db::apply::rules::Rules;
 use crate::db::apply::step_budget::STEPS_PER_PORTION;
-use crate::db::applying::{Applying, Refusals, Scope, SpaceCase, Terms, long_steps};
+use crate::db::applying::{Applying, Refusals, Scope, SpaceRequest, SupervisionRules, long_steps};
 use crate::db::fatal::Fatal;
-use crate::db::sqlite::room;
+use crate::db::sqlite::disk_space;
 use raft::LogId;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -172,12 +172,12 @@ pub(super) fn entry_begins(id: LogId, command: &Command, rules: Rules) -> Refusa
     };
     let weight = if is_load { statement_steps().div_ceil(10) } else { statement_steps() };
     WEIGHT.set((cancellation == Scope::Entry).then_some(weight));
-    let terms = Terms { cancellation, timeout };
+    let terms = SupervisionRules { cancellation, timeout };
     with(|applying| applying.entry_begins(id, command.request.as_ref(), terms)).unwrap_or_default()
 }
 
 /// Waits until a large transaction may commit. False: the entry must be put down.
-pub(super) fn await_fit(case: SpaceCase) -> bool {
+pub(super) fn await_fit(case: SpaceRequest) -> bool {
     with(|applying| applying.await_fit(case)) != Some(false)
 }
 
@@ -226,13 +226,13 @@ pub fn statement_ended(runs_again: bool) -> Result<Ending, Fatal> {
         return Ok(Ending::Done);
     }
     let ending = match (is_abandoned, runs_again) {
-        _ if room::shortfall().is_some() => None,
+        _ if disk_space::shortfall().is_some() => None,
         (true, _) => None,
         (false, true) => Some(Ending::Done),
         (false, false) => with(|applying| applying.await_ending(id)).flatten(),
     };
     ending.ok_or_else(|| {
-        if room::shortfall().is_none() {
+        if disk_space::shortfall().is_none() {
             with(|applying| applying.suspend(id));
         }
         Fatal::undecided()

@@ -27,16 +27,16 @@ const TAIL_BYTES_MAX: u32 = 2 * WINDOW_BYTES;
 const HOLD_TIME: Duration = Duration::from_millis(1);
 const HOLD_STEP: Duration = Duration::from_micros(20);
 
-pub struct Squashing {
+pub struct WalSquasher {
     /// Commits up to here stay as they are. `None`: not known, so all of them do.
     kept: Option<WalPosition>,
     kept_at: Instant,
     window_pages: u32,
 }
 
-impl Squashing {
-    pub fn new() -> Squashing {
-        Squashing { kept: None, kept_at: clock::now(), window_pages: 0 }
+impl WalSquasher {
+    pub fn new() -> WalSquasher {
+        WalSquasher { kept: None, kept_at: clock::now(), window_pages: 0 }
     }
 
     /// What is committed by now must survive a crash.

@@ -30,7 +30,7 @@ use super::sqlite::overlay::JOURNAL_DELETE;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 pub use options::{BackupOptions, Format};
-use pages::Stripped;
+use pages::StrippedSnapshot;
 pub(super) use pages::drop_own_table;
 use std::fs::File;
 use std::io::{self, Write};
@@ -61,7 +61,7 @@ pub struct Backup {
 }
 
 enum Content {
-    Pages { stripped: Stripped, journal: u8 },
+    Pages { stripped: StrippedSnapshot, journal: u8 },
     File(File),
     Text { connection: super::sqlite::Connection, tables: Vec<String> },
 }
@@ -71,7 +71,7 @@ impl Backup {
     /// file, which takes long.
     pub fn open(path: &Path, options: &BackupOptions, may_go_on: MayGoOn) -> Result<Backup, Fatal> {
         let connection = pin(path, &may_go_on)?;
-        let stripped = |connection| Stripped::new(connection, &may_go_on);
+        let stripped = |connection| StrippedSnapshot::new(connection, &may_go_on);
         let content = match &options.format {
             Format::Wal => Content::Pages { stripped: stripped(connection)?, journal: JOURNAL_WAL },
             Format::Delete => {
@@ -111,12 +111,13 @@ impl Backup {
     /// can do so while `out` waits, if `out` then returns `Interrupted` now and then.
     pub fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         let may_go_on = Arc::clone(&self.may_go_on);
-        let out = &mut WhileAllowed { out, may_go_on: &*may_go_on };
+        let out = &mut CancellableWriter { out, may_go_on: &*may_go_on };
         if !self.compress {
             return self.write_plain(out);
         }
         // As in rqlite, speed matters more than size.
-        let mut encoder = GzEncoder::new(UntilCut { out, is_cut: false }, Compression::fast());
+        let mut encoder =
+            GzEncoder::new(AbortableWriter { out, is_cut: false }, Compression::fast());
         let written = self.write_plain(&mut encoder);
         if written.is_err() {
             // Sends the collected bytes, but not the end of the stream.
@@ -139,12 +140,12 @@ impl Backup {
 }
 
 /// Waits for `out` only as long as the backup may go on.
-struct WhileAllowed<'a> {
+struct CancellableWriter<'a> {
     out: &'a mut dyn Write,
     may_go_on: &'a dyn Fn() -> io::Result<()>,
 }
 
-impl Write for WhileAllowed<'_> {
+impl Write for CancellableWriter<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         loop {
             match self.out.write(data) {
@@ -161,12 +162,12 @@ impl Write for WhileAllowed<'_> {
 
 /// Accepts no more bytes after it is cut. Otherwise a dropped encoder would end its stream as if it
 /// were complete.
-struct UntilCut<'a> {
+struct AbortableWriter<'a> {
     out: &'a mut dyn Write,
     is_cut: bool,
 }
 
-impl Write for UntilCut<'_> {
+impl Write for AbortableWriter<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         if self.is_cut { Err(io::ErrorKind::BrokenPipe.into()) } else { self.out.write(data) }
     }

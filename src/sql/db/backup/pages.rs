@@ -24,7 +24,7 @@ use std::path::Path;
 const CACHE_KIB: u32 = 512;
 
 /// A snapshot without our own table.
-pub(super) struct Stripped {
+pub(super) struct StrippedSnapshot {
     overlay: Overlay,
     page_bytes: usize,
     may_go_on: MayGoOn,
@@ -55,9 +55,12 @@ impl SnapshotPages {
     }
 }
 
-impl Stripped {
+impl StrippedSnapshot {
     /// Takes the connection that holds the snapshot.
-    pub(super) fn new(connection: Connection, may_go_on: &MayGoOn) -> Result<Stripped, Fatal> {
+    pub(super) fn new(
+        connection: Connection,
+        may_go_on: &MayGoOn,
+    ) -> Result<StrippedSnapshot, Fatal> {
         let number = |pragma: &str| own_table::number::<u32>(&connection, pragma);
         let (page_bytes, pages) =
             (number("PRAGMA page_size")? as usize, number("PRAGMA page_count")?);
@@ -71,7 +74,8 @@ impl Stripped {
         };
         let overlay =
             Overlay::new(page_bytes, pages, Box::new(move |page, out| source.read(page, out)));
-        let stripped = Stripped { overlay, page_bytes, may_go_on: may_go_on.clone(), extensions };
+        let stripped =
+            StrippedSnapshot { overlay, page_bytes, may_go_on: may_go_on.clone(), extensions };
         drop_own_table(&stripped.overlay)
             .map_err(|error| stripped.failed("omitting the internal table", &error))?;
         Ok(stripped)

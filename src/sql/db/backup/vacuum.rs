@@ -4,7 +4,7 @@
 //! The snapshot ends when the file is made. So a slow client of this format only occupies disk
 //! space.
 
-use super::pages::Stripped;
+use super::pages::StrippedSnapshot;
 use super::{BUFFER_BYTES, MayGoOn};
 use crate::db::disk;
 use crate::db::fatal::Fatal;
@@ -42,7 +42,7 @@ impl Drop for Scratch {
 }
 
 /// Creates the file in the directory of the database at `path`.
-pub(super) fn vacuum(stripped: &Stripped, path: &Path) -> Result<File, Fatal> {
+pub(super) fn vacuum(stripped: &StrippedSnapshot, path: &Path) -> Result<File, Fatal> {
     static MADE: AtomicU64 = AtomicU64::new(0);
     let dir = dir_of(path);
     let on_disk = |error: io::Error| Fatal::new(format!("making a vacuumed copy: {error}"));

@@ -2,7 +2,7 @@
 
 use crate::command::{Value, ValueRef};
 use crate::db::policy::work;
-use crate::db::sqlite::memory::Held;
+use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Aggregate, Arguments, SqliteError};
 
 const STEPS_PER_INTEGER: usize = 4;
@@ -65,8 +65,8 @@ impl<const OPERATION: u8> Aggregate for Bits<OPERATION> {
 #[derive(Default)]
 pub struct AnyValue {
     count: i64,
-    first: Option<(Value, Held)>,
-    newest: Option<(Value, Held)>,
+    first: Option<(Value, MemoryCharge)>,
+    newest: Option<(Value, MemoryCharge)>,
 }
 
 impl Aggregate for AnyValue {
@@ -79,7 +79,7 @@ impl Aggregate for AnyValue {
             ValueRef::Blob(bytes) => (bytes.len(), Value::Blob(bytes.to_vec())),
         };
         work::charge(bytes / COPIED_BYTES_PER_STEP)?;
-        let mut memory = Held::default();
+        let mut memory = MemoryCharge::default();
         memory.add(bytes)?;
         let place = if self.count == 0 { &mut self.first } else { &mut self.newest };
         *place = Some((value, memory));

@@ -2,7 +2,7 @@
 
 use crate::command::ValueRef;
 use crate::db::policy::work;
-use crate::db::sqlite::memory::Held;
+use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Aggregate, Arguments, SqliteError};
 
 /// The share of one value in the work of sorting.
@@ -17,7 +17,7 @@ pub struct Median {
     is_sorted: bool,
     /// How many values `memory` covers. A `Vec` does not promise an exact capacity.
     capacity: usize,
-    memory: Held,
+    memory: MemoryCharge,
 }
 
 impl Median {

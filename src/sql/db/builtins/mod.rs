@@ -2,8 +2,8 @@
 //!
 //! Reads always have them. Writes have the first set from feature level 4 on, and the second from
 //! level 6 on, because an older entry that called one has failed and must fail again. From then on
-//! their results, their errors and what they charge (`policy::work`, `memory::Held`) are part of
-//! the state machine.
+//! their results, their errors and what they charge (`policy::work`, `memory::MemoryCharge`) are
+//! part of the state machine.
 //!
 //! A name that an extension defines stays the extension's, for every number of arguments.
 

@@ -6,7 +6,7 @@
 use super::automaton::Automaton;
 use crate::db::limits::LIKE_PATTERN_BYTES_MAX;
 use crate::db::policy::work;
-use crate::db::sqlite::memory::Held;
+use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Arguments, SqliteError};
 use regex_lite::{Regex, RegexBuilder};
 use std::cell::OnceCell;
@@ -30,7 +30,7 @@ struct Pattern {
     states: usize,
     /// Built for the first long search.
     automaton: OnceCell<Option<Automaton>>,
-    _memory: Held,
+    _memory: MemoryCharge,
 }
 
 impl Pattern {
@@ -54,7 +54,7 @@ impl Pattern {
         if slot_bytes > MEMORY_BYTES_MAX {
             return Err(invalid("it has too many groups: write (?:...) instead of (...)"));
         }
-        let mut memory = Held::default();
+        let mut memory = MemoryCharge::default();
         memory.add(slot_bytes + 3 * states * STATE_BYTES)?;
         Ok(Pattern { regex, states, automaton: OnceCell::new(), _memory: memory })
     }

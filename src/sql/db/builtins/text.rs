@@ -4,7 +4,7 @@
 
 use crate::command::ValueRef;
 use crate::db::policy::work;
-use crate::db::sqlite::memory::Held;
+use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Arguments, SqliteError};
 use sha2::Digest;
 
@@ -38,7 +38,7 @@ pub fn digest(call: &Arguments<'_>) -> Result<(), SqliteError> {
 pub fn reverse(call: &Arguments<'_>) -> Result<(), SqliteError> {
     let Some(bytes) = call.bytes(0) else { return Ok(()) };
     work::charge(bytes.len() / BYTES_PER_STEP)?;
-    let mut memory = Held::default();
+    let mut memory = MemoryCharge::default();
     memory.add(bytes.len())?;
     let is_blob = matches!(call.value(0), ValueRef::Blob(_));
     let units = bytes.chunk_by(|_, next| !is_blob && next & 0xc0 == 0x80);

@@ -9,7 +9,7 @@
 
 use crate::command::ValueRef;
 use crate::db::policy::work;
-use crate::db::sqlite::memory::Held;
+use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Arguments, SqliteError};
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
@@ -116,7 +116,7 @@ fn time_of_day(text: &[u8]) -> Option<i64> {
 
 struct Zone {
     rules: TimeZone,
-    _memory: Held,
+    _memory: MemoryCharge,
 }
 
 impl Zone {
@@ -135,7 +135,7 @@ impl Zone {
         };
         let parse = || {
             work::charge(bytes.len())?;
-            let mut memory = Held::default();
+            let mut memory = MemoryCharge::default();
             memory.add(bytes.len() * MEMORY_PER_ZONE_BYTE)?;
             Ok(Zone { rules: TimeZone::tzif("", bytes).map_err(|_| invalid())?, _memory: memory })
         };

@@ -9,7 +9,7 @@
 
 use crate::command::ValueRef;
 use crate::db::policy::work;
-use crate::db::sqlite::memory::Held;
+use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Arguments, SqliteError, format_real};
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -128,7 +128,7 @@ pub fn extract(call: &Arguments<'_>) -> Result<(), SqliteError> {
 /// An argument of a distance. A constant text is parsed once for all rows.
 enum Operand<'a> {
     Blob(Cow<'a, [Component]>),
-    Text(Rc<(Vec<Component>, Held)>),
+    Text(Rc<(Vec<Component>, MemoryCharge)>),
 }
 
 impl<'a> Operand<'a> {
@@ -136,7 +136,7 @@ impl<'a> Operand<'a> {
         let value = call.value(index);
         let ValueRef::Text(text) = value else { return read(value).map(Operand::Blob) };
         let parse = || {
-            let (components, mut memory) = (from_text(text)?, Held::default());
+            let (components, mut memory) = (from_text(text)?, MemoryCharge::default());
             memory.add(2 * components.as_flattened().len())?;
             Ok((components, memory))
         };

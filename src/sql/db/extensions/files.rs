@@ -157,15 +157,15 @@ impl Kind {
 }
 
 /// Writes one file into the directory.
-struct Taker<'a> {
+struct Extractor<'a> {
     dir: &'a Path,
     /// Bytes that may still come.
     capacity: u64,
 }
 
-impl Taker<'_> {
-    fn new(dir: &Path) -> Taker<'_> {
-        Taker { dir, capacity: BYTES_MAX }
+impl Extractor<'_> {
+    fn new(dir: &Path) -> Extractor<'_> {
+        Extractor { dir, capacity: BYTES_MAX }
     }
 
     /// `name` must be a plain name. What begins with a dot is left out.
@@ -188,7 +188,7 @@ impl Taker<'_> {
 
 fn take_file(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
     match path.file_name().and_then(|name| name.to_str()) {
-        Some(name) => Taker::new(dir).take(name, File::open(path)?),
+        Some(name) => Extractor::new(dir).take(name, File::open(path)?),
         None => invalid("its name is not UTF-8"),
     }
 }
@@ -221,7 +221,7 @@ fn take_zip(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
     File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
     let failed = ExtensionError::Zip;
     let archive = ZipArchive::from_slice(&bytes).map_err(failed)?;
-    let mut taker = Taker::new(dir);
+    let mut extractor = Extractor::new(dir);
     let mut entries = archive.entries();
     while let Some(entry) = entries.next_entry().map_err(failed)? {
         let path = entry.file_path();
@@ -232,11 +232,11 @@ fn take_zip(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
         let stored = archive.get_entry(entry.wayfinder()).map_err(failed)?;
         match entry.compression_method() {
             CompressionMethod::STORE => {
-                taker.take(&name, stored.verifying_reader(stored.data()))?
+                extractor.take(&name, stored.verifying_reader(stored.data()))?
             }
             CompressionMethod::DEFLATE => {
                 let unpacked = DeflateDecoder::new(stored.data());
-                taker.take(&name, stored.verifying_reader(unpacked))?;
+                extractor.take(&name, stored.verifying_reader(unpacked))?;
             }
             _ => {
                 return invalid(format!(
@@ -254,7 +254,7 @@ fn take_tar(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
     // A bomb may also lie between the files, where the reader looks for the next one.
     let unpacked = GzDecoder::new(file).take(2 * BYTES_MAX);
     let mut archive = tar::Archive::new(unpacked);
-    let mut taker = Taker::new(dir);
+    let mut extractor = Extractor::new(dir);
     for entry in archive.entries().map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
@@ -270,7 +270,7 @@ fn take_tar(path: &Path, dir: &Path) -> Result<(), ExtensionError> {
         if !kind.is_file() {
             return invalid(format!("tar.gz file contains {name}, which is not a regular file"));
         }
-        taker.take(&name, entry)?;
+        extractor.take(&name, entry)?;
     }
     Ok(())
 }
@@ -320,10 +320,13 @@ mod tests {
     fn the_files_of_an_archive_share_one_size_limit() {
         let dir = std::env::temp_dir().join(format!("ferrolite-taker-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let mut taker = Taker { dir: &dir, capacity: 10 };
-        assert_eq!(taker.take("a", &b"123456"[..]).map_err(|error| error.to_string()), Ok(()));
-        assert_eq!(taker.take(".hidden", io::repeat(0)).map_err(|error| error.to_string()), Ok(()));
-        let error = taker.take("b", io::repeat(0)).unwrap_err().to_string();
+        let mut extractor = Extractor { dir: &dir, capacity: 10 };
+        assert_eq!(extractor.take("a", &b"123456"[..]).map_err(|error| error.to_string()), Ok(()));
+        assert_eq!(
+            extractor.take(".hidden", io::repeat(0)).map_err(|error| error.to_string()),
+            Ok(())
+        );
+        let error = extractor.take("b", io::repeat(0)).unwrap_err().to_string();
         assert!(error.contains("no extension needs"), "{error}");
         assert_eq!(fs::metadata(dir.join("b")).unwrap().len(), 5, "the rest was not unpacked");
         assert!(!dir.join(".hidden").exists());

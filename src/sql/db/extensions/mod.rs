@@ -55,7 +55,7 @@ impl Libraries {
 }
 
 /// What some libraries bring.
-struct Brought {
+struct Exports {
     functions: Vec<Function>,
     /// Names of functions and collations that SQLite has itself.
     replaced: Vec<String>,
@@ -63,9 +63,9 @@ struct Brought {
     tables: Vec<String>,
 }
 
-impl Brought {
+impl Exports {
     /// Inspects an empty database before and after the libraries are added.
-    fn by(libraries: &[Library]) -> Result<Brought, SqliteError> {
+    fn by(libraries: &[Library]) -> Result<Exports, SqliteError> {
         let connection = Connection::in_memory()?;
         let (functions, modules) = (connection.functions()?, connection.modules()?);
         libraries.iter().try_for_each(|library| connection.extend(*library))?;
@@ -76,9 +76,9 @@ impl Brought {
             };
             functions.iter().any(is_same)
         };
-        let mut brought = connection.functions()?;
-        brought.retain(|function| !functions.contains(function));
-        let replaced = brought.iter().filter(|new| replaces(new)).map(|new| new.name.clone());
+        let mut exported = connection.functions()?;
+        exported.retain(|function| !functions.contains(function));
+        let replaced = exported.iter().filter(|new| replaces(new)).map(|new| new.name.clone());
         let replaced = sorted(replaced.chain(replaced_collations(libraries)?).collect());
         let is_table = |module: &String| {
             let query = format!("SELECT 1 FROM {}", crate::db::quote::identifier(module));
@@ -89,7 +89,7 @@ impl Brought {
         };
         let mut tables = connection.modules()?;
         tables.retain(|module| !modules.contains(module) && is_table(module));
-        Ok(Brought { functions: brought, replaced, tables })
+        Ok(Exports { functions: exported, replaced, tables })
     }
 
     /// What writes may use only if the operator trusts it.
@@ -116,9 +116,9 @@ pub fn offer(data_dir: &Path, wanted: &ExtensionsConfig) -> Result<(), String> {
     if offered.is_empty() {
         return Ok(());
     }
-    let brought = Brought::by(&libraries_of(&offered));
-    let brought = brought.map_err(|error| cannot_load("together", &error.text))?;
-    check(&brought, &offered).map_err(|error| error.to_string())?;
+    let exported = Exports::by(&libraries_of(&offered));
+    let exported = exported.map_err(|error| cannot_load("together", &error.text))?;
+    check(&exported, &offered).map_err(|error| error.to_string())?;
     let names: Vec<_> = offered.libraries.iter().map(|library| &*library.name).collect();
     log::info!(target: "store", "loaded extensions: {}", names.join(", "));
     Ok(())
@@ -144,9 +144,9 @@ pub fn provide(
         // One at a time, so that an error, or the last line in the log, names the library.
         log::info!(target: "store", "loading extension {name}");
         log::logger().flush();
-        let brought = Brought::by(&[*library]).map_err(|error| cannot_load(name, &error.text))?;
+        let exported = Exports::by(&[*library]).map_err(|error| cannot_load(name, &error.text))?;
         if trusted.iter().any(|word| origins.names(word, name)) {
-            let needing_trust = brought.needing_trust();
+            let needing_trust = exported.needing_trust();
             log::info!(target: "store", "-extensions-trust covers in {name}: [{}]", needing_trust.join(" "));
             names.extend(needing_trust);
         }
@@ -161,9 +161,9 @@ fn cannot_load(name: &str, why: &str) -> String {
     format!("failed to load extension {name}: {why}")
 }
 
-fn check(brought: &Brought, offered: &Extensions) -> Result<(), ExtensionError> {
+fn check(exported: &Exports, offered: &Extensions) -> Result<(), ExtensionError> {
     let replaced: Vec<_> =
-        brought.replaced.iter().filter(|name| !offered.trusts(name)).map(|name| &**name).collect();
+        exported.replaced.iter().filter(|name| !offered.trusts(name)).map(|name| &**name).collect();
     if !replaced.is_empty() {
         return invalid(format!(
             "the extensions replace functions or collations of SQLite: {}. Existing indexes could become wrong, and queries could \
@@ -172,8 +172,8 @@ fn check(brought: &Brought, offered: &Extensions) -> Result<(), ExtensionError> 
             replaced.join(",")
         ));
     }
-    let names = brought.functions.iter().map(|function| &function.name);
-    let names = names.chain(&brought.tables).chain(&brought.replaced);
+    let names = exported.functions.iter().map(|function| &function.name);
+    let names = names.chain(&exported.tables).chain(&exported.replaced);
     let is_there =
         |trusted: &&String| !names.clone().any(|name| name.eq_ignore_ascii_case(trusted));
     match offered.trusted.iter().find(is_there) {
@@ -244,21 +244,21 @@ pub fn add_for_writes(
     if libraries.is_empty() {
         return Ok(Vec::new());
     }
-    let brought = Brought::by(&libraries)?;
+    let exported = Exports::by(&libraries)?;
     let before = connection.functions()?;
     libraries.into_iter().try_for_each(|library| connection.extend(library))?;
     let mut refused = Vec::new();
     for function in connection.functions()?.iter().filter(|function| !before.contains(function)) {
         // Some libraries read the database and make functions of what they find. That depends on
         // when the connection was opened.
-        let is_always_there = brought.functions.contains(function);
+        let is_always_there = exported.functions.contains(function);
         let is_deterministic = function.is_deterministic || extensions.trusts(&function.name);
         if !is_always_there || !is_deterministic {
             connection.forget_function(function)?;
             refused.push(function.name.clone());
         }
     }
-    for table in brought.tables.iter().filter(|table| !extensions.trusts(table)) {
+    for table in exported.tables.iter().filter(|table| !extensions.trusts(table)) {
         connection.forget_module(table)?;
         refused.push(table.to_lowercase());
     }

@@ -17,7 +17,7 @@ use crate::db::policy::pragma::is_disallowed_pragma;
 use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::read::slow_reads::SlowReads;
 use crate::db::session::overlays::Overlays;
-use crate::db::sqlite::room::Room;
+use crate::db::sqlite::disk_space::DiskSpace;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError, read_files};
 use crate::db::tables::{TableClock, TableSet};
 use crate::sys::descriptors::{self, Descriptors};
@@ -127,7 +127,7 @@ pub struct Readers {
     written: TableClock,
     is_wal_large: AtomicBool,
     is_wal_held_outside: AtomicBool,
-    room: OnceLock<Arc<Room>>,
+    disk_space: OnceLock<Arc<DiskSpace>>,
     overlays: Overlays,
     pub(in crate::db) slow: SlowReads,
 }
@@ -188,7 +188,7 @@ impl Readers {
             written: TableClock::default(),
             is_wal_large: AtomicBool::new(false),
             is_wal_held_outside: AtomicBool::new(false),
-            room: OnceLock::new(),
+            disk_space: OnceLock::new(),
             overlays: Overlays::default(),
             slow: SlowReads::default(),
         }
@@ -200,12 +200,12 @@ impl Readers {
 
     /// From now on the writer respects the room on this disk, and may end reads for it.
     #[doc(hidden)]
-    pub fn use_room(&self, room: Arc<Room>) {
-        let _ = self.room.set(room);
+    pub fn use_disk_space(&self, disk_space: Arc<DiskSpace>) {
+        let _ = self.disk_space.set(disk_space);
     }
 
-    pub(in crate::db) fn room(&self) -> Option<&Arc<Room>> {
-        self.room.get()
+    pub(in crate::db) fn disk_space(&self) -> Option<&Arc<DiskSpace>> {
+        self.disk_space.get()
     }
 
     /// Whether long reads have let the WAL grow so much that they should end soon.
@@ -251,7 +251,7 @@ impl Readers {
         let deadline = self.deadline(deadline);
         let texts = request.statements.iter().map(|statement| statement.sql.as_str());
         let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
-        let mut lease = self.lend(deadline)?;
+        let mut lease = self.acquire(deadline)?;
         if Instant::now() >= deadline {
             return Err(ReadError::DeadlineExceeded);
         }
@@ -275,7 +275,7 @@ impl Readers {
         vars::QUERIES.add(1);
         let texts = std::iter::once(statement.sql.as_str());
         let _turn = self.slow.enter(texts, deadline, || self.oldest_statement());
-        let mut lease = self.lend(deadline)?;
+        let mut lease = self.acquire(deadline)?;
         lease
             .reader()
             .step(statement, response_bytes_max, deadline)
@@ -285,7 +285,7 @@ impl Readers {
     /// Prepares a statement of a session without running it.
     #[doc(hidden)]
     pub fn describe(&self, sql: &str) -> Result<Result<Description, SqlError>, ReadError> {
-        Ok(self.lend(self.deadline(None))?.reader().describe(sql))
+        Ok(self.acquire(self.deadline(None))?.reader().describe(sql))
     }
 
     /// The overlays of open transactions, which hold snapshots as reads do.
@@ -329,20 +329,20 @@ impl Readers {
         request: &Request,
         deadline: Option<Instant>,
     ) -> Result<bool, ReadError> {
-        let mut lease = self.lend(self.deadline(deadline))?;
+        let mut lease = self.acquire(self.deadline(deadline))?;
         Ok(lease.reader().only_reads(request))
     }
 
     /// The same on an edge replica, which responds to a mistyped read with its error.
     #[doc(hidden)]
     pub fn only_reads_or_fails(&self, request: &Request) -> Result<bool, ReadError> {
-        Ok(self.lend(self.deadline(None))?.reader().only_reads_or_fails(request))
+        Ok(self.acquire(self.deadline(None))?.reader().only_reads_or_fails(request))
     }
 
     /// The tables on which the results of a request depend. If that is not clear, or not known now:
     /// all tables.
     pub fn tables_read(&self, request: &Request) -> TableSet {
-        let lease = self.lend(self.deadline(None));
+        let lease = self.acquire(self.deadline(None));
         lease.map_or(TableSet::ALL, |mut lease| lease.reader().tables_read(request))
     }
 
@@ -356,7 +356,7 @@ impl Readers {
         &self,
         ask: impl FnOnce(&Connection) -> Result<T, SqliteError>,
     ) -> Result<T, ReadError> {
-        let mut lease = self.lend(self.deadline(None))?;
+        let mut lease = self.acquire(self.deadline(None))?;
         let result = lease.reader().ask(ask);
         if result.is_err() {
             lease.discard();
@@ -532,7 +532,7 @@ impl Readers {
     }
 
     /// Lends a connection that uses the newest statistics.
-    fn lend(&self, deadline: Instant) -> Result<Lease<'_>, ReadError> {
+    fn acquire(&self, deadline: Instant) -> Result<Lease<'_>, ReadError> {
         let mut lease = self.take(deadline)?;
         lease.reader().follow_statistics(self.statistics.load(Ordering::Acquire));
         Ok(lease)
@@ -551,7 +551,7 @@ impl Readers {
                 admitted => admitted?,
             }
             if let Some(idle) = pool.idle.pop_back() {
-                pool.lend(idle.id);
+                pool.acquire(idle.id);
                 pool.count_wait(waiting_since);
                 return Ok(Lease {
                     readers: self,
@@ -564,7 +564,7 @@ impl Readers {
                 pool.open += 1;
                 pool.last_id += 1;
                 let id = pool.last_id;
-                pool.lend(id);
+                pool.acquire(id);
                 pool.count_wait(waiting_since);
                 let cache_kib = self.grant_cache(&mut pool, id);
                 drop(pool);
@@ -688,12 +688,12 @@ impl Pool {
         self.held_since.is_some() || self.is_held_off
     }
 
-    fn lend(&mut self, id: u64) {
+    fn acquire(&mut self, id: u64) {
         self.in_use += 1;
         self.lent.push((id, Instant::now()));
     }
 
-    fn take_back(&mut self, id: u64) {
+    fn release(&mut self, id: u64) {
         self.in_use -= 1;
         self.lent.retain(|(other, _)| *other != id);
         debug_assert_eq!(self.lent.len(), self.in_use, "checkpoints know of every running read");
@@ -778,7 +778,7 @@ impl Drop for Lease<'_> {
             pool.forget(self.id);
             None
         };
-        pool.take_back(self.id);
+        pool.release(self.id);
         let is_shut = pool.is_shut();
         drop(pool);
         if is_shut {

@@ -22,7 +22,7 @@ use crate::db::slow;
 use crate::db::sqlite::memory::{self, Budget};
 use crate::db::sqlite::{
     Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError, StatementCache, Step,
-    code, pages, read_files, sums,
+    checksums, code, pages, read_files,
 };
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Leading};
@@ -497,7 +497,7 @@ impl Reader {
             }
             let mut run = || self.run(&mut parts, &sql.parameters, form, started, sink);
             // A check is about the file.
-            if checks_content { sums::without_cache(run) } else { run() }
+            if checks_content { checksums::without_cache(run) } else { run() }
         });
         self.put_back(parts);
         outcome

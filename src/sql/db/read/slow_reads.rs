@@ -62,7 +62,7 @@ impl SlowReads {
         texts: impl Iterator<Item = &'a str>,
         deadline: Instant,
         oldest: impl Fn() -> Option<Duration>,
-    ) -> Turn<'_> {
+    ) -> ReadPermit<'_> {
         let shape = shape_of(texts);
         let known = self.known[shape as usize % SHAPES].load(Relaxed);
         let usual = (known >> 32 == u64::from(shape)).then_some(known as u32);
@@ -83,7 +83,7 @@ impl SlowReads {
             // Under the lock, so that whoever defers reads sees all that have passed.
             self.running.fetch_add(1, Relaxed);
         }
-        Turn {
+        ReadPermit {
             of: self,
             shape,
             is_slow,
@@ -95,7 +95,7 @@ impl SlowReads {
 
 /// A read that may run. Drop it when that ends, on the same thread.
 #[must_use]
-pub struct Turn<'a> {
+pub struct ReadPermit<'a> {
     of: &'a SlowReads,
     shape: u32,
     is_slow: bool,
@@ -104,7 +104,7 @@ pub struct Turn<'a> {
     cpu: Option<Duration>,
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ReadPermit<'_> {
     fn drop(&mut self) {
         let (took, slot) = (self.began.elapsed(), &self.of.known[self.shape as usize % SHAPES]);
         let note = |ms: u32| slot.store(u64::from(self.shape) << 32 | u64::from(ms), Relaxed);

@@ -211,7 +211,7 @@ fn pragma_kind(sql: &str) -> Kind {
 
 /// How much of the result of a statement is the same on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Agreed {
+pub enum Determinism {
     All,
     /// The rows, but not their order.
     Rows,
@@ -219,20 +219,20 @@ pub enum Agreed {
     Nothing,
 }
 
-pub fn agreed(sql: &str) -> Agreed {
+pub fn determinism(sql: &str) -> Determinism {
     let first = statement_tokens(sql).next();
     if is(first.as_ref(), &["explain"]) {
-        return Agreed::Nothing;
+        return Determinism::Nothing;
     }
     if !is(first.as_ref(), &["pragma"]) {
-        return Agreed::All;
+        return Determinism::All;
     }
     let (name, has_value) = pragma_name(sql);
     match pragma::rule(&name) {
-        Rule::Report if name == "foreign_key_check" => Agreed::Rows,
-        Rule::Report => Agreed::Nothing,
-        Rule::Hint | Rule::Fixed(_) if !has_value => Agreed::Nothing,
-        _ => Agreed::All,
+        Rule::Report if name == "foreign_key_check" => Determinism::Rows,
+        Rule::Report => Determinism::Nothing,
+        Rule::Hint | Rule::Fixed(_) if !has_value => Determinism::Nothing,
+        _ => Determinism::All,
     }
 }
 

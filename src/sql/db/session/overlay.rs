@@ -8,15 +8,15 @@ use crate::command::{Code, Description, SessionState, SqlError, Statement, StepR
 use crate::db::apply::applier::Applier;
 use crate::db::apply::rowids::FullTables;
 use crate::db::apply::session::{SessionRun, Stepped};
-use crate::db::apply::statement::Used;
+use crate::db::apply::statement::BudgetUsage;
 use crate::db::fatal::{self, Fatal};
 use crate::db::limits;
 use crate::db::own_table::record::{self, Record};
 use crate::db::policy::{self, shadow};
 use crate::db::spill::{Charge, Spill};
+use crate::db::sqlite::checksums;
 use crate::db::sqlite::overlay::Overlay;
 use crate::db::sqlite::pages::PageReader;
-use crate::db::sqlite::sums;
 use crate::db::sqlite::{Interrupter, PreparedStatement, SqliteError, Step};
 use parking_lot::Mutex;
 use std::path::Path;
@@ -197,14 +197,15 @@ impl SessionOverlay {
         self.resize_cache(if running.is_some() { CACHE_BYTES } else { CACHE_BYTES_MIN })?;
         let (session, time_us) = (&mut self.session, self.time_us);
         // Each result has a limit of its own, and written bytes are counted for each thread.
-        session.scope.used = Used { steps: session.scope.used.steps, ..Used::nothing() };
+        session.scope.used =
+            BudgetUsage { steps: session.scope.used.steps, ..BudgetUsage::nothing() };
         let run = |applier: &mut Applier| {
             policy::clock::freeze(time_us);
             if !kind::checks_integrity(&step.sql) {
                 return session.run_step(applier, step);
             }
             shadow::refresh_full_text(&applier.connection)?;
-            sums::without_cache(|| session.run_step(applier, step))
+            checksums::without_cache(|| session.run_step(applier, step))
         };
         let stepped = self.file.with_temporary_files(|| self.applier.in_context(run));
         if let Some(error) = self.file.spill_failure() {

@@ -107,7 +107,7 @@ impl Pool {
 
 /// The slot of an overlay while a transaction has it. It is locked while a statement runs.
 struct Slot {
-    held: Mutex<Option<Held>>,
+    held: Mutex<Option<ActiveOverlay>>,
     user: String,
     since: Instant,
     generation: u64,
@@ -117,7 +117,7 @@ struct Slot {
     ended: OnceLock<SqlError>,
 }
 
-struct Held {
+struct ActiveOverlay {
     overlay: SessionOverlay,
     /// `None`: its snapshot is released.
     long_read: Option<Arc<LongRead>>,
@@ -133,7 +133,7 @@ struct Held {
     _open: Option<OpenTransaction>,
 }
 
-impl Held {
+impl ActiveOverlay {
     fn release_if_offered(&mut self) {
         self.when_wanted.take().into_iter().for_each(|hurry| hurry());
         if self.is_offered && self.long_read.take().is_some() {
@@ -184,7 +184,7 @@ impl Overlays {
         for slot in lent {
             // If it is in use, its next offer sees the flag.
             if let Some(mut held) = slot.held.try_lock() {
-                held.iter_mut().for_each(Held::release_if_offered);
+                held.iter_mut().for_each(ActiveOverlay::release_if_offered);
             }
         }
         let result = wait();
@@ -404,7 +404,7 @@ impl OpenOverlay {
             open.base = Base { index: record.applied.index, level: record.level, version };
             let _ = open.slot.interrupter.set(overlay.interrupter());
             let _ = open.slot.long_read.set(Arc::downgrade(&long_read));
-            *open.slot.held.lock() = Some(Held {
+            *open.slot.held.lock() = Some(ActiveOverlay {
                 overlay,
                 long_read: Some(long_read),
                 is_offered: false,
@@ -541,10 +541,11 @@ impl OpenOverlay {
     /// Until [`OpenOverlay::claim_snapshot`], the applier may release the snapshot to restart the
     /// WAL. Transactions that overlap would prevent that for ever.
     pub fn offer_snapshot(&mut self) {
-        let with_held = |work: fn(&mut Held)| self.slot.held.lock().iter_mut().for_each(work);
+        let with_held =
+            |work: fn(&mut ActiveOverlay)| self.slot.held.lock().iter_mut().for_each(work);
         with_held(|held| held.is_offered = true);
         if self.readers.overlays().wants_snapshots.load(Ordering::SeqCst) {
-            with_held(Held::release_if_offered);
+            with_held(ActiveOverlay::release_if_offered);
         }
     }
 
@@ -555,7 +556,7 @@ impl OpenOverlay {
             held.when_wanted = Some(hurry);
         }
         if self.readers.overlays().wants_snapshots.load(Ordering::SeqCst) {
-            self.slot.held.lock().iter_mut().for_each(Held::release_if_offered);
+            self.slot.held.lock().iter_mut().for_each(ActiveOverlay::release_if_offered);
         }
     }
 
@@ -576,7 +577,10 @@ impl OpenOverlay {
         self.slot.ended.get().cloned()
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Held) -> Result<T, SqlError>) -> Result<T, SqlError> {
+    fn with<T>(
+        &self,
+        work: impl FnOnce(&mut ActiveOverlay) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
         let mut guard = self.slot.held.lock();
         if let Some(held) = guard.as_mut().filter(|_| self.slot.ended.get().is_none()) {
             let before = held.work.map(|work| (work, clock::now()));

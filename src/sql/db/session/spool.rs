@@ -32,13 +32,13 @@ pub struct Spool {
     kept_bytes: usize,
     /// Where the rows of the running step begin. It overwrites those of a step that has failed.
     step_start: u64,
-    step: Option<Taken>,
+    step: Option<SpooledRows>,
     read_bytes: u64,
 }
 
 /// The rows that a step has handed over so far.
 #[derive(Default)]
-struct Taken {
+struct SpooledRows {
     count: u64,
     written_bytes: u64,
     part: Vec<u8>,
@@ -114,7 +114,10 @@ impl Spool {
         self.step.insert(taken).failure.is_none()
     }
 
-    fn write_part(&mut self, Taken { written_bytes, part, hasher, failure, .. }: &mut Taken) {
+    fn write_part(
+        &mut self,
+        SpooledRows { written_bytes, part, hasher, failure, .. }: &mut SpooledRows,
+    ) {
         hasher.update(part);
         if let (Some((file, spill)), None, false) = (&mut self.file, &*failure, part.is_empty()) {
             let mut write = || {

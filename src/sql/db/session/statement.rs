@@ -1,6 +1,6 @@
 //! What is done with the statement of a step in the same way wherever it runs. Any thread.
 
-use super::kind::{self, Agreed, Control};
+use super::kind::{self, Control, Determinism};
 use crate::command::{
     Code, Column, Description, Observed, Parameter, SqlError, StepResult, StepRows,
 };
@@ -142,9 +142,9 @@ pub fn describe(statement: &PreparedStatement) -> Description {
 
 /// The digest of a result at feature level 3. It leaves out what describes the node.
 pub fn digest(sql: &str, result: &StepResult) -> u128 {
-    match (kind::agreed(sql), result) {
-        (Agreed::Nothing, _) => Observed::ANY,
-        (Agreed::Rows, Ok(StepRows { columns, rows, .. })) => {
+    match (kind::determinism(sql), result) {
+        (Determinism::Nothing, _) => Observed::ANY,
+        (Determinism::Rows, Ok(StepRows { columns, rows, .. })) => {
             let of_row = |row: &Vec<_>| {
                 let (columns, rows) = (columns.clone(), vec![row.clone()]);
                 Observed::digest(&Ok(StepRows { columns, rows, ..StepRows::default() }))
@@ -152,8 +152,8 @@ pub fn digest(sql: &str, result: &StepResult) -> u128 {
             rows.iter().map(of_row).fold(1, u128::wrapping_add)
         }
         // Which of several errors is found first depends on the order too.
-        (Agreed::Rows, Err(error)) => Observed::digest(&Err(SqlError::new(error.code, ""))),
-        (Agreed::All, _) => Observed::digest(result),
+        (Determinism::Rows, Err(error)) => Observed::digest(&Err(SqlError::new(error.code, ""))),
+        (Determinism::All, _) => Observed::digest(result),
     }
 }
 

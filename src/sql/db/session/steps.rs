@@ -13,13 +13,13 @@ const BLOCK_BYTES: usize = 4096;
 const COPIES_IN_A_COMMIT: usize = 3;
 
 pub struct KeptSteps {
-    earlier: Option<Earlier>,
+    earlier: Option<SpilledSteps>,
     recent: Vec<CommitStep>,
     recent_bytes: usize,
     count: usize,
 }
 
-struct Earlier {
+struct SpilledSteps {
     spill: Arc<Spill>,
     /// Parts, each of which is the command of a commit.
     file: SpillFile,
@@ -56,7 +56,7 @@ impl KeptSteps {
         if self.recent_bytes <= RECENT_BYTES_MAX {
             return Ok(());
         }
-        let earlier = self.earlier.get_or_insert_with(|| Earlier {
+        let earlier = self.earlier.get_or_insert_with(|| SpilledSteps {
             spill: Arc::clone(spill),
             file: SpillFile::new(spill, BLOCK_BYTES),
             part_lengths: Vec::new(),
@@ -76,7 +76,7 @@ impl KeptSteps {
         mut visit: impl FnMut(&CommitStep) -> Result<(), SqlError>,
     ) -> Result<(), SqlError> {
         let mut offset = 0;
-        if let Some(Earlier { file, part_lengths, .. }) = &self.earlier {
+        if let Some(SpilledSteps { file, part_lengths, .. }) = &self.earlier {
             for &length in part_lengths {
                 let mut part = vec![0; length];
                 file.read(offset, &mut part).map_err(lost)?;

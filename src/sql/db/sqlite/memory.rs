@@ -235,9 +235,9 @@ impl Drop for Budget {
 /// Memory that a function of ours holds outside of SQLite. It counts for the budget of the running
 /// statement until this value is dropped.
 #[derive(Default)]
-pub(crate) struct Held(i64);
+pub(crate) struct MemoryCharge(i64);
 
-impl Held {
+impl MemoryCharge {
     /// Counts so many bytes more.
     ///
     /// # Errors
@@ -251,7 +251,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         give_back(self.0);
     }

@@ -7,9 +7,11 @@
 
 mod cache;
 mod calls;
+pub(crate) mod checksums;
 mod connection;
 mod definitions;
 mod descriptors;
+pub(crate) mod disk_space;
 mod error;
 mod extension;
 mod hooks;
@@ -24,10 +26,8 @@ pub(crate) mod pages;
 mod patched;
 pub(crate) mod read_files;
 mod resets;
-pub(crate) mod room;
 mod rowid_hook;
 mod statement;
-pub(crate) mod sums;
 mod table_function;
 mod temp_dir;
 mod vfs;
@@ -38,6 +38,7 @@ mod written;
 
 pub use cache::{Cached, Script, StatementCache};
 pub(crate) use calls::{Aggregate, format_real};
+pub(crate) use checksums::vfs::checking_vfs;
 pub use connection::{Access, Connection, Interrupter, Limit};
 pub use definitions::is_complete;
 pub(crate) use descriptors::sharing_descriptors;
@@ -49,7 +50,6 @@ pub(crate) use message::Message;
 pub(crate) use patched::Aftermath;
 pub(crate) use resets::SchemaFingerprint;
 pub use statement::{PreparedStatement, Step};
-pub(crate) use sums::vfs::checking_vfs;
 pub(crate) use table_function::TableFunction;
 pub use temp_dir::keep_temporary_files_in;
 #[cfg(any(test, feature = "testing"))]

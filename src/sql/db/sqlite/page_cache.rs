@@ -137,9 +137,9 @@ impl PageCache {
     }
 
     /// Makes it the cache of this thread. The connection must outlive the result.
-    pub(crate) fn enter(self) -> Entered {
+    pub(crate) fn enter(self) -> PageCacheGuard {
         ENTERED.set(Some(self));
-        Entered(())
+        PageCacheGuard(())
     }
 
     fn used_bytes(self) -> u64 {
@@ -154,9 +154,9 @@ impl PageCache {
 }
 
 /// See [`PageCache::enter`].
-pub(crate) struct Entered(());
+pub(crate) struct PageCacheGuard(());
 
-impl Drop for Entered {
+impl Drop for PageCacheGuard {
     fn drop(&mut self) {
         ENTERED.set(None);
     }

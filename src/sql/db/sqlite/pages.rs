@@ -1,9 +1,9 @@
 //! Reads the pages of a snapshot without SQL. So its connection never parses the schema, and costs
 //! the same for any database. One thread at a time.
 
+use super::checksums::PageChecksums;
+use super::checksums::vfs::{Handle, guess_address, handle};
 use super::error::checked;
-use super::sums::Sums;
-use super::sums::vfs::{Handle, guess_address, handle};
 use super::{Access, Connection, SqliteError, checking_vfs, sharing_descriptors};
 use rusqlite::ffi;
 use std::ffi::c_int;
@@ -68,8 +68,8 @@ impl PageReader {
         self.handle(ffi::SQLITE_FCNTL_FILE_POINTER).expect("it is open")
     }
 
-    pub fn sums(&self) -> Arc<Sums> {
-        Arc::clone(&self.database().sums)
+    pub fn checksums(&self) -> Arc<PageChecksums> {
+        Arc::clone(&self.database().checksums)
     }
 
     /// From now on it reads through the shared page cache, so it no longer checks the disk.

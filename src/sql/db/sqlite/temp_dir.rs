@@ -3,7 +3,7 @@
 //! A write that cannot create one ends every replica. The directories of the system may be
 //! read-only or tiny, as in a container, but the data directory is always writable.
 
-use super::room::REFUSABLE_BYTES;
+use super::disk_space::REFUSABLE_BYTES;
 use crate::sys::machine::disk::{free_bytes, unnamed_file};
 use rusqlite::ffi;
 use std::ffi::CString;

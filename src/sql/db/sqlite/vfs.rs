@@ -1,10 +1,10 @@
-//! The VFS of `sums` with another clock. It also records failures of the disk, and counts and
-//! limits what is written (`room`). And the `localtime` of the whole process.
+//! The VFS of `checksums` with another clock. It also records failures of the disk, and counts and
+//! limits what is written (`disk_space`). And the `localtime` of the whole process.
 //!
 //! Registered once for the process. SQLite calls it on each thread that runs SQL.
 
+use super::disk_space;
 use super::journal_window::{Window, Write};
-use super::room;
 use super::writeback::Written;
 use parking_lot::Mutex;
 use rusqlite::ffi;
@@ -143,7 +143,7 @@ fn resize_temporary(file: &mut Written, bytes: u64) {
     if bytes == file_before {
         return;
     }
-    room::note_resize(file.is_subjournal, file_before, bytes);
+    disk_space::note_resize(file.is_subjournal, file_before, bytes);
     if !file.is_subjournal {
         let temporary_bytes = (before.temporary_bytes + bytes).saturating_sub(file_before);
         OCCUPIED.set(Occupied { temporary_bytes, ..before });
@@ -201,7 +201,7 @@ fn record_failure(rc: c_int) -> c_int {
         DISK_FAILED.set(true);
     }
     if matches!(rc, ffi::SQLITE_FULL | ffi::SQLITE_IOERR_SHMSIZE) {
-        room::note_refusal(false);
+        disk_space::note_refusal(false);
     }
     rc
 }
@@ -371,7 +371,7 @@ unsafe extern "C" fn write(
         if !written(file).is_database {
             due = bytes_for_writeback(offset as u64, bytes);
             count_write(written(file), offset as u64, bytes as u64);
-            if !room::admit_write(written(file), offset as u64, content) {
+            if !disk_space::admit_write(written(file), offset as u64, content) {
                 return record_failure(ffi::SQLITE_FULL);
             }
         }
@@ -381,7 +381,7 @@ unsafe extern "C" fn write(
         };
         if rc == ffi::SQLITE_FULL && written(file).is_temporary {
             TEMPORARY_FULL.set(true);
-            room::note_refusal(true);
+            disk_space::note_refusal(true);
         }
         let is_refused = |bytes| written(file).add(offset, bytes).is_err();
         record_failure(match rc == ffi::SQLITE_OK && due.is_some_and(is_refused) {
@@ -402,7 +402,7 @@ unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, bytes: i64) -> c_int
         let is_database = written.is_database;
         let rc = original(file).xTruncate.expect("it was replaced")(file, bytes);
         if is_database {
-            room::TRUNCATIONS.fetch_add(1, Ordering::Relaxed);
+            disk_space::TRUNCATIONS.fetch_add(1, Ordering::Relaxed);
         }
         record_failure(rc)
     }

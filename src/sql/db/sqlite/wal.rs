@@ -6,9 +6,9 @@
 //! loses the commits that were being squashed, and nothing before them: their checksums no longer
 //! form a chain, as after a power cut.
 
+use super::checksums::PageChecksums;
+use super::checksums::vfs::handle;
 use super::error::checked;
-use super::sums::Sums;
-use super::sums::vfs::handle;
 use super::vfs::written;
 use super::wal_index::{Header, Index, checksum};
 use super::{Connection, SqliteError};
@@ -39,7 +39,7 @@ pub(crate) struct Wal<'a> {
     database: *mut ffi::sqlite3_file,
     file: *mut ffi::sqlite3_file,
     index: Index<'a>,
-    sums: &'a Sums,
+    checksums: &'a PageChecksums,
     header: Header,
     _connection: PhantomData<&'a Connection>,
 }
@@ -80,7 +80,14 @@ impl<'a> Wal<'a> {
         let handle = unsafe { handle(database) };
         let index = handle.index()?;
         let header = index.header().filter(|_| handle.is_index_sound())?;
-        Some(Wal { database, file, index, sums: &handle.sums, header, _connection: PhantomData })
+        Some(Wal {
+            database,
+            file,
+            index,
+            checksums: &handle.checksums,
+            header,
+            _connection: PhantomData,
+        })
     }
 
     pub fn end(&self) -> WalPosition {
@@ -111,7 +118,7 @@ impl<'a> Wal<'a> {
         let kept = if kept.salt == self.header.salt() { kept.frames } else { 0 };
         let (after, last) = (kept.max(self.index.checkpointed()), self.header.frames());
         let frames = last.checked_sub(after).filter(|frames| (1..=frames_max).contains(frames))?;
-        let mut newest = self.sums.tail(self.header, after)?;
+        let mut newest = self.checksums.tail(self.header, after)?;
         // The database may have shrunk.
         newest.retain(|(_, page, _)| *page <= self.header.database_pages());
         (!newest.is_empty()).then_some(Tail { after, frames, newest })
@@ -179,11 +186,17 @@ impl<'a> Wal<'a> {
         if is_free {
             // If this process ends now, the next reader rebuilds the index from the file.
             self.index.invalidate();
-            self.sums.replace_tail(squashed.after, &squashed.frames, squashed.header, || {
-                let offsets = (self.offset(squashed.after + 1)..).step_by(PORTION_BYTES as usize);
-                let mut parts = squashed.bytes.chunks(PORTION_BYTES as usize).zip(offsets);
-                parts.try_for_each(|(part, offset)| self.write(part, offset))
-            })?;
+            self.checksums.replace_tail(
+                squashed.after,
+                &squashed.frames,
+                squashed.header,
+                || {
+                    let offsets =
+                        (self.offset(squashed.after + 1)..).step_by(PORTION_BYTES as usize);
+                    let mut parts = squashed.bytes.chunks(PORTION_BYTES as usize).zip(offsets);
+                    parts.try_for_each(|(part, offset)| self.write(part, offset))
+                },
+            )?;
             let pages = squashed.frames.iter().map(|(page, _)| *page);
             self.index.replace(squashed.after, pages, squashed.header);
             self.header = squashed.header;

@@ -10,8 +10,8 @@
 //! It waits until the disk has each portion. Then it pauses for longer than the write took, so that
 //! others can use the disk.
 
+use super::checksums::appends::GATHERED_BYTES;
 use super::journal_window::Window;
-use super::sums::appends::GATHERED_BYTES;
 use crate::sys::machine::writeback::{PORTION_BYTES, begin, rest};
 use rusqlite::ffi;
 use std::cell::Cell;
@@ -51,7 +51,7 @@ pub(super) struct Written {
     pub window: Window,
     /// The size of a temporary file.
     pub temporary_bytes: u64,
-    /// The bytes that the database has on the disk, and `room::TRUNCATIONS` at that time.
+    /// The bytes that the database has on the disk, and `disk_space::TRUNCATIONS` at that time.
     pub allocated: (u64, u64),
     /// The size of the database after the last commit. 0: there was none.
     pub committed: u64,

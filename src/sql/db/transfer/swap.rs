@@ -11,7 +11,7 @@
 use crate::db::apply::wal_frames;
 use crate::db::checksums;
 use crate::db::fatal::Fatal;
-use crate::db::sqlite::sums::wal_file::HEADER_BYTES;
+use crate::db::sqlite::checksums::wal_file::HEADER_BYTES;
 use crate::db::transfer::writer::Incoming;
 use crate::db::writer::{Writer, WriterOptions};
 use crate::sys::files::remove_if_there;

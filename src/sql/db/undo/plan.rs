@@ -23,7 +23,7 @@ pub(super) struct Plan {
 pub(super) struct Difference {
     /// As it was.
     pub table: Table,
-    pub fate: Fate,
+    pub definition_change: DefinitionChange,
     pub deleted: u64,
     pub inserted: u64,
     pub updated: u64,
@@ -35,7 +35,7 @@ pub(super) struct Difference {
 
 /// What has become of the definition of a table. Unless it is kept, all rows count as deleted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum DefinitionChange {
     Kept,
     Dropped,
     Altered,
@@ -94,12 +94,12 @@ impl Plan {
         let mut plan =
             Plan { tables: Vec::new(), dropped: Vec::new(), indexes: Vec::new(), references };
         for old in before.0.iter().filter(counts) {
-            let fate = match after.counterpart(old) {
-                None => Fate::Dropped,
-                Some(new) if new == old => Fate::Kept,
-                Some(_) => Fate::Altered,
+            let definition_change = match after.counterpart(old) {
+                None => DefinitionChange::Dropped,
+                Some(new) if new == old => DefinitionChange::Kept,
+                Some(_) => DefinitionChange::Altered,
             };
-            if fate == Fate::Dropped {
+            if definition_change == DefinitionChange::Dropped {
                 plan.dropped.push(old.clone());
             }
             if !old.is_table() {
@@ -108,7 +108,7 @@ impl Plan {
             progress(&format!("comparing {}", old.name));
             let storage = old.storage();
             if !matches!(storage, Storage::IndexOf(_) | Storage::Opaque) {
-                let difference = Difference::of(past, old, fate)?;
+                let difference = Difference::of(past, old, definition_change)?;
                 plan.tables.extend(Some(difference).filter(|it| it.rows() > 0));
                 continue;
             }
@@ -116,8 +116,9 @@ impl Plan {
             for (_, shadow) in
                 shadows.iter().filter(|(owner, it)| *owner == old && before.0.contains(it))
             {
-                differs =
-                    differs || fate != Fate::Kept || Difference::of(past, shadow, fate)?.rows() > 0;
+                differs = differs
+                    || definition_change != DefinitionChange::Kept
+                    || Difference::of(past, shadow, definition_change)?.rows() > 0;
             }
             match storage {
                 Storage::Opaque if differs => {
@@ -137,7 +138,11 @@ impl Plan {
 }
 
 impl Difference {
-    fn of(past: &Connection, object: &Object, fate: Fate) -> Result<Difference, UndoError> {
+    fn of(
+        past: &Connection,
+        object: &Object,
+        definition_change: DefinitionChange,
+    ) -> Result<Difference, UndoError> {
         let table = Table::read(past, object)?;
         let name = identifier(&table.name);
         if table.primary.is_empty() && !table.has_rowid {
@@ -151,7 +156,10 @@ impl Difference {
         let count = |schema: &str| number(format!("SELECT count(*) FROM {schema}.{name}"));
         let mut key = if table.primary.is_empty() { vec![0] } else { table.primary.clone() };
         let is_null = list(&key, " OR ", |at| table.columns[*at].of("o") + " IS NULL");
-        for schema in ["main"].into_iter().chain((fate == Fate::Kept).then_some("later")) {
+        for schema in ["main"]
+            .into_iter()
+            .chain((definition_change == DefinitionChange::Kept).then_some("later"))
+        {
             // SQLite allows that in the primary key of a table with rowids.
             let has_null = format!("SELECT 1 FROM {schema}.{name} AS o WHERE {is_null}");
             if table.has_rowid && key != [0] && number(has_null)? > 0 {
@@ -160,7 +168,7 @@ impl Difference {
         }
         let (mut kept, mut updated, mut inserted, mut changed) =
             (0, 0, 0, vec![false; table.columns.len()]);
-        if fate == Fate::Kept {
+        if definition_change == DefinitionChange::Kept {
             let pairs = pairs(&table, &key);
             kept = number(format!("SELECT count(*) FROM {pairs}"))?;
             inserted = count("later")? - kept;
@@ -178,7 +186,7 @@ impl Difference {
             }
         }
         let deleted = count("main")? - kept;
-        Ok(Difference { table, fate, deleted, inserted, updated, changed, key })
+        Ok(Difference { table, definition_change, deleted, inserted, updated, changed, key })
     }
 
     pub fn rows(&self) -> u64 {
@@ -193,7 +201,11 @@ impl Difference {
         let only =
             |one, other| format!("{one} WHERE NOT EXISTS (SELECT 1 FROM {other} WHERE {is_pair})");
         [
-            if self.fate == Fate::Kept { only(&old, &new) } else { old.clone() },
+            if self.definition_change == DefinitionChange::Kept {
+                only(&old, &new)
+            } else {
+                old.clone()
+            },
             only(&new, &old),
             format!("{} WHERE {}", pairs(&self.table, &self.key), is_updated(&self.table)),
         ]

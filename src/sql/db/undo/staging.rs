@@ -3,7 +3,7 @@
 //! It has the old value of column N in `oN`, and the new one in `nN`. `why` is empty unless the row
 //! cannot be restored. `loose` marks foreign keys that were violated before, which is no conflict.
 
-use super::plan::{Difference, Fate};
+use super::plan::{DefinitionChange, Difference};
 use super::schema::{Column, Reference, Schema, Storage, Table, Unique};
 use super::script::Script;
 use super::{Aside, Options, UndoError, list, same};
@@ -50,7 +50,10 @@ impl<'a> Staged<'a> {
         let obstacle = match &now {
             _ if options.aside == Aside::All => Some("is set aside"),
             None => Some("belongs to a table that no longer exists"),
-            Some(now) if difference.fate == Fate::Altered || !now.is_like(table) => {
+            Some(now)
+                if difference.definition_change == DefinitionChange::Altered
+                    || !now.is_like(table) =>
+            {
                 Some("belongs to a table whose definition has changed")
             }
             Some(_) => None,

@@ -6,8 +6,8 @@
 use super::RequestRun;
 use crate::command::{Outcome, StatementResult};
 use crate::db::apply::disk_limit::{self, Bytes};
-use crate::db::apply::partial_results::{self, Carried, Resumed, Within};
-use crate::db::apply::result::{PendingRows, Ran, Rows};
+use crate::db::apply::partial_results::{self, CarriedState, PartialString, Resumed};
+use crate::db::apply::result::{PendingRows, Rows, StatementEnd};
 use crate::db::apply::statement::{Compiled, Core};
 use crate::db::apply::{counters, temporary_pages};
 use crate::db::fatal::Fatal;
@@ -24,7 +24,7 @@ impl RequestRun<'_> {
     }
 
     /// Runs one statement in a transaction of its own, which also records that it is done.
-    pub fn run_committed(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+    pub fn run_committed(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         if self.core().vacuums(&compiled.meta) {
             return self.run_vacuum(compiled);
         }
@@ -45,7 +45,7 @@ impl RequestRun<'_> {
             // A virtual table has failed to write some of its data with the commit. That counts as
             // a failure of the statement.
             self.db.restore_counters(&before);
-            (ran, self.scope.changes) = (Ran::failed(&text), 0);
+            (ran, self.scope.changes) = (StatementEnd::failed(&text), 0);
             self.begin_for_client()?;
             self.commit_progress(&ran)?;
         }
@@ -54,11 +54,11 @@ impl RequestRun<'_> {
 
     /// Runs VACUUM, outside of transactions. After a crash before the progress is committed, it
     /// runs once more, which changes nothing.
-    fn run_vacuum(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+    fn run_vacuum(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         self.scope.has_effects = false;
         self.client.defers_foreign_keys &= !self.db.rules.is_reproducible;
         let ran = self.core().run(compiled)?;
-        if matches!(ran, Ran::Done(_)) {
+        if matches!(ran, StatementEnd::Done(_)) {
             self.db.record.vacuum_us = self.db.record.time_us;
         }
         self.db.begin()?;
@@ -68,7 +68,7 @@ impl RequestRun<'_> {
     }
 
     /// As [`RequestRun::commit_statement`], where every failure is one of the machine.
-    fn commit_progress(&mut self, ran: &Ran) -> Result<(), Fatal> {
+    fn commit_progress(&mut self, ran: &StatementEnd) -> Result<(), Fatal> {
         match self.commit_statement(ran)? {
             None => Ok(()),
             Some(text) => Err(Fatal::new(format!(
@@ -80,20 +80,23 @@ impl RequestRun<'_> {
 
     /// Commits a statement together with the record that it is done. If it cannot be committed,
     /// rolls back and gives SQLite's message.
-    pub fn commit_statement(&mut self, ran: &Ran) -> Result<Option<String>, Fatal> {
+    pub fn commit_statement(&mut self, ran: &StatementEnd) -> Result<Option<String>, Fatal> {
         let (db, scope) = (&mut *self.db, &self.scope);
         // The string still returns the rows of a transaction that was rolled back.
         let earlier = match (&self.string.rows, ran) {
-            (PendingRows::Kept(Rows { columns, rows }), Ran::Done(None))
+            (PendingRows::Kept(Rows { columns, rows }), StatementEnd::Done(None))
                 if self.string.has_unrecorded_rows && !columns.is_empty() =>
             {
-                Some(Ran::Done(Some(Rows { columns: columns.clone(), rows: rows.clone() })))
+                Some(StatementEnd::Done(Some(Rows {
+                    columns: columns.clone(),
+                    rows: rows.clone(),
+                })))
             }
             _ => None,
         };
         let ran = earlier.as_ref().unwrap_or(ran);
         let has_committed = self.has_committed || scope.has_effects;
-        let carried = Carried {
+        let carried = CarriedState {
             changes: scope.changes,
             temporary_pages: temporary_pages::save(db)?,
             has_committed,
@@ -161,7 +164,7 @@ impl RequestRun<'_> {
         let (mut done, mut results) = (resumed.strings, resumed.results);
         self.db.observers.partial_results.resume(resumed.lost);
         match resumed.within {
-            Some(Within { failed: Some((text, is_read)), .. }) => {
+            Some(PartialString { failed: Some((text, is_read)), .. }) => {
                 let error = StatementResult::Error { text, is_read };
                 self.db.observers.partial_results.string_ended(Some(&error));
                 results.push(error);

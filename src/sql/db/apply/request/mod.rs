@@ -16,7 +16,7 @@ pub(crate) mod transactions;
 
 use crate::command::{Action, Command, Outcome, Repeat, Request};
 use crate::db::apply::applier::Applier;
-use crate::db::apply::partial_results::{Position, Within};
+use crate::db::apply::partial_results::{PartialString, Position};
 use crate::db::apply::result::{Applied, PendingRows, Rows};
 use crate::db::apply::statement::{Core, Policy, Route, Scope, TEXT_FOREIGN_KEY};
 use crate::db::apply::temporary_objects;
@@ -37,7 +37,7 @@ pub(super) struct RequestRun<'a> {
     client: ClientState,
     script: ScriptRun,
     /// The string that was only partly done before a crash, until it continues.
-    within: Option<Within>,
+    within: Option<PartialString>,
     /// A write of the request is committed, or will be with the entry.
     has_committed: bool,
     /// The statements up to this number share a commit (`stretch`).

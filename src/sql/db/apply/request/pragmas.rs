@@ -1,7 +1,7 @@
 //! Puts the PRAGMAs of a request in force on the applying connection, and back when it ends.
 
 use super::RequestRun;
-use crate::db::apply::result::Ran;
+use crate::db::apply::result::StatementEnd;
 use crate::db::fatal::Fatal;
 use crate::db::policy::settings::PragmaSetting;
 use crate::db::tokens;
@@ -9,7 +9,11 @@ use crate::db::tokens;
 impl RequestRun<'_> {
     /// Runs a PRAGMA of this kind. If its value is already in force, it does nothing. Otherwise the
     /// entry must be alone.
-    pub fn run_setting(&mut self, setting: PragmaSetting, value: i64) -> Result<Ran, Fatal> {
+    pub fn run_setting(
+        &mut self,
+        setting: PragmaSetting,
+        value: i64,
+    ) -> Result<StatementEnd, Fatal> {
         if setting == PragmaSetting::DeferForeignKeys {
             return self.set_deferral(value != 0);
         }
@@ -19,10 +23,10 @@ impl RequestRun<'_> {
             _ => wanted != self.db.pragmas.settings,
         };
         if !is_change {
-            return Ok(Ran::Done(None));
+            return Ok(StatementEnd::Done(None));
         }
         if !self.scope.is_alone {
-            return Ok(Ran::NeedsAlone);
+            return Ok(StatementEnd::NeedsAlone);
         }
         let name = setting.name();
         if !self.holds_other_statements() {
@@ -31,7 +35,7 @@ impl RequestRun<'_> {
                 (PragmaSetting::ForeignKeys, false) => ", or start every node without -fk",
                 _ => "",
             };
-            return Ok(Ran::failed(&format!(
+            return Ok(StatementEnd::failed(&format!(
                 "PRAGMA {name} holds to the end of its request: send it together with the statements that it is for{or}"
             )));
         }
@@ -42,30 +46,30 @@ impl RequestRun<'_> {
             // As in SQLite, it has no effect there. If no later statement relies on it, that is
             // harmless.
             if !self.is_followed(tokens::has_effect) {
-                return Ok(Ran::Done(None));
+                return Ok(StatementEnd::Done(None));
             }
             self.scope.was_refused = true;
-            return Ok(Ran::failed(
+            return Ok(StatementEnd::failed(
                 "PRAGMA foreign_keys has no effect within a transaction: send it before the transaction begins",
             ));
         }
         self.db.switch_settings(wanted)?;
-        Ok(Ran::Done(None))
+        Ok(StatementEnd::Done(None))
     }
 
     /// Applies to the open transaction, or else to the next one, as in SQLite.
-    fn set_deferral(&mut self, on: bool) -> Result<Ran, Fatal> {
+    fn set_deferral(&mut self, on: bool) -> Result<StatementEnd, Fatal> {
         if on == self.client.defers_foreign_keys {
-            return Ok(Ran::Done(None));
+            return Ok(StatementEnd::Done(None));
         }
         if !self.scope.is_alone {
-            return Ok(Ran::NeedsAlone);
+            return Ok(StatementEnd::NeedsAlone);
         }
         self.client.defers_foreign_keys = on;
         if self.in_transaction() {
             self.db.defer_foreign_keys(on)?;
         }
-        Ok(Ran::Done(None))
+        Ok(StatementEnd::Done(None))
     }
 
     /// The client's request also holds statements that do more than prepare for others.

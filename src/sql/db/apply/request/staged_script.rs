@@ -10,9 +10,9 @@ use crate::command::{
 };
 use crate::db::apply::applier::Applier;
 use crate::db::apply::load_parts::{self, TEXT_DAMAGED};
-use crate::db::apply::partial_results::{Lost, Within};
+use crate::db::apply::partial_results::{Lost, PartialString};
 use crate::db::apply::result::{Applied, End};
-use crate::db::apply::statement::Used;
+use crate::db::apply::statement::BudgetUsage;
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::Connection;
 use raft::LogId;
@@ -88,7 +88,7 @@ fn run_sections(
         }
         (whole.scope, whole.client, whole.script) = (run.scope, run.client, run.script);
         (whole.within, whole.has_committed) = (None, run.has_committed);
-        whole.scope.used = Used::nothing();
+        whole.scope.used = BudgetUsage::nothing();
     }
 }
 
@@ -109,7 +109,7 @@ fn read_section(connection: &Connection, first: u32) -> Result<Option<Section>, 
 
 impl RequestRun<'_> {
     fn run_section(&mut self) -> Result<StatementResult, Fatal> {
-        if let Some(Within { failed: Some((text, is_read)), .. }) = &self.within {
+        if let Some(PartialString { failed: Some((text, is_read)), .. }) = &self.within {
             return Ok(StatementResult::Error { text: text.clone(), is_read: *is_read });
         }
         let request = self.request;

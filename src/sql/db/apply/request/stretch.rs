@@ -5,8 +5,8 @@
 //! of entries and rolled back, which shows how many of them can share one.
 
 use super::RequestRun;
-use crate::db::apply::partial_results::Within;
-use crate::db::apply::result::{End, PendingRows, Ran};
+use crate::db::apply::partial_results::PartialString;
+use crate::db::apply::result::{End, PendingRows, StatementEnd};
 use crate::db::apply::statement::{Compiled, Scope};
 use crate::db::fatal::Fatal;
 use crate::db::tokens;
@@ -16,7 +16,10 @@ const INTERVAL: u64 = 64;
 
 impl RequestRun<'_> {
     /// Runs the statement that was admitted last, if a later one will commit it.
-    pub fn run_in_stretch(&mut self, compiled: &mut Compiled) -> Result<Option<Ran>, Fatal> {
+    pub fn run_in_stretch(
+        &mut self,
+        compiled: &mut Compiled,
+    ) -> Result<Option<StatementEnd>, Fatal> {
         let number = self.scope.statements;
         let may_begin = self.db.rules.is_reproducible
             && number.is_multiple_of(INTERVAL)
@@ -36,7 +39,7 @@ impl RequestRun<'_> {
         let ran = self.core().run(compiled)?;
         self.scope.is_alone = true;
         match ran {
-            Ran::NeedsAlone => {
+            StatementEnd::NeedsAlone => {
                 Err(Fatal::new("a statement had a different result the second time"))
             }
             ran => Ok(Some(ran)),
@@ -45,11 +48,11 @@ impl RequestRun<'_> {
 
     /// In a trial: notes that the statement can be part of the stretch, unless its rows prevent it.
     /// A commit records only the rows of its own statement, and those of finished strings.
-    pub fn extend_stretch(&mut self, ran: Ran) -> Ran {
+    pub fn extend_stretch(&mut self, ran: StatementEnd) -> StatementEnd {
         let rest = &self.request.statements[self.string.number].sql[self.string.position.bytes..];
         match ran {
-            Ran::NeedsAlone => ran,
-            Ran::Done(Some(_)) if tokens::has_statement(rest) => Ran::NeedsAlone,
+            StatementEnd::NeedsAlone => ran,
+            StatementEnd::Done(Some(_)) if tokens::has_statement(rest) => StatementEnd::NeedsAlone,
             _ => {
                 self.stretch_end = self.scope.statements;
                 ran
@@ -66,7 +69,7 @@ impl RequestRun<'_> {
             db: self.db,
             request: self.request,
             scope: Scope { is_alone: false, statements: self.scope.statements - 1, ..self.scope },
-            within: Some(Within {
+            within: Some(PartialString {
                 position: self.string.start,
                 rows: PendingRows::None,
                 failed: None,

@@ -5,7 +5,7 @@ use super::script_errors::TEXT_ROLLED_BACK;
 use super::transactions::{ClientTransaction, TEXT_AFTER_REFUSAL, TEXT_SKIPPED};
 use crate::command::{self, Outcome, StatementResult};
 use crate::db::apply::partial_results::Position;
-use crate::db::apply::result::{End, PendingRows, Ran, Rows};
+use crate::db::apply::result::{End, PendingRows, Rows, StatementEnd};
 use crate::db::apply::statement::Compiled;
 use crate::db::apply::temporary_objects::{TEXT_UNUSED, refuse_at_end_of_request};
 use crate::db::bind::{BindError, Binder};
@@ -132,15 +132,15 @@ impl RequestRun<'_> {
                 && self.db.rules.explains_scripts;
             self.core().keep(compiled);
             match ran {
-                Ran::Done(_) if may_give_up && self.gives_up(script.rest()) => {
+                StatementEnd::Done(_) if may_give_up && self.gives_up(script.rest()) => {
                     return Ok(failed(TEXT_ROLLED_BACK.to_owned(), false));
                 }
-                Ran::Done(rows) => {
+                StatementEnd::Done(rows) => {
                     self.string.has_unrecorded_rows |= rows.is_some() && self.in_transaction();
                     self.string.rows = std::mem::take(&mut self.string.rows).then(rows)
                 }
-                Ran::Failed { text, is_read, .. } => return Ok(failed(text, is_read)),
-                Ran::NeedsAlone => return Ok(End::NeedsAlone),
+                StatementEnd::Failed { text, is_read, .. } => return Ok(failed(text, is_read)),
+                StatementEnd::NeedsAlone => return Ok(End::NeedsAlone),
             }
         }
         let time = started.elapsed().as_secs_f64();
@@ -163,45 +163,45 @@ impl RequestRun<'_> {
         }))
     }
 
-    fn bind_error(&mut self, error: BindError, compiled: &Compiled) -> Result<Ran, Fatal> {
+    fn bind_error(&mut self, error: BindError, compiled: &Compiled) -> Result<StatementEnd, Fatal> {
         self.core().pass_over();
         Ok(match error {
             BindError::Client(text) => {
-                Ran::Failed { text, is_read: self.scope.policy.is_read(&compiled.meta) }
+                StatementEnd::Failed { text, is_read: self.scope.policy.is_read(&compiled.meta) }
             }
-            BindError::Sqlite(error) => Ran::failed(&self.core().sql_error(error)?),
+            BindError::Sqlite(error) => StatementEnd::failed(&self.core().sql_error(error)?),
         })
     }
 
     /// Runs one statement to its end, in the way that the entry and the statement need.
-    fn run_statement(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+    fn run_statement(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         if let Some(refused) = self.core().admit(compiled)? {
             return Ok(refused);
         }
         let facts = &compiled.meta.facts;
         let ran = match (facts.control, facts.setting) {
-            (Some(_), _) if !self.scope.is_alone => Ran::NeedsAlone,
+            (Some(_), _) if !self.scope.is_alone => StatementEnd::NeedsAlone,
             (Some(control), _) => self.control(control, compiled.statement.sql())?,
             _ if matches!(self.client.transaction, ClientTransaction::Failed(_)) => {
-                Ran::failed(TEXT_SKIPPED)
+                StatementEnd::failed(TEXT_SKIPPED)
             }
             (None, Some((setting, value))) => self.run_setting(setting, value)?,
             _ if facts.temporary && !self.db.observers.schema.has_temporary && self.is_last() => {
-                Ran::failed(TEXT_UNUSED)
+                StatementEnd::failed(TEXT_UNUSED)
             }
             (None, None) => return self.run_in_core(compiled),
         };
-        let Ran::Done(_) = ran else { return Ok(ran) };
+        let StatementEnd::Done(_) = ran else { return Ok(ran) };
         if !self.in_transaction()
             && self.ends_temporary()
             && let Some(text) = refuse_at_end_of_request(self.db)?
         {
-            return Ok(Ran::failed(&text));
+            return Ok(StatementEnd::failed(&text));
         }
-        Ok(Ran::Done(self.no_columns()))
+        Ok(StatementEnd::Done(self.no_columns()))
     }
 
-    fn run_in_core(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+    fn run_in_core(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         self.client.has_acted = true;
         if self.scope.is_alone && !self.in_transaction() {
             return self.run_in_stretch(compiled)?.map_or_else(|| self.run_committed(compiled), Ok);

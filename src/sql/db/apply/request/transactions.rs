@@ -15,9 +15,9 @@ use super::RequestRun;
 use crate::command::{Outcome, StatementResult};
 use crate::db::apply::applier::SavepointStep;
 
-use crate::db::apply::result::{PendingRows, Ran};
+use crate::db::apply::result::{PendingRows, StatementEnd};
 use crate::db::apply::schema::may_gather_statistics;
-use crate::db::apply::statement::{TEXT_FOREIGN_KEY, Used};
+use crate::db::apply::statement::{BudgetUsage, TEXT_FOREIGN_KEY};
 use crate::db::apply::temporary_objects;
 use crate::db::fatal::Fatal;
 use crate::db::policy::change_counts;
@@ -126,7 +126,7 @@ impl RequestRun<'_> {
     }
 
     /// Runs a client's BEGIN, COMMIT, ROLLBACK or savepoint statement. The entry is alone.
-    pub fn control(&mut self, control: Control, sql: &str) -> Result<Ran, Fatal> {
+    pub fn control(&mut self, control: Control, sql: &str) -> Result<StatementEnd, Fatal> {
         let name = tokens::last_name(sql);
         if let ClientTransaction::Failed(savepoint) = &self.client.transaction {
             let ends = match control {
@@ -137,14 +137,14 @@ impl RequestRun<'_> {
                 Control::Savepoint | Control::RollbackTo => false,
             };
             if !ends {
-                return Ok(Ran::failed(TEXT_SKIPPED));
+                return Ok(StatementEnd::failed(TEXT_SKIPPED));
             }
             self.client.transaction = ClientTransaction::None;
         }
         match (control, std::mem::take(&mut self.client.transaction)) {
             (Control::Begin, block @ ClientTransaction::Open(_)) => {
                 self.client.transaction = block;
-                Ok(Ran::failed("cannot start a transaction within a transaction"))
+                Ok(StatementEnd::failed("cannot start a transaction within a transaction"))
             }
             (Control::Begin, _) => {
                 let block = self.open(false);
@@ -156,19 +156,23 @@ impl RequestRun<'_> {
                 Ok(ran)
             }
             (Control::Commit, ClientTransaction::Open(open)) => self.commit_transaction(open),
-            (Control::Commit, _) => Ok(Ran::failed("cannot commit - no transaction is active")),
+            (Control::Commit, _) => {
+                Ok(StatementEnd::failed("cannot commit - no transaction is active"))
+            }
             (Control::Rollback, ClientTransaction::Open(open)) if self.request.transaction => {
                 match self.roll_back_to_client_savepoint(open.around)? {
-                    Ran::Done(_) => self.release_client_savepoint(open.around),
+                    StatementEnd::Done(_) => self.release_client_savepoint(open.around),
                     failed => Ok(failed),
                 }
             }
             (Control::Rollback, ClientTransaction::Open(_)) => {
                 self.db.roll_back()?;
                 self.client.transaction_ended();
-                Ok(Ran::Done(None))
+                Ok(StatementEnd::Done(None))
             }
-            (Control::Rollback, _) => Ok(Ran::failed("cannot rollback - no transaction is active")),
+            (Control::Rollback, _) => {
+                Ok(StatementEnd::failed("cannot rollback - no transaction is active"))
+            }
             (Control::Savepoint, block) => {
                 self.client.transaction = block;
                 if !self.in_transaction() {
@@ -181,7 +185,7 @@ impl RequestRun<'_> {
             (Control::Release | Control::RollbackTo, block) => {
                 self.client.transaction = block;
                 let Some(at) = self.find_savepoint(&name) else {
-                    return Ok(Ran::failed(&format!("no such savepoint: {name}")));
+                    return Ok(StatementEnd::failed(&format!("no such savepoint: {name}")));
                 };
                 match std::mem::take(&mut self.client.transaction) {
                     ClientTransaction::Open(open)
@@ -202,7 +206,7 @@ impl RequestRun<'_> {
         }
     }
 
-    fn begin_transaction(&mut self) -> Result<Ran, Fatal> {
+    fn begin_transaction(&mut self) -> Result<StatementEnd, Fatal> {
         let texts = self.request.statements.iter().map(|string| &string.sql);
         // The text of a staged script is not at hand.
         let is_staged = self.is_staged();
@@ -211,22 +215,22 @@ impl RequestRun<'_> {
         })?;
         self.begin_for_client()?;
         self.scope.has_set_changes = false;
-        Ok(Ran::Done(None))
+        Ok(StatementEnd::Done(None))
     }
 
-    fn commit_transaction(&mut self, open: OpenTransaction) -> Result<Ran, Fatal> {
+    fn commit_transaction(&mut self, open: OpenTransaction) -> Result<StatementEnd, Fatal> {
         if self.request.transaction {
             return self.release_client_savepoint(open.around);
         }
         if self.db.violates_foreign_keys() {
             self.client.transaction = ClientTransaction::Open(open);
-            return Ok(Ran::failed(TEXT_FOREIGN_KEY));
+            return Ok(StatementEnd::failed(TEXT_FOREIGN_KEY));
         }
         if self.ends_temporary()
             && let Some(text) = temporary_objects::refuse_at_end_of_request(self.db)?
         {
             self.client.transaction = ClientTransaction::Open(open);
-            return Ok(Ran::failed(&text));
+            return Ok(StatementEnd::failed(&text));
         }
         // The rows that the string would return so far come from inside the transaction. They are
         // recorded only now.
@@ -234,7 +238,7 @@ impl RequestRun<'_> {
             PendingRows::Kept(rows) => (Some(rows), PendingRows::None),
             others => (None, others),
         };
-        let ran = Ran::Done(rows);
+        let ran = StatementEnd::Done(rows);
         let refused = match self.restore_virtual_tables()? {
             None => self.commit_statement(&ran)?,
             refused => {
@@ -243,41 +247,45 @@ impl RequestRun<'_> {
             }
         };
         self.string.rows =
-            if let Ran::Done(Some(rows)) = ran { PendingRows::Kept(rows) } else { others };
+            if let StatementEnd::Done(Some(rows)) = ran { PendingRows::Kept(rows) } else { others };
         self.client.transaction_ended();
         Ok(match refused {
-            None => Ran::Done(None),
+            None => StatementEnd::Done(None),
             Some(text) => {
                 // A virtual table has failed to write some of its data with the commit. That counts
                 // as a failure of the transaction.
                 self.client.undone = Some(UndoneResults { from: open.results, text: TEXT_UNDONE });
-                Ran::failed(&text)
+                StatementEnd::failed(&text)
             }
         })
     }
 
-    fn set_client_savepoint(&mut self, name: Option<String>) -> Result<Ran, Fatal> {
+    fn set_client_savepoint(&mut self, name: Option<String>) -> Result<StatementEnd, Fatal> {
         let number = self.client.savepoints.len();
         self.client.savepoints.push(name);
         self.take_savepoint_step(SavepointStep::Set, number)
     }
 
-    fn release_client_savepoint(&mut self, number: usize) -> Result<Ran, Fatal> {
+    fn release_client_savepoint(&mut self, number: usize) -> Result<StatementEnd, Fatal> {
         self.client.savepoints.truncate(number);
         self.take_savepoint_step(SavepointStep::Release, number)
     }
 
-    fn roll_back_to_client_savepoint(&mut self, number: usize) -> Result<Ran, Fatal> {
+    fn roll_back_to_client_savepoint(&mut self, number: usize) -> Result<StatementEnd, Fatal> {
         self.client.savepoints.truncate(number + 1);
         self.take_savepoint_step(SavepointStep::RollBackTo, number)
     }
 
-    fn take_savepoint_step(&mut self, step: SavepointStep, number: usize) -> Result<Ran, Fatal> {
+    fn take_savepoint_step(
+        &mut self,
+        step: SavepointStep,
+        number: usize,
+    ) -> Result<StatementEnd, Fatal> {
         match self.db.move_client_savepoint(step, self.client.earlier_savepoints + number)? {
-            None => Ok(Ran::Done(None)),
+            None => Ok(StatementEnd::Done(None)),
             Some(text) => {
                 self.fail_transaction()?;
-                Ok(Ran::failed(&text))
+                Ok(StatementEnd::failed(&text))
             }
         }
     }
@@ -329,7 +337,7 @@ impl RequestRun<'_> {
         };
         if self.request.queued {
             self.scope.earlier_steps += self.scope.used.steps;
-            self.scope.used = Used::nothing();
+            self.scope.used = BudgetUsage::nothing();
             if self.db.rules.knows_effects {
                 // The counters of one client's request must not show what it was queued with.
                 (self.scope.changes, self.scope.last_insert_rowid) = (0, NO_ROWID);

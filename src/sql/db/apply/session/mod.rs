@@ -25,7 +25,7 @@ use crate::db::apply::applier::Applier;
 use crate::db::apply::counters;
 use crate::db::apply::disk_limit::TEXT_DISK_LIMIT;
 use crate::db::apply::reserved_rowids::RowidPool;
-use crate::db::apply::result::{Ran, Rows};
+use crate::db::apply::result::{Rows, StatementEnd};
 use crate::db::apply::schema::{StatementInfo, may_gather_statistics};
 use crate::db::apply::statement::{
     Compiled, Core, Policy, Route, Scope, TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT, TEXT_TOO_LARGE,
@@ -390,9 +390,9 @@ impl SessionRun {
         self.core(db).keep(compiled);
         self.has_written |= meta.dml;
         Ok(match ran {
-            Ran::NeedsAlone => Stepped::NeedsAlone,
-            Ran::Failed { text, .. } => self.error_of(text),
-            Ran::Done(rows) => {
+            StatementEnd::NeedsAlone => Stepped::NeedsAlone,
+            StatementEnd::Failed { text, .. } => self.error_of(text),
+            StatementEnd::Done(rows) => {
                 let Rows { columns, rows } = rows.unwrap_or_default();
                 let rows_affected = meta.dml.then_some(self.state.changes.cast_unsigned());
                 let inserts = meta.dml && kind::inserts(&step.sql);
@@ -403,7 +403,11 @@ impl SessionRun {
     }
 
     /// Runs a bound statement with the counters of the session.
-    fn run_in_core(&mut self, db: &mut Applier, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+    fn run_in_core(
+        &mut self,
+        db: &mut Applier,
+        compiled: &mut Compiled,
+    ) -> Result<StatementEnd, Fatal> {
         self.show_counters(db);
         let counters = (self.state.last_insert_rowid, self.state.changes);
         (self.scope.last_insert_rowid, self.scope.changes) = counters;

@@ -2,12 +2,12 @@
 
 use super::{Compiled, Core};
 use crate::command::Grants;
-use crate::db::apply::result::Ran;
+use crate::db::apply::result::StatementEnd;
 use crate::db::apply::schema::StatementInfo;
-use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::fatal::{ErrorCause, Fatal, error_cause};
 use crate::db::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::db::policy::{grants, shadow};
-use crate::db::session::kind::{self, Agreed};
+use crate::db::session::kind::{self, Determinism};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code};
 use crate::db::tokens::{self, Leading};
@@ -106,7 +106,7 @@ impl Core<'_> {
 
     /// The text for the client whose statement does not compile. `None`: the entry must be alone.
     pub fn compile_error(&mut self, error: SqliteError) -> Result<Option<String>, Fatal> {
-        if !self.scope.is_alone && blame(&error) == Blame::Unclear {
+        if !self.scope.is_alone && error_cause(&error) == ErrorCause::Unclear {
             return Ok(None);
         }
         // The schema that is in force cannot be read. No applied entry can have stored such a
@@ -124,19 +124,19 @@ impl Core<'_> {
     }
 
     /// Counts the statement. Gives its result if it must not run at all.
-    pub fn admit(&mut self, compiled: &Compiled) -> Result<Option<Ran>, Fatal> {
+    pub fn admit(&mut self, compiled: &Compiled) -> Result<Option<StatementEnd>, Fatal> {
         self.scope.statements += 1;
         let meta = &compiled.meta;
         let refusal = self.scope.stop_reason().or(meta.refusal);
         if refusal.is_some() || !meta.facts.writes_virtual {
-            return Ok(refusal.map(Ran::failed));
+            return Ok(refusal.map(StatementEnd::failed));
         }
         if self.db.observers.schema.is_tampered {
-            return Ok(Some(Ran::failed(shadow::TEXT_TAMPERED)));
+            return Ok(Some(StatementEnd::failed(shadow::TEXT_TAMPERED)));
         }
         let sql = compiled.statement.sql();
         let takes = meta.ddl && shadow::takes_parents(&self.db.connection, sql)?;
-        Ok(takes.then(|| Ran::failed(shadow::TEXT_SHADOW)))
+        Ok(takes.then(|| StatementEnd::failed(shadow::TEXT_SHADOW)))
     }
 
     /// Puts a statement that has run into the cache, if it may be used again.
@@ -163,7 +163,7 @@ fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> Stat
     }
     let is_local = facts.reads_rootpage && readonly
         || matches!(leading, Leading::Pragma | Leading::Other)
-            && kind::agreed(statement.sql()) != Agreed::All;
+            && kind::determinism(statement.sql()) != Determinism::All;
     StatementInfo {
         flags,
         was_cached: false,

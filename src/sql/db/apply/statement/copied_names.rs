@@ -9,7 +9,7 @@ use crate::db::table_info;
 use crate::db::tokens::{self, Token};
 
 /// A token, and where it is in the text.
-type Placed<'a> = (Token<'a>, std::ops::Range<usize>);
+type SpannedToken<'a> = (Token<'a>, std::ops::Range<usize>);
 
 /// The words that end the result columns of a SELECT.
 const AFTER_COLUMNS: [&str; 11] = [
@@ -77,7 +77,7 @@ impl Core<'_> {
     }
 }
 
-fn placed(sql: &str) -> Vec<Placed<'_>> {
+fn placed(sql: &str) -> Vec<SpannedToken<'_>> {
     let mut end = 0;
     let place = |(token, text): (Option<_>, &str)| {
         end += text.len();
@@ -91,11 +91,11 @@ struct Insert<'a> {
     table: String,
     /// Empty if the statement names none.
     columns: Vec<String>,
-    source: &'a [Placed<'a>],
+    source: &'a [SpannedToken<'a>],
 }
 
 impl<'a> Insert<'a> {
-    fn parse(tokens: &'a [Placed<'a>]) -> Option<Insert<'a>> {
+    fn parse(tokens: &'a [SpannedToken<'a>]) -> Option<Insert<'a>> {
         let into = tokens.iter().position(|(token, _)| token.is("into"))?;
         let (schema, table, mut rest) = match &tokens[into + 1..] {
             [(schema, _), (Token::Symbol('.'), _), table, rest @ ..] => {
@@ -120,7 +120,7 @@ impl<'a> Insert<'a> {
 /// The quoted tokens that are the values of result columns of the outermost SELECTs, each with the
 /// position of its column. Behind a `*`, positions are not known. An operand, as in `k = "name"` or
 /// `doc ->> "name"`, is meant as a string.
-fn column_values<'a>(source: &'a [Placed<'a>]) -> Vec<(Option<usize>, &'a Placed<'a>)> {
+fn column_values<'a>(source: &'a [SpannedToken<'a>]) -> Vec<(Option<usize>, &'a SpannedToken<'a>)> {
     let (mut found, mut depth, mut position) = (Vec::new(), 0, None);
     let (mut is_in_columns, mut awaits_value) = (false, false);
     for (at, placed @ (token, _)) in source.iter().enumerate() {
@@ -129,7 +129,7 @@ fn column_values<'a>(source: &'a [Placed<'a>]) -> Vec<(Option<usize>, &'a Placed
             Token::Symbol('(') => (depth, awaits_value) = (depth + 1, is_value),
             Token::Symbol(')') => depth -= 1,
             Token::Quoted(_) => {
-                let is_operator = |(next, _): &Placed<'_>| matches!(next, Token::Symbol(symbol) if !",);".contains(*symbol));
+                let is_operator = |(next, _): &SpannedToken<'_>| matches!(next, Token::Symbol(symbol) if !",);".contains(*symbol));
                 if is_value && !source.get(at + 1).is_some_and(is_operator) {
                     found.push((position, placed));
                 }
@@ -155,6 +155,6 @@ fn column_values<'a>(source: &'a [Placed<'a>]) -> Vec<(Option<usize>, &'a Placed
     found
 }
 
-fn is_dot((token, _): &Placed<'_>) -> bool {
+fn is_dot((token, _): &SpannedToken<'_>) -> bool {
     *token == Token::Symbol('.')
 }

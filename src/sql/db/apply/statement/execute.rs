@@ -3,7 +3,7 @@
 
 use super::{Compiled, Core, Scope, added_column, new_trigger};
 use crate::command::{Column, Ending, VALUE_BYTES, ValueRef};
-use crate::db::apply::changes::Fate;
+use crate::db::apply::changes::RowsOutcome;
 use crate::db::apply::result::Rows;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::sequences::{self, MarkedTables};
@@ -92,10 +92,10 @@ impl Core<'_> {
             captured_rows::mark_last_deletion_uncertain();
         }
         let fate = match (&executed.stepped, rules.knows_effects) {
-            (Ok(_), _) => Fate::Succeeded,
-            (Err(_), true) if executed.has_effects => Fate::FailedPartly,
-            (Err(_), true) => Fate::FailedWholly,
-            (Err(_), false) => Fate::FailedSomehow,
+            (Ok(_), _) => RowsOutcome::Succeeded,
+            (Err(_), true) if executed.has_effects => RowsOutcome::FailedPartly,
+            (Err(_), true) => RowsOutcome::FailedWholly,
+            (Err(_), false) => RowsOutcome::FailedSomehow,
         };
         db.observers.changes.statement_ended(&db.connection, &began, compiled, fate, rules)?;
         catalogue::show(&db.connection, own_table)?;

@@ -4,7 +4,7 @@
 use super::execute::Stepped;
 use super::{Compiled, Core, Route, TEXT_FOREIGN_KEY, TEXT_TOO_LARGE, is_fatal_to_group};
 use crate::command::Ending;
-use crate::db::apply::result::Ran;
+use crate::db::apply::result::StatementEnd;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::{maintenance, rowids};
 use crate::db::fatal::Fatal;
@@ -24,7 +24,7 @@ struct Legacy<'a, 'b> {
     must_undo: bool,
 }
 
-pub(super) fn run(core: &mut Core<'_>, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+pub(super) fn run(core: &mut Core<'_>, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
     let (meta, vacuums) = (compiled.meta, core.vacuums(&compiled.meta));
     let (facts, is_alone) = (meta.facts, core.scope.is_alone);
     let statistics = core.changes_statistics(&meta);
@@ -38,11 +38,11 @@ pub(super) fn run(core: &mut Core<'_>, compiled: &mut Compiled) -> Result<Ran, F
         }
         schema.has_temporary |= facts.temporary;
     } else if facts.creates_table_as_select() {
-        return Ok(Ran::NeedsAlone);
+        return Ok(StatementEnd::NeedsAlone);
     } else if vacuums || statistics || facts.writes_virtual || facts.temporary {
         // ANALYZE visits the tables in an order that depends on what SQLite remembers.
         schema.wants_reload |= facts.gathers_statistics();
-        return Ok(Ran::NeedsAlone);
+        return Ok(StatementEnd::NeedsAlone);
     }
     let mut legacy = Legacy { core, compiled, ending: Ending::Done, must_undo: false };
     let ran = match is_alone {
@@ -52,7 +52,7 @@ pub(super) fn run(core: &mut Core<'_>, compiled: &mut Compiled) -> Result<Ran, F
     };
     let Core { db, scope, .. } = legacy.core;
     // Only sessions take their counters from the scope.
-    if meta.dml && (db.rules.leader_decides || matches!(ran, Ran::Done(_))) {
+    if meta.dml && (db.rules.leader_decides || matches!(ran, StatementEnd::Done(_))) {
         scope.last_insert_rowid = db.record.last_insert_id;
         scope.changes = if legacy.must_undo { 0 } else { db.record.rows_affected };
     }
@@ -60,7 +60,7 @@ pub(super) fn run(core: &mut Core<'_>, compiled: &mut Compiled) -> Result<Ran, F
 }
 
 impl Legacy<'_, '_> {
-    fn run_in_group(&mut self) -> Result<Ran, Fatal> {
+    fn run_in_group(&mut self) -> Result<StatementEnd, Fatal> {
         let ran = self.run_once()?;
         let Core { db, scope, in_transaction, .. } = &*self.core;
         let gone = db.connection.is_autocommit();
@@ -68,11 +68,11 @@ impl Legacy<'_, '_> {
         // A request that is a transaction is undone as a whole.
         let undo = self.must_undo && (scope.policy.is_session() || !in_transaction);
         let violated = !in_transaction && db.connection.counts_deferred_violations();
-        Ok(if gone || chosen || undo || violated { Ran::NeedsAlone } else { ran })
+        Ok(if gone || chosen || undo || violated { StatementEnd::NeedsAlone } else { ran })
     }
 
     /// Runs it with a savepoint, so that it can be undone and tried again.
-    fn run_undoable(&mut self) -> Result<Ran, Fatal> {
+    fn run_undoable(&mut self) -> Result<StatementEnd, Fatal> {
         if self.core.db.observers.counters.uses_changes && self.begins_without_changes() {
             self.core.db.reset_changes()?;
         }
@@ -80,7 +80,7 @@ impl Legacy<'_, '_> {
         let before = self.core.db.save_counters();
         if undoable {
             if let Some(text) = self.core.db.try_set_savepoint()? {
-                return Ok(Ran::failed(&text));
+                return Ok(StatementEnd::failed(&text));
             }
             // Some virtual tables run SQL of their own when a savepoint is set.
             self.core.db.connection.set_last_insert_rowid(before.last_insert_rowid);
@@ -111,10 +111,14 @@ impl Legacy<'_, '_> {
             return Ok(self.core.failed(text, &meta));
         }
         if self.core.db.connection.is_autocommit() {
-            assert!(matches!(ran, Ran::Failed { .. }), "only a failure ends a transaction");
+            assert!(
+                matches!(ran, StatementEnd::Failed { .. }),
+                "only a failure ends a transaction"
+            );
             return Ok(ran);
         }
-        let has_copied = meta.facts.creates_table_as_select() && matches!(ran, Ran::Done(_));
+        let has_copied =
+            meta.facts.creates_table_as_select() && matches!(ran, StatementEnd::Done(_));
         if has_copied && random_names(&self.core.db.connection, meta)? {
             ran = self.refuse(TEXT_SAME_NAMES);
         }
@@ -126,7 +130,7 @@ impl Legacy<'_, '_> {
                 self.core.db.roll_back_to_savepoint()?;
             }
             if let Some(text) = self.core.db.try_release_savepoint()? {
-                (ran, self.must_undo) = (Ran::failed(&text), false);
+                (ran, self.must_undo) = (StatementEnd::failed(&text), false);
             }
         } else if self.must_undo {
             self.core.db.roll_back()?;
@@ -134,9 +138,9 @@ impl Legacy<'_, '_> {
         Ok(ran)
     }
 
-    fn refuse(&mut self, text: &str) -> Ran {
+    fn refuse(&mut self, text: &str) -> StatementEnd {
         self.must_undo = true;
-        Ran::failed(text)
+        StatementEnd::failed(text)
     }
 
     /// `changes()` is 0 for the first write of a request, and for each statement that is committed
@@ -165,7 +169,7 @@ impl Legacy<'_, '_> {
         }
     }
 
-    fn run_once(&mut self) -> Result<Ran, Fatal> {
+    fn run_once(&mut self) -> Result<StatementEnd, Fatal> {
         let meta = self.compiled.meta;
         if !self.core.db.observers.counters.uses_changes
             && tokens::mentions(self.compiled.statement.sql(), "changes")
@@ -180,7 +184,7 @@ impl Legacy<'_, '_> {
         core.scope.has_set_changes |= meta.dml;
         (self.ending, self.must_undo) = (executed.ending, false);
         if !core.scope.is_alone && is_fatal_to_group(&executed, &meta) {
-            return Ok(Ran::NeedsAlone);
+            return Ok(StatementEnd::NeedsAlone);
         }
         let text;
         (text, self.must_undo) = match executed.stepped {
@@ -189,7 +193,7 @@ impl Legacy<'_, '_> {
             }
             Ok(Stepped::Rows(rows)) => match maintenance::optimize_for(core.db, &meta)? {
                 Some(text) => (text, true),
-                None => return Ok(Ran::Done(rows)),
+                None => return Ok(StatementEnd::Done(rows)),
             },
             Ok(Stepped::TooLarge) => (TEXT_TOO_LARGE.to_owned(), !meta.readonly),
             Err(error) => {

@@ -33,15 +33,15 @@ mod scope;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use scope::{Policy, Route, Scope, Used};
+pub(crate) use scope::{BudgetUsage, Policy, Route, Scope};
 
 use crate::command::Ending;
 use crate::db::apply::applier::Applier;
 use crate::db::apply::counters::Saved;
-use crate::db::apply::result::{Ran, Rows};
+use crate::db::apply::result::{Rows, StatementEnd};
 use crate::db::apply::schema::{self, StatementInfo};
 use crate::db::apply::{large, maintenance, supervision, temporary_objects};
-use crate::db::fatal::{Blame, Fatal, blame};
+use crate::db::fatal::{ErrorCause, Fatal, error_cause};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::db::policy::{authorizer, change_counts, random};
 use crate::db::sqlite::{Aftermath, Cached, SqliteError, code};
@@ -91,7 +91,7 @@ enum Undo {
 impl Core<'_> {
     /// Runs the statement that was admitted last. A transaction of ours must be open, unless it
     /// [vacuums](Core::vacuums). After a failure, that transaction may be gone.
-    pub fn run(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+    pub fn run(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         if !self.db.rules.knows_effects {
             return legacy::run(self, compiled);
         }
@@ -111,16 +111,16 @@ impl Core<'_> {
             true => self.run_alone(compiled)?,
             false => self.run_in_group(compiled)?,
         };
-        if matches!(ran, Ran::Done(_)) && !compiled.meta.readonly {
+        if matches!(ran, StatementEnd::Done(_)) && !compiled.meta.readonly {
             self.add_to_digest(&compiled.meta);
         }
         Ok(ran)
     }
 
     /// The leader has found no room for the transaction that this statement begins.
-    fn refuse(&mut self, meta: &StatementInfo) -> Result<Ran, Fatal> {
+    fn refuse(&mut self, meta: &StatementInfo) -> Result<StatementEnd, Fatal> {
         if !self.scope.is_alone {
-            return Ok(Ran::NeedsAlone);
+            return Ok(StatementEnd::NeedsAlone);
         }
         let before = self.db.save_counters();
         self.scope.changes = 0;
@@ -158,9 +158,9 @@ impl Core<'_> {
     }
 
     /// The common case, which has no savepoint and gives up if it would need one.
-    fn run_in_group(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+    fn run_in_group(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         if compiled.meta.needs_own_transaction() || large::must_split() {
-            return Ok(Ran::NeedsAlone);
+            return Ok(StatementEnd::NeedsAlone);
         }
         let executed = self.execute(compiled)?;
         let (connection, meta) = (&self.db.connection, &compiled.meta);
@@ -168,19 +168,19 @@ impl Core<'_> {
         // A function may have written, of which the authorizer knows nothing.
         let is_unforeseen = has_effects && meta.readonly || connection.writes_virtual();
         if is_unforeseen || is_fatal_to_group(&executed, meta) || connection.is_autocommit() {
-            return Ok(Ran::NeedsAlone);
+            return Ok(StatementEnd::NeedsAlone);
         }
         self.scope.has_effects |= has_effects;
         let verdict = self.judge(executed, meta)?;
         self.digest_writes(&verdict, has_effects, meta);
         Ok(match verdict {
-            Verdict::Done(rows) => Ran::Done(rows),
+            Verdict::Done(rows) => StatementEnd::Done(rows),
             Verdict::Failed(text, Undo::Nothing) => self.failed(text, meta),
-            Verdict::Failed(..) => Ran::NeedsAlone,
+            Verdict::Failed(..) => StatementEnd::NeedsAlone,
         })
     }
 
-    fn run_alone(&mut self, compiled: &mut Compiled) -> Result<Ran, Fatal> {
+    fn run_alone(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
         let meta = &{ compiled.meta };
         if meta.changes_schema() {
             self.announce_schema_change(meta)?;
@@ -207,7 +207,7 @@ impl Core<'_> {
         };
         self.digest_writes(&verdict, has_effects, meta);
         let (ran, undo) = match verdict {
-            Verdict::Done(rows) => (Ran::Done(rows), Undo::Nothing),
+            Verdict::Done(rows) => (StatementEnd::Done(rows), Undo::Nothing),
             Verdict::Failed(text, undo) => (self.failed(text, meta), undo),
         };
         match undo {
@@ -316,10 +316,10 @@ impl Core<'_> {
             self.scope.was_refused |= authorizer::facts().affects_later_statements;
             return Ok(refusal.to_owned());
         }
-        match blame(&error) {
-            Blame::Statement => {}
-            Blame::Unclear if self.scope.is_alone => self.db.check_machine()?,
-            Blame::Unclear | Blame::Machine => {
+        match error_cause(&error) {
+            ErrorCause::Statement => {}
+            ErrorCause::Unclear if self.scope.is_alone => self.db.check_machine()?,
+            ErrorCause::Unclear | ErrorCause::Machine => {
                 return Err(Fatal::sqlite(&format!("applying entry {}", self.scope.index), &error));
             }
         }
@@ -329,8 +329,8 @@ impl Core<'_> {
         })
     }
 
-    fn failed(&self, text: String, meta: &StatementInfo) -> Ran {
-        Ran::Failed { text, is_read: self.scope.policy.is_read(meta) }
+    fn failed(&self, text: String, meta: &StatementInfo) -> StatementEnd {
+        StatementEnd::Failed { text, is_read: self.scope.policy.is_read(meta) }
     }
 
     fn limit_text(&self, meta: &StatementInfo) -> String {
@@ -360,12 +360,12 @@ impl Core<'_> {
 /// Whether the transaction of a group cannot continue after this. SQLite may have rolled back more
 /// than the statement, or less. Or it is still open whether the error is the client's.
 fn is_fatal_to_group(executed: &Executed, meta: &StatementInfo) -> bool {
-    let is_fatal = |error: &SqliteError| match blame(error) {
-        Blame::Statement => {
+    let is_fatal = |error: &SqliteError| match error_cause(error) {
+        ErrorCause::Statement => {
             meta.ddl || [code::SQLITE_FULL, code::SQLITE_NOMEM].contains(&error.primary())
         }
-        Blame::Unclear => true,
-        Blame::Machine => false,
+        ErrorCause::Unclear => true,
+        ErrorCause::Machine => false,
     };
     executed.is_stopped
         || executed.ending != Ending::Done

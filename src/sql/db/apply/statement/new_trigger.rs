@@ -6,7 +6,7 @@
 //! as the trigger is made.
 
 use crate::db::apply::rules::Rules;
-use crate::db::fatal::{Blame, blame};
+use crate::db::fatal::{ErrorCause, error_cause};
 use crate::db::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::db::quote::identifier;
 use crate::db::sqlite::memory::Budget;
@@ -32,7 +32,9 @@ pub fn check(connection: &Connection, rules: Rules) -> Result<(), SqliteError> {
     let Some(table) = connection.query_texts(last)?.pop() else { return Ok(()) };
     let columns = match table_info::columns(connection, &table) {
         // It is a view on a table that does not exist yet.
-        Err(error) if rules.accepts_early_triggers && blame(&error) == Blame::Statement => {
+        Err(error)
+            if rules.accepts_early_triggers && error_cause(&error) == ErrorCause::Statement =>
+        {
             return Ok(());
         }
         columns => columns?,

@@ -61,7 +61,7 @@ pub(crate) struct Scope {
     pub is_alone: bool,
     /// The statements met so far. Those inside one string are counted one by one.
     pub statements: u64,
-    pub used: Used,
+    pub used: BudgetUsage,
     /// Steps of the requests before this one, if the entry holds queued writes.
     pub earlier_steps: u64,
     /// What `changes()` and `last_insert_rowid()` give to the next statement.
@@ -90,7 +90,7 @@ impl Scope {
             seed,
             is_alone,
             statements: 0,
-            used: Used::nothing(),
+            used: BudgetUsage::nothing(),
             earlier_steps: 0,
             changes: 0,
             last_insert_rowid: 0,
@@ -130,7 +130,7 @@ impl Scope {
 /// What the entry has used of its limits. What counts is equal on all nodes. For queued writes:
 /// what the client's request has used.
 #[derive(Clone, Copy)]
-pub(crate) struct Used {
+pub(crate) struct BudgetUsage {
     /// VM steps, of the budget of the request.
     pub steps: u64,
     /// Bytes in files.
@@ -139,9 +139,9 @@ pub(crate) struct Used {
     pub result_bytes: usize,
 }
 
-impl Used {
-    pub fn nothing() -> Used {
-        Used { steps: 0, bytes: Bytes::begin(0), result_bytes: 0 }
+impl BudgetUsage {
+    pub fn nothing() -> BudgetUsage {
+        BudgetUsage { steps: 0, bytes: Bytes::begin(0), result_bytes: 0 }
     }
 
     /// Uses up the steps with a count that no request reaches. So it survives a crash like any

@@ -1,5 +1,5 @@
 //! Page checksums. A VFS computes them when pages are written to the WAL, and verifies each read.
-//! All connections of the process to one database share one [`Sums`]. Any thread.
+//! All connections of the process to one database share one [`PageChecksums`]. Any thread.
 //!
 //! Other programs may change the database, and that must never look like damage. In WAL mode they
 //! can do so only through the WAL. So:
@@ -45,7 +45,7 @@ pub(crate) const SUFFIX: &str = "-sums";
 /// The size of a database that SQLite has just created.
 const NEW_DATABASE_BYTES: u64 = 4096;
 
-static OPEN: Mutex<Vec<Weak<Sums>>> = Mutex::new(Vec::new());
+static OPEN: Mutex<Vec<Weak<PageChecksums>>> = Mutex::new(Vec::new());
 
 thread_local! {
     /// The page that has last failed its checksum on this thread.
@@ -192,7 +192,7 @@ enum Finding {
 }
 
 /// The checksums of an open database.
-pub(crate) struct Sums {
+pub(crate) struct PageChecksums {
     paths: Paths,
     inode: Option<u64>,
     shared: RwLock<Shared>,
@@ -203,25 +203,31 @@ pub(crate) struct Sums {
     has_writer: AtomicBool,
 }
 
-impl Sums {
+impl PageChecksums {
     /// `None`: this process does not have the database open.
-    pub fn find(database: &Path) -> Option<Arc<Sums>> {
+    pub fn find(database: &Path) -> Option<Arc<PageChecksums>> {
         let paths = Paths::of(database);
         let inode = paths.inode();
-        Sums::among(&OPEN.lock(), &paths, inode)
+        PageChecksums::among(&OPEN.lock(), &paths, inode)
     }
 
-    fn among(open: &[Weak<Sums>], paths: &Paths, inode: Option<u64>) -> Option<Arc<Sums>> {
+    fn among(
+        open: &[Weak<PageChecksums>],
+        paths: &Paths,
+        inode: Option<u64>,
+    ) -> Option<Arc<PageChecksums>> {
         let mut open = open.iter().filter_map(Weak::upgrade);
-        open.find(|sums| sums.inode == inode && sums.paths.database == paths.database)
+        open.find(|checksums| {
+            checksums.inode == inode && checksums.paths.database == paths.database
+        })
     }
 
-    fn open(database: &Path, is_writer: bool) -> Arc<Sums> {
+    fn open(database: &Path, is_writer: bool) -> Arc<PageChecksums> {
         let paths = Paths::of(database);
         let (inode, mut open) = (paths.inode(), OPEN.lock());
-        open.retain(|sums| sums.strong_count() > 0);
-        let sums = Sums::among(&open, &paths, inode).unwrap_or_else(|| {
-            let sums = Arc::new(Sums {
+        open.retain(|checksums| checksums.strong_count() > 0);
+        let checksums = PageChecksums::among(&open, &paths, inode).unwrap_or_else(|| {
+            let checksums = Arc::new(PageChecksums {
                 paths,
                 inode,
                 shared: Default::default(),
@@ -229,11 +235,11 @@ impl Sums {
                 saving: Default::default(),
                 has_writer: Default::default(),
             });
-            open.push(Arc::downgrade(&sums));
-            sums
+            open.push(Arc::downgrade(&checksums));
+            checksums
         });
-        sums.has_writer.fetch_or(is_writer, Relaxed);
-        sums
+        checksums.has_writer.fetch_or(is_writer, Relaxed);
+        checksums
     }
 
     pub fn damaged(&self) -> BTreeSet<u32> {

@@ -14,7 +14,7 @@ use super::side_file::UNKNOWN;
 use super::state::State;
 use super::vfs::Handle;
 use super::wal_file::WalFile;
-use super::{Paths, Shared, Sums, sum_of};
+use super::{PageChecksums, Paths, Shared, sum_of};
 use crate::db::sqlite::wal_index::{Header, Index};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,7 +32,7 @@ pub(super) enum Trust {
     Lost,
 }
 
-impl Sums {
+impl PageChecksums {
     /// Accounts for the commits and checkpoints that the index shows.
     pub(super) fn review(&self, database: &Handle, index: &Index<'_>) -> Trust {
         let shared = self.shared.read();

@@ -38,7 +38,7 @@ pub(crate) const REFUSABLE_BYTES: u64 = 10 << 20;
 pub(super) static TRUNCATIONS: AtomicU64 = AtomicU64::new(0);
 
 /// The first disk of this process, for the temporary files of reads.
-static OF_READS: OnceLock<Room> = OnceLock::new();
+static OF_READS: OnceLock<DiskSpace> = OnceLock::new();
 
 thread_local! {
     static METER: RefCell<Option<Meter>> = const { RefCell::new(None) };
@@ -46,7 +46,7 @@ thread_local! {
 }
 
 /// The disk of a database. Any thread.
-pub struct Room {
+pub struct DiskSpace {
     dir: PathBuf,
     wal: PathBuf,
     min_bytes: u64,
@@ -58,17 +58,17 @@ pub struct Room {
     watcher: Sender<()>,
 }
 
-impl Room {
+impl DiskSpace {
     /// `min_bytes` is `-disk-min-free`.
-    pub fn new(database: &Path, min_bytes: u64, watcher: Sender<()>) -> Room {
-        OF_READS.get_or_init(|| Room::of(database, min_bytes, watcher.clone()));
-        Room::of(database, min_bytes, watcher)
+    pub fn new(database: &Path, min_bytes: u64, watcher: Sender<()>) -> DiskSpace {
+        OF_READS.get_or_init(|| DiskSpace::of(database, min_bytes, watcher.clone()));
+        DiskSpace::of(database, min_bytes, watcher)
     }
 
-    fn of(database: &Path, min_bytes: u64, watcher: Sender<()>) -> Room {
+    fn of(database: &Path, min_bytes: u64, watcher: Sender<()>) -> DiskSpace {
         let mut wal = database.to_owned();
         wal.as_mut_os_string().push("-wal");
-        Room {
+        DiskSpace {
             dir: database.with_file_name("."),
             wal,
             min_bytes,
@@ -211,7 +211,7 @@ struct Meter {
     file: Option<*mut ffi::sqlite3_file>,
     page_bytes: u64,
     /// `None`: nothing is refused or allocated.
-    room: Option<Arc<Room>>,
+    disk_space: Option<Arc<DiskSpace>>,
     is_undecided: bool,
     usage: Usage,
 }
@@ -242,29 +242,30 @@ impl Meter {
         self.changed_bytes_min() + self.usage.scratch.most + self.usage.growth
     }
 
-    fn floor(&self, room: &Room) -> u64 {
-        room.min_bytes / if self.is_undecided && self.is_refusable() { 2 } else { 8 }
+    fn floor(&self, disk_space: &DiskSpace) -> u64 {
+        disk_space.min_bytes / if self.is_undecided && self.is_refusable() { 2 } else { 8 }
     }
 
     fn show_borrowed(&self) {
-        if let Some(room) = &self.room {
+        if let Some(disk_space) = &self.disk_space {
             let Usage { scratch, growth, .. } = self.usage;
-            let here = if scratch.now > 0 && room.has_temporary_files() { scratch.now } else { 0 };
-            room.borrowed.store(here + growth, Relaxed);
+            let here =
+                if scratch.now > 0 && disk_space.has_temporary_files() { scratch.now } else { 0 };
+            disk_space.borrowed.store(here + growth, Relaxed);
         }
     }
 
     /// Records that `more` bytes were not there. Always false.
-    fn fail(&self, room: &Room, more: u64, is_elsewhere: bool) -> bool {
-        let here = if room.has_temporary_files() { 0 } else { self.usage.scratch.most };
+    fn fail(&self, disk_space: &DiskSpace, more: u64, is_elsewhere: bool) -> bool {
+        let here = if disk_space.has_temporary_files() { 0 } else { self.usage.scratch.most };
         let shortfall = Shortfall {
             bytes: match is_elsewhere {
                 true => self.usage.scratch.most + more,
-                false => self.bytes() - here + more + self.floor(room),
+                false => self.bytes() - here + more + self.floor(disk_space),
             },
             is_elsewhere,
             is_refusable: self.is_refusable(),
-            earlier_wal_bytes: room.wal_bytes().saturating_sub(occupied().wal_bytes()),
+            earlier_wal_bytes: disk_space.wal_bytes().saturating_sub(occupied().wal_bytes()),
         };
         SHORTFALL.set(SHORTFALL.get().or(Some(shortfall)));
         false
@@ -273,15 +274,15 @@ impl Meter {
     /// Whether a file that ends here may grow by another step.
     fn admit_step(&mut self, is_temporary: bool, end: u64) -> bool {
         self.usage.wal_peak = self.usage.wal_peak.max(occupied().wal_bytes());
-        let Some(room) = self.room.as_deref() else { return true };
-        if is_temporary && !room.has_temporary_files() {
+        let Some(disk_space) = self.disk_space.as_deref() else { return true };
+        if is_temporary && !disk_space.has_temporary_files() {
             return true;
         }
-        let free = room.free();
-        room.wake_watcher(free);
-        free >= self.floor(room) + STEP_BYTES
-            || !is_temporary && room.wal_bytes() >= end + STEP_BYTES
-            || self.fail(room, STEP_BYTES, false)
+        let free = disk_space.free();
+        disk_space.wake_watcher(free);
+        free >= self.floor(disk_space) + STEP_BYTES
+            || !is_temporary && disk_space.wal_bytes() >= end + STEP_BYTES
+            || self.fail(disk_space, STEP_BYTES, false)
     }
 
     /// Whether the database file can take so many bytes. Its size stays.
@@ -293,7 +294,8 @@ impl Meter {
         if bytes <= allocated || mutant!("growth_not_allocated") {
             return true;
         }
-        let (Some(room), Some(descriptor)) = (self.room.clone(), file.descriptor) else {
+        let (Some(disk_space), Some(descriptor)) = (self.disk_space.clone(), file.descriptor)
+        else {
             return true;
         };
         // SAFETY: the file is open.
@@ -302,18 +304,18 @@ impl Meter {
         let mut end = allocated.max(status.st_size as u64);
         if end < bytes {
             let growth = bytes.saturating_sub(end.max(status.st_blocks as u64 * 512));
-            let (free, from) = (room.free(), end);
+            let (free, from) = (disk_space.free(), end);
             self.usage.growth += growth;
-            if growth > SMALL_GROWTH_BYTES && free < self.floor(&room) + growth {
-                return self.fail(&room, 0, false);
+            if growth > SMALL_GROWTH_BYTES && free < self.floor(&disk_space) + growth {
+                return self.fail(&disk_space, 0, false);
             }
             self.show_borrowed();
-            end = if free > room.min_bytes + growth { bytes + STEP_BYTES } else { bytes };
+            end = if free > disk_space.min_bytes + growth { bytes + STEP_BYTES } else { bytes };
             // A file system that cannot allocate is not asked again before the next step.
             if fallocate(descriptor, FallocateFlags::KEEP_SIZE, from, end - from)
                 == Err(Errno::NOSPC)
             {
-                return self.fail(&room, 0, false);
+                return self.fail(&disk_space, 0, false);
             }
         }
         file.allocated = (end, truncations);
@@ -338,8 +340,8 @@ impl Meter {
         let has_grown = self.usage.growth > 0;
         self.usage = Usage { pages_before: self.pages(), ..Usage::default() };
         self.show_borrowed();
-        if let Some(room) = self.room.as_deref().filter(|_| has_grown) {
-            room.wake_watcher(room.free());
+        if let Some(disk_space) = self.disk_space.as_deref().filter(|_| has_grown) {
+            disk_space.wake_watcher(disk_space.free());
         }
     }
 }
@@ -353,10 +355,14 @@ fn with<T>(act: impl FnOnce(&mut Meter) -> T) -> Option<T> {
 pub(crate) struct Metered(());
 
 impl Metered {
-    pub fn begin(connection: &Connection, page_bytes: u32, room: Option<Arc<Room>>) -> Metered {
+    pub fn begin(
+        connection: &Connection,
+        page_bytes: u32,
+        disk_space: Option<Arc<DiskSpace>>,
+    ) -> Metered {
         let (db, file) = (connection.db, connection.file(ffi::SQLITE_FCNTL_FILE_POINTER));
         let (page_bytes, usage) = (page_bytes.into(), Usage::default());
-        let mut meter = Meter { db, file, page_bytes, room, is_undecided: false, usage };
+        let mut meter = Meter { db, file, page_bytes, disk_space, is_undecided: false, usage };
         meter.restart();
         METER.set(Some(meter));
         Metered(())
@@ -365,8 +371,8 @@ impl Metered {
 
 impl Drop for Metered {
     fn drop(&mut self) {
-        if let Some(Meter { room: Some(room), .. }) = METER.take() {
-            room.borrowed.store(0, Relaxed);
+        if let Some(Meter { disk_space: Some(disk_space), .. }) = METER.take() {
+            disk_space.borrowed.store(0, Relaxed);
         }
     }
 }
@@ -409,8 +415,10 @@ pub(crate) fn allocate(pages: u64) -> u64 {
 pub(crate) fn refuse_above(bytes: u64) {
     with(|meter| {
         meter.usage.refusable_above = Some(bytes);
-        let room = meter.room.as_deref().filter(|_| meter.is_refusable());
-        room.filter(|room| room.free() < meter.floor(room)).map(|room| meter.fail(room, 0, false))
+        let disk_space = meter.disk_space.as_deref().filter(|_| meter.is_refusable());
+        disk_space
+            .filter(|disk_space| disk_space.free() < meter.floor(disk_space))
+            .map(|disk_space| meter.fail(disk_space, 0, false))
     });
 }
 
@@ -420,14 +428,14 @@ pub(crate) fn announce_vacuum(pages: u64) -> u64 {
     let announce = |meter: &mut Meter| {
         let used = pages * meter.page_bytes;
         meter.usage.announced = 2 * used;
-        let Some(room) = meter.room.as_deref() else { return 2 * used };
-        let needed = room.needed_for_vacuum(used);
-        let elsewhere = temporary_dir().filter(|_| !room.has_temporary_files());
+        let Some(disk_space) = meter.disk_space.as_deref() else { return 2 * used };
+        let needed = disk_space.needed_for_vacuum(used);
+        let elsewhere = temporary_dir().filter(|_| !disk_space.has_temporary_files());
         if meter.is_undecided && meter.is_refusable() {
-            if room.bytes() < needed {
-                meter.fail(room, needed, false);
+            if disk_space.bytes() < needed {
+                meter.fail(disk_space, needed, false);
             } else if elsewhere.and_then(|dir| free_bytes(dir).ok()).is_some_and(|it| it < needed) {
-                meter.fail(room, needed, true);
+                meter.fail(disk_space, needed, true);
             }
         }
         needed
@@ -439,9 +447,9 @@ pub(crate) fn announce_vacuum(pages: u64) -> u64 {
 /// entries. The decision that it waits for could not arrive.
 pub(crate) fn starves_log() -> bool {
     let starves = |meter: &mut Meter| {
-        let room = meter.room.as_deref()?;
-        let is_full = room.free() < room.min_bytes / 3;
-        (is_full && meter.bytes() > STEP_BYTES).then(|| meter.fail(room, 0, false))
+        let disk_space = meter.disk_space.as_deref()?;
+        let is_full = disk_space.free() < disk_space.min_bytes / 3;
+        (is_full && meter.bytes() > STEP_BYTES).then(|| meter.fail(disk_space, 0, false))
     };
     with(starves).flatten().is_some()
 }
@@ -484,8 +492,10 @@ pub(super) fn admit_write_of_read(
     bytes: usize,
     is_of_read: impl Fn() -> bool,
 ) -> bool {
-    let is_full =
-        |room: &Room| room.has_temporary_files() && room.free() < room.min_bytes / 3 + STEP_BYTES;
+    let is_full = |disk_space: &DiskSpace| {
+        disk_space.has_temporary_files()
+            && disk_space.free() < disk_space.min_bytes / 3 + STEP_BYTES
+    };
     offset / STEP_BYTES == (offset + bytes as u64) / STEP_BYTES
         || !is_of_read()
         || !OF_READS.get().is_some_and(is_full)
@@ -506,10 +516,10 @@ pub(super) fn note_resize(is_subjournal: bool, before: u64, after: u64) {
 /// unknown, and waiting would not help.
 pub(super) fn note_refusal(is_temporary: bool) {
     with(|meter| {
-        let Some(room) = meter.room.as_deref() else { return };
-        let is_elsewhere = is_temporary && !room.has_temporary_files();
-        if is_elsewhere || room.is_used_up() {
-            meter.fail(room, STEP_BYTES, is_elsewhere);
+        let Some(disk_space) = meter.disk_space.as_deref() else { return };
+        let is_elsewhere = is_temporary && !disk_space.has_temporary_files();
+        if is_elsewhere || disk_space.is_used_up() {
+            meter.fail(disk_space, STEP_BYTES, is_elsewhere);
         }
     });
 }

@@ -28,7 +28,7 @@ pub(crate) const UNKNOWN: u32 = 0;
 pub(crate) struct Table {
     pub page_bytes: u32,
     /// The first is that of page 1.
-    pub sums: Vec<u32>,
+    pub checksums: Vec<u32>,
     /// Every page has a sum, here or in the WAL.
     pub is_complete: bool,
     pub damaged: BTreeSet<u32>,
@@ -43,18 +43,18 @@ pub(crate) struct End {
 
 impl End {
     pub(super) fn wants_compaction(self, table: &Table) -> bool {
-        self.bytes > COMPACT_BYTES_MIN + 2 * size_of_val(table.sums.as_slice()) as u64
+        self.bytes > COMPACT_BYTES_MIN + 2 * size_of_val(table.checksums.as_slice()) as u64
     }
 }
 
 impl Table {
     pub fn get(&self, page: u32) -> u32 {
-        self.sums.get(page as usize - 1).copied().unwrap_or(UNKNOWN)
+        self.checksums.get(page as usize - 1).copied().unwrap_or(UNKNOWN)
     }
 
     pub(super) fn set(&mut self, page: u32, sum: u32) {
-        self.sums.resize(self.sums.len().max(page as usize), UNKNOWN);
-        self.sums[page as usize - 1] = sum;
+        self.checksums.resize(self.checksums.len().max(page as usize), UNKNOWN);
+        self.checksums[page as usize - 1] = sum;
     }
 
     /// The body of a record with all sums.
@@ -66,12 +66,13 @@ impl Table {
     pub(super) fn record(&self, salt: Salt, runs: impl Iterator<Item = Range<u32>>) -> Vec<u8> {
         let mut body = salt.to_vec();
         let mut put = |word: u32| body.extend_from_slice(&word.to_le_bytes());
-        let pages = self.sums.len() as u32;
+        let pages = self.checksums.len() as u32;
         let head = [self.page_bytes, pages, self.is_complete.into(), self.damaged.len() as u32];
         head.iter().chain(&self.damaged).for_each(|word| put(*word));
         for run in runs.filter(|run| run.start <= pages) {
-            let sums = &self.sums[run.start as usize - 1..pages.min(run.end - 1) as usize];
-            [run.start, sums.len() as u32].iter().chain(sums).for_each(|word| put(*word));
+            let checksums =
+                &self.checksums[run.start as usize - 1..pages.min(run.end - 1) as usize];
+            [run.start, checksums.len() as u32].iter().chain(checksums).for_each(|word| put(*word));
         }
         body
     }
@@ -80,11 +81,11 @@ impl Table {
         let words = body.get(size_of::<Salt>()..)?.as_chunks().0;
         let mut words = words.iter().map(|word| u32::from_le_bytes(*word));
         self.page_bytes = words.next()?;
-        self.sums.resize(words.next()? as usize, UNKNOWN);
+        self.checksums.resize(words.next()? as usize, UNKNOWN);
         self.is_complete = words.next()? == 1;
         self.damaged = (0..words.next()?).map(|_| words.next()).collect::<Option<_>>()?;
         while let Some(first) = words.next() {
-            let from = self.sums.get_mut(first.checked_sub(1)? as usize..)?;
+            let from = self.checksums.get_mut(first.checked_sub(1)? as usize..)?;
             for sum in from.get_mut(..words.next()? as usize)? {
                 *sum = words.next()?;
             }

@@ -4,7 +4,7 @@
 
 use super::cached_reads::{CacheUse, page_in_database};
 use super::review::Trust;
-use super::{Finding, Place, Read, Sums, appends, wal_file};
+use super::{Finding, PageChecksums, Place, Read, appends, wal_file};
 use crate::db::sqlite::vfs::{Default, register_changed, write_through};
 use crate::db::sqlite::wal_index::{Block, Header, Index};
 use crate::db::sqlite::writeback::descriptor;
@@ -53,7 +53,7 @@ fn default_vfs() -> *mut ffi::sqlite3_vfs {
 /// Follows the default VFS's own bytes in an open database or WAL.
 pub(in crate::db::sqlite) struct Handle {
     original: &'static sqlite3_io_methods,
-    pub sums: Arc<Sums>,
+    pub checksums: Arc<PageChecksums>,
     /// The database file of the same connection. SQLite closes it after the WAL.
     database: *mut sqlite3_file,
     descriptor: Option<c_int>,
@@ -117,14 +117,14 @@ impl Handle {
     /// A suspect index is left so that SQLite rebuilds it when it next reads the header.
     fn review(&self) -> Trust {
         let Some(index) = self.index() else { return Trust::Sound };
-        let trust = self.sums.review(self, &index);
+        let trust = self.checksums.review(self, &index);
         let lock = |action| {
             let (lock, flags) = (self.original.xShmLock, action | ffi::SQLITE_SHM_EXCLUSIVE);
             // SAFETY: the file is open and has an index.
             unsafe { lock.expect(HAS_IT)(self.database, WRITE_LOCK, 1, flags) == ffi::SQLITE_OK }
         };
         if trust == Trust::Suspect && !self.has_write_lock.get() && lock(ffi::SQLITE_SHM_LOCK) {
-            if self.sums.review(self, &index) == Trust::Suspect {
+            if self.checksums.review(self, &index) == Trust::Suspect {
                 index.invalidate();
             }
             lock(ffi::SQLITE_SHM_UNLOCK);
@@ -213,9 +213,9 @@ unsafe extern "C" fn open(
         let original = &*(*file).pMethods;
         storage(file).write(Handle {
             original,
-            sums: match is_wal {
-                true => Arc::clone(&handle(database).sums),
-                false => Sums::open(path, flags & ffi::SQLITE_OPEN_READWRITE != 0),
+            checksums: match is_wal {
+                true => Arc::clone(&handle(database).checksums),
+                false => PageChecksums::open(path, flags & ffi::SQLITE_OPEN_READWRITE != 0),
             },
             database,
             descriptor: descriptor(file, (*default).szOsFile as usize, name),
@@ -242,12 +242,13 @@ unsafe extern "C" fn delete(
 ) -> c_int {
     // SAFETY: SQLite passes a C string.
     let database = unsafe { CStr::from_ptr(name) }.to_bytes().strip_suffix(b"-wal");
-    let sums = database.and_then(|path| Sums::find(Path::new(OsStr::from_bytes(path))));
+    let checksums =
+        database.and_then(|path| PageChecksums::find(Path::new(OsStr::from_bytes(path))));
     // With a suspect index, the last checkpoint may have left out frames.
-    let is_kept = |sums: Arc<Sums>| {
-        sums.shared.read().trust != Trust::Sound || sums.empty_wal().unwrap_or(false)
+    let is_kept = |checksums: Arc<PageChecksums>| {
+        checksums.shared.read().trust != Trust::Sound || checksums.empty_wal().unwrap_or(false)
     };
-    if sums.is_some_and(is_kept) {
+    if checksums.is_some_and(is_kept) {
         return ffi::SQLITE_OK;
     }
     // SAFETY: the arguments come from SQLite.
@@ -298,12 +299,12 @@ unsafe extern "C" fn read(
     let Some((place, index)) = this.place(at) else { return pass() };
     let (user, length) = (&database.cache_use, bytes as usize);
     if user.is_on()
-        && let Some(page) = this.sums.page_at(&place, length, &index)
-        && let Some(content) = this.sums.cached(page, length, || Some(place.snapshot), user)
+        && let Some(page) = this.checksums.page_at(&place, length, &index)
+        && let Some(content) = this.checksums.cached(page, length, || Some(place.snapshot), user)
     {
         // SAFETY: the page and the buffer have this size.
         unsafe { ptr::copy_nonoverlapping(content.as_ptr(), data.cast(), length) };
-        user.take_back(content);
+        user.unpin(content);
         return ffi::SQLITE_OK;
     }
     let mut is_repeated = false;
@@ -315,11 +316,11 @@ unsafe extern "C" fn read(
         // SAFETY: the buffer has this size. A short read fills the rest with zeros.
         let content = unsafe { slice::from_raw_parts(data.cast(), bytes as usize) };
         let Some(read) = Read::of(place, content) else { return rc };
-        match this.sums.judge(&read, database, &index) {
+        match this.checksums.judge(&read, database, &index) {
             Finding::Accepted | Finding::Unknown(_) => {
                 database.last_frame.set(if this.is_wal { at as u64 } else { 0 });
                 if user.is_on() && rc == ffi::SQLITE_OK {
-                    this.sums.cache(&read, &index, content, user);
+                    this.checksums.cache(&read, &index, content, user);
                 }
                 return rc;
             }
@@ -330,7 +331,7 @@ unsafe extern "C" fn read(
             _ if !is_repeated => this.evict(at as u64, bytes as u64),
             Finding::Misled => break BAD_INDEX,
             Finding::Differs(page) => {
-                this.sums.note_damage(page, this.is_wal);
+                this.checksums.note_damage(page, this.is_wal);
                 break ffi::SQLITE_IOERR_DATA;
             }
         }
@@ -352,7 +353,8 @@ unsafe extern "C" fn fetch(
     let (this, bytes) = (unsafe { handle(file) }, bytes as usize);
     let (user, page) = (&this.cache_use, page_in_database(at as u64, bytes));
     let snapshot = || Some(this.place(at)?.0.snapshot);
-    let content = if user.is_on() { this.sums.cached(page, bytes, snapshot, user) } else { None };
+    let content =
+        if user.is_on() { this.checksums.cached(page, bytes, snapshot, user) } else { None };
     // SAFETY: `out` can be written. SQLite never writes to a fetched page.
     unsafe { *out = content.map_or(ptr::null_mut(), |content| content.as_ptr().cast()) };
     ffi::SQLITE_OK
@@ -361,7 +363,7 @@ unsafe extern "C" fn fetch(
 unsafe extern "C" fn unfetch(file: *mut sqlite3_file, _at: i64, address: *mut c_void) -> c_int {
     if let Some(content) = NonNull::new(address.cast()) {
         // SAFETY: as in `read`.
-        unsafe { handle(file) }.cache_use.take_back(content);
+        unsafe { handle(file) }.cache_use.unpin(content);
     }
     ffi::SQLITE_OK
 }
@@ -372,7 +374,7 @@ pub(in crate::db::sqlite) unsafe extern "C" fn guess_address(
     page: u32,
 ) -> *const u8 {
     // SAFETY: as in `read`.
-    unsafe { handle(file) }.sums.cache.guess_address(page)
+    unsafe { handle(file) }.checksums.cache.guess_address(page)
 }
 
 /// The file itself is never mapped, because its pages would not be verified.
@@ -403,13 +405,13 @@ unsafe extern "C" fn write(
     }
     if this.is_wal && at == 0 {
         // A disk that fails or is full counts as for any file. Other errors only cost the sums.
-        match this.sums.save(wal_file::parse_header(content)).map_err(|it| it.raw_os_error()) {
+        match this.checksums.save(wal_file::parse_header(content)).map_err(|it| it.raw_os_error()) {
             Err(Some(libc::ENOSPC)) => return ffi::SQLITE_FULL,
             Err(Some(libc::EIO)) => return ffi::SQLITE_IOERR_WRITE,
             _ => {}
         }
     }
-    if this.is_wal && !this.sums.admit_write(at as u64, content, database) {
+    if this.is_wal && !this.checksums.admit_write(at as u64, content, database) {
         return BAD_INDEX;
     }
     if this.is_wal && database.has_write_lock.get() {
@@ -424,7 +426,7 @@ unsafe extern "C" fn write(
     // SAFETY: the arguments come from SQLite.
     let rc = unsafe { this.original.xWrite.expect(HAS_IT)(file, data, bytes, at) };
     if !this.is_wal && rc == ffi::SQLITE_OK && this.last_frame.get() > 0 {
-        this.sums.note_copy(this.last_frame.take(), (at / i64::from(bytes)) as u32 + 1);
+        this.checksums.note_copy(this.last_frame.take(), (at / i64::from(bytes)) as u32 + 1);
     }
     rc
 }
@@ -433,7 +435,7 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
     // SAFETY: as in `read`.
     unsafe {
         let this = handle(file);
-        if this.is_wal && bytes == 0 && this.sums.empty_wal().unwrap_or(false) {
+        if this.is_wal && bytes == 0 && this.checksums.empty_wal().unwrap_or(false) {
             return ffi::SQLITE_OK;
         }
         // A checkpoint takes the size from the index, at a close without any lock that is reviewed.
@@ -450,8 +452,8 @@ unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_in
     unsafe {
         let this = handle(file);
         let rc = this.original.xFileSize.expect(HAS_IT)(file, bytes);
-        if rc == ffi::SQLITE_OK && *bytes == 0 && !this.is_wal && this.sums.is_loaded() {
-            this.sums.note_damage(1, false);
+        if rc == ffi::SQLITE_OK && *bytes == 0 && !this.is_wal && this.checksums.is_loaded() {
+            this.checksums.note_damage(1, false);
             return ffi::SQLITE_IOERR_DATA;
         }
         rc
@@ -486,7 +488,7 @@ unsafe extern "C" fn shm_unmap(file: *mut sqlite3_file, delete: c_int) -> c_int 
     // SAFETY: as in `read`.
     let this = unsafe { handle(file) };
     if let Some(index) = this.index().filter(|_| delete != 0) {
-        this.sums.review(this, &index);
+        this.checksums.review(this, &index);
     }
     this.mapped.set(ptr::null());
     // SAFETY: the arguments come from SQLite.
@@ -514,13 +516,13 @@ unsafe extern "C" fn shm_lock(
     if flags & ffi::SQLITE_SHM_UNLOCK != 0 {
         if has(RECOVERY_LOCK) {
             this.is_recovering.set(false);
-            this.sums.end_recovery(&index);
+            this.checksums.end_recovery(&index);
         } else if has(WRITE_LOCK) {
-            this.sums.end_write(this, &index);
+            this.checksums.end_write(this, &index);
             this.has_write_lock.set(false);
             this.appends.borrow_mut().end_transaction();
         } else if has(CHECKPOINT_LOCK) {
-            this.sums.review(this, &index);
+            this.checksums.review(this, &index);
         }
         return pass();
     }
@@ -544,7 +546,7 @@ unsafe extern "C" fn shm_lock(
         this.failure.set(None);
     } else if rc == ffi::SQLITE_OK && has(RECOVERY_LOCK) {
         this.is_recovering.set(true);
-        this.sums.begin_recovery();
+        this.checksums.begin_recovery();
     }
     rc
 }

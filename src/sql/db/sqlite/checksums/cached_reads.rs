@@ -8,7 +8,7 @@ use super::cache::Time;
 use super::review::Trust;
 use super::side_file::UNKNOWN;
 use super::wal_file::FRAME_HEADER_BYTES;
-use super::{Place, Read, Shared, Sums};
+use super::{PageChecksums, Place, Read, Shared};
 use crate::db::sqlite::wal_index::{Header, Index};
 use std::cell::{Cell, RefCell};
 use std::ptr::NonNull;
@@ -59,8 +59,8 @@ impl CacheUse {
         self.time.set(None);
     }
 
-    /// Ends the use of what [`Sums::cached`] has given.
-    pub(super) fn take_back(&self, content: NonNull<u8>) {
+    /// Ends the use of what [`PageChecksums::cached`] has given.
+    pub(super) fn unpin(&self, content: NonNull<u8>) {
         self.pins.borrow_mut().unpin(content);
     }
 
@@ -97,7 +97,7 @@ pub(super) fn page_in_database(offset: u64, bytes: usize) -> u32 {
     (offset >> bytes.trailing_zeros()) as u32 + 1
 }
 
-impl Sums {
+impl PageChecksums {
     /// The content of a page in a snapshot, whichever file has it. It can be read until `user`
     /// takes it back. `None`: the file must be read.
     #[inline]

@@ -208,7 +208,7 @@ impl State {
                     _ => runs.push(frame.page..frame.page + 1),
                 }
             }
-            self.table.sums.truncate(pages as usize);
+            self.table.checksums.truncate(pages as usize);
             self.table.damaged.retain(|page| *page <= pages);
         }
         (self.salt, self.table.page_bytes) = (Some(salt), page_bytes);
