@@ -2,7 +2,7 @@
 
 use super::date::{self, Date, ORDERS};
 use super::literal::{is_blob, is_missing};
-use super::message::Sighting;
+use super::message::Occurrences;
 use super::number::{self, Ambiguity, Mark, Number};
 use super::options::Options;
 use super::record::{Cell, Kind};
@@ -14,26 +14,26 @@ const EXAMINED_BYTES_MAX: usize = 128;
 
 /// The values as numbers with one of the decimal marks.
 #[derive(Clone, Default)]
-pub struct Reading {
+pub struct NumberStats {
     /// Values that are no number.
-    pub misfits: Sighting,
+    pub mismatches: Occurrences,
     pub reals: u64,
     /// Integers of only digits that are not small.
     pub plain_integers: u64,
     /// Numbers that are none with the other mark.
-    pub proof: Sighting,
+    pub proof: Occurrences,
     /// Numbers that may be identifiers.
-    pub ambiguous: Sighting,
+    pub ambiguous: Occurrences,
     /// The highest ambiguity, and the numbers that have it.
     pub ambiguity: Ambiguity,
-    pub most_ambiguous: Sighting,
+    pub most_ambiguous: Occurrences,
     /// An amount is negative as accountants write it: `(3.50)` or `1,200-`.
     pub has_rare_minus: bool,
     /// Integers that a REAL would round.
-    pub wide: Sighting,
+    pub wide: Occurrences,
     pub sum: f64,
     /// Such as `1.10`, where the zero may have a meaning.
-    pub last_zero: Sighting,
+    pub last_zero: Occurrences,
     /// A last zero that a version hardly reaches, as in `3.50`.
     pub has_round_cents: bool,
     /// A zero that lists of integers seldom have: `0,5`, `3,05`.
@@ -44,46 +44,46 @@ pub struct Reading {
 }
 
 #[derive(Clone, Default)]
-pub struct Evidence {
+pub struct ColumnStats {
     /// Values that are neither blank nor missing.
     pub values: u64,
-    pub missing: Sighting,
-    pub nulls: Sighting,
+    pub missing: Occurrences,
+    pub nulls: Occurrences,
     /// Texts that the option `null` names, and those that are blank but not NULL.
-    pub named_nulls: Sighting,
-    pub blanks: Sighting,
-    pub booleans: Sighting,
-    pub blobs: Sighting,
+    pub named_nulls: Occurrences,
+    pub blanks: Occurrences,
+    pub booleans: Occurrences,
+    pub blobs: Occurrences,
     /// Texts without quotes that have spaces around them.
-    pub padded: Sighting,
+    pub padded: Occurrences,
     /// Strings of JSON.
-    pub strings: Sighting,
+    pub strings: Occurrences,
     pub small_integers: u64,
     small_sum: f64,
-    readings: [Reading; 2],
+    readings: [NumberStats; 2],
     /// Numbers whose value depends on the mark.
-    pub ambiguous_marks: Sighting,
+    pub ambiguous_marks: Occurrences,
     /// A value such as `1,2,3` or `1.2.3` is no number with either mark.
     pub has_list: bool,
     /// Numbers with the unit that was seen first.
-    pub with_unit: Sighting,
+    pub with_unit: Occurrences,
     pub unit: String,
     pub iso_dates: u64,
     /// Dates in other spellings, and how many of them are valid in each of the `ORDERS`.
-    pub dates: Sighting,
+    pub dates: Occurrences,
     pub valid_dates: [u64; 3],
     /// Dates that differ with the day or the month first.
-    pub ambiguous_dates: Sighting,
+    pub ambiguous_dates: Occurrences,
     pub dates_with_points: u64,
-    pub short_years: Sighting,
+    pub short_years: Occurrences,
     /// A timestamp of a sheet is not at midnight.
     pub has_time: bool,
     /// Neither numbers nor dates.
-    pub texts: Sighting,
+    pub texts: Occurrences,
 }
 
-impl Evidence {
-    pub fn reading(&self, mark: Mark) -> &Reading {
+impl ColumnStats {
+    pub fn reading(&self, mark: Mark) -> &NumberStats {
         &self.readings[mark as usize]
     }
 
@@ -158,7 +158,7 @@ impl Evidence {
         }
         for (at, reading) in self.readings.iter_mut().enumerate() {
             let Some(number) = numbers[at] else {
-                reading.misfits.add(line, text);
+                reading.mismatches.add(line, text);
                 continue;
             };
             reading.take(number, text, line);
@@ -209,7 +209,7 @@ impl Evidence {
     }
 }
 
-impl Reading {
+impl NumberStats {
     fn take(&mut self, number: Number, text: &str, line: u64) {
         self.sum += number.real;
         self.plain_integers += u64::from(number.integer.is_some() && !number.is_decorated);
@@ -217,7 +217,7 @@ impl Reading {
             && (text.starts_with('(') || text.ends_with('-'));
         self.is_decorated |= number.is_decorated;
         if number.ambiguity > self.ambiguity {
-            (self.ambiguity, self.most_ambiguous) = (number.ambiguity, Sighting::default());
+            (self.ambiguity, self.most_ambiguous) = (number.ambiguity, Occurrences::default());
         }
         if number.ambiguity == self.ambiguity && number.ambiguity > Ambiguity::None {
             self.most_ambiguous.add(line, text);

@@ -279,7 +279,7 @@ fn score(sample: &Sample, has_columns: bool) -> Option<(bool, Reverse<usize>, us
     let has_quote =
         |cell: Cell| cell.kind == Kind::Bare && cell.text.contains('"') && !is_json(cell.text);
     let is_undivided = |record: &&Record| record.len() == 1;
-    let misfits = rows().count() - regular(rows()) + usize::from(sample.error.is_some());
+    let mismatches = rows().count() - regular(rows()) + usize::from(sample.error.is_some());
     let misquoted = rows().filter(|record| record.cells().any(has_quote)).count();
     let titles = sample.from(0).count() - rows().count()
         + sample.skipped.iter().filter(is_undivided).count();
@@ -287,9 +287,9 @@ fn score(sample: &Sample, has_columns: bool) -> Option<(bool, Reverse<usize>, us
     let typed = sample.records[top].filled().filter(|(_, text)| is_typed(text));
     // The wrong separator leaves stray quotes in most rows of a file with quoting.
     let strays = rows().filter(|record| record.has_stray_quote).count();
-    let keeps_all = misfits + titles == 0 && 2 * strays < rows().count();
+    let keeps_all = mismatches + titles == 0 && 2 * strays < rows().count();
     // A title is less of a surprise than a broken row.
-    Some((keeps_all, Reverse(2 * (misfits + misquoted) + titles), typed.count()))
+    Some((keeps_all, Reverse(2 * (mismatches + misquoted) + titles), typed.count()))
 }
 
 /// Whether there is a space behind each separator, or the columns are aligned with spaces.

@@ -1,9 +1,9 @@
 //! The first pass over a file: tells rows from empty lines and a footer, and collects the evidence
 //! of each column.
 
-use super::column_stats::Evidence;
+use super::column_stats::ColumnStats;
 use super::layout::Layout;
-use super::message::{Message, Sighting, counted, shown};
+use super::message::{Message, Occurrences, counted, shown};
 use super::number::{self, Mark};
 use super::options::{FOOTER_ROWS_MAX, Format, Options};
 use super::read::TableReader;
@@ -145,18 +145,18 @@ impl Quoting {
     }
 }
 
-pub struct Survey<'a> {
+pub struct FirstPass<'a> {
     layout: &'a Layout,
     options: &'a Options,
     format: Format,
     is_thorough: bool,
     pub keys: Vec<String>,
-    pub columns: Vec<Evidence>,
+    pub columns: Vec<ColumnStats>,
     pub rows: u64,
     /// The latest rows, while they may turn out to be a footer.
     pub footer: VecDeque<Record>,
     /// Rows with values beyond the last column.
-    pub too_wide: Sighting,
+    pub too_wide: Occurrences,
     ragged: u64,
     longest_row: usize,
     /// The first field without quotes around it that has one.
@@ -166,24 +166,24 @@ pub struct Survey<'a> {
     quoting: Vec<Quoting>,
     has_bare_null: bool,
     /// Without a header, rows that have another number of fields than those before.
-    uneven: Sighting,
-    stray_quotes: Sighting,
-    subtotals: Sighting,
+    uneven: Occurrences,
+    stray_quotes: Occurrences,
+    subtotals: Occurrences,
     /// The latest row, if it has no value in the first column.
     unlabelled: Option<Record>,
     pub notes: Vec<Message>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> FirstPass<'a> {
     pub fn of(
         reader: &mut TableReader,
         layout: &'a Layout,
         options: &'a Options,
         is_new: bool,
         progress: &mut Progress,
-    ) -> Result<Survey<'a>, Message> {
+    ) -> Result<FirstPass<'a>, Message> {
         let (format, input) = (reader.format(), reader.input.clone());
-        let mut survey = Survey {
+        let mut first_pass = FirstPass {
             layout,
             options,
             format,
@@ -192,23 +192,23 @@ impl<'a> Survey<'a> {
             columns: Vec::new(),
             rows: 0,
             footer: VecDeque::new(),
-            too_wide: Sighting::default(),
+            too_wide: Occurrences::default(),
             ragged: 0,
             longest_row: 0,
             bare_quote_line: None,
             quotation_line: None,
             quoting: Vec::new(),
             has_bare_null: false,
-            uneven: Sighting::default(),
-            stray_quotes: Sighting::default(),
-            subtotals: Sighting::default(),
+            uneven: Occurrences::default(),
+            stray_quotes: Occurrences::default(),
+            subtotals: Occurrences::default(),
             unlabelled: None,
             notes: Vec::new(),
         };
         let mut role_of = roles(layout, options, format);
-        let (mut count, mut empty, mut is_set_off) = (0_u64, Sighting::default(), false);
-        let mut filler = Sighting::default();
-        survey.keys = reader.read(&mut |record| {
+        let (mut count, mut empty, mut is_set_off) = (0_u64, Occurrences::default(), false);
+        let mut filler = Occurrences::default();
+        first_pass.keys = reader.read(&mut |record| {
             count += 1;
             if count.is_multiple_of(PROGRESS_RECORDS) {
                 let (done, all) = input.progress();
@@ -216,19 +216,19 @@ impl<'a> Survey<'a> {
             }
             let role = role_of(record);
             match role {
-                Role::Row => survey.offer(record, is_set_off)?,
+                Role::Row => first_pass.offer(record, is_set_off)?,
                 Role::Filler => {
                     filler.add(record.line, record.label());
                     // Who counts the lines of a footer counts these too.
                     match options.footer {
-                        Some(lines @ 1..) => survey.hold(record, lines)?,
-                        None if !survey.footer.is_empty() => {
-                            survey.hold(record, FOOTER_ROWS_MAX)?
+                        Some(lines @ 1..) => first_pass.hold(record, lines)?,
+                        None if !first_pass.footer.is_empty() => {
+                            first_pass.hold(record, FOOTER_ROWS_MAX)?
                         }
                         _ => {}
                     }
                 }
-                Role::StoredHeader => survey.rows += 1,
+                Role::StoredHeader => first_pass.rows += 1,
                 Role::Empty if record.len() > 1 => empty.add(record.line, ""),
                 Role::Empty | Role::Above => {}
             }
@@ -236,11 +236,11 @@ impl<'a> Survey<'a> {
             Ok(true)
         })?;
         if options.footer.is_none() {
-            survey.check_footer();
-            survey.check_unlabelled();
+            first_pass.check_footer();
+            first_pass.check_unlabelled();
         }
-        survey.sum_up(&empty, &filler);
-        Ok(survey)
+        first_pass.sum_up(&empty, &filler);
+        Ok(first_pass)
     }
 
     pub fn faults(&self) -> Faults {
@@ -390,7 +390,7 @@ impl<'a> Survey<'a> {
             self.uneven.add(line, record.label());
         }
         if self.columns.len() < width {
-            self.columns.resize_with(width, Evidence::default);
+            self.columns.resize_with(width, ColumnStats::default);
         }
         for (column, cell) in self.columns.iter_mut().zip(record.cells()) {
             column.take(cell, line, self.options, self.is_thorough);
@@ -420,7 +420,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn sum_up(&mut self, empty: &Sighting, filler: &Sighting) {
+    fn sum_up(&mut self, empty: &Occurrences, filler: &Occurrences) {
         if self.ragged > NAMED_LINES_MAX as u64 {
             let (many, few) = (self.too_wide.count, self.ragged - self.too_wide.count);
             self.notes.push(
@@ -451,12 +451,12 @@ impl<'a> Survey<'a> {
             ));
         }
         if self.subtotals.any() {
-            let Sighting { count, line, sample } = &self.subtotals;
+            let Occurrences { count, line, sample } = &self.subtotals;
             let (sample, rows) = (shown(sample), counted(*count, "row"));
             let text = format!("{sample} is imported, so a sum may count values twice ({rows})");
             self.notes.push(Message::at(*line, text));
         }
-        let Sighting { count, line, sample } = &self.stray_quotes;
+        let Occurrences { count, line, sample } = &self.stray_quotes;
         if *count > 0 {
             let (sample, rows) = (shown(sample), counted(*count, "row"));
             let text = format!(

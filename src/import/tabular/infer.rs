@@ -11,10 +11,10 @@
 
 use super::affinity::Affinity;
 use super::column::{Column, Conversion};
-use super::column_stats::Evidence;
+use super::column_stats::ColumnStats;
 use super::date::{Date, Order};
 use super::layout::{self, TableColumn};
-use super::message::{Message, Sighting, counted, shown};
+use super::message::{Message, Occurrences, counted, shown};
 use super::number::{self, Ambiguity, Mark};
 use super::options::{Named, Options, Type};
 use std::cmp::Ordering;
@@ -46,9 +46,9 @@ pub fn unanimous<T: PartialEq>(mut items: impl Iterator<Item = T>) -> Option<T> 
 }
 
 /// The mark with which more values are numbers.
-fn own_mark(seen: &Evidence) -> Option<Mark> {
-    let misfits = |mark| seen.reading(mark).misfits.count;
-    match misfits(Mark::Point).cmp(&misfits(Mark::Comma)) {
+fn own_mark(seen: &ColumnStats) -> Option<Mark> {
+    let mismatches = |mark| seen.reading(mark).mismatches.count;
+    match mismatches(Mark::Point).cmp(&mismatches(Mark::Comma)) {
         Ordering::Less => Some(Mark::Point),
         Ordering::Greater => Some(Mark::Comma),
         Ordering::Equal => None,
@@ -57,14 +57,14 @@ fn own_mark(seen: &Evidence) -> Option<Mark> {
 
 /// The mark that a column shows, and how surely it has amounts, and not lists such as `4,10` or
 /// versions such as `4.10`.
-fn witness(seen: &Evidence) -> Option<(Mark, u8)> {
+fn witness(seen: &ColumnStats) -> Option<(Mark, u8)> {
     let mark = own_mark(seen)?;
     let reading = seen.reading(mark);
     let is_amount = reading.is_decorated || seen.with_unit.any();
     let is_fixed = reading.decimals.is_power_of_two() && seen.small_integers == 0;
     let has_cents = reading.has_round_cents || reading.proof.sample.ends_with(['5', '9']);
     let weight = match mark {
-        _ if reading.proof.count <= reading.misfits.count => return None,
+        _ if reading.proof.count <= reading.mismatches.count => return None,
         _ if is_amount => CONVINCING,
         _ if seen.has_list && !reading.has_round_cents => return None,
         // A program that writes 4,10 for 4.1 gives all numbers two decimals.
@@ -82,11 +82,11 @@ fn witness(seen: &Evidence) -> Option<(Mark, u8)> {
 }
 
 /// The only order in which all dates are valid.
-fn own_order(seen: &Evidence) -> Option<Order> {
+fn own_order(seen: &ColumnStats) -> Option<Order> {
     unanimous([Order::Dmy, Order::Mdy].into_iter().filter(|order| fits(seen, *order)))
 }
 
-fn fits(seen: &Evidence, order: Order) -> bool {
+fn fits(seen: &ColumnStats, order: Order) -> bool {
     seen.valid_dates[order as usize] == seen.dates.count
 }
 
@@ -97,7 +97,7 @@ fn is_version_name(name: &str) -> bool {
 }
 
 /// A message about a value of a column.
-fn about(name: &str, value: &Sighting, text: &str) -> Message {
+fn about(name: &str, value: &Occurrences, text: &str) -> Message {
     Message::at(value.line, format!("column {}: {} {text}", shown(name), shown(&value.sample)))
 }
 
@@ -116,7 +116,7 @@ impl<'a> Inference<'a> {
         options: &'a Options,
         separator: Option<u8>,
         names: &[String],
-        columns: &[Evidence],
+        columns: &[ColumnStats],
         existing: &[TableColumn],
     ) -> Self {
         let amounts = names.iter().zip(columns).filter(|(name, _)| !is_version_name(name));
@@ -150,7 +150,7 @@ impl<'a> Inference<'a> {
         &mut self,
         at: usize,
         name: &str,
-        seen: &Evidence,
+        seen: &ColumnStats,
         existing: Option<&TableColumn>,
     ) -> Column {
         let name = existing.map_or(name, |column| &column.name);
@@ -165,7 +165,7 @@ impl<'a> Inference<'a> {
             (Some(order), _) => Conversion::Date(order),
             (None, Some(Type::Integer | Type::Real)) => {
                 self.check_mark(name, seen, mark);
-                self.check_misfits(name, seen, mark, chosen.is_some());
+                self.check_mismatches(name, seen, mark, chosen.is_some());
                 if chosen.is_none() {
                     self.check_ambiguity(name, seen, mark, existing.is_none());
                 }
@@ -182,7 +182,7 @@ impl<'a> Inference<'a> {
                 self.notes.push(note.hint("trim", "yes", "removes them"));
             }
         } else if seen.missing.any() && !is_required {
-            let Sighting { count, line, sample } = &seen.missing;
+            let Occurrences { count, line, sample } = &seen.missing;
             let text = format!(
                 "column {}: {sample} means no value ({})",
                 shown(name),
@@ -205,7 +205,7 @@ impl<'a> Inference<'a> {
     }
 
     /// Says what a spelling such as `10-` or `12e5` has become.
-    fn check_ambiguity(&mut self, name: &str, seen: &Evidence, mark: Mark, is_new: bool) {
+    fn check_ambiguity(&mut self, name: &str, seen: &ColumnStats, mark: Mark, is_new: bool) {
         let reading = seen.reading(mark);
         let value = &reading.most_ambiguous;
         let is_usual = reading.ambiguity == Ambiguity::Exponent
@@ -223,7 +223,7 @@ impl<'a> Inference<'a> {
     }
 
     /// Names the values that the column stores as something else.
-    fn check_storage(&mut self, column: &Column, seen: &Evidence, chosen: Option<Type>) {
+    fn check_storage(&mut self, column: &Column, seen: &ColumnStats, chosen: Option<Type>) {
         let (name, type_name) = (&column.name, &column.type_name);
         if let Conversion::Number { mark, .. } = column.conversion
             && seen.reading(mark).wide.any()
@@ -259,13 +259,13 @@ impl<'a> Inference<'a> {
     }
 
     /// A column holds numbers only if no value loses anything by it.
-    fn guess_type(&mut self, name: &str, seen: &Evidence, mark: Mark) -> Type {
+    fn guess_type(&mut self, name: &str, seen: &ColumnStats, mark: Mark) -> Type {
         let reading = seen.reading(mark);
         let kind = if reading.reals > 0 { Type::Real } else { Type::Integer };
-        let numbers = seen.values - reading.misfits.count;
-        let is_identifier = reading.misfits.any()
-            && reading.misfits.sample.bytes().all(|byte| byte.is_ascii_digit());
-        if numbers == 0 && !number::is_number(&reading.misfits.sample)
+        let numbers = seen.values - reading.mismatches.count;
+        let is_identifier = reading.mismatches.any()
+            && reading.mismatches.sample.bytes().all(|byte| byte.is_ascii_digit());
+        if numbers == 0 && !number::is_number(&reading.mismatches.sample)
             || 2 * (seen.texts.count + seen.dates.count + seen.iso_dates) > seen.values
             || is_identifier && kind == Type::Integer
         {
@@ -274,10 +274,10 @@ impl<'a> Inference<'a> {
         let may_be_version =
             mark == Mark::Point && reading.last_zero.any() && !reading.is_decorated;
         let has_mixed_decimals = reading.decimals == 0b110;
-        let (value, why) = if reading.misfits.any() {
-            let is_mixed = number::is_number(&reading.misfits.sample);
+        let (value, why) = if reading.mismatches.any() {
+            let is_mixed = number::is_number(&reading.mismatches.sample);
             (
-                &reading.misfits,
+                &reading.mismatches,
                 if is_mixed { "has another decimal mark" } else { "is not an exact number" },
             )
         } else if seen.strings.any() {
@@ -309,7 +309,7 @@ impl<'a> Inference<'a> {
         };
         let note = about(name, value, &format!("{why}, so the column is TEXT"));
         let mut note = note.type_hint(name, kind.name(), "stores numbers");
-        if reading.misfits.any() && !value.sample.contains(|c: char| c.is_ascii_digit()) {
+        if reading.mismatches.any() && !value.sample.contains(|c: char| c.is_ascii_digit()) {
             note = note.hint("null", &value.sample, "makes it NULL");
         }
         self.notes.push(note);
@@ -317,11 +317,11 @@ impl<'a> Inference<'a> {
     }
 
     /// Says what `1.200` has become, or refuses to guess.
-    fn check_mark(&mut self, name: &str, seen: &Evidence, mark: Mark) {
+    fn check_mark(&mut self, name: &str, seen: &ColumnStats, mark: Mark) {
         if self.options.decimal.is_some() {
             return;
         }
-        let read_as = |value: &Sighting| {
+        let read_as = |value: &Occurrences| {
             let amount = number::split_unit(&value.sample)
                 .map_or(value.sample.clone(), |(amount, _)| amount);
             let real = number::parse(&amount, mark).unwrap_or_default().real;
@@ -365,15 +365,15 @@ impl<'a> Inference<'a> {
     }
 
     /// Names what stays a text in a column of numbers.
-    fn check_misfits(&mut self, name: &str, seen: &Evidence, mark: Mark, drops_unit: bool) {
-        let misfits = &seen.reading(mark).misfits;
-        if misfits.count > seen.iso_dates + seen.dates.count
-            || misfits.any() && misfits.count < seen.values
+    fn check_mismatches(&mut self, name: &str, seen: &ColumnStats, mark: Mark, drops_unit: bool) {
+        let mismatches = &seen.reading(mark).mismatches;
+        if mismatches.count > seen.iso_dates + seen.dates.count
+            || mismatches.any() && mismatches.count < seen.values
         {
-            let rows = counted(misfits.count, "row");
+            let rows = counted(mismatches.count, "row");
             self.notes.push(about(
                 name,
-                misfits,
+                mismatches,
                 &format!("is not an exact number, and goes to SQLite as it is written ({rows})"),
             ));
         }
@@ -384,7 +384,7 @@ impl<'a> Inference<'a> {
     }
 
     /// `None`: the column has no dates that are to be converted.
-    fn date_order(&mut self, name: &str, seen: &Evidence) -> Option<Order> {
+    fn date_order(&mut self, name: &str, seen: &ColumnStats) -> Option<Order> {
         let (dates, all) = (&seen.dates, seen.dates.count + seen.iso_dates);
         if all == seen.values
             && all > 0

@@ -55,20 +55,20 @@ pub struct Layout {
 }
 
 /// How the texts of a record compare with the names of a table.
-struct Likeness {
+struct HeaderMatch {
     is_complete: bool,
     is_likely: bool,
     /// A name that is at another position in the table.
     moved: Option<String>,
 }
 
-impl Likeness {
-    fn of(record: &Record, table: &[TableColumn]) -> Likeness {
+impl HeaderMatch {
+    fn of(record: &Record, table: &[TableColumn]) -> HeaderMatch {
         let found: Vec<_> =
             record.filled().map(|(at, name)| (at, name, find(table, name))).collect();
         let known = found.iter().filter(|(_, _, to)| to.is_some()).count();
         let moved = found.iter().find(|(at, _, to)| to.is_some_and(|to| to != *at));
-        Likeness {
+        HeaderMatch {
             is_complete: known == found.len() && (known > 1 || record.len() == 1),
             is_likely: 2 * known > found.len(),
             moved: moved.map(|(_, name, _)| shown(name)),
@@ -99,7 +99,7 @@ impl Layout {
         };
         let (record, format) = (&sample.records[top], reader.format());
         let notes = &mut reader.notes;
-        let likeness = Likeness::of(record, table);
+        let likeness = HeaderMatch::of(record, table);
         let is_by_position = !table.is_empty() && (options.like_sqlite3 || skip > 0);
         let has_header = match options.header {
             Some(records) => records > 0,
@@ -164,7 +164,7 @@ impl Layout {
                 notes.push(note);
             }
         } else if let (Some(skipped), None) = (&sample.skipped, options.header) {
-            let likeness = Likeness::of(skipped, table);
+            let likeness = HeaderMatch::of(skipped, table);
             let is_as_wide =
                 sample.from(0).all(|row| row.filled().all(|(at, _)| !skipped.get(at).is_blank()));
             if likeness.is_complete && (is_as_wide || skipped.filled().count() == table.len()) {

@@ -115,13 +115,13 @@ pub fn counted(count: u64, noun: &str) -> String {
 
 /// How often something occurs, and where it does first.
 #[derive(Clone, Debug, Default)]
-pub struct Sighting {
+pub struct Occurrences {
     pub count: u64,
     pub line: u64,
     pub sample: String,
 }
 
-impl Sighting {
+impl Occurrences {
     #[inline]
     pub fn add(&mut self, line: u64, text: &str) {
         if self.count == 0 {

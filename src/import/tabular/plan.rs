@@ -1,9 +1,9 @@
 //! All decisions about a file, made before anything is written.
 
 use super::column::{Column, Conversion};
-use super::column_stats::Evidence;
+use super::column_stats::ColumnStats;
 use super::dialect;
-use super::first_pass::{Faults, Progress, Role, Survey, roles};
+use super::first_pass::{Faults, FirstPass, Progress, Role, roles};
 use super::infer::{Inference, unanimous};
 use super::layout::{self, Layout, TableColumn};
 use super::message::{Message, TEXT_CHANGED, changes_first, shown};
@@ -107,22 +107,27 @@ impl Plan {
     ) -> Result<Plan, Message> {
         let is_new = existing.is_empty();
         let layout = Layout::of(reader, &options, existing)?;
-        let mut survey = Survey::of(reader, &layout, &options, is_new, progress)?;
+        let mut first_pass = FirstPass::of(reader, &layout, &options, is_new, progress)?;
         let is_named = layout.names.is_some() || reader.has_keys();
         let mut given = match &layout.names {
             Some(names) => names.clone(),
-            None if is_named => survey.keys.clone(),
+            None if is_named => first_pass.keys.clone(),
             None => existing.iter().map(|column| column.name.clone()).collect(),
         };
-        given.resize(given.len().max(survey.columns.len()), String::new());
-        survey.columns.resize_with(given.len(), Evidence::default);
+        given.resize(given.len().max(first_pass.columns.len()), String::new());
+        first_pass.columns.resize_with(given.len(), ColumnStats::default);
         let names = distinct(&given);
 
-        let mut obstacle = too_wide(&survey, &layout, &options);
-        let mut inference =
-            Inference::new(&options, reader.dialect.separator, &names, &survey.columns, existing);
+        let mut obstacle = too_wide(&first_pass, &layout, &options);
+        let mut inference = Inference::new(
+            &options,
+            reader.dialect.separator,
+            &names,
+            &first_pass.columns,
+            existing,
+        );
         let mut columns: Vec<Column> = Vec::new();
-        for (at, (name, seen)) in names.iter().zip(&survey.columns).enumerate() {
+        for (at, (name, seen)) in names.iter().zip(&first_pass.columns).enumerate() {
             let is_margin =
                 is_named && given[at].is_empty() && seen.values == 0 && !seen.missing.any();
             if is_margin || options.type_of(name) == Some(Type::Skip) {
@@ -150,8 +155,8 @@ impl Plan {
                 columns.push(inference.column(at, name, seen, target));
             }
         }
-        if columns.is_empty() && (is_new || survey.rows > 0) {
-            return Err(Message::new(if survey.rows == 0 {
+        if columns.is_empty() && (is_new || first_pass.rows > 0) {
+            return Err(Message::new(if first_pass.rows == 0 {
                 "the file is empty"
             } else {
                 "there is no column to import"
@@ -179,14 +184,15 @@ impl Plan {
             obstacle = Some(Message::new("SQLite reserves the names that begin with sqlite_"));
         }
 
-        let faults = survey.faults();
-        let mut notes = [std::mem::take(&mut reader.notes), survey.notes, inference.notes].concat();
-        notes.extend(unfilled(existing, &columns).filter(|_| survey.rows > 0));
+        let faults = first_pass.faults();
+        let mut notes =
+            [std::mem::take(&mut reader.notes), first_pass.notes, inference.notes].concat();
+        notes.extend(unfilled(existing, &columns).filter(|_| first_pass.rows > 0));
         Ok(Plan {
             table: table.to_owned(),
             is_new,
-            rows: survey.rows,
-            decisions: decisions(reader, &layout, survey.footer.len(), &columns),
+            rows: first_pass.rows,
+            decisions: decisions(reader, &layout, first_pass.footer.len(), &columns),
             columns,
             notes,
             obstacle: obstacle.or(inference.obstacle),
@@ -239,9 +245,9 @@ fn distinct(given: &[String]) -> Vec<String> {
 }
 
 /// Values without a column are dropped only if they are exceptions, and the user allows it.
-fn too_wide(survey: &Survey, layout: &Layout, options: &Options) -> Option<Message> {
-    let extra = &survey.too_wide;
-    if layout.names.is_some() && layout.header > 0 && 2 * extra.count > survey.rows {
+fn too_wide(first_pass: &FirstPass, layout: &Layout, options: &Options) -> Option<Message> {
+    let extra = &first_pass.too_wide;
+    if layout.names.is_some() && layout.header > 0 && 2 * extra.count > first_pass.rows {
         let error =
             Message::at(extra.line, "most rows have more fields than the line with the names");
         return Some(error.hint("skip", layout.skip + 1, "leaves that line out, if it is a title"));

@@ -1,6 +1,6 @@
 //! Finds the rows that are too large for the database, before any row is written.
 
-use super::message::{Message, Sighting, counted};
+use super::message::{Message, Occurrences, counted};
 use super::options::Options;
 use crate::command::Value;
 use crate::db::limits::VALUE_BYTES_MAX;
@@ -13,7 +13,7 @@ pub fn may_exceed(bytes: usize) -> bool {
 }
 
 #[derive(Default)]
-pub struct LargeRows(Sighting);
+pub struct LargeRows(Occurrences);
 
 impl LargeRows {
     /// Measures the row as SQLite stores it, with the length of each value in a header.

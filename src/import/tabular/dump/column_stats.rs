@@ -7,7 +7,7 @@ use super::time::{is_readable_time, zoned};
 use super::value::{Type, boolean, is_uuid, number};
 use crate::command::Value;
 use crate::tabular::affinity::Affinity;
-use crate::tabular::message::Sighting;
+use crate::tabular::message::Occurrences;
 use crate::tabular::number::significant_digits;
 
 /// The values of one column that a report can name.
@@ -43,7 +43,7 @@ impl Values {
 }
 
 #[derive(Default)]
-pub struct Evidence {
+pub struct ColumnStats {
     /// Fields that are not `DEFAULT`, and those of them that are not NULL.
     pub fields: u64,
     values: u64,
@@ -67,25 +67,25 @@ pub struct Evidence {
     pub wide: Values,
     /// Texts that a column of numbers stores as another text, such as `007`.
     pub respelled: Values,
-    pub not_numbers: Sighting,
-    pub bad_times: Sighting,
+    pub not_numbers: Occurrences,
+    pub bad_times: Occurrences,
     /// Values to which the declared type gives a meaning that the import does not.
-    pub unconverted: Sighting,
-    pub nulls: Sighting,
-    pub current_times: Sighting,
-    pub expressions: Sighting,
-    pub zeros: Sighting,
-    pub undecodable: Sighting,
+    pub unconverted: Occurrences,
+    pub nulls: Occurrences,
+    pub current_times: Occurrences,
+    pub expressions: Occurrences,
+    pub zeros: Occurrences,
+    pub undecodable: Occurrences,
 }
 
-fn sight(sighting: &mut Sighting, line: u64, bytes: &[u8]) {
-    match sighting.any() {
-        true => sighting.count += 1,
-        false => sighting.add(line, &String::from_utf8_lossy(bytes)),
+fn add_occurrence(occurrences: &mut Occurrences, line: u64, bytes: &[u8]) {
+    match occurrences.any() {
+        true => occurrences.count += 1,
+        false => occurrences.add(line, &String::from_utf8_lossy(bytes)),
     }
 }
 
-impl Evidence {
+impl ColumnStats {
     #[inline]
     pub fn add(&mut self, declared: Option<Type>, field: Field, line: u64, allowance: &mut usize) {
         let Field { literal, bytes, .. } = field;
@@ -103,31 +103,33 @@ impl Evidence {
         self.uuids += u64::from(is_uuid(bytes));
         match declared {
             Some(Type::Boolean) if boolean(bytes).is_none() => {
-                return sight(&mut self.unconverted, line, bytes);
+                return add_occurrence(&mut self.unconverted, line, bytes);
             }
             Some(Type::Bytes | Type::Opaque | Type::Bits | Type::Boolean) => return,
             Some(Type::Integer) if literal == Literal::Binary && bytes.len() < 8 => return,
             Some(Type::Integer) if bytes == b"0" => self.zeros.add(line, "0"),
             // The servers round it.
             Some(Type::Integer) if literal == Literal::Number && bytes.contains(&b'.') => {
-                sight(&mut self.unconverted, line, bytes);
+                add_occurrence(&mut self.unconverted, line, bytes);
             }
             // The servers store the number as they would print it.
             Some(Type::Text | Type::Padded) if literal == Literal::Number && !is_plain(bytes) => {
-                sight(&mut self.unconverted, line, bytes);
+                add_occurrence(&mut self.unconverted, line, bytes);
             }
-            Some(Type::Year) if bytes.len() != 4 => sight(&mut self.unconverted, line, bytes),
+            Some(Type::Year) if bytes.len() != 4 => {
+                add_occurrence(&mut self.unconverted, line, bytes)
+            }
             Some(Type::Choice) if literal == Literal::Number => {
-                sight(&mut self.unconverted, line, bytes);
+                add_occurrence(&mut self.unconverted, line, bytes);
             }
             Some(of) if of.is_time() => {
                 let iso = of.respelled_time(bytes);
                 let time = iso.as_ref().map_or(bytes, String::as_bytes);
                 if !is_readable_time(time) {
-                    sight(&mut self.bad_times, line, bytes);
+                    add_occurrence(&mut self.bad_times, line, bytes);
                 } else if of == Type::Instant && zoned(time).is_none() {
                     // PostgreSQL takes the time zone of the session.
-                    sight(&mut self.unconverted, line, bytes);
+                    add_occurrence(&mut self.unconverted, line, bytes);
                 }
             }
             Some(_) => {}
@@ -136,13 +138,13 @@ impl Evidence {
         let trimmed = bytes.trim_ascii();
         let Some(value) = number(trimmed).filter(|_| literal != Literal::Binary) else {
             if literal != Literal::Binary && field.text().is_none() {
-                sight(&mut self.undecodable, line, bytes);
+                add_occurrence(&mut self.undecodable, line, bytes);
             }
-            return sight(&mut self.not_numbers, line, bytes);
+            return add_occurrence(&mut self.not_numbers, line, bytes);
         };
         let is_text = declared.is_some_and(|declared| !declared.is_number());
         if is_text && trimmed.ends_with(b"y") {
-            return sight(&mut self.not_numbers, line, bytes);
+            return add_occurrence(&mut self.not_numbers, line, bytes);
         }
         // No database writes its numbers so.
         let is_padded = trimmed.len() < bytes.len()

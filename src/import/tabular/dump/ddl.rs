@@ -8,7 +8,7 @@ use super::schema::{Column, Role, Schema};
 use super::table_parser::{Context, before_start, steps_by_one};
 use super::tokens::{Name, Namespace, Words};
 use super::value::Type;
-use crate::tabular::message::{Message, Sighting, counted};
+use crate::tabular::message::{Message, Occurrences, counted};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// All statements that leave something in memory, counted as in `Statement::bytes`.
@@ -51,7 +51,7 @@ pub struct Definitions {
     omissions: Vec<Message>,
     reported: HashSet<String>,
     /// Statements that come by the thousand are only counted.
-    counted: BTreeMap<&'static str, Sighting>,
+    counted: BTreeMap<&'static str, Occurrences>,
     bytes: usize,
 }
 
@@ -211,7 +211,7 @@ impl Definitions {
         let at = self.schema.add_table(name, context.line);
         for parent in parents {
             for position in 0..self.schema.tables[parent].columns.len() {
-                let inherited = self.schema.tables[parent].columns[position].without_evidence();
+                let inherited = self.schema.tables[parent].columns[position].without_stats();
                 self.put_column(at, inherited)?;
             }
             let what = format!("that it inherits from {}", self.schema.tables[parent].name.bare);

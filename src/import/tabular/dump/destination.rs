@@ -8,7 +8,7 @@ use super::schema::{Column, Table};
 use super::value::Type;
 use crate::tabular::affinity::Affinity;
 use crate::tabular::layout;
-use crate::tabular::message::{Message, Sighting, counted, shown};
+use crate::tabular::message::{Message, Occurrences, counted, shown};
 use crate::tabular::options::{self, Options};
 use crate::tabular::plan::COLUMNS_MAX;
 use std::collections::HashSet;
@@ -353,7 +353,7 @@ impl Matcher<'_> {
 }
 
 /// A note on the first of some values, if there are any.
-fn first(seen: &Sighting, path: &str, fate: &str) -> Option<Message> {
+fn first(seen: &Occurrences, path: &str, fate: &str) -> Option<Message> {
     let (value, count) = (shown(&seen.sample), counted(seen.count, "such value"));
     seen.any()
         .then(|| Message::at(seen.line, format!("{path}: {value} {fate} ({count})")).changing())

@@ -12,7 +12,7 @@ const NAMED_VALUES_MAX: usize = 10_000;
 /// Rows and statements between two reports of progress.
 const PROGRESS_STEPS: u64 = 1000;
 
-pub fn survey(
+pub fn scan(
     engine: Engine,
     reader: &mut Reader,
     progress: &mut dyn FnMut() -> Result<(), Message>,

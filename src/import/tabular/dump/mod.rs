@@ -165,7 +165,7 @@ impl Dump {
         let explained = |error: Message| {
             if is_guessed && error.line.is_some() { or_table(error) } else { error }
         };
-        let found = first_pass::survey(engine, &mut reader, &mut || {
+        let found = first_pass::scan(engine, &mut reader, &mut || {
             let (done, total) = input.progress();
             progress(done, total)
         })

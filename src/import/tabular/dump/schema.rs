@@ -1,7 +1,7 @@
 //! The tables that a dump defines or fills, as the first pass finds them.
 
 use super::column_default::DefaultValue;
-use super::column_stats::Evidence;
+use super::column_stats::ColumnStats;
 use super::reader::{Head, OnConflict};
 use super::tokens::Name;
 use super::value::Type;
@@ -26,7 +26,7 @@ pub struct Column {
     /// The number before the first one of an identity.
     pub last_id: Option<i64>,
     pub is_generated: bool,
-    pub seen: Evidence,
+    pub seen: ColumnStats,
 }
 
 impl Column {
@@ -36,17 +36,17 @@ impl Column {
             sequence: None,
             is_serial: false,
             is_generated: false,
-            ..self.without_evidence()
+            ..self.without_stats()
         }
     }
 
-    pub fn without_evidence(&self) -> Column {
+    pub fn without_stats(&self) -> Column {
         Column {
             name: self.name.clone(),
             type_name: self.type_name.clone(),
             default: self.default.clone(),
             sequence: self.sequence.clone(),
-            seen: Evidence::default(),
+            seen: ColumnStats::default(),
             ..*self
         }
     }

@@ -1,7 +1,7 @@
 //! Recognition, and damaged dumps. `tests/cli/shell/dumps.rs` imports dumps into real nodes.
 
 use super::engine::{Engine, Recognised, recognise};
-use super::first_pass::survey;
+use super::first_pass::scan;
 use super::reader::Reader;
 use super::schema::Table;
 use crate::rng::Rng;
@@ -46,7 +46,7 @@ fn only_dumps_are_recognised() {
 /// The rows that the first pass finds, or its error.
 fn rows(engine: Engine, dump: impl Read) -> Result<u64, String> {
     let mut reader = Reader::new(Box::new(dump), engine, None).expect("it is in memory");
-    let found = survey(engine, &mut reader, &mut || Ok(())).map_err(|error| error.text)?;
+    let found = scan(engine, &mut reader, &mut || Ok(())).map_err(|error| error.text)?;
     let rows = |table: &Table| table.fault.clone().map_or(Ok(table.rows), |it| Err(it.text));
     found.schema.tables.iter().map(rows).sum()
 }
@@ -80,7 +80,7 @@ fn values_that_only_the_server_could_complete_are_counted_for_a_note() {
     ] {
         let dump = format!("CREATE TABLE t (a {declared});\nINSERT INTO t VALUES {values};\n");
         let mut reader = Reader::new(Box::new(dump.as_bytes()), engine, None).unwrap();
-        let found = survey(engine, &mut reader, &mut || Ok(())).unwrap();
+        let found = scan(engine, &mut reader, &mut || Ok(())).unwrap();
         assert_eq!(found.schema.tables[0].columns[0].seen.unconverted.count, expected, "{dump}");
     }
 }
