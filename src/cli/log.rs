@@ -6,7 +6,7 @@ use ferrolite_base::command::{Parameter, Statement, Value};
 use ferrolite_base::config::command_line::print;
 use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::{escape_controls, time};
-use ferrolite_services::backup::continuous::{Logged, read_log};
+use ferrolite_services::backup::continuous::{LoggedWrite, read_log};
 use ferrolite_sql::db::quote::literal;
 use serde_json::json;
 use std::fmt::Write;
@@ -48,7 +48,7 @@ fn main(given: &Given) -> i32 {
         let (wanted, is_json) =
             (in_one_line(given.value("match").unwrap_or("")).to_lowercase(), given.has("json"));
         let (mut count, mut status) = (0, 0);
-        let mut visit = |logged: Logged| {
+        let mut visit = |logged: LoggedWrite| {
             if !logged.statements.iter().any(|it| matches(it, &wanted)) {
                 return ControlFlow::Continue(());
             }
@@ -82,7 +82,7 @@ fn matches(statement: &Statement, wanted: &str) -> bool {
 }
 
 /// A line for each statement that has the `wanted` text.
-pub(super) fn as_text(logged: &Logged, wanted: &str) -> String {
+pub(super) fn as_text(logged: &LoggedWrite, wanted: &str) -> String {
     let (index, time) = (logged.index, time::utc_us(logged.time_us / 1000 * 1000));
     let head =
         format!("{index}  {time:24}  {}", if logged.is_cancelled { "(cancelled) " } else { "" });
@@ -127,7 +127,7 @@ fn as_literal(value: &Value) -> String {
 }
 
 /// Parameters have the form of a request.
-fn as_json(logged: &Logged) -> serde_json::Value {
+fn as_json(logged: &LoggedWrite) -> serde_json::Value {
     let parameter = |Parameter { name, value }: &Parameter| {
         let value = match value {
             Value::Null => json!(null),

@@ -6,7 +6,9 @@ use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::{access, clock};
 use ferrolite_base::text::time;
 use ferrolite_services::backup::continuous::catalog::Moment;
-use ferrolite_services::backup::continuous::{RestoreOptions, Wanted, parse_cluster, restore};
+use ferrolite_services::backup::continuous::{
+    RestoreOptions, RestoreTarget, parse_cluster, restore,
+};
 use raft::Index;
 use std::path::Path;
 
@@ -103,7 +105,7 @@ pub(super) fn moment_us(flag: &str, text: &str) -> Result<i64> {
 pub(super) fn options<'a, const N: usize>(
     given: &'a Given,
 ) -> Result<(RestoreOptions, &'a [String; N])> {
-    let mut wanted = Wanted::NEWEST;
+    let mut wanted = RestoreTarget::NEWEST;
     wanted.backup = given.value("backup").map(str::to_owned);
     wanted.history = given.value("history").map(str::to_owned);
     ensure!(

@@ -30,7 +30,7 @@
 //! | `archive-base` | `backup::continuous::archiver::bases` |
 //! | `archive-gaps` | `backup::continuous::archiver::gaps` |
 //! | `probe` | `backup::access`, `backup::storage` |
-//! | `edges` | `edge::recent` |
+//! | `edges` | `edge::segment_cache` |
 //! | `follow` | `edge::follower` |
 //! | `scout` | `edge::scout` |
 //! | `changes` | `changes` |

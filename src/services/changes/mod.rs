@@ -10,8 +10,8 @@
 //!
 //! Nobody waits in a thread. A follower that has seen everything leaves a [`Wake`] and goes away.
 
+mod cache;
 pub mod cdc;
-mod recent;
 mod visible;
 
 pub use visible::is_visible;
@@ -20,10 +20,10 @@ use crate::command::Request;
 use crate::db::changes::{self, ChangesFound, Cursor, ListedChange};
 use crate::db::tables::TableSet;
 use crate::node::{NodeHandle, epoch};
+use cache::ChangeCache;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::{Mutex, MutexGuard};
 use raft::Index;
-use recent::Recent;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -94,7 +94,7 @@ pub struct Follower {
 /// The meeting point of the applier and the followers of the change stream. Any thread.
 pub struct Hub {
     node: OnceLock<NodeHandle>,
-    recent: Mutex<Recent>,
+    cache: Mutex<ChangeCache>,
     /// Numbers the followers.
     followers: AtomicU64,
     /// How many there are.
@@ -103,7 +103,7 @@ pub struct Hub {
     history: AtomicU64,
     is_on_edge: AtomicBool,
     /// Wakes the thread.
-    poke_tx: Sender<()>,
+    notify_tx: Sender<()>,
     is_stopping: AtomicBool,
 }
 
@@ -119,13 +119,13 @@ impl Following {
     /// # Errors
     /// There are no more threads.
     pub fn start() -> io::Result<Following> {
-        let (poke_tx, poke_rx) = bounded(1);
-        let hub = Arc::new(Hub::new(poke_tx));
+        let (notify_tx, notify_rx) = bounded(1);
+        let hub = Arc::new(Hub::new(notify_tx));
         let followed = Arc::clone(&hub);
         let join = Builder::new()
             .name("changes".into())
             .stack_size(256 * 1024)
-            .spawn(move || followed.run(&poke_rx))?;
+            .spawn(move || followed.run(&notify_rx))?;
         Ok(Following { hub, join })
     }
 
@@ -135,7 +135,7 @@ impl Following {
 
     pub fn stop(self) {
         self.hub.is_stopping.store(true, Ordering::Release);
-        self.hub.poke();
+        self.hub.notify();
         let _ = self.join.join();
     }
 }
@@ -185,8 +185,8 @@ impl Follower {
 
     /// Calls `wake` when a result with this basis may have changed.
     pub fn when_outdated(&self, basis: Basis, wake: Wake) {
-        self.hub.recent.lock().watchers.insert(self.number, (basis, wake));
-        self.hub.poke();
+        self.hub.cache.lock().watchers.insert(self.number, (basis, wake));
+        self.hub.notify();
     }
 }
 
@@ -194,9 +194,9 @@ impl Drop for Follower {
     fn drop(&mut self) {
         let live = self.hub.live.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(live > 0, "every follower was counted");
-        let mut recent = self.hub.recent.lock();
-        let wakes = (recent.followers.remove(&self.number), recent.watchers.remove(&self.number));
-        drop(recent);
+        let mut cache = self.hub.cache.lock();
+        let wakes = (cache.followers.remove(&self.number), cache.watchers.remove(&self.number));
+        drop(cache);
         drop(wakes);
     }
 }
@@ -209,15 +209,15 @@ impl Default for Hub {
 }
 
 impl Hub {
-    fn new(poke_tx: Sender<()>) -> Hub {
+    fn new(notify_tx: Sender<()>) -> Hub {
         Hub {
             node: OnceLock::new(),
-            recent: Mutex::default(),
+            cache: Mutex::default(),
             followers: AtomicU64::new(0),
             live: AtomicU32::new(0),
             history: AtomicU64::new(0),
             is_on_edge: AtomicBool::new(false),
-            poke_tx,
+            notify_tx,
             is_stopping: AtomicBool::new(false),
         }
     }
@@ -225,7 +225,7 @@ impl Hub {
     /// From now on there is a database to read.
     pub fn attach(&self, node: NodeHandle) {
         let _ = self.node.set(node);
-        self.poke();
+        self.notify();
     }
 
     pub(crate) fn serve_edge_replica(&self) {
@@ -237,10 +237,10 @@ impl Hub {
     pub(crate) fn change_history(&self, continues: bool) {
         if !continues {
             self.history.fetch_add(1, Ordering::AcqRel);
-            let followers = self.recent.lock().forget();
+            let followers = self.cache.lock().forget();
             followers.into_iter().for_each(|wake| wake());
         }
-        self.poke();
+        self.notify();
     }
 
     /// On an edge replica that hears a leader: the index that it has applied.
@@ -294,29 +294,29 @@ impl Hub {
 
     /// What is in memory. `None`: this node's replica has diverged, so that nobody may see
     /// its changes.
-    fn recent(&self, node: &NodeHandle) -> Option<MutexGuard<'_, Recent>> {
-        let mut recent = self.recent.lock();
+    fn cache(&self, node: &NodeHandle) -> Option<MutexGuard<'_, ChangeCache>> {
+        let mut cache = self.cache.lock();
         let copy = &node.shared().copy;
-        recent.belongs_to(copy.taken_over.load(Ordering::Acquire));
-        (!copy.quarantine.is_on()).then_some(recent)
+        cache.belongs_to(copy.taken_over.load(Ordering::Acquire));
+        (!copy.quarantine.is_on()).then_some(cache)
     }
 
     fn next(&self, number: u64, cursor: &mut Cursor, wake: Wake) -> Next {
         let Some(node) = self.node.get() else { return Next::NotReady };
         loop {
-            let Some(mut recent) = self.recent(node) else { return Next::NotReady };
-            if recent.reaches_back_to(*cursor) {
-                let found = recent.after(*cursor);
+            let Some(mut cache) = self.cache(node) else { return Next::NotReady };
+            if cache.reaches_back_to(*cursor) {
+                let found = cache.after(*cursor);
                 if !found.is_empty() {
                     return Next::Changes(found);
                 }
-                *cursor = recent.end().max(*cursor);
-                recent.followers.insert(number, wake);
-                drop(recent);
-                self.poke();
+                *cursor = cache.end().max(*cursor);
+                cache.followers.insert(number, wake);
+                drop(cache);
+                self.notify();
                 return Next::Nothing;
             }
-            drop(recent);
+            drop(cache);
             match changes::read(node.readers(), *cursor, PAGE_BYTES) {
                 Err(_) => return Next::NotReady,
                 Ok(ChangesFound::Off) => return Next::Off,
@@ -329,36 +329,36 @@ impl Hub {
                     // The follower may know a later position, from a node that is ahead of this
                     // one.
                     *cursor = Cursor::behind(applied).max(*cursor);
-                    self.recent.lock().begin_at(Cursor::behind(applied));
+                    self.cache.lock().begin_at(Cursor::behind(applied));
                 }
             }
         }
     }
 
-    fn poke(&self) {
+    fn notify(&self) {
         // If the channel is full, the thread polls anyway.
-        let _ = self.poke_tx.try_send(());
+        let _ = self.notify_tx.try_send(());
     }
 
-    fn run(&self, poke_rx: &Receiver<()>) {
+    fn run(&self, notify_rx: &Receiver<()>) {
         let mut waits = None;
-        while poke_rx.recv().is_ok() && !self.is_stopping.load(Ordering::Acquire) {
+        while notify_rx.recv().is_ok() && !self.is_stopping.load(Ordering::Acquire) {
             let Some(node) = self.node.get() else { continue };
             let applied = node.applied();
             self.call_watchers();
             if !self.read_new(node) {
                 std::thread::sleep(RETRY_TIME);
-                self.poke();
+                self.notify();
                 continue;
             }
             let index = &node.shared().applier.applied;
             if let Some(key) = waits.take() {
                 index.forget(key);
             }
-            if self.recent.lock().is_awaited() {
-                let poke_tx = self.poke_tx.clone();
+            if self.cache.lock().is_awaited() {
+                let notify_tx = self.notify_tx.clone();
                 let again = move || {
-                    let _ = poke_tx.try_send(());
+                    let _ = notify_tx.try_send(());
                 };
                 waits = index.when(applied.next(), Box::new(again));
             }
@@ -366,7 +366,7 @@ impl Hub {
     }
 
     fn call_watchers(&self) {
-        let due = self.recent.lock().take_watchers(|basis| self.is_outdated(basis));
+        let due = self.cache.lock().take_watchers(|basis| self.is_outdated(basis));
         due.into_iter().for_each(|wake| wake());
     }
 
@@ -374,30 +374,30 @@ impl Hub {
     fn read_new(&self, node: &NodeHandle) -> bool {
         loop {
             let (from, generation) = {
-                let Some(recent) = self.recent(node) else { return false };
-                if recent.followers.is_empty() {
+                let Some(cache) = self.cache(node) else { return false };
+                if cache.followers.is_empty() {
                     return true;
                 }
-                (recent.end(), recent.generation())
+                (cache.end(), cache.generation())
             };
             let followers = match changes::read(node.readers(), from, PAGE_BYTES) {
                 Err(_) => return false,
                 Ok(ChangesFound::Next(found, applied)) => {
                     let is_all = applied.is_some();
                     let end = applied.map(Cursor::behind);
-                    let Some(mut recent) = self.recent(node) else { return false };
-                    if recent.generation() != generation {
+                    let Some(mut cache) = self.cache(node) else { return false };
+                    if cache.generation() != generation {
                         continue;
                     }
-                    let followers = recent.add(found, end);
-                    drop(recent);
+                    let followers = cache.add(found, end);
+                    drop(cache);
                     if is_all && followers.is_empty() {
                         return true;
                     }
                     followers
                 }
                 // They find out themselves.
-                Ok(ChangesFound::Off | ChangesFound::Gone(_)) => self.recent.lock().forget(),
+                Ok(ChangesFound::Off | ChangesFound::Gone(_)) => self.cache.lock().forget(),
             };
             followers.into_iter().for_each(|wake| wake());
         }

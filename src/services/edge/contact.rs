@@ -15,16 +15,16 @@ use std::time::{Duration, Instant};
 const RENEWED_AFTER: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct Contact {
+pub(super) struct LeaderContact {
     coordinator: Weak<Coordinator>,
     /// The last response with the time of its question, and whether another is under way.
     state: Mutex<(Option<(Index, Instant)>, bool)>,
 }
 
-impl Contact {
-    pub fn new(coordinator: &Coordinator) -> Arc<Contact> {
+impl LeaderContact {
+    pub fn new(coordinator: &Coordinator) -> Arc<LeaderContact> {
         let coordinator = Arc::downgrade(&coordinator.shared_self());
-        Arc::new(Contact { coordinator, state: Mutex::default() })
+        Arc::new(LeaderContact { coordinator, state: Mutex::default() })
     }
 
     /// An index, and how long ago the leader had acknowledged nothing behind it. It never waits.

@@ -3,7 +3,7 @@
 //! A slow follower holds its segment for long. Beyond a limit, segments therefore wait in files, so
 //! that it neither takes memory nor holds up the others.
 
-use super::recent::kept_bytes_max;
+use super::segment_cache::kept_bytes_max;
 use crate::backup::continuous::{self, SegmentName};
 use crate::db::skipped_max;
 use crate::db::transfer::swap::dir_of;

@@ -44,13 +44,13 @@ pub(super) struct Fleet {
 }
 
 /// An open response.
-pub(super) struct Presence {
+pub(super) struct OpenResponse {
     pub number: u64,
     key: Key,
     list: Arc<List>,
 }
 
-impl Drop for Presence {
+impl Drop for OpenResponse {
     fn drop(&mut self) {
         if let Some(listed) = self.list.lock().get_mut(&self.key)
             && listed.open == Some(self.number)
@@ -66,7 +66,7 @@ impl Fleet {
     }
 
     /// `cluster` and `applied` are the source's.
-    pub fn enter(&self, report: Report, cluster: ClusterId, applied: Index) -> Presence {
+    pub fn enter(&self, report: Report, cluster: ClusterId, applied: Index) -> OpenResponse {
         let mut edge = report.edge;
         let key = (edge.user.clone(), edge.id.clone(), edge.name.clone());
         let (number, now) = (self.responses.fetch_add(1, Ordering::Relaxed), Instant::now());
@@ -95,7 +95,7 @@ impl Fleet {
             let oldest = list.iter().min_by_key(|(_, it)| it.heard).map(|(key, _)| key.clone());
             oldest.and_then(|key| list.remove(&key));
         }
-        Presence { number, key, list: Arc::clone(&self.list) }
+        OpenResponse { number, key, list: Arc::clone(&self.list) }
     }
 
     /// The number of open responses.

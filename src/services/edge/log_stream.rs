@@ -9,9 +9,9 @@
 
 use super::Report;
 use super::encoded::Encoded;
-use super::fleet::Presence;
+use super::fleet::OpenResponse;
 use super::frame::{self, Heartbeat};
-use super::recent::{self, Found};
+use super::segment_cache::{self, Found};
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
 use crate::changes::Wake;
 use crate::node::epoch::Mark;
@@ -32,7 +32,7 @@ pub(super) const fn pace(is_metered: bool) -> (Duration, Duration) {
 
 struct LogStream {
     source: Arc<Source>,
-    presence: Presence,
+    open_response: OpenResponse,
     cluster: ClusterId,
     /// The last entry that the follower has, or is being sent.
     at: Mark,
@@ -51,12 +51,12 @@ impl Source {
         let (node, began) = (self.node()?, clock::boot_now());
         self.keep_segments(node);
         let Report { cluster, at, is_metered, .. } = report;
-        let presence = self.fleet.enter(report, self.cluster(), node.applied());
+        let open_response = self.fleet.enter(report, self.cluster(), node.applied());
         let source = Arc::clone(self);
         let (sending, beat_due) = (None, began);
         Ok(Box::new(LogStream {
             source,
-            presence,
+            open_response,
             cluster,
             at,
             sending,
@@ -104,7 +104,7 @@ impl Frames for LogStream {
             self.is_repeating = is_old && !self.is_repeating;
             self.beat_due = now + if self.is_repeating { pace(false).0 } else { interval };
         }
-        let segment = match source.recent.after(self.at, self.presence.number, wake) {
+        let segment = match source.segment_cache.after(self.at, self.open_response.number, wake) {
             Found::Segment(segment) => segment,
             Found::Nothing => return Step::Wait(self.beat_due.min(self.began + duration) - now),
             Found::Differs => return end_with(out, frame::DIFFERS),
@@ -116,7 +116,7 @@ impl Frames for LogStream {
                 match Encoded::cut(node, self.at, node.applied()) {
                     Some(segment) => segment,
                     None => {
-                        let own = recent::mark_at(node, self.at.id.index);
+                        let own = segment_cache::mark_at(node, self.at.id.index);
                         let differs = own.is_some_and(|own| own.contradicts(self.at));
                         return end_with(out, if differs { frame::DIFFERS } else { frame::GONE });
                     }
@@ -150,7 +150,7 @@ impl LogStream {
 
 impl Drop for LogStream {
     fn drop(&mut self) {
-        self.source.recent.forget(self.presence.number);
+        self.source.segment_cache.forget(self.open_response.number);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The file that says that a data directory is an edge replica's, and whom it follows.
 
-use super::rivals::Own;
+use super::rivals::OwnHistory;
 use crate::node::epoch::{EntryHash, Epoch, Mark, parse_cluster};
 use crate::node::open::{DATABASE_FILE, WAL_DIR};
 use crate::sys::{durable, random};
@@ -87,9 +87,14 @@ impl Marker {
     }
 
     /// `None` before the first snapshot.
-    pub fn own(&self) -> Option<Own> {
+    pub fn own(&self) -> Option<OwnHistory> {
         let (cluster, epoch, left) = (self.cluster?, Epoch::read_any(&self.dir), self.left.clone());
-        Some(Own { cluster, epoch, left, index: self.reached_in(cluster).unwrap_or_default() })
+        Some(OwnHistory {
+            cluster,
+            epoch,
+            left,
+            index: self.reached_in(cluster).unwrap_or_default(),
+        })
     }
 
     /// Call it after the commit. It is not synced, because it only serves additional checks.

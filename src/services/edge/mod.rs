@@ -1,7 +1,7 @@
 //! Edge replicas: nodes outside of Raft, which follow a cluster as clients of its HTTP API.
 //!
 //! Every member and every edge replica is a [`Source`]. It serves the applied log (`log_stream`,
-//! from the segments in `recent`) and the pages of its database (`pages`, in the order of
+//! from the segments in `segment_cache`) and the pages of its database (`pages`, in the order of
 //! `scans`), and knows who follows it (`fleet`, from each one's `report`). On the device, the
 //! thread of `follower` asks for both (`upstream`), puts snapshots together (`download`), and hands
 //! the results to `node::edge`. `rivals` decides which history it follows, of those that it and
@@ -20,11 +20,11 @@ mod log_stream;
 mod marker;
 mod pages;
 mod progress;
-mod recent;
 mod report;
 mod rivals;
 mod scans;
 mod scout;
+mod segment_cache;
 mod source;
 mod upstream;
 

@@ -5,10 +5,10 @@
 //! hashes of all its pages, and finds those that differ in one snapshot. They wait in a file.
 
 use super::Report;
-use super::fleet::Presence;
+use super::fleet::OpenResponse;
 use super::frame::{self, Description};
-use super::recent;
 use super::scans::ScanPermit;
+use super::segment_cache;
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
 use crate::changes::Wake;
 use crate::db::SnapshotHeader;
@@ -82,8 +82,8 @@ impl Source {
     fn describe(self: &Arc<Self>, node: &NodeHandle, meta: &SnapshotHeader) -> Vec<u8> {
         self.keep_segments(node);
         let last = match self.has_log {
-            true => recent::mark_at(node, meta.applied.index),
-            false => self.recent.end().filter(|end| end.id == meta.applied),
+            true => segment_cache::mark_at(node, meta.applied.index),
+            false => self.segment_cache.end().filter(|end| end.id == meta.applied),
         };
         self.page_bytes.store(meta.page_bytes, Ordering::Relaxed);
         // A relay may have moved since the snapshot was taken, and knows only of its new leader.
@@ -112,10 +112,16 @@ impl Source {
         report: Option<Report>,
     ) -> Result<Box<dyn Frames>, Unavailable> {
         let applied = self.node()?.applied();
-        let _presence = report.map(|it| self.fleet.enter(it, self.cluster(), applied));
+        let _open_response = report.map(|it| self.fleet.enter(it, self.cluster(), applied));
         let meta = self.snapshot()?.source.meta().clone();
         let description = self.describe(self.node()?, &meta);
-        Ok(Box::new(Rest { source: Arc::clone(self), description, meta, next: from, _presence }))
+        Ok(Box::new(RemainingPages {
+            source: Arc::clone(self),
+            description,
+            meta,
+            next: from,
+            _open_response,
+        }))
     }
 
     /// Sends what differs from pages with these hashes. `key` is that of the hashes.
@@ -176,15 +182,15 @@ impl Source {
 }
 
 /// The pages from some page on. They belong to no single snapshot.
-struct Rest {
+struct RemainingPages {
     source: Arc<Source>,
     description: Vec<u8>,
     meta: SnapshotHeader,
     next: u64,
-    _presence: Option<Presence>,
+    _open_response: Option<OpenResponse>,
 }
 
-impl Rest {
+impl RemainingPages {
     fn put_pages(&mut self, out: &mut Vec<u8>) -> Result<(), Unavailable> {
         let mut snapshot = self.source.snapshot()?;
         let now = snapshot.source.meta();
@@ -202,7 +208,7 @@ impl Rest {
     }
 }
 
-impl Frames for Rest {
+impl Frames for RemainingPages {
     fn next(&mut self, out: &mut Vec<u8>, _: &dyn Fn() -> Wake) -> Step {
         out.append(&mut self.description);
         if self.next >= self.meta.pages {

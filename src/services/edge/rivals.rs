@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const PATIENCE_FOR_SUCCESSOR: Duration = Duration::from_secs(1);
 
 /// The history of the database.
-pub(super) struct Own {
+pub(super) struct OwnHistory {
     pub cluster: ClusterId,
     /// After a crash during a move, that of the history to which it was moving.
     pub epoch: Option<Epoch>,
@@ -34,7 +34,7 @@ pub(super) struct Own {
     pub index: Index,
 }
 
-impl Own {
+impl OwnHistory {
     fn epoch(&self) -> Option<&Epoch> {
         self.epoch.as_ref().filter(|it| it.cluster == self.cluster)
     }
@@ -61,7 +61,7 @@ impl Own {
 
 /// Whether a related history goes before the own one while both have a leader. A successor does,
 /// unless it comes from `-auto-restore`: then nobody has decided that its ancestor is lost.
-fn precedence(own: &Own, other: &Description) -> bool {
+fn precedence(own: &OwnHistory, other: &Description) -> bool {
     match (other.epoch.as_ref().filter(|it| it.descends_from(own.cluster)), own.epoch()) {
         (Some(successor), _) => successor.is_decided(),
         (_, Some(epoch)) if epoch.descends_from(other.cluster) => !epoch.is_decided(),
@@ -95,7 +95,7 @@ pub(super) struct Rivals {
 
 #[derive(Default)]
 struct State {
-    own: Option<Own>,
+    own: Option<OwnHistory>,
     /// The leader of the own history.
     heard: Option<Instant>,
     /// The news of that leader come through a metered link of a relay.
@@ -112,7 +112,7 @@ impl Rivals {
         Rivals { is_metered, state: Mutex::default() }
     }
 
-    pub fn set_own(&self, own: Own) {
+    pub fn set_own(&self, own: OwnHistory) {
         let mut state = self.state.lock();
         if state.own.as_ref().is_some_and(|before| before.cluster != own.cluster) {
             *state = State { events: state.events + 1, ..State::default() };
@@ -120,7 +120,7 @@ impl Rivals {
         state.own = Some(own);
     }
 
-    pub fn with_own<T>(&self, look: impl FnOnce(&Own) -> T) -> Option<T> {
+    pub fn with_own<T>(&self, look: impl FnOnce(&OwnHistory) -> T) -> Option<T> {
         self.state.lock().own.as_ref().map(look)
     }
 
@@ -257,7 +257,7 @@ mod tests {
     impl Device {
         fn on(Description { cluster, epoch, index, .. }: Description) -> Device {
             let rivals = Rivals::new(false);
-            rivals.set_own(Own { cluster, epoch, left: Vec::new(), index });
+            rivals.set_own(OwnHistory { cluster, epoch, left: Vec::new(), index });
             Device(rivals, Instant::now() + Duration::from_secs(3600))
         }
 

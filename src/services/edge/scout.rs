@@ -51,7 +51,7 @@ impl Scout {
     /// leaves out the one that is followed.
     fn visit_sources(&mut self, is_restless: bool) {
         for at in 0..self.upstream.sources() {
-            self.upstream.turn_to(at);
+            self.upstream.switch_to(at);
             let is_followed = self.progress.0.lock().source == self.upstream.url();
             for _ in 0..if is_restless { 2 } else { u8::from(!is_followed) } {
                 self.upstream.reconnect();

@@ -1,9 +1,9 @@
 //! What a node offers to the edge replicas that follow it. Runs on HTTP workers.
 
-use super::contact::Contact;
+use super::contact::LeaderContact;
 use super::fleet::Fleet;
-use super::recent::Recent;
 use super::scans::Scans;
+use super::segment_cache::SegmentCache;
 use crate::changes::Wake;
 use crate::coordinator::{Coordinator, Service};
 use crate::db::delta::HASH_BYTES;
@@ -56,10 +56,10 @@ pub struct Source {
     pub(super) is_metered: AtomicBool,
     /// As last described, or the least that is possible.
     pub(super) page_bytes: AtomicU32,
-    /// An edge replica has no log but `recent`.
+    /// An edge replica has no log but `segment_cache`.
     pub(super) has_log: bool,
-    pub(super) contact: Arc<Contact>,
-    pub(super) recent: Recent,
+    pub(super) contact: Arc<LeaderContact>,
+    pub(super) segment_cache: SegmentCache,
     pub(super) fleet: Fleet,
     /// Held for work that serves only one follower, so that all of them take one processor.
     pub(super) turn: Mutex<()>,
@@ -79,8 +79,8 @@ impl Source {
             is_metered: AtomicBool::new(false),
             page_bytes: AtomicU32::new(512),
             has_log,
-            contact: Contact::new(coordinator),
-            recent: Recent::default(),
+            contact: LeaderContact::new(coordinator),
+            segment_cache: SegmentCache::default(),
             fleet: Fleet::new(node_id),
             turn: Mutex::new(()),
             scans: Scans::new(),

@@ -19,7 +19,7 @@ const SCAN_ATTEMPTS: u32 = 5;
 
 /// Why a source is not followed now.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum FollowError {
     /// It passes by itself.
     Offline(String),
     /// The same, but a source has responded. Another one behind the same URL may do better.
@@ -28,24 +28,24 @@ pub(super) enum Trouble {
     Stopped(String),
 }
 
-impl From<client::Error> for Trouble {
-    fn from(error: client::Error) -> Trouble {
+impl From<client::Error> for FollowError {
+    fn from(error: client::Error) -> FollowError {
         match error.kind() {
-            ErrorKind::Status(401 | 403) => Trouble::Stopped(format!(
+            ErrorKind::Status(401 | 403) => FollowError::Stopped(format!(
                 "{error}: the source refuses the credentials, or their user lacks the permission \"replicate\""
             )),
             ErrorKind::Status(404) => {
-                Trouble::Stopped(format!("{error}: a source must run Ferrolite 0.4 or later"))
+                FollowError::Stopped(format!("{error}: a source must run Ferrolite 0.4 or later"))
             }
-            ErrorKind::Status(413) => Trouble::Stopped(format!(
+            ErrorKind::Status(413) => FollowError::Stopped(format!(
                 "{error}: a proxy must allow bodies of 0.2 % of the size of the database"
             )),
-            ErrorKind::Status(503) => Trouble::Declined(error.to_string()),
-            ErrorKind::Status(408 | 429) => Trouble::Offline(error.to_string()),
+            ErrorKind::Status(503) => FollowError::Declined(error.to_string()),
+            ErrorKind::Status(408 | 429) => FollowError::Offline(error.to_string()),
             ErrorKind::Status(300..=499) | ErrorKind::Invalid | ErrorKind::Tls => {
-                Trouble::Stopped(error.to_string())
+                FollowError::Stopped(error.to_string())
             }
-            _ => Trouble::Offline(error.to_string()),
+            _ => FollowError::Offline(error.to_string()),
         }
     }
 }
@@ -80,14 +80,14 @@ impl Upstream {
 
     /// The next request goes to the next source, with the certificates as they are then.
     pub(super) fn rotate(&mut self) {
-        self.turn_to((self.current + 1) % self.sources());
+        self.switch_to((self.current + 1) % self.sources());
     }
 
     pub(super) fn reconnect(&mut self) {
         self.client = None;
     }
 
-    pub(super) fn turn_to(&mut self, source: usize) {
+    pub(super) fn switch_to(&mut self, source: usize) {
         (self.current, self.client) = (source, None);
     }
 
@@ -124,41 +124,45 @@ impl Upstream {
         Client::new(settings).map_err(|error| error.to_string())
     }
 
-    pub(super) fn get(&mut self, path: &str) -> Result<Answer, Trouble> {
+    pub(super) fn get(&mut self, path: &str) -> Result<Answer, FollowError> {
         let client = self.kept_client()?;
         self.send(client.get(&format!("{}{path}", self.url())).attempts(1))
     }
 
     /// As `get`, with a body that the source can do without. Release 0.4.0 takes none here, and a
     /// proxy may take only a smaller one.
-    pub(super) fn get_with(&mut self, path: &str, body: Option<&[u8]>) -> Result<Answer, Trouble> {
+    pub(super) fn get_with(
+        &mut self,
+        path: &str,
+        body: Option<&[u8]>,
+    ) -> Result<Answer, FollowError> {
         let Some(body) = body else { return self.get(path) };
         let client = self.kept_client()?;
         let request = client.post(&format!("{}{path}", self.url())).body(body);
         match self.send(request.repeatable().attempts(1)) {
-            Err(Trouble::Stopped(_)) => self.get(path),
+            Err(FollowError::Stopped(_)) => self.get(path),
             response => response,
         }
     }
 
-    fn kept_client(&mut self) -> Result<Client, Trouble> {
+    fn kept_client(&mut self) -> Result<Client, FollowError> {
         let client = match self.client.clone() {
             Some(client) => client,
             None => {
-                self.connect(pace(self.is_metered).0 + SILENCE_MAX).map_err(Trouble::Stopped)?
+                self.connect(pace(self.is_metered).0 + SILENCE_MAX).map_err(FollowError::Stopped)?
             }
         };
         Ok(self.client.insert(client).clone())
     }
 
-    pub(super) fn post(&self, path: &str, body: &[u8]) -> Result<Answer, Trouble> {
-        let client = self.connect(SCAN_SILENCE_MAX).map_err(Trouble::Stopped)?;
+    pub(super) fn post(&self, path: &str, body: &[u8]) -> Result<Answer, FollowError> {
+        let client = self.connect(SCAN_SILENCE_MAX).map_err(FollowError::Stopped)?;
         let request = client.post(&format!("{}{path}", self.url())).body(body);
         self.send(request.repeatable().attempts(SCAN_ATTEMPTS))
     }
 
-    fn send(&self, request: client::Request<'_>) -> Result<Answer, Trouble> {
-        let request = match self.credentials().map_err(Trouble::Stopped)? {
+    fn send(&self, request: client::Request<'_>) -> Result<Answer, FollowError> {
+        let request = match self.credentials().map_err(FollowError::Stopped)? {
             Some((user, password)) => request.basic(&user, &password),
             None => request,
         };

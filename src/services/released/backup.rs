@@ -1,7 +1,7 @@
 //! Released names of `backup`, and released forms of its functions.
 
 use crate::backup::lineage::Origin;
-use crate::backup::periodic::{download, survey::Survey};
+use crate::backup::periodic::{download, listing::BackupListing};
 use std::path::Path;
 
 pub use crate::backup::periodic::{BackupSettings, Backups, Keep, Plan, Restore};
@@ -13,11 +13,11 @@ impl Restore {
     pub fn read(path: &Path) -> Result<Restore, String> {
         Ok(Restore::new(path, |location, keys, (dir, _), cancel| {
             let (storage, name) = location.open_object(cancel)?;
-            let survey = Survey::take(&*storage, &name)?;
-            let name = survey.newest()?.map_or(&name, |newest| &newest.entry.name);
+            let listing = BackupListing::take(&*storage, &name)?;
+            let name = listing.newest()?.map_or(&name, |newest| &newest.entry.name);
             Ok((
                 download(&*storage, keys, name, dir)?,
-                Origin::of(&survey.timelines),
+                Origin::of(&listing.timelines),
                 Default::default(),
             ))
         })?)
@@ -126,7 +126,7 @@ pub(crate) mod periodic {
 }
 
 pub(crate) mod periodic_objects {
-    use super::{Keep, Survey};
+    use super::{BackupListing, Keep};
     use crate::backup::periodic::objects::{Id, content, delete_expired};
     use crate::backup::storage::{self, Entry, Error, ErrorKind, Storage};
     use crate::db::LogicalHash;
@@ -142,13 +142,14 @@ pub(crate) mod periodic_objects {
     }
 
     pub fn all_stamped(storage: &dyn Storage, name: &str) -> Result<Vec<Entry>, Error> {
-        let entries = Survey::take(storage, name)?.backups.into_iter().map(|backup| backup.entry);
+        let entries =
+            BackupListing::take(storage, name)?.backups.into_iter().map(|backup| backup.entry);
         Ok(entries.filter(|entry| entry.name != name).collect())
     }
 
     pub fn named(storage: &dyn Storage, name: String) -> Result<String, Error> {
-        let survey = Survey::take(storage, &name)?;
-        let newest = survey.newest().map_err(|choices| Error::new(ErrorKind::Refused, choices))?;
+        let listing = BackupListing::take(storage, &name)?;
+        let newest = listing.newest().map_err(|choices| Error::new(ErrorKind::Refused, choices))?;
         Ok(newest.map_or(name, |newest| newest.entry.name.clone()))
     }
 
@@ -157,7 +158,7 @@ pub(crate) mod periodic_objects {
         name: &str,
         timestamp: bool,
     ) -> Result<Option<Newest>, Error> {
-        let mut backups = Survey::take(storage, name)?.backups.into_iter();
+        let mut backups = BackupListing::take(storage, name)?.backups.into_iter();
         let newest = backups.rfind(|backup| backup.stamp_us.is_some() == timestamp);
         Ok(newest.and_then(|it| {
             Some(Newest { name: it.entry.name, id: it.id?, content: content(&it.metadata) })
@@ -172,7 +173,7 @@ pub(crate) mod periodic_objects {
         keep: Keep,
         now: SystemTime,
     ) -> Result<usize, Error> {
-        delete_expired(&Survey::take(storage, name)?, storage, made, cluster, keep, now)
+        delete_expired(&BackupListing::take(storage, name)?, storage, made, cluster, keep, now)
     }
 }
 

@@ -2,7 +2,7 @@
 //! backup and the log after it.
 
 use super::base::{DESCRIPTION_BYTES_MAX, Description, hash_of};
-use super::calls::Calls;
+use super::calls::ReportingStorage;
 use super::fork_detection::ForkDetector;
 use super::idle_watch::{IdleWatch, Recorder};
 use super::name::{BASES, BaseName, SegmentName};
@@ -35,7 +35,7 @@ pub struct Expected {
 
 impl Expected {
     /// Whether the newest segment and the base backup are there.
-    fn has_ends(&self, calls: &Calls) -> bool {
+    fn has_ends(&self, calls: &ReportingStorage) -> bool {
         let base = self.base.text();
         let mut ends = self.segments.keys().next_back().into_iter().chain([&base]);
         ends.all(|name| calls.has(name).unwrap_or(false))
@@ -70,7 +70,7 @@ impl Audit {
     /// An object is lost, or the destination cannot be asked.
     pub fn round(
         &mut self,
-        calls: &Calls,
+        calls: &ReportingStorage,
         destination: &Destination,
         node: &NodeHandle,
         expected: &Expected,
@@ -81,7 +81,8 @@ impl Audit {
             self.check(calls, destination, node, expected, false)?;
         } else if self.idle.is_none() {
             let recorder = Recorder::new(&calls.storage);
-            let calls = Calls { storage: recorder.clone(), ..calls.for_another_thread() };
+            let calls =
+                ReportingStorage { storage: recorder.clone(), ..calls.for_another_thread() };
             let destination = Destination { storage: recorder.clone(), ..destination.clone() };
             // This one serves the narrower lists of base backups.
             calls.list(BASES).map_err(failed)?;
@@ -96,7 +97,7 @@ impl Audit {
     /// `is_whole`: also check what is not due in this round.
     fn check(
         &mut self,
-        calls: &Calls,
+        calls: &ReportingStorage,
         destination: &Destination,
         node: &NodeHandle,
         expected: &Expected,
@@ -129,7 +130,7 @@ impl Audit {
 
     fn check_all(
         &mut self,
-        calls: &Calls,
+        calls: &ReportingStorage,
         destination: &Destination,
         expected: &Expected,
     ) -> Result<(), RestoreError> {

@@ -1,7 +1,7 @@
 //! Lets `-auto-restore` choose among both kinds of backup, as `ferrolite restore` does.
 
 use super::catalog::{BadObjects, Moment};
-use super::inventory::{Choice, Inventory, Wanted};
+use super::inventory::{Choice, Inventory, RestoreTarget};
 use super::recovery::recover;
 use super::segment::Segment;
 use super::unpack::unpack;
@@ -37,7 +37,7 @@ pub fn fork_point(restore: &Restore, cancel: &Cancel) -> Option<ForkPoint> {
     let find = |location: &Location, end: &Cancel| Inventory::find(location, &restore.keys, end);
     let inventory = restore.within(LIST_TIME_MAX, cancel, find).ok()?;
     let origin = inventory.origin();
-    let kept = inventory.choose(&Wanted::NEWEST).ok().and_then(|choice| {
+    let kept = inventory.choose(&RestoreTarget::NEWEST).ok().and_then(|choice| {
         let end = match choice {
             Choice::Continuous(cluster, _) => *origin.0.get(&cluster.to_string())?,
             Choice::Periodic(..) => 0,
@@ -54,7 +54,7 @@ pub(crate) fn restorable(
     cancel: &Cancel,
 ) -> Result<Option<String>, BackupError> {
     let inventory = Inventory::find(location, keys, cancel)?;
-    match inventory.choose(&Wanted::NEWEST)? {
+    match inventory.choose(&RestoreTarget::NEWEST)? {
         Choice::Periodic(periodic, backup) => {
             try_keys(&*periodic.storage, &backup.entry.name, keys)?
         }
@@ -92,7 +92,7 @@ fn fetch(
     if let Some(warning) = inventory.warning() {
         log::warn!(target: "downloader", "{warning}");
     }
-    let (choice, mut end) = (inventory.choose(&Wanted::NEWEST)?, Index(0));
+    let (choice, mut end) = (inventory.choose(&RestoreTarget::NEWEST)?, Index(0));
     let fetched = match choice {
         Choice::Continuous(cluster, _) => {
             let (fetched, index) = replayed(&inventory, cluster, dir, purpose)?;

@@ -12,17 +12,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// The archiver's access to the destination, which records each call in the report.
-pub struct Calls {
+pub struct ReportingStorage {
     pub storage: Arc<dyn Storage>,
     pub report: Arc<Report>,
     pub batch_size: BatchSize,
 }
 
-impl Calls {
+impl ReportingStorage {
     /// Its calls are counted, but only those of log shipping are watched.
-    pub fn for_another_thread(&self) -> Calls {
+    pub fn for_another_thread(&self) -> ReportingStorage {
         let report = Report::new(String::new());
-        Calls { storage: Arc::clone(&self.storage), report, batch_size: self.batch_size }
+        ReportingStorage { storage: Arc::clone(&self.storage), report, batch_size: self.batch_size }
     }
 
     /// Whether the object is there and may be read.

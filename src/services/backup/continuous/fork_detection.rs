@@ -1,6 +1,6 @@
 //! The leader watches its destination for another history of its cluster.
 
-use super::calls::Calls;
+use super::calls::ReportingStorage;
 use super::catalog::Backups;
 use super::forks;
 use super::name::{BaseName, SegmentName};
@@ -51,7 +51,7 @@ impl ForkDetector {
     /// this node's log contradicts.
     pub fn round(
         &mut self,
-        calls: &Calls,
+        calls: &ReportingStorage,
         destination: &Destination,
         node: &NodeHandle,
         prefixes: &BTreeSet<String>,

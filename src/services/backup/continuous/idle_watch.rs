@@ -3,7 +3,7 @@
 //! One whole audit runs through a [`Recorder`]. While its lists stay as they were, another audit
 //! would find the same. So they are only repeated, one at a time, until one differs.
 
-use super::calls::Calls;
+use super::calls::ReportingStorage;
 use crate::backup::storage::{Entry, Error, Head, Metadata, Storage};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -45,7 +45,7 @@ impl Recorder {
 
 impl IdleWatch {
     /// Repeats the next list, if that is due.
-    pub fn is_unchanged(&mut self, calls: &Calls) -> bool {
+    pub fn is_unchanged(&mut self, calls: &ReportingStorage) -> bool {
         let Some((prefix, before)) = self.lists.front().filter(|_| Instant::now() >= self.next)
         else {
             return true;

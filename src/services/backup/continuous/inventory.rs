@@ -12,7 +12,7 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Origin, Timeline};
 use crate::backup::periodic;
-use crate::backup::periodic::survey::PeriodicBackup;
+use crate::backup::periodic::listing::PeriodicBackup;
 use crate::backup::storage::{Error, Location};
 use crate::node::epoch;
 use crate::sys::cancel::Cancel;
@@ -24,7 +24,7 @@ const LIST_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// What the operator asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct RestoreTarget {
     pub moment: Moment,
     pub cluster: Option<ClusterId>,
     /// The name of a periodic backup.
@@ -33,9 +33,9 @@ pub struct Wanted {
     pub history: Option<String>,
 }
 
-impl Wanted {
-    pub const NEWEST: Wanted =
-        Wanted { moment: Moment::Newest, cluster: None, backup: None, history: None };
+impl RestoreTarget {
+    pub const NEWEST: RestoreTarget =
+        RestoreTarget { moment: Moment::Newest, cluster: None, backup: None, history: None };
 }
 
 pub enum Choice<'a> {
@@ -45,7 +45,7 @@ pub enum Choice<'a> {
 }
 
 /// The history that the operator names.
-pub enum Picked<'a> {
+pub enum ChosenHistory<'a> {
     Continuous(ClusterId, &'a Fork),
     Periodic(&'a PeriodicBackups, &'a periodic::forks::Fork),
 }
@@ -84,12 +84,12 @@ impl Inventory {
         let (periodic, unasked) = match PeriodicBackups::find(location, keys, cancel) {
             Err(error) if error.may_pass() => return Err(error.into()),
             Err(error) => (None, location.directory_and_name().is_ok().then_some(error)),
-            Ok(periodic) if is_continuous && periodic.survey.unlisted.is_some() => (None, None),
+            Ok(periodic) if is_continuous && periodic.listing.unlisted.is_some() => (None, None),
             Ok(periodic) => (Some(periodic), None),
         };
         let loss = periodic.as_ref().and_then(PeriodicBackups::warning);
-        let periodic = periodic.filter(|periodic| !periodic.survey.backups.is_empty());
-        let known = periodic.as_ref().map_or(&[][..], |periodic| &periodic.survey.timelines);
+        let periodic = periodic.filter(|periodic| !periodic.listing.backups.is_empty());
+        let known = periodic.as_ref().map_or(&[][..], |periodic| &periodic.listing.timelines);
         let holds =
             |prefix| destination.storage.list(prefix, LIST_TIME_MAX).is_ok_and(|it| !it.is_empty());
         let timelines = match unread {
@@ -126,13 +126,13 @@ impl Inventory {
 
     /// # Errors
     /// There is none with this id.
-    pub fn history(&self, id: &str) -> Result<Picked<'_>, BackupError> {
+    pub fn history(&self, id: &str) -> Result<ChosenHistory<'_>, BackupError> {
         let continuous = self.forks.iter().find_map(|(cluster, forks)| {
-            Some(Picked::Continuous(*cluster, forks.iter().find(|it| it.summary.id == id)?))
+            Some(ChosenHistory::Continuous(*cluster, forks.iter().find(|it| it.summary.id == id)?))
         });
         let periodic = self.periodic.as_ref().and_then(|periodic| {
-            let mut forks = periodic.survey.forks.values().flatten();
-            Some(Picked::Periodic(periodic, forks.find(|it| it.summary.id == id)?))
+            let mut forks = periodic.listing.forks.values().flatten();
+            Some(ChosenHistory::Periodic(periodic, forks.find(|it| it.summary.id == id)?))
         });
         continuous.or(periodic).ok_or_else(|| {
             let known: String = self.fork_lists().map(|list| format!("\n{list}")).collect();
@@ -144,7 +144,7 @@ impl Inventory {
     fn fork_list(&self, cluster: &str) -> Option<Forked> {
         let forks = parse_cluster(cluster).and_then(|cluster| self.forks.get(&cluster));
         let continuous = forks.into_iter().flatten().map(|it| &it.summary);
-        let periodic = self.periodic.iter().flat_map(|it| it.survey.forks_of(cluster));
+        let periodic = self.periodic.iter().flat_map(|it| it.listing.forks_of(cluster));
         Forked::of(cluster, continuous.chain(periodic.map(|it| &it.summary)))
     }
 
@@ -191,24 +191,25 @@ impl Inventory {
 
     /// # Errors
     /// There is no such backup, or the operator must choose among those that the text lists.
-    pub fn choose(&self, wanted: &Wanted) -> Result<Choice<'_>, BackupError> {
+    pub fn choose(&self, wanted: &RestoreTarget) -> Result<Choice<'_>, BackupError> {
         let Some(id) = &wanted.history else { return self.choose_cluster(wanted) };
         match self.history(id)? {
-            Picked::Continuous(cluster, fork) => {
+            ChosenHistory::Continuous(cluster, fork) => {
                 Ok(Choice::Continuous(cluster, Some(&fork.backups)))
             }
-            Picked::Periodic(_, fork) => {
-                self.choose_cluster(&Wanted { backup: Some(fork.tip.clone()), ..wanted.clone() })
-            }
+            ChosenHistory::Periodic(_, fork) => self.choose_cluster(&RestoreTarget {
+                backup: Some(fork.tip.clone()),
+                ..wanted.clone()
+            }),
         }
     }
 
-    fn choose_cluster(&self, wanted: &Wanted) -> Result<Choice<'_>, BackupError> {
-        let survey = self.periodic.as_ref().map(|periodic| &periodic.survey);
-        let (continuous, backup) = match (&wanted.backup, wanted.cluster, survey) {
-            (Some(name), ..) => (None, survey.and_then(|survey| survey.named(name))),
-            (None, None, Some(survey)) if self.catalog.clusters.is_empty() => {
-                (None, survey.newest()?)
+    fn choose_cluster(&self, wanted: &RestoreTarget) -> Result<Choice<'_>, BackupError> {
+        let listing = self.periodic.as_ref().map(|periodic| &periodic.listing);
+        let (continuous, backup) = match (&wanted.backup, wanted.cluster, listing) {
+            (Some(name), ..) => (None, listing.and_then(|listing| listing.named(name))),
+            (None, None, Some(listing)) if self.catalog.clusters.is_empty() => {
+                (None, listing.newest()?)
             }
             (None, named, _) => {
                 let cluster = named.map_or_else(|| self.cluster_at(wanted.moment), Ok)?;
@@ -216,7 +217,7 @@ impl Inventory {
                 if named.is_none() && wanted.moment == Moment::Newest {
                     self.refuse_unordered(cluster)?;
                 }
-                (Some(cluster), survey.and_then(|it| it.newest_of(&cluster.to_string())))
+                (Some(cluster), listing.and_then(|it| it.newest_of(&cluster.to_string())))
             }
         };
         let backup = self.periodic.as_ref().zip(backup);
@@ -243,7 +244,7 @@ impl Inventory {
     /// A periodic backup without metadata, such as a copied one, has no position in the log. If it
     /// was made after the last backup of `cluster`, the operator must choose.
     fn refuse_unordered(&self, cluster: ClusterId) -> Result<(), BackupError> {
-        let last = self.periodic.as_ref().and_then(|periodic| periodic.survey.backups.last());
+        let last = self.periodic.as_ref().and_then(|periodic| periodic.listing.backups.last());
         let own = self.timelines.iter().find(|it| it.cluster == cluster.to_string());
         match last.filter(|last| last.id.is_none()).zip(own) {
             Some((last, own)) if last.made_us() > own.began_us.max(own.ended_us) => {

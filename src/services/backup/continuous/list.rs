@@ -1,6 +1,6 @@
 //! Prints what can be restored, for `ferrolite backups`.
 
-use super::inventory::{Choice, Wanted};
+use super::inventory::{Choice, RestoreTarget};
 use super::output::Output;
 use super::restore::{RestoreOptions, find_with};
 use crate::backup::error::BackupError;
@@ -18,7 +18,7 @@ pub fn list(options: &RestoreOptions, output: &Output) -> Result<(), BackupError
     let has_choice = clusters + usize::from(inventory.periodic.is_some()) > 1;
     let newest =
         |value, name| output.newest(value, has_choice.then(|| format!("The newest: {name}")));
-    match inventory.choose(&Wanted::NEWEST) {
+    match inventory.choose(&RestoreTarget::NEWEST) {
         Err(BackupError::Forked(_)) => output.newest(Value::Null, None),
         Err(_) => {
             let text = "It is not clear which is the newest: a restore needs -cluster or -backup.";

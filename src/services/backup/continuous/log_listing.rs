@@ -2,7 +2,7 @@
 //! tell what they have changed, or whether they have failed.
 
 use super::catalog::{Backups, Moment, Segment};
-use super::inventory::{Choice, Inventory, Wanted};
+use super::inventory::{Choice, Inventory, RestoreTarget};
 use super::output::Output;
 use super::restore::{RestoreOptions, find_with};
 use super::segment::{OBJECT_BYTES_MAX, Stored, time_after};
@@ -14,7 +14,7 @@ use raft::{ClusterId, EntryKind, Index};
 use std::ops::{ControlFlow, RangeInclusive};
 
 /// A log entry that writes.
-pub struct Logged {
+pub struct LoggedWrite {
     pub index: u64,
     pub time_us: i64,
     pub statements: Vec<Statement>,
@@ -51,7 +51,7 @@ impl Archived {
             return Err(none());
         }
         // Unlike the newest state, a time never chooses a periodic backup.
-        let wanted = Wanted { moment: Moment::Time(i64::MAX), ..options.wanted.clone() };
+        let wanted = RestoreTarget { moment: Moment::Time(i64::MAX), ..options.wanted.clone() };
         let Choice::Continuous(cluster, history) = inventory.choose(&wanted)? else {
             return Err(none());
         };
@@ -88,7 +88,7 @@ impl Archived {
         indexes: &RangeInclusive<u64>,
         since_us: i64,
         report: &dyn Fn(&str),
-        visit: &mut dyn FnMut(Logged) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(LoggedWrite) -> ControlFlow<()>,
     ) -> Result<(), RestoreError> {
         let (destination, mut next) = (&self.inventory.destination, None);
         for (Segment { name, .. }, end) in self.segments() {
@@ -125,7 +125,7 @@ impl Archived {
                 };
                 let is_cancelled = head.skipped.contains(&entry.id)
                     || head.cancelled.iter().any(|it| it.statement.entry == index);
-                let logged = Logged { index: index.0, time_us, statements, is_cancelled };
+                let logged = LoggedWrite { index: index.0, time_us, statements, is_cancelled };
                 if !logged.statements.is_empty() && visit(logged).is_break() {
                     return Ok(());
                 }
@@ -140,7 +140,7 @@ pub fn read_log(
     options: &RestoreOptions,
     since_us: i64,
     report: &dyn Fn(&str),
-    visit: &mut dyn FnMut(Logged) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(LoggedWrite) -> ControlFlow<()>,
 ) -> Result<ArchiveEnd, BackupError> {
     let archived = Archived::find(options, report)?;
     archived.read(&(0..=u64::MAX), since_us, report, visit)?;

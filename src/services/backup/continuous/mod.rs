@@ -60,9 +60,9 @@ pub(crate) use auto_restore::restorable;
 pub use auto_restore::{auto_restore, fork_point};
 pub use data_dir::refusal;
 pub use fingerprint::History;
-pub use inventory::Wanted;
+pub use inventory::RestoreTarget;
 pub use list::list;
-pub use log_listing::{ArchiveEnd, Logged, read_log};
+pub use log_listing::{ArchiveEnd, LoggedWrite, read_log};
 pub use move_history::set_aside;
 pub(crate) use name::SegmentName;
 pub use name::parse_cluster;
@@ -81,6 +81,6 @@ pub use crate::released::backup::continuous::*;
 const CLOCK_ERROR_MAX_US: i64 = 600 * 1_000_000;
 
 /// Whether the time of an entry is still to come: the clock of a leader was ahead.
-fn is_to_come(time_us: i64) -> bool {
+fn is_in_future(time_us: i64) -> bool {
     time_us > now_us().saturating_add(CLOCK_ERROR_MAX_US)
 }

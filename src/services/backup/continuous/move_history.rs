@@ -2,7 +2,7 @@
 //! deleted before all is copied.
 
 use super::forks::Fork;
-use super::inventory::Picked;
+use super::inventory::ChosenHistory;
 use super::name::BaseName;
 use super::periodic_backups::PeriodicBackups;
 use super::restore::{RestoreOptions, find};
@@ -17,11 +17,11 @@ use raft::ClusterId;
 pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> {
     let (inventory, prefix) = (find(options)?, set_aside_prefix(id));
     let moved = match inventory.history(id)? {
-        Picked::Continuous(cluster, fork) => {
+        ChosenHistory::Continuous(cluster, fork) => {
             move_continuous(&*inventory.destination.storage, cluster, fork, &prefix)
                 .map(|()| format!("{}/{prefix}", inventory.location))
         }
-        Picked::Periodic(periodic, fork) => move_periodic(periodic, fork, &prefix)
+        ChosenHistory::Periodic(periodic, fork) => move_periodic(periodic, fork, &prefix)
             .and_then(|()| inventory.location.directory_and_name())
             .map(|(directory, name)| format!("{directory}/{prefix}{name}")),
     }?;
@@ -41,7 +41,7 @@ fn move_periodic(
     prefix: &str,
 ) -> Result<(), Error> {
     let mut own = fork.backups.iter().filter(|name| fork.own.contains(*name));
-    for backup in own.clone().filter_map(|name| periodic.survey.named(name)) {
+    for backup in own.clone().filter_map(|name| periodic.listing.named(name)) {
         copy(&*periodic.storage, &backup.entry.name, prefix, &backup.metadata)?;
     }
     own.try_for_each(|name| periodic.storage.delete(name, ASK_TIME_MAX))

@@ -5,7 +5,7 @@ use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::journals::{self, Merged};
 use crate::backup::lineage::Timeline;
-use crate::backup::periodic::survey::{PeriodicBackup, Survey};
+use crate::backup::periodic::listing::{BackupListing, PeriodicBackup};
 use crate::backup::periodic::{self, objects};
 use crate::backup::restore_test::{Fetched, Restored};
 use crate::backup::storage::{Entry, Error, Kind, Location, Storage, TRANSFER_TIME_MAX};
@@ -37,7 +37,7 @@ pub struct PeriodicBackups {
     name: String,
     /// The location, unless it is in a bucket.
     path: Option<PathBuf>,
-    pub survey: Survey,
+    pub listing: BackupListing,
 }
 
 impl PeriodicBackups {
@@ -49,7 +49,7 @@ impl PeriodicBackups {
         let (storage, name) = location.open_object(cancel)?;
         let path = (location.kind() == Kind::File).then(|| location.to_string().into());
         Ok(PeriodicBackups {
-            survey: Survey::take(&*storage, &name)?,
+            listing: BackupListing::take(&*storage, &name)?,
             storage,
             keys: keys.clone(),
             name,
@@ -81,7 +81,7 @@ impl PeriodicBackups {
             // A node has made it, in one file. What lies beside it belongs to an earlier one.
             _ if backup.id.is_some() => Ok(None),
             Some(path) => journals::merge_file(&path.with_file_name(name), dir, &self.keys),
-            None if self.survey.unlisted.is_some() => Ok(None),
+            None if self.listing.unlisted.is_some() => Ok(None),
             None => journals::merge_object(&*self.storage, name, dir, &self.keys),
         };
         let Some(merged) = merged.context(name)? else { return Ok(None) };
@@ -94,20 +94,20 @@ impl PeriodicBackups {
     /// If the location names one backup with its time: the timelines of all beside it.
     pub fn family(&self) -> Vec<Timeline> {
         let all = objects::split_stamp(&self.name)
-            .and_then(|(_, name)| Survey::take(&*self.storage, name).ok());
+            .and_then(|(_, name)| BackupListing::take(&*self.storage, name).ok());
         all.map(|all| all.timelines).unwrap_or_default()
     }
 
     /// Why there may be a newer one than those that are known.
     pub fn warning(&self) -> Option<String> {
-        if let Some(why) = &self.survey.unlisted {
+        if let Some(why) = &self.listing.unlisted {
             return Some(format!(
                 "Warning: backups with a time in their names cannot be listed: {why}"
             ));
         }
-        let last = self.survey.last_upload.as_deref()?;
+        let last = self.listing.last_upload.as_deref()?;
         let is_ours = objects::split_stamp(last).map_or(last, |(_, name)| name) == self.name;
-        (is_ours && self.survey.named(last).is_none())
+        (is_ours && self.listing.named(last).is_none())
             .then(|| format!("Warning: the backup that was made last, {last}, is missing."))
     }
 
@@ -133,13 +133,13 @@ impl PeriodicBackups {
         verdicts: Option<&[Verdict]>,
     ) -> impl Iterator<Item = (&PeriodicBackup, &'static str)> {
         let verified = move |at: usize| match verdicts.map(|verdicts| &verdicts[at]) {
-            None => objects::verified(&self.survey.backups[at].metadata),
+            None => objects::verified(&self.listing.backups[at].metadata),
             Some(Verdict::Good) => "yes",
             Some(Verdict::Readable) => "readable",
             Some(Verdict::Bad(_)) => "damaged",
             Some(Verdict::Locked(_)) => "no key",
         };
-        self.survey.backups.iter().enumerate().map(move |(at, backup)| (backup, verified(at)))
+        self.listing.backups.iter().enumerate().map(move |(at, backup)| (backup, verified(at)))
     }
 
     /// Restores each into a temporary file, and compares its content with what the node has noted.
@@ -159,7 +159,7 @@ impl PeriodicBackups {
             true => Verdict::Locked(error.into()),
             false => Verdict::Bad(error.into()),
         };
-        self.survey.backups.iter().map(|entry| verify(entry).unwrap_or_else(failed)).collect()
+        self.listing.backups.iter().map(|entry| verify(entry).unwrap_or_else(failed)).collect()
     }
 }
 

@@ -176,7 +176,7 @@ fn warn_of_missing_writes(moment: Moment, backups: &Backups, time_us: i64, repor
     let Moment::Time(wanted_us) = moment else { return };
     let newest = backups.segments.iter().map(|segment| segment.name.to_us);
     let newest = newest.chain(backups.bases.iter().map(|base| base.name.time_us)).max();
-    if let Some(ahead_us) = newest.filter(|time_us| super::is_to_come(*time_us)) {
+    if let Some(ahead_us) = newest.filter(|time_us| super::is_in_future(*time_us)) {
         report(&format!(
             "Warning: a clock was ahead, and a write has the time {}. What follows that write can only be restored with -to-index.",
             time::utc_us(ahead_us)

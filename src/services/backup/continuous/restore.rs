@@ -2,7 +2,7 @@
 //! node runs in this process.
 
 use super::data_dir::Target;
-use super::inventory::{Inventory, Wanted};
+use super::inventory::{Inventory, RestoreTarget};
 use super::output::Output;
 use super::recovery::{self, Recovered};
 use crate::backup::encryption::Keys;
@@ -23,7 +23,7 @@ pub struct RestoreOptions {
     pub source: String,
     /// Replaces the identity file of a configuration file.
     pub identity: Option<PathBuf>,
-    pub wanted: Wanted,
+    pub wanted: RestoreTarget,
     pub extensions: ExtensionsConfig,
 }
 

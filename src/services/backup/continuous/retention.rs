@@ -1,7 +1,7 @@
 //! Deletes objects of one cluster that nobody needs: what is older than `keep`, and small objects
 //! of the log that were joined.
 
-use super::calls::Calls;
+use super::calls::ReportingStorage;
 use super::name::{BaseName, PAGES, SegmentName, base_of_page};
 use crate::backup::age;
 use crate::backup::storage::{Entry, Error};
@@ -15,7 +15,7 @@ const DELETE_MAX: usize = 20;
 
 /// What is to be deleted.
 #[derive(Default)]
-pub struct Old {
+pub struct ExpiredObjects {
     pub names: VecDeque<String>,
     /// There is a new base that is known to be good, so older ones may have become needless.
     pub is_search_due: bool,
@@ -23,9 +23,9 @@ pub struct Old {
     pub refused: Option<String>,
 }
 
-impl Old {
+impl ExpiredObjects {
     /// Deletes some of it. Returns whether there is more.
-    pub fn delete(&mut self, calls: &Calls) -> Result<bool, Error> {
+    pub fn delete(&mut self, calls: &ReportingStorage) -> Result<bool, Error> {
         for _ in 0..DELETE_MAX {
             let Some(name) = self.names.front() else { return Ok(false) };
             match calls.delete(name) {
@@ -47,7 +47,7 @@ impl Old {
     /// stays, and all after it. Takes the others out of `bases`.
     pub fn find(
         &mut self,
-        calls: &Calls,
+        calls: &ReportingStorage,
         cluster: ClusterId,
         keep: Duration,
         bases: &mut Vec<BaseName>,
@@ -63,7 +63,7 @@ impl Old {
             // If the clock of this node is ahead, everything looks old. So the destination's must
             // agree. It decides alone when the clock of an earlier leader was ahead.
             *is_expired
-                && (bases[*at].time_us <= oldest_us || super::is_to_come(bases[*at].time_us))
+                && (bases[*at].time_us <= oldest_us || super::is_in_future(bases[*at].time_us))
         };
         let Some((kept, _)) = present.into_iter().zip(age::expired(&times, keep)).rfind(is_old)
         else {
@@ -119,7 +119,7 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId(7);
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
-    fn put(calls: &mut Calls, scratch: &Scratch, name: &str, stored: SystemTime) {
+    fn put(calls: &mut ReportingStorage, scratch: &Scratch, name: &str, stored: SystemTime) {
         calls.put(name, b"x").expect("it is stored");
         let file = File::open(scratch.dir().join(name)).expect("it is there");
         file.set_modified(stored).expect("a time");
@@ -131,9 +131,9 @@ mod tests {
         scratch: &Scratch,
         wanted: &[(LogId, u32)],
         error: i64,
-    ) -> (Calls, Vec<BaseName>) {
+    ) -> (ReportingStorage, Vec<BaseName>) {
         let (storage, report) = (storage(scratch.dir()), Report::new(String::new()));
-        let mut calls = Calls { storage, report, batch_size: BatchSize::default() };
+        let mut calls = ReportingStorage { storage, report, batch_size: BatchSize::default() };
         let mut bases = Vec::new();
         for (applied, days) in wanted {
             let time_us = now_us() + (error - i64::from(*days)) * DAY.as_micros() as i64;
@@ -162,7 +162,7 @@ mod tests {
             &[(id(10, 1), 9), (id(20, 1), 8), (id(30, 1), 6), (id(40, 1), 0)],
             0,
         );
-        let mut old = Old::default();
+        let mut old = ExpiredObjects::default();
         old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
         assert_eq!(bases.len(), 3, "the moment of seven days ago needs the base before it");
         assert_eq!(old.delete(&calls).ok(), Some(false));
@@ -190,7 +190,7 @@ mod tests {
         for name in [&given_up, &new] {
             put(&mut calls, &scratch, name, SystemTime::now());
         }
-        let mut old = Old::default();
+        let mut old = ExpiredObjects::default();
         old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
         let applied: Vec<_> = bases.iter().map(|base| base.applied).collect();
         assert_eq!(applied, [id(100, 1), id(60, 2)]);
@@ -209,7 +209,7 @@ mod tests {
         // For this node, all of them are old.
         let wanted = [(id(10, 1), 2), (id(20, 1), 1), (id(30, 1), 0)];
         let (calls, mut bases) = destination(&scratch, &wanted, -10_000);
-        let mut old = Old::default();
+        let mut old = ExpiredObjects::default();
         old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
         assert_eq!((bases.len(), old.names.len()), (3, 0));
     }
@@ -220,7 +220,7 @@ mod tests {
         let scratch = Scratch::new();
         let wanted = [(id(10, 1), 9), (id(20, 1), 8), (id(30, 1), 6), (id(40, 1), 0)];
         let (calls, mut bases) = destination(&scratch, &wanted, 365);
-        let mut old = Old::default();
+        let mut old = ExpiredObjects::default();
         old.find(&calls, CLUSTER, 7 * DAY, &mut bases).expect("the disk works");
         assert_eq!(bases.len(), 3);
         // The destination had the same wrong clock when it got this one.

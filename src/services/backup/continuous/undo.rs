@@ -2,7 +2,7 @@
 //! process.
 
 use super::catalog::{BadObjects, Moment};
-use super::log_listing::{Archived, Logged};
+use super::log_listing::{Archived, LoggedWrite};
 use super::progress::Meter;
 use super::recovery::recover;
 use super::replay::Replay;
@@ -35,7 +35,7 @@ pub fn undo(
     entries: &RangeInclusive<u64>,
     options: &Options,
     report: &dyn Fn(&str),
-    show: &mut dyn FnMut(Logged),
+    show: &mut dyn FnMut(LoggedWrite),
 ) -> Result<Undo, BackupError> {
     let archived = Archived::find(source, report)?;
     let (first, last, end) = (*entries.start(), *entries.end(), archived.end());

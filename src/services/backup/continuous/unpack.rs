@@ -2,7 +2,7 @@
 
 use super::periodic_backups::PeriodicBackups;
 use crate::backup::error::{BackupError, Context};
-use crate::backup::periodic::survey::PeriodicBackup;
+use crate::backup::periodic::listing::PeriodicBackup;
 use crate::backup::periodic::{DOWNLOAD_TIME_MAX, DOWNLOADS_MAX, fetch_with};
 use crate::backup::schedule::retry;
 use crate::backup::storage::{Error, ErrorKind};

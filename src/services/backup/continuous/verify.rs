@@ -2,7 +2,7 @@
 
 use super::base::{Pace, test_restore};
 use super::catalog::{Backups, Catalog, Moment, Segment};
-use super::inventory::{Inventory, Wanted};
+use super::inventory::{Inventory, RestoreTarget};
 use super::name::SegmentName;
 use super::output::Output;
 use super::periodic_backups::{PeriodicBackups, Verdict};
@@ -41,7 +41,7 @@ pub fn verify(options: &RestoreOptions, output: &Output) -> Result<(), BackupErr
 /// Prints what it finds. If all is good, gives the lines that say so.
 fn verify_objects(
     inventory: &Inventory,
-    wanted: &Wanted,
+    wanted: &RestoreTarget,
     output: &Output,
 ) -> Result<Vec<String>, BackupError> {
     let Inventory { catalog, periodic, .. } = inventory;
@@ -52,7 +52,7 @@ fn verify_objects(
 
 fn verify_continuous(
     inventory: &Inventory,
-    wanted: &Wanted,
+    wanted: &RestoreTarget,
     output: &Output,
 ) -> Result<String, BackupError> {
     let Inventory { destination, catalog, .. } = inventory;
@@ -117,7 +117,7 @@ fn verify_periodic(periodic: &PeriodicBackups, output: &Output) -> Result<String
     let verdicts = periodic.verify();
     output.periodic(periodic, Some(&verdicts));
     let (mut damaged, mut locked) = (0, 0);
-    for (backup, verdict) in periodic.survey.backups.iter().zip(&verdicts) {
+    for (backup, verdict) in periodic.listing.backups.iter().zip(&verdicts) {
         let (count, problem) = match verdict {
             Verdict::Bad(problem) => (&mut damaged, problem),
             Verdict::Locked(problem) => (&mut locked, problem),

@@ -3,7 +3,7 @@
 //! Each backup names the last entry of its log. Two entries rarely have one index, so a leader
 //! also compares the backups with its own log, and its next backup excludes those that differ.
 
-use super::survey::PeriodicBackup;
+use super::listing::PeriodicBackup;
 use crate::backup::history::{self, Mark, Summary, Trail};
 use crate::backup::storage::Metadata;
 use raft::{Index, LogId, Term};
@@ -122,30 +122,30 @@ fn describe((line, own): (Line<'_>, BTreeSet<String>)) -> Fork {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::periodic::listing::BackupListing;
     use crate::backup::periodic::objects::{Id, stamped};
-    use crate::backup::periodic::survey::Survey;
     use crate::backup::storage::{Entry, Kind};
     use std::time::{Duration, UNIX_EPOCH};
 
     /// One backup each second, in this order: `ENTRY`, or `ENTRY EXCLUDED`. Without a hash it is of
     /// an earlier release. Gives the positions of the backups that only one history has.
     fn own(uploads: &[&str]) -> Vec<Vec<usize>> {
-        let (mut survey, mut names) = (Survey::default(), Vec::new());
+        let (mut listing, mut names) = (BackupListing::default(), Vec::new());
         for (upload, second) in uploads.iter().zip(1..) {
             let marks: Vec<_> = upload.split(' ').filter_map(Mark::parse).collect();
             let id = Id { index: marks[0].id.index.0, cluster: "a".into() };
             let mut all = id.to_metadata(Kind::S3, None);
-            all.extend(survey.marks(marks[0].id.term.0, None));
+            all.extend(listing.marks(marks[0].id.term.0, None));
             all.extend(metadata(marks[0].hash.map(|_| marks[0]), &marks[1..], String::new()));
             let modified = UNIX_EPOCH + Duration::from_secs(second);
             names.push(stamped("b", modified));
             let entry = Entry { name: stamped("b", modified), bytes: 1, modified };
-            survey.backups.push(PeriodicBackup::new(entry, all, "b"));
-            survey.sort();
+            listing.backups.push(PeriodicBackup::new(entry, all, "b"));
+            listing.sort();
         }
-        assert_eq!(survey.newest().is_ok(), survey.forks_of("a").is_empty());
+        assert_eq!(listing.newest().is_ok(), listing.forks_of("a").is_empty());
         let position = |name: &String| names.iter().position(|it| it == name).expect("a name");
-        survey.forks_of("a").iter().map(|it| it.own.iter().map(position).collect()).collect()
+        listing.forks_of("a").iter().map(|it| it.own.iter().map(position).collect()).collect()
     }
 
     #[test]

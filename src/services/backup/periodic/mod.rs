@@ -4,7 +4,7 @@
 //! - `service`: the thread that uploads backups while this node leads
 //! - `pipe`: carries a backup from the thread that makes it to the one that uploads it
 //! - `objects`: the names and metadata of backups, and which are too old
-//! - `survey`: the backups at a destination, in their order
+//! - `listing`: the backups at a destination, in their order
 //! - `forks`: the histories among them, if a clone has used the destination
 //! - `fetch`: makes a database file of a backup
 //! - `restore`: gives a new cluster its data, before anybody can use it
@@ -13,12 +13,12 @@
 
 mod fetch;
 pub(crate) mod forks;
+pub(crate) mod listing;
 pub mod objects;
 mod pipe;
 mod restore;
 mod service;
 pub mod settings;
-pub(crate) mod survey;
 
 pub(crate) use fetch::{fetch, fetch_with};
 pub use restore::Restore;

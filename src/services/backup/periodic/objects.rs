@@ -3,8 +3,8 @@
 //! With `timestamp`, an object is named `YYYYMMDDHHMMSS_NAME` (in UTC), by the clock of the leader.
 //! That clock may have been wrong, so the name alone does not tell which backup is the newest.
 
+use super::listing::BackupListing;
 use super::settings::Keep;
-use super::survey::Survey;
 use crate::backup::age;
 use crate::backup::storage::{self, Entry, Error, Kind, Metadata, Storage};
 use crate::db::{LogicalHash, hash};
@@ -100,7 +100,7 @@ pub(crate) fn split_stamp(name: &str) -> Option<(i64, &str)> {
 /// ever deleted: what another cluster has left may be all that there is of it. `made`, the newest
 /// one, always stays.
 pub(crate) fn delete_expired(
-    survey: &Survey,
+    listing: &BackupListing,
     storage: &dyn Storage,
     made: &str,
     cluster: &str,
@@ -108,10 +108,10 @@ pub(crate) fn delete_expired(
     now: SystemTime,
 ) -> Result<usize, Error> {
     // The backups of a clone have the same cluster.
-    if !survey.forks_of(cluster).is_empty() {
+    if !listing.forks_of(cluster).is_empty() {
         return Ok(0);
     }
-    let mut stamped: Vec<_> = survey.backups.iter().filter(|it| it.stamp_us.is_some()).collect();
+    let mut stamped: Vec<_> = listing.backups.iter().filter(|it| it.stamp_us.is_some()).collect();
     // The backups of others must not count among those that stay.
     stamped.retain(|it| it.id.is_none() || it.is_of(cluster));
     stamped.sort_by_key(|it| (it.entry.name == made, it.is_of(cluster)));

@@ -28,7 +28,7 @@ fn open(settings: &Value) -> Arc<dyn Storage> {
     location.open_directory(&Cancel::default()).expect("nothing is asked yet")
 }
 
-fn misunderstood<T: Debug>(result: Result<T, Error>) {
+fn unexpected_response<T: Debug>(result: Result<T, Error>) {
     let error = result.expect_err("the storage has not answered");
     assert!(error.to_string().contains("unexpected response"), "{error}");
     assert_eq!(error.kind(), ErrorKind::Temporary, "it may pass");
@@ -48,10 +48,10 @@ fn a_portal_that_says_yes_to_everything_has_stored_nothing() {
     // Each call pauses between its attempts.
     std::thread::scope(|scope| {
         for storage in &storages {
-            scope.spawn(|| misunderstood(put(&**storage)));
-            scope.spawn(|| misunderstood(storage.head("a", LIMIT)));
-            scope.spawn(|| misunderstood(storage.list("", LIMIT)));
-            scope.spawn(|| misunderstood(storage.probe("a", LIMIT)));
+            scope.spawn(|| unexpected_response(put(&**storage)));
+            scope.spawn(|| unexpected_response(storage.head("a", LIMIT)));
+            scope.spawn(|| unexpected_response(storage.list("", LIMIT)));
+            scope.spawn(|| unexpected_response(storage.probe("a", LIMIT)));
         }
     });
     // It comes in the way after the upload has begun.
@@ -59,7 +59,7 @@ fn a_portal_that_says_yes_to_everything_has_stored_nothing() {
         0 => reply("200 OK", "Location: /upload/x\r\n", ""),
         _ => reply("200 OK", "", "<html>"),
     });
-    misunderstood(put(&*gcs(&server)));
+    unexpected_response(put(&*gcs(&server)));
 }
 
 /// Objects seem to be missing otherwise.
@@ -76,5 +76,5 @@ fn a_list_that_is_cut_off_is_an_error() {
     });
     let storage = s3(&server);
     assert_eq!(storage.list("", LIMIT).expect("a whole list").len(), 1);
-    misunderstood(storage.list("", LIMIT));
+    unexpected_response(storage.list("", LIMIT));
 }

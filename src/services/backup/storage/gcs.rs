@@ -197,7 +197,7 @@ impl Gcs {
         web::send(client, call.method, call.url, headers, call.body, until)
     }
 
-    fn succeed(&self, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
+    fn send_checked(&self, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
         let response = self.send(&self.clients.usual, call, until)?;
         if (200..300).contains(&response.status()) {
             Ok(response)
@@ -208,21 +208,21 @@ impl Gcs {
 
     fn read_json<T: DeserializeOwned>(&self, response: Answer) -> Result<T, Error> {
         let text = response.text().map_err(web::failure)?;
-        serde_json::from_str(&text).map_err(|error| self.misunderstood(error))
+        serde_json::from_str(&text).map_err(|error| self.unexpected_response(error))
     }
 
     fn get_json<T: DeserializeOwned>(&self, url: &str, until: Instant) -> Result<T, Error> {
         let call = Call { method: "GET", url, headers: &[], body: &[] };
         let mut retries = self.clients.retries(until);
         loop {
-            let found = self.read_json(self.succeed(&call, until)?);
+            let found = self.read_json(self.send_checked(&call, until)?);
             if found.is_ok() || !retries.wait() {
                 return found;
             }
         }
     }
 
-    fn misunderstood(&self, error: impl fmt::Display) -> Error {
+    fn unexpected_response(&self, error: impl fmt::Display) -> Error {
         let text = format!("gs://{}: unexpected response: {error}", self.bucket);
         Error::new(ErrorKind::Temporary, text)
     }
@@ -302,9 +302,9 @@ impl Gcs {
         let body = json!({ "metadata": metadata }).to_string();
         let headers = &[("content-type", "application/json; charset=UTF-8")];
         let call = Call { method: "POST", url: &url, headers, body: body.as_bytes() };
-        let response = self.succeed(&call, until)?;
+        let response = self.send_checked(&call, until)?;
         let location =
-            response.header("location").ok_or_else(|| self.misunderstood("no Location"))?;
+            response.header("location").ok_or_else(|| self.unexpected_response("no Location"))?;
         // Emulators may name a host that is only known where they run.
         match location.find("/upload/") {
             Some(path) if self.endpoint != ENDPOINT => {
@@ -316,7 +316,7 @@ impl Gcs {
 
     fn abort(&self, url: &str) {
         let call = Call { method: "DELETE", url, headers: &[], body: &[] };
-        let Ok(client) = self.clients.cleaner() else { return };
+        let Ok(client) = self.clients.cleanup_client() else { return };
         // The service forgets it after a week anyway.
         let _ = self.send(&client, &call, end_of(CLEANUP_TIME_MAX));
     }
@@ -350,7 +350,10 @@ impl Gcs {
                     // A proxy or the portal of a network may say "200 OK" to everything.
                     return match self.read_json::<Object>(response)?.size {
                         Some(size) if size == total => Ok(end),
-                        _ => Err(self.misunderstood("the response lacks the size of the object")),
+                        _ => {
+                            Err(self
+                                .unexpected_response("the response lacks the size of the object"))
+                        }
                     };
                 }
                 if response.status() != 308 {
@@ -360,7 +363,9 @@ impl Gcs {
                 let has = response.header("range").and_then(|range| range.rsplit_once('-'));
                 let has = has.and_then(|(_, last)| last.parse::<u64>().ok()).map_or(0, |n| n + 1);
                 if has < sent || has > end || has == sent && !retries.wait() {
-                    return Err(self.misunderstood("it did not accept the bytes that were sent"));
+                    return Err(
+                        self.unexpected_response("it did not accept the bytes that were sent")
+                    );
                 }
                 rest = &part[part.len() - (end - has) as usize..];
                 sent = has;
@@ -394,7 +399,7 @@ impl Storage for Gcs {
         let url = format!("{}?alt=media", self.object(name)?);
         let (storage, until) = (self.clone(), end_of(timeout));
         let get = move |headers: &[(&str, &str)]| {
-            storage.succeed(&Call { method: "GET", url: &url, headers, body: &[] }, until)
+            storage.send_checked(&Call { method: "GET", url: &url, headers, body: &[] }, until)
         };
         let (response, retries) = (get(&[])?, self.clients.retries(until));
         Ok(Box::new(Download::new(response, retries, move |range: &str| get(&[("range", range)]))))
@@ -433,7 +438,7 @@ impl Storage for Gcs {
     fn delete(&self, name: &str, timeout: Duration) -> Result<(), Error> {
         let url = self.object(name)?;
         let call = Call { method: "DELETE", url: &url, headers: &[], body: &[] };
-        match self.succeed(&call, end_of(timeout)) {
+        match self.send_checked(&call, end_of(timeout)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }

@@ -11,13 +11,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// In the data directory: a [`Seen`].
+/// In the data directory: a [`RecordedMount`].
 const FILE: &str = "backup-directory";
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The directory has existed, on the file system that was mounted there.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Seen {
+struct RecordedMount {
     dir: PathBuf,
     mount: PathBuf,
 }
@@ -27,7 +27,7 @@ pub struct MountGuard {
     /// `None`: the destination is a bucket.
     dir: Option<PathBuf>,
     data_dir: OnceLock<PathBuf>,
-    seen: Mutex<Option<Seen>>,
+    seen: Mutex<Option<RecordedMount>>,
 }
 
 impl MountGuard {
@@ -38,7 +38,7 @@ impl MountGuard {
 
     pub fn arm(&self, data_dir: &Path) {
         let text = durable::read(data_dir, FILE, FILE_BYTES_MAX).ok().flatten();
-        let seen = text.and_then(|text| serde_json::from_str::<Seen>(&text).ok());
+        let seen = text.and_then(|text| serde_json::from_str::<RecordedMount>(&text).ok());
         *self.seen.lock() = seen.filter(|seen| Some(&seen.dir) == self.dir.as_ref());
         let _ = self.data_dir.set(data_dir.to_owned());
     }
@@ -65,7 +65,7 @@ impl MountGuard {
         self.look().map(drop)
     }
 
-    fn look(&self) -> Result<Option<Seen>, Error> {
+    fn look(&self) -> Result<Option<RecordedMount>, Error> {
         let Some((dir, data_dir)) = self.dir.as_ref().zip(self.data_dir.get()) else {
             return Ok(None);
         };
@@ -87,7 +87,9 @@ impl MountGuard {
                 )
             }
             // The call itself reports any other error.
-            (mount, _) => return Ok(mount.ok().map(|mount| Seen { dir: dir.clone(), mount })),
+            (mount, _) => {
+                return Ok(mount.ok().map(|mount| RecordedMount { dir: dir.clone(), mount }));
+            }
         };
         Err(Error::new(ErrorKind::Temporary, problem))
     }

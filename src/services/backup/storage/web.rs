@@ -52,7 +52,7 @@ impl Clients {
     }
 
     /// For undoing an upload, also after the storage was cancelled.
-    pub fn cleaner(&self) -> Result<Client, Error> {
+    pub fn cleanup_client(&self) -> Result<Client, Error> {
         client(ClientSettings { tls: self.tls.clone(), ..ClientSettings::default() })
     }
 

@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::report::{Edge, EdgeAlarm, FOLLOWING, STOPPED};
 use super::rivals::Rivals;
 use super::scout::Scout;
-use super::upstream::{Trouble, Upstream};
+use super::upstream::{FollowError, Upstream};
 use super::{LOG_PATH, Report, Source};
 use crate::backup::continuous::Segment;
 use crate::changes::Hub;
@@ -165,11 +165,11 @@ struct Following {
     pause: Duration,
 }
 
-fn broken(error: impl ToString) -> Trouble {
-    Trouble::Offline(error.to_string())
+fn broken(error: impl ToString) -> FollowError {
+    FollowError::Offline(error.to_string())
 }
 
-fn invalid() -> Trouble {
+fn invalid() -> FollowError {
     broken("the answer is not that of a Ferrolite node")
 }
 
@@ -202,7 +202,7 @@ impl Following {
         let (cluster, at) = (self.replica().cluster(), self.mark());
         self.marker.note_position(at);
         self.source.set_cluster(cluster);
-        self.source.recent.begin_at(Some(at));
+        self.source.segment_cache.begin_at(Some(at));
         if self.marker.follow(cluster).map_err(|error| error.to_string())? {
             self.heartbeats.clear();
         }
@@ -218,7 +218,7 @@ impl Following {
         while !self.upstream.cancel.is_cancelled() {
             let better_source = self.progress.0.lock().better_source.take();
             if let Some((source, _)) = better_source {
-                self.upstream.turn_to(source);
+                self.upstream.switch_to(source);
             }
             self.upstream.url().clone_into(&mut self.progress.0.lock().source);
             // It may have moved since.
@@ -230,8 +230,8 @@ impl Following {
                 Some(replica) if !self.is_log_gone && !replica.needs_repair() => self.follow_log(),
                 _ => self.take_snapshot(None),
             };
-            if let Err(trouble) = result {
-                self.report(trouble);
+            if let Err(follow_error) = result {
+                self.report(follow_error);
                 // The next source may still have the log.
                 self.is_log_gone = self.stalls >= STALLS_MAX && !self.is_log_gone;
                 self.is_rewinding = false;
@@ -247,15 +247,18 @@ impl Following {
         }
     }
 
-    fn report(&self, trouble: Trouble) {
+    fn report(&self, follow_error: FollowError) {
         let mut state = self.progress.0.lock();
-        let (text, was_connected) = (trouble.to_text(), std::mem::take(&mut state.is_connected));
-        match trouble {
+        let (text, was_connected) =
+            (follow_error.to_text(), std::mem::take(&mut state.is_connected));
+        match follow_error {
             _ if self.upstream.cancel.is_cancelled() => {}
-            Trouble::Stopped(_) if state.alarm.replace(text.clone()).as_ref() != Some(&text) => {
+            FollowError::Stopped(_)
+                if state.alarm.replace(text.clone()).as_ref() != Some(&text) =>
+            {
                 log::error!(target: "edge", "{} cannot be followed: {text}", state.source);
             }
-            Trouble::Offline(_) | Trouble::Declined(_)
+            FollowError::Offline(_) | FollowError::Declined(_)
                 if was_connected || state.error.is_none() =>
             {
                 log::warn!(target: "edge", "no contact with the source: {text}");
@@ -294,7 +297,7 @@ impl Following {
             (2 * self.pause).min(if self.is_metered { METERED_PAUSE_MAX } else { PAUSE_MAX });
     }
 
-    fn next_frame(&self, response: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
+    fn next_frame(&self, response: &mut impl Read) -> Result<Option<(u8, Vec<u8>)>, FollowError> {
         let frame = frame::read(response).map_err(broken)?;
         // A source that only describes itself may still refuse all else.
         let describes = |kind: &u8| [frame::DESCRIPTION, frame::GONE].contains(kind);
@@ -318,7 +321,7 @@ impl Following {
     }
 
     /// Follows one response to its end.
-    fn follow_log(&mut self) -> Result<(), Trouble> {
+    fn follow_log(&mut self) -> Result<(), FollowError> {
         let mut report = self.own_report();
         report.edge.followers = self.source.fleet.edges();
         let (path, body) = (format!("{LOG_PATH}?{}", report.query()), report.body());
@@ -352,7 +355,7 @@ impl Following {
                     let is_new = heartbeat.age.is_some_and(|age| age < heartbeat.sent_after);
                     is_source_behind = is_new && heartbeat.index < began_at;
                     if heartbeat.index >= began_at {
-                        self.hear(heartbeat, asked);
+                        self.on_heartbeat(heartbeat, asked);
                     }
                 }
                 frame::GONE => {
@@ -387,7 +390,10 @@ impl Following {
         Ok(())
     }
 
-    fn next_log_frame(&mut self, response: &mut Answer) -> Result<Option<(u8, Vec<u8>)>, Trouble> {
+    fn next_log_frame(
+        &mut self,
+        response: &mut Answer,
+    ) -> Result<Option<(u8, Vec<u8>)>, FollowError> {
         let mut counted = response.take(u64::MAX);
         let frame = self.next_frame(&mut counted);
         self.stalls += u32::from(frame.is_err() && u64::MAX - counted.limit() > STALL_BYTES_MIN);
@@ -405,13 +411,13 @@ impl Following {
     }
 
     /// The source has the ID of this replica's cluster, but another log.
-    fn meet_old_copy(&mut self) -> Result<(), Trouble> {
+    fn meet_old_copy(&mut self) -> Result<(), FollowError> {
         let (cluster, index) = (self.replica().cluster(), self.replica().applied().index);
         if self.marker.adopted.contains(&cluster) {
             (self.is_log_gone, self.is_rewinding) = (true, true);
             return Ok(());
         }
-        Err(Trouble::Stopped(format!(
+        Err(FollowError::Stopped(format!(
             "its log lacks the entry that this replica has applied at index {index}, as after the \
              return of an old copy of its directory. To follow it, start its members with \
              -adopt-edges=own"
@@ -419,7 +425,7 @@ impl Following {
     }
 
     /// False: the segment belongs to another log.
-    fn apply(&mut self, bytes: Vec<u8>) -> Result<bool, Trouble> {
+    fn apply(&mut self, bytes: Vec<u8>) -> Result<bool, FollowError> {
         let segment = Segment::open_unnamed(bytes).map_err(broken)?;
         let (head, at) = (&segment.head, self.mark());
         let before = Mark { id: head.name.before, hash: head.before_hash };
@@ -442,18 +448,22 @@ impl Following {
             let last = self.replica().applied();
             let hash = entries.iter().find(|entry| entry.id == last).map(EntryHash::of);
             self.begin_at_replica(hash.or(at.hash.filter(|_| at.id == last)))
-                .map_err(Trouble::Stopped)?;
-            return applied.map(|()| true).map_err(Trouble::Stopped);
+                .map_err(FollowError::Stopped)?;
+            return applied.map(|()| true).map_err(FollowError::Stopped);
         }
         self.hash = Some(head.name.hash);
         self.marker.note_position(Mark { id: head.name.last, hash: self.hash });
         let name = head.name.clone();
         let encoded = Encoded::new(self.replica().handle(), &name, segment.into_bytes());
-        self.source.recent.push(encoded);
-        applied.map(|()| true).map_err(Trouble::Stopped)
+        self.source.segment_cache.push(encoded);
+        applied.map(|()| true).map_err(FollowError::Stopped)
     }
 
-    fn hear(&mut self, Heartbeat { index, sent_after, age, .. }: Heartbeat, asked: Instant) {
+    fn on_heartbeat(
+        &mut self,
+        Heartbeat { index, sent_after, age, .. }: Heartbeat,
+        asked: Instant,
+    ) {
         self.progress.0.lock().source_index = index;
         // The source cannot have got the request before it was sent.
         let sent = (asked + sent_after).min(clock::boot_now());
@@ -491,9 +501,10 @@ impl Following {
     }
 }
 
-impl Trouble {
+impl FollowError {
     fn to_text(&self) -> String {
-        let (Trouble::Offline(text) | Trouble::Declined(text) | Trouble::Stopped(text)) = self;
+        let (FollowError::Offline(text) | FollowError::Declined(text) | FollowError::Stopped(text)) =
+            self;
         text.clone()
     }
 }

@@ -10,7 +10,7 @@ use crate::edge::frame::{self, Description};
 use crate::edge::log_stream::pace;
 use crate::edge::report::{FOLLOWING, SNAPSHOT};
 use crate::edge::rivals::Verdict;
-use crate::edge::upstream::{Trouble, Upstream};
+use crate::edge::upstream::{FollowError, Upstream};
 use crate::node::edge;
 use crate::node::epoch;
 use crate::sys::{clock, durable, random};
@@ -22,18 +22,18 @@ use std::time::{Duration, Instant};
 /// The count is drawn. With a fixed one, each round could begin at the same source that does not.
 const ATTEMPTS: Range<u64> = 3..6;
 
-fn on_disk(error: impl std::fmt::Display) -> Trouble {
-    Trouble::Stopped(format!("a snapshot cannot be stored: {error}"))
+fn on_disk(error: impl std::fmt::Display) -> FollowError {
+    FollowError::Stopped(format!("a snapshot cannot be stored: {error}"))
 }
 
-fn has_left(cluster: ClusterId) -> Trouble {
-    Trouble::Declined(format!("it no longer leads to cluster {cluster}"))
+fn has_left(cluster: ClusterId) -> FollowError {
+    FollowError::Declined(format!("it no longer leads to cluster {cluster}"))
 }
 
 impl Following {
     /// Goes on as long as the source responds, until a snapshot is installed. If another history is
     /// `wanted`, any but the own one is considered.
-    pub(super) fn take_snapshot(&mut self, wanted: Option<ClusterId>) -> Result<(), Trouble> {
+    pub(super) fn take_snapshot(&mut self, wanted: Option<ClusterId>) -> Result<(), FollowError> {
         let dir = self.options.data_dir.clone();
         let mut report = self.own_report();
         if report.edge.state == FOLLOWING {
@@ -41,7 +41,7 @@ impl Following {
         }
         // A relay has just reported its followers, which this report would replace.
         let query = if self.is_log_gone { String::new() } else { format!("?{}", report.query()) };
-        let mut description = self.insist(|this| {
+        let mut description = self.retry_declined(|this| {
             let asked = clock::boot_now();
             let mut response = this.upstream.get(&format!("{SNAPSHOT_PATH}{query}"))?;
             let found = this.read_description(&mut response, None)?;
@@ -87,14 +87,14 @@ impl Following {
     }
 
     /// Repeats a request on new connections while sources decline it.
-    fn insist<T>(
+    fn retry_declined<T>(
         &mut self,
-        mut ask: impl FnMut(&mut Self) -> Result<T, Trouble>,
-    ) -> Result<T, Trouble> {
+        mut ask: impl FnMut(&mut Self) -> Result<T, FollowError>,
+    ) -> Result<T, FollowError> {
         let more = random::u64().unwrap_or(0) % (ATTEMPTS.end - ATTEMPTS.start);
         for _ in 1..ATTEMPTS.start + more {
             match ask(self) {
-                Err(Trouble::Declined(_)) => self.upstream.reconnect(),
+                Err(FollowError::Declined(_)) => self.upstream.reconnect(),
                 response => return response,
             }
         }
@@ -106,14 +106,14 @@ impl Following {
         &self,
         response: &mut Answer,
         wanted: Option<ClusterId>,
-    ) -> Result<Description, Trouble> {
+    ) -> Result<Description, FollowError> {
         let frame = self.next_frame(response)?.filter(|(kind, _)| *kind == frame::DESCRIPTION);
         let found = frame.and_then(|(_, it)| Description::decode(&it)).ok_or_else(invalid)?;
         wanted.filter(|it| *it != found.cluster).map_or(Ok(found), |it| Err(has_left(it)))
     }
 
     /// Fails unless this replica may follow that history.
-    fn check_history(&mut self, found: &Description, asked: Instant) -> Result<(), Trouble> {
+    fn check_history(&mut self, found: &Description, asked: Instant) -> Result<(), FollowError> {
         let verdict = self.rivals.judge(found, self.upstream.url(), asked);
         let (other, own) =
             (found.cluster, self.rivals.with_own(|own| own.cluster).unwrap_or_default());
@@ -129,12 +129,12 @@ impl Following {
         }
         match verdict {
             Verdict::Follow => Ok(()),
-            Verdict::Unproven => Err(Trouble::Declined(format!(
+            Verdict::Unproven => Err(FollowError::Declined(format!(
                 "it belongs to cluster {other}, and has not heard from a leader of that lately"
             ))),
             Verdict::Outranked(false) => Err(broken(outranked())),
-            Verdict::Outranked(true) => Err(Trouble::Stopped(outranked())),
-            Verdict::Stranger => Err(Trouble::Stopped(format!(
+            Verdict::Outranked(true) => Err(FollowError::Stopped(outranked())),
+            Verdict::Stranger => Err(FollowError::Stopped(format!(
                 "it belongs to cluster {other}, which is not cluster {own} and was not restored or \
                  recovered from it. To follow it, start its members with -adopt-edges={own}"
             ))),
@@ -142,14 +142,14 @@ impl Following {
     }
 
     /// Fails unless this replica can become that database.
-    fn check_fitness(&self, found: &Description) -> Result<(), Trouble> {
+    fn check_fitness(&self, found: &Description) -> Result<(), FollowError> {
         // Below it, `-fk` is not in the log. A new cluster is there for a moment.
         if found.level < FeatureLevel::SECOND {
             return Err(broken("edge replicas need a cluster at feature level 2 or higher"));
         }
-        edge::check_level(found.level, self.level_max).map_err(Trouble::Stopped)?;
+        edge::check_level(found.level, self.level_max).map_err(FollowError::Stopped)?;
         edge::check_extensions(found.extensions.as_ref().ok_or_else(invalid)?)
-            .map_err(Trouble::Stopped)?;
+            .map_err(FollowError::Stopped)?;
         let same = self.replica.as_ref().filter(|replica| replica.cluster() == found.cluster);
         let age_max = SOURCE_AGE_MAX + self.rivals.interval();
         let is_within =
@@ -160,14 +160,16 @@ impl Following {
         let age_allowed = own_age.or(self.marker.has_rewound.then_some(Duration::ZERO));
         let is_sound = same.is_some_and(|it| !it.needs_repair());
         if is_sound && found.leader_age.is_some() && age_allowed.is_some_and(|it| !is_within(it)) {
-            return Err(Trouble::Declined("it has not heard from the leader lately".to_owned()));
+            return Err(FollowError::Declined(
+                "it has not heard from the leader lately".to_owned(),
+            ));
         }
         let is_ordered_back = found.adopted.contains(&found.cluster) && is_within(Duration::ZERO);
         // Without a sound database it follows no log, which would show an old copy for what it is.
         let may_go_back = is_ordered_back && (self.is_rewinding || !is_sound);
         let own = same.map(|it| it.applied().index).max(self.marker.reached_in(found.cluster));
         match !may_go_back && own.is_some_and(|own| found.index < own || self.is_rewinding) {
-            true => Err(Trouble::Declined("the source is behind this replica".to_owned())),
+            true => Err(FollowError::Declined("the source is behind this replica".to_owned())),
             false => Ok(()),
         }
     }
@@ -177,10 +179,10 @@ impl Following {
         &mut self,
         download: &Download<'_>,
         description: &mut Description,
-        ask: impl Fn(&mut Upstream) -> Result<Answer, Trouble>,
-    ) -> Result<Option<([u8; 32], SnapshotHeader)>, Trouble> {
+        ask: impl Fn(&mut Upstream) -> Result<Answer, FollowError>,
+    ) -> Result<Option<([u8; 32], SnapshotHeader)>, FollowError> {
         let (wanted, mut response) = (Some(description.cluster), None);
-        *description = self.insist(|this| {
+        *description = self.retry_declined(|this| {
             let response = response.insert(ask(&mut this.upstream)?);
             let found = this.read_description(response, wanted)?;
             this.check_fitness(&found).map(|()| found)
@@ -201,7 +203,11 @@ impl Following {
         Ok(None)
     }
 
-    fn install(&mut self, incoming: Incoming, description: &Description) -> Result<(), Trouble> {
+    fn install(
+        &mut self,
+        incoming: Incoming,
+        description: &Description,
+    ) -> Result<(), FollowError> {
         let (dir, applied) = (&self.options.data_dir, incoming.applied());
         // Those that follow this replica must be able to tell a successor from a stranger too.
         description.epoch.iter().try_for_each(|epoch| epoch.write(dir)).map_err(on_disk)?;
@@ -214,7 +220,7 @@ impl Following {
             Some(replica) => replica.install(incoming, description.cluster),
             None => {
                 edge::place(incoming, dir).map_err(on_disk)?;
-                self.open().map_err(Trouble::Stopped)?;
+                self.open().map_err(FollowError::Stopped)?;
                 self.replica.as_ref().ok_or_else(|| on_disk("it is damaged"))?;
             }
         }
@@ -229,7 +235,7 @@ impl Following {
                 durable::remove(&self.options.data_dir, epoch::FILE).map_err(on_disk)?;
             }
         }
-        self.begin_at_replica(description.hash).map_err(Trouble::Stopped)?;
+        self.begin_at_replica(description.hash).map_err(FollowError::Stopped)?;
         self.adopt(description.adopted.clone());
         log::info!(target: "edge", "installed a snapshot up to {applied}");
         (self.is_log_gone, self.is_rewinding, self.stalls) = (false, false, 0);

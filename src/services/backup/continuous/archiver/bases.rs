@@ -2,7 +2,7 @@
 //! decides and sends. Base backups and restore tests have threads of their own, so that the log
 //! goes on.
 
-use super::segments::Small;
+use super::segments::SmallSegments;
 use super::{ArchiveState, Archiver, Position, RETRY_MIN};
 use crate::backup::age;
 use crate::backup::continuous::base::{self, BaseSnapshot, Pace, Sending};
@@ -173,7 +173,7 @@ impl Archiver {
             "a base backup up to {applied} is at {} ({} bytes)", self.calls.report.destination, sending.bytes
         );
         state.bases.push(sending.name.clone());
-        state.base_wait = Wait::new(self.base_rest(&sending.name));
+        state.base_wait = Wait::new(self.time_to_next_base(&sending.name));
         state
             .maintenance
             .segments
@@ -183,7 +183,7 @@ impl Archiver {
         (state.base_bytes, state.log_bytes) = (Some(sending.bytes), 0);
         if let Some(position) = &mut state.position {
             position.log_chain = applied.index;
-            state.small = Small::default();
+            state.small = SmallSegments::default();
         }
         if self.archive.settings.verify {
             state.untested = Some(sending.name.clone());
@@ -221,7 +221,7 @@ impl Archiver {
     }
 
     /// What is left of `base_interval`, counted from the last write in this base backup.
-    pub(super) fn base_rest(&self, base: &BaseName) -> Duration {
+    pub(super) fn time_to_next_base(&self, base: &BaseName) -> Duration {
         // The clock may have been ahead when it was made.
         let age_us = u64::try_from(now_us().saturating_sub(base.time_us)).unwrap_or(0);
         self.archive.settings.base_interval.saturating_sub(Duration::from_micros(age_us))

@@ -6,7 +6,7 @@
 use super::Position;
 use super::source::{Request, Source};
 use crate::backup::age::{micros, unix_us};
-use crate::backup::continuous::calls::Calls;
+use crate::backup::continuous::calls::ReportingStorage;
 use crate::backup::continuous::catalog::{Backups, BadObjects};
 use crate::backup::continuous::fingerprint::History;
 use crate::backup::continuous::name::BaseName;
@@ -67,7 +67,7 @@ pub(super) struct Remaining {
 pub(super) struct Backfill {
     pub node: NodeHandle,
     pub source: Source,
-    pub calls: Calls,
+    pub calls: ReportingStorage,
     pub destination: Destination,
     pub history: History,
     pub writer: String,

@@ -3,14 +3,14 @@
 
 use super::bases::BaseWork;
 use super::gaps::{Backfill, Remaining};
-use super::segments::Small;
+use super::segments::SmallSegments;
 use super::source::Source;
 use super::{ArchiveState, Archiver, retry_pause};
 use crate::backup::continuous::audit::{Audit, Expected, log_chains};
 use crate::backup::continuous::catalog::BadObjects;
 use crate::backup::continuous::fork_detection::{self, DetectedFork, ForkDetector};
 use crate::backup::continuous::name::{BaseName, LOG};
-use crate::backup::continuous::retention::Old;
+use crate::backup::continuous::retention::ExpiredObjects;
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
 use crate::backup::storage::{Error, Kind};
@@ -32,20 +32,20 @@ const OLD_GAPS_PAUSE: Duration = Duration::from_secs(1800);
 const UNDELETED_MAX: usize = 100_000;
 
 /// The work of a thread that runs now and then.
-struct Chore<T> {
+struct BackgroundTask<T> {
     thread: Option<Receiver<T>>,
     /// When it is due; while it runs, when it began.
     next: Option<Instant>,
     problem: Option<String>,
 }
 
-impl<T> Default for Chore<T> {
-    fn default() -> Chore<T> {
-        Chore { thread: None, next: None, problem: None }
+impl<T> Default for BackgroundTask<T> {
+    fn default() -> BackgroundTask<T> {
+        BackgroundTask { thread: None, next: None, problem: None }
     }
 }
 
-impl<T: Send + 'static> Chore<T> {
+impl<T: Send + 'static> BackgroundTask<T> {
     fn is_due(&self) -> bool {
         self.thread.is_none() && self.next.is_none_or(|next| Instant::now() >= next)
     }
@@ -72,9 +72,9 @@ pub(super) struct Maintenance {
     /// Names and sizes of the segments after the newest base backup.
     pub segments: BTreeMap<String, u64>,
     /// Gives what is left to do, and the base backups that stay.
-    deleting: Chore<(Old, Vec<BaseName>, Result<(), Error>)>,
+    deleting: BackgroundTask<(ExpiredObjects, Vec<BaseName>, Result<(), Error>)>,
     failed_deletes: u32,
-    auditing: Chore<(Audit, BaseName, Result<(), RestoreError>)>,
+    auditing: BackgroundTask<(Audit, BaseName, Result<(), RestoreError>)>,
     audit: Audit,
     rivalry: Option<String>,
     /// The alarm for another history of this cluster.
@@ -85,7 +85,7 @@ pub(super) struct Maintenance {
     is_announced: bool,
     /// What was lost, until an audit finds the next base backup complete.
     loss: Option<String>,
-    backfilling: Chore<Result<Remaining, BackupError>>,
+    backfilling: BackgroundTask<Result<Remaining, BackupError>>,
     /// Attempts in a row that have left a gap, or have failed.
     failed_backfills: u32,
     /// The base backups at the last attempt. Another is due when they change.
@@ -124,7 +124,7 @@ impl Maintenance {
             "the continuous backups have a gap and begin again with a new base backup: {why}"
         );
         let problem = Some(format!("the archive has a gap: {why}"));
-        self.backfilling = Chore { problem, ..Chore::default() };
+        self.backfilling = BackgroundTask { problem, ..BackgroundTask::default() };
     }
 
     fn end_backfill(&mut self) {
@@ -160,7 +160,7 @@ impl Maintenance {
 
     /// The destination is back after an outage, so what an audit said meanwhile is outdated.
     pub fn audit_anew(&mut self) {
-        self.auditing = Chore::default();
+        self.auditing = BackgroundTask::default();
         self.backfilled.clear();
     }
 }
@@ -211,7 +211,7 @@ impl Archiver {
                     None => detector.round(&calls, &destination, &node, &log_chains(&old.names))?,
                 }
                 if detector.fork.is_some() {
-                    old = Old::default();
+                    old = ExpiredObjects::default();
                     return Ok(());
                 }
                 if let Some(keep) = keep {
@@ -338,7 +338,8 @@ impl Archiver {
             state.old.names.extend(state.bases.pop().map(|base| base.text()));
         }
         // A base backup that is under way may have lost parts too.
-        (state.work, state.untested, state.small) = (BaseWork::None, None, Small::default());
+        (state.work, state.untested, state.small) =
+            (BaseWork::None, None, SmallSegments::default());
         state.is_broken = true;
         state.maintenance.segments.clear();
     }

@@ -27,11 +27,11 @@ pub(crate) use source::segment_after;
 pub use source::serve_log;
 
 use crate::backup::continuous::batch_size::BatchSize;
-use crate::backup::continuous::calls::Calls;
+use crate::backup::continuous::calls::ReportingStorage;
 use crate::backup::continuous::fingerprint::{Fingerprint, History};
 use crate::backup::continuous::name::{BaseName, EntryHash, PROBE};
 use crate::backup::continuous::report::{Report, State};
-use crate::backup::continuous::retention::Old;
+use crate::backup::continuous::retention::ExpiredObjects;
 use crate::backup::continuous::settings::Settings;
 use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
@@ -55,7 +55,7 @@ use bases::BaseWork;
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use maintenance::Maintenance;
 use raft::{Index, LogId, Term};
-use segments::Small;
+use segments::SmallSegments;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -164,7 +164,7 @@ impl Archive {
             Alarm::ContinuousBackups,
         );
         started.map_err(no_thread)?;
-        let calls = Calls { storage, report, batch_size: BatchSize::default() };
+        let calls = ReportingStorage { storage, report, batch_size: BatchSize::default() };
         let archiver = Archiver {
             archive: self,
             coordinator: coordinator.shared_self(),
@@ -226,7 +226,7 @@ impl Position {
 struct Archiver {
     archive: Archive,
     coordinator: Arc<Coordinator>,
-    calls: Calls,
+    calls: ReportingStorage,
     node: NodeHandle,
     /// The data directory.
     dir: PathBuf,
@@ -273,8 +273,8 @@ struct ArchiveState {
     /// Sizes of the newest base and of the log since then.
     base_bytes: Option<u64>,
     log_bytes: u64,
-    small: Small,
-    old: Old,
+    small: SmallSegments,
+    old: ExpiredObjects,
 }
 
 impl Archiver {
@@ -292,7 +292,7 @@ impl Archiver {
                 },
                 recv(demands_rx) -> demand => {
                     if let Ok(demand) = demand {
-                        self.meet(&demand);
+                        self.serve_demand(&demand);
                     }
                     wait = self.step();
                 },
@@ -311,7 +311,7 @@ impl Archiver {
         }
     }
 
-    fn meet(&mut self, demand: &Demand) {
+    fn serve_demand(&mut self, demand: &Demand) {
         if let Some(sent) = self.send_until(demand.until) {
             self.show(true);
             let _ = demand.done_tx.send(sent.and_then(|()| self.find_ends()).map_err(String::from));
@@ -419,7 +419,7 @@ impl Archiver {
         }
         let wait = match done {
             Ok(wait) => {
-                self.works_again();
+                self.note_success();
                 wait.min(POLL_INTERVAL)
             }
             Err(error) => self.fails(error.to_string()),
@@ -447,7 +447,7 @@ impl Archiver {
         self.show(false);
     }
 
-    fn works_again(&mut self) {
+    fn note_success(&mut self) {
         self.failures = 0;
         if self.logged_failure.take().is_some() {
             log::info!(target: "archive", "continuous backups have resumed");
@@ -480,7 +480,7 @@ impl Archiver {
         let whole = state.filter(|state| !state.is_broken);
         let position = whole.and_then(|state| state.position);
         let restore_test = self.restore_test.as_ref().and_then(|test| test.alarm("base backup"));
-        let ahead = position.map(|it| it.time_us).filter(|it| super::is_to_come(*it));
+        let ahead = position.map(|it| it.time_us).filter(|it| super::is_in_future(*it));
         let ahead = ahead.map(|time_us| {
             format!("a clock was ahead, and a write has the time {}: until then, restore with -to-index and not with -to-time", utc_us(time_us))
         });

@@ -2,14 +2,14 @@
 
 use super::bases::BaseWork;
 use super::maintenance::Maintenance;
-use super::segments::Small;
+use super::segments::SmallSegments;
 use super::source::Source;
 use super::{ArchiveState, Archiver, Position};
 use crate::backup::age::unix_us;
 use crate::backup::continuous::catalog::{self, Backups, Segment};
 use crate::backup::continuous::forks;
 use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
-use crate::backup::continuous::retention::Old;
+use crate::backup::continuous::retention::ExpiredObjects;
 use crate::backup::continuous::timeline;
 use crate::backup::error::BackupError;
 use crate::backup::history;
@@ -63,12 +63,14 @@ impl Archiver {
             found.iter().filter_map(|found| BaseName::parse(&found.name)).collect();
         bases.sort_by_key(|base| base.applied);
         let (position, segments) = self.end_of_log(&mut bases)?;
-        let (mut base_bytes, mut base_rest, mut has_other_keys) = (None, Duration::ZERO, false);
+        let (mut base_bytes, mut time_to_next_base, mut has_other_keys) =
+            (None, Duration::ZERO, false);
         if let Some(newest) = bases.last() {
             let stored = found.iter().find(|it| it.name == newest.text());
             let stored_us = stored.map_or(0, |it| unix_us(it.modified));
             let interval = self.archive.settings.base_interval;
-            base_rest = self.base_rest(newest).min(rest_of(interval, stored_us, now_us()));
+            time_to_next_base =
+                self.time_to_next_base(newest).min(rest_of(interval, stored_us, now_us()));
             let description = || forks::description(&self.archive.destination, newest);
             has_other_keys =
                 self.calls.report.watched(description)?.is_some_and(|it| {
@@ -88,7 +90,7 @@ impl Archiver {
             position,
             untested: untested.filter(|_| self.archive.settings.verify && !has_other_keys).cloned(),
             bases,
-            base_wait: Wait::new(base_rest),
+            base_wait: Wait::new(time_to_next_base),
             base_problem: None,
             is_outdated: false,
             maintenance,
@@ -99,9 +101,9 @@ impl Archiver {
             base_failures: 0,
             base_bytes,
             log_bytes: segments.iter().map(|segment| segment.bytes).sum(),
-            small: Small::default(),
+            small: SmallSegments::default(),
             // The last process may have ended before it had deleted everything.
-            old: Old { is_search_due: true, ..Old::default() },
+            old: ExpiredObjects { is_search_due: true, ..ExpiredObjects::default() },
         })
     }
 

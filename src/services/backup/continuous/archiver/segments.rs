@@ -14,7 +14,7 @@ const JOINED_MIN: usize = 8;
 
 /// The last objects of the log, which can become one. They continue each other.
 #[derive(Default)]
-pub(super) struct Small {
+pub(super) struct SmallSegments {
     /// Before the first of them.
     from: Option<Position>,
     /// Names and last entries.
@@ -39,7 +39,7 @@ impl Archiver {
                     None => "it is not known which build has applied the next entries",
                 });
                 (state.position, state.is_broken) = (None, true);
-                state.small = Small::default();
+                state.small = SmallSegments::default();
                 return Ok(());
             };
             let sent = made.send(&mut self.calls, &self.archive.settings.keys)?;
@@ -98,12 +98,12 @@ impl Archiver {
             }
             state.maintenance.segments.insert(sent.name, sent.bytes);
         }
-        state.small = Small::default();
+        state.small = SmallSegments::default();
         Ok(())
     }
 }
 
-impl Small {
+impl SmallSegments {
     fn add(&mut self, before: Position, sent: &Sent) {
         debug_assert!(
             self.objects.last().is_none_or(|(_, last)| *last == before.last.index),

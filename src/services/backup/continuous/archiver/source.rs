@@ -3,7 +3,7 @@
 
 use super::Position;
 use crate::backup::continuous::base::PART_BYTES;
-use crate::backup::continuous::calls::Calls;
+use crate::backup::continuous::calls::ReportingStorage;
 use crate::backup::continuous::fingerprint::Fingerprint;
 use crate::backup::continuous::name::SegmentName;
 use crate::backup::continuous::segment::{self, Builder, Head, Segment, time_after};
@@ -29,7 +29,7 @@ pub(super) struct Request {
 }
 
 /// A segment that is not sent yet.
-pub(super) struct Made {
+pub(super) struct UnsentSegment {
     name: SegmentName,
     object: Vec<u8>,
     entry_bytes: u64,
@@ -61,11 +61,11 @@ impl Source {
     }
 
     /// `None`: no member that responds has the first entry.
-    pub fn segment(&mut self, request: &Request) -> Result<Option<Made>, BackupError> {
+    pub fn segment(&mut self, request: &Request) -> Result<Option<UnsentSegment>, BackupError> {
         Ok(make(&self.node, request)?.or_else(|| self.fetch(request)))
     }
 
-    fn fetch(&mut self, request: &Request) -> Option<Made> {
+    fn fetch(&mut self, request: &Request) -> Option<UnsentSegment> {
         let mut addresses = self.coordinator.log_sources();
         addresses.sort_by_key(|address| Some(address) != self.preferred.as_ref());
         addresses.into_iter().find_map(|address| {
@@ -73,7 +73,7 @@ impl Source {
             let response = response.inspect_err(|error| {
                 log::debug!(target: "archive", "no log segment from {address}: {error}");
             });
-            let made = Made::decode(response.ok()?, request)?;
+            let made = UnsentSegment::decode(response.ok()?, request)?;
             self.preferred = Some(address);
             Some(made)
         })
@@ -101,12 +101,15 @@ pub(crate) fn segment_after(
     let fingerprint =
         Fingerprint { build: String::new(), foreign_keys: node.settings().foreign_keys };
     let request = Request { after, upto, bytes_max, fingerprint, writer: String::new() };
-    let Made { name, object, .. } = make(node, &request).ok()??;
+    let UnsentSegment { name, object, .. } = make(node, &request).ok()??;
     Some((name, object))
 }
 
 /// `None`: the log of this node does not go on from there.
-pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>, BackupError> {
+pub(super) fn make(
+    node: &NodeHandle,
+    request: &Request,
+) -> Result<Option<UnsentSegment>, BackupError> {
     let Request { after, bytes_max, fingerprint, writer, .. } = request;
     let (first, upto) = (after.last.index.next(), request.upto.min(node.applied()));
     let own = history::own_mark(node, after.last.index);
@@ -173,10 +176,10 @@ pub(super) fn make(node: &NodeHandle, request: &Request) -> Result<Option<Made>,
         trail: trail.iter().map(|digest| digest.value as u32).collect(),
         writer: Some(writer.clone()),
     };
-    Ok(Some(Made::new(&head.name, builder.bytes, builder.finish(&head)?)))
+    Ok(Some(UnsentSegment::new(&head.name, builder.bytes, builder.finish(&head)?)))
 }
 
-fn unreadable(error: LogReadError) -> Result<Option<Made>, BackupError> {
+fn unreadable(error: LogReadError) -> Result<Option<UnsentSegment>, BackupError> {
     match error {
         LogReadError::Dropped(_) => Ok(None),
         LogReadError::Stopped => Err(BackupError::Failed("the node is stopping".into())),
@@ -212,28 +215,28 @@ impl Request {
     }
 }
 
-impl Made {
-    fn new(name: &SegmentName, entry_bytes: u64, object: Vec<u8>) -> Made {
+impl UnsentSegment {
+    fn new(name: &SegmentName, entry_bytes: u64, object: Vec<u8>) -> UnsentSegment {
         let SegmentName { chapter: log_chain, last, hash, to_us: time_us, .. } = *name;
         let position = Position { log_chain, last, hash: Some(hash), time_us };
-        Made { name: name.clone(), object, entry_bytes, position }
+        UnsentSegment { name: name.clone(), object, entry_bytes, position }
     }
 
     /// Encrypts it if the keys say so, and stores it. Members hand each other plain segments,
     /// because they may have no keys.
-    pub fn send(self, calls: &mut Calls, keys: &Keys) -> Result<Sent, BackupError> {
-        let Made { name, object, entry_bytes, position } = self;
+    pub fn send(self, calls: &mut ReportingStorage, keys: &Keys) -> Result<Sent, BackupError> {
+        let UnsentSegment { name, object, entry_bytes, position } = self;
         let (object, name) = (segment::encrypted(&name, object, keys)?, name.text());
         calls.put(&name, &object)?;
         Ok(Sent { name, bytes: object.len() as u64, entry_bytes, position })
     }
 
-    fn decode(mut response: Vec<u8>, request: &Request) -> Option<Made> {
+    fn decode(mut response: Vec<u8>, request: &Request) -> Option<UnsentSegment> {
         let object = response.split_off(memchr::memchr(b'\n', &response)? + 1);
         let line: Value = serde_json::from_slice(&response).ok()?;
         let name = SegmentName::parse(line["name"].as_str()?)
             .filter(|it| it.before == request.after.last && it.last.index <= request.upto)?;
         Segment::open(&name, object.clone()).ok()?;
-        Some(Made::new(&name, line["entry_bytes"].as_u64()?, object))
+        Some(UnsentSegment::new(&name, line["entry_bytes"].as_u64()?, object))
     }
 }

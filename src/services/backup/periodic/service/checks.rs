@@ -4,7 +4,7 @@ use super::{LeaderState, Plan, Uploader};
 use crate::backup::access::PROBE_TIME_MAX;
 use crate::backup::audit::Finding;
 use crate::backup::destination::Destination;
-use crate::backup::periodic::survey::PeriodicBackup;
+use crate::backup::periodic::listing::PeriodicBackup;
 use crate::backup::periodic::{fetch, objects};
 use crate::backup::restore_test::{Failure, RestoreTest, Restored};
 use crate::backup::storage::{ASK_TIME_MAX, Error, ErrorKind, TRANSFER_TIME_MAX};
@@ -17,8 +17,8 @@ use std::time::SystemTime;
 impl Uploader {
     /// Lists what the destination holds now, and forgets a backup that it has lost.
     pub(super) fn check_destination(&mut self) {
-        let fork = self.renew_survey().map(|()| self.detect_fork());
-        self.leader_state.is_surveyed = fork.is_ok();
+        let fork = self.refresh_listing().map(|()| self.detect_fork());
+        self.leader_state.is_listing_current = fork.is_ok();
         let restore_risk = match fork.and_then(|fork| self.detect_loss().map(|()| fork)) {
             Ok(fork) => fork.or_else(|| self.rivalry()).or_else(|| self.unrestored_alarm()),
             Err(_) if self.plan.destination.cancel.is_cancelled() => return,
@@ -31,25 +31,25 @@ impl Uploader {
         state.restore_risk = restore_risk;
     }
 
-    fn renew_survey(&mut self) -> Result<(), Error> {
+    fn refresh_listing(&mut self) -> Result<(), Error> {
         let Plan { destination, name, .. } = &self.plan;
-        let survey = match self.leader_state.survey.renewed(&*destination.storage, name) {
+        let listing = match self.leader_state.listing.renewed(&*destination.storage, name) {
             // Without the right to list, an object that could be read before has gone.
-            Err(error) if !error.may_pass() && self.leader_state.survey.unlisted.is_some() => {
-                self.leader_state.survey = Default::default();
+            Err(error) if !error.may_pass() && self.leader_state.listing.unlisted.is_some() => {
+                self.leader_state.listing = Default::default();
                 self.leader_state.current = None;
                 return Err(error);
             }
-            survey => survey?,
+            listing => listing?,
         };
         if self.leader_state.current.is_none() || self.leader_state.replaced.is_none() {
             // A member may have heard of the restore only after its start.
             self.origin = lineage::Origin::read(&self.dir, self.node.shared().facts.cluster);
             let replaced =
-                lineage::replaced_by(&self.cluster(), self.origin.as_ref(), &survey.timelines);
+                lineage::replaced_by(&self.cluster(), self.origin.as_ref(), &listing.timelines);
             self.leader_state.replaced.get_or_insert_default().extend(replaced);
         }
-        self.leader_state.survey = survey;
+        self.leader_state.listing = listing;
         Ok(())
     }
 
@@ -71,11 +71,11 @@ impl Uploader {
 
     fn detect_loss(&mut self) -> Result<(), Error> {
         let cluster = self.cluster();
-        let LeaderState { current: Some(current), survey, .. } = &mut self.leader_state else {
+        let LeaderState { current: Some(current), listing, .. } = &mut self.leader_state else {
             return Ok(());
         };
         let storage = &self.plan.destination.storage;
-        let found = survey.named(&current.name);
+        let found = listing.named(&current.name);
         // Two idle clusters would overwrite each other for ever. `rivalry` tells of it.
         if found.is_some_and(|it| it.id.is_some() && !it.is_of(&cluster)) {
             return Ok(());
@@ -113,29 +113,29 @@ impl Uploader {
     /// Whether the object without a time in its name may be a backup that this cluster has failed
     /// to restore.
     pub(super) fn may_hold_unrestored(&self) -> bool {
-        let (LeaderState { survey, current, is_surveyed, .. }, name) =
+        let (LeaderState { listing, current, is_listing_current, .. }, name) =
             (&self.leader_state, &self.plan.name);
         if self.plan.settings.timestamp || !empty_start::is_recorded(&self.dir) {
             return false;
         }
-        if !is_surveyed {
+        if !is_listing_current {
             return current.as_ref().is_none_or(|it| it.name != *name);
         }
         let ancestors = self.origin.iter().flat_map(|origin| origin.0.keys().cloned());
         let mut own = ancestors.chain([self.cluster()]);
-        survey.named(name).is_some_and(|found| !own.any(|cluster| found.is_of(&cluster)))
+        listing.named(name).is_some_and(|found| !own.any(|cluster| found.is_of(&cluster)))
     }
 
     /// With `timestamp` nothing is overwritten. But a backup without metadata names no cluster, so
     /// it would pass for an older one of this cluster.
     pub(super) fn stamped_unrestored(&self) -> Option<&PeriodicBackup> {
-        let survey = &self.leader_state.survey;
+        let listing = &self.leader_state.listing;
         if !self.plan.settings.timestamp {
             return None;
         }
-        match survey.newest_of(&self.cluster()) {
-            Some(own) => survey.unrestored_by(own),
-            None => survey
+        match listing.newest_of(&self.cluster()) {
+            Some(own) => listing.unrestored_by(own),
+            None => listing
                 .backups
                 .last()
                 .filter(|it| it.id.is_none() && empty_start::is_recorded(&self.dir)),
@@ -153,16 +153,16 @@ impl Uploader {
     }
 
     fn rivalry(&self) -> Option<String> {
-        let (cluster, LeaderState { current, survey, .. }) = (self.cluster(), &self.leader_state);
+        let (cluster, LeaderState { current, listing, .. }) = (self.cluster(), &self.leader_state);
         let Some(current) = current else {
             // Until its first backup, a new cluster is nobody's rival.
-            let mut records = survey.timelines.iter().filter_map(|it| it.replaces.as_ref());
+            let mut records = listing.timelines.iter().filter_map(|it| it.replaces.as_ref());
             let is_replaced = records.any(|record| record.contains_key(&cluster));
-            return lineage::rivalry(&survey.timelines, &cluster).filter(|_| is_replaced);
+            return lineage::rivalry(&listing.timelines, &cluster).filter(|_| is_replaced);
         };
-        let newest = survey.backups.last().filter(|it| it.entry.name != current.name);
+        let newest = listing.backups.last().filter(|it| it.entry.name != current.name);
         let other = newest.filter(|it| it.id.as_ref().is_none_or(|id| id.index != current.index));
-        lineage::rivalry(&survey.timelines, &cluster).or_else(|| {
+        lineage::rivalry(&listing.timelines, &cluster).or_else(|| {
             Some(format!(
                 "a restore would not choose {}, because {} counts as newer: move it away",
                 current.name, other?.entry.name
@@ -214,13 +214,13 @@ impl Uploader {
             return;
         }
         let cluster = self.cluster();
-        let LeaderState { current, survey, .. } = &mut self.leader_state;
+        let LeaderState { current, listing, .. } = &mut self.leader_state;
         let good = current
             .as_mut()
             .filter(|it| it.has_older && it.untested.is_none() && it.listed.is_some());
         let Some((current, keep)) = good.zip(self.plan.settings.keep) else { return };
         let (storage, now) = (&*self.plan.destination.storage, SystemTime::now());
-        let deleted = objects::delete_expired(survey, storage, &current.name, &cluster, keep, now);
+        let deleted = objects::delete_expired(listing, storage, &current.name, &cluster, keep, now);
         match &deleted {
             Ok(0) => {}
             Ok(count) => log::info!(target: "uploader", "{count} old backups were deleted"),

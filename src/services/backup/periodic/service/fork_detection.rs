@@ -5,7 +5,7 @@
 
 use super::Uploader;
 use crate::backup::history::{self, Mark};
-use crate::backup::periodic::survey::PeriodicBackup;
+use crate::backup::periodic::listing::PeriodicBackup;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// What the leader of one term knows of other histories.
@@ -38,9 +38,9 @@ impl Uploader {
     /// Gives the alarm. Forgets the current backup if a new one is needed.
     pub(super) fn detect_fork(&mut self) -> Option<String> {
         let (cluster, node, leader_state) = (self.cluster(), &self.node, &mut self.leader_state);
-        let (survey, detector) = (&leader_state.survey, &mut leader_state.detector);
+        let (listing, detector) = (&leader_state.listing, &mut leader_state.detector);
         let mut verdicts = HashMap::new();
-        for backup in survey.backups.iter().filter(|it| it.is_of(&cluster)) {
+        for backup in listing.backups.iter().filter(|it| it.is_of(&cluster)) {
             let Some(identity) = backup.identity() else { continue };
             let judge = || {
                 if detector.uploads.contains(&identity) {
@@ -64,14 +64,14 @@ impl Uploader {
         detector.verdicts = verdicts;
 
         let verdict = |backup: &PeriodicBackup| *detector.verdicts.get(&backup.identity()?)?;
-        let of_name = |name: &str| verdict(survey.named(name)?);
-        let forks = survey.forks_of(&cluster);
+        let of_name = |name: &str| verdict(listing.named(name)?);
+        let forks = listing.forks_of(&cluster);
         let rivals = history::rivals(forks, |fork| {
             let is_refuted = fork.own.iter().any(|name| of_name(name) == Some(false));
             if is_refuted { Some(false) } else { of_name(&fork.tip) }
         });
         let is_foreign = |it: &&PeriodicBackup| it.is_of(&cluster) && verdict(it) == Some(false);
-        let judged: Vec<_> = survey.backups.iter().filter(is_foreign).collect();
+        let judged: Vec<_> = listing.backups.iter().filter(is_foreign).collect();
 
         let newest = judged.last().and_then(|it| it.identity());
         let mut excluded: Vec<_> =

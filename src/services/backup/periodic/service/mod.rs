@@ -14,9 +14,9 @@ mod fork_detection;
 mod report;
 mod upload;
 
+use super::listing::{BackupListing, PeriodicBackup};
 use super::objects;
 use super::settings::{BackupSettings, mount_guard};
-use super::survey::{PeriodicBackup, Survey};
 use crate::backup::age::unix_us;
 use crate::backup::destination::Destination;
 use crate::backup::error::Context;
@@ -102,8 +102,8 @@ impl Plan {
     pub fn last_backup(&self) -> LastBackup {
         let (storage, name) = (Arc::clone(&self.destination.storage), self.name.clone());
         let stored = Box::new(move |cluster: &str| {
-            let survey = Survey::take(&*storage, &name)?;
-            Ok(survey.newest_of(cluster).and_then(|it| Some(it.id.as_ref()?.index)))
+            let listing = BackupListing::take(&*storage, &name)?;
+            Ok(listing.newest_of(cluster).and_then(|it| Some(it.id.as_ref()?.index)))
         });
         LastBackup { stored, is_continuous: false }
     }
@@ -156,7 +156,7 @@ impl Backups {
 }
 
 /// The newest backup of this cluster.
-struct Current {
+struct LatestBackup {
     name: String,
     index: u64,
     bytes: u64,
@@ -172,10 +172,10 @@ struct Current {
 #[derive(Default)]
 struct LeaderState {
     /// `None`: there is none that can be restored.
-    current: Option<Current>,
-    survey: Survey,
-    /// The last attempt to renew the survey has succeeded.
-    is_surveyed: bool,
+    current: Option<LatestBackup>,
+    listing: BackupListing,
+    /// The last attempt to renew the listing has succeeded.
+    is_listing_current: bool,
     replaced: Option<Replaced>,
     detector: ForkDetector,
     /// The next backup does not wait for the interval.
@@ -185,7 +185,7 @@ struct LeaderState {
 impl LeaderState {
     /// Whether the backup is from before two histories parted.
     fn is_shared(&self, name: &String) -> bool {
-        let mut forks = self.survey.forks.values().flatten();
+        let mut forks = self.listing.forks.values().flatten();
         forks.any(|it| it.backups.contains(name) && !it.own.contains(name))
     }
 }
@@ -272,13 +272,13 @@ impl Uploader {
         self.check_destination();
         let (cluster, index, settings) =
             (self.cluster(), self.changed_index(), &self.plan.settings);
-        let (survey, foreign) = (&self.leader_state.survey, &self.leader_state.detector.foreign);
+        let (listing, foreign) = (&self.leader_state.listing, &self.leader_state.detector.foreign);
         if self.leader_state.is_urgent {
             return Wait::new(Duration::ZERO);
         }
         let is_displaced = !foreign.is_empty() || self.may_hold_unrestored();
         let newest =
-            survey.backups.iter().filter(|it| !foreign.contains(&it.entry.name)).rfind(|it| {
+            listing.backups.iter().filter(|it| !foreign.contains(&it.entry.name)).rfind(|it| {
                 it.is_of(&cluster) && (it.stamp_us.is_some() == settings.timestamp || is_displaced)
             });
         let Some((newest, id)) = newest.and_then(|it| Some((it, it.id.as_ref()?))) else {
@@ -301,7 +301,7 @@ impl Uploader {
         if id.index == index {
             vars::uploader::NUM_UPLOADS_SKIPPED_ID.add(1);
         }
-        self.leader_state.current = Some(Current {
+        self.leader_state.current = Some(LatestBackup {
             name: newest.entry.name.clone(),
             index: id.index,
             bytes: newest.entry.bytes,
@@ -310,7 +310,7 @@ impl Uploader {
             untested: objects::content(&newest.metadata).filter(|_| settings.verify),
             has_older: true,
         });
-        Wait::new(rest_after(newest, settings.interval, unix_us(SystemTime::now())))
+        Wait::new(time_to_next_backup(newest, settings.interval, unix_us(SystemTime::now())))
     }
 
     fn cluster(&self) -> String {
@@ -326,10 +326,10 @@ impl Uploader {
         if self.plan.destination.cancel.is_cancelled() {
             return Some("the leader is stopping".to_owned());
         }
-        let (LeaderState { current, survey, is_surveyed, .. }, cluster) =
+        let (LeaderState { current, listing, is_listing_current, .. }, cluster) =
             (&self.leader_state, self.cluster());
-        let found = current.as_ref().and_then(|current| survey.named(&current.name));
-        let is_unsure = !is_surveyed || found.is_some_and(|it| !it.is_of(&cluster));
+        let found = current.as_ref().and_then(|current| listing.named(&current.name));
+        let is_unsure = !is_listing_current || found.is_some_and(|it| !it.is_of(&cluster));
         let state = self.report.state.lock();
         let loss = state.loss.as_ref().filter(|_| current.is_none());
         state
@@ -342,9 +342,10 @@ impl Uploader {
 
     /// Makes a backup if there is something new.
     fn back_up(&mut self) {
-        let (cluster, LeaderState { current, survey, .. }) = (self.cluster(), &self.leader_state);
+        let (cluster, LeaderState { current, listing, .. }) = (self.cluster(), &self.leader_state);
         // Neither an empty database nor one that a restore has replaced may overwrite a backup.
-        let replaced = survey.timelines.iter().filter_map(|it| it.replaces.as_ref()?.get(&cluster));
+        let replaced =
+            listing.timelines.iter().filter_map(|it| it.replaces.as_ref()?.get(&cluster));
         let covered = replaced.chain(current.as_ref().map(|current| &current.index)).max();
         if self.changed_index() <= covered.copied().unwrap_or(0) {
             vars::uploader::NUM_UPLOADS_SKIPPED.add(1);
@@ -365,7 +366,7 @@ impl Uploader {
 }
 
 /// What is left of the interval after this backup, by the earlier of its times.
-fn rest_after(backup: &PeriodicBackup, interval: Duration, now_us: i64) -> Duration {
+fn time_to_next_backup(backup: &PeriodicBackup, interval: Duration, now_us: i64) -> Duration {
     let rest = |since_us| rest_of(interval, since_us, now_us);
     rest(backup.stored_us()).min(backup.stamp_us.map_or(interval, rest))
 }

@@ -1,15 +1,15 @@
 //! Makes one backup and stores it.
 
 use super::report::{Report, Upload};
-use super::{Current, LeaderState, Plan, Uploader};
+use super::{LatestBackup, LeaderState, Plan, Uploader};
 use crate::backup::destination::Destination;
 use crate::backup::encryption::marker;
 use crate::backup::error::BackupError;
 use crate::backup::lineage::REPLACED_MAX;
 use crate::backup::periodic::forks;
+use crate::backup::periodic::listing::{PeriodicBackup, UNRESTORED, UNSTAMPED};
 use crate::backup::periodic::objects::{self, Id, RECIPIENTS};
 use crate::backup::periodic::pipe::pipe;
-use crate::backup::periodic::survey::{PeriodicBackup, UNRESTORED, UNSTAMPED};
 use crate::backup::schedule::retry;
 use crate::backup::storage::{
     ASK_TIME_MAX, DESCRIPTION, Kind, Metadata, TRANSFER_TIME_MAX, metadata_path,
@@ -35,7 +35,7 @@ impl Uploader {
     pub(super) fn upload(&mut self) -> Result<(), BackupError> {
         let Destination { storage, keys, cancel } = self.plan.destination.clone();
         let was_encrypted =
-            self.leader_state.survey.backups.last().and_then(PeriodicBackup::recipients).is_some();
+            self.leader_state.listing.backups.last().and_then(PeriodicBackup::recipients).is_some();
         marker::admit(&*storage, &marker::beside(&self.plan.name), &keys, was_encrypted)?;
         let (began, time) = (Instant::now(), SystemTime::now());
         if self.leader_state.detector.has_fork() {
@@ -63,7 +63,7 @@ impl Uploader {
         let mut metadata = Id { index, cluster: self.cluster() }.to_metadata(kind, hash);
         let replaced =
             self.leader_state.replaced.as_ref().or(self.origin.as_ref().map(|origin| &origin.0));
-        metadata.extend(self.leader_state.survey.marks(self.node.term().0, replaced));
+        metadata.extend(self.leader_state.listing.marks(self.node.term().0, replaced));
         let writer = history::writer(&self.node, &self.dir);
         metadata.extend(forks::metadata(entry, &self.leader_state.detector.excluded, writer));
         metadata.extend(recipients);
@@ -95,8 +95,14 @@ impl Uploader {
         );
         self.report.access.prove();
         self.report.state.lock().last = Some(Upload { time, took, index });
-        self.leader_state.current =
-            Some(Current { name, index, bytes, listed: None, untested: hash, has_older: true });
+        self.leader_state.current = Some(LatestBackup {
+            name,
+            index,
+            bytes,
+            listed: None,
+            untested: hash,
+            has_older: true,
+        });
         Ok(())
     }
 
@@ -144,14 +150,14 @@ impl Uploader {
     /// What ordering needs to know of older backups: the last of each other cluster or history,
     /// and the one without a time in its name. They may have no metadata of their own.
     fn earlier(&self, name: &str) -> Vec<Value> {
-        let (survey, cluster) = (&self.leader_state.survey, self.cluster());
-        let others = survey.timelines.iter().rev().filter(|it| it.cluster != cluster);
-        let last = others.take(REPLACED_MAX).filter_map(|it| survey.newest_of(&it.cluster));
+        let (listing, cluster) = (&self.leader_state.listing, self.cluster());
+        let others = listing.timelines.iter().rev().filter(|it| it.cluster != cluster);
+        let last = others.take(REPLACED_MAX).filter_map(|it| listing.newest_of(&it.cluster));
         let is_rival = |it: &&PeriodicBackup| {
             it.identity().is_some_and(|it| self.leader_state.detector.excluded.contains(&it))
         };
-        last.chain(survey.backups.iter().filter(is_rival))
-            .chain(survey.named(&self.plan.name))
+        last.chain(listing.backups.iter().filter(is_rival))
+            .chain(listing.named(&self.plan.name))
             .filter(|it| it.id.is_some() && it.entry.name != name)
             .map(|it| json!({"name": it.entry.name, "bytes": it.entry.bytes, "metadata": it.metadata}))
             .collect()
@@ -175,12 +181,12 @@ impl Uploader {
 
     /// A clock that was set back must not overwrite an older backup.
     fn free_name(&self, mut time: SystemTime) -> String {
-        let LeaderState { survey, current, .. } = &self.leader_state;
+        let LeaderState { listing, current, .. } = &self.leader_state;
         loop {
             let name = objects::stamped(&self.plan.name, time);
             // Within one second, a backup replaces the one before it.
             let is_own = current.as_ref().is_some_and(|it| it.name == name);
-            if survey.named(&name).is_none() || is_own && !self.leader_state.is_shared(&name) {
+            if listing.named(&name).is_none() || is_own && !self.leader_state.is_shared(&name) {
                 return name;
             }
             time += Duration::from_secs(1);

@@ -12,7 +12,7 @@ use super::super::web::{self, Clients, end_of, left};
 use super::super::{Error, ErrorKind};
 use super::environment::{Environment, Section, amazon, default_address};
 use super::keys::Keys;
-use super::sts::{Proof, Sts};
+use super::sts::{SourceIdentity, Sts};
 use crate::client::{self, Answer, Client};
 use crate::text::file::read_text;
 use parking_lot::Mutex;
@@ -76,7 +76,7 @@ impl CredentialsProvider {
         if let Some(keys) = found.as_ref().filter(is_fresh) {
             return Ok(keys.clone());
         }
-        let finder = Finder {
+        let finder = ProviderChain {
             environment: &self.environment,
             clients,
             region,
@@ -105,7 +105,7 @@ impl CredentialsProvider {
     }
 }
 
-struct Finder<'a> {
+struct ProviderChain<'a> {
     environment: &'a Environment,
     clients: &'a Clients,
     region: &'a str,
@@ -115,7 +115,7 @@ struct Finder<'a> {
     has_defaulted: Cell<bool>,
 }
 
-impl Finder<'_> {
+impl ProviderChain<'_> {
     fn variable(&self, name: &str) -> Option<String> {
         self.environment.variable(name)
     }
@@ -133,7 +133,7 @@ impl Finder<'_> {
         let session = self.variable("AWS_ROLE_SESSION_NAME");
         let options =
             Section::from_iter(session.map(|name| ("role_session_name".to_owned(), name)));
-        self.sts().assume(&role, &options, &Proof::WebIdentity(read(&file)?))
+        self.sts().assume(&role, &options, &SourceIdentity::WebIdentity(read(&file)?))
     }
 
     fn in_variables(&self) -> Result<Option<Keys>, Error> {
@@ -178,8 +178,8 @@ impl Finder<'_> {
                 Err(wrong("has no credentials"))
             };
         };
-        let proof = if let Some(source) = value("source_profile") {
-            Proof::Keys(self.profile(&source, depth + 1)?)
+        let identity = if let Some(source) = value("source_profile") {
+            SourceIdentity::Keys(self.profile(&source, depth + 1)?)
         } else if let Some(source) = value("credential_source") {
             let keys = match source.as_str() {
                 "Environment" => self.in_variables().transpose(),
@@ -187,15 +187,15 @@ impl Finder<'_> {
                 "Ec2InstanceMetadata" => Some(self.machine()),
                 _ => None,
             };
-            Proof::Keys(
+            SourceIdentity::Keys(
                 keys.ok_or_else(|| wrong(&format!("gets none from credential_source {source}")))??,
             )
         } else if let Some(file) = value("web_identity_token_file") {
-            Proof::WebIdentity(read(&file)?)
+            SourceIdentity::WebIdentity(read(&file)?)
         } else {
-            Proof::Keys(own.map_or_else(|| self.platform(name, true), Ok)?)
+            SourceIdentity::Keys(own.map_or_else(|| self.platform(name, true), Ok)?)
         };
-        self.sts().assume(&role, &profile, &proof)
+        self.sts().assume(&role, &profile, &identity)
     }
 
     fn limit(&self) -> Duration {

@@ -29,7 +29,7 @@ use base64::engine::general_purpose::STANDARD;
 use credentials::CredentialsProvider;
 use environment::{Environment, amazon};
 use parking_lot::Mutex;
-use refusal::Refusal;
+use refusal::ErrorResponse;
 use sign::{Unsigned, split_url};
 use std::fmt;
 use std::io::{Cursor, Read};
@@ -87,12 +87,12 @@ pub struct S3 {
     /// Stands before the name of every object.
     prefix: String,
     credentials: Arc<CredentialsProvider>,
-    learned: Arc<Mutex<Learned>>,
+    corrections: Arc<Mutex<Corrections>>,
 }
 
 /// What responses of the service have corrected.
 #[derive(Clone, Debug)]
-struct Learned {
+struct Corrections {
     region: String,
     /// What must be added to the clock of this machine.
     clock_s: i64,
@@ -165,7 +165,7 @@ impl S3 {
             clients: Clients::new(cancel, authorities)?,
             credentials: Arc::new(CredentialsProvider::new(settings.keys.clone(), environment)),
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
-            learned: Arc::new(Mutex::new(Learned { region, clock_s: 0 })),
+            corrections: Arc::new(Mutex::new(Corrections { region, clock_s: 0 })),
             settings,
         })
     }
@@ -173,7 +173,7 @@ impl S3 {
     /// Most services that are not Amazon's have no host with the name of the bucket.
     fn with_advice(&self, error: Error) -> Error {
         let S3Settings { endpoint, bucket, .. } = &self.settings;
-        let url = self.bucket(&self.learned.lock().region).scheme_and_host;
+        let url = self.bucket(&self.corrections.lock().region).scheme_and_host;
         match endpoint.is_some() && error.may_pass() && url.contains(&format!("//{bucket}.")) {
             true => Error::new(
                 error.kind(),
@@ -215,25 +215,25 @@ impl S3 {
     fn send(&self, client: &Client, call: &Call<'_>, until: Instant) -> Result<Answer, Error> {
         let (mut retries, mut has_renewed) = (self.clients.retries(until), false);
         loop {
-            let learned = self.learned.lock().clone();
-            let response = self.try_once(client, call, &learned, until)?;
+            let corrections = self.corrections.lock().clone();
+            let response = self.try_once(client, call, &corrections, until)?;
             let is_success = (200..300).contains(&response.status());
             // A response without a tag may be an error, whatever its status says.
             let needs_tag = matches!(call.method, "PUT" | "HEAD");
             if is_success && (!needs_tag || response.header("etag").is_some()) {
                 return Ok(response);
             }
-            let was_skewed = self.learn_clock(&response, &learned);
-            let refusal = Refusal::read(response);
+            let was_skewed = self.learn_clock(&response, &corrections);
+            let refusal = ErrorResponse::read(response);
             if is_success && refusal.code.is_empty() {
                 if call.method == "HEAD" && retries.wait() {
                     continue;
                 }
-                return Err(self.misunderstood("no ETag"));
+                return Err(self.unexpected_response("no ETag"));
             }
             let may_improve = was_skewed
                 || refusal.needs_retry()
-                || self.learn_region(client, &refusal, &learned, until)
+                || self.learn_region(client, &refusal, &corrections, until)
                 || refusal.may_be_stale_keys()
                     && !std::mem::replace(&mut has_renewed, true)
                     && self.credentials.forget();
@@ -247,11 +247,11 @@ impl S3 {
         &self,
         client: &Client,
         call: &Call<'_>,
-        learned: &Learned,
+        corrections: &Corrections,
         until: Instant,
     ) -> Result<Answer, Error> {
-        let keys = self.credentials.keys(&self.clients, &learned.region, until)?;
-        let BucketUrl { scheme_and_host, path } = self.bucket(&learned.region);
+        let keys = self.credentials.keys(&self.clients, &corrections.region, until)?;
+        let BucketUrl { scheme_and_host, path } = self.bucket(&corrections.region);
         let parts: Vec<_> = call.key.split('/').map(encode).collect();
         let path = format!("{path}/{}", parts.join("/"));
         let pairs = call.query.iter().map(|(name, value)| format!("{name}={}", encode(value)));
@@ -267,8 +267,8 @@ impl S3 {
         let headers = call.headers.iter();
         let mut headers: Vec<_> =
             headers.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let time_s = now_s() + learned.clock_s;
-        sign::sign(&unsigned, &mut headers, &keys, &learned.region, time_s)?;
+        let time_s = now_s() + corrections.clock_s;
+        sign::sign(&unsigned, &mut headers, &keys, &corrections.region, time_s)?;
         let question = if query.is_empty() { "" } else { "?" };
         let url = format!("{scheme_and_host}{path}{question}{query}");
         let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -276,11 +276,11 @@ impl S3 {
     }
 
     /// Takes the time from a refusal. Returns whether the request was signed with a wrong one.
-    fn learn_clock(&self, response: &Answer, before: &Learned) -> bool {
+    fn learn_clock(&self, response: &Answer, before: &Corrections) -> bool {
         let error_s = clock_error_s(response, before.clock_s);
         let (400 | 401 | 403, Some(error_s)) = (response.status(), error_s) else { return false };
         let clock_s = before.clock_s + error_s;
-        self.learned.lock().clock_s = clock_s;
+        self.corrections.lock().clock_s = clock_s;
         log::warn!(
             target: "uploader",
             "the clock of this machine differs by {clock_s}s from that of {}", self.display_url("")
@@ -292,13 +292,13 @@ impl S3 {
     fn learn_region(
         &self,
         client: &Client,
-        refusal: &Refusal,
-        before: &Learned,
+        refusal: &ErrorResponse,
+        before: &Corrections,
         until: Instant,
     ) -> bool {
         let ask = |method, query| {
             let call = Call { method, key: "", query, headers: &[], body: &[] };
-            Refusal::read(self.try_once(client, &call, before, until).ok()?).region
+            ErrorResponse::read(self.try_once(client, &call, before, until).ok()?).region
         };
         let region = match &refusal.region {
             // Some services name it only in a body, and `HEAD` gets none.
@@ -307,11 +307,11 @@ impl S3 {
             region => region.clone(),
         };
         let Some(region) = region.filter(|region| *region != before.region) else { return false };
-        self.learned.lock().region = region;
+        self.corrections.lock().region = region;
         true
     }
 
-    fn refused(&self, key: &str, refusal: &Refusal) -> Error {
+    fn refused(&self, key: &str, refusal: &ErrorResponse) -> Error {
         Error::new(refusal.kind(), format_args!("{}: {refusal}", self.display_url(key)))
             .denial_if(refusal.code == "AccessDenied")
     }
@@ -327,10 +327,10 @@ impl S3 {
         loop {
             let error = match self.send(&self.clients.usual, call, until)?.text() {
                 Ok(text) if element(&text, "Code").is_some() => {
-                    self.refused(call.key, &Refusal::of(500, &text))
+                    self.refused(call.key, &ErrorResponse::of(500, &text))
                 }
                 Ok(text) if text.contains(&format!("</{wanted}>")) => return Ok(text),
-                Ok(_) => self.misunderstood(format_args!("no {wanted}")),
+                Ok(_) => self.unexpected_response(format_args!("no {wanted}")),
                 Err(error) => web::failure(error),
             };
             if !retries.wait() {
@@ -339,7 +339,7 @@ impl S3 {
         }
     }
 
-    fn misunderstood(&self, error: impl fmt::Display) -> Error {
+    fn unexpected_response(&self, error: impl fmt::Display) -> Error {
         let text = format!("{}: unexpected response: {error}", self.display_url(""));
         Error::new(ErrorKind::Temporary, text)
     }
@@ -347,7 +347,7 @@ impl S3 {
     /// The tag of an object. Without one, it is not the service that has responded: a proxy or the
     /// portal of a network may say "200 OK" to everything.
     fn tag(&self, response: &Answer) -> Result<String, Error> {
-        let tag = response.header("etag").ok_or_else(|| self.misunderstood("no ETag"))?;
+        let tag = response.header("etag").ok_or_else(|| self.unexpected_response("no ETag"))?;
         Ok(tag.to_owned())
     }
 
@@ -358,7 +358,7 @@ impl S3 {
             response => response?,
         };
         let bytes = response.header("content-length").and_then(|bytes| bytes.parse().ok());
-        let bytes = bytes.ok_or_else(|| self.misunderstood("no Content-Length"))?;
+        let bytes = bytes.ok_or_else(|| self.unexpected_response("no Content-Length"))?;
         let own = |(name, value): (&str, &str)| {
             Some((name.strip_prefix(METADATA_PREFIX)?.to_owned(), value.to_owned()))
         };
@@ -370,7 +370,8 @@ impl S3 {
         let query = &[("uploads", "")];
         let response =
             self.text(&Call { method: "POST", key, query, headers, body: &[] }, "UploadId", until)?;
-        let id = element(&response, "UploadId").ok_or_else(|| self.misunderstood("no UploadId"))?;
+        let id = element(&response, "UploadId")
+            .ok_or_else(|| self.unexpected_response("no UploadId"))?;
         Ok(xml::unescape(id))
     }
 
@@ -378,7 +379,7 @@ impl S3 {
     fn abort(&self, key: &str, id: &str) -> Result<(), Error> {
         let query = &[("uploadId", id)];
         let call = Call { method: "DELETE", key, query, headers: &[], body: &[] };
-        self.send(&self.clients.cleaner()?, &call, end_of(CLEANUP_TIME_MAX)).map(drop)
+        self.send(&self.clients.cleanup_client()?, &call, end_of(CLEANUP_TIME_MAX)).map(drop)
     }
 
     fn is_last_upload(&self, key: &str, bytes: u64, metadata: &Metadata, until: Instant) -> bool {
@@ -500,9 +501,9 @@ impl Storage for S3 {
             // A proxy has dropped the tag, or this is an error in spite of its status.
             let mut start = Vec::new();
             let read = response.by_ref().take(ERROR_START_BYTES).read_to_end(&mut start);
-            let refusal = Refusal::of(500, &String::from_utf8_lossy(&start));
+            let refusal = ErrorResponse::of(500, &String::from_utf8_lossy(&start));
             let error = match read {
-                Err(error) => self.misunderstood(error),
+                Err(error) => self.unexpected_response(error),
                 Ok(_) if start.trim_ascii_start().starts_with(b"<") && !refusal.code.is_empty() => {
                     self.refused(name, &refusal)
                 }
@@ -548,7 +549,7 @@ impl Storage for S3 {
             if token.is_none() {
                 // A list that is cut off looks like a destination where objects are missing.
                 if element(&page, "IsTruncated") == Some("true") {
-                    return Err(self.misunderstood("no NextContinuationToken"));
+                    return Err(self.unexpected_response("no NextContinuationToken"));
                 }
                 break;
             }

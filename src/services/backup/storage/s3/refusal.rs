@@ -27,7 +27,7 @@ const TRANSIENT: [&str; 18] = [
     "TooManyRequestsException",
 ];
 
-pub struct Refusal {
+pub struct ErrorResponse {
     pub status: u16,
     /// Such as `NoSuchBucket`; empty if the response has none, as for every `HEAD`.
     pub code: String,
@@ -36,19 +36,19 @@ pub struct Refusal {
     pub region: Option<String>,
 }
 
-impl Refusal {
+impl ErrorResponse {
     /// Takes only the reason: the rest may repeat a token of the request.
-    pub fn read(response: Answer) -> Refusal {
+    pub fn read(response: Answer) -> ErrorResponse {
         let status = response.status();
         let region = response.header("x-amz-bucket-region").and_then(region);
-        let refusal = Refusal::of(status, &web::refusal_text(response));
-        Refusal { region: region.or(refusal.region), ..refusal }
+        let refusal = ErrorResponse::of(status, &web::refusal_text(response));
+        ErrorResponse { region: region.or(refusal.region), ..refusal }
     }
 
-    pub fn of(status: u16, text: &str) -> Refusal {
+    pub fn of(status: u16, text: &str) -> ErrorResponse {
         let part = |name| element(text, name).unwrap_or_default().to_owned();
         let region = element(text, "Region").and_then(region);
-        Refusal { status, code: part("Code"), message: part("Message"), region }
+        ErrorResponse { status, code: part("Code"), message: part("Message"), region }
     }
 
     pub fn kind(&self) -> ErrorKind {
@@ -88,7 +88,7 @@ fn region(text: &str) -> Option<String> {
     (is_name && !text.is_empty()).then(|| text.to_owned())
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ErrorResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.code.as_str() {
             "" => write!(f, "HTTP status {}", self.status),

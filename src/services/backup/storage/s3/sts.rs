@@ -4,13 +4,13 @@ use super::super::Error;
 use super::super::web::{self, Clients, clock_error_s, encode, left, now_s};
 use super::environment::Section;
 use super::keys::Keys;
-use super::refusal::Refusal;
+use super::refusal::ErrorResponse;
 use super::sign::{self, Unsigned, split_url};
 use crate::client::Answer;
 use std::time::Instant;
 
 /// What entitles this node to a role.
-pub enum Proof {
+pub enum SourceIdentity {
     WebIdentity(String),
     Keys(Keys),
 }
@@ -24,15 +24,20 @@ pub struct Sts<'a> {
 
 impl Sts<'_> {
     /// `options`: named as in a profile.
-    pub fn assume(&self, role: &str, options: &Section, proof: &Proof) -> Result<Keys, Error> {
-        let body = form(role, options, proof);
+    pub fn assume(
+        &self,
+        role: &str,
+        options: &Section,
+        identity: &SourceIdentity,
+    ) -> Result<Keys, Error> {
+        let body = form(role, options, identity);
         let (mut retries, mut clock_s) = (self.clients.retries(self.until), 0);
         loop {
-            let response = self.send(&body, proof, now_s() + clock_s)?;
+            let response = self.send(&body, identity, now_s() + clock_s)?;
             let (status, error_s) = (response.status(), clock_error_s(&response, clock_s));
             let refusal = match Keys::read(response)? {
                 (Some(keys), _) => return Ok(keys),
-                (None, text) => Refusal::of(status, &text),
+                (None, text) => ErrorResponse::of(status, &text),
             };
             clock_s += error_s.unwrap_or(0);
             if !((error_s.is_some() || refusal.needs_retry()) && retries.wait()) {
@@ -42,12 +47,12 @@ impl Sts<'_> {
         }
     }
 
-    fn send(&self, body: &str, proof: &Proof, time_s: i64) -> Result<Answer, Error> {
+    fn send(&self, body: &str, identity: &SourceIdentity, time_s: i64) -> Result<Answer, Error> {
         let (scheme, host, path) = split_url(&self.endpoint);
         let (path, body) = (if path.is_empty() { "/" } else { path }, body.as_bytes());
         let mut headers =
             vec![("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
-        if let Proof::Keys(keys) = proof {
+        if let SourceIdentity::Keys(keys) = identity {
             let unsigned = Unsigned { service: "sts", method: "POST", host, path, query: "", body };
             sign::sign(&unsigned, &mut headers, keys, self.region, time_s)?;
         }
@@ -57,13 +62,13 @@ impl Sts<'_> {
     }
 }
 
-fn form(role: &str, options: &Section, proof: &Proof) -> String {
+fn form(role: &str, options: &Section, identity: &SourceIdentity) -> String {
     let option = |key: &str| options.get(key).map(String::as_str);
-    let (action, evidence) = match proof {
-        Proof::WebIdentity(token) => {
+    let (action, evidence) = match identity {
+        SourceIdentity::WebIdentity(token) => {
             ("AssumeRoleWithWebIdentity", ("WebIdentityToken", Some(token.as_str())))
         }
-        Proof::Keys(_) => ("AssumeRole", ("ExternalId", option("external_id"))),
+        SourceIdentity::Keys(_) => ("AssumeRole", ("ExternalId", option("external_id"))),
     };
     let fields = [
         ("RoleArn", Some(role)),

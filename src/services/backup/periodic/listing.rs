@@ -101,7 +101,7 @@ impl PeriodicBackup {
 
 /// The periodic backups that one listing of a destination has found.
 #[derive(Clone, Debug, Default)]
-pub struct Survey {
+pub struct BackupListing {
     /// From the oldest to the newest.
     pub backups: Vec<PeriodicBackup>,
     pub timelines: Vec<Timeline>,
@@ -113,27 +113,28 @@ pub struct Survey {
     pub last_upload: Option<String>,
 }
 
-impl Survey {
+impl BackupListing {
     /// Finds the object `name`, and those that have a time before this name.
-    pub fn take(storage: &dyn Storage, name: &str) -> Result<Survey, Error> {
-        Survey::default().renewed(storage, name)
+    pub fn take(storage: &dyn Storage, name: &str) -> Result<BackupListing, Error> {
+        BackupListing::default().renewed(storage, name)
     }
 
-    /// Like [`Survey::take`], without asking again about older backups.
-    pub fn renewed(&self, storage: &dyn Storage, name: &str) -> Result<Survey, Error> {
-        let mut survey = Survey { last_upload: storage.last_upload(), ..Survey::default() };
+    /// Like [`BackupListing::take`], without asking again about older backups.
+    pub fn renewed(&self, storage: &dyn Storage, name: &str) -> Result<BackupListing, Error> {
+        let mut listing =
+            BackupListing { last_upload: storage.last_upload(), ..BackupListing::default() };
         let mut entries = match list(storage, name) {
             Ok(entries) => entries,
             Err(error) if error.may_pass() => return Err(error),
             // The credentials may be valid for this one object.
             Err(error) => {
                 let Ok(Some(head)) = storage.head(name, ASK_TIME_MAX) else { return Err(error) };
-                survey.unlisted = Some(error.to_string());
+                listing.unlisted = Some(error.to_string());
                 vec![Entry { name: name.to_owned(), bytes: head.bytes, modified: UNIX_EPOCH }]
             }
         };
         // In a directory, metadata cost no request.
-        let mut inspects_all = survey.last_upload.is_some();
+        let mut inspects_all = listing.last_upload.is_some();
         let latest = |entries: &[Entry]| -> BTreeSet<String> {
             entries.iter().rev().take(INSPECTED_MAX).map(|entry| entry.name.clone()).collect()
         };
@@ -156,11 +157,11 @@ impl Survey {
             };
             // Another history must not drop out of sight.
             inspects_all |= metadata.contains_key(EXCLUDES);
-            survey.backups.push(PeriodicBackup::new(entry, metadata, name));
+            listing.backups.push(PeriodicBackup::new(entry, metadata, name));
         }
-        survey.backups.reverse();
-        survey.sort();
-        Ok(survey)
+        listing.backups.reverse();
+        listing.sort();
+        Ok(listing)
     }
 
     pub(super) fn sort(&mut self) {
@@ -291,21 +292,26 @@ mod tests {
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
     /// Adds a backup that was stored on a day of 1970, perhaps with its term and index.
-    fn add(survey: &mut Survey, name: &str, day: u32, id: Option<(u64, u64)>) -> Option<String> {
+    fn add(
+        listing: &mut BackupListing,
+        name: &str,
+        day: u32,
+        id: Option<(u64, u64)>,
+    ) -> Option<String> {
         let mut metadata = Metadata::new();
         if let Some((term, index)) = id {
             metadata = Id { index, cluster: "a".into() }.to_metadata(Kind::S3, None);
-            metadata.extend(survey.marks(term, None));
+            metadata.extend(listing.marks(term, None));
         }
         let entry = Entry { name: name.into(), bytes: 1, modified: UNIX_EPOCH + DAY * (day - 1) };
-        survey.backups.push(PeriodicBackup::new(entry, metadata, "b"));
-        survey.sort();
-        Some(survey.newest().ok()??.entry.name.clone())
+        listing.backups.push(PeriodicBackup::new(entry, metadata, "b"));
+        listing.sort();
+        Some(listing.newest().ok()??.entry.name.clone())
     }
 
     #[test]
     fn each_upload_is_newer_than_all_before_it() {
-        let mut survey = Survey::default();
+        let mut listing = BackupListing::default();
         for (why, name, day, id) in [
             ("of another program", "19700120000000_b", 20, None),
             ("its clock was ahead", "b", 5, Some((1, 10))),
@@ -314,16 +320,16 @@ mod tests {
             ("a recovery by hand", "19700101000000_b", 1, Some((2, 15))),
             ("the other program is back", "19700121000000_b", 21, None),
         ] {
-            assert_eq!(add(&mut survey, name, day, id).as_deref(), Some(name), "{why}");
+            assert_eq!(add(&mut listing, name, day, id).as_deref(), Some(name), "{why}");
         }
     }
 
     #[test]
     fn the_time_of_a_copied_file_decides_nothing() {
         for (stored, expected) in [(2, Some("b")), (8, None)] {
-            let mut survey = Survey::default();
-            add(&mut survey, "19700102000000_b", stored, None);
-            assert_eq!(add(&mut survey, "b", 9, None).as_deref(), expected);
+            let mut listing = BackupListing::default();
+            add(&mut listing, "19700102000000_b", stored, None);
+            assert_eq!(add(&mut listing, "b", 9, None).as_deref(), expected);
         }
     }
 }

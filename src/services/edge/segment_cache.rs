@@ -40,7 +40,7 @@ pub(super) enum Found {
 }
 
 #[derive(Default)]
-pub(super) struct Recent(Mutex<State>);
+pub(super) struct SegmentCache(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -61,7 +61,7 @@ impl State {
     }
 }
 
-impl Recent {
+impl SegmentCache {
     pub fn after(&self, at: Mark, follower: u64, wake: &dyn Fn() -> Wake) -> Found {
         let (mut state, index) = (self.0.lock(), at.id.index);
         state.asked = Some(Instant::now());
@@ -127,7 +127,7 @@ impl Source {
     /// Somebody will ask for segments. On a member it starts the thread `edges`, unless that runs.
     pub(super) fn keep_segments(self: &Arc<Self>, node: &NodeHandle) {
         node.shared().is_followed.store(true, Ordering::Relaxed);
-        let mut state = self.recent.0.lock();
+        let mut state = self.segment_cache.0.lock();
         state.asked = Some(Instant::now());
         if self.has_log && !state.is_cutting {
             let (source, node) = (Arc::clone(self), node.clone());
@@ -139,7 +139,7 @@ impl Source {
 
     fn cut_segments(&self, node: &NodeHandle) {
         loop {
-            let mut state = self.recent.0.lock();
+            let mut state = self.segment_cache.0.lock();
             if node.shared().is_stopping() || !state.is_wanted() {
                 return drop(std::mem::take(&mut *state));
             }
@@ -147,7 +147,7 @@ impl Source {
             drop(state);
             match end {
                 None => {
-                    self.recent.begin_at(mark_at(node, upto));
+                    self.segment_cache.begin_at(mark_at(node, upto));
                     sleep(PAUSE_MIN);
                 }
                 Some(end) if end.id.index >= upto => await_entry(node, upto.next()),
@@ -166,11 +166,11 @@ impl Source {
     fn cut_upto(&self, node: &NodeHandle, mut end: Mark, upto: Index) {
         while end.id.index < upto && !node.is_quarantined() {
             let Some(segment) = Encoded::cut(node, end, upto) else {
-                return self.recent.begin_at(None);
+                return self.segment_cache.begin_at(None);
             };
             debug_assert_eq!(segment.before, end.id.index, "each segment continues the one before");
             end = segment.last;
-            self.recent.push(segment);
+            self.segment_cache.push(segment);
         }
     }
 }

@@ -15,7 +15,7 @@ const PORTION_MAX: usize = 64;
 
 /// All changes between two positions. At first there is no such range.
 #[derive(Default)]
-pub struct Recent {
+pub struct ChangeCache {
     range: Option<(Cursor, Cursor)>,
     changes: VecDeque<(Arc<ListedChange>, usize)>,
     bytes: usize,
@@ -27,7 +27,7 @@ pub struct Recent {
     pub watchers: HashMap<u64, (Basis, Wake)>,
 }
 
-impl Recent {
+impl ChangeCache {
     /// Forgets the changes of a database that was replaced and was perhaps wrong. Who has
     /// seen them goes on behind them.
     pub fn belongs_to(&mut self, generation: u64) {
@@ -141,28 +141,28 @@ mod tests {
 
     #[test]
     fn followers_get_what_is_behind_their_cursor_and_the_oldest_changes_go() {
-        let mut recent = Recent::default();
+        let mut cache = ChangeCache::default();
         let behind = |index| Cursor::behind(Index(index));
-        assert!(!recent.reaches_back_to(behind(9)));
-        recent.begin_at(behind(10));
-        assert!(recent.reaches_back_to(behind(10)) && !recent.reaches_back_to(behind(9)));
+        assert!(!cache.reaches_back_to(behind(9)));
+        cache.begin_at(behind(10));
+        assert!(cache.reaches_back_to(behind(10)) && !cache.reaches_back_to(behind(9)));
         let (wake_tx, woken_rx) = std::sync::mpsc::channel();
-        recent.followers.insert(1, Box::new(move || wake_tx.send(()).expect("the test listens")));
-        assert!(recent.add(Vec::new(), Some(behind(12))).is_empty(), "nothing has changed");
-        recent.begin_at(behind(20));
-        assert_eq!(recent.end(), behind(12), "somebody waits for what comes after 12");
-        let woken = recent.add((13..16).map(change).collect(), Some(behind(16)));
+        cache.followers.insert(1, Box::new(move || wake_tx.send(()).expect("the test listens")));
+        assert!(cache.add(Vec::new(), Some(behind(12))).is_empty(), "nothing has changed");
+        cache.begin_at(behind(20));
+        assert_eq!(cache.end(), behind(12), "somebody waits for what comes after 12");
+        let woken = cache.add((13..16).map(change).collect(), Some(behind(16)));
         woken.into_iter().for_each(|wake| wake());
-        assert_eq!((woken_rx.try_iter().count(), recent.end()), (1, behind(16)));
+        assert_eq!((woken_rx.try_iter().count(), cache.end()), (1, behind(16)));
         let cursors: Vec<u64> =
-            recent.after(behind(13)).iter().map(|record| record.place.index.0).collect();
+            cache.after(behind(13)).iter().map(|record| record.place.index.0).collect();
         assert_eq!(cursors, [14, 15]);
-        recent.belongs_to(1);
-        assert!(!recent.reaches_back_to(behind(15)) && recent.reaches_back_to(behind(16)));
+        cache.belongs_to(1);
+        assert!(!cache.reaches_back_to(behind(15)) && cache.reaches_back_to(behind(16)));
         let many = CHANGES_MAX as u64 + 100;
-        recent.add((17..many).map(change).collect(), None);
-        assert_eq!(recent.changes.len(), CHANGES_MAX);
-        assert!(!recent.reaches_back_to(behind(20)) && recent.reaches_back_to(behind(99)));
-        assert_eq!(recent.after(behind(99)).len(), PORTION_MAX);
+        cache.add((17..many).map(change).collect(), None);
+        assert_eq!(cache.changes.len(), CHANGES_MAX);
+        assert!(!cache.reaches_back_to(behind(20)) && cache.reaches_back_to(behind(99)));
+        assert_eq!(cache.after(behind(99)).len(), PORTION_MAX);
     }
 }
