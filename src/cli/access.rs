@@ -135,8 +135,8 @@ impl Access {
         if let Some((reader, length)) = body {
             request = request.header("Content-Type", "text/plain").stream(reader, Some(length));
         }
-        let answer = request.send()?;
-        let (status, text) = (answer.status(), answer.text()?);
+        let input = request.send()?;
+        let (status, text) = (input.status(), input.text()?);
         let advice = advice(status, credentials.is_some());
         ensure!(status == 200, "{base} answered with status {status}: {}{advice}", text.trim());
         Ok(text)

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3600);
 /// The node gives up first, and says why.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
+const RESPONSE_TIME: Duration = Duration::from_secs(5);
 
 pub(super) const COMMAND: Command = Command {
     summary: "make an automatic backup now, and wait for it",
@@ -42,7 +42,7 @@ fn main(given: &Given) -> i32 {
 
 fn ask(url: &str, access: &Access, timeout: Duration) -> Result<u64> {
     let route = format!("/backups?timeout={}ms", timeout.as_millis());
-    let text = access.post((url, &route), None, timeout + ANSWER_TIME)?;
+    let text = access.post((url, &route), None, timeout + RESPONSE_TIME)?;
     let index = serde_json::from_str::<Value>(&text).ok().and_then(|it| it["index"].as_u64());
     index.context("the server does not answer as a node does")
 }

@@ -60,11 +60,11 @@ fn read_password() -> Result<String> {
 
 fn ask(question: &str) -> Result<String> {
     let mut terminal = io::stderr();
-    // A question that cannot be written must not prevent the answer.
+    // A question that cannot be written must not prevent the response.
     let _ = terminal.write_all(question.as_bytes());
-    let answer = read_line();
+    let input = read_line();
     let _ = terminal.write_all(b"\n");
-    answer
+    input
 }
 
 /// Reads a line from stdin, without its end.

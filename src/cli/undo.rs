@@ -144,7 +144,7 @@ fn apply(script: &mut File, url: &str, access: &Access) -> Result<()> {
     complain(format_args!("Running {} of SQL ...", friendly(bytes)));
     let route = format!("/db/load?raft_index&timeout={}s", TIMEOUT.as_secs());
     let (running, ended) = bounded::<()>(0);
-    let answer = std::thread::scope(|scope| {
+    let response = std::thread::scope(|scope| {
         scope.spawn(move || {
             let (mut meter, began) = (Meter::new(0), Instant::now());
             while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
@@ -155,14 +155,14 @@ fn apply(script: &mut File, url: &str, access: &Access) -> Result<()> {
         access.post((url, &route), Some((script, bytes)), TIMEOUT + Duration::from_secs(5))
     });
     let advice = "The script runs completely or not at all, and a second run changes nothing";
-    let answer: Value =
-        serde_json::from_str(&answer.map_err(|error| anyhow!("{error:#}\n{advice}."))?)
+    let response: Value =
+        serde_json::from_str(&response.map_err(|error| anyhow!("{error:#}\n{advice}."))?)
             .unwrap_or_default();
-    if let Some(error) = answer["error"].as_str().or(answer["results"][0]["error"].as_str()) {
+    if let Some(error) = response["error"].as_str().or(response["results"][0]["error"].as_str()) {
         bail!("{error}\n{advice}.");
     }
-    ensure!(answer["results"].is_array(), "the server does not answer as a node does");
-    let entry = answer["raft_index"].as_u64().map(|index| format!(", as entry {index}"));
+    ensure!(response["results"].is_array(), "the server does not answer as a node does");
+    let entry = response["raft_index"].as_u64().map(|index| format!(", as entry {index}"));
     complain(format_args!("Done{}.", entry.unwrap_or_default()));
     Ok(())
 }

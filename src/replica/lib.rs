@@ -10,7 +10,7 @@
 //! | module, from the highest | what it does |
 //! |---|---|
 //! | [`cluster`] | membership: how a cluster is formed, how nodes find each other (`disco`), join and leave |
-//! | [`coordinator`] | the service layer: decides which node serves a request, and answers other nodes |
+//! | [`coordinator`] | the service layer: decides which node serves a request, and responds to other nodes |
 //! | [`node`] | one replica: the state machines `consensus` and `applier`, and their threads |
 //! | [`activity`] | the registry of running reads, writes and transactions |
 //!

@@ -79,12 +79,12 @@ impl Server {
             archiving.send_last();
         }
         let Ok(id) = random::u64() else { return self.core.cluster.hand_over() };
-        let (answered_tx, answered_rx) = bounded::<()>(0);
-        node.acquire_write_lock(id, Box::new(move |_| drop(answered_tx)));
+        let (responded_tx, responded_rx) = bounded::<()>(0);
+        node.acquire_write_lock(id, Box::new(move |_| drop(responded_tx)));
         log::info!(target: "store", "waiting for the write lock, to transfer the leadership");
         poll(until, skip, || {
             node.keep_write_lock(id, true);
-            answered_rx.try_recv() == Err(TryRecvError::Disconnected)
+            responded_rx.try_recv() == Err(TryRecvError::Disconnected)
         });
         self.core.cluster.hand_over();
         node.keep_write_lock(id, false);

@@ -120,7 +120,7 @@ const BIND_RETRY_MAX: Duration = Duration::from_secs(1);
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
 
 // Limits that belong together and are set in different parts. A small machine must have memory
-// for the largest results that are made at the same time, and an answer must hold whatever an
+// for the largest results that are made at the same time, and a response must hold whatever an
 // entry or a value may hold.
 const _: () = assert!(LARGE_RESULTS_MAX * DEFAULT_RESULT_BYTES_MAX <= 48 * 1024 * 1024);
 const _: () = assert!(limits::ENTRY_RESULT_BYTES_MAX <= DEFAULT_RESULT_BYTES_MAX);

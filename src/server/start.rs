@@ -48,7 +48,7 @@ pub(super) fn start(
     let lock = Node::lock(&config.data_dir).context("failed to open store")?;
     extensions::offer(&config.data_dir, &config.db.extensions).map_err(Error::msg)?;
 
-    // Clients and other nodes get an answer from the first second, if only "not ready".
+    // Clients and other nodes get a response from the first second, if only "not ready".
     let listeners = listen(&config.http.addr, "http", "failed to start HTTP server")?;
     let timer = Timer::start().context("failed to start the timer")?;
     let coordinator = api::coordinator(config, &timer, reloader);

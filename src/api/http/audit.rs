@@ -1,4 +1,4 @@
-//! The requests that leave an audit line. It is written with the status of the answer, or without
+//! The requests that leave an audit line. It is written with the status of the response, or without
 //! one if the client has gone before.
 
 use super::router::{self, Route};
@@ -18,7 +18,7 @@ pub(super) fn event(route: &Route, method: &str) -> Option<&'static str> {
     }
 }
 
-/// The line of a request that has no answer yet, if it is audited. Few are, and a reply is moved
+/// The line of a request that has no response yet, if it is audited. Few are, and a reply is moved
 /// often, so the line is boxed.
 #[derive(Default)]
 pub(super) struct Pending(Option<Box<Line>>);
@@ -32,7 +32,7 @@ impl Pending {
         self.0 = self.0.take().map(|line| Box::new(line.text(key, text)));
     }
 
-    pub fn answered(mut self, status: u16) {
+    pub fn finish(mut self, status: u16) {
         if let Some(line) = self.0.take() {
             line.word("status", status).log();
         }

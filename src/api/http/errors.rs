@@ -1,8 +1,8 @@
-//! Turns errors of the coordinator into answers.
+//! Turns errors of the coordinator into responses.
 //!
-//! An answer has one of three forms: a line of text with an error status, a redirect, or status 200
-//! with `error` in the JSON object. Errors of single statements are part of the results and are not
-//! handled here.
+//! A response has one of three forms: a line of text with an error status, a redirect, or status
+//! 200 with `error` in the JSON object. Errors of single statements are part of the results and are
+//! not handled here.
 
 use super::engine::Response;
 use super::front::ApiCall;
@@ -50,13 +50,13 @@ fn form(error: &Error) -> Form<'_> {
     }
 }
 
-/// The answer of `/db/execute`, `/db/query` and `/db/request` to an error of the whole request.
+/// The response of `/db/execute`, `/db/query` and `/db/request` to an error of the whole request.
 pub fn data_endpoint(call: &ApiCall, error: &Error) -> Response {
     let mut response = match form(error) {
         Form::Text(status) => text(call, status, error),
         Form::Redirect(leader_url) => {
-            let answer = redirect(call, leader_url);
-            reply::with(answer, headers::CONTENT_TYPE, headers::JSON)
+            let response = redirect(call, leader_url);
+            reply::with(response, headers::CONTENT_TYPE, headers::JSON)
         }
         Form::Json => {
             let text = error.to_string();
@@ -84,7 +84,7 @@ fn limit_behind(error: &Error) -> Option<&'static str> {
     })
 }
 
-/// The answer of the other endpoints to an error: a line of text that begins with `what`.
+/// The response of the other endpoints to an error: a line of text that begins with `what`.
 pub fn admin_endpoint(call: &ApiCall, error: &Error, what: &str) -> Response {
     match error {
         Error::LeaderNotFound | Error::Barred(_) => text(call, 503, error),
@@ -99,19 +99,19 @@ pub fn admin_endpoint(call: &ApiCall, error: &Error, what: &str) -> Response {
 }
 
 fn text(call: &ApiCall, status: u16, error: &Error) -> Response {
-    let answer = reply::text_error(status, error);
+    let response = reply::text_error(status, error);
     if *error != Error::LeaderNotFound {
-        return answer;
+        return response;
     }
     vars::http::LEADER_NOT_FOUND.add(1);
     match call.api.backend.why_no_leader() {
         // The text may contain names of nodes, and these may contain any characters.
         Some(why) => reply::with(
-            answer,
+            response,
             headers::REASON,
             why.replace(|c: char| !(' '..='~').contains(&c), "?"),
         ),
-        None => answer,
+        None => response,
     }
 }
 

@@ -1,9 +1,9 @@
-//! Answers with the parameter `exact`: each value as an SQL literal, and any number of rows. The
+//! Responses with the parameter `exact`: each value as an SQL literal, and any number of rows. The
 //! shell and the console use it, and it is for all programs that copy data.
 //!
-//! The usual answer shows dates in another form, a REAL without a fraction as an integer, and some
-//! BLOBs as text. It is also made in memory, so that its size has a limit. This one is sent while
-//! the statement runs. Therefore an error may follow after some rows.
+//! The usual response shows dates in another form, a REAL without a fraction as an integer, and
+//! some BLOBs as text. It is also made in memory, so that its size has a limit. This one is sent
+//! while the statement runs. Therefore an error may follow after some rows.
 
 use super::engine::{Response, ResponseBody};
 use super::front::ApiCall;
@@ -17,7 +17,7 @@ use std::io::{self, Write};
 /// So many bytes are sent at once.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// Reads this node's database while the answer is sent.
+/// Reads this node's database while the response is sent.
 pub fn read(
     call: ApiCall,
     permit: Result<ReadPermit, Error>,
@@ -29,16 +29,16 @@ pub fn read(
         Err(error) => return errors::data_endpoint(&call, &error),
     };
     let served_by = permit.served_by.as_ref().unwrap_or(&call.api.config.http.adv_addr).clone();
-    let mut answer = reply::with(reply::json([]), headers::SERVED_BY, &served_by);
-    answer.body = ResponseBody::Stream(Box::new(move |out| {
+    let mut response = reply::with(reply::json([]), headers::SERVED_BY, &served_by);
+    response.body = ResponseBody::Stream(Box::new(move |out| {
         let mut writer = Writer::new(out, call.params.has(Flag::Timings));
         let read = call.api.backend.read(&permit, &request, &options, &mut writer);
         writer.finish(read.err().map(|error| error.to_string()))
     }));
-    answer
+    response
 }
 
-/// The answer to a request that was written into the log.
+/// The response to a request that was written into the log.
 pub fn written(call: &ApiCall, written: &Written) -> Response {
     let mut bytes = Vec::new();
     let mut writer = Writer::new(&mut bytes, call.params.has(Flag::Timings));
@@ -66,7 +66,7 @@ struct Writer<'a> {
     /// Rows of the current statement; `None` outside of its rows.
     rows: Option<u64>,
     failure: Option<io::Error>,
-    /// Ends the answer, unless it is 0.
+    /// Ends the response, unless it is 0.
     raft_index: u64,
 }
 
@@ -77,7 +77,7 @@ impl<'a> Writer<'a> {
         Writer { out, buffer, sent, with_times, start, statements, rows, failure, raft_index: 0 }
     }
 
-    /// Ends the answer, perhaps with an error of the whole request.
+    /// Ends the response, perhaps with an error of the whole request.
     fn finish(mut self, error: Option<String>) -> io::Result<()> {
         if let Some(failure) = self.failure {
             return Err(failure);

@@ -67,7 +67,7 @@ pub struct ApiCall {
     pub caller: Credentials,
     pub started: Instant,
     /// Only a few requests with a large body are handled at the same time. This is the permission
-    /// for one of them, until the answer is made.
+    /// for one of them, until the response is made.
     pub turn: Option<Permit>,
 }
 
@@ -108,11 +108,11 @@ struct Admitted {
     caller: Credentials,
 }
 
-/// The answer to a request that did not pass the checks.
+/// The response to a request that did not pass the checks.
 struct Refused {
     /// `None` if the request was refused before its endpoint was known.
     route: Option<&'static Route>,
-    answer: Response,
+    response: Response,
 }
 
 impl Front {
@@ -134,16 +134,16 @@ impl Front {
 
     /// Runs the checks. It changes nothing, because it may be called twice for a request.
     fn admit(&self, head: &HeadView<'_>) -> Result<Admitted, Refused> {
-        self.check(head).map_err(|Refused { route, answer }| {
+        self.check(head).map_err(|Refused { route, response }| {
             match params::decode_path(head.path).and_then(|path| router::find_for(head, &path)) {
-                Some(asked) => Refused { route, answer: streams::readable(asked, answer) },
-                None => Refused { route, answer },
+                Some(asked) => Refused { route, response: streams::readable(asked, response) },
+                None => Refused { route, response },
             }
         })
     }
 
     fn check(&self, head: &HeadView<'_>) -> Result<Admitted, Refused> {
-        let without_route = |answer| Refused { route: None, answer };
+        let without_route = |response| Refused { route: None, response };
         if head.method == "OPTIONS" {
             return Err(without_route(reply::empty(200)));
         }
@@ -186,7 +186,10 @@ impl Front {
         match verdict {
             Verdict::Permitted => {}
             Verdict::Refused if route.has_sessions() => {
-                return Err(Refused { route: Some(route), answer: streams::unauthorized(&caller) });
+                return Err(Refused {
+                    route: Some(route),
+                    response: streams::unauthorized(&caller),
+                });
             }
             Verdict::Refused => return Err(Refused::by(route, 401)),
             Verdict::Later(wait) => return Err(Refused::until(route, wait)),
@@ -226,9 +229,9 @@ impl Front {
 
     fn refuse(&self, refused: Refused) -> Response {
         if let Some(route) = refused.route {
-            self.count(route, !matches!(refused.answer.status, 401 | 429));
+            self.count(route, !matches!(refused.response.status, 401 | 429));
         }
-        refused.answer
+        refused.response
     }
 }
 
@@ -280,23 +283,23 @@ pub fn is_urgent(path: &str, headers: &Headers, start: &[u8]) -> bool {
 }
 
 impl Refused {
-    /// An answer without a body, but with the content type of the endpoint.
+    /// A response without a body, but with the content type of the endpoint.
     fn by(route: &'static Route, status: u16) -> Refused {
-        let answer = reply::empty(status);
-        let answer = match route.content_type {
-            Some(content_type) => reply::with(answer, headers::CONTENT_TYPE, content_type),
-            None => answer,
+        let response = reply::empty(status);
+        let response = match route.content_type {
+            Some(content_type) => reply::with(response, headers::CONTENT_TYPE, content_type),
+            None => response,
         };
-        Refused { route: Some(route), answer }
+        Refused { route: Some(route), response }
     }
 
-    /// The answer to a client that has guessed too many passwords.
+    /// The response to a client that has guessed too many passwords.
     fn until(route: &'static Route, wait: Duration) -> Refused {
         let seconds = wait.as_secs_f64().ceil();
         let text = format!("too many passwords to check, try again in {seconds} s");
-        let answer = reply::text_error(429, text);
-        let answer = reply::with(answer, headers::RETRY_AFTER, seconds.to_string());
-        Refused { route: Some(route), answer }
+        let response = reply::text_error(429, text);
+        let response = reply::with(response, headers::RETRY_AFTER, seconds.to_string());
+        Refused { route: Some(route), response }
     }
 }
 
@@ -368,8 +371,8 @@ impl Handler for Front {
         if !self.api.access.is_on() || !is_large {
             return None;
         }
-        let mut answer = self.refuse(self.admit(head).err()?);
-        self.common.add_to(&mut answer);
-        Some(answer)
+        let mut response = self.refuse(self.admit(head).err()?);
+        self.common.add_to(&mut response);
+        Some(response)
     }
 }

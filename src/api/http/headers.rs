@@ -1,4 +1,4 @@
-//! Names and values of HTTP headers, and the headers that every answer has.
+//! Names and values of HTTP headers, and the headers that every response has.
 
 use super::engine::Response;
 
@@ -28,7 +28,7 @@ const ALLOW_CREDENTIALS: &str = "Access-Control-Allow-Credentials";
 /// Browsers then ask for a name and a password.
 const AUTHENTICATE: &str = "Www-Authenticate";
 
-/// The headers that all answers have.
+/// The headers that all responses have.
 #[derive(Clone, Debug)]
 pub struct CommonHeaders {
     /// The version of this server.
@@ -40,7 +40,7 @@ pub struct CommonHeaders {
 }
 
 impl CommonHeaders {
-    /// Adds them to an answer.
+    /// Adds them to a response.
     pub fn add_to(&self, response: &mut Response) {
         response.headers.push((VERSION, self.version.clone()));
         response.headers.push((ALLOW_METHODS, "OPTIONS, GET, POST".to_owned()));

@@ -1,14 +1,14 @@
 //! The HTTP API.
 //!
 //! Reading order, which is also the order in which a request is processed:
-//! - `engine` reads requests from sockets and writes the answers.
+//! - `engine` reads requests from sockets and writes the responses.
 //! - `front` checks a request, with `basic` (credentials), `params` (the query string), `router`
 //!   (the table of paths), `dry_run` and `sites` (what pages of other sites may not do).
 //! - `handlers` has one file for each endpoint. They read the body with `statements` and `scan`
 //!   (JSON), and `rewrite` is for `/db/sql`.
 //! - `streams` has the requests that belong together: transactions, and libSQL's protocol.
 //! - `coordinator::Backend` lists what the handlers need from the node.
-//! - `results`, `exact`, `errors`, `reply` and `headers` make the answer.
+//! - `results`, `exact`, `errors`, `reply` and `headers` make the response.
 //!
 //! `https` encrypts the connections of the engine. `revocation` ends the requests of removed users,
 //! and `audit` logs who has done what. `program` holds the facts that the top crate passes in.

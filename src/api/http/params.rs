@@ -125,7 +125,7 @@ pub struct Params {
     pub since: Option<String>,
     /// Changes have no values, only rowids (`rows=ids`).
     pub row_ids_only: bool,
-    /// The shortest time between two answers to the same query.
+    /// The shortest time between two results of the same query.
     pub interval: Option<Duration>,
 }
 

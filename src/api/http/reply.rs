@@ -1,4 +1,4 @@
-//! Makes and sends the answers of the API.
+//! Makes and sends the responses of the API.
 
 use super::audit::Pending;
 use super::engine::{Dialog, PROXY_BUFFERING, Responder, Response, ResponseBody};
@@ -8,11 +8,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Sends the answer to one request, with the headers that all answers have.
+/// Sends the response to one request, with the headers that all responses have.
 pub struct ApiReply {
     responder: Responder,
     common: Arc<CommonHeaders>,
-    /// Counts the answer.
+    /// Counts the response.
     endpoint: &'static Endpoint,
     started: Instant,
     pub(super) audit: Pending,
@@ -28,15 +28,15 @@ impl ApiReply {
         ApiReply { responder, common, endpoint, started, audit: Pending::default() }
     }
 
-    /// Sends an answer. Any thread may call it.
+    /// Sends a response. Any thread may call it.
     pub fn send(self, mut response: Response) {
         self.common.add_to(&mut response);
         self.endpoint.answered(response.status, self.started.elapsed());
-        self.audit.answered(response.status);
+        self.audit.finish(response.status);
         self.responder.send(response);
     }
 
-    /// Runs `make` on a worker and sends its answer. For threads that must not block or do much
+    /// Runs `make` on a worker and sends its response. For threads that must not block or do much
     /// work.
     pub fn send_with(self, make: impl FnOnce() -> Response + Send + 'static) {
         let ApiReply { common, endpoint, started, audit, .. } = self;
@@ -44,12 +44,12 @@ impl ApiReply {
             let mut response = make();
             common.add_to(&mut response);
             endpoint.answered(response.status, started.elapsed());
-            audit.answered(response.status);
+            audit.finish(response.status);
             response
         });
     }
 
-    /// Runs `work` on a worker, which may answer or wait again.
+    /// Runs `work` on a worker, which may respond or wait again.
     pub(super) fn resume(self, work: impl FnOnce(ApiReply) + Send + 'static) {
         let ApiReply { responder, common, endpoint, started, audit } = self;
         responder.resume(move |responder| {
@@ -68,12 +68,12 @@ impl ApiReply {
     }
 }
 
-/// An answer without a body.
+/// A response without a body.
 pub fn empty(status: u16) -> Response {
     Response { status, headers: Vec::with_capacity(8), body: ResponseBody::Empty }
 }
 
-/// An answer with a body.
+/// A response with a body.
 pub fn body(status: u16, content_type: &str, bytes: impl Into<Vec<u8>>) -> Response {
     let mut response = empty(status);
     response.headers.push((headers::CONTENT_TYPE, content_type.to_owned()));
@@ -81,24 +81,24 @@ pub fn body(status: u16, content_type: &str, bytes: impl Into<Vec<u8>>) -> Respo
     response
 }
 
-/// An answer with status 200 and a JSON body.
+/// A response with status 200 and a JSON body.
 pub fn json(bytes: impl Into<Vec<u8>>) -> Response {
     body(200, headers::JSON, bytes)
 }
 
-/// An answer with an error as one line of text.
+/// A response with an error as one line of text.
 pub fn text_error(status: u16, message: impl Display) -> Response {
     let mut response = body(status, headers::TEXT, format!("{message}\n"));
     response.headers.push((headers::CONTENT_TYPE_OPTIONS, "nosniff".to_owned()));
     response
 }
 
-/// Asks a proxy to pass on each piece of the answer at once.
+/// Asks a proxy to pass on each piece of the response at once.
 pub(super) fn unbuffered(response: Response) -> Response {
     with(response, PROXY_BUFFERING, "no")
 }
 
-/// The answer with one more header.
+/// The response with one more header.
 pub fn with(mut response: Response, name: &'static str, value: impl Into<String>) -> Response {
     response.headers.push((name, value.into()));
     response

@@ -1,4 +1,4 @@
-//! Makes the answers of `/db/execute`, `/db/query` and `/db/request`. Runs on workers, because it
+//! Makes the responses of `/db/execute`, `/db/query` and `/db/request`. Runs on workers, because it
 //! may block and take some time.
 
 use super::engine::Response;
@@ -35,7 +35,7 @@ pub(super) fn admit_write(
     slot.map(Some).ok_or_else(|| reply::text_error(503, text))
 }
 
-/// Answers a request when it has gone through the log. The function never blocks.
+/// Responds to a request when it has gone through the log. The function never blocks.
 pub(super) fn when_written(call: ApiCall, reply: ApiReply, mut slot: Option<Slot>) -> WriteDone {
     Box::new(move |mut outcome| {
         if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome)
@@ -56,7 +56,7 @@ pub(super) fn when_written(call: ApiCall, reply: ApiReply, mut slot: Option<Slot
     })
 }
 
-/// The answer to a request that was written into the log.
+/// The response to a request that was written into the log.
 pub fn written(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
     match outcome {
         Ok(written) if call.params.has(Flag::Exact) => exact::written(call, &written),
@@ -71,7 +71,7 @@ pub fn written(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
     }
 }
 
-/// Reads this node's database and returns the answer. Blocks up to the time limit of the read.
+/// Reads this node's database and returns the response. Blocks up to the time limit of the read.
 pub fn read(
     call: &ApiCall,
     permit: Result<ReadPermit, Error>,

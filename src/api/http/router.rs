@@ -38,11 +38,11 @@ pub struct Route {
     pub methods: &'static [&'static str],
     /// The client needs all of them. Empty means that everybody may use the endpoint.
     pub permissions: &'static [Permission],
-    /// The content type of the answer if permission or method are refused.
+    /// The content type of the response if permission or method are refused.
     pub content_type: Option<&'static str>,
     /// Counts all requests, including refused ones.
     pub hits: Option<&'static Counter>,
-    /// Measures the answers.
+    /// Measures the responses.
     pub endpoint: &'static Endpoint,
     pub handle: fn(ApiCall, ApiReply),
 }
@@ -59,7 +59,7 @@ static REQUEST: Endpoint = Endpoint::new("request");
 static BACKUP: Endpoint = Endpoint::new("backup");
 static LOAD: Endpoint = Endpoint::new("load");
 pub static OTHER: Endpoint = Endpoint::new("other");
-/// `/metrics` leaves it out: a probe that gets status 503 has its answer, and is no server error.
+/// `/metrics` leaves it out: a probe that gets status 503 has its response, and is no server error.
 static PROBE: Endpoint = Endpoint::new("probe");
 
 impl Route {

@@ -16,7 +16,8 @@ const LOCAL_SUFFIXES: [&str; 6] =
 /// site, as far as one can see.
 pub fn refusal(config: &HttpConfig, method: &str, headers: &Headers) -> Option<String> {
     let origin = headers.get("Origin");
-    // What only reads is harmless, because the browser does not show the answer to the other site.
+    // What only reads is harmless, because the browser does not show the response to the other
+    // site.
     if is_allowed(config, headers) || matches!(method, "GET" | "HEAD" | "OPTIONS") {
         return None;
     }

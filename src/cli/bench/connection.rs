@@ -1,6 +1,6 @@
 //! One connection with at most one request on its way. It never waits.
 
-use super::answer::{Answer, AnswerReader};
+use super::response::{Response, ResponseReader};
 use super::server::Server;
 use super::stream::Stream;
 use ferrolite_api::http::engine::Poller;
@@ -22,8 +22,8 @@ pub struct Job<'a> {
     pub began: Instant,
 }
 
-/// The end of a request: an answer, or why there is none.
-pub type Outcome = io::Result<Answer>;
+/// The end of a request: a response, or why there is none.
+pub type Outcome = io::Result<Response>;
 
 pub struct Connection<'a> {
     server: &'a Server,
@@ -37,7 +37,7 @@ pub struct Connection<'a> {
     job: Option<Job<'a>>,
     /// Bytes of the request that are sent.
     sent: usize,
-    reader: AnswerReader,
+    reader: ResponseReader,
 }
 
 impl<'a> Connection<'a> {
@@ -50,7 +50,7 @@ impl<'a> Connection<'a> {
             is_kept,
             job: None,
             sent: 0,
-            reader: AnswerReader::default(),
+            reader: ResponseReader::default(),
         }
     }
 
@@ -129,23 +129,23 @@ impl<'a> Connection<'a> {
     fn receive(&mut self, buffer: &mut [u8]) -> Option<Outcome> {
         loop {
             let read = self.stream.as_mut()?.read(buffer);
-            let answer = match read {
+            let response = match read {
                 Ok(0) => match self.reader.close() {
-                    Some(answer) => Ok(Some(answer)),
+                    Some(response) => Ok(Some(response)),
                     None => Err(io::Error::other(TEXT_CLOSED)),
                 },
                 Ok(count) => self.reader.read(&buffer[..count]),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
                 Err(error) => Err(error),
             };
-            match answer {
+            match response {
                 Ok(None) => {}
-                Ok(Some(answer)) => {
+                Ok(Some(response)) => {
                     self.job = None;
-                    if answer.closes || !self.is_kept {
+                    if response.closes || !self.is_kept {
                         self.drop_stream();
                     }
-                    return Some(Ok(answer));
+                    return Some(Ok(response));
                 }
                 Err(error) => return Some(Err(self.fail(error))),
             }
@@ -162,6 +162,6 @@ impl<'a> Connection<'a> {
     fn drop_stream(&mut self) {
         self.stream = None;
         self.is_open = false;
-        self.reader = AnswerReader::default();
+        self.reader = ResponseReader::default();
     }
 }

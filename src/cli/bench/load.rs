@@ -1,6 +1,6 @@
 //! Sends the requests and takes their times: a few threads, each with many connections.
 //!
-//! Without a rate, each connection sends its next request when it has the answer (a closed loop).
+//! Without a rate, each connection sends its next request when it has the response (a closed loop).
 //! Such clients are patient: while the server hangs, they ask for nothing, and the times show one
 //! slow request where many would have waited. With a rate, requests are due at fixed times (an open
 //! loop). Their times count from there, also when no connection was free to send them.
@@ -23,10 +23,10 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 pub struct LoadSettings {
     pub connections: usize,
     pub keeps_connections: bool,
-    /// Requests per second. `None`: as many as the server answers.
+    /// Requests per second. `None`: as many as the server responds.
     pub rate: Option<u32>,
     pub duration: Duration,
-    /// A request without an answer fails after this time.
+    /// A request without a response fails after this time.
     pub timeout: Duration,
     pub threads: usize,
 }
@@ -47,11 +47,11 @@ impl Default for LoadSettings {
 /// What was measured for one kind of request.
 #[derive(Clone, Debug, Default)]
 pub struct Series {
-    /// The times of all answers that report no error, and of requests without an answer up to the
-    /// moment when they were given up.
+    /// The times of all responses that report no error, and of requests without a response up to
+    /// the moment when they were given up.
     pub times: Histogram,
-    /// Answers without an error, before the end of the measurement.
-    pub answers: u64,
+    /// Responses without an error, before the end of the measurement.
+    pub responses: u64,
     pub errors: u64,
 }
 
@@ -95,7 +95,7 @@ impl Tally {
 impl Series {
     fn add(&mut self, other: &Series) {
         self.times.merge(&other.times);
-        self.answers += other.answers;
+        self.responses += other.responses;
         self.errors += other.errors;
     }
 }

@@ -1,4 +1,4 @@
-//! `ferrolite bench`: measures how many requests a server answers in a second, and how long they
+//! `ferrolite bench`: measures how many requests a server responds in a second, and how long they
 //! take. The server may be Ferrolite or another one with the same API. Runs in a process of its
 //! own, and not in a node.
 //!
@@ -9,17 +9,17 @@
 //! | `workload` | what is sent, and the table for it |
 //! | `load` | one measurement: starts the threads, and adds up what they have measured |
 //! | `sender` | one thread with its connections: sends requests and takes their times |
-//! | `connection`, `stream`, `answer` | one connection, one socket, one answer |
+//! | `connection`, `stream`, `response` | one connection, one socket, one response |
 //! | `histogram` | counts times |
 //! | `report`, `chart` | the table, the JSON and the picture |
 
-mod answer;
 mod chart;
 mod connection;
 mod histogram;
 mod load;
 mod options;
 mod report;
+mod response;
 mod sender;
 mod server;
 mod stream;
@@ -106,7 +106,7 @@ fn measure(options: &Options, stop: &AtomicBool) -> Result<String> {
 
 /// The first error, if no request was successful.
 fn total_failure(tally: &Tally) -> Option<&str> {
-    tally.first_error.as_deref().filter(|_| tally.all().answers == 0)
+    tally.first_error.as_deref().filter(|_| tally.all().responses == 0)
 }
 
 type Outcome<'a> = (Vec<Measured<'a>>, Option<Ratio>);

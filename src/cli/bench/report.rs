@@ -33,9 +33,9 @@ pub fn series(tally: &Tally) -> Vec<(&'static str, Series)> {
     }
 }
 
-/// Answers without an error in a second.
+/// Responses without an error in a second.
 pub fn rate(series: &Series, elapsed: Duration) -> f64 {
-    series.answers as f64 / elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
+    series.responses as f64 / elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
 }
 
 /// What is compared between two servers: requests per second, or with a fixed rate, which both may
@@ -53,11 +53,11 @@ pub fn live_line(before: &Tally, now: &Tally) -> String {
     let (all, earlier) = (now.all(), before.all());
     let period = now.elapsed.saturating_sub(before.elapsed);
     let times = all.times.since(&earlier.times);
-    let answers = Series { answers: all.answers - earlier.answers, ..Series::default() };
+    let responses = Series { responses: all.responses - earlier.responses, ..Series::default() };
     format!(
         "{:4} s  {:>9} requests/s  p50 {} ms  p99 {} ms  {} errors",
         now.elapsed.as_secs(),
-        grouped(rate(&answers, period).round() as u64),
+        grouped(rate(&responses, period).round() as u64),
         milliseconds(times.percentile_ns(50.0)),
         milliseconds(times.percentile_ns(99.0)),
         grouped(all.errors)
@@ -144,7 +144,7 @@ pub fn json_of(measured: &Measured, settings: &LoadSettings) -> Value {
         [("all", &all), ("reads", &tally.kinds[READ]), ("writes", &tally.kinds[WRITE])]
     {
         let mut one = json!({
-            "requests": series.answers,
+            "requests": series.responses,
             "requests_per_s": rate(series, tally.elapsed),
             "errors": series.errors,
             "max_ms": series.times.max_ns() as f64 / 1e6,
@@ -166,7 +166,7 @@ pub struct Ratio {
 }
 
 impl Ratio {
-    /// `rounds`: the values of both servers. `None`: the second has answered nothing.
+    /// `rounds`: the values of both servers. `None`: the second has responded nothing.
     pub fn of(rounds: &[[f64; 2]]) -> Option<Ratio> {
         let mut ratios: Vec<f64> = rounds.iter().map(|[first, second]| first / second).collect();
         ratios.sort_by(f64::total_cmp);
@@ -243,7 +243,7 @@ mod tests {
         let mut tally = Tally { elapsed: Duration::from_secs(2), ..Tally::default() };
         for kind in [READ, READ, READ, WRITE] {
             tally.kinds[kind].times.add(1_500_000);
-            tally.kinds[kind].answers += 1_000;
+            tally.kinds[kind].responses += 1_000;
         }
         (tally.unsent, tally.first_error) = (7, Some("no such table: x".to_owned()));
         let measured = Measured { endpoint: "http://a", tally };

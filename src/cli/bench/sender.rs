@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 /// How often timeouts are checked. After a failure, a connection pauses until then.
 const SWEEP: Duration = Duration::from_millis(20);
-/// Bytes that one call reads: more than most answers have.
+/// Bytes that one call reads: more than most responses have.
 const BUFFER_BYTES: usize = 32 * 1024;
 
 pub struct Sender<'a> {
@@ -81,7 +81,7 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Sends requests until the end of the measurement, and waits for the last answers.
+    /// Sends requests until the end of the measurement, and waits for the last responses.
     pub fn run(&mut self, begin: Instant, tally: &Mutex<Tally>) {
         // Otherwise the kernel may wake this thread 50 us too late. If it refuses, it does that.
         let _ = set_current_timer_slack(NonZeroU64::new(1));
@@ -132,7 +132,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// How long nothing is to be done unless the server answers.
+    /// How long nothing is to be done unless the server responds.
     fn pause(&self, now: Instant) -> Duration {
         let due = self.pace.due().filter(|due| *due < self.end && !self.free.is_empty());
         due.map_or(SWEEP, |due| due.saturating_duration_since(now).min(SWEEP))
@@ -176,11 +176,11 @@ impl<'a> Sender<'a> {
         let series = &mut tally.kinds[job.kind];
         let is_broken = outcome.is_err();
         let failure =
-            outcome.map_or_else(|error| Some(error.to_string()), |answer| answer.failure());
+            outcome.map_or_else(|error| Some(error.to_string()), |response| response.failure());
         match failure {
             None => {
                 series.times.add(nanoseconds(now - job.due));
-                series.answers += u64::from(now <= self.end);
+                series.responses += u64::from(now <= self.end);
             }
             Some(text) => {
                 series.errors += 1;

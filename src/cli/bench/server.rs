@@ -92,7 +92,7 @@ impl Server {
     /// Runs statements in one transaction.
     ///
     /// # Errors
-    /// The server does not answer, refuses, or a statement fails. The text names the server.
+    /// The server does not respond, refuses, or a statement fails. The text names the server.
     pub fn execute(&self, statements: &[&str]) -> Result<()> {
         self.run("/db/execute?transaction", statements)
     }
@@ -109,9 +109,9 @@ impl Server {
         if let Some(value) = &self.authorization {
             request = request.header("authorization", value);
         }
-        let answer = request.header("content-type", "application/json").send()?;
-        let advice = advice(answer.status(), self.authorization.is_some());
-        let text = answer.ok().and_then(|answer| answer.text());
+        let response = request.header("content-type", "application/json").send()?;
+        let advice = advice(response.status(), self.authorization.is_some());
+        let text = response.ok().and_then(|response| response.text());
         let text = text.map_err(|error| anyhow!("{error}{advice}"))?;
         check_results(&text).with_context(|| self.endpoint.clone())
     }
@@ -123,14 +123,14 @@ impl Server {
 pub struct StatementError(String);
 
 fn check_results(text: &str) -> Result<()> {
-    let Ok(answer) = serde_json::from_str::<Value>(text) else {
+    let Ok(response) = serde_json::from_str::<Value>(text) else {
         bail!("the answer is not that of a database; is this the address of a node?");
     };
-    let mut results = answer["results"].as_array().into_iter().flatten();
+    let mut results = response["results"].as_array().into_iter().flatten();
     if let Some(error) = results.find_map(|result| result["error"].as_str()) {
         bail!(StatementError(error.to_owned()));
     }
-    answer["error"].as_str().map_or(Ok(()), |error| bail!("{error}"))
+    response["error"].as_str().map_or(Ok(()), |error| bail!("{error}"))
 }
 
 /// A name such as `localhost` has several addresses, and a server may listen only on one.

@@ -30,16 +30,16 @@ fn bench_until(line: &str, stop: &AtomicBool) -> Result<Value, String> {
 struct Ending(Arc<AtomicBool>);
 
 impl Ending {
-    /// Wraps the answers of a server. The request with the number `last` ends the measurement.
+    /// Wraps the responses of a server. The request with the number `last` ends the measurement.
     fn at<F: Fn(usize, &Seen) -> Reply>(
         &self,
         last: usize,
-        answer: F,
+        respond: F,
     ) -> impl Fn(usize, &Seen) -> Reply + use<F> {
         let stop = Arc::clone(&self.0);
         move |number, seen| {
             stop.fetch_or(number == last, Ordering::Relaxed);
-            answer(number, seen)
+            respond(number, seen)
         }
     }
 
@@ -82,7 +82,7 @@ fn a_stall_delays_all_requests_that_were_due_meanwhile() {
 
 #[test]
 fn requests_that_could_not_be_sent_are_counted_with_their_waiting_time() {
-    // Twenty answers take three seconds, in which 500 requests are due.
+    // Twenty responses take three seconds, in which 500 requests are due.
     let ending = Ending::default();
     let slow = Fake::start(ending.at(20, |_, _| {
         sleep(Duration::from_millis(300));
@@ -183,7 +183,7 @@ fn connections_are_kept_or_not() {
 #[test]
 fn an_encrypted_server_is_measured_with_its_authority_and_a_password() {
     let pki = Pki::create();
-    fn answer(_: usize, seen: &Seen) -> Reply {
+    fn respond(_: usize, seen: &Seen) -> Reply {
         // The base64 of `bob:secret`.
         match seen.head.contains("Authorization: Basic Ym9iOnNlY3JldA==\r\n") {
             true => good(),
@@ -193,7 +193,7 @@ fn an_encrypted_server_is_measured_with_its_authority_and_a_password() {
     let line = |flags: &str| {
         let tls = HttpsServer::new(pki.issue("localhost"), None).expect("valid");
         let ending = Ending::default();
-        let server = Fake::start_https(tls, ending.at(40, answer));
+        let server = Fake::start_https(tls, ending.at(40, respond));
         ending.bench(&format!("https://localhost:{} -get / -user bob:secret {flags}", server.port))
     };
     let authority = format!("-ca-cert {}", pki.authority().display());

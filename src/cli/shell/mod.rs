@@ -111,7 +111,7 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     session.status.map_or(status, i32::from)
 }
 
-/// Finds a node that answers, and greets people.
+/// Finds a node that responds, and greets people.
 fn greet(session: &mut Session) -> Result<()> {
     let is_rqlite = session.flavor == Flavor::Rqlite;
     if !session.is_interactive && !is_rqlite {

@@ -28,7 +28,7 @@ const ERROR_BYTES_MAX: u64 = 64 * 1024;
 #[error("unauthorized")]
 pub struct Unauthorized;
 
-/// A request to whichever node answers.
+/// A request to whichever node responds.
 #[derive(Default)]
 pub struct Call<'a> {
     method: &'static str,
@@ -81,7 +81,7 @@ impl<'a> Call<'a> {
         Call { timeout: Some(TRANSFER_MAX), silence_max: Some(TRANSFER_MAX), ..self }
     }
 
-    /// An answer without end. The node sends a heartbeat every 15 seconds.
+    /// A response without end. The node sends a heartbeat every 15 seconds.
     pub fn stream(path: impl Into<String>) -> Call<'a> {
         let silence_max = Some(STREAM_SILENCE_MAX);
         Call { timeout: Some(TRANSFER_MAX), silence_max, ..Call::get(path) }
@@ -113,7 +113,7 @@ impl<'a> Call<'a> {
 #[derive(Clone)]
 pub struct Nodes {
     urls: Vec<String>,
-    /// The one that answered last.
+    /// The one that responded last.
     at: usize,
     prefix: String,
     user: Option<(String, String)>,
@@ -121,7 +121,7 @@ pub struct Nodes {
     settings: ClientSettings,
     client: Client,
     interrupt: Interrupt,
-    /// The node's version, from its last answer.
+    /// The node's version, from its last response.
     version: String,
     /// The node that got the last request, and its key.
     last_sent: Option<(usize, String)>,
@@ -194,7 +194,7 @@ impl Nodes {
         self.settings.cancel.clone()
     }
 
-    /// Whether the last answer came from Ferrolite, and not from rqlite.
+    /// Whether the last response came from Ferrolite, and not from rqlite.
     pub fn is_ferrolite(&self) -> bool {
         is_ferrolite(&self.version)
     }
@@ -219,11 +219,13 @@ impl Nodes {
 
     /// Sends a request and demands the status 200.
     pub fn send(&mut self, call: &Call) -> Result<Answer> {
-        let answer = self.ask(call)?;
-        match answer.status() {
-            200 => Ok(answer),
+        let response = self.ask(call)?;
+        match response.status() {
+            200 => Ok(response),
             401 => bail!(Unauthorized),
-            status => bail!("server responded with {status}: {}", reason(answer, ERROR_BYTES_MAX)),
+            status => {
+                bail!("server responded with {status}: {}", reason(response, ERROR_BYTES_MAX))
+            }
         }
     }
 
@@ -231,10 +233,10 @@ impl Nodes {
     pub fn ask(&mut self, call: &Call) -> Result<Answer> {
         let until = Instant::now() + ELECTION_MAX;
         loop {
-            let answer = self.ask_each(call)?;
-            let waits = answer.status() == 503 && call.may_repeat() && Instant::now() < until;
+            let response = self.ask_each(call)?;
+            let waits = response.status() == 503 && call.may_repeat() && Instant::now() < until;
             if !waits {
-                return Ok(answer);
+                return Ok(response);
             }
             ensure!(!self.settings.cancel.sleep(ELECTION_PAUSE), "interrupted");
         }
@@ -250,13 +252,13 @@ impl Nodes {
             }
             self.last_sent = call.key.clone().map(|key| (at, key));
             self.interrupt.set_awaits_statement(call.key.is_some());
-            let answer = self.follow(&self.urls[at], call);
+            let response = self.follow(&self.urls[at], call);
             self.interrupt.set_awaits_statement(false);
-            match answer {
-                Ok(answer) => {
+            match response {
+                Ok(response) => {
                     self.at = at;
-                    self.version = version_of(&answer);
-                    return Ok(answer);
+                    self.version = version_of(&response);
+                    return Ok(response);
                 }
                 Err(error) => {
                     let kind = error.kind();
@@ -287,8 +289,8 @@ impl Nodes {
         let Some((at, key)) = self.last_sent.take() else { return Ok(()) };
         let call = Call { key: Some(key), ..Call::new("DELETE", "db/activity", Body::None) };
         let (call, nodes) = (if is_brief { call.brief() } else { call }, self.after_interrupt()?);
-        let answer = nodes.follow(&self.urls[at], &call)?;
-        let (status, text) = (answer.status(), answer.text().unwrap_or_default());
+        let response = nodes.follow(&self.urls[at], &call)?;
+        let (status, text) = (response.status(), response.text().unwrap_or_default());
         match (status, text.trim()) {
             (200, _) => Ok(()),
             (_, "") => bail!("the node refused to cancel (status {status})"),
@@ -296,27 +298,27 @@ impl Nodes {
         }
     }
 
-    /// Asks a node something that it can always answer at once.
+    /// Asks a node something that it can always respond at once.
     fn probe(&self, at: usize) -> Result<Answer, Error> {
         self.follow(&self.urls[at], &Call::get("status?key=build").brief())
     }
 
     /// Whether a statement that was sent with its key before does not run again on this node.
     fn knows_keys(&self, at: usize) -> bool {
-        self.probe(at).is_ok_and(|answer| is_ferrolite(&version_of(&answer)))
+        self.probe(at).is_ok_and(|response| is_ferrolite(&version_of(&response)))
     }
 
     /// Asks one node, and follows it to the leader if it says so.
     fn follow(&self, node: &str, call: &Call) -> Result<Answer, Error> {
         let mut url = format!("{node}{}{}", self.prefix, call.path);
         for _ in 0..REDIRECTS_MAX {
-            let answer = self.attempt(&url, call)?;
-            let next = answer.header("location").filter(|_| answer.status() == 301);
+            let response = self.attempt(&url, call)?;
+            let next = response.header("location").filter(|_| response.status() == 301);
             // The password must not leave an encrypted connection for an open one.
             let next = next.filter(|next| !url.starts_with("https:") || next.starts_with("https:"));
             match next {
                 Some(next) if next.contains("://") => url = next.to_owned(),
-                _ => return Ok(answer),
+                _ => return Ok(response),
             }
         }
         self.attempt(&url, call)
@@ -394,26 +396,26 @@ impl Nodes {
 
     /// Reads a JSON document from one certain node.
     pub fn json_of(&self, node: &str, path: &str) -> Option<Value> {
-        let answer = self.follow(node, &Call::get(path).brief()).ok()?.ok().ok()?;
-        serde_json::from_str(&answer.text().ok()?).ok()
+        let response = self.follow(node, &Call::get(path).brief()).ok()?.ok().ok()?;
+        serde_json::from_str(&response.text().ok()?).ok()
     }
 
-    /// The status and the text of a certain node's answer.
+    /// The status and the text of a certain node's response.
     pub fn text_of(&self, node: &str, path: &str) -> Result<(u16, String)> {
-        let answer = self.follow(node, &Call::get(path))?;
-        Ok((answer.status(), answer.text()?))
+        let response = self.follow(node, &Call::get(path))?;
+        Ok((response.status(), response.text()?))
     }
 }
 
 /// The start of a refusal's text. The status says enough if the text cannot be read.
-pub fn reason(answer: Answer, bytes_max: u64) -> String {
+pub fn reason(response: Answer, bytes_max: u64) -> String {
     let mut text = String::new();
-    let _ = answer.take(bytes_max).read_to_string(&mut text);
+    let _ = response.take(bytes_max).read_to_string(&mut text);
     text.trim().to_owned()
 }
 
-fn version_of(answer: &Answer) -> String {
-    answer.header("x-rqlite-version").unwrap_or("unknown").to_owned()
+fn version_of(response: &Answer) -> String {
+    response.header("x-rqlite-version").unwrap_or("unknown").to_owned()
 }
 
 fn is_ferrolite(version: &str) -> bool {

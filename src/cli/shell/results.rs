@@ -1,4 +1,4 @@
-//! Reads the answer to SQL while it arrives, row by row, so that a result may be larger than the
+//! Reads the response to SQL while it arrives, row by row, so that a result may be larger than the
 //! memory.
 
 use serde::Deserialize;
@@ -67,15 +67,15 @@ pub trait Results {
     fn end(&mut self, done: Done) -> io::Result<()>;
 }
 
-/// Why an answer was not read to its end.
+/// Why a response was not read to its end.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The receiver wants no more.
     #[error(transparent)]
     Receiver(io::Error),
-    /// The connection has broken, or this is no answer to SQL.
+    /// The connection has broken, or this is no response to SQL.
     #[error(transparent)]
-    Answer(serde_json::Error),
+    Response(serde_json::Error),
     /// The node has refused the request as a whole.
     #[error("{0}")]
     Request(String),
@@ -101,7 +101,7 @@ impl SqlError<'_> {
     }
 }
 
-/// Reads one answer. With `is_exact`, its values are SQL literals. What has arrived before a
+/// Reads one response. With `is_exact`, its values are SQL literals. What has arrived before a
 /// failure is handed over.
 pub fn read(body: impl Read, is_exact: bool, results: &mut dyn Results) -> Result<(), Failure> {
     let mut receiver = Receiver { results, is_exact, failure: None };
@@ -109,7 +109,7 @@ pub fn read(body: impl Read, is_exact: bool, results: &mut dyn Results) -> Resul
     let read = json.deserialize_map(Whole(&mut receiver));
     match (receiver.failure, read) {
         (Some(failure), _) => Err(Failure::Receiver(failure)),
-        (None, Err(error)) => Err(Failure::Answer(error)),
+        (None, Err(error)) => Err(Failure::Response(error)),
         (None, Ok(Some(error))) => Err(Failure::Request(error)),
         (None, Ok(None)) => Ok(()),
     }
@@ -376,7 +376,7 @@ mod tests {
         let of_request = collected(r#"{"results":[],"error":"stale read"}"#);
         assert!(matches!(of_request, Err(Failure::Request(text)) if text == "stale read"));
         for broken in ["", "<html>", r#"{"results":[{"columns":["a"],"values":[[1]"#] {
-            assert!(matches!(collected(broken), Err(Failure::Answer(_))), "{broken}");
+            assert!(matches!(collected(broken), Err(Failure::Response(_))), "{broken}");
         }
     }
 }

@@ -327,13 +327,14 @@ impl Session {
     ) -> Result<()> {
         self.pragmas.set(setting, value);
         let read = format!("PRAGMA {}", setting.name());
-        let answer = self.ask_in_transaction(&[&read, "ROLLBACK"], "level=none")?;
-        if answer.status() == 404 && !self.nodes.is_ferrolite() {
+        let response = self.ask_in_transaction(&[&read, "ROLLBACK"], "level=none")?;
+        if response.status() == 404 && !self.nodes.is_ferrolite() {
             // rqlite sets it on a connection of its own.
             self.pragmas = Pragmas::default();
             return self.send(&[statement], false);
         }
-        let rows = transaction::accepted(answer).and_then(|answer| results::rows(answer, false));
+        let rows =
+            transaction::accepted(response).and_then(|response| results::rows(response, false));
         let why = match rows {
             Ok(rows) if rows == [[Value::Number(value.to_string())]] => return self.acknowledge(),
             Ok(_) => "the node runs an older release".to_owned(),
@@ -405,8 +406,8 @@ impl Session {
         }
         if let Some(open) = &self.open {
             let options = self.options();
-            let answer = open.send(&mut self.nodes, &options, json(&[sql]));
-            return self.show(answer, &[statement], false, "");
+            let response = open.send(&mut self.nodes, &options, json(&[sql]));
+            return self.show(response, &[statement], false, "");
         }
         match self.transaction.take() {
             Some(statements) if is_commit => match statements.len() {
@@ -466,8 +467,8 @@ impl Session {
             "SELECT sql FROM sqlite_schema WHERE type = 'table'",
             "ROLLBACK",
         ];
-        let answer = self.ask_in_transaction(&questions, "").and_then(transaction::accepted);
-        let Ok(rows) = answer.and_then(|it| results::rows(it, false)) else {
+        let response = self.ask_in_transaction(&questions, "").and_then(transaction::accepted);
+        let Ok(rows) = response.and_then(|it| results::rows(it, false)) else {
             return self.nodes.is_ferrolite();
         };
         let definitions = rows.iter().flatten().filter_map(|it| match it {
@@ -485,10 +486,10 @@ impl Session {
             return self.send(statements, true);
         };
         let (options, texts) = (self.options(), Vec::from_iter(statements.iter().map(|it| &*it.0)));
-        let answer = open.send(&mut self.nodes, &options, json(&texts));
+        let response = open.send(&mut self.nodes, &options, json(&texts));
         let had_failed = std::mem::take(&mut self.has_failed);
         self.open = Some(open);
-        let shown = self.show(answer, statements, false, TEXT_NOTHING_KEPT);
+        let shown = self.show(response, statements, false, TEXT_NOTHING_KEPT);
         // If results could not be printed, an error may be among those that were not read.
         let is_complete = shown.is_ok() && !self.has_failed && !self.has_ended;
         self.has_failed |= had_failed;
@@ -513,8 +514,8 @@ impl Session {
         texts.push("ROLLBACK");
         match self.ask_in_transaction(&texts, &self.options()) {
             // An older node cannot.
-            Ok(answer) if answer.status() == 404 => Ok(()),
-            answer => self.show(answer.and_then(transaction::accepted), statements, false, ""),
+            Ok(response) if response.status() == 404 => Ok(()),
+            response => self.show(response.and_then(transaction::accepted), statements, false, ""),
         }
     }
 
@@ -550,8 +551,8 @@ impl Session {
         if only_reads && needs_pragmas {
             // Other reads share their connections, which therefore take no PRAGMAs.
             texts.push("ROLLBACK");
-            let answer = self.ask_in_transaction(&texts, &self.options());
-            return self.show(answer.and_then(transaction::accepted), statements, false, "");
+            let response = self.ask_in_transaction(&texts, &self.options());
+            return self.show(response.and_then(transaction::accepted), statements, false, "");
         }
         let prelude = self.pragmas.prelude().filter(|_| !only_reads).map(|prelude| {
             // A node refuses settings that only other PRAGMAs follow.
@@ -564,15 +565,15 @@ impl Session {
             let path = format!("db/{endpoint}?{options}");
             self.nodes.send(&Call::statements(path, json(&texts)))
         };
-        let answer = match send(endpoint) {
+        let response = match send(endpoint) {
             // Who may only read must say that this is a read.
             Err(error) if error.is::<Unauthorized>() && texts.iter().all(|sql| is_read(sql)) => {
                 send("query")
             }
-            answer => answer,
+            response => response,
         };
         let end = if is_transaction { TEXT_NOTHING_KEPT } else { "" };
-        self.show(answer, statements, prelude.is_some(), end)
+        self.show(response, statements, prelude.is_some(), end)
     }
 
     /// The query string for statements.
@@ -595,14 +596,14 @@ impl Session {
     /// Prints the results of statements. `end` follows the text of a statement's error.
     fn show(
         &mut self,
-        answer: Result<Answer>,
+        response: Result<Answer>,
         statements: &[(String, u64)],
         has_prelude: bool,
         end: &str,
     ) -> Result<()> {
         let texts: Vec<&str> = statements.iter().map(|(sql, _)| sql.as_str()).collect();
-        let answer = match answer {
-            Ok(answer) => answer,
+        let response = match response {
+            Ok(response) => response,
             Err(_) if self.is_interrupted() => return Err(self.cancel(&texts)),
             Err(error) => return Err(error),
         };
@@ -623,7 +624,7 @@ impl Session {
             format: None,
             error: None,
         };
-        let read = results::read(answer, is_exact, &mut printer);
+        let read = results::read(response, is_exact, &mut printer);
         let error = printer.error;
         match read {
             Ok(()) => error.map_or(Ok(()), |(at, text)| {
@@ -637,7 +638,7 @@ impl Session {
             // In a transaction, rows arrive only when the statement has ended.
             Err(_) if self.is_interrupted() && self.open.is_some() => bail!("interrupted"),
             Err(_) if self.is_interrupted() => Err(self.cancel(&texts)),
-            Err(Failure::Answer(error)) => bail!("incomplete response: {error}"),
+            Err(Failure::Response(error)) => bail!("incomplete response: {error}"),
             Err(Failure::Receiver(error)) => {
                 self.stop_writing(&error);
                 Ok(())
@@ -726,11 +727,11 @@ impl Session {
         let statement: Vec<&str> = [sql].iter().chain(parameters).copied().collect();
         let options = self.with_level(vec!["exact", "blob_array"]);
         let body = json(&[statement]);
-        let answer = match &self.open {
+        let response = match &self.open {
             Some(open) => open.send(&mut self.nodes, &options, body)?,
             None => self.nodes.send(&Call::statements(format!("db/query?{options}"), body))?,
         };
-        results::rows(answer, self.nodes.is_ferrolite())
+        results::rows(response, self.nodes.is_ferrolite())
     }
 }
 

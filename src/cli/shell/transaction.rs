@@ -27,11 +27,11 @@ impl Transaction {
     /// `None`: the node knows no such transactions.
     pub fn begin(nodes: &mut Nodes, sql: &str, pragmas: &Pragmas) -> Result<Option<Transaction>> {
         let path = format!("{PATH}?{}{}", query_of(sql), pragmas.parameters());
-        let answer = nodes.ask(&Call::once(path, String::new()))?;
-        if answer.status() == 404 {
+        let response = nodes.ask(&Call::once(path, String::new()))?;
+        if response.status() == 404 {
             return Ok(None);
         }
-        let text = accepted(answer)?.text()?;
+        let text = accepted(response)?.text()?;
         let begun: Value = serde_json::from_str(&text).unwrap_or_default();
         let id = begun["transaction"].as_str().context("the node did not begin a transaction")?;
         let (path, in_use) = (format!("{PATH}/{id}"), Arc::new(Mutex::new(())));
@@ -52,8 +52,8 @@ impl Transaction {
     /// Sends statements, as JSON.
     pub fn send(&self, nodes: &mut Nodes, options: &str, json: String) -> Result<Answer> {
         let _in_use = self.in_use.lock();
-        let answer = nodes.ask(&Call::once(format!("{}?{options}", self.path), json))?;
-        accepted(answer).map_err(|error| anyhow!("{error:#}. Leave it with ROLLBACK"))
+        let response = nodes.ask(&Call::once(format!("{}?{options}", self.path), json))?;
+        accepted(response).map_err(|error| anyhow!("{error:#}. Leave it with ROLLBACK"))
     }
 
     pub fn commit(self, nodes: &mut Nodes) -> Result<()> {
@@ -69,7 +69,7 @@ impl Transaction {
         let call = Call::post(format!("{}/rollback", self.path), String::new()).brief();
         nodes.cancel_last(false).is_ok()
             || (nodes.after_interrupt().and_then(|mut nodes| nodes.ask(&call)))
-                .is_ok_and(|answer| matches!(answer.status(), 200 | 404))
+                .is_ok_and(|response| matches!(response.status(), 200 | 404))
     }
 
     /// If the node cannot be reached, it rolls back by itself.
@@ -91,14 +91,14 @@ fn query_of(begin: &str) -> &'static str {
     found.map_or("mode=deferred&overridable", |(_, query)| query)
 }
 
-/// The answer if its status is 200, or else the node's reason.
-pub fn accepted(answer: Answer) -> Result<Answer> {
-    let status = answer.status();
+/// The response if its status is 200, or else the node's reason.
+pub fn accepted(response: Answer) -> Result<Answer> {
+    let status = response.status();
     if status == 200 {
-        return Ok(answer);
+        return Ok(response);
     }
     ensure!(status != 401, Unauthorized);
-    let text = answer.text().unwrap_or_default();
+    let text = response.text().unwrap_or_default();
     let refusal: Value = serde_json::from_str(&text).unwrap_or_default();
     match refusal["error"].as_str() {
         Some(error) => bail!("{error}"),

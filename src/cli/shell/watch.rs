@@ -72,16 +72,16 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
     while !session.is_interrupted() {
         let since = cursor.as_ref().map(|cursor| format!("&since={cursor}")).unwrap_or_default();
         let end = match session.nodes.ask(&Call::stream(format!("{path}{since}"))) {
-            Ok(answer) if answer.status() == 200 => {
+            Ok(response) if response.status() == 200 => {
                 if std::mem::take(&mut is_away) {
                     let address = session.nodes.address().to_owned();
                     session.say(format_args!("Continuing with {address}."));
                 }
-                follow(session, answer, &mut cursor, is_json)
+                follow(session, response, &mut cursor, is_json)
             }
-            Ok(answer) if answer.status() == 503 => End::Gone,
-            Ok(answer) if answer.status() == 401 => bail!(Unauthorized),
-            Ok(answer) => End::classify(reason(answer, ERROR_BYTES_MAX)),
+            Ok(response) if response.status() == 503 => End::Gone,
+            Ok(response) if response.status() == 401 => bail!(Unauthorized),
+            Ok(response) => End::classify(reason(response, ERROR_BYTES_MAX)),
             Err(error) if cursor.is_none() && !session.is_interrupted() => return Err(error),
             Err(_) => End::Gone,
         };
@@ -114,12 +114,12 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
 /// Prints the events of one connection, and keeps the id of the last one.
 fn follow(
     session: &mut Session,
-    answer: Answer,
+    response: Answer,
     cursor: &mut Option<String>,
     is_json: bool,
 ) -> End {
     let (mut id, mut event, mut data) = (None, String::new(), String::new());
-    for line in BufReader::new(answer).lines() {
+    for line in BufReader::new(response).lines() {
         let Ok(line) = line else { return End::Gone };
         let (name, value) = line.split_once(": ").unwrap_or((&line, ""));
         match name {

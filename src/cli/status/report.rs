@@ -1,4 +1,4 @@
-//! What `ferrolite status` concludes from the answers, as JSON and as text. It asks nothing.
+//! What `ferrolite status` concludes from the responses, as JSON and as text. It asks nothing.
 
 use super::fleet;
 use super::survey::{Member, Survey};

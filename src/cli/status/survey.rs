@@ -6,7 +6,7 @@ use ferrolite_transport::client::{Client, ClientSettings, ErrorKind, Target};
 use serde_json::Value;
 use std::time::Duration;
 
-/// The answers, as they came.
+/// The responses, as they came.
 pub(super) struct Survey {
     /// `/status` of the node that was named.
     pub own: Value,
@@ -82,7 +82,7 @@ impl Asker {
         if let Some((name, password)) = &self.credentials {
             request = request.basic(name, password);
         }
-        let text = request.send().and_then(|answer| answer.ok()?.text()).map_err(|error| {
+        let text = request.send().and_then(|response| response.ok()?.text()).map_err(|error| {
             let advice = match error.kind() {
                 ErrorKind::Status(status) => advice(status, self.credentials.is_some()),
                 _ => "",

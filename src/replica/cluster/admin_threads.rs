@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How many requests may run at once. There are more only if other nodes do not wait for their
-/// answers.
+/// responses.
 const REQUESTS_MAX: usize = 32;
 const STACK_BYTES: usize = 512 * 1024;
 
-/// Takes the answer to a request. Called exactly once.
-pub type Answered = Box<dyn FnOnce(CallAnswer) + Send>;
+/// Takes the response to a request. Called exactly once.
+pub type OnResponse = Box<dyn FnOnce(CallAnswer) + Send>;
 
 /// Runs requests, each on its own thread.
 #[derive(Default)]
@@ -31,31 +31,32 @@ impl Drop for RunningRequest {
 }
 
 impl AdminThreads {
-    /// Runs `work` on a thread and passes its answer on. Answers "not ready" if too many requests
-    /// are running.
-    pub fn run(&self, answered: Answered, work: impl FnOnce() -> CallAnswer + Send + 'static) {
+    /// Runs `work` on a thread and passes its response on. Responds with "not ready" if too many
+    /// requests are running.
+    pub fn run(&self, on_response: OnResponse, work: impl FnOnce() -> CallAnswer + Send + 'static) {
         let before = self.running_count.fetch_add(1, Ordering::AcqRel);
         let running = RunningRequest(Arc::clone(&self.running_count));
         if before >= REQUESTS_MAX {
-            return answered(not_ready("too many concurrent membership requests"));
+            return on_response(not_ready("too many concurrent membership requests"));
         }
-        // Shared with the thread, so that there is still an answer if the thread cannot be started.
-        let answered = Arc::new(Mutex::new(Some(answered)));
-        let at_thread = Arc::clone(&answered);
+        // Shared with the thread, so that there is still a response if the thread cannot be
+        // started.
+        let on_response = Arc::new(Mutex::new(Some(on_response)));
+        let at_thread = Arc::clone(&on_response);
         let body = move || {
             let _running = running;
-            let answer = work();
-            let answered = at_thread.lock().take().expect("only this thread answers");
-            answered(answer);
+            let response = work();
+            let on_response = at_thread.lock().take().expect("only this thread answers");
+            on_response(response);
         };
         let spawned = std::thread::Builder::new()
             .name("cluster-admin".into())
             .stack_size(STACK_BYTES)
             .spawn(body);
         if let Err(error) = spawned
-            && let Some(answered) = answered.lock().take()
+            && let Some(on_response) = on_response.lock().take()
         {
-            answered(not_ready(&format!("no thread can be started: {error}")));
+            on_response(not_ready(&format!("no thread can be started: {error}")));
         }
     }
 }

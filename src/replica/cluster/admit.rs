@@ -21,7 +21,7 @@ const STORE: &str = "store";
 /// Adds the nodes that ask this leader to join.
 pub(crate) struct Admission {
     /// Nodes that had to give their id back to the member that had it before. While that one
-    /// answers, they do not get it again. Otherwise each start of one would throw out the other.
+    /// responds, they do not get it again. Otherwise each start of one would throw out the other.
     displaced: Mutex<HashSet<Incarnation>>,
     announced: Arc<Mutex<Announced>>,
     removals: Arc<Removals>,
@@ -73,8 +73,8 @@ impl Admission {
         })
     }
 
-    /// Checks that the node answers at its address, if that address is new, that its id is not that
-    /// of a member that runs, and that its data directory is not an older clone.
+    /// Checks that the node responds at its address, if that address is new, that its id is not
+    /// that of a member that runs, and that its data directory is not an older clone.
     ///
     /// If a member moves, an older clone of its directory could replace it. It could then vote
     /// for a log that lacks entries which the original has acknowledged. So the leader first notes
@@ -106,7 +106,7 @@ impl Admission {
             return Step::Done(Ok(()));
         }
         let this = Arc::clone(self);
-        ask_who_answers(cx, &request, deadline).and_then(cx, move |cx, found| {
+        ask_who_responds(cx, &request, deadline).and_then(cx, move |cx, found| {
             let is_of_cluster = found.cluster == Some(cx.node().cluster());
             if !is_same_incarnation {
                 // At the address of the member, a node without a cluster has replaced it.
@@ -239,8 +239,8 @@ fn check_extensions(cx: &Context, request: JoinRequest, deadline: Instant) -> St
         return Step::Done(Ok(()));
     }
     let timeout = cx.time_until(deadline);
-    cx.ask(&request.address, Call::Extensions, timeout).map(cx, move |_, answer| {
-        let Ok(CallAnswer::Extensions(theirs)) = answer else {
+    cx.ask(&request.address, Call::Extensions, timeout).map(cx, move |_, response| {
+        let Ok(CallAnswer::Extensions(theirs)) = response else {
             return Err(AdminError::NotReady);
         };
         match used.libraries.iter().all(|library| theirs.libraries.contains(library)) {
@@ -254,16 +254,16 @@ fn check_extensions(cx: &Context, request: JoinRequest, deadline: Instant) -> St
     })
 }
 
-fn ask_who_answers(
+fn ask_who_responds(
     cx: &Context,
     request: &JoinRequest,
     deadline: Instant,
 ) -> Step<Result<NodeInfo, AdminError>> {
     let JoinRequest { id, address, .. } = request.clone();
-    cx.ask(&address, Call::Meta, cx.time_until(deadline)).map(cx, move |cx, answer| {
+    cx.ask(&address, Call::Meta, cx.time_until(deadline)).map(cx, move |cx, response| {
         let me = &cx.settings.node;
         let advice = "start it with a -raft-addr or -raft-adv-addr at which all others reach it";
-        Err(AdminError::Invalid(match answer {
+        Err(AdminError::Invalid(match response {
             Ok(CallAnswer::Meta(meta)) if meta.id == id => return Ok(meta),
             Ok(CallAnswer::Meta(NodeInfo { id: other, .. })) => format!(
                 "node {id} says that it is at {address}, but from node {me} that leads to node {other}: {advice}"

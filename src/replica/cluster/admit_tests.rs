@@ -26,7 +26,7 @@ impl Scene {
         Scene { cluster, doors, node }
     }
 
-    /// A node without a log asks to join. It answers at its address.
+    /// A node without a log asks to join. It responds at its address.
     fn admit(&self, request: &JoinRequest) -> CallAnswer {
         self.doors
             .open(&request.address, NodeInfo { id: request.id.clone(), ..NodeInfo::default() });
@@ -45,8 +45,8 @@ impl Scene {
     }
 }
 
-fn refusal(answer: &CallAnswer) -> &str {
-    match answer {
+fn refusal(response: &CallAnswer) -> &str {
+    match response {
         CallAnswer::Failed(failure) => &failure.text,
         other => panic!("not refused: {other:?}"),
     }
@@ -65,8 +65,8 @@ fn a_new_node_is_added_as_a_learner_or_a_read_replica() {
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1)]);
     let node = &scene.node;
     grows(&vars::store::NUM_JOINS, || {
-        let answer = scene.admit(&request("b", "127.0.0.1:2", 2));
-        assert_eq!(answer, CallAnswer::Joined { cluster: node.cluster() });
+        let response = scene.admit(&request("b", "127.0.0.1:2", 2));
+        assert_eq!(response, CallAnswer::Joined { cluster: node.cluster() });
     });
     let reader = JoinRequest { voter: false, ..request("c", "127.0.0.1:3", 3) };
     assert!(matches!(scene.admit(&reader), CallAnswer::Joined { .. }));
@@ -86,10 +86,10 @@ fn a_member_that_asks_again_does_not_change() {
     });
     assert!(node.changes().is_empty());
     node.set_committed(false);
-    let answer = scene.admit(&reader);
+    let response = scene.admit(&reader);
     assert!(
-        matches!(&answer, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })),
-        "{answer:?}"
+        matches!(&response, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })),
+        "{response:?}"
     );
     node.set_committed(true);
     grows(&vars::store::NUM_REMOVED_BEFORE_JOINS, || {
@@ -131,7 +131,7 @@ fn a_node_that_lost_its_data_is_removed_and_added_again() {
 }
 
 #[test]
-fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_answers() {
+fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_responds() {
     let dir = TempDir::new("admit-used-id");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     scene.node.set_matched("b", 100);
@@ -141,7 +141,7 @@ fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_answers() {
         );
         let elsewhere = scene.admit(&request(id, "127.0.0.1:9", 9));
         assert_eq!(refusal(&elsewhere), text);
-        // It was started with a clone of the whole command, so that the member answers there.
+        // It was started with a clone of the whole command, so that the member responds there.
         let member = NodeInfo {
             id: id.to_owned(),
             cluster: Some(scene.node.cluster()),
@@ -170,16 +170,16 @@ fn a_member_gets_its_id_back_from_a_new_node_that_took_its_id() {
     // The other one has a log now. It gets the id only while the member is away.
     for _ in 0..2 {
         scene.node.set_matched("b", 100);
-        let answer = scene.admit_with_log(member.clone(), 1, 90);
-        assert!(matches!(answer, CallAnswer::Joined { .. }), "{answer:?}");
+        let response = scene.admit_with_log(member.clone(), 1, 90);
+        assert!(matches!(response, CallAnswer::Joined { .. }), "{response:?}");
         let known = scene.node.configuration_of("b").expect("a member");
         assert_eq!((known.incarnation, &*known.address), (Incarnation(2), "127.0.0.1:2"));
         assert_eq!(known.suffrage, Suffrage::Learner, "it counts again when it has caught up");
-        let answer = scene.admit_with_log(other.clone(), 1, 100);
-        assert!(refusal(&answer).contains("give this node a unique id"), "{answer:?}");
+        let response = scene.admit_with_log(other.clone(), 1, 100);
+        assert!(refusal(&response).contains("give this node a unique id"), "{response:?}");
         scene.node.set_silent(silent);
-        let answer = scene.admit_with_log(other.clone(), 1, 100);
-        assert!(matches!(answer, CallAnswer::Joined { .. }), "{answer:?}");
+        let response = scene.admit_with_log(other.clone(), 1, 100);
+        assert!(matches!(response, CallAnswer::Joined { .. }), "{response:?}");
     }
 }
 
@@ -187,10 +187,10 @@ fn a_member_gets_its_id_back_from_a_new_node_that_took_its_id() {
 fn a_leader_that_has_heard_nobody_yet_takes_no_member_for_silent() {
     let dir = TempDir::new("admit-elected");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
-    let answer = scene.admit(&request("b", "127.0.0.1:9", 9));
+    let response = scene.admit(&request("b", "127.0.0.1:9", 9));
     assert!(
-        matches!(&answer, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })),
-        "{answer:?}"
+        matches!(&response, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })),
+        "{response:?}"
     );
     assert!(scene.node.changes().is_empty());
 }
@@ -201,7 +201,7 @@ fn an_older_clone_of_a_directory_is_refused() {
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     scene.node.set_matched("b", 100);
     let moved = request("b", "127.0.0.1:9", 2);
-    for answer in [
+    for response in [
         scene.admit_with_log(moved.clone(), 1, 99),
         // A longer log, whose end was removed in the original.
         scene.admit_with_log(moved.clone(), 0, 200),
@@ -209,8 +209,8 @@ fn an_older_clone_of_a_directory_is_refused() {
         scene.admit(&request("b", "127.0.0.1:2", 2)),
     ] {
         assert!(
-            refusal(&answer).contains("acknowledged the log up to 100")
-                && refusal(&answer).contains("older clone")
+            refusal(&response).contains("acknowledged the log up to 100")
+                && refusal(&response).contains("older clone")
         );
     }
     assert!(scene.node.changes().is_empty());
@@ -234,20 +234,21 @@ fn a_node_that_moves_during_writes_is_not_taken_for_an_older_clone() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_at_its_address_is_refused_with_advice() {
+fn a_node_that_does_not_respond_at_its_address_is_refused_with_advice() {
     let dir = TempDir::new("admit-elsewhere");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1)]);
     let lost = request("b", "127.0.0.1:2", 2);
-    let answer = scene.cluster.admit(&lost);
+    let response = scene.cluster.admit(&lost);
     assert!(
-        refusal(&answer).starts_with("node b cannot be reached from node a")
-            && refusal(&answer).contains("-raft-adv-addr")
+        refusal(&response).starts_with("node b cannot be reached from node a")
+            && refusal(&response).contains("-raft-adv-addr")
     );
     // Every machine calls itself `localhost`.
     scene.doors.open("127.0.0.1:2", NodeInfo { id: "a".to_owned(), ..NodeInfo::default() });
-    let answer = scene.cluster.admit(&lost);
+    let response = scene.cluster.admit(&lost);
     assert!(
-        refusal(&answer).contains("leads to node a") && refusal(&answer).contains("-raft-adv-addr")
+        refusal(&response).contains("leads to node a")
+            && refusal(&response).contains("-raft-adv-addr")
     );
     assert!(scene.node.changes().is_empty());
 }
@@ -259,11 +260,11 @@ fn addresses_must_be_unique_and_resolvable() {
     let node = &scene.node;
     let duplicate = "found duplicate address in configuration: 127.0.0.1:2 is that of node b";
     for id in ["c", "a"] {
-        let answer = scene.admit(&request(id, "127.0.0.1:2", 1));
-        assert!(refusal(&answer).starts_with(duplicate), "{answer:?}");
+        let response = scene.admit(&request(id, "127.0.0.1:2", 1));
+        assert!(refusal(&response).starts_with(duplicate), "{response:?}");
     }
-    let answer = scene.admit(&request("c", "no such host:1", 3));
-    assert!(refusal(&answer).starts_with("failed to resolve no such host: "), "{answer:?}");
+    let response = scene.admit(&request("c", "no such host:1", 3));
+    assert!(refusal(&response).starts_with("failed to resolve no such host: "), "{response:?}");
     assert!(node.changes().is_empty());
 }
 
@@ -273,24 +274,24 @@ fn a_follower_names_the_leader_and_changes_are_repeated_until_they_succeed() {
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     let (node, cluster) = (&scene.node, &scene.cluster);
     node.set_leader("b");
-    for answer in [
+    for response in [
         scene.admit(&request("c", "127.0.0.1:3", 3)),
         cluster.remove("b"),
         cluster.step_down(None, true),
     ] {
         assert!(
-            matches!(&answer, CallAnswer::NotLeader { leader: Some(leader) } if leader.id == "b"),
-            "{answer:?}"
+            matches!(&response, CallAnswer::NotLeader { leader: Some(leader) } if leader.id == "b"),
+            "{response:?}"
         );
     }
     node.set_leader("a");
     node.set_refusals(5);
     assert!(matches!(scene.admit(&request("c", "127.0.0.1:3", 3)), CallAnswer::Joined { .. }));
     node.set_refusals(1000);
-    let answer = cluster.remove("b");
+    let response = cluster.remove("b");
     assert!(
-        matches!(&answer, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })),
-        "{answer:?}"
+        matches!(&response, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })),
+        "{response:?}"
     );
 }
 
@@ -301,8 +302,8 @@ fn removals_have_the_expected_texts() {
     let cluster = &scene.cluster;
     assert_eq!(cluster.remove("stranger"), CallAnswer::Done);
     assert_eq!(cluster.remove("b"), CallAnswer::Done);
-    let answer = cluster.remove("a");
-    assert_eq!(refusal(&answer), "need at least one voter in configuration: {[]}");
+    let response = cluster.remove("a");
+    assert_eq!(refusal(&response), "need at least one voter in configuration: {[]}");
     // A leader that removes itself does not see the result.
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     let (node, cluster) = (&scene.node, &scene.cluster);
@@ -317,8 +318,8 @@ fn an_impossible_leadership_transfer_is_refused_at_once() {
     let cluster = &scene.cluster;
     let to = |id: &str| Some(NodeId(id.into()));
     for wait in [false, true] {
-        let answer = cluster.step_down(to("a"), wait);
-        assert_eq!(refusal(&answer), "cannot step down to the current Leader");
+        let response = cluster.step_down(to("a"), wait);
+        assert_eq!(refusal(&response), "cannot step down to the current Leader");
         assert_eq!(refusal(&cluster.step_down(to("x"), wait)), "node not found in cluster");
     }
     assert_eq!(cluster.step_down(to("b"), true), CallAnswer::Done);
@@ -333,7 +334,7 @@ fn members_learn_their_cluster_and_other_nodes_do_not() {
     let dir = TempDir::new("admit-notify");
     let scene = Scene::new(&dir, &[("a", "127.0.0.1:1", 1), ("b", "127.0.0.1:2", 2)]);
     let (node, cluster) = (&scene.node, &scene.cluster);
-    let ask = |call: Call| cluster.answer(call);
+    let ask = |call: Call| cluster.handle_call(call);
     let candidate = |id: &str, incarnation: u64| {
         let (id, address) = (id.to_owned(), "127.0.0.1:2".to_owned());
         Call::Notify(Candidate {
@@ -352,7 +353,7 @@ fn members_learn_their_cluster_and_other_nodes_do_not() {
     assert!(refusal(&ask(promise)).contains("belongs to a cluster"));
     let starting = cluster_of("a", dir.path(), None);
     assert!(matches!(
-        starting.answer(candidate("b", 2)),
+        starting.handle_call(candidate("b", 2)),
         CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. })
     ));
 }

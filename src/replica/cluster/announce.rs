@@ -52,15 +52,15 @@ pub(super) fn refuse_to_join_elsewhere(
         .map(cx, |_, others| if others.is_empty() { Ok(()) } else { Err(FormError::OnlyNode) })
 }
 
-/// Returns the addresses at which nodes of other clusters answer.
+/// Returns the addresses at which nodes of other clusters respond.
 fn of_other_clusters(cx: &Context, own: ClusterId, addresses: Vec<String>) -> Step<Vec<String>> {
     let calls = addresses.iter().map(|address| (address.clone(), Call::Meta)).collect();
-    ask_all(calls, FORMED_TIMEOUT).map(cx, move |_, answers| {
-        let other = |(address, answer)| match answer {
+    ask_all(calls, FORMED_TIMEOUT).map(cx, move |_, responses| {
+        let other = |(address, response)| match response {
             Ok(CallAnswer::Meta(meta)) if meta.cluster.is_some_and(|it| it != own) => Some(address),
             _ => None,
         };
-        addresses.into_iter().zip(answers).filter_map(other).collect()
+        addresses.into_iter().zip(responses).filter_map(other).collect()
     })
 }
 
@@ -85,9 +85,9 @@ fn announce_formed(
 ) -> Step<()> {
     let call = Call::Formed { cluster, membership: membership.clone() };
     let calls = left.iter().map(|member| (member.address.to_string(), call.clone())).collect();
-    ask_all(calls, FORMED_TIMEOUT).then(cx, move |cx, answers| {
-        let mut answers = answers.into_iter();
-        left.retain(|Member { id, .. }| match answers.next().expect("every call has its answer") {
+    ask_all(calls, FORMED_TIMEOUT).then(cx, move |cx, responses| {
+        let mut responses = responses.into_iter();
+        left.retain(|Member { id, .. }| match responses.next().expect("every call has its answer") {
             Ok(CallAnswer::Done) => false,
             Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::NotReady => true,
             other @ Ok(_) => {
@@ -160,8 +160,8 @@ impl Announcer {
     }
 
     /// A member asks to join again. So its leader learns its address, and adds it again if it was
-    /// removed. A member does not depend on the answer. A node that was removed hears no leader, so
-    /// it keeps asking until it is added.
+    /// removed. A member does not depend on the response. A node that was removed hears no leader,
+    /// so it keeps asking until it is added.
     fn rejoin(self, cx: &Context, incarnation: Incarnation) -> Step<()> {
         if cx.is_alone(cx.node()) {
             return Step::Done(());

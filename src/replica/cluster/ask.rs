@@ -6,17 +6,18 @@ use crate::net::call::{Call, CallAnswer, CallFailure, CallWithCredentials};
 use crate::net::{CallError, NetHandle};
 use std::time::{Duration, Instant};
 
-/// Takes the answer to a call, or the reason why there is none. Called exactly once, on any thread.
+/// Takes the response to a call, or the reason why there is none. Called exactly once, on any
+/// thread.
 pub type Asked = Box<dyn FnOnce(Result<CallAnswer, CallError>) + Send>;
 
 const THREAD_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Calls other nodes.
 pub trait Ask: Send + Sync + 'static {
-    /// Calls the node at a Raft address and waits for its answer, for at most `timeout`.
+    /// Calls the node at a Raft address and waits for its response, for at most `timeout`.
     fn ask(&self, address: &str, call: Call, timeout: Duration) -> Result<CallAnswer, CallError>;
 
-    /// As `ask`, but does not wait: `done` gets the answer.
+    /// As `ask`, but does not wait: `done` gets the response.
     fn ask_then(&self, address: &str, call: Call, timeout: Duration, done: Asked);
 
     /// Whether the calls have no credentials.
@@ -63,41 +64,41 @@ impl Ask for NetAsk {
     }
 }
 
-/// Calls several nodes at the same time and waits for all answers, for at most `timeout`. The
-/// answers are in the order of the questions.
+/// Calls several nodes at the same time and waits for all responses, for at most `timeout`. The
+/// responses are in the order of the questions.
 pub fn ask_all(
     ask: &dyn Ask,
     questions: Vec<(String, Call)>,
     timeout: Duration,
 ) -> Vec<Result<CallAnswer, CallError>> {
-    let (answer_tx, answer_rx) = crossbeam_channel::bounded(questions.len());
-    let mut answers: Vec<Result<CallAnswer, CallError>> = questions
+    let (response_tx, response_rx) = crossbeam_channel::bounded(questions.len());
+    let mut responses: Vec<Result<CallAnswer, CallError>> = questions
         .iter()
         .map(|_| Err(CallError::Unknown("timeout waiting for node to respond".to_owned())))
         .collect();
     for (position, (address, call)) in questions.into_iter().enumerate() {
-        let answer_tx = answer_tx.clone();
-        let done = Box::new(move |answer| {
-            // If the answer is late, the receiver is gone.
-            let _ = answer_tx.send((position, answer));
+        let response_tx = response_tx.clone();
+        let done = Box::new(move |response| {
+            // If the response is late, the receiver is gone.
+            let _ = response_tx.send((position, response));
         });
         ask.ask_then(&address, call, timeout, done);
     }
-    drop(answer_tx);
-    // The network ends every call by its timeout. The extra time is for passing the answer between
-    // threads.
+    drop(response_tx);
+    // The network ends every call by its timeout. The extra time is for passing the response
+    // between threads.
     let until = Instant::now() + timeout + THREAD_DELAY_MAX;
-    while let Ok((position, answer)) = answer_rx.recv_deadline(until) {
-        answers[position] = answer;
+    while let Ok((position, response)) = response_rx.recv_deadline(until) {
+        responses[position] = response;
     }
-    answers
+    responses
 }
 
 /// Why another node has not done what it was asked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
     #[error("{}", .0.clone().into_text())]
-    NoAnswer(CallError),
+    NoResponse(CallError),
     #[error("{}", .0.text)]
     Failed(CallFailure),
     #[error("{0}")]
@@ -106,11 +107,11 @@ pub(crate) enum RequestError {
     Unexpected,
 }
 
-/// For an answer that is not the expected one.
+/// For a response that is not the expected one.
 impl From<Result<CallAnswer, CallError>> for RequestError {
-    fn from(answer: Result<CallAnswer, CallError>) -> RequestError {
-        match answer {
-            Err(error) => RequestError::NoAnswer(error),
+    fn from(response: Result<CallAnswer, CallError>) -> RequestError {
+        match response {
+            Err(error) => RequestError::NoResponse(error),
             Ok(CallAnswer::Failed(failure)) => RequestError::Failed(failure),
             Ok(CallAnswer::NotLeader { .. }) => RequestError::NoLeader("not leader"),
             Ok(_) => RequestError::Unexpected,

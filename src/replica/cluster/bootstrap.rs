@@ -10,7 +10,7 @@ use super::form::{Bootstrapper, FormError, Formation, Formed};
 use super::identity;
 use super::join::{JOIN_TIMEOUT, join_failure_text, join_through};
 use super::step::{
-    Answer, Context, FOR_EVER, Step, ask_all, check, jitter, look_up, random, sleep,
+    CallResult, Context, FOR_EVER, Step, ask_all, check, jitter, look_up, random, sleep,
     wait_for_bootstrap,
 };
 use crate::net::call::{Call, CallAnswer, FailureKind};
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 const ASK_TIMEOUT: Duration = JOIN_TIMEOUT;
 /// The shortest time between two passes. A change ends the wait early.
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
-/// A founder that does not answer for this long is given up (`BootstrapState::refuse`). This is
+/// A founder that does not respond for this long is given up (`BootstrapState::refuse`). This is
 /// longer than a machine needs to restart.
 const FOUNDER_SILENCE_MAX: Duration = Duration::from_secs(45);
 /// The shortest pause after a failed attempt to form a cluster, so that other nodes can try.
@@ -32,7 +32,7 @@ const BACK_OFF: Duration = Duration::from_millis(100);
 
 const BOOTSTRAP: &str = "cluster-bootstrap";
 
-/// Addresses at which members of a cluster answer, with that cluster.
+/// Addresses at which members of a cluster respond, with that cluster.
 type Existing = Vec<(String, ClusterId)>;
 
 /// The state machine of a node that waits for its cluster to be formed.
@@ -42,7 +42,7 @@ pub(super) struct Bootstrap {
     deadline: Instant,
     /// The last log line about notifications, so that it is not repeated in every pass.
     notify_line: String,
-    /// Since when the founder that this node has promised to does not answer.
+    /// Since when the founder that this node has promised to does not respond.
     founder_silent_since: Option<Instant>,
     /// The last log line about a failed lookup.
     lookup_failure: String,
@@ -104,13 +104,13 @@ impl Bootstrap {
         let notify = |address: &String| (address.clone(), Call::Notify(notification.me.clone()));
         let mut calls: Vec<(String, Call)> = notified.iter().map(notify).collect();
         calls.extend(targets.iter().map(|address| (address.clone(), Call::Meta)));
-        ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
-            let metas = answers.split_off(notified.len());
-            self.on_notify_answers(cx, &notification, &notified, answers);
+        ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, mut responses| {
+            let metas = responses.split_off(notified.len());
+            self.on_notify_responses(cx, &notification, &notified, responses);
             if let Some(cluster) = self.shared.with_state(|it| it.formed_cluster()) {
                 return self.found(Origin::Joined { cluster });
             }
-            let member = |(target, answer)| match answer {
+            let member = |(target, response)| match response {
                 Ok(CallAnswer::Meta(meta)) if target != cx.settings.address => {
                     Some((target, meta.cluster?))
                 }
@@ -124,20 +124,20 @@ impl Bootstrap {
         })
     }
 
-    fn on_notify_answers(
+    fn on_notify_responses(
         &mut self,
         cx: &Context,
         notification: &Notification,
         notified: &[String],
-        answers: Vec<Answer>,
+        responses: Vec<CallResult>,
     ) {
         let mut failures = Vec::new();
-        for (address, answer) in notified.iter().zip(answers) {
-            if let Ok(answer) = &answer {
+        for (address, response) in notified.iter().zip(responses) {
+            if let Ok(response) = &response {
                 self.shared
-                    .with_state(|state| state.on_notify_answer(notification, address, answer));
+                    .with_state(|state| state.on_notify_response(notification, address, response));
             }
-            match answer {
+            match response {
                 Ok(CallAnswer::Done | CallAnswer::Joined { .. }) => {}
                 // The node was notified. It is busy with forming a cluster.
                 Ok(CallAnswer::Failed(failure)) if failure.kind == FailureKind::NotReady => {}
@@ -165,7 +165,7 @@ impl Bootstrap {
         self.log_notified(notified, &failures);
     }
 
-    /// `silent` is the promise whose founder did not answer in this pass.
+    /// `silent` is the promise whose founder did not respond in this pass.
     fn watch_founder(&mut self, cx: &Context, silent: Option<&Promise>) {
         let Some(promise) = silent else {
             self.founder_silent_since = None;
@@ -259,10 +259,10 @@ impl Bootstrap {
         others.retain(|member| *member.id != *founder.0);
         let call = Call::Promise { founder, cluster, membership: membership.clone() };
         let calls = others.iter().map(|other| (other.address.clone(), call.clone())).collect();
-        ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, answers| {
-            for (other, answer) in others.iter().zip(answers) {
-                if answer != Ok(CallAnswer::Done) {
-                    let why = format!("node {}: {}", other.id, RequestError::from(answer));
+        ask_all(calls, ASK_TIMEOUT).then(cx, move |cx, responses| {
+            for (other, response) in others.iter().zip(responses) {
+                if response != Ok(CallAnswer::Done) {
+                    let why = format!("node {}: {}", other.id, RequestError::from(response));
                     return self.back_off(cx, &attempt, &why);
                 }
             }

@@ -13,14 +13,14 @@
 //! A node gives its promise to one founder at a time, and takes part in nothing else until it
 //! learns the result from that founder. This holds however long it takes, and also if one of the
 //! two is restarted: the promise is on disk before it is given. The node asks for the result by
-//! notifying the founder again. The founder's answer is decided under the same lock as the forming
-//! itself:
+//! notifying the founder again. The founder's response is decided under the same lock as the
+//! forming itself:
 //! - "not ready": the founder is forming a cluster, or has decided but has no log yet. The promise
 //!   stays.
 //! - "joined", with the id of the cluster: the cluster is formed with this node.
 //! - "done": neither. The attempt was given up, and the promise ends.
 //!
-//! An answer counts only if the question was asked after the promise was given, and no other
+//! A response counts only if the question was asked after the promise was given, and no other
 //! promise was given since (`serial`). No clock is involved. So if two founders need a common
 //! member, at most one of them can succeed. And if there are fewer than twice as many nodes as
 //! expected, any two sets of members have a common node.
@@ -48,10 +48,10 @@
 //! It says so, and its directory must be emptied.
 //!
 //! Two cases remain:
-//! - A founder has decided, was emptied, and waits again. It answers as if it had given up, because
-//!   an answer does not name the incarnation. If there are fewer nodes than two clusters need, the
-//!   first cluster cannot work beside a second one. With more nodes it could, if it has only the
-//!   other voters.
+//! - A founder has decided, was emptied, and waits again. It responds as if it had given up,
+//!   because a response does not name the incarnation. If there are fewer nodes than two clusters
+//!   need, the first cluster cannot work beside a second one. With more nodes it could, if it has
+//!   only the other voters.
 //! - If a member is lost too, it may stay unknown that a promise is void. Then an operator must
 //!   delete the promises of the others (`node-identity`).
 //!
@@ -182,7 +182,7 @@ impl BootstrapState {
         self.stage = if self.expect > 0 { Stage::Waiting } else { Stage::Joining };
     }
 
-    /// What this node tells others. The caller must keep it until they have answered.
+    /// What this node tells others. The caller must keep it until they have responded.
     pub fn notification(&self) -> Notification {
         debug_assert_eq!(self.me.refused, self.refused, "others hear exactly the saved refusals");
         Notification { me: self.me.clone(), promise: self.promise.clone() }
@@ -301,8 +301,9 @@ impl BootstrapState {
         me.is_some_and(|me| me.incarnation == self.me.incarnation)
     }
 
-    /// The founder that this node has promised to no longer answers. From now on, this node refuses
-    /// the clusters that it planned, whatever happened to them. Returns the newly refused clusters.
+    /// The founder that this node has promised to no longer responds. From now on, this node
+    /// refuses the clusters that it planned, whatever happened to them. Returns the newly refused
+    /// clusters.
     pub fn refuse(&mut self) -> Vec<ClusterId> {
         let plans = self.promise.iter().flat_map(|promise| &promise.plans).map(|plan| plan.cluster);
         let new: Vec<ClusterId> = plans.filter(|cluster| !self.refused.contains(cluster)).collect();
@@ -380,14 +381,14 @@ impl BootstrapState {
         }
     }
 
-    /// Handles the answer of the node at `address` to a notification.
-    pub fn on_notify_answer(
+    /// Handles the response of the node at `address` to a notification.
+    pub fn on_notify_response(
         &mut self,
         notification: &Notification,
         address: &str,
-        answer: &CallAnswer,
+        response: &CallAnswer,
     ) {
-        match answer {
+        match response {
             CallAnswer::Joined { cluster } if self.refuses(*cluster) => {
                 self.founder_decided(notification, address, *cluster)
             }
@@ -395,8 +396,8 @@ impl BootstrapState {
                 self.belongs_to(*cluster);
             }
             // The founder is not forming a cluster and has not formed one with this node. If it has
-            // asked for another promise since the notification, the answer says nothing about that
-            // one.
+            // asked for another promise since the notification, the response says nothing about
+            // that one.
             CallAnswer::Done => {
                 let asked = notification
                     .promise

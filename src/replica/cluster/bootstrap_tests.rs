@@ -30,14 +30,14 @@ enum Event {
         to: usize,
         request: Request,
     },
-    Answer {
+    Response {
         to: usize,
         life: u32,
         from: usize,
         request: Request,
-        answer: CallAnswer,
+        response: CallAnswer,
     },
-    /// The node stops waiting for answers to its promise requests.
+    /// The node stops waiting for responses to its promise requests.
     GiveUp {
         node: usize,
         life: u32,
@@ -70,7 +70,7 @@ struct Node {
     life: u32,
     up: bool,
     dead: Option<bool>,
-    /// Since when the founder that it has promised to has not answered.
+    /// Since when the founder that it has promised to has not responded.
     waits_since_ms: Option<u64>,
 }
 
@@ -180,7 +180,7 @@ impl World {
     /// Sends a message. It may be lost or take long.
     fn send(&mut self, from: usize, event: Event) {
         let to = match &event {
-            Event::Ask { to, .. } | Event::Answer { to, .. } => *to,
+            Event::Ask { to, .. } | Event::Response { to, .. } => *to,
             other => panic!("no message: {other:?}"),
         };
         let lost = self.random.below(100) < self.loss_percent || self.cut.contains(&(from, to));
@@ -244,7 +244,7 @@ impl World {
             return self.belong(node, cluster);
         }
         let notification = bootstrap_state.notification();
-        // As in `form`: from the first question without an answer.
+        // As in `form`: from the first question without a response.
         let now_ms = self.now_ms;
         let is_bound = notification.promise.is_some();
         if let (true, Some(since_ms)) = (is_bound, waits_since_ms)
@@ -360,19 +360,19 @@ impl World {
             Event::Crash { node } if !self.calm => self.crash(node),
             Event::Pass { node, life } if self.is_current(node, life) => self.pass(node),
             Event::Ask { from, life, to, request } => {
-                if let Some(answer) = self.asked(to, from, &request) {
-                    self.send(to, Event::Answer { to: from, life, from: to, request, answer });
+                if let Some(response) = self.asked(to, from, &request) {
+                    self.send(to, Event::Response { to: from, life, from: to, request, response });
                 }
             }
-            Event::Answer { to, life, from, request, answer } if self.is_current(to, life) => {
+            Event::Response { to, life, from, request, response } if self.is_current(to, life) => {
                 let state = &mut self.nodes[to];
                 match request {
                     Request::Notify(notification) => {
                         if let Some(bootstrap_state) = &mut state.bootstrap_state {
-                            bootstrap_state.on_notify_answer(
+                            bootstrap_state.on_notify_response(
                                 &notification,
                                 &address(from),
-                                &answer,
+                                &response,
                             );
                             if notification
                                 .promise
@@ -385,7 +385,7 @@ impl World {
                     Request::Promise(plan) => {
                         if let Some((attempt, promised)) = &mut state.attempt
                             && attempt.cluster == plan.cluster
-                            && answer == CallAnswer::Done
+                            && response == CallAnswer::Done
                         {
                             promised.insert(from);
                             self.decide_if_all(to);
@@ -509,8 +509,8 @@ fn plan(cluster: u128, nodes: &[usize]) -> ClusterPlan {
     Attempt { cluster: ClusterId(cluster), members }.plan().expect("valid")
 }
 
-fn is_not_ready(answer: &CallAnswer) -> bool {
-    matches!(answer, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. }))
+fn is_not_ready(response: &CallAnswer) -> bool {
+    matches!(response, CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. }))
 }
 
 fn id(node: usize) -> NodeId {
@@ -562,30 +562,30 @@ fn a_promise_holds_until_the_founder_reports_the_result() {
     assert_eq!(node.on_promise_request(&id(0), plan(10, &[0, 1, 2])), CallAnswer::Done);
     assert!(is_not_ready(&node.on_promise_request(&id(1), plan(11, &[0, 1, 2]))));
     assert!(!node.begin_joining());
-    node.on_notify_answer(&before, &address(0), &CallAnswer::Done);
+    node.on_notify_response(&before, &address(0), &CallAnswer::Done);
     assert!(
         is_not_ready(&node.on_promise_request(&id(1), plan(11, &[0, 1, 2]))),
         "the question was older than the promise"
     );
     let after = node.notification();
-    node.on_notify_answer(&after, &address(1), &CallAnswer::Done);
-    node.on_notify_answer(&after, &address(0), &not_ready("forming"));
+    node.on_notify_response(&after, &address(1), &CallAnswer::Done);
+    node.on_notify_response(&after, &address(0), &not_ready("forming"));
     assert!(is_not_ready(&node.on_promise_request(&id(1), plan(11, &[0, 1, 2]))));
     assert_eq!(
         node.on_promise_request(&id(0), plan(10, &[0, 1, 2])),
         CallAnswer::Done,
         "the founder tries again"
     );
-    node.on_notify_answer(&after, &address(0), &CallAnswer::Done);
+    node.on_notify_response(&after, &address(0), &CallAnswer::Done);
     assert!(
         is_not_ready(&node.on_promise_request(&id(1), plan(11, &[0, 1, 2]))),
         "the answer is about the attempt before"
     );
     let notification = node.notification();
-    node.on_notify_answer(&notification, &address(0), &CallAnswer::Done);
+    node.on_notify_response(&notification, &address(0), &CallAnswer::Done);
     assert_eq!(node.on_promise_request(&id(1), plan(11, &[0, 1, 2])), CallAnswer::Done, "released");
     let notification = node.notification();
-    node.on_notify_answer(
+    node.on_notify_response(
         &notification,
         &address(1),
         &CallAnswer::Joined { cluster: ClusterId(5) },
@@ -656,8 +656,8 @@ fn two_nodes_with_one_id_do_not_count_as_one_member() {
         incarnation: Incarnation(99),
         ..candidate(n)
     };
-    let is_refused = |answer: CallAnswer| {
-        matches!(answer, CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })
+    let is_refused = |response: CallAnswer| {
+        matches!(response, CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })
             if text.contains("give each node a unique id"))
     };
     let mut node = bootstrap_state(2, 3, None);
@@ -729,7 +729,7 @@ fn a_promise_is_void_only_when_the_others_are_no_majority() {
     let formed = plan(7, &[0, 1, 2, 3, 4]);
     assert!(matches!(node.on_formed(ClusterId(7), &formed.membership), CallAnswer::Failed(_)));
     let notification = node.notification();
-    node.on_notify_answer(
+    node.on_notify_response(
         &notification,
         &address(0),
         &CallAnswer::Joined { cluster: ClusterId(7) },
@@ -746,7 +746,7 @@ fn a_promise_is_void_only_when_the_others_are_no_majority() {
     );
     // The founder decides only once, so it has not decided for the other plan.
     let notification = node.notification();
-    node.on_notify_answer(
+    node.on_notify_response(
         &notification,
         &address(0),
         &CallAnswer::Joined { cluster: ClusterId(7) },

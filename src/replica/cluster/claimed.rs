@@ -112,8 +112,8 @@ impl ClaimChecker {
         let asked =
             inquire(cx, vec![claim.address.clone()], HistoryRequest::default(), CONFIRM_TIMEOUT);
         let this = Arc::clone(self);
-        asked.map(cx, move |cx, answers| {
-            let is_confirmed = answers.first().is_some_and(|other| {
+        asked.map(cx, move |cx, responses| {
+            let is_confirmed = responses.first().is_some_and(|other| {
                 *other.info.id == *claim.by.0
                     && other.info.cluster == Some(claim.cluster)
                     && !replaces_only_voter(cx, other)
@@ -215,10 +215,10 @@ mod tests {
             (one, 2 * CLUSTER_AGE_MAX, Some(ours.clone()), false),
             (two, Duration::from_secs(1), Some(ours), false),
         ];
-        for (members, age, answer, is_given_up) in cases {
+        for (members, age, response, is_given_up) in cases {
             let (node, doors) = (FakeNode::leading(members), Arc::new(Doors::default()));
             node.set_age(age);
-            if let Some(meta) = &answer {
+            if let Some(meta) = &response {
                 doors.open("127.0.0.1:2", meta.clone());
             }
             let cluster = cluster_among(doors, "a", dir.path(), Some(node));
@@ -231,7 +231,7 @@ mod tests {
             assert_eq!(
                 count.load(Ordering::Relaxed),
                 usize::from(is_given_up),
-                "{members:?} {age:?} {answer:?}"
+                "{members:?} {age:?} {response:?}"
             );
             assert_eq!(read(dir.path()).expect("valid").is_some(), is_given_up);
             forget(dir.path()).expect("it can be removed");

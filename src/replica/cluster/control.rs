@@ -34,7 +34,7 @@ pub trait NodeControl: Send + Sync + 'static {
     fn term(&self) -> u64;
     /// The leader, if it is known. It may be this node.
     fn leader(&self) -> Option<LeaderHint>;
-    /// On a leader: when each of the other members last answered. May be out of date by
+    /// On a leader: when each of the other members last responded. May be out of date by
     /// `CONTACTS_AGE_MAX`.
     fn contacts(&self) -> Vec<PeerContact>;
     fn change(&self, change: Change, done: ChangeDone);

@@ -1,7 +1,7 @@
 //! Runs the state machines of this module on threads: reads the clock, performs their effects and
 //! waits for the outcomes. It decides nothing.
 
-use super::admin_threads::{AdminThreads, Answered};
+use super::admin_threads::{AdminThreads, OnResponse};
 use super::announce::refuse_to_join_elsewhere;
 use super::ask::{Ask, ask_all};
 use super::control::NodeControl;
@@ -25,7 +25,8 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-/// The cluster as this node sees it. It answers calls of other nodes from the start of the process.
+/// The cluster as this node sees it. It responds to calls of other nodes from the start of the
+/// process.
 pub struct Cluster {
     pub(super) state: ClusterState,
     pub(crate) jobs: Jobs,
@@ -34,7 +35,7 @@ pub struct Cluster {
     pub(super) discovery: Arc<dyn Discovery>,
     hosts: Hosts,
     /// A call was answered, so the bootstrap state may have changed.
-    answered: (Sender<()>, Receiver<()>),
+    call_handled: (Sender<()>, Receiver<()>),
     /// Membership changes wait for each other here.
     changes: Mutex<()>,
     admin_threads: AdminThreads,
@@ -56,7 +57,7 @@ impl Cluster {
             ask,
             discovery,
             hosts: Hosts::default(),
-            answered: bounded(1),
+            call_handled: bounded(1),
             changes: Mutex::new(()),
             admin_threads: AdminThreads::default(),
             threads: Mutex::default(),
@@ -99,9 +100,11 @@ impl Cluster {
             // The network may extend the timeout of a call on a slow link. `ask_all` does not.
             Effect::Ask { mut calls, timeout } if calls.len() == 1 => {
                 let (address, call) = calls.remove(0);
-                Outcome::Answers(vec![self.ask.ask(&address, call, timeout)])
+                Outcome::Responses(vec![self.ask.ask(&address, call, timeout)])
             }
-            Effect::Ask { calls, timeout } => Outcome::Answers(ask_all(&*self.ask, calls, timeout)),
+            Effect::Ask { calls, timeout } => {
+                Outcome::Responses(ask_all(&*self.ask, calls, timeout))
+            }
             Effect::LookUp => {
                 Outcome::Targets(self.discovery.targets(&self.cancel).map_err(Into::into))
             }
@@ -151,7 +154,7 @@ impl Cluster {
             Effect::WaitForBootstrap { deadline } => {
                 while !self.jobs.bootstrapper.can_end_bootstrap(Instant::now()) {
                     select! {
-                        recv(self.answered.1) -> _ => {}
+                        recv(self.call_handled.1) -> _ => {}
                         recv(self.cancel.closed()) -> _ => break,
                         default(deadline.saturating_duration_since(Instant::now())) => break,
                     }
@@ -181,7 +184,7 @@ impl Cluster {
         self.run(|cx| refuse_to_join_elsewhere(cx, control, formation))
     }
 
-    /// Call this when the database is open. From now on this node answers for its cluster,
+    /// Call this when the database is open. From now on this node responds for its cluster,
     /// announces itself, tells the other members of a newly formed cluster, and removes dead
     /// members if it leads.
     pub fn attach(&self, control: Arc<dyn NodeControl>, formation: &Formation) {
@@ -233,7 +236,7 @@ impl Cluster {
         self.jobs.lookup.error()
     }
 
-    /// Ends the threads of this module. Calls from other nodes are still answered.
+    /// Ends the threads of this module. Calls from other nodes are still served.
     pub fn stop(&self) {
         self.cancel.cancel();
         self.discovery.stop();
@@ -259,24 +262,24 @@ impl Cluster {
         }
     }
 
-    /// Answers at once, or on one of the `admin_threads` if the machine must wait.
-    fn serve(&self, step: Step<CallAnswer>, answered: Answered) {
+    /// Responds at once, or on one of the `admin_threads` if the machine must wait.
+    fn serve(&self, step: Step<CallAnswer>, on_response: OnResponse) {
         let finish = |me: &Cluster, step| {
-            let answer = me.run(|_| step);
-            let _ = me.answered.0.try_send(());
-            answer
+            let response = me.run(|_| step);
+            let _ = me.call_handled.0.try_send(());
+            response
         };
         if matches!(step, Step::Done(_)) {
-            return answered(finish(self, step));
+            return on_response(finish(self, step));
         }
         let me = self.shared();
-        self.admin_threads.run(answered, move || finish(&me, step));
+        self.admin_threads.run(on_response, move || finish(&me, step));
     }
 }
 
 impl Membership for Cluster {
-    fn answer(&self, call: Call, answered: Answered) {
-        self.serve(service::answer(&self.context(), &self.jobs, call), answered);
+    fn answer(&self, call: Call, on_response: OnResponse) {
+        self.serve(service::handle_call(&self.context(), &self.jobs, call), on_response);
     }
 
     fn claimed(&self, claim: Claimant) {

@@ -23,12 +23,12 @@ fn node(dir: &Path, id: &str, flags: &[&str]) -> Arc<Cluster> {
     node_among(Arc::new(Nowhere), dir, id, flags)
 }
 
-fn answer(cluster: &Cluster, call: Call) -> CallAnswer {
+fn handle_call(cluster: &Cluster, call: Call) -> CallAnswer {
     wait(Instant::now() + LIMIT, |done| cluster.answer(call, done)).expect("an answer")
 }
 
 #[test]
-fn a_leader_answers_calls_on_its_admin_threads() {
+fn a_leader_handles_calls_on_its_admin_threads() {
     let (dir, doors) = (TempDir::new("driver-leader"), Arc::new(Doors::default()));
     doors.open("127.0.0.1:2", NodeInfo { id: "b".to_owned(), ..NodeInfo::default() });
     let fake = FakeNode::leading(&[("a", "127.0.0.1:1", 1)]);
@@ -39,15 +39,18 @@ fn a_leader_answers_calls_on_its_admin_threads() {
     let request =
         JoinRequest { id, address, voter: true, incarnation: Incarnation(2), has_log: false };
     let lost = JoinRequest { address: "no such host:1".to_owned(), ..request.clone() };
-    let refusal = RequestError::from(Ok(answer(&cluster, Call::Join(lost)))).to_string();
+    let refusal = RequestError::from(Ok(handle_call(&cluster, Call::Join(lost)))).to_string();
     assert!(refusal.starts_with("failed to resolve no such host: "), "{refusal}");
     assert_eq!(
-        answer(&cluster, Call::Join(request)),
+        handle_call(&cluster, Call::Join(request)),
         CallAnswer::Joined { cluster: fake.cluster() }
     );
     assert_eq!(fake.suffrage("b"), Some(Suffrage::Learner));
-    assert_eq!(answer(&cluster, Call::StepDown { target: None, wait: true }), CallAnswer::Done);
-    assert_eq!(answer(&cluster, Call::Remove { id: "b".to_owned() }), CallAnswer::Done);
+    assert_eq!(
+        handle_call(&cluster, Call::StepDown { target: None, wait: true }),
+        CallAnswer::Done
+    );
+    assert_eq!(handle_call(&cluster, Call::Remove { id: "b".to_owned() }), CallAnswer::Done);
     assert_eq!(fake.suffrage("b"), None);
 }
 

@@ -2,7 +2,7 @@
 //! ever.
 //!
 //! This runs after the listeners have started and before the database is opened. It may take long;
-//! HTTP requests and other nodes are answered meanwhile. It does not use the log or the database.
+//! HTTP requests and other nodes are served meanwhile. It does not use the log or the database.
 
 use super::ClusterSettings;
 use super::bootstrap::Bootstrap;
@@ -59,7 +59,7 @@ pub enum FormError {
 /// The result of the machines that find a cluster.
 pub(super) type Formed = Result<Formation, FormError>;
 
-/// Finds the cluster of this node, and answers other nodes that look for theirs meanwhile.
+/// Finds the cluster of this node, and responds to other nodes that look for theirs meanwhile.
 pub(crate) struct Bootstrapper {
     /// Exists until the database is opened, on a node without a cluster.
     state: Mutex<Option<BootstrapState>>,
@@ -149,7 +149,7 @@ impl Bootstrapper {
         keep_joining(cx, identity.incarnation, address, is_replica)
     }
 
-    /// From now on, other nodes get answers about forming a cluster.
+    /// From now on, other nodes get responses about forming a cluster.
     fn begin_bootstrap(&self, cx: &Context, identity: &Identity) {
         debug_assert!(
             identity.cluster.is_none(),
@@ -199,7 +199,7 @@ impl Bootstrapper {
         })
     }
 
-    /// Handles a node that waits for a cluster. A member answers at once. A node that also waits
+    /// Handles a node that waits for a cluster. A member responds at once. A node that also waits
     /// first checks that the address of the other one can be resolved.
     pub(super) fn on_notify(
         self: &Arc<Self>,
@@ -217,20 +217,22 @@ impl Bootstrapper {
             );
         }
         if cx.settings.flags.bootstrap_expect == 0 {
-            return Step::Done(self.answer_bootstrap(cx, |state| state.on_notify(candidate, 0)));
+            return Step::Done(
+                self.handle_bootstrap_call(cx, |state| state.on_notify(candidate, 0)),
+            );
         }
         let this = Arc::clone(self);
         resolve(cx, &candidate.address, deadline).map(cx, move |cx, resolved| match resolved {
-            Ok(()) => this.answer_bootstrap(cx, |state| {
+            Ok(()) => this.handle_bootstrap_call(cx, |state| {
                 state.on_notify(candidate, this.bootstrap_ms(cx.now))
             }),
             Err(error) => failed(cx, error),
         })
     }
 
-    /// Uses the bootstrap state to answer. A node whose database is being opened has no bootstrap
+    /// Uses the bootstrap state to respond. A node whose database is being opened has no bootstrap
     /// state; it can say more when it is asked again.
-    pub(super) fn answer_bootstrap(
+    pub(super) fn handle_bootstrap_call(
         &self,
         cx: &Context,
         act: impl FnOnce(&mut BootstrapState) -> CallAnswer,

@@ -1,11 +1,11 @@
 //! Forms and joins clusters in virtual time, over a network that loses and reorders calls and
-//! answers. The replicas are models.
+//! responses. The replicas are models.
 
 use super::super::announce::refuse_to_join_elsewhere;
 use super::super::bootstrap_state::Attempt;
 use super::super::jobs::Jobs;
 use super::super::join::join_through;
-use super::super::step::Answer;
+use super::super::step::CallResult;
 use super::super::tasks::{Slot, Tasks, slot};
 use super::super::testing::{Clock, FakeNode, TempDir, settings};
 use super::super::{Ask, Asked, NodeControl};
@@ -27,7 +27,7 @@ const EXISTING: Formation = Formation { origin: Origin::Existing, incarnation: N
 struct Wire(Mutex<Vec<(String, Call, Asked)>>);
 
 impl Ask for Wire {
-    fn ask(&self, _: &str, _: Call, _: Duration) -> Answer {
+    fn ask(&self, _: &str, _: Call, _: Duration) -> CallResult {
         unreachable!("machines do not wait")
     }
 
@@ -155,7 +155,7 @@ impl World {
             return done(Ok(CallAnswer::Meta(meta)));
         }
         self.joins += u64::from(matches!(call, Call::Join(_)));
-        node.tasks.answer(self.clock.now(), call, Box::new(|answer| done(Ok(answer))));
+        node.tasks.handle_call(self.clock.now(), call, Box::new(|response| done(Ok(response))));
     }
 
     fn run_until(&mut self, is_reached: impl Fn(&World) -> bool) {
@@ -180,7 +180,7 @@ impl World {
                 let (to, call, done) = self.wire.0.lock().remove(index);
                 self.deliver(&to, call, done);
             } else if was_idle {
-                // A machine may have answered one that was polled before it, so not at once.
+                // A machine may have responded one that was polled before it, so not at once.
                 let deadlines = self.nodes.values().filter_map(|node| node.tasks.next_deadline());
                 self.clock.advance_to(deadlines.min().expect("a machine waits"));
             }
@@ -200,12 +200,12 @@ impl World {
         result.lock().take().expect("it is there")
     }
 
-    /// The answer of node `n` to a call, before any other node does anything.
-    fn answer(&mut self, n: usize, call: Call) -> CallAnswer {
-        let ((answer, fill), now) = (slot(), self.clock.now());
-        self.node(n).tasks.answer(now, call, fill);
+    /// The response of node `n` to a call, before any other node does anything.
+    fn handle_call(&mut self, n: usize, call: Call) -> CallAnswer {
+        let ((response, fill), now) = (slot(), self.clock.now());
+        self.node(n).tasks.handle_call(now, call, fill);
         self.node(n).tasks.poll(now);
-        answer.lock().take().expect("an answer")
+        response.lock().take().expect("an answer")
     }
 
     /// Waits until all nodes have a cluster, and checks that it is the same.
@@ -333,16 +333,19 @@ fn a_lost_founder_does_not_block_the_others_for_ever() {
     let attempt = Attempt { cluster: ClusterId(7), members: (1..=3).map(candidate).collect() };
     let membership = attempt.membership().expect("valid");
     for n in [2, 3] {
-        assert_eq!(world.answer(n, Call::Notify(attempt.members[0].clone())), CallAnswer::Done);
+        assert_eq!(
+            world.handle_call(n, Call::Notify(attempt.members[0].clone())),
+            CallAnswer::Done
+        );
         let (founder, membership) = (NodeId("n1".into()), membership.clone());
         let promise = Call::Promise { founder, cluster: ClusterId(7), membership };
-        assert_eq!(world.answer(n, promise), CallAnswer::Done);
+        assert_eq!(world.handle_call(n, promise), CallAnswer::Done);
     }
     world.live(4, &flags);
     assert_ne!(world.common_cluster(), ClusterId(7));
     // The founder comes back with a log after all. It is told that it stays alone.
     for n in 2..=4 {
         let formed = Call::Formed { cluster: ClusterId(7), membership: membership.clone() };
-        assert!(matches!(world.answer(n, formed), CallAnswer::Failed(_)));
+        assert!(matches!(world.handle_call(n, formed), CallAnswer::Failed(_)));
     }
 }

@@ -43,7 +43,7 @@ pub(super) enum Verdict<'a> {
     Serve,
     /// Its cluster has outlived any recovery, so even a barred node serves again.
     Resume,
-    /// It leads, and removes this member, which answers from a successor.
+    /// It leads, and removes this member, which responds from a successor.
     Remove(&'a Member),
     /// It gives up its unused cluster.
     Unite,
@@ -59,7 +59,7 @@ pub(super) enum Verdict<'a> {
     Behind(&'a Neighbour),
 }
 
-/// `found` are the nodes that have just answered.
+/// `found` are the nodes that have just responded.
 pub(super) fn decide<'a>(
     settings: &ClusterSettings,
     own: &'a Own,
@@ -144,13 +144,13 @@ impl<'a> View<'a, '_> {
         }
         // A removal shrinks the quorum at once, so the voters must have one before it.
         let (present, absent): (Vec<_>, Vec<_>) =
-            voters(&own.members).partition(|it| self.answers(it));
+            voters(&own.members).partition(|it| self.responds(it));
         let may_remove =
             own.leader.as_ref() == Some(&settings.address) && present.len() > absent.len();
         let gone =
             found.iter().filter(|it| it.succeeds(own.cluster)).find_map(|it| self.member_at(it));
         match gone {
-            Some(member) if may_remove && !self.answers(member) => Some(Verdict::Remove(member)),
+            Some(member) if may_remove && !self.responds(member) => Some(Verdict::Remove(member)),
             _ => Some(Verdict::Resume),
         }
     }
@@ -198,7 +198,7 @@ impl<'a> View<'a, '_> {
         }
         let Some(epoch) = &other.epoch else { return false };
         let is_taken = |member: &Member| {
-            found.iter().any(|it| it.info.cluster == other.info.cluster && it.answers_as(member))
+            found.iter().any(|it| it.info.cluster == other.info.cluster && it.responds_as(member))
         };
         let is_rival =
             own.rivals.contains(&epoch.cluster) || other.outlived_by.contains(&own.cluster);
@@ -220,14 +220,14 @@ impl<'a> View<'a, '_> {
             && !other.is_blank;
         // A clone that was recovered for a test has a member's id too, but has taken none.
         (other.succeeds(own.cluster) || replaces_only_voter)
-            && (own.members.iter().any(is_taken) || !self.answers(member) && !is_rival)
+            && (own.members.iter().any(is_taken) || !self.responds(member) && !is_rival)
     }
 
     fn ours(self) -> impl Iterator<Item = &'a Neighbour> {
         self.found.iter().filter(move |it| it.info.cluster == Some(self.own.cluster))
     }
 
-    fn answers(self, member: &Member) -> bool {
+    fn responds(self, member: &Member) -> bool {
         member.id == self.settings.node || self.ours().any(|it| it.has_id(&member.id))
     }
 
@@ -236,7 +236,7 @@ impl<'a> View<'a, '_> {
     }
 
     fn member_at(self, other: &Neighbour) -> Option<&'a Member> {
-        self.own.members.iter().find(|it| other.answers_as(it))
+        self.own.members.iter().find(|it| other.responds_as(it))
     }
 }
 

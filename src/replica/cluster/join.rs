@@ -80,7 +80,7 @@ impl Joiner {
             }
             Err(why) => {
                 log::warn!(target: TARGET, "{}", join_failure_text(cx, &self.targets[index], &why));
-                // The answer is still open, as during a long restore. That uses up no attempt.
+                // The response is still open, as during a long restore. That uses up no attempt.
                 if matches!(&why, RequestError::Failed(it) if it.kind == FailureKind::Unknown) {
                     self.attempts = self.attempts.saturating_add(1);
                 }
@@ -128,7 +128,7 @@ fn ask_to_join(
         return Step::Done(Err(RequestError::NoLeader("max redirects exceeded")));
     }
     let call = Call::Join(request.clone());
-    cx.ask(&address, call, JOIN_TIMEOUT).then(cx, move |cx, answer| match answer {
+    cx.ask(&address, call, JOIN_TIMEOUT).then(cx, move |cx, response| match response {
         Ok(CallAnswer::Joined { cluster }) => Step::Done(Ok((cluster, address))),
         Ok(CallAnswer::NotLeader { leader: Some(leader) }) => {
             ask_to_join(cx, leader.address, request, hops + 1)

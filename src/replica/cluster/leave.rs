@@ -3,7 +3,7 @@
 
 use super::ask::RequestError;
 use super::readmit::Removals;
-use super::step::{Answer, Context, Step, pause, transfer};
+use super::step::{CallResult, Context, Step, pause, transfer};
 use super::survivors::voters;
 use crate::net::call::{Call, CallAnswer};
 use raft::Member;
@@ -88,11 +88,11 @@ fn try_to_leave(cx: &Context, removals: Arc<Removals>, deadline: Instant) -> Ste
 /// Asks a node, and then the leader that it names.
 fn ask_to_remove(cx: &Context, address: String) -> Step<Left> {
     let call = Call::Remove { id: cx.settings.node.to_string() };
-    cx.ask(&address, call.clone(), STEP_TIME_MAX).then(cx, move |cx, answer| match answer {
+    cx.ask(&address, call.clone(), STEP_TIME_MAX).then(cx, move |cx, response| match response {
         Ok(CallAnswer::NotLeader { leader: Some(leader) }) if leader.address != address => {
-            cx.ask(&leader.address, call, STEP_TIME_MAX).map(cx, |_, answer| is_done(answer))
+            cx.ask(&leader.address, call, STEP_TIME_MAX).map(cx, |_, response| is_done(response))
         }
-        answer => Step::Done(is_done(answer)),
+        response => Step::Done(is_done(response)),
     })
 }
 
@@ -121,8 +121,8 @@ pub(super) fn hand_over(cx: &Context) -> Step<()> {
     })
 }
 
-fn is_done(answer: Answer) -> Left {
-    match answer {
+fn is_done(response: CallResult) -> Left {
+    match response {
         Ok(CallAnswer::Done) => Ok(()),
         other => Err(other.into()),
     }

@@ -90,7 +90,7 @@ use raft::NodeId;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// See [`ClusterSettings::silent_after`]. A busy machine may need this long to answer.
+/// See [`ClusterSettings::silent_after`]. A busy machine may need this long to respond.
 const SILENT_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// The part of the configuration that this module needs.

@@ -1,10 +1,10 @@
-//! Asks other nodes which history they have, and answers that question. `histories` judges the
-//! answers.
+//! Asks other nodes which history they have, and responds to that question. `histories` judges the
+//! responses.
 //!
 //! ```text
 //! question = {"entry": index or null, "conflict": the caller's address or null,
 //!             "clone": the caller's id and address, or null}
-//! answer   = {"address", "epoch", "leader", "voters", "replicas", "seeks", "blank", "outlived_by",
+//! response = {"address", "epoch", "leader", "voters", "replicas", "seeks", "blank", "outlived_by",
 //!             "damaged", "entry"}
 //!            only the first two while the store is closed
 //! ```
@@ -26,7 +26,7 @@ use std::time::Duration;
 /// What another node says of itself.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Neighbour {
-    /// Where it has answered.
+    /// Where it has responded.
     pub address: String,
     pub info: NodeInfo,
     /// Its own idea of its address.
@@ -51,22 +51,22 @@ pub(super) struct Neighbour {
 }
 
 impl Neighbour {
-    fn new(address: String, info: NodeInfo, answer: &Value) -> Neighbour {
-        let text = |key: &str| answer[key].as_str().map(printable);
-        let ids = |key: &str| serde_json::from_value(answer[key].clone()).unwrap_or_default();
-        let epoch = Epoch::from_json(&answer["epoch"]);
-        let outlived_by = answer["outlived_by"].as_array().into_iter().flatten();
+    fn new(address: String, info: NodeInfo, response: &Value) -> Neighbour {
+        let text = |key: &str| response[key].as_str().map(printable);
+        let ids = |key: &str| serde_json::from_value(response[key].clone()).unwrap_or_default();
+        let epoch = Epoch::from_json(&response["epoch"]);
+        let outlived_by = response["outlived_by"].as_array().into_iter().flatten();
         Neighbour {
             advertised: text("address"),
             leader: text("leader"),
             epoch: epoch.filter(|epoch| info.cluster.is_none_or(|it| it == epoch.cluster)),
             voters: ids("voters"),
             replicas: ids("replicas"),
-            seeks: answer["seeks"] == true,
-            is_blank: answer["blank"] == true,
-            is_damaged: answer["damaged"] == true,
+            seeks: response["seeks"] == true,
+            is_blank: response["blank"] == true,
+            is_damaged: response["damaged"] == true,
             outlived_by: outlived_by.filter_map(parse_cluster).collect(),
-            entry: answer["entry"].as_str().and_then(Mark::parse),
+            entry: response["entry"].as_str().and_then(Mark::parse),
             address,
             info,
         }
@@ -81,7 +81,7 @@ impl Neighbour {
     }
 
     /// Whether it has both the id and the address of this member.
-    pub fn answers_as(&self, member: &Member) -> bool {
+    pub fn responds_as(&self, member: &Member) -> bool {
         self.has_id(&member.id) && *member.address == *self.address
     }
 
@@ -106,7 +106,7 @@ pub(super) struct HistoryRequest {
     pub is_clone: bool,
 }
 
-/// Returns the nodes that answer at these addresses.
+/// Returns the nodes that respond at these addresses.
 pub(super) fn inquire(
     cx: &Context,
     addresses: Vec<String>,
@@ -123,16 +123,16 @@ pub(super) fn inquire(
     let calls = addresses.iter().flat_map(|address| {
         [Call::Meta, Call::History(text.to_string())].map(|call| (address.clone(), call))
     });
-    ask_all(calls.collect(), timeout).map(cx, |_, answers| {
-        let neighbour = |(address, answers): (String, &[_])| {
-            let Ok(CallAnswer::Meta(info)) = &answers[0] else { return None };
-            let answer = match &answers[1] {
+    ask_all(calls.collect(), timeout).map(cx, |_, responses| {
+        let neighbour = |(address, responses): (String, &[_])| {
+            let Ok(CallAnswer::Meta(info)) = &responses[0] else { return None };
+            let response = match &responses[1] {
                 Ok(CallAnswer::History(text)) => serde_json::from_str(text).ok(),
                 _ => None,
             };
-            Some(Neighbour::new(address, info.clone(), &answer.unwrap_or_default()))
+            Some(Neighbour::new(address, info.clone(), &response.unwrap_or_default()))
         };
-        addresses.into_iter().zip(answers.chunks(2)).filter_map(neighbour).collect()
+        addresses.into_iter().zip(responses.chunks(2)).filter_map(neighbour).collect()
     })
 }
 
@@ -164,9 +164,9 @@ pub(super) fn on_history(cx: &Context, suspects: &Suspects, request: &str) -> St
         suspects.insert(printable(address));
     }
     let epoch = Epoch::read_any(&cx.settings.data_dir).map(|epoch| epoch.to_json());
-    let mut answer = json!({"address": cx.settings.address, "epoch": epoch});
+    let mut response = json!({"address": cx.settings.address, "epoch": epoch});
     let Some(own) = own_history(cx) else {
-        return Step::Done(CallAnswer::History(answer.to_string()));
+        return Step::Done(CallAnswer::History(response.to_string()));
     };
     let original = own.members.iter().find(|it| request["clone"][0] == *it.id.0);
     if let Some(original) = original
@@ -181,23 +181,23 @@ pub(super) fn on_history(cx: &Context, suspects: &Suspects, request: &str) -> St
     let (replicas, voters): (Vec<_>, Vec<_>) =
         own.members.iter().partition(|member| member.suffrage == Suffrage::NonVoter);
     for (key, members) in [("voters", voters), ("replicas", replicas)] {
-        answer[key] = members.iter().map(|member| &*member.id.0).collect();
+        response[key] = members.iter().map(|member| &*member.id.0).collect();
     }
-    answer["leader"] = json!(own.leader);
-    answer["seeks"] = json!(own.seeks(&cx.settings));
-    answer["blank"] = json!(!cx.holds_writes());
+    response["leader"] = json!(own.leader);
+    response["seeks"] = json!(own.seeks(&cx.settings));
+    response["blank"] = json!(!cx.holds_writes());
     if let Some(node) = cx.watched().map(|watched| &watched.node) {
         let has_bad_pages = !checksums::damaged_pages(node.readers().path()).is_empty();
-        answer["damaged"] = json!(has_bad_pages || node.shared().damage.is_proven());
+        response["damaged"] = json!(has_bad_pages || node.shared().damage.is_proven());
     }
     let ancestors = own.rivals.iter().filter(|it| own.descends_from(**it));
-    answer["outlived_by"] = ancestors.map(ToString::to_string).collect();
+    response["outlived_by"] = ancestors.map(ToString::to_string).collect();
     let entry = match request["entry"].as_u64() {
         Some(index) => read_entry(Index(index)),
         None => Step::Done(None),
     };
     entry.map(cx, move |_, entry| {
-        answer["entry"] = json!(entry.map(|entry| entry.to_string()));
-        CallAnswer::History(answer.to_string())
+        response["entry"] = json!(entry.map(|entry| entry.to_string()));
+        CallAnswer::History(response.to_string())
     })
 }

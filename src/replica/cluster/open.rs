@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A member that does not answer delays the start by this time.
+/// A member that does not respond delays the start by this time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a barred node asks whether it may go on.
 const BARRED_PAUSE: Duration = Duration::from_secs(2);
@@ -75,7 +75,7 @@ pub trait Files: Send {
 /// Opens the store of one start.
 pub struct Opener {
     pub(super) files: Box<dyn Files>,
-    /// Answers clients and other nodes meanwhile.
+    /// Responds to clients and other nodes meanwhile.
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) bootstrapper: Arc<Bootstrapper>,
     pub(super) suspects: Arc<Suspects>,
@@ -433,8 +433,8 @@ impl Own {
 fn contradicts(cx: &Context, leader: String, mut marks: Vec<(Mark, bool)>) -> Step<bool> {
     let Some((own, is_applied)) = marks.pop() else { return Step::Done(false) };
     let request = HistoryRequest { entry: Some(own.id.index), ..HistoryRequest::default() };
-    inquire(cx, vec![leader.clone()], request, ASK_TIMEOUT).then(cx, move |cx, answers| {
-        let theirs = answers.first().and_then(|leader| leader.entry);
+    inquire(cx, vec![leader.clone()], request, ASK_TIMEOUT).then(cx, move |cx, responses| {
+        let theirs = responses.first().and_then(|leader| leader.entry);
         match theirs.is_some_and(|it| it.contradicts(own) && (is_applied || it.id == own.id)) {
             true => Step::Done(true),
             false => contradicts(cx, leader, marks),

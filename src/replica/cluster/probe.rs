@@ -3,7 +3,7 @@
 //!
 //! This runs on the main thread before a new node joins. It blocks for at most [`PROBE_TIMEOUT`],
 //! whatever the number of addresses. It sends a plain HTTP request, and only to addresses where no
-//! node answers: for a node, the request would look like an attack.
+//! node responds: for a node, the request would look like an attack.
 
 use super::ask::Ask;
 use crate::config::address::split_host_port;
@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 /// The timeout for each address, and for all of them together.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node may take to answer.
+/// How long a node may take to respond.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first bytes of every HTTP response.
-const HTTP_ANSWER: &[u8] = b"HTTP/";
+const HTTP_RESPONSE: &[u8] = b"HTTP/";
 
 /// Returns the first address that serves HTTP. Addresses that cannot be reached do not count.
 pub fn first_that_serves_http(ask: &Arc<dyn Ask>, addresses: &[String]) -> Option<String> {
@@ -59,8 +59,8 @@ fn serves_http(address: &str) -> bool {
         if bounded.and_then(|()| stream.write_all(request.as_bytes())).is_err() {
             return false;
         }
-        let mut answer = [0; HTTP_ANSWER.len()];
-        stream.read_exact(&mut answer).is_ok() && answer == HTTP_ANSWER
+        let mut response = [0; HTTP_RESPONSE.len()];
+        stream.read_exact(&mut response).is_ok() && response == HTTP_RESPONSE
     })
 }
 
@@ -71,15 +71,15 @@ mod tests {
     use crate::net::call::NodeInfo;
     use std::net::TcpListener;
 
-    /// Accepts one connection and writes `answer`.
-    fn listener(answer: &'static [u8]) -> String {
+    /// Accepts one connection and writes `response`.
+    fn listener(response: &'static [u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let address = listener.local_addr().expect("bound").to_string();
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("the probe comes");
             let mut request = [0; 64];
             let _ = stream.read(&mut request);
-            let _ = stream.write_all(answer);
+            let _ = stream.write_all(response);
         });
         address
     }
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(first_that_serves_http(&nobody, &addresses), Some(http));
         assert_eq!(first_that_serves_http(&nobody, &addresses[..2]), None);
         assert_eq!(first_that_serves_http(&nobody, &[]), None);
-        // This address would answer an HTTP request, but it must not get one.
+        // This address would respond to an HTTP request, but it must not get one.
         let (node, address) = (Doors::default(), listener(b"HTTP/1.0 404 Not Found\r\n\r\n"));
         node.open(&address, NodeInfo::default());
         assert_eq!(first_that_serves_http(&(Arc::new(node) as _), &[address]), None);

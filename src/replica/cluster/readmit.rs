@@ -11,8 +11,8 @@
 //! - If the process could not be notified, the leader compares how long ago the removal was with
 //!   how long the process has been running. Only the leader that removed the node knows this.
 //!
-//! A node that was removed because it did not answer (`reaper`) is not notified: no one has decided
-//! that it must go, and it comes back by itself (`reaped`).
+//! A node that was removed because it did not respond (`reaper`) is not notified: no one has
+//! decided that it must go, and it comes back by itself (`reaped`).
 
 use super::changes::{Changed, as_leader, failed, remove_member};
 use super::reaped::ReapedList;
@@ -25,8 +25,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long to wait for the answer of the process. A removal of a node that cannot be reached takes
-/// longer by this time.
+/// How long to wait for the response of the process. A removal of a node that cannot be reached
+/// takes longer by this time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many removals a leader remembers whose node could not be notified.
 const UNNOTIFIED_MAX: usize = 1000;
@@ -128,7 +128,7 @@ impl Removals {
         })
     }
 
-    /// Answers a leader that removes this node for an operator, or is about to add it.
+    /// Responds to a leader that removes this node for an operator, or is about to add it.
     pub(super) fn on_readmission(&self, question: &Readmission, now: Instant) -> CallAnswer {
         let me = &self.node;
         if question.id != *me {
@@ -153,11 +153,11 @@ impl Removals {
     fn notify_removed(&self, cx: &Context, member: Member) -> Step<Option<Member>> {
         let (id, incarnation) = (member.id.clone(), member.incarnation);
         let news = Readmission { id, cluster: cx.node().cluster(), incarnation, removed: true };
-        let answer = match member.id == cx.settings.node {
+        let response = match member.id == cx.settings.node {
             true => Step::Done(Ok(self.on_readmission(&news, cx.now))),
             false => cx.ask(&member.address, Call::Readmit(news), ASK_TIMEOUT),
         };
-        answer.map(cx, |_, answer| match answer {
+        response.map(cx, |_, response| match response {
             Ok(CallAnswer::Done) => None,
             _ => Some(member),
         })
@@ -165,7 +165,7 @@ impl Removals {
 
     /// Asks the process of a node that is no member whether it may be added. The caller holds the
     /// lock for changes. Fails if an operator has removed the node since its process started, or if
-    /// the process does not answer.
+    /// the process does not respond.
     pub(super) fn check_readmission(
         self: &Arc<Self>,
         cx: &Context,
@@ -183,7 +183,7 @@ impl Removals {
             cx.ask(&address, Call::Readmit(question), cx.time_until(deadline).min(ASK_TIMEOUT))
         };
         let this = Arc::clone(self);
-        ask(cx, question.clone()).then(cx, move |cx, answer| match answer {
+        ask(cx, question.clone()).then(cx, move |cx, response| match response {
             Ok(CallAnswer::Readmissible { running })
                 if this.was_removed(&question, running, cx.now) =>
             {

@@ -26,12 +26,12 @@ impl Scene {
         Scene { dir, doors, node, leader }
     }
 
-    /// Another process of `b`, which does not answer yet.
+    /// Another process of `b`, which does not respond yet.
     fn start(&self) -> Process {
         cluster_among(Arc::clone(&self.doors), "b", self.dir.path(), None)
     }
 
-    fn answers(&self, process: &Process) {
+    fn runs(&self, process: &Process) {
         let log_end = LogId { term: Term(1), index: Index(9) };
         let (id, cluster) = ("b".to_owned(), Some(self.node.cluster()));
         let meta = NodeInfo { id, cluster, term: Term(1), log_end, ..NodeInfo::default() };
@@ -78,7 +78,7 @@ impl Scene {
 #[test]
 fn a_process_that_was_running_at_the_removal_never_brings_its_node_back() {
     let scene = Scene::new("readmit-late");
-    scene.answers(&scene.start());
+    scene.runs(&scene.start());
     assert!(scene.lets_in(), "it is a member");
     scene.remove();
     assert!(!scene.lets_in() && !scene.lets_in());
@@ -86,7 +86,7 @@ fn a_process_that_was_running_at_the_removal_never_brings_its_node_back() {
     let replica = FakeNode::leading(&MEMBERS[..1]);
     let later = cluster_among(Arc::clone(&scene.doors), "a", scene.dir.path(), Some(replica));
     assert!(!scene.is_let_in_by(&later));
-    scene.answers(&scene.start());
+    scene.runs(&scene.start());
     assert!(scene.lets_in(), "it was started again");
     assert!(scene.node.suffrage("b").is_some());
 }
@@ -96,11 +96,11 @@ fn a_node_that_was_down_or_cut_off_at_the_removal_comes_back_only_with_a_new_pro
     let scene = Scene::new("readmit-unnotified");
     let process = scene.start();
     scene.remove();
-    scene.answers(&process);
+    scene.runs(&process);
     assert!(!scene.lets_in());
     // Now the process knows it, so every later leader learns it.
     assert!(process.removals().has_own());
-    scene.answers(&scene.start());
+    scene.runs(&scene.start());
     assert!(scene.lets_in());
 }
 
@@ -109,7 +109,7 @@ fn a_node_that_left_does_not_come_back_before_its_next_start() {
     let scene = Scene::new("readmit-leave");
     let process = scene.start();
     process.removals().stay_out(scene.node.cluster());
-    scene.answers(&process);
+    scene.runs(&process);
     scene.remove_silently();
     assert!(!scene.lets_in());
 }
@@ -118,14 +118,14 @@ fn a_node_that_left_does_not_come_back_before_its_next_start() {
 fn only_the_removed_node_of_that_cluster_stays_out() {
     let scene = Scene::new("readmit-others");
     let process = scene.start();
-    scene.answers(&process);
+    scene.runs(&process);
     // The reaper tells nobody.
     scene.remove_silently();
     assert!(scene.lets_in());
     let question = |id: &str, cluster: u128, incarnation: u64, removed: bool| {
         let (id, cluster) = (NodeId(id.into()), ClusterId(cluster));
         let incarnation = Incarnation(incarnation);
-        process.answer(Call::Readmit(Readmission { id, cluster, incarnation, removed }))
+        process.handle_call(Call::Readmit(Readmission { id, cluster, incarnation, removed }))
     };
     assert!(matches!(question("c", 77, 2, true), CallAnswer::Failed(_)), "its address is reused");
     assert!(matches!(question("b", 77, 2, false), CallAnswer::Readmissible { .. }));

@@ -8,8 +8,8 @@
 //! list = {"cluster", "reaped": [{"id", "incarnation", "address", "voter", "index", "revoked"}]}
 //! ```
 //!
-//! Lists travel as answers to `Call::History`. Anybody may make that call, so a voter takes no list
-//! from a caller: it is told that there is news, and asks its leader.
+//! Lists travel as responses to `Call::History`. Anybody may make that call, so a voter takes no
+//! list from a caller: it is told that there is news, and asks its leader.
 
 use super::announce::saved_incarnation;
 use super::join::{join_failure_text, join_through};
@@ -176,8 +176,8 @@ fn ask_for_records(
     }
     let call = Call::History(json!({"reaped": question}).to_string());
     let calls = addresses.into_iter().map(|address| (address, call.clone())).collect();
-    ask_all(calls, timeout).map(cx, |cx, answers| {
-        let lists = answers.iter().filter_map(|answer| match answer {
+    ask_all(calls, timeout).map(cx, |cx, responses| {
+        let lists = responses.iter().filter_map(|response| match response {
             Ok(CallAnswer::History(list)) => records_in(cx, list),
             _ => None,
         });

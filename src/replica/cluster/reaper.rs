@@ -1,5 +1,5 @@
 //! Removes members that could not be reached for too long (`-raft-reap-node-timeout`). Only the
-//! leader does this, because only it knows which members answer. It uses only what it has seen
+//! leader does this, because only it knows which members respond. It uses only what it has seen
 //! since it became leader.
 
 use super::ClusterSettings;
@@ -259,8 +259,8 @@ mod tests {
                 has_log: true,
             };
             if announces {
-                let answer = cluster.admit(&request);
-                assert!(matches!(answer, CallAnswer::Joined { .. }), "{answer:?}");
+                let response = cluster.admit(&request);
+                assert!(matches!(response, CallAnswer::Joined { .. }), "{response:?}");
             }
             assert_eq!(
                 cluster.run(|cx, jobs| jobs.reaper().reap_one(cx, contact("b", true, 0))).is_err(),

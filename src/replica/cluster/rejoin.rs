@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a node that could run waits for an answer or a leader. The others may need its
+/// How long a node that could run waits for a response or a leader. The others may need its
 /// vote to elect one.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -90,19 +90,19 @@ impl Findings {
             || conflicts::rivals(&settings.data_dir, ours).contains(&theirs);
         let is_named = |it: &Member| settings.flags.join.iter().any(|to| **to == *it.address);
         let has_left = |member: &Member| {
-            found.iter().any(|it| it.answers_as(member) && it.info.cluster == Some(theirs))
+            found.iter().any(|it| it.responds_as(member) && it.info.cluster == Some(theirs))
         };
         let mut others = voters(self.members()).filter(|it| it.id != settings.node);
         leader.succeeds(ours) && has_outlived && others.any(|it| is_named(it) && !has_left(it))
     }
 
-    /// Whether a leader to join may be elected soon, or its answer may have been lost.
+    /// Whether a leader to join may be elected soon, or its response may have been lost.
     fn expects_leader(&self, node: &NodeId, found: &[Neighbour]) -> bool {
         let is_clear = |it: &&Neighbour| it.advertised.is_some() || it.info.cluster == self.cluster;
-        let answers: Vec<_> = found.iter().filter(is_clear).collect();
+        let responses: Vec<_> = found.iter().filter(is_clear).collect();
         let has_reason =
-            self.damage.is_some() || answers.iter().any(|it| self.has_reason(node, it));
-        answers.is_empty() || has_reason && !answers.iter().any(|it| it.info.is_leader)
+            self.damage.is_some() || responses.iter().any(|it| self.has_reason(node, it));
+        responses.is_empty() || has_reason && !responses.iter().any(|it| it.info.is_leader)
     }
 }
 
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_answer_is_asked_for_again() {
+    fn a_lost_response_is_asked_for_again() {
         let findings = Findings { cluster: Some(ClusterId(2)), ..Findings::default() };
         let partial = leader("b", 8, None);
         let stranger = Neighbour { advertised: Some("b:1".to_owned()), ..partial.clone() };

@@ -56,13 +56,13 @@ impl Cluster {
 
 /// Whether a majority confirms now that this node leads.
 fn leads(control: &dyn NodeControl, cancel: &Cancel) -> bool {
-    let (answer_tx, answer_rx) = crossbeam_channel::bounded(1);
+    let (response_tx, response_rx) = crossbeam_channel::bounded(1);
     control.confirm_leadership(Box::new(move |leads| {
-        // If the answer is late, the receiver is gone.
-        let _ = answer_tx.send(leads);
+        // If the response is late, the receiver is gone.
+        let _ = response_tx.send(leads);
     }));
     crossbeam_channel::select! {
-        recv(answer_rx) -> leads => leads == Ok(true),
+        recv(response_rx) -> leads => leads == Ok(true),
         recv(cancel.closed()) -> _ => false,
         default(CONFIRM_TIME_MAX) => false,
     }

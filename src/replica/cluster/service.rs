@@ -1,4 +1,4 @@
-//! Answers the calls of other nodes about the membership.
+//! Responds to the calls of other nodes about the membership.
 
 use super::changes::step_down;
 use super::identity::ClusterPlan;
@@ -15,8 +15,8 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long the leader tries to remove a node.
 const REMOVE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Answers a call from another node, or from this node's own API if it leads.
-pub(super) fn answer(cx: &Context, jobs: &Jobs, call: Call) -> Step<CallAnswer> {
+/// Responds to a call from another node, or from this node's own API if it leads.
+pub(super) fn handle_call(cx: &Context, jobs: &Jobs, call: Call) -> Step<CallAnswer> {
     match call {
         Call::History(request) => match reaped::request_in(&request) {
             Some(request) => jobs.reaped.on_reaped(cx, &request),
@@ -29,7 +29,7 @@ pub(super) fn answer(cx: &Context, jobs: &Jobs, call: Call) -> Step<CallAnswer> 
             let plan = ClusterPlan { cluster, membership };
             Step::Done(
                 jobs.bootstrapper
-                    .answer_bootstrap(cx, |state| state.on_promise_request(&founder, plan)),
+                    .handle_bootstrap_call(cx, |state| state.on_promise_request(&founder, plan)),
             )
         }
         Call::Formed { cluster, membership } => Step::Done(match cx.control() {
@@ -37,7 +37,7 @@ pub(super) fn answer(cx: &Context, jobs: &Jobs, call: Call) -> Step<CallAnswer> 
             Some(_) => refused("belongs to another cluster"),
             None => jobs
                 .bootstrapper
-                .answer_bootstrap(cx, |state| state.on_formed(cluster, &membership)),
+                .handle_bootstrap_call(cx, |state| state.on_formed(cluster, &membership)),
         }),
         Call::Join(_) if !cx.is_leader() => Step::Done(cx.not_leader()),
         Call::Join(request) => jobs.admission.admit(cx, request, cx.now + JOIN_TIME_MAX),

@@ -22,8 +22,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the log may take to return an entry.
 pub(super) const READ_ENTRY_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The answer to a call, or why there is none.
-pub(super) type Answer = Result<CallAnswer, CallError>;
+/// The response to a call, or why there is none.
+pub(super) type CallResult = Result<CallAnswer, CallError>;
 
 /// What every machine may read during one step. It holds the state of no job.
 pub struct Context<'a> {
@@ -108,7 +108,7 @@ impl Effect {
 #[derive(Debug)]
 pub enum Outcome {
     /// In the order of the calls.
-    Answers(Vec<Answer>),
+    Responses(Vec<CallResult>),
     Targets(Result<Vec<String>, DiscoveryError>),
     Registered(Result<Registration, DiscoveryError>),
     Resolved(io::Result<()>),
@@ -197,8 +197,8 @@ macro_rules! effect {
     };
 }
 
-pub(super) fn ask_all(calls: Vec<(String, Call)>, timeout: Duration) -> Step<Vec<Answer>> {
-    effect!(Effect::Ask { calls, timeout } => Answers)
+pub(super) fn ask_all(calls: Vec<(String, Call)>, timeout: Duration) -> Step<Vec<CallResult>> {
+    effect!(Effect::Ask { calls, timeout } => Responses)
 }
 
 pub(super) fn look_up() -> Step<Result<Vec<String>, DiscoveryError>> {
@@ -254,9 +254,9 @@ pub(super) fn jitter(min: Duration, random: u128) -> Duration {
 }
 
 impl Context<'_> {
-    pub(super) fn ask(&self, address: &str, call: Call, timeout: Duration) -> Step<Answer> {
+    pub(super) fn ask(&self, address: &str, call: Call, timeout: Duration) -> Step<CallResult> {
         ask_all(vec![(address.to_owned(), call)], timeout)
-            .map(self, |_, mut answers| answers.pop().expect("every call has its answer"))
+            .map(self, |_, mut responses| responses.pop().expect("every call has its answer"))
     }
 
     pub(super) fn time_until(&self, deadline: Instant) -> Duration {

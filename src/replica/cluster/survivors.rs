@@ -82,10 +82,10 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 struct Known {
     /// The last log entry of each node that is being recovered.
     ends: BTreeMap<NodeId, LogId>,
-    /// The same for nodes that were already running when they first answered; `None` if that is in
+    /// The same for nodes that were already running when they first responded; `None` if that is in
     /// the old cluster.
     running: BTreeMap<NodeId, Option<LogId>>,
-    /// Nodes that led when they last answered.
+    /// Nodes that led when they last responded.
     leaders: BTreeMap<NodeId, Neighbour>,
     /// Nodes that have the file and no data.
     empty: BTreeSet<NodeId>,
@@ -152,7 +152,7 @@ fn other_voters(cx: &Context, members: &[Member]) -> Vec<Member> {
     voters(members).filter(|it| it.id != cx.settings.node).cloned().collect()
 }
 
-/// What those of `others` that answer say about themselves.
+/// What those of `others` that respond say about themselves.
 fn hear_from(cx: &Context, others: Vec<Member>) -> Step<Vec<Neighbour>> {
     let addresses = others.iter().map(|it| it.address.to_string()).collect();
     inquire(cx, addresses, HistoryRequest::default(), ASK_TIMEOUT).map(cx, move |_, mut heard| {
@@ -311,14 +311,14 @@ impl Comparison {
             standing: known.standing(own),
             survivors,
             senior: first_equal.filter(|id| *id < cx.settings.node),
-            // Without a majority of survivors, all voters have answered: each finds the same set.
+            // Without a majority of survivors, all voters have responded: each finds the same set.
             left_out: if has_quorum { BTreeSet::new() } else { known.empty },
             yields_to: None,
         };
         if self.others.is_empty() {
             return Step::Done(Ok(survey));
         }
-        // The last of the others may have answered before it could ask this node.
+        // The last of the others may have responded before it could ask this node.
         wait_rounds(cx, 2).map(cx, |_, waited| waited.map(|()| survey))
     }
 }
@@ -346,7 +346,7 @@ mod tests {
         Member { id, incarnation: Incarnation(0), suffrage: Suffrage::Voter, address }
     }
 
-    /// The result for n1, whose log ends at 5@2, with these answers from the other nodes.
+    /// The result for n1, whose log ends at 5@2, with these responses from the other nodes.
     fn standing(others: &[Option<NodeInfo>]) -> SurvivorStanding {
         let (dir, doors) = (TempDir::new("survivors"), Arc::new(Doors::default()));
         let members: Vec<Member> = (1..=others.len() as u16 + 1).map(member).collect();

@@ -1,9 +1,9 @@
 //! Runs the state machines of one process in virtual time, for tests and the simulator. It never
-//! blocks: its owner calls [`Tasks::poll`] after each answer and at the next deadline.
+//! blocks: its owner calls [`Tasks::poll`] after each response and at the next deadline.
 
 use super::jobs::Jobs;
 use super::state::ClusterState;
-use super::step::{Answer, Context, Effect, Next, Outcome, READ_ENTRY_TIME_MAX, Step};
+use super::step::{CallResult, Context, Effect, Next, Outcome, READ_ENTRY_TIME_MAX, Step};
 use super::{Ask, ClusterSettings, Formation, NodeControl, service};
 use crate::net::CallError;
 use crate::net::call::{Call, CallAnswer};
@@ -42,7 +42,7 @@ enum Wait {
     Sleep,
     BootstrapState,
     Lock,
-    Answers(Vec<Slot<Answer>>),
+    Responses(Vec<Slot<CallResult>>),
     Change(Slot<Result<raft::LogId, AdminError>>),
     Transfer(Slot<Result<raft::NodeId, AdminError>>),
     Entry(Slot<Option<Mark>>),
@@ -82,9 +82,14 @@ impl Tasks {
     }
 
     /// As `Membership::answer`.
-    pub fn answer(&mut self, now: Instant, call: Call, done: Box<dyn FnOnce(CallAnswer) + Send>) {
+    pub fn handle_call(
+        &mut self,
+        now: Instant,
+        call: Call,
+        done: Box<dyn FnOnce(CallAnswer) + Send>,
+    ) {
         self.spawn(now, |cx, jobs| {
-            service::answer(cx, jobs, call).map(cx, |_, answer| done(answer))
+            service::handle_call(cx, jobs, call).map(cx, |_, response| done(response))
         });
     }
 
@@ -114,7 +119,7 @@ impl Tasks {
                     self.ask.ask_then(&address, call, timeout, fill);
                     slot
                 };
-                (Wait::Answers(calls.into_iter().map(ask).collect()), now + timeout)
+                (Wait::Responses(calls.into_iter().map(ask).collect()), now + timeout)
             }
             Effect::LookUp => at_once(Outcome::Targets(Ok(self.state.settings.flags.join.clone()))),
             Effect::Register { .. } => unreachable!("there is no registry"),
@@ -169,7 +174,7 @@ impl Tasks {
                     self.is_cancelled || self.jobs.bootstrapper.can_end_bootstrap(now)
                 }
                 Wait::Lock => !self.is_locked,
-                Wait::Answers(slots) => slots.iter().all(|slot| slot.lock().is_some()),
+                Wait::Responses(slots) => slots.iter().all(|slot| slot.lock().is_some()),
                 Wait::Change(slot) => slot.lock().is_some(),
                 Wait::Transfer(slot) => slot.lock().is_some(),
                 Wait::Entry(slot) => slot.lock().is_some(),
@@ -181,9 +186,9 @@ impl Tasks {
             Wait::Time(outcome) => outcome,
             Wait::Sleep | Wait::BootstrapState => Outcome::Done,
             Wait::Lock => Outcome::Locked(!std::mem::replace(&mut self.is_locked, true)),
-            Wait::Answers(slots) => {
+            Wait::Responses(slots) => {
                 let late = || Err(CallError::Unknown("timeout".to_owned()));
-                Outcome::Answers(
+                Outcome::Responses(
                     slots.iter().map(|it| it.lock().take().unwrap_or_else(late)).collect(),
                 )
             }

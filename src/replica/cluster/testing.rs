@@ -4,7 +4,7 @@ use super::changes::step_down;
 use super::control::LeadershipDone;
 use super::jobs::Jobs;
 use super::readmit::Removals;
-use super::service::answer;
+use super::service::handle_call;
 use super::state::ClusterState;
 use super::step::{Context, Step};
 use super::tasks::Tasks;
@@ -139,7 +139,8 @@ impl FakeNode {
         self.0.lock().refusals = refusals;
     }
 
-    /// A member has acknowledged the log up to `index`, to the leader of term 1, and still answers.
+    /// A member has acknowledged the log up to `index`, to the leader of term 1, and still
+    /// responds.
     pub fn set_matched(&self, id: &str, index: u64) {
         let matched = LogId { term: Term(1), index: Index(index) };
         let contact = PeerContact {
@@ -154,7 +155,7 @@ impl FakeNode {
         state.contacts.push(contact);
     }
 
-    /// No member has answered for this time.
+    /// No member has responded for this time.
     pub fn set_silent(&self, time: Duration) {
         for contact in &mut self.0.lock().contacts {
             contact.last_contact_ms = time.as_millis() as u64;
@@ -296,23 +297,23 @@ impl Clock {
 #[derive(Default)]
 pub struct Doors {
     clock: Clock,
-    answers: Mutex<BTreeMap<String, NodeInfo>>,
+    responses: Mutex<BTreeMap<String, NodeInfo>>,
     processes: Mutex<BTreeMap<String, Arc<Removals>>>,
     meanwhile: Mutex<Option<Box<dyn Fn() + Send>>>,
 }
 
 impl Doors {
     pub fn open(&self, address: &str, meta: NodeInfo) {
-        self.answers.lock().insert(address.to_owned(), meta);
+        self.responses.lock().insert(address.to_owned(), meta);
     }
 
-    /// A node with this process answers from now on.
+    /// A node with this process responds from now on.
     pub fn run(&self, address: &str, meta: NodeInfo, process: &Process) {
         self.processes.lock().insert(address.to_owned(), process.removals());
         self.open(address, meta);
     }
 
-    /// Runs `act` before each answer.
+    /// Runs `act` before each response.
     pub fn when_asked(&self, act: impl Fn() + Send + 'static) {
         *self.meanwhile.lock() = Some(Box::new(act));
     }
@@ -323,7 +324,7 @@ impl Ask for Doors {
         if let Some(act) = &*self.meanwhile.lock() {
             act();
         }
-        match (self.answers.lock().get(address), call) {
+        match (self.responses.lock().get(address), call) {
             (Some(meta), Call::Meta) => Ok(CallAnswer::Meta(meta.clone())),
             (Some(_), Call::Readmit(question)) => Ok(match self.processes.lock().get(address) {
                 Some(removals) => removals.on_readmission(&question, self.clock.now()),
@@ -395,8 +396,8 @@ impl Process {
         })
     }
 
-    pub fn answer(&self, call: Call) -> CallAnswer {
-        self.run(|cx, jobs| answer(cx, jobs, call))
+    pub fn handle_call(&self, call: Call) -> CallAnswer {
+        self.run(|cx, jobs| handle_call(cx, jobs, call))
     }
 
     pub fn step_down(&self, target: Option<NodeId>, wait: bool) -> CallAnswer {

@@ -145,13 +145,13 @@ impl Watch {
     fn compare(mut self, cx: &Context, leader: String, index: Index) -> Step<()> {
         let (request, term) =
             (HistoryRequest { entry: Some(index), ..HistoryRequest::default() }, self.term);
-        inquire(cx, vec![leader], request, ASK_TIMEOUT).then(cx, move |cx, mut answers| {
+        inquire(cx, vec![leader], request, ASK_TIMEOUT).then(cx, move |cx, mut responses| {
             let is_leader = |it: &Neighbour| {
                 it.info.is_leader
                     && it.info.cluster == Some(cx.node().cluster())
                     && Some(it.info.term.0) >= term
             };
-            let Some(leader) = answers.pop().filter(is_leader) else {
+            let Some(leader) = responses.pop().filter(is_leader) else {
                 if cx.now >= self.check_until + 6 * CHECK_TIME_MAX {
                     self.unchecked.clear();
                 }
@@ -326,8 +326,8 @@ impl Watch {
     }
 }
 
-/// Removes a member that answers from a successor. That commit proves to every later start that the
-/// quorum has outlived the recovery. If it fails, the next survey tries again.
+/// Removes a member that responds from a successor. That commit proves to every later start that
+/// the quorum has outlived the recovery. If it fails, the next survey tries again.
 fn remove(
     cx: &Context,
     reaped: Arc<ReapedList>,
@@ -336,7 +336,7 @@ fn remove(
 ) -> Step<()> {
     let deadline = cx.now + ASK_TIMEOUT;
     let removal = cx.exclusively(deadline, move |cx| {
-        // The node may have joined again since it answered.
+        // The node may have joined again since it responded.
         if cx.node().configuration().members != surveyed {
             return Step::Done(Ok(()));
         }

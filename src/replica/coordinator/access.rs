@@ -13,7 +13,7 @@ use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
 
 /// The operation that a call needs a permission for. `None`: it needs none, because nodes trust
 /// each other with it (snapshots and hashes of the database), or because everybody may know the
-/// answer (who leads). `is_voter` says whether the member of this name votes.
+/// response (who leads). `is_voter` says whether the member of this name votes.
 pub(super) fn operation(
     call: &Call,
     is_voter: impl Fn(&str) -> bool,
@@ -126,10 +126,10 @@ pub(super) fn failed(failure: CallFailure, operation: Operation) -> Error {
     }
 }
 
-/// The error of a client for whom the leader was asked to do `operation`, when the answer is not
+/// The error of a client for whom the leader was asked to do `operation`, when the response is not
 /// the one that was hoped for.
-pub(super) fn error_of(answer: Result<CallAnswer, CallError>, operation: Operation) -> Error {
-    match answer {
+pub(super) fn error_of(response: Result<CallAnswer, CallError>, operation: Operation) -> Error {
+    match response {
         Ok(CallAnswer::NotLeader { .. }) => Error::NotLeader,
         Ok(CallAnswer::Failed(failure)) => failed(failure, operation),
         Ok(_) => Error::Request("unexpected type of response from the leader".into()),

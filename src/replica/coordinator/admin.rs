@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub struct AdminOptions {
     /// The limit for calls to other nodes.
     pub timeout: Duration,
-    /// Answer with the leader's URL instead of asking the leader.
+    /// Respond with the leader's URL instead of asking the leader.
     pub redirect: bool,
     /// If the leader is asked, it must permit the request to them.
     pub caller: Credentials,
@@ -111,7 +111,7 @@ impl MembershipChange {
 
     fn attempt(self, done: AdminDone) {
         let MembershipChange { coordinator, call, operation, options, deadline } = self.clone();
-        // A leader that has just died may take a call and not answer it. To remove a node twice
+        // A leader that has just died may take a call and not respond to it. To remove a node twice
         // does no harm.
         let is_repeatable = matches!(call, Call::Remove { .. });
         let done: Done<(Option<String>, Option<CallError>)> = Box::new(move |outcome| {
@@ -140,13 +140,13 @@ impl MembershipChange {
                 let Some(membership) = coordinator.parts.membership.get() else {
                     return done(Err(Error::StoreNotReady));
                 };
-                let answered = Box::new(move |answer| {
-                    done(match answer {
+                let on_response = Box::new(move |response| {
+                    done(match response {
                         CallAnswer::Done => Ok((None, None)),
-                        answer => Err(error_of(Ok(answer), operation)),
+                        response => Err(error_of(Ok(response), operation)),
                     });
                 });
-                return membership.answer(call, answered);
+                return membership.answer(call, on_response);
             }
         };
         match &call {
@@ -154,13 +154,13 @@ impl MembershipChange {
             _ => vars::proxy::REMOTE_REMOVE_NODE.add(1),
         }
         let address = leader.address.clone();
-        let answered = Box::new(move |answer| {
-            done(match answer {
+        let on_response = Box::new(move |response| {
+            done(match response {
                 Ok(CallAnswer::Done) => Ok((Some(address), None)),
                 Err(error) => Ok((None, Some(error))),
-                answer => Err(error_of(answer, operation)),
+                response => Err(error_of(response, operation)),
             });
         });
-        leader.call(call.in_name_of(options.caller), options.timeout, answered);
+        leader.call(call.in_name_of(options.caller), options.timeout, on_response);
     }
 }

@@ -33,7 +33,7 @@ pub struct BackupRequest {
     pub wish: BackupOptions,
     /// Take it from this node, whether it leads or not.
     pub no_leader: bool,
-    /// Answer with the leader's URL instead of asking the leader.
+    /// Respond with the leader's URL instead of asking the leader.
     pub redirect: bool,
     /// The limit for questions to other nodes before the first byte arrives.
     pub timeout: Duration,

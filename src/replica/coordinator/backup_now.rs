@@ -96,12 +96,12 @@ impl Coordinator {
             return self.back_up_here(timeout, || Ok(()));
         };
         let request = [kind, timeout.as_millis().to_string().as_bytes()].concat();
-        let answer =
+        let response =
             self.ask_node(&leader.address, callers, &request).map_err(|error| match error {
                 NetError::Unauthorized => Error::Unauthorized(Operation::Backup),
                 error => failed(format_args!("the leader cannot be asked: {error}")),
             })?;
-        serde_json::from_slice::<Result<u64, String>>(&answer).map_err(failed)?.map_err(failed)
+        serde_json::from_slice::<Result<u64, String>>(&response).map_err(failed)?.map_err(failed)
     }
 
     fn ask_node(
@@ -110,10 +110,10 @@ impl Coordinator {
         callers: &Callers,
         request: &[u8],
     ) -> Result<Vec<u8>, NetError> {
-        let (net, mut answer) = (self.parts.net.get().ok_or(NetError::Silent)?, Vec::new());
+        let (net, mut response) = (self.parts.net.get().ok_or(NetError::Silent)?, Vec::new());
         let fetched = net.fetch(address, callers, request, CONNECT_TIME_MAX)?;
-        fetched.write_to(&mut answer).map_err(|error| NetError::Lost(error.to_string()))?;
-        Ok(answer)
+        fetched.write_to(&mut response).map_err(|error| NetError::Lost(error.to_string()))?;
+        Ok(response)
     }
 
     fn back_up_here(
@@ -152,7 +152,7 @@ impl Coordinator {
         voters.retain(|member| *member.id.0 != *self.settings.node_id);
         let goes_on = |it: &&Member| match self.ask_node(&it.address, &Callers::default(), GOES_ON)
         {
-            Ok(answer) => answer == b"true",
+            Ok(response) => response == b"true",
             // An earlier release refuses the question.
             Err(error) => matches!(error, NetError::Unauthorized | NetError::Failed(_)),
         };
@@ -160,7 +160,7 @@ impl Coordinator {
     }
 }
 
-/// Answers [`FOR_CLIENT`] and [`FOR_STOP`].
+/// Responds to [`FOR_CLIENT`] and [`FOR_STOP`].
 pub(super) fn serve(
     coordinator: &Coordinator,
     timeout: &[u8],
@@ -173,7 +173,7 @@ pub(super) fn serve(
     feed.write_all(&serde_json::to_vec(&done.map_err(|error| error.to_string()))?)
 }
 
-/// Answers [`GOES_ON`].
+/// Responds to [`GOES_ON`].
 pub(super) fn serve_goes_on(coordinator: &Coordinator, feed: &mut dyn Feed) -> io::Result<()> {
     let is_stopping = coordinator.demands.is_stopping.load(Ordering::SeqCst);
     feed.begin()?;

@@ -166,8 +166,8 @@ impl Watch {
         }
         // What was heard may be old or delayed. Only a timed question is proof.
         let began = Instant::now();
-        let answer = self.net.ask_profile(&peer.id, &peer.address, ASK_TIMEOUT);
-        let ahead_us = answer.and_then(|_| Some(self.ahead_of(&peer.id)?.0));
+        let response = self.net.ask_profile(&peer.id, &peer.address, ASK_TIMEOUT);
+        let ahead_us = response.and_then(|_| Some(self.ahead_of(&peer.id)?.0));
         let alarm = ahead_us.filter(|us| us.abs() > SMOOTHED_US + elapsed_us(began)).map(text);
         self.asked.insert(peer.id.clone(), (Instant::now(), alarm.is_some()));
         if let Some(alarm) = alarm.as_ref().filter(|_| !differed) {

@@ -90,8 +90,8 @@ impl Delegation<'_> {
         let request = Command::encode_unstamped(&Action::Request(request), None);
         let call = Call::Read(ReadCall { index, is_step, timeout, key: key.to_vec(), request });
         let call = call.in_name_of(options.callers.clone());
-        let (answered, rx) = oneshot::channel();
-        leader.call_while_it_leads(call, timeout.saturating_add(options.timeout), answered);
+        let (on_response, rx) = oneshot::channel();
+        leader.call_while_it_leads(call, timeout.saturating_add(options.timeout), on_response);
         loop {
             match rx.recv_timeout(POLL_INTERVAL) {
                 Ok(Ok(CallAnswer::Stream(outcome))) => return Outcome::decode(&outcome).ok(),

@@ -1,7 +1,7 @@
 //! Gathers the edge replicas that follow the members of the cluster. Any thread.
 
 use super::Coordinator;
-use super::activity::ANSWER_TIME;
+use super::activity::RESPONSE_TIME;
 use crate::net::call::{Call, CallAnswer};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -29,8 +29,8 @@ impl Coordinator {
         };
         for member in node.members().into_iter().filter(|it| *it.id.0 != *self.settings.node_id) {
             let (gathering, id) = (Arc::clone(&gathering), member.id.0.to_string());
-            let answered = Box::new(move |answer| {
-                let edges = match answer {
+            let on_response = Box::new(move |response| {
+                let edges = match response {
                     Ok(CallAnswer::Stream(json)) => {
                         serde_json::from_slice::<Vec<Value>>(&json).ok()
                     }
@@ -42,12 +42,12 @@ impl Coordinator {
                 }
             });
             let request = Call::Activity(FLEET_REQUEST.to_owned());
-            calls.call(&member.address, request.into(), ANSWER_TIME, answered);
+            calls.call(&member.address, request.into(), RESPONSE_TIME, on_response);
         }
     }
 }
 
-/// It answers when the last call drops it.
+/// It responds when the last call drops it.
 struct Gathering {
     edges: Vec<Value>,
     unreachable: Vec<String>,

@@ -1,7 +1,7 @@
-//! What other nodes ask of this one. Runs on the network's threads: it answers at once, or passes a
-//! continuation on.
+//! What other nodes ask of this one. Runs on the network's threads: it responds at once, or passes
+//! a continuation on.
 //!
-//! A call is never passed on to a third node. A node that does not lead answers with the leader
+//! A call is never passed on to a third node. A node that does not lead responds with the leader
 //! that it knows. Before anything else, this node checks whether the clients in whose name the call
 //! is made may do it.
 
@@ -49,7 +49,7 @@ impl Inbound {
         Arc::new(Inbound { coordinator, access })
     }
 
-    /// The answer to a call that is not permitted; `None`: it is permitted.
+    /// The response to a call that is not permitted; `None`: it is permitted.
     fn refusal(&self, call: &CallWithCredentials) -> Option<CallAnswer> {
         match access::operation(&call.call, |id| self.is_voter(id)) {
             Ok(Some(operation)) if !peer_users::permits(&self.access, &call.callers, operation) => {
@@ -114,7 +114,11 @@ impl Service for Inbound {
                 reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
             }
             Call::Activity(request) if request.starts_with(rooms::PREFIX) => {
-                reply.send(rooms::answer(&self.coordinator, from, &request[rooms::PREFIX.len()..]));
+                reply.send(rooms::respond(
+                    &self.coordinator,
+                    from,
+                    &request[rooms::PREFIX.len()..],
+                ));
             }
             Call::Activity(request) => {
                 activity::serve(&self.coordinator, &self.access, &call.callers, &request, reply)
@@ -172,7 +176,7 @@ impl Service for Inbound {
             }
             Call::Hash { .. } | Call::Digests { .. } | Call::Outvoted { .. } => {
                 reply.send(match self.coordinator.replica.opened() {
-                    Some(node) => verify::answer(node, &call.call),
+                    Some(node) => verify::respond(node, &call.call),
                     None => not_ready("store not open"),
                 });
             }
@@ -193,7 +197,9 @@ impl Service for Inbound {
                 None => not_ready("store not open"),
             }),
             other => match self.coordinator.parts.membership.get() {
-                Some(membership) => membership.answer(other, Box::new(|answer| reply.send(answer))),
+                Some(membership) => {
+                    membership.answer(other, Box::new(|response| reply.send(response)))
+                }
                 None => reply.send(not_ready("store not open")),
             },
         }
@@ -302,8 +308,8 @@ impl Inbound {
         // was committed.
         let of_term = node.clone();
         let readable = move |index, logged| {
-            let answer = || CallAnswer::Readable { term: of_term.term(), index, logged };
-            if is_stamped { Stamp::attach(&of_term, answer) } else { answer() }
+            let make_response = || CallAnswer::Readable { term: of_term.term(), index, logged };
+            if is_stamped { Stamp::attach(&of_term, make_response) } else { make_response() }
         };
         // A stamp must cover what earlier leaders have acknowledged.
         let needs_applied = level == ReadLevel::Weak

@@ -2,7 +2,7 @@
 //! node asks; or the leader, to which the client goes itself (`redirect`). Writes, reads, loads,
 //! backups, the checks and the requests of operators all decide it here.
 //!
-//! Answers of other nodes arrive on the network's threads.
+//! Responses of other nodes arrive on the network's threads.
 
 use super::machine::Destination;
 use super::pending::Pending;
@@ -13,7 +13,7 @@ use crate::node::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// While an answer is awaited, this node checks so often whether the leader still leads. The time
+/// While a response is awaited, this node checks so often whether the leader still leads. The time
 /// is a small part of an election, because it is added to every request that waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -81,46 +81,46 @@ impl Coordinator {
 }
 
 impl Leader<'_> {
-    /// Asks the leader. `answered` runs when `timeout` is over at the latest.
+    /// Asks the leader. `on_response` runs when `timeout` is over at the latest.
     pub(super) fn call(
         &self,
         call: impl Into<CallWithCredentials>,
         timeout: Duration,
-        answered: Continuation,
+        on_response: Continuation,
     ) {
-        self.calls.call(&self.address, call.into(), timeout, answered);
+        self.calls.call(&self.address, call.into(), timeout, on_response);
     }
 
-    /// Asks the leader, and stops waiting as soon as this node knows another leader: `answered`
+    /// Asks the leader, and stops waiting as soon as this node knows another leader: `on_response`
     /// gets `CallError::Unknown` then. A leader that is frozen, or cut off while its connections
     /// stay open, would otherwise hold up the request for the whole `timeout`.
     pub(super) fn call_while_it_leads(
         self,
         call: CallWithCredentials,
         timeout: Duration,
-        answered: Continuation,
+        on_response: Continuation,
     ) {
-        let pending = Pending::new(self.coordinator.timer(), answered);
-        let at_answer = Arc::clone(&pending);
-        self.call(call, timeout, Box::new(move |answer| at_answer.finish(answer)));
+        let pending = Pending::new(self.coordinator.timer(), on_response);
+        let at_response = Arc::clone(&pending);
+        self.call(call, timeout, Box::new(move |response| at_response.finish(response)));
         poll_later(self.coordinator.shared_self(), &pending, self.address);
     }
 
     /// Asks the leader for the URL of its API, and sends the client there.
     pub(super) fn redirect<T: 'static>(&self, timeout: Duration, done: Done<T>) {
-        let answered = Box::new(move |answer| {
-            done(Err(match answer {
+        let on_response = Box::new(move |response| {
+            done(Err(match response {
                 Ok(CallAnswer::Meta(meta)) if !meta.api_url.is_empty() => {
                     Error::Redirect { leader_url: meta.api_url }
                 }
                 _ => Error::RedirectUnknown,
             }));
         });
-        self.call(Call::Meta, timeout, answered);
+        self.call(Call::Meta, timeout, on_response);
     }
 }
 
-/// Ends a call that is not answered yet when another node than the one at `address` leads.
+/// Ends a call that has no response yet when another node than the one at `address` leads.
 fn poll_later(
     coordinator: Arc<Coordinator>,
     pending: &Arc<Pending<Result<CallAnswer, CallError>>>,

@@ -31,7 +31,7 @@ const BOOT_STEP_TIME_MAX: Duration = Duration::from_secs(30);
 /// A database file that a client sends.
 pub struct LoadRequest {
     pub source: LoadSource,
-    /// Answer with the leader's URL instead of asking the leader.
+    /// Respond with the leader's URL instead of asking the leader.
     pub redirect: bool,
     /// The leader must permit the load to them.
     pub callers: Callers,

@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(super) const PREFIX: &[u8] = b"log-segment\n";
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Answers a request from the log of this node.
+/// Responds to a request from the log of this node.
 pub(crate) type LogServer = fn(&NodeHandle, &[u8]) -> Result<Vec<u8>, String>;
 
 impl Coordinator {
@@ -30,14 +30,14 @@ impl Coordinator {
     #[doc(hidden)]
     pub fn fetch_log(&self, address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
         let net = self.parts.net.get().ok_or(io::ErrorKind::NotConnected)?;
-        let (request, mut answer) = ([PREFIX, request].concat(), Vec::new());
+        let (request, mut response) = ([PREFIX, request].concat(), Vec::new());
         let fetched = net.fetch(address, &Callers::default(), &request, CONNECT_TIME_MAX);
-        fetched.map_err(io::Error::other)?.write_to(&mut answer)?;
-        Ok(answer)
+        fetched.map_err(io::Error::other)?.write_to(&mut response)?;
+        Ok(response)
     }
 }
 
-/// Only the leader gets an answer. It needs no credentials, because it has all data anyway.
+/// Only the leader gets a response. It needs no credentials, because it has all data anyway.
 pub(super) fn serve(
     coordinator: &Coordinator,
     from: &NodeId,

@@ -3,13 +3,13 @@
 //!
 //! Reading order: [`leader`](self) (who serves a request), `machine` (the decisions about writes
 //! and reads), their drivers `write`, `submit` and `read`, then one file for each other kind of
-//! request. `inbound` answers other nodes.
+//! request. `inbound` responds to other nodes.
 //!
 //! Each job keeps its state in a type of its own, which is a field of [`Coordinator`]: `replica`,
 //! `restart`, `parts`, `grants` and `services` are those that other modules use too.
 //!
 //! A call that waits for the log or for another node takes a continuation and returns at once. The
-//! continuation runs on the thread that has the answer. It must not block and must not do real
+//! continuation runs on the thread that has the response. It must not block and must not do real
 //! work: the HTTP front passes it on to a worker.
 
 mod access;
@@ -135,10 +135,10 @@ impl<T> Backend for T where
 {
 }
 
-/// The service that answers questions about the members of the cluster.
+/// The service that responds to questions about the members of the cluster.
 pub trait Membership: Send + Sync + 'static {
-    /// Answers a call of another node, or of this node's own API when it leads. `done` is called
-    /// exactly once, perhaps after a long time.
+    /// Responds to a call of another node, or of this node's own API when it leads. `done` is
+    /// called exactly once, perhaps after a long time.
     fn answer(&self, call: Call, done: Box<dyn FnOnce(CallAnswer) + Send>);
 
     /// Another cluster takes this node for its member. Does not wait.
@@ -163,7 +163,7 @@ pub struct CoordinatorSettings {
     pub version: String,
 }
 
-/// Routes each request to the node that can serve it. It answers from the first second, before the
+/// Routes each request to the node that can serve it. It responds from the first second, before the
 /// store is open; the other parts are attached when they are started.
 pub struct Coordinator {
     settings: CoordinatorSettings,
@@ -269,7 +269,7 @@ impl Coordinator {
         self.watch_leader();
     }
 
-    /// The store stays closed until an operator has decided something. Every request is answered
+    /// The store stays closed until an operator has decided something. Every request is refused
     /// with `why`, which is also an alarm.
     pub fn bar(&self, why: String) {
         self.alarm_registry.raise(Alarm::Barred, "", why.clone());

@@ -17,7 +17,7 @@ pub struct Parts {
     pub verifier: Part<VerifierHandle>,
     pub membership: Part<Arc<dyn Membership>>,
     pub log_server: Part<LogServer>,
-    /// Answers the requests that other nodes have forwarded.
+    /// Responds to the requests that other nodes have forwarded.
     pub relay: Part<RelayReceiver>,
     /// With them this node runs reads for others, and has the leader run its own.
     pub workers: Part<Workers>,

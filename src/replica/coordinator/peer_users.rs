@@ -39,7 +39,7 @@ pub(super) fn may_guess(access: &AccessControl, call: &CallWithCredentials) -> b
     !matches!(verdict, Verdict::Later(_))
 }
 
-/// Logs a change of membership with its answer, if this node decides about it.
+/// Logs a change of membership with its response, if this node decides about it.
 pub(super) fn audited(
     access: &AccessControl,
     call: &CallWithCredentials,
@@ -53,14 +53,14 @@ pub(super) fn audited(
     let Some(origin) = origin() else { return reply };
     let caller = call.callers.as_slice().first().cloned().unwrap_or_default();
     let line = access.audit(event, &caller, origin).text("node", node);
-    AnswerSender::to_function(move |answer| {
-        match &answer {
+    AnswerSender::to_function(move |response| {
+        match &response {
             CallAnswer::NotLeader { .. }
             | CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, .. }) => {}
             // A node repeats its call, perhaps for days.
             CallAnswer::Failed(_) => line.word("status", "failed").log_refusal(),
             _ => line.word("status", "done").log(),
         }
-        reply.send(answer);
+        reply.send(response);
     })
 }

@@ -1,6 +1,6 @@
-//! Questions to the other nodes: which of them answer, and how much the leader has committed.
+//! Questions to the other nodes: which of them respond, and how much the leader has committed.
 //!
-//! All nodes are asked at once, and no thread waits: continuations collect the answers on the
+//! All nodes are asked at once, and no thread waits: continuations collect the responses on the
 //! network's threads.
 
 use super::leader::Route;
@@ -15,8 +15,8 @@ use raft::{Incarnation, Index, Member, NodeId, Suffrage};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A member and whether it answers, as `/nodes` and `/leader` show it. An empty text or a zero time
-/// means that there is none.
+/// A member and whether it responds, as `/nodes` and `/leader` show it. An empty text or a zero
+/// time means that there is none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeReport {
     pub id: String,
@@ -24,14 +24,14 @@ pub struct NodeReport {
     pub api_addr: String,
     /// Raft address.
     pub addr: String,
-    /// Empty when the node did not answer.
+    /// Empty when the node did not respond.
     pub version: String,
     pub voter: bool,
     pub reachable: bool,
     pub leader: bool,
-    /// How long the node took to answer.
+    /// How long the node took to respond.
     pub time: Duration,
-    /// The end of what it knows to be committed. 0 when the node did not answer.
+    /// The end of what it knows to be committed. 0 when the node did not respond.
     pub commit_index: u64,
     pub error: String,
 }
@@ -52,7 +52,7 @@ pub trait ReportNodes {
     fn leader_report(&self, timeout: Duration, done: NodeDone);
 
     /// Asks the leader for the committed index that a read must wait for: what it has applied. The
-    /// error is `Error::LeaderNotFound`, or says why the leader does not answer reads.
+    /// error is `Error::LeaderNotFound`, or says why the leader does not serve reads.
     fn leader_commit(&self, timeout: Duration, done: LeaderDone);
 
     /// Runs `done` when this node has applied `index`, or with `Error::FsmTimeout` when `timeout`
@@ -60,7 +60,7 @@ pub trait ReportNodes {
     fn wait_synced(&self, index: Index, timeout: Duration, done: Done<()>);
 }
 
-/// Collects the answers of all nodes.
+/// Collects the responses of all nodes.
 struct Gathering {
     reports: Vec<Option<NodeReport>>,
     done: Option<NodesDone>,
@@ -136,8 +136,8 @@ impl Coordinator {
     /// most.
     pub fn other_leader_commit(&self, timeout: Duration) -> Option<Index> {
         let Ok(Route::Leader(leader)) = self.route() else { return None };
-        let (answered, rx) = oneshot::channel();
-        leader.call(Call::Meta, timeout, answered);
+        let (on_response, rx) = oneshot::channel();
+        leader.call(Call::Meta, timeout, on_response);
         match rx.recv() {
             // A node that does not serve yet, which may be this one, does not say that it leads.
             Ok(Ok(CallAnswer::Meta(meta))) if meta.is_leader => Some(meta.commit_index),
@@ -166,34 +166,34 @@ fn ask_member(
     let started = Instant::now();
     if *member.id.0 == *coordinator.settings.node_id {
         vars::cluster::NUM_GET_NODE_API_REQ_LOCAL.add(1);
-        return done(answered(&member, leads, coordinator.meta(), started.elapsed()));
+        return done(reachable(&member, leads, coordinator.meta(), started.elapsed()));
     }
     let Some(calls) = coordinator.parts.calls.get() else {
-        return done(unanswered(&member, "the network is not open yet".to_owned()));
+        return done(unreachable(&member, "the network is not open yet".to_owned()));
     };
     let Ok(own_cluster) = coordinator.replica.node().map(|node| node.shared().facts.cluster) else {
-        return done(unanswered(&member, "the store is not open yet".to_owned()));
+        return done(unreachable(&member, "the store is not open yet".to_owned()));
     };
     let address = Arc::clone(&member.address);
-    let on_answer = Box::new(move |answer| {
-        done(match answer {
+    let on_response = Box::new(move |response| {
+        done(match response {
             Ok(CallAnswer::Meta(meta)) if *meta.id != *member.id.0 => {
-                unanswered(&member, format!("another node answers at this address: {}", meta.id))
+                unreachable(&member, format!("another node answers at this address: {}", meta.id))
             }
             Ok(CallAnswer::Meta(meta)) => match meta.cluster {
                 Some(cluster) if cluster == own_cluster => {
-                    answered(&member, leads, meta, started.elapsed())
+                    reachable(&member, leads, meta, started.elapsed())
                 }
                 Some(cluster) => {
-                    unanswered(&member, format!("it belongs to another cluster: {cluster}"))
+                    unreachable(&member, format!("it belongs to another cluster: {cluster}"))
                 }
-                None => unanswered(&member, "its store is not open".to_owned()),
+                None => unreachable(&member, "its store is not open".to_owned()),
             },
-            Ok(_) => unanswered(&member, "unexpected answer".to_owned()),
-            Err(error) => unanswered(&member, CallError::into_text(error)),
+            Ok(_) => unreachable(&member, "unexpected answer".to_owned()),
+            Err(error) => unreachable(&member, CallError::into_text(error)),
         });
     });
-    calls.call(&address, Call::Meta.into(), timeout, on_answer);
+    calls.call(&address, Call::Meta.into(), timeout, on_response);
 }
 
 impl Gathering {
@@ -211,7 +211,7 @@ impl Gathering {
     }
 }
 
-fn answered(member: &Member, leader: bool, meta: NodeInfo, time: Duration) -> NodeReport {
+fn reachable(member: &Member, leader: bool, meta: NodeInfo, time: Duration) -> NodeReport {
     NodeReport {
         api_addr: meta.api_url,
         version: if meta.version.is_empty() { "unknown".to_owned() } else { meta.version },
@@ -220,11 +220,11 @@ fn answered(member: &Member, leader: bool, meta: NodeInfo, time: Duration) -> No
         // The API leaves out a time of zero.
         time: time.max(Duration::from_nanos(1)),
         commit_index: meta.commit_index.0,
-        ..unanswered(member, String::new())
+        ..unreachable(member, String::new())
     }
 }
 
-fn unanswered(member: &Member, error: String) -> NodeReport {
+fn unreachable(member: &Member, error: String) -> NodeReport {
     NodeReport {
         id: member.id.to_string(),
         addr: member.address.to_string(),
@@ -252,11 +252,11 @@ mod tests {
         };
         for (position, id) in [(2, "c"), (0, "a"), (1, "b")] {
             assert!(rx.is_empty());
-            Gathering::take(&gathering, position, unanswered(&member(id), "x".to_owned()));
+            Gathering::take(&gathering, position, unreachable(&member(id), "x".to_owned()));
         }
         let ids: Vec<_> = rx.recv().expect("sent").into_iter().map(|report| report.id).collect();
         assert_eq!(ids, ["a", "b", "c"]);
-        let report = answered(&member("a"), true, NodeInfo::default(), Duration::ZERO);
+        let report = reachable(&member("a"), true, NodeInfo::default(), Duration::ZERO);
         assert_eq!((report.version.as_str(), report.time), ("unknown", Duration::from_nanos(1)));
         assert!(report.reachable && report.error.is_empty());
     }

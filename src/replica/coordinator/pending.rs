@@ -1,4 +1,4 @@
-//! A continuation that waits for an answer and for the timer. Whichever comes first ends it, and
+//! A continuation that waits for a response and for the timer. Whichever comes first ends it, and
 //! no job is left behind. Any thread.
 
 use super::timer::{TimerHandle, TimerKey};

@@ -112,7 +112,7 @@ impl ServeReads for Coordinator {
 }
 
 impl Coordinator {
-    /// As [`ServeReads::permit_read`], for a read that only this node's replica can answer.
+    /// As [`ServeReads::permit_read`], for a read that only this node's replica can serve it.
     pub(super) fn permit_here(&self, options: &RequestOptions, done: PermitDone) {
         self.permit(options, true, done);
     }
@@ -226,7 +226,7 @@ impl Coordinator {
     }
 
     /// A linearizable permit for the snapshot of a client who may write, but not read. The leader
-    /// would refuse it a read index. It answers an empty reservation with the same index.
+    /// would refuse it a read index. It responds to an empty reservation with the same index.
     pub(super) fn permit_writer(&self, options: &RequestOptions, done: PermitDone) {
         let (me, timeout) = (self.shared_self(), options.linearizable_timeout);
         let reserved = Box::new(move |written: Result<Written, Error>| match written {
@@ -288,7 +288,7 @@ impl Coordinator {
     }
 
     /// A follower that has not applied `wanted` asks the leader how much is committed. Nobody waits
-    /// for the answer.
+    /// for the response.
     fn ask_commit_index(&self, wanted: Index, timeout: Duration, request: CallWithCredentials) {
         let (Ok(node), Ok(Route::Leader(leader))) = (self.replica.node(), self.route()) else {
             return;
@@ -297,12 +297,12 @@ impl Coordinator {
             return;
         }
         let node = node.clone();
-        let answered = Box::new(move |answer| {
-            if let Ok(CallAnswer::Readable { term, index, .. }) = Stamp::detach(answer).0 {
+        let on_response = Box::new(move |response| {
+            if let Ok(CallAnswer::Readable { term, index, .. }) = Stamp::detach(response).0 {
                 node.hear_commit(term, index);
             }
         });
-        leader.call(request, timeout, answered);
+        leader.call(request, timeout, on_response);
     }
 
     /// The next step of a read that must know who leads, and the leader if that is another node.
@@ -368,10 +368,10 @@ impl Reading {
                 let (leader, call) = (leader(), Call::ReadIndex { level, purpose: self.purpose });
                 let (address, call) =
                     (leader.address.clone(), call.in_name_of(self.callers.clone()));
-                let answered = Box::new(|answer| {
-                    self.take(|read, node| read.answered(clock::now(), answer, address, node));
+                let on_response = Box::new(|response| {
+                    self.take(|read, node| read.on_response(clock::now(), response, address, node));
                 });
-                leader.call_while_it_leads(call, timeout, answered);
+                leader.call_while_it_leads(call, timeout, on_response);
             }
             Step::Await { index, term, timeout } => {
                 if let Some(term) = term {

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 pub const READ_WAIT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Asks what `Call::ReadIndex` asks for a weak read, without a client's permission to read. No
-/// entry has this index, so earlier releases answer with a `Fate` that means nothing.
+/// entry has this index, so earlier releases respond with a `Fate` that means nothing.
 pub(super) const PROBE: Call = Call::Fate { entry: Index(0) };
 
 /// A new leader serves after a moment. A read would wait for that, and so does a probe.
@@ -92,8 +92,8 @@ impl LeaderProbe {
             Err(error) => return done(Err(error)),
         };
         let time_left = timeout.saturating_sub(clock::since(began));
-        let answered = Box::new(move |answer| {
-            let error = match answer {
+        let on_response = Box::new(move |response| {
+            let error = match response {
                 Ok(CallAnswer::Readable { term, index, .. }) => {
                     node.hear_commit(term, index);
                     self.coordinator.lag.note(&node, index);
@@ -118,21 +118,21 @@ impl LeaderProbe {
                 LeaderProbe { retries: self.retries - 1, ..self }.ask(done)
             });
         });
-        leader.call_while_it_leads(PROBE.into(), time_left, answered);
+        leader.call_while_it_leads(PROBE.into(), time_left, on_response);
     }
 }
 
 /// Such a leader names only its commit index, which it may not have applied yet.
 fn ask_earlier_release(coordinator: &Coordinator, timeout: Duration, done: Done<Index>) {
     let Ok(Route::Leader(leader)) = coordinator.route() else { return done(Err(Error::NotLeader)) };
-    let answered = Box::new(move |answer| {
-        done(match answer {
+    let on_response = Box::new(move |response| {
+        done(match response {
             Ok(CallAnswer::Meta(meta)) => Ok(meta.commit_index),
             Ok(_) => Err(Error::Request("unexpected answer".into())),
             Err(error) => Err(Error::Request(CallError::into_text(error))),
         });
     });
-    leader.call(Call::Meta, timeout, answered);
+    leader.call(Call::Meta, timeout, on_response);
 }
 
 /// Waits until this node has applied `index`. When `timeout` is over, a follower passes too if

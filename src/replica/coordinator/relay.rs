@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Answers with [`CallAnswer::Stream`]. It runs on a thread of the network and must not block.
+/// Responds with [`CallAnswer::Stream`]. It runs on a thread of the network and must not block.
 pub(crate) type RelayReceiver = Box<dyn Fn(Credentials, Vec<u8>, AnswerSender) + Send + Sync>;
 
 /// A short name of a node, for tokens that clients hold.
@@ -24,7 +24,8 @@ pub fn node_tag(id: &str) -> NodeTag {
 
 impl Coordinator {
     /// Sends `request` to the member `holder`. `done` runs on a thread of the network. A statement
-    /// may run for long, so it gives up only if the holder has answered no probe for `timeout`.
+    /// may run for long, so it gives up only if the holder has not responded to a probe for
+    /// `timeout`.
     #[doc(hidden)]
     pub fn relay(
         &self,
@@ -42,9 +43,9 @@ impl Coordinator {
         let pending = Pending::new(self.timer(), Box::new(done));
         let interval = (timeout / 2).clamp(PROBE_INTERVAL_MIN, CALL_TIMEOUT_MAX);
         Probe { net: net.clone(), address: Arc::clone(&member.address), interval }.later(&pending);
-        let answered = Box::new(move |answer| {
-            let result = match answer {
-                Ok(CallAnswer::Stream(answer)) => Ok(answer),
+        let on_response = Box::new(move |response| {
+            let result = match response {
+                Ok(CallAnswer::Stream(response)) => Ok(response),
                 Ok(CallAnswer::Failed(failure)) if failure.kind != FailureKind::Unknown => {
                     Err(CallError::NotSent(failure.text))
                 }
@@ -55,7 +56,7 @@ impl Coordinator {
             pending.finish(result);
         });
         let call = Call::Stream(request).in_name_of(caller);
-        net.call(&member.address, call, CALL_TIMEOUT_MAX, answered);
+        net.call(&member.address, call, CALL_TIMEOUT_MAX, on_response);
     }
 }
 
@@ -71,11 +72,11 @@ impl Probe {
         request.after(self.interval, move |request| {
             let (net, address, timeout) =
                 (self.net.clone(), Arc::clone(&self.address), self.interval);
-            let answered = Box::new(move |answer: Result<_, CallError>| match answer {
+            let on_response = Box::new(move |response: Result<_, CallError>| match response {
                 Ok(_) => self.later(&request),
                 Err(error) => request.finish(Err(CallError::Unknown(error.into_text()))),
             });
-            net.call(&address, Call::Meta, timeout, answered);
+            net.call(&address, Call::Meta, timeout, on_response);
         });
     }
 }

@@ -164,7 +164,7 @@ impl LocalReplica {
         });
     }
 
-    /// The index that a read with this permit must see, if this replica must not answer it.
+    /// The index that a read with this permit must see, if this replica must not serve it.
     pub(crate) fn leaves_to_leader(&self, permit: &ReadPermit) -> Option<Index> {
         permit.raft_index.filter(|index| {
             self.applied_index() < *index
@@ -203,7 +203,7 @@ impl LocalReplica {
         self.is_edge() && self.node.get().is_some_and(|node| age(node).is_none_or(|it| it > span))
     }
 
-    /// On an edge replica, the answer to a request that needs the leader.
+    /// On an edge replica, the response to a request that needs the leader.
     pub fn edge_refusal(&self, redirect: bool) -> Option<Error> {
         let leader_url = self.edge.get()?.source();
         Some(match redirect {

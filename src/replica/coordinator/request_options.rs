@@ -28,7 +28,7 @@ pub struct RequestOptions {
     /// The limit for the execution of the SQL; zero: none.
     pub db_timeout: Duration,
     pub retries: u32,
-    /// Answer with the leader's URL instead of asking the leader.
+    /// Respond with the leader's URL instead of asking the leader.
     pub redirect: bool,
     /// If the leader is asked, it must permit the request to them.
     pub callers: Callers,

@@ -61,8 +61,12 @@ impl Reporter {
     }
 }
 
-/// Answers another node. `message` follows the prefix.
-pub(super) fn answer(coordinator: &Coordinator, from: Option<NodeId>, message: &str) -> CallAnswer {
+/// Responds to another node. `message` follows the prefix.
+pub(super) fn respond(
+    coordinator: &Coordinator,
+    from: Option<NodeId>,
+    message: &str,
+) -> CallAnswer {
     let Some(node) = coordinator.replica.member() else { return not_ready("store not open") };
     let message: Value = serde_json::from_str(message).unwrap_or_default();
     if let Some((bytes, from)) = message["has"].as_u64().zip(from) {

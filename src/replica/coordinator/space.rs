@@ -41,7 +41,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two attempts to hand the leadership over.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
-/// A voter that has answered in this time may become the leader.
+/// A voter that has responded in this time may become the leader.
 const CONTACT_MS_MAX: u64 = 1000;
 
 const TEXT_BACKLOG: &str = "the disk is nearly full of changes that wait for the webhook: even \
@@ -238,7 +238,7 @@ impl Watcher {
         }
         if let Some((_, leader)) = self.node.known_leader() {
             self.reported = Some(Instant::now());
-            // Nobody waits for the answer. A lost report is followed by the next one.
+            // Nobody waits for the response. A lost report is followed by the next one.
             self.net.call(&leader, Call::ShortOfSpace, REPORT_TIMEOUT, Box::new(|_| {}));
         }
     }

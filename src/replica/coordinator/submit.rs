@@ -73,11 +73,11 @@ impl Submission {
             (Step::Forward { payload, timeout }, Ok(Route::Leader(leader))) => {
                 let address = leader.address.clone();
                 let call = Call::Write(WriteCall { payload }).in_name_of(self.callers.clone());
-                let answered = Box::new(move |answer| {
-                    let step = self.write.answered(clock::now(), answer, address);
+                let on_response = Box::new(move |response| {
+                    let step = self.write.on_response(clock::now(), response, address);
                     self.carry_out(step);
                 });
-                leader.call_while_it_leads(call, timeout, answered);
+                leader.call_while_it_leads(call, timeout, on_response);
             }
             (step, _) => self.carry_out(step),
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// A leader may use the whole time for its check. So much longer this node waits: for the verdict,
 /// and for the way back.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Called exactly once, with a JSON object.
 pub type VerifyDone = Done<String>;
@@ -21,7 +21,7 @@ pub type VerifyDone = Done<String>;
 /// What the HTTP API asks about the equality of all replicas.
 pub trait ServeChecks {
     /// `POST /verify`: hashes all replicas at one position in the log and reports which ones
-    /// differ. It takes as long as reading the database. Nodes that have not answered after
+    /// differ. It takes as long as reading the database. Nodes that have not responded after
     /// `timeout` are missing in the report. If the leader is asked, it must permit the check to
     /// `caller`.
     fn verify(&self, caller: Credentials, timeout: Duration, done: VerifyDone);
@@ -34,14 +34,14 @@ impl ServeChecks for Coordinator {
             Route::Here(_) => return check_here(self, timeout, done),
             Route::Leader(leader) => leader,
         };
-        let answered = Box::new(move |answer| {
-            done(match answer {
+        let on_response = Box::new(move |response| {
+            done(match response {
                 Ok(CallAnswer::Verified { report }) => Ok(report),
-                answer => Err(error_of(answer, Operation::Verify)),
+                response => Err(error_of(response, Operation::Verify)),
             });
         });
         let call = Call::Verify { timeout }.in_name_of(caller);
-        leader.call(call, timeout + ANSWER_TIME_MAX, answered);
+        leader.call(call, timeout + RESPONSE_TIME_MAX, on_response);
     }
 }
 
@@ -52,7 +52,7 @@ pub(super) fn check_here(coordinator: &Coordinator, timeout: Duration, done: Ver
     };
     // An automatic check may be under way. It has more time than this one.
     let pending = Pending::new(coordinator.timer(), done);
-    pending.after(timeout + ANSWER_TIME_MAX / 2, |pending| {
+    pending.after(timeout + RESPONSE_TIME_MAX / 2, |pending| {
         pending.finish(Err(Error::Request(BUSY.to_owned())));
     });
     verifier.check(
@@ -63,7 +63,7 @@ pub(super) fn check_here(coordinator: &Coordinator, timeout: Duration, done: Ver
     );
 }
 
-/// The answer to `POST /verify`.
+/// The response to `POST /verify`.
 #[derive(Serialize)]
 struct ReportJson<'a> {
     index: u64,

@@ -96,13 +96,13 @@ impl Coordinator {
         };
         let done: WriteDone = Box::new(move |written| done(written.and_then(of_request)));
         if self.replica.has_level(FeatureLevel::FIFTH) {
-            // The plan is still needed if its key has the stored answer of an earlier level.
+            // The plan is still needed if its key has the stored result of an earlier level.
             return self.write_action(action, options, options.once, done);
         }
         let Some(key) = &options.idempotency_key else {
             return self.write_action(Action::Batch(batch), options, options.once, done);
         };
-        // The id is that of the request as it was sent, which an earlier level may have answered.
+        // The id is that of the request as it was sent, which an earlier level may have responded.
         let id = RequestId::from_client(key, Index(0), &action);
         self.write_with_id(Action::Batch(batch), id, options, done);
     }
@@ -151,7 +151,7 @@ impl Coordinator {
         let Some((route, done)) = self.route_for_write(options, done) else { return };
         if let Some(Route::Here(node)) = route {
             if node.is_quarantined() {
-                // Nothing is applied before there is another snapshot: the answer would not come.
+                // Nothing is applied before there is another snapshot: the response would not come.
                 return done(Err(Error::Quarantined));
             }
             // The common case: this node leads, and the client would not send the write again.
@@ -162,7 +162,7 @@ impl Coordinator {
             {
                 let activity = activity::begin_write(node, options.client(), &action);
                 let (wait_max, label) = (lock_wait_max(options.timeout), activity.label());
-                return node.propose_within(action, wait_max, label, answer(activity, done));
+                return node.propose_within(action, wait_max, label, apply_done(activity, done));
             }
         }
         let (callers, key) = (options.callers.clone(), options.idempotency_key.as_deref());
@@ -206,8 +206,8 @@ impl CoordinatorSettings {
     }
 }
 
-/// Turns the node's answer into the coordinator's.
-fn answer(activity: Activity, done: WriteDone) -> ApplyDone {
+/// Turns the node's result into the coordinator's.
+fn apply_done(activity: Activity, done: WriteDone) -> ApplyDone {
     Box::new(move |applied| {
         drop(activity);
         done(applied.map_err(Error::from).and_then(|entry| written(entry.id, entry.outcome)));

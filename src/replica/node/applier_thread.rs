@@ -166,7 +166,7 @@ impl ApplierThread {
                     metrics::WRITE_APPLY.took(ended.saturating_duration_since(since));
                     done(Ok(applied));
                 }
-                Effect::Answer(answer) => answer(),
+                Effect::Respond(respond) => respond(),
                 Effect::Hash(source, pin) => (self.hash)(source, pin, Arc::clone(&self.state)),
                 Effect::Took(work) => report_time(&work, ended - began),
             }

@@ -189,7 +189,7 @@ impl CrashNote {
 
     /// Clients have the results up to `applied`. After a kill, SQLite drops the commits behind a
     /// damaged frame of its WAL without a word, and only this note shows that they are missing.
-    pub(crate) fn answered(&mut self, applied: Index) {
+    pub(crate) fn acknowledge(&mut self, applied: Index) {
         self.note.acknowledged = self.note.acknowledged.max(applied);
         let _ = self.write();
     }

@@ -47,7 +47,7 @@ enum Standing {
     Agreed,
     /// All members offer the same. The leader will propose it.
     Ready,
-    /// Some members do not answer, as when nodes start together.
+    /// Some members do not respond, as when nodes start together.
     Silent(String),
     Differs(String),
 }
@@ -132,8 +132,8 @@ impl Agreement {
         let mut is_silent = false;
         let differing: Vec<String> = others
             .filter_map(|member| {
-                let answer = self.net.call_wait(&member.address, Call::Extensions, ASK_TIMEOUT);
-                match answer {
+                let response = self.net.call_wait(&member.address, Call::Extensions, ASK_TIMEOUT);
+                match response {
                     Ok(CallAnswer::Extensions(theirs)) if theirs == *self.offered => None,
                     Ok(CallAnswer::Extensions(theirs)) => {
                         Some(format!("node {} has {theirs}", member.id))

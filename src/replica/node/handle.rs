@@ -23,7 +23,7 @@ const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 const SMALL_PAYLOAD_BYTES: usize = 4 * 1024;
 /// A write of more bytes gets into the log only if the logs of a quorum have room for it.
 const LARGE_PAYLOAD_BYTES: usize = 4 * 1024 * 1024;
-/// Bytes that larger payloads may have together, from the proposal to the answer.
+/// Bytes that larger payloads may have together, from the proposal to the response.
 const PROPOSED_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// While payloads of more bytes than this wait, there may be no capacity for the largest commit.
 pub(super) const CROWDED_BYTES: usize = PROPOSED_BYTES_MAX / 3;
@@ -167,14 +167,14 @@ impl NodeHandle {
         let Some(request) = request.filter(|id| can_ask && id.is_from_client()) else {
             return done(Err(NodeError::NoSpace(why)));
         };
-        let answer = move |applied: Result<AppliedEntry, NodeError>| match applied {
+        let response = move |applied: Result<AppliedEntry, NodeError>| match applied {
             Ok(entry) if entry.outcome.repeat == Repeat::First => {
                 done(Err(NodeError::NoSpace(why)))
             }
             applied => done(applied),
         };
         let payload = Command::encode_unstamped(&Action::Barrier, Some(&request));
-        self.propose_payload(payload, Box::new(answer));
+        self.propose_payload(payload, Box::new(response));
     }
 
     /// Puts the entry of a strong read through the log. A damaged only voter may refuse entries.
@@ -324,7 +324,7 @@ impl NodeHandle {
         self.send(RaftInput::Transfer { target, done });
     }
 
-    /// Another node said in an answer that everything up to `index` is committed, and that it knew
+    /// Another node said in a response that everything up to `index` is committed, and that it knew
     /// this in `term` or before. Call it only if somebody waits for the index: the leader announces
     /// it a little later anyway. Never blocks.
     pub fn hear_commit(&self, term: Term, index: Index) {

@@ -17,7 +17,7 @@
 //! | `timer` | one job for each waiting request | adding a job never blocks |
 //! | Raft messages | `net::limits` | the control lane drops the oldest, the bulk lane the newest |
 //! | calls to nodes | `net::limits` | the call is not sent |
-//! | answers to nodes | `net::limits` | the connection is closed |
+//! | responses to nodes | `net::limits` | the connection is closed |
 //!
 //! # Deadlock freedom
 //!

@@ -140,7 +140,7 @@ impl RaftThread {
                             .push(RaftInput::CopyEnded { peer, sent: Err(error.to_string()) });
                     }
                 }
-                Effect::Answer(answer) => answer(),
+                Effect::Respond(respond) => respond(),
             }
         }
         self.outbox.flush();

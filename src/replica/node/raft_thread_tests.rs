@@ -1,5 +1,5 @@
 //! The raft thread alone: the tests play the other threads. Prevents: a stop that waits for ever, a
-//! client that never gets an answer, a read that misses an acknowledged write.
+//! client that never gets a response, a read that misses an acknowledged write.
 
 use super::applier_thread::{ApplierInput, Committed};
 use super::clock::EntryClock;
@@ -60,17 +60,17 @@ fn raft_thread(inbox: Inbox<RaftInput>, outbox: Outbox, state: Arc<SharedState>)
 }
 
 #[test]
-fn a_stop_with_full_inboxes_ends_and_answers_everybody() {
+fn a_stop_with_full_inboxes_ends_and_responds_to_everybody() {
     const PROPOSALS: usize = 3;
     let (raft_tx, raft_rx) = inbox(1 + PROPOSALS);
     let (wal_tx, wal_rx) = inbox(1);
     let (applier_tx, applier_rx) = inbox(1);
-    let (answer_tx, answer_rx) = bounded(PROPOSALS);
+    let (response_tx, response_rx) = bounded(PROPOSALS);
     raft_tx.send(RaftInput::Stop).unwrap();
     for _ in 0..PROPOSALS {
-        let answer_tx = answer_tx.clone();
+        let response_tx = response_tx.clone();
         let done = Box::new(move |applied: Result<_, NodeError>| {
-            answer_tx.send(applied.map(|_| ())).unwrap()
+            response_tx.send(applied.map(|_| ())).unwrap()
         });
         raft_tx.send(RaftInput::Propose { payload: vec![0; 64], done }).unwrap();
     }
@@ -110,7 +110,7 @@ fn a_stop_with_full_inboxes_ends_and_answers_everybody() {
         ended_rx.recv_timeout(LIMIT).expect("all three threads end");
     }
     for _ in 0..PROPOSALS {
-        assert_eq!(answer_rx.recv_timeout(LIMIT).expect("an answer"), Err(NodeError::Stopped));
+        assert_eq!(response_rx.recv_timeout(LIMIT).expect("an answer"), Err(NodeError::Stopped));
     }
 }
 

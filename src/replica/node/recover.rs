@@ -333,7 +333,7 @@ impl Store {
 
     /// Whether a recovery skips indexes: if it `may_lose_writes`, or if it `lacks_voters` and
     /// changes are recorded. It treats the whole log as committed, so nodes with the same log give
-    /// the same answer.
+    /// the same result.
     pub(crate) fn must_skip(
         &mut self,
         may_lose_writes: bool,

@@ -42,7 +42,7 @@ fn open(dir: &Path, skip_entry: Option<Index>) -> Store {
     Store::open(Node::lock(dir).unwrap(), options(dir, skip_entry), JOINED).unwrap()
 }
 
-/// The others have answered these clients that their writes have failed.
+/// The others have told these clients that their writes have failed.
 #[test]
 fn what_the_log_lets_fail_fails_also_when_an_operator_recovers_the_node() {
     let scratch = Scratch::new();

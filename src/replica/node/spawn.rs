@@ -1,5 +1,5 @@
 //! Critical threads (raft, WAL, applier, queue). If one of them panics, the process ends: a node
-//! that works only in part but still answers is worse than none.
+//! that works only in part but still responds is worse than none.
 
 use super::crash_note::blame_machine;
 use super::space;
@@ -24,11 +24,11 @@ pub fn spawn_critical(
 }
 
 /// Ends the process over a failure of this machine (disk, memory, a broken invariant). Nothing
-/// acknowledged is lost: the next start replays the log. Never retried, never answered to a client
+/// acknowledged is lost: the next start replays the log. Never retried, never returned to a client
 /// as a result.
 ///
 /// If the disk is full, this thread first waits for space. The other threads go on meanwhile, as
-/// far as they can, so that the node still answers reads.
+/// far as they can, so that the node still serves reads.
 pub fn stop_process(what: &str, why: &dyn std::fmt::Display) -> ! {
     stop(what, why, space::is_used_up())
 }

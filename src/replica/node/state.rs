@@ -107,9 +107,9 @@ pub struct ApplierState {
 /// Written by the threads that use a [`super::NodeHandle`].
 #[derive(Default)]
 pub struct CallerState {
-    /// Counts the bytes of large payloads, from the proposal to the answer.
+    /// Counts the bytes of large payloads, from the proposal to the response.
     pub room: Arc<Capacity>,
-    /// The highest commit index that other nodes have reported in their answers.
+    /// The highest commit index that other nodes have reported in their responses.
     pub commit_heard: AtomicU64,
     /// Term of the last strong read that completed.
     pub strong_read_term: AtomicU64,

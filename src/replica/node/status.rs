@@ -25,7 +25,7 @@ pub struct RaftStatus {
     pub last_contact_ms: Option<Option<u64>>,
 }
 
-/// When a peer last answered this leader.
+/// When a peer last responded to this leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerContact {
     pub id: String,

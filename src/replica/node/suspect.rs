@@ -26,7 +26,7 @@
 //!   applier before its log reaches the leader's commit index (`raft`, `Handover::survey`), and a
 //!   leader's log holds everything committed.
 //! - One machine with bad memory cannot make the others skip an entry that they have applied: their
-//!   answers prevent it. A node that has applied the entry may have been out of reach for
+//!   responses prevent it. A node that has applied the entry may have been out of reach for
 //!   `VOTER_WAIT_MAX`. When it comes back and finds the skip in the log, it takes a snapshot of the
 //!   database (`Writer::has_skipped`).
 //! - An acknowledged write can be lost only in this case: the only node that has applied it was out
@@ -106,7 +106,7 @@ fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {
     }
 }
 
-/// A member, and its answer about the entry; `None`: no answer.
+/// A member, and its response about the entry; `None`: no response.
 #[derive(Clone, Copy, Debug)]
 struct Voice {
     is_voter: bool,
@@ -122,7 +122,7 @@ enum Verdict {
     Past,
 }
 
-/// Decides from the answers of all members, this node included.
+/// Decides from the responses of all members, this node included.
 fn verdict(voices: &[Voice], waited: Duration) -> Verdict {
     if voices.iter().any(|voice| voice.fate == Some(Fate::Past)) {
         return Verdict::Past;

@@ -1,5 +1,5 @@
 //! The thread `validate`: on the leader it runs the transactions that `consensus::commits` sends
-//! it, and answers with their verdicts. Writes wait meanwhile, so each validation is an
+//! it, and responds with their verdicts. Writes wait meanwhile, so each validation is an
 //! activity that can be cancelled, and has a time limit.
 
 use super::inbox::InboxSender;

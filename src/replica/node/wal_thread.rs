@@ -44,11 +44,11 @@ const IDLE_TIME: Duration = Duration::from_secs(1);
 const MARK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub enum WalInput {
-    /// Write and sync; answered by `RaftInput::Durable` with the same sequence number.
+    /// Write and sync; completed by `RaftInput::Durable` with the same sequence number.
     Append(Append),
-    /// Read entries from the first on; answered by `RaftInput::Entries` with one or more of them.
+    /// Read entries from the first on; completed by `RaftInput::Entries` with one or more of them.
     Read(LogRange),
-    /// The same for a peer; answered by `RaftInput::PeerEntries`.
+    /// The same for a peer; completed by `RaftInput::PeerEntries`.
     ReadForPeer(LogRead),
     /// The same for the archive of the log.
     ReadForArchive(LogRange, LogReadDone),
@@ -170,7 +170,7 @@ impl WalThread {
         }
         let durable = RaftInput::Durable { seq, last, log_bytes: self.wal.segments_bytes() };
         // The report comes first. So the raft thread knows of the commit before any read that
-        // follows the answer to the write.
+        // follows the response to the write.
         let _ = self.raft_tx.send_before(durable, || gate.synced(seq));
         metrics::LOG_SYNC.took(clock::since(written.began));
         metrics::LOG_ENTRIES.record(written.entries);

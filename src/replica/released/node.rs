@@ -145,7 +145,7 @@ fn at_once<T>(mut outbox: Option<&mut Outbox>, work: impl FnOnce(&mut Effects) -
     let result = work(&mut effects);
     for effect in effects.drain() {
         match (effect, &mut outbox) {
-            (Effect::Answer(answer), _) => answer(),
+            (Effect::Respond(respond), _) => respond(),
             (Effect::Log(input), Some(outbox)) => outbox.send_wal(input),
             (Effect::Apply(input), Some(outbox)) => outbox.send_applier(input),
             _ => unreachable!("these parts have no other effects"),

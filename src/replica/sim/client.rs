@@ -35,7 +35,7 @@ pub enum Gone {
 }
 
 impl<T> Reply<T> {
-    pub fn is_answered(&self) -> bool {
+    pub fn has_response(&self) -> bool {
         self.response.lock().is_some()
     }
 
@@ -201,7 +201,7 @@ fn rows(node: &NodeHandle, statement: &Statement) -> Result<Rows, Error> {
 }
 
 impl Process {
-    /// Does what `ServeReads::read` does, which would block. The leader answers without delay.
+    /// Does what `ServeReads::read` does, which would block. The leader responds without delay.
     fn read(
         &self,
         at: usize,

@@ -102,7 +102,7 @@ pub fn check_rowids(history: &[Operation], rows: &[(i64, i64)]) -> Result<(), St
 
 impl Order<'_> {
     /// The least number of values that the database had after the operation. When it began, some
-    /// client had seen `seen` values, and writes up to `acknowledged` had their answer.
+    /// client had seen `seen` values, and writes up to `acknowledged` had their response.
     fn position(
         &self,
         operation: &Operation,

@@ -1,5 +1,5 @@
 //! Runs the state machines of `cluster` in a process: it finds its cluster, opens its store, and
-//! answers calls about the membership. Also what an operator does to the membership.
+//! responds to calls about the membership. Also what an operator does to the membership.
 
 use super::client::Reply;
 use super::network::Transport;
@@ -41,7 +41,8 @@ impl Ask for Transport {
 impl Membership for Transport {
     fn answer(&self, call: Call, done: Box<dyn FnOnce(CallAnswer) + Send>) {
         let at = self.from;
-        self.post.send(move |world| world.process(at).cluster.answer(clock::now(), call, done));
+        self.post
+            .send(move |world| world.process(at).cluster.handle_call(clock::now(), call, done));
     }
 
     fn claimed(&self, claim: Claimant) {
@@ -216,7 +217,7 @@ impl World {
     /// `DELETE /remove` for the host `gone`, as it arrives at the leader.
     pub fn remove(&mut self, leader: usize, gone: usize) -> Reply<CallAnswer> {
         let call = Call::Remove { id: self.hosts[gone].id.to_string() };
-        self.request(leader, |process, done| process.cluster.answer(clock::now(), call, done))
+        self.request(leader, |process, done| process.cluster.handle_call(clock::now(), call, done))
     }
 
     /// What `-raft-cluster-remove-shutdown` does before a stop.

@@ -1,5 +1,5 @@
 //! The links between hosts. As with TCP, a connection delivers in order, and a call that gets no
-//! answer may have arrived or not.
+//! response may have arrived or not.
 
 use super::process::Post;
 use super::world::World;
@@ -66,7 +66,7 @@ impl Network {
     }
 }
 
-/// A call that waits for its answer.
+/// A call that waits for its response.
 pub struct Pending {
     to: Option<usize>,
     done: Continuation,
@@ -201,9 +201,9 @@ impl World {
         let (caller, cluster) = (self.hosts[from].id.clone(), self.cluster_of(from));
         self.transmit((from, to), Lane::Calls, bytes, move |world| {
             let post = world.process(to).post.clone();
-            let reply = AnswerSender::to_function(move |answer| {
+            let reply = AnswerSender::to_function(move |response| {
                 post.send(move |world| {
-                    let arrive = move |world: &mut World| world.end_call(from, id, Ok(answer));
+                    let arrive = move |world: &mut World| world.end_call(from, id, Ok(response));
                     world.transmit((to, from), Lane::Calls, 0, arrive);
                 });
             });
@@ -214,9 +214,9 @@ impl World {
         });
     }
 
-    fn end_call(&mut self, at: usize, id: u64, answer: Result<CallAnswer, CallError>) {
+    fn end_call(&mut self, at: usize, id: u64, response: Result<CallAnswer, CallError>) {
         if let Some(Pending { done, .. }) = self.process(at).calls.remove(&id) {
-            done(answer);
+            done(response);
         }
     }
 

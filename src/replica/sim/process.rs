@@ -386,7 +386,7 @@ impl World {
         }
     }
 
-    /// Checks that all replicas answer the probe alike after the same write.
+    /// Checks that all replicas respond to the probe alike after the same write.
     fn compare_replica(&mut self, at: usize) {
         let (Some(sql), Some(node)) = (self.probe, self.node(at)) else { return };
         let changed = node.shared().applier.changed_index.load(Ordering::Relaxed);

@@ -131,10 +131,10 @@ impl World {
     /// Does what the thread `upgrade` does in a new cluster.
     pub fn configure(&mut self) {
         let (leader, settings) = (self.await_leader(), Settings::new(self.setup.level, false));
-        let configured = self.request(leader, move |process, answer| {
+        let configured = self.request(leader, move |process, respond| {
             process
                 .node
-                .propose(Action::Configure(settings), Box::new(move |it| answer(it.is_ok())));
+                .propose(Action::Configure(settings), Box::new(move |it| respond(it.is_ok())));
         });
         assert!(self.wait(configured), "the first leader stays");
         self.await_replicas();

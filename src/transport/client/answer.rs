@@ -1,4 +1,4 @@
-//! What a service has answered.
+//! The response of a service.
 
 use super::error::{Error, ErrorKind};
 use std::fmt;
@@ -8,8 +8,8 @@ use ureq::http::HeaderMap;
 /// How much of the body is part of the error for a status that is not 2xx.
 const EXCERPT_BYTES_MAX: u64 = 300;
 
-/// An answer. Its body arrives while it is read; see [`Read`], [`Answer::text`] and
-/// [`Answer::bytes`]. Dropping the answer ends the transfer.
+/// A response. Its body arrives while it is read; see [`Read`], [`Answer::text`] and
+/// [`Answer::bytes`]. Dropping the response ends the transfer.
 pub struct Answer {
     pub(super) status: u16,
     pub(super) headers: HeaderMap,

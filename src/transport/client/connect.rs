@@ -20,7 +20,7 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector as ConnectorTrait, LazyBuffers, NextTimeout, Transport,
 };
 
-/// Most bytes of a proxy's answer to `CONNECT`.
+/// Most bytes of a proxy's response to `CONNECT`.
 const PROXY_HEAD_BYTES_MAX: usize = 8 * 1024;
 /// How long a lookup of a host's addresses may take before this thread checks whether the client
 /// is cancelled.

@@ -22,13 +22,13 @@ pub enum ErrorKind {
     Timeout,
     /// The client was cancelled.
     Cancelled,
-    /// The connection broke, or the answer is not HTTP. The service may have done what was asked.
+    /// The connection broke, or the response is not HTTP. The service may have done what was asked.
     Broken,
     /// The body of the request could not be read.
     Body,
-    /// The answer has more bytes than the request allows.
+    /// The response has more bytes than the request allows.
     TooLarge,
-    /// The service has answered with this status, which is not 2xx.
+    /// The service has responded with this status, which is not 2xx.
     Status(u16),
 }
 

@@ -31,7 +31,7 @@ impl Timeouts {
     ///
     /// # Errors
     /// The time is over, or the client is cancelled. The other end then learns when the socket is
-    /// closed that nobody waits for its answer.
+    /// closed that nobody waits for its response.
     fn wait(&self, socket: &TcpStream, events: PollFlags) -> Result<(), Error> {
         self.poll_within_limits(socket, events).inspect_err(|_| {
             // A usual close only says that nothing more will be sent.

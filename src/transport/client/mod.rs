@@ -4,8 +4,8 @@
 //! use ferrolite_transport::client::{Client, ClientSettings};
 //!
 //! let client = Client::new(ClientSettings::default())?;
-//! let answer = client.get("http://localhost:8500/v1/status/leader").send()?.ok()?;
-//! println!("{}", answer.text()?);
+//! let response = client.get("http://localhost:8500/v1/status/leader").send()?.ok()?;
+//! println!("{}", response.text()?);
 //! # Ok::<(), ferrolite_transport::client::Error>(())
 //! ```
 //!

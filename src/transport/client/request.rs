@@ -16,9 +16,9 @@ use ureq::http::{self, HeaderMap, HeaderName, HeaderValue, Response};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ATTEMPTS: u32 = 3;
-const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Before a larger body is sent, the service is asked whether it wants it. So a refusal arrives as
-/// an answer, and not as a broken connection.
+/// a response, and not as a broken connection.
 const ASK_FIRST_BYTES: u64 = 1024 * 1024;
 
 /// Shorter texts are not secret, and would be found everywhere.
@@ -26,8 +26,8 @@ const SECRET_BYTES_MIN: usize = 6;
 
 /// A request that was not sent yet.
 ///
-/// Without further settings it may take 60 seconds with all attempts and the whole answer, makes
-/// up to 3 attempts, and takes an answer of up to 16 MiB.
+/// Without further settings it may take 60 seconds with all attempts and the whole response, makes
+/// up to 3 attempts, and takes a response of up to 16 MiB.
 #[must_use = "the request is not sent yet"]
 pub struct Request<'a> {
     client: &'a Client,
@@ -52,7 +52,7 @@ impl<'a> Request<'a> {
             timeout: TIMEOUT,
             attempts: ATTEMPTS,
             is_repeatable: retry::is_idempotent(method),
-            answer_bytes_max: ANSWER_BYTES_MAX,
+            answer_bytes_max: RESPONSE_BYTES_MAX,
         }
     }
 
@@ -79,8 +79,8 @@ impl<'a> Request<'a> {
         self
     }
 
-    /// Most time for everything: all attempts, the pauses between them, and the whole answer. Large
-    /// streams need a long time; a silent connection ends earlier anyway.
+    /// Most time for everything: all attempts, the pauses between them, and the whole response.
+    /// Large streams need a long time; a silent connection ends earlier anyway.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -104,17 +104,17 @@ impl<'a> Request<'a> {
         self
     }
 
-    /// Most bytes of the answer's body. Reading more is an error.
+    /// Most bytes of the response's body. Reading more is an error.
     pub fn answer_bytes_max(mut self, limit: u64) -> Self {
         self.answer_bytes_max = limit;
         self
     }
 
-    /// Sends the request and waits for the head of the answer. Any status is a success here; see
+    /// Sends the request and waits for the head of the response. Any status is a success here; see
     /// [`Answer::ok`].
     ///
     /// # Errors
-    /// There is no answer. The text names the service.
+    /// There is no response. The text names the service.
     pub fn send(mut self) -> Result<Answer, Error> {
         let target = Target::parse(&self.url)?;
         if let Some((name, password)) = &target.credentials {
@@ -145,11 +145,11 @@ impl<'a> Request<'a> {
     /// The pause before the next attempt; `None` if there is none.
     fn pause(&self, result: &Result<Answer, Error>, attempt: u32) -> Option<Duration> {
         let (is_temporary, was_refused, demanded) = match result {
-            Ok(answer) => {
-                let demanded = answer.header("retry-after");
+            Ok(response) => {
+                let demanded = response.header("retry-after");
                 let demanded =
-                    demanded.and_then(|value| retry::retry_after(value, answer.header("date")));
-                (retry::is_temporary(answer.status()), answer.status() == 429, demanded)
+                    demanded.and_then(|value| retry::retry_after(value, response.header("date")));
+                (retry::is_temporary(response.status()), response.status() == 429, demanded)
             }
             Err(error) => (error.may_pass(), error.was_not_sent(), None),
         };

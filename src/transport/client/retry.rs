@@ -7,7 +7,7 @@ use std::time::Duration;
 const PAUSE_MIN: Duration = Duration::from_millis(300);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Whether a service answers with this status when it may succeed a little later.
+/// Whether a service responds with this status when it may succeed a little later.
 pub fn is_temporary(status: u16) -> bool {
     matches!(status, 408 | 429 | 500 | 502 | 503 | 504)
 }
@@ -29,7 +29,7 @@ pub fn pause(attempt: u32, demanded: Option<Duration>, random: u64) -> Duration 
     }
 }
 
-/// The value of `Retry-After`: seconds, or a date. `now`: the `Date` of the same answer, so that
+/// The value of `Retry-After`: seconds, or a date. `now`: the `Date` of the same response, so that
 /// the clocks need not agree.
 pub fn retry_after(value: &str, now: Option<&str>) -> Option<Duration> {
     if let Ok(seconds) = value.trim().parse() {

@@ -1,4 +1,4 @@
-//! A small HTTP server for tests. It answers what the test tells it, also nonsense or nothing.
+//! A small HTTP server for tests. It responds as the test tells it, also nonsense or nothing.
 
 use crate::tls::{HttpsServer, Session};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -18,20 +18,20 @@ pub struct Seen {
 
 pub enum Reply {
     Send(Vec<u8>),
-    /// Closes the connection without an answer.
+    /// Closes the connection without a response.
     Close,
     /// Sends these bytes and then nothing, until the client gives up.
     Hang(&'static str),
 }
 
-type Answers = dyn Fn(usize, &Seen) -> Reply + Send + Sync;
+type Handler = dyn Fn(usize, &Seen) -> Reply + Send + Sync;
 
 pub struct Server {
     pub port: u16,
     seen: Arc<Mutex<Vec<Seen>>>,
 }
 
-/// An answer with this status and body.
+/// A response with this status and body.
 pub fn reply(status: &str, headers: &str, body: &str) -> Reply {
     let text =
         format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n{headers}\r\n{body}", body.len());
@@ -39,19 +39,19 @@ pub fn reply(status: &str, headers: &str, body: &str) -> Reply {
 }
 
 impl Server {
-    /// `answers` gets the number of the request, which counts from 0.
-    pub fn start(answers: impl Fn(usize, &Seen) -> Reply + Send + Sync + 'static) -> Server {
-        Server::run(None, Arc::new(answers))
+    /// `handler` gets the number of the request, which counts from 0.
+    pub fn start(handler: impl Fn(usize, &Seen) -> Reply + Send + Sync + 'static) -> Server {
+        Server::run(None, Arc::new(handler))
     }
 
     pub fn start_https(
         tls: HttpsServer,
-        answers: impl Fn(usize, &Seen) -> Reply + Send + Sync + 'static,
+        handler: impl Fn(usize, &Seen) -> Reply + Send + Sync + 'static,
     ) -> Server {
-        Server::run(Some(Arc::new(tls)), Arc::new(answers))
+        Server::run(Some(Arc::new(tls)), Arc::new(handler))
     }
 
-    fn run(tls: Option<Arc<HttpsServer>>, answers: Arc<Answers>) -> Server {
+    fn run(tls: Option<Arc<HttpsServer>>, handler: Arc<Handler>) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -64,9 +64,9 @@ impl Server {
                     None => Stream::Plain(socket),
                     Some(tls) => Stream::Tls(Box::new(tls.accept(socket).expect("memory"))),
                 };
-                let (answers, seen) = (Arc::clone(&answers), Arc::clone(&seen));
+                let (handler, seen) = (Arc::clone(&handler), Arc::clone(&seen));
                 // An error means that the client has gone.
-                std::thread::spawn(move || serve(stream, connection, &*answers, &seen));
+                std::thread::spawn(move || serve(stream, connection, &*handler, &seen));
             }
         });
         server
@@ -84,7 +84,7 @@ impl Server {
 fn serve(
     stream: Stream,
     connection: usize,
-    answers: &Answers,
+    handler: &Handler,
     all: &Mutex<Vec<Seen>>,
 ) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
@@ -117,7 +117,7 @@ fn serve(
             all.push(seen.clone());
             all.len() - 1
         };
-        match answers(number, &seen) {
+        match handler(number, &seen) {
             Reply::Send(bytes) => stream.get_mut().write_all(&bytes)?,
             Reply::Close => return Ok(()),
             Reply::Hang(begin) => {

@@ -28,9 +28,9 @@ fn a_request_carries_its_headers_and_the_connection_is_used_again() {
     let client = client();
     for _ in 0..2 {
         let url = server.url("/p?q=1").replace("//", "//us%40er:pass@");
-        let answer = client.get(&url).header("X-Token", "t").send().expect("it answers");
-        assert_eq!((answer.status(), answer.header("x-a")), (200, Some("b")));
-        assert_eq!(answer.ok().and_then(Answer::text).expect("a text"), "hello");
+        let response = client.get(&url).header("X-Token", "t").send().expect("it answers");
+        assert_eq!((response.status(), response.header("x-a")), (200, Some("b")));
+        assert_eq!(response.ok().and_then(Answer::text).expect("a text"), "hello");
     }
     let seen = server.seen();
     let head = seen[1].head.to_ascii_lowercase();
@@ -64,8 +64,8 @@ fn large_bodies_stream_in_both_directions() {
     assert!(seen[0].body == body && seen[1].body == body);
     let bytes = seen[2].body.iter().filter(|&&byte| byte == 9).count();
     assert!(bytes == BYTES && seen[2].head.to_ascii_lowercase().contains("chunked"));
-    let mut answer = client.get(&server.url("/")).send().expect("answers");
-    let count = io::copy(&mut answer, &mut io::sink()).expect("everything arrives");
+    let mut response = client.get(&server.url("/")).send().expect("answers");
+    let count = io::copy(&mut response, &mut io::sink()).expect("everything arrives");
     assert_eq!(count, BYTES as u64);
     let limited = client.get(&server.url("/")).answer_bytes_max(BYTES as u64 - 1).send();
     let error = limited.and_then(Answer::bytes).expect_err("one byte too many");
@@ -102,8 +102,8 @@ fn only_what_is_safe_to_repeat_is_repeated() {
     let server = failing(later);
     assert_eq!(client.get(&server.url("/")).send().expect("answers").status(), 200);
     let server = failing(|| Reply::Close);
-    let answer = client.put(&server.url("/")).body(b"abc").send().expect("answers");
-    assert_eq!((answer.status(), &server.seen()[2].body[..]), (200, &b"abc"[..]));
+    let response = client.put(&server.url("/")).body(b"abc").send().expect("answers");
+    assert_eq!((response.status(), &server.seen()[2].body[..]), (200, &b"abc"[..]));
     let server = failing(later);
     assert_eq!(client.get(&server.url("/")).attempts(2).send().expect("answers").status(), 503);
 
@@ -120,8 +120,8 @@ fn only_what_is_safe_to_repeat_is_repeated() {
     assert_eq!(client.post(&server.url("/")).send().expect("answers").status(), 200);
     // A stream can be read only once.
     let server = failing(later);
-    let answer = client.put(&server.url("/")).stream(&mut &b"abc"[..], Some(3)).send();
-    assert_eq!(answer.expect("answers").status(), 503);
+    let response = client.put(&server.url("/")).stream(&mut &b"abc"[..], Some(3)).send();
+    assert_eq!(response.expect("answers").status(), 503);
 
     // There is no time for the pause that the service wants.
     let server = Server::start(|_, _| reply("503 Later", "Retry-After: 3600\r\n", ""));
@@ -133,8 +133,8 @@ fn only_what_is_safe_to_repeat_is_repeated() {
 fn a_refusal_arrives_before_a_large_body_is_sent() {
     let server = Server::start(|_, _| reply("403 Forbidden", "Connection: close\r\n", "no"));
     let mut body = io::repeat(1);
-    let answer = client().put(&server.url("/refused")).stream(&mut body, Some(1 << 40)).send();
-    let error = answer.and_then(Answer::ok).expect_err("refused");
+    let response = client().put(&server.url("/refused")).stream(&mut body, Some(1 << 40)).send();
+    let error = response.and_then(Answer::ok).expect_err("refused");
     assert_eq!(error.kind(), ErrorKind::Status(403));
     assert_eq!(error.to_string(), format!("{}: HTTP status 403: no", server.url("")));
 }
@@ -153,12 +153,12 @@ fn waiting_ends_with_the_time_the_silence_or_the_client() {
         for (client, timeout) in [(&patient, short), (&silent, endless)] {
             let (head, body) = (&head, &body);
             scope.spawn(move || {
-                let answer = client.get(head).timeout(timeout).attempts(1).send();
-                assert_eq!(kind(answer), ErrorKind::Timeout);
+                let response = client.get(head).timeout(timeout).attempts(1).send();
+                assert_eq!(kind(response), ErrorKind::Timeout);
             });
             scope.spawn(move || {
-                let answer = client.get(body).timeout(timeout).send().expect("a head");
-                assert_eq!(answer.bytes().expect_err("no end").kind(), ErrorKind::Timeout);
+                let response = client.get(body).timeout(timeout).send().expect("a head");
+                assert_eq!(response.bytes().expect_err("no end").kind(), ErrorKind::Timeout);
             });
         }
     });
@@ -166,7 +166,7 @@ fn waiting_ends_with_the_time_the_silence_or_the_client() {
     let cancel = Cancel::default();
     let stopped =
         with(|settings| (settings.cancel, settings.silence_max) = (cancel.clone(), endless));
-    let answer = stopped.get(&body).timeout(endless).send().expect("a head");
+    let response = stopped.get(&body).timeout(endless).send().expect("a head");
     let waiting = std::thread::spawn({
         let (stopped, head) = (stopped.clone(), head.clone());
         move || kind(stopped.get(&head).timeout(endless).send())
@@ -178,7 +178,7 @@ fn waiting_ends_with_the_time_the_silence_or_the_client() {
     }
     cancel.cancel();
     assert_eq!(waiting.join().expect("no panic"), ErrorKind::Cancelled);
-    assert_eq!(answer.bytes().expect_err("no end").kind(), ErrorKind::Cancelled);
+    assert_eq!(response.bytes().expect_err("no end").kind(), ErrorKind::Cancelled);
     assert_eq!(kind(stopped.get(&head).send()), ErrorKind::Cancelled);
 }
 
@@ -215,9 +215,9 @@ fn errors_repeat_nothing_secret() {
     let client = client();
     let request = client.get(&url).header("X-Token", "sesame3");
     assert!(!format!("{request:?} {client:?}").contains("sesame"));
-    let answer = request.send().expect("answers");
-    assert!(!format!("{answer:?}").contains("sesame"));
-    let error = answer.ok().expect_err("status 400");
+    let response = request.send().expect("answers");
+    assert!(!format!("{response:?}").contains("sesame"));
+    let error = response.ok().expect_err("status 400");
     let text = format!("{error} {error:?}");
     assert!(text.contains("HTTP status 400: GET") && !text.contains("sesame"), "{text}");
     let bad = client.get(&url).header("X-Token", "sesame\n").send().expect_err("a line break");
@@ -227,8 +227,8 @@ fn errors_repeat_nothing_secret() {
 #[test]
 fn redirects_are_left_to_the_caller() {
     let server = Server::start(|_, _| reply("307 Moved", "Location: /b\r\n", ""));
-    let answer = client().get(&server.url("/")).send().expect("answers");
-    assert_eq!((answer.status(), answer.header("location")), (307, Some("/b")));
+    let response = client().get(&server.url("/")).send().expect("answers");
+    assert_eq!((response.status(), response.header("location")), (307, Some("/b")));
 }
 
 #[test]
@@ -244,8 +244,8 @@ fn certificates_are_checked_and_shown() {
     let pem = |pki: &Pki| Some(std::fs::read(pki.authority()).expect("a file"));
     let trusting = with(|settings| settings.tls.authorities_pem = pem(&pki));
     for _ in 0..2 {
-        let answer = trusting.get(&url).send().and_then(Answer::text);
-        assert_eq!(answer.expect("it is trusted"), "secure");
+        let response = trusting.get(&url).send().and_then(Answer::text);
+        assert_eq!(response.expect("it is trusted"), "secure");
     }
     assert_eq!(open.seen()[1].connection, 0, "the connection is used again");
 
@@ -284,8 +284,8 @@ fn a_proxy_gets_whole_urls_or_makes_a_tunnel() {
     };
     let client = with(|settings| settings.proxies = through(port));
     for path in ["/a?b", "/c"] {
-        let answer = client.get(&format!("http://far.test{path}")).send().and_then(Answer::text);
-        assert_eq!(answer.expect("through the proxy"), "plain");
+        let response = client.get(&format!("http://far.test{path}")).send().and_then(Answer::text);
+        assert_eq!(response.expect("through the proxy"), "plain");
     }
     let head = heads.lock().expect("no panic")[1].to_ascii_lowercase();
     assert!(head.starts_with("get http://far.test/c http/1.1\r\n"), "{head}");
@@ -299,8 +299,8 @@ fn a_proxy_gets_whole_urls_or_makes_a_tunnel() {
         settings.proxies = through(port);
         settings.tls.authorities_pem = Some(std::fs::read(pki.authority()).expect("a file"));
     });
-    let answer = client.get("https://far.test/").send().and_then(Answer::text);
-    assert_eq!(answer.expect("through the tunnel"), "secure");
+    let response = client.get("https://far.test/").send().and_then(Answer::text);
+    assert_eq!(response.expect("through the tunnel"), "secure");
     let head = heads.lock().expect("no panic")[0].to_ascii_lowercase();
     assert!(head.starts_with("connect far.test:443 http/1.1\r\n"), "{head}");
     assert!(head.contains("proxy-authorization: basic "), "{head}");

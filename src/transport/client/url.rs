@@ -63,7 +63,8 @@ pub fn host_and_port(uri: &Uri) -> (&str, u16) {
     (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(port))
 }
 
-/// The URL that the header `Location` names in the answer to `url`, with the credentials of `url`.
+/// The URL that the header `Location` names in the response to `url`, with the credentials of
+/// `url`.
 ///
 /// # Errors
 /// It is on another host or gives up encryption, so the request must not go there.

@@ -164,7 +164,7 @@ impl Builds {
         self.others.lock().retain(|id, _| is_member(id));
     }
 
-    /// The fingerprint for the welcome that answers `hello`.
+    /// The fingerprint for the welcome that responds to `hello`.
     pub(super) fn present(&self, fingerprint: &str, hello: &Hello) -> String {
         match self.own().filter(|_| newest_level(hello.features) > FeatureLevel::FIRST) {
             Some(own) => {

@@ -1,8 +1,8 @@
 //! The calls between nodes (everything except Raft messages), as plain data. `codec` defines the
 //! bytes.
 //!
-//! Every call is answered exactly once. A node never passes a call on: if it does not lead, it
-//! answers with the leader. So a request needs at most one hop.
+//! Every call gets exactly one response. A node never passes a call on: if it does not lead, it
+//! responds with the leader. So a request needs at most one hop.
 
 use crate::auth::{Callers, Operation};
 use crate::command::Extensions;
@@ -38,7 +38,7 @@ impl Call {
 /// A call to another node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Call {
-    /// Asks which node this is. Every node answers, even one that belongs to no cluster yet.
+    /// Asks which node this is. Every node responds, even one that belongs to no cluster yet.
     Meta,
     /// Add this node to the cluster. For the leader.
     Join(JoinRequest),
@@ -55,7 +55,7 @@ pub enum Call {
     Readmit(Readmission),
     /// Transfer the leadership. For the leader.
     StepDown { target: Option<String>, wait: bool },
-    /// Write this command to the log and answer with its outcome. For the leader.
+    /// Write this command to the log and respond with its outcome. For the leader.
     Write(WriteCall),
     /// Asks which index a database must have applied, so that a read on it is as fresh as `level`
     /// requires. For the leader.
@@ -63,12 +63,12 @@ pub enum Call {
     /// The database of node `id` is wrong: send it a snapshot, even if it could get everything from
     /// the log. For the leader.
     SendCopy { id: String },
-    /// Compare the databases of all nodes now, and answer within `timeout`. For the leader.
+    /// Compare the databases of all nodes now, and respond within `timeout`. For the leader.
     Verify { timeout: Duration },
     /// Asks for the logical hash of the database at this index, if the node has computed it.
     Hash { index: Index },
     /// Asks for the result digests at the entry `since`, and at or before `index`. From feature
-    /// level 5 on. The answer is a `Stream` with JSON; see `node::verify`.
+    /// level 5 on. The response is a `Stream` with JSON; see `node::verify`.
     Digests { since: Index, index: Index },
     /// The verdict about this index is against the caller. For the leader, from feature level 5 on.
     Outvoted { index: Index },
@@ -93,9 +93,9 @@ pub enum Call {
     /// Asks which history the node has. Both texts are JSON; see `cluster::neighbours`.
     History(String),
     /// Asks what the node runs, or cancels some of it. The text is JSON, as are the bytes of the
-    /// answer, a `Stream`; see `coordinator::activity`.
+    /// response, a `Stream`; see `coordinator::activity`.
     Activity(String),
-    /// Runs a read for a follower. For the leader, from feature level 4 on. The answer is a
+    /// Runs a read for a follower. For the leader, from feature level 4 on. The response is a
     /// `Stream` with an encoded `db::Outcome`.
     Read(ReadCall),
 }
@@ -120,8 +120,8 @@ pub struct Readmission {
     pub cluster: ClusterId,
     /// The incarnation that is removed or added; 0 if it is not known.
     pub incarnation: Incarnation,
-    /// `true`: an operator removes the node now. The process notes it and answers `Done`. `false`:
-    /// the node is no member. Was it removed while this process was running?
+    /// `true`: an operator removes the node now. The process notes it and responds with `Done`.
+    /// `false`: the node is no member. Was it removed while this process was running?
     pub removed: bool,
 }
 
@@ -171,7 +171,7 @@ impl From<ReadPurpose> for Operation {
     }
 }
 
-/// The answer to a call.
+/// The response to a call.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CallAnswer {
     /// Done, without further information.
@@ -207,7 +207,7 @@ pub enum CallAnswer {
     Hash(Option<[u8; 32]>),
     Fate(Fate),
     Extensions(Extensions),
-    /// The answer for the client of a stream.
+    /// The response for the client of a stream.
     Stream(Vec<u8>),
     /// To the renewal of the write lock, from feature level 4 on: writes wait for the lock,
     /// and can do so for this time.
@@ -242,7 +242,7 @@ pub enum Fate {
     Withheld,
 }
 
-/// The leader, as far as the answering node knows.
+/// The leader, as far as the responding node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderHint {
     pub id: String,
@@ -266,7 +266,7 @@ pub struct NodeInfo {
     pub recovering: Option<ClusterId>,
     /// The node's current term.
     pub term: Term,
-    /// The last entry of its log when it answered. In `term`, it has acknowledged nothing after
+    /// The last entry of its log when it responded. In `term`, it has acknowledged nothing after
     /// this entry.
     pub log_end: LogId,
 }

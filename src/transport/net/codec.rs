@@ -1,4 +1,4 @@
-//! The encoding of calls and answers. The threads of callers and connections use it.
+//! The encoding of calls and responses. The threads of callers and connections use it.
 //!
 //! Decoding handles bytes from outside. It never panics, and it allocates only a small multiple of
 //! the bytes that it gets. Every value has exactly one encoding.
@@ -32,7 +32,7 @@
 //!             HoldWriteLock 29:  id u64
 //!             StatementLock 30:  id u64, step u8 (1 take, 2 renew, 3 end), key or index u64
 //!             Stream 32:    bytes
-//! answer    = version u8 = 3, kind u8, body
+//! response  = version u8 = 3, kind u8, body
 //! body      = Done 1:       nothing
 //!             Meta 2:       id, api_url, version, commit_index u64, is_leader u8, optional cluster u128,
 //!                           optional cluster u128 (recovering), term u64, log id
@@ -67,11 +67,11 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 const VERSION: u8 = 3;
-/// The longest text in a call or answer, in bytes. A call with a longer one is not sent; the text
+/// The longest text in a call or response, in bytes. A call with a longer one is not sent; the text
 /// of a failure is cut.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// Bytes that are not a valid call or answer, or values that cannot be encoded.
+/// Bytes that are not a valid call or response, or values that cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CodecError(pub &'static str);
@@ -95,12 +95,12 @@ fn body_bytes(call: &Call) -> usize {
     }
 }
 
-/// The approximate size of an encoded answer.
-pub fn answer_bytes(answer: &CallAnswer) -> usize {
-    match answer {
+/// The approximate size of an encoded response.
+pub fn answer_bytes(response: &CallAnswer) -> usize {
+    match response {
         CallAnswer::Written { outcome, .. } => 64 + outcome.len(),
         CallAnswer::Meta(meta) => 64 + meta.id.len() + meta.api_url.len() + meta.version.len(),
-        CallAnswer::Stream(answer) => 16 + answer.len(),
+        CallAnswer::Stream(response) => 16 + response.len(),
         CallAnswer::History(text) => 16 + text.len(),
         CallAnswer::Failed(failure) => 16 + failure.text.len(),
         _ => 64,
@@ -210,13 +210,13 @@ pub fn encode_call(call: &CallWithCredentials, out: &mut Vec<u8>) -> Result<(), 
     Ok(())
 }
 
-/// Appends the bytes of `answer` to `out`.
+/// Appends the bytes of `response` to `out`.
 ///
 /// # Errors
 /// A text is too long. What was appended is then useless.
-pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), CodecError> {
+pub fn encode_answer(response: &CallAnswer, out: &mut Vec<u8>) -> Result<(), CodecError> {
     out.push(VERSION);
-    match answer {
+    match response {
         CallAnswer::Done => out.push(1),
         CallAnswer::Meta(NodeInfo {
             id,
@@ -277,7 +277,7 @@ pub fn encode_answer(answer: &CallAnswer, out: &mut Vec<u8>) -> Result<(), Codec
             out.push(u8::from(*was_contended));
         }
         CallAnswer::History(text) => put_text(tagged(out, 14), text)?,
-        CallAnswer::Stream(answer) => put_bytes(tagged(out, 32), answer),
+        CallAnswer::Stream(response) => put_bytes(tagged(out, 32), response),
         CallAnswer::Verified { report } => put_bytes(tagged(out, 9), report.as_bytes()),
         CallAnswer::NotLeader { leader } => {
             out.push(7);
@@ -327,7 +327,7 @@ pub fn cut(text: &str, bytes_max: usize) -> &str {
     &text[..text.floor_char_boundary(bytes_max)]
 }
 
-/// Appends the kind of a call or answer. Its body follows.
+/// Appends the kind of a call or response. Its body follows.
 fn tagged(out: &mut Vec<u8>, kind: u8) -> &mut Vec<u8> {
     out.push(kind);
     out
@@ -476,13 +476,13 @@ pub fn decode_call(bytes: &[u8]) -> Result<CallWithCredentials, CodecError> {
     Ok(CallWithCredentials { call, callers })
 }
 
-/// Decodes one answer.
+/// Decodes one response.
 ///
 /// # Errors
-/// The bytes are not exactly one answer of this version.
+/// The bytes are not exactly one response of this version.
 pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
     let mut rest = Reader::after_version(bytes)?;
-    let answer = match rest.u8()? {
+    let response = match rest.u8()? {
         1 => CallAnswer::Done,
         13 => CallAnswer::WritesWait { left: Duration::from_millis(rest.u64()?) },
         15 => CallAnswer::StatementLock {
@@ -542,7 +542,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<CallAnswer, CodecError> {
         _ => return Err(CodecError("unknown kind of answer")),
     };
     rest.end()?;
-    Ok(answer)
+    Ok(response)
 }
 
 impl Malformed for CodecError {
@@ -551,7 +551,7 @@ impl Malformed for CodecError {
     const NOT_UTF8: Self = CodecError("a text is not UTF-8");
 }
 
-/// Adds the values of calls and answers to the common reader.
+/// Adds the values of calls and responses to the common reader.
 struct Reader<'a>(bytes::Reader<'a, CodecError>);
 
 impl<'a> Deref for Reader<'a> {

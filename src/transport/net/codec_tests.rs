@@ -105,7 +105,7 @@ fn plain_calls() -> Vec<Call> {
     ]
 }
 
-fn answers() -> Vec<CallAnswer> {
+fn responses() -> Vec<CallAnswer> {
     let meta = NodeInfo {
         id: "n1".to_owned(),
         api_url: "http://h:4001".to_owned(),
@@ -190,8 +190,8 @@ fn every_call_survives_and_damaged_ones_cause_no_panic() {
 }
 
 #[test]
-fn every_answer_survives_and_damaged_ones_cause_no_panic() {
-    check(answers(), encode_answer, decode_answer, answer_bytes);
+fn every_response_survives_and_damaged_ones_cause_no_panic() {
+    check(responses(), encode_answer, decode_answer, answer_bytes);
 }
 
 #[test]

@@ -173,10 +173,10 @@ impl NetHandle {
         links::call(&self.shared, address, call.into(), timeout, done);
     }
 
-    /// As `call`, but waits for the answer.
+    /// As `call`, but waits for the response.
     ///
     /// # Errors
-    /// There is no answer.
+    /// There is no response.
     pub fn call_wait(
         &self,
         address: &str,

@@ -39,7 +39,7 @@ pub enum Lane {
     Bulk,
     Calls,
     Snapshot,
-    /// Asks only which node answers. The connection ends after the handshake, and the connecting
+    /// Asks only which node responds. The connection ends after the handshake, and the connecting
     /// node does not take part as itself.
     Probe,
     /// A large stream that the connecting node requests.

@@ -1,5 +1,5 @@
 //! Resolves host names without depending on a healthy name server. A name server that does not
-//! answer delays nobody for longer than a connection attempt may take. If a name was resolved
+//! respond delays nobody for longer than a connection attempt may take. If a name was resolved
 //! before, the old addresses are still used.
 //!
 //! Any thread may ask. Each lookup runs on its own thread (`resolve`), which a dead name server may
@@ -13,7 +13,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// If an older answer is known, a new one is awaited only this long.
+/// If an older response is known, a new one is awaited only this long.
 const KNOWN_WAIT_MAX: Duration = Duration::from_millis(250);
 
 type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
@@ -26,14 +26,14 @@ pub struct Hosts {
 #[derive(Default)]
 struct State {
     hosts: Mutex<HashMap<String, Host>>,
-    answered: Condvar,
+    resolved: Condvar,
 }
 
 /// What is known about one address (host:port).
 #[derive(Default)]
 struct Host {
     is_asked: bool,
-    answers: u64,
+    lookups: u64,
     found: Vec<SocketAddr>,
     /// The error of the last lookup, if it failed.
     error: Option<io::Error>,
@@ -53,7 +53,7 @@ impl Hosts {
     /// Returns all addresses of `address`, from a new lookup or from an earlier one.
     ///
     /// # Errors
-    /// The name cannot be resolved, or there is no answer before the deadline.
+    /// The name cannot be resolved, or there is no response before the deadline.
     pub fn find(&self, address: &str, deadline: Instant) -> io::Result<Vec<SocketAddr>> {
         if let Ok(plain) = address.parse() {
             return Ok(vec![plain]);
@@ -72,12 +72,12 @@ impl Hosts {
             self.ask(address)?;
             host.is_asked = true;
         }
-        let (answers, is_known) = (host.answers, !host.found.is_empty());
+        let (lookups, is_known) = (host.lookups, !host.found.is_empty());
         let until = if is_known { deadline.min(Instant::now() + KNOWN_WAIT_MAX) } else { deadline };
         let waits = |hosts: &HashMap<String, Host>| {
-            hosts.get(address).is_some_and(|host| host.answers == answers)
+            hosts.get(address).is_some_and(|host| host.lookups == lookups)
         };
-        while waits(&hosts) && !self.state.answered.wait_until(&mut hosts, until).timed_out() {}
+        while waits(&hosts) && !self.state.resolved.wait_until(&mut hosts, until).timed_out() {}
         match hosts.get_mut(address) {
             Some(host) if !host.found.is_empty() => Ok(host.found.clone()),
             Some(Host { error: Some(error), .. }) => {
@@ -91,11 +91,11 @@ impl Hosts {
         let (resolve, state, address) = (self.resolve, Arc::clone(&self.state), address.to_owned());
         std::thread::Builder::new().name("resolve".into()).stack_size(STACK_BYTES).spawn(
             move || {
-                let answer = resolve(&address);
+                let response = resolve(&address);
                 let mut hosts = state.hosts.lock();
                 let host = hosts.entry(address).or_default();
-                (host.is_asked, host.answers, host.error) = (false, host.answers + 1, None);
-                match answer {
+                (host.is_asked, host.lookups, host.error) = (false, host.lookups + 1, None);
+                match response {
                     Ok(found) if !found.is_empty() => host.found = found,
                     Ok(_) => {
                         host.error =
@@ -103,7 +103,7 @@ impl Hosts {
                     }
                     Err(error) => host.error = Some(error),
                 }
-                state.answered.notify_all();
+                state.resolved.notify_all();
             },
         )?;
         Ok(())
@@ -115,15 +115,15 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    const ANSWERS: u8 = 0;
+    const RESOLVES: u8 = 0;
     const FAILS: u8 = 1;
     const HANGS: u8 = 2;
 
-    static SERVER: AtomicU8 = AtomicU8::new(ANSWERS);
+    static SERVER: AtomicU8 = AtomicU8::new(RESOLVES);
 
     fn server(_: &str) -> io::Result<Vec<SocketAddr>> {
         match SERVER.load(Ordering::SeqCst) {
-            ANSWERS => Ok(vec![SocketAddr::from(([10, 0, 0, 1], 4002))]),
+            RESOLVES => Ok(vec![SocketAddr::from(([10, 0, 0, 1], 4002))]),
             FAILS => Err(io::Error::other("no such host")),
             _ => loop {
                 std::thread::park();

@@ -2,7 +2,6 @@
 //! one. Each connection has its own thread (`net-in`), which does the handshake and then serves the
 //! connection.
 
-use super::answers::AnswerQueue;
 use super::builds::LEVEL_BITS;
 use super::bulk_in::BulkReceiver;
 use super::call::{Call, CallAnswer, CallFailure, FailureKind, refused};
@@ -23,6 +22,7 @@ use super::names::{Claim, Name, Names, Rival, TakeOver};
 use super::outgoing::process_at;
 use super::pacer::receive;
 use super::packed_call;
+use super::responses::ResponseQueue;
 use super::secure::Unsecured;
 use super::service::{AnswerSender, Claimant, Service};
 use super::shared::NetState;
@@ -406,7 +406,7 @@ impl Connection {
         let name = (hello.node_id.clone(), hello.incarnation);
         let claim = Claim { name, run: hello.run, address: hello.address.clone() };
         if !self.seat.table.lock().names.is_held_by(&claim)
-            && let Some(there) = self.answers_elsewhere(hello)
+            && let Some(there) = self.responds_elsewhere(hello)
         {
             return self.refuse_clone(hello, &there);
         }
@@ -415,8 +415,8 @@ impl Connection {
             let Err(rival) = self.seat.table.lock().claim(self.seat.number, &claim) else {
                 return Ok(());
             };
-            let answers = process_at(&self.shared, &rival.address, &hello.node_id);
-            if answers.is_some_and(|(run, _)| run == rival.run) {
+            let responses = process_at(&self.shared, &rival.address, &hello.node_id);
+            if responses.is_some_and(|(run, _)| run == rival.run) {
                 return self.refuse_clone(hello, &rival.address);
             }
             loop {
@@ -434,9 +434,9 @@ impl Connection {
     }
 
     /// The node comes from another address than the known one. Either it has moved, or this is a
-    /// clone, and the original still answers at the known address but has not connected to this
+    /// clone, and the original still responds at the known address but has not connected to this
     /// node yet. Returns the known address in the second case.
-    fn answers_elsewhere(&self, hello: &Hello) -> Option<String> {
+    fn responds_elsewhere(&self, hello: &Hello) -> Option<String> {
         let known =
             self.shared.peers.read().get(&hello.node_id).map(|peer| peer.address.clone())?;
         if known == hello.address {
@@ -537,19 +537,19 @@ impl Connection {
 
     /// Receives calls.
     fn calls(&mut self, hello: &Hello) -> Result<(), ConnectionError> {
-        let answers = Arc::new(AnswerQueue::new(Arc::clone(&self.stream)));
-        let (writer, owner) = (Arc::clone(&answers), Arc::clone(&self.shared));
+        let responses = Arc::new(ResponseQueue::new(Arc::clone(&self.stream)));
+        let (writer, owner) = (Arc::clone(&responses), Arc::clone(&self.shared));
         let started = self.shared.threads.spawn("call-out", move || writer.run(&owner));
         started.map_err(|error| closed(format!("cannot start a thread: {error}")))?;
-        let ended = self.read_calls(hello, &answers);
-        answers.close();
+        let ended = self.read_calls(hello, &responses);
+        responses.close();
         ended
     }
 
     fn read_calls(
         &mut self,
         hello: &Hello,
-        answers: &Arc<AnswerQueue>,
+        responses: &Arc<ResponseQueue>,
     ) -> Result<(), ConnectionError> {
         let address: Arc<str> = hello.address.as_str().into();
         let shared = Arc::clone(&self.shared);
@@ -574,7 +574,7 @@ impl Connection {
                 }
                 Ok(frame) => frame,
                 // The commit of a migration may take that long.
-                Err(FrameError::Idle) if answers.is_awaited() => continue,
+                Err(FrameError::Idle) if responses.is_awaited() => continue,
                 Err(error) => return ended_by(error),
             };
             let payload: Cow<'_, [u8]> = match frame.kind {
@@ -584,8 +584,8 @@ impl Connection {
                 }
                 _ => return Err(closed("a frame of another kind on a lane for calls")),
             };
-            let is_too_much = !answers.expect();
-            let reply = AnswerSender::new(Arc::clone(answers), frame.tag);
+            let is_too_much = !responses.expect();
+            let reply = AnswerSender::new(Arc::clone(responses), frame.tag);
             if is_too_much {
                 let text = "too many calls wait for their answers".to_owned();
                 reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::NotReady, text }));

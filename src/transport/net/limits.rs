@@ -15,13 +15,13 @@ const AROUND_ENTRY_BYTES: usize = 16 << 20;
 pub const CONTROL_FRAME_BYTES_MAX: usize = 64 << 10;
 /// The largest frame of the bulk lane: an Append with one entry of the largest size.
 pub const BULK_FRAME_BYTES_MAX: usize = ENTRY_BYTES_MAX + AROUND_ENTRY_BYTES;
-/// The largest call or answer between members of one cluster.
+/// The largest call or response between members of one cluster.
 pub const CALL_FRAME_BYTES_MAX: usize = ENTRY_BYTES_MAX + AROUND_ENTRY_BYTES;
 /// The largest call from a node that is not a member. A membership of 64 long names fits.
 pub const STRANGER_CALL_BYTES_MAX: usize = 256 << 10;
 /// The largest frame of a handshake.
 pub const HELLO_BYTES_MAX: usize = 16 << 10;
-/// The largest frame that opens a snapshot, and the largest answer that ends one.
+/// The largest frame that opens a snapshot, and the largest response that ends one.
 pub const SNAPSHOT_HEADER_BYTES_MAX: usize = 1 << 20;
 /// The largest chunk of a snapshot before compression. Longer ones are split.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -82,13 +82,13 @@ pub const CALLS_IN_FLIGHT_MAX: usize = 8192;
 pub const CALL_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Calls of at least this size use a separate connection, so that small ones never wait for them.
 pub const LARGE_CALL_BYTES: usize = 128 << 10;
-/// Calls of one connection that are not answered yet. Beyond it calls are refused at once. The
+/// Calls of one connection that have no response yet. Beyond it calls are refused at once. The
 /// limit is higher than `CALLS_IN_FLIGHT_MAX`, because a caller gives up late calls.
 pub const CALLS_UNANSWERED_MAX: usize = 2 * CALLS_IN_FLIGHT_MAX;
-/// Answers that wait until the caller reads them. Beyond it the connection is closed.
+/// Responses that wait until the caller reads them. Beyond it the connection is closed.
 pub const ANSWER_QUEUE_MAX: usize = CALLS_UNANSWERED_MAX;
-/// Bytes of answers that wait until the caller reads them; a single answer may be larger. Beyond it
-/// the connection is closed.
+/// Bytes of responses that wait until the caller reads them; a single response may be larger.
+/// Beyond it the connection is closed.
 pub const ANSWER_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Addresses with connections for calls. Beyond it a call is not sent.
 pub const LINKS_MAX: usize = 256;
@@ -157,7 +157,7 @@ pub const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// is shortened by a random part of up to a half.
 pub const BACK_OFF_MIN: Duration = Duration::from_millis(50);
 pub const BACK_OFF_MAX: Duration = Duration::from_millis(500);
-/// How many resolved host names are remembered. If the answers for so many are still missing, no
+/// How many resolved host names are remembered. If the responses for so many are still missing, no
 /// other name is looked up.
 pub const HOSTS_MAX: usize = 1024;
 /// The pause after a refusal. The reason will probably not change at once.
@@ -174,11 +174,11 @@ pub const FETCH_ACK_WAIT_MAX: Duration = Duration::from_secs(60);
 /// After an error, the receiver of a snapshot keeps reading for this long, so that its error text
 /// arrives.
 pub const LINGER_MAX: Duration = Duration::from_secs(3);
-/// Two processes claim to be the same node. If the first one does not answer at its address, it
+/// Two processes claim to be the same node. If the first one does not respond at its address, it
 /// still stays the valid one until its connections were silent for this long (the usual election
 /// timeout).
 pub const RIVAL_SILENCE: Duration = Duration::from_secs(1);
-/// How long the first process may take to answer there.
+/// How long the first process may take to respond there.
 pub(crate) const RIVAL_PROBE_MAX: Duration = Duration::from_millis(300);
 /// How long the second process waits for the first to become silent. Then it is refused and tries
 /// again.

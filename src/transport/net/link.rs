@@ -62,7 +62,7 @@ struct State {
     last_error: Option<String>,
     /// The newest receipt of the current connection, until the writer takes it.
     receipt: Option<u64>,
-    /// Of the last handshake, or of an answer if that was faster.
+    /// Of the last handshake, or of a response if that was faster.
     round_trip: Duration,
     /// A call has timed out since the last ping.
     has_timed_out: bool,
@@ -272,7 +272,7 @@ impl Link {
         }
     }
 
-    /// Ends a connection that carries nothing. It is pinged only if an answer is late.
+    /// Ends a connection that carries nothing. It is pinged only if a response is late.
     fn end_if_stalled(&self, shared: &NetState, stream: &Stream, generation: u64) {
         let wants_ping = || {
             let mut state = self.state.lock();
@@ -421,7 +421,8 @@ impl Link {
         }
     }
 
-    /// Closes an outdated connection once the writer has left it and its calls are answered.
+    /// Closes an outdated connection once the writer has left it and its calls have their
+    /// responses.
     fn close_if_drained(&self, stream: &Stream, generation: u64) {
         if !stream.is_outdated() {
             return;
@@ -566,7 +567,7 @@ impl Link {
                 Err(error) => break error.to_string(),
             };
             let mut state = self.state.lock();
-            // If there is none, the answer came too late.
+            // If there is none, the response came too late.
             if let Some(waiting) = state.calls.remove(&frame.tag) {
                 state.round_trip = state.round_trip.min(waiting.began.elapsed());
                 drop(state);
@@ -581,7 +582,7 @@ impl Link {
         self.connection_lost(generation, &why);
     }
 
-    /// A connection is lost. The calls that were written to it will not be answered.
+    /// A connection is lost. The calls that were written to it will get no response.
     fn connection_lost(&self, generation: u64, why: &str) {
         let mut state = self.state.lock();
         state.lost = state.lost.max(generation);

@@ -104,7 +104,7 @@ impl Liveness {
                 let deadline = now + RAFT_CONNECT_MAX + self.allowance;
                 let is_cancelled = || shared.is_stopping() || !stream.is_open();
                 match connect(shared, address, Lane::Probe, None, deadline, &is_cancelled) {
-                    // A peer that has just woken up may answer the probe before the ping.
+                    // A peer that has just woken up may respond to the probe before the ping.
                     Ok(_) => (Action::Replace, CHECK_INTERVAL),
                     Err(_) => (Action::Probe, PING_INTERVAL),
                 }

@@ -4,7 +4,7 @@
 //! to the rest of the node), `handle` (start, peers, stop). Then the bytes: `codec` (calls),
 //! `frame`, `handshake`, `stream` (creates all connections), `secure` (encrypts them). Then the
 //! threads: `peer` (outgoing Raft messages), `links` and `link` (outgoing calls), `incoming`
-//! (everything incoming), `names` (which process speaks for a node), `answers`, `snapshot_out`,
+//! (everything incoming), `names` (which process speaks for a node), `responses`, `snapshot_out`,
 //! `snapshot_in`, `fetch_out`, `fetch_in`, `renewal` (after a change of the key). These use
 //! `transfer`, `batch_queue`, `clock`, `outgoing`, `liveness`, `hosts`, `shared`, `error` and
 //! `limits`.
@@ -16,9 +16,9 @@
 //! |---|---|---|
 //! | control | Raft messages except Appends, in one direction | the sender |
 //! | bulk | Appends in one direction, receipts in the other | the sender |
-//! | calls | calls in one direction, answers in the other; large calls have a separate connection | the caller |
+//! | calls | calls in one direction, responses in the other; large calls have a separate connection | the caller |
 //! | snapshot | one snapshot | the sender |
-//! | probe | nothing; only shows which node answers | a node that must check this |
+//! | probe | nothing; only shows which node responds | a node that must check this |
 //! | fetch | a large stream, while it is produced | the requester |
 //!
 //! | thread | of | waits for |
@@ -27,7 +27,7 @@
 //! | `net-clock` | `clock::Clock` | the next deadline of a call |
 //! | `net-renew` | each change of the key or the certificates | the sockets of callers |
 //! | `net-in` | each incoming connection | its socket, the service |
-//! | `call-out` | each incoming connection for calls | its answers, its socket |
+//! | `call-out` | each incoming connection for calls | its responses, its socket |
 //! | `peer-<id>`, `bulk-<id>` | each lane of a peer | its queue, its socket |
 //! | `fetch` | each fetch of this node, and each that it prepares for another | its socket |
 //! | `resolve` | each lookup of a host name | the name server |
@@ -36,7 +36,6 @@
 //! No thread outside of this module ever waits for a socket, except those that use `call_wait`,
 //! send a snapshot or fetch.
 
-mod answers;
 mod batch_queue;
 mod builds;
 mod bulk_in;
@@ -66,6 +65,7 @@ mod pacer;
 mod packed_call;
 mod peer;
 mod renewal;
+mod responses;
 mod secure;
 mod service;
 pub(crate) mod session_call;

@@ -8,10 +8,10 @@
 //! module remembers which run speaks for which incarnation of a node:
 //! - If no process speaks for the node yet, the first one may. The same run may always connect
 //!   again. (Before that, if the node is known at another address, this node checks whether a
-//!   process answers there: it may be the original.)
+//!   process responds there: it may be the original.)
 //! - Another run may take over when the first process is gone. This node checks whether it still
-//!   answers at its address (`Lane::Probe`). A process that was killed and restarted takes over at
-//!   once: either it answers there itself or no process does, and all old connections are closed.
+//!   responds at its address (`Lane::Probe`). A process that was killed and restarted takes over at
+//!   once: either it responds there itself or no process does, and all old connections are closed.
 //!   If connections are still open, as after a power failure, they must have been silent for
 //!   `RIVAL_SILENCE`.
 //! - Otherwise the new process is refused, and the log says why. A process that takes over ends
@@ -117,7 +117,7 @@ impl Names {
         Ok(())
     }
 
-    /// Replaces the process `rival`, which does not answer at its address, if its connections are
+    /// Replaces the process `rival`, which does not respond at its address, if its connections are
     /// closed or silent. `received` is the number of bytes that its open connections have received
     /// so far; `None` if it has none.
     pub fn take_over(

@@ -133,10 +133,10 @@ impl Process {
         stream.set_read_timeout(Some(SOON)).expect("a timeout can be set");
         write_frame(&mut stream, FrameKind::Hello, |payload| hello.encode(payload));
         let mut reader = FrameReader::new(Arc::default());
-        let answer = reader.next(&stream, Instant::now() + SOON, |_| 10_000).expect("an answer");
-        match answer.kind {
+        let response = reader.next(&stream, Instant::now() + SOON, |_| 10_000).expect("an answer");
+        match response.kind {
             FrameKind::Welcome => Ok(stream),
-            _ => Err(String::from_utf8_lossy(answer.payload).into_owned()),
+            _ => Err(String::from_utf8_lossy(response.payload).into_owned()),
         }
     }
 }
@@ -170,7 +170,7 @@ fn until(mut is_so: impl FnMut() -> bool) {
 
 #[test]
 fn with_two_clones_of_one_directory_only_the_first_process_is_accepted() {
-    // Only its answer to the probe protects the original.
+    // Only its response to the probe protects the original.
     let b = Process::start("b", RivalTimes { silence: Duration::ZERO, ..NO_TIMEOUTS });
     let (original, clone) = (Process::start("a", NO_TIMEOUTS), Process::start("a", NO_TIMEOUTS));
     original.is_heard_by(&b, 1);
@@ -184,7 +184,7 @@ fn with_two_clones_of_one_directory_only_the_first_process_is_accepted() {
 }
 
 #[test]
-fn a_clone_that_connects_first_is_refused_while_the_original_answers_at_its_address() {
+fn a_clone_that_connects_first_is_refused_while_the_original_responds_at_its_address() {
     let [b, original, clone] = ["b", "a", "a"].map(|id| Process::start(id, NO_TIMEOUTS));
     b.handle.set_peers(std::slice::from_ref(&original.peer));
     clone.is_refused_by(&b, 1);
@@ -204,8 +204,8 @@ fn a_clone_cannot_move_its_member_over_a_connection_from_before_it_opened_its_lo
     clone.handle.identify(IDENTITY);
     let (id, address, incarnation) = ("a".to_owned(), clone.peer.1.clone(), IDENTITY.incarnation);
     let join = Call::Join(JoinRequest { id, address, incarnation, voter: true, has_log: true });
-    let answer = format!("{:?}", ask(join.clone()));
-    assert!(answer.contains("two processes run as node a"), "{answer}");
+    let response = format!("{:?}", ask(join.clone()));
+    assert!(response.contains("two processes run as node a"), "{response}");
     assert_eq!(original.net.stop(), 0);
     assert_eq!(ask(join), Ok(CallAnswer::Done));
 }

@@ -28,7 +28,7 @@ pub struct Connected {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// There is no node, or it does not answer.
+    /// There is no node, or it does not respond.
     #[error("{0}")]
     Unreachable(String),
     /// The other node has refused the connection, or it is not the expected one.
@@ -135,7 +135,7 @@ fn failed(address: &str, error: &io::Error) -> DialError {
     }
 }
 
-/// Returns the run and incarnation of the process that answers at `address`, if it is node `id`.
+/// Returns the run and incarnation of the process that responds at `address`, if it is node `id`.
 pub fn process_at(shared: &NetState, address: &str, id: &NodeId) -> Option<(u64, Incarnation)> {
     let deadline = Instant::now() + shared.rival_times.probe;
     let found = connect(shared, address, Lane::Probe, Some(id), deadline, &|| shared.is_stopping());

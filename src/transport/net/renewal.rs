@@ -2,8 +2,8 @@
 //! one. Runs after a reload, on a thread of its own (`net-renew`).
 //!
 //! After any change of the files, connections are outdated: the node that has opened one opens
-//! another for new work, and closes the old one when its calls are answered. So a rotation has
-//! moved all traffic before the old key is removed. A connection whose key or CA is gone is cut
+//! another for new work, and closes the old one when its calls have their responses. So a rotation
+//! has moved all traffic before the old key is removed. A connection whose key or CA is gone is cut
 //! after [`GRACE`], whatever the other end does.
 
 use super::features::RENEWS;

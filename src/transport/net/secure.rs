@@ -66,7 +66,7 @@ impl Secure {
     ///
     /// # Errors
     /// There is no memory.
-    pub fn answer(tls: &Arc<NodeTls>, socket: TcpStream) -> io::Result<Secure> {
+    pub fn accept(tls: &Arc<NodeTls>, socket: TcpStream) -> io::Result<Secure> {
         let socket = Arc::new(socket);
         let session = Mutex::new(tls.accept(Arc::clone(&socket))?);
         Ok(Secure { socket, session, tls: Arc::clone(tls), has_called: false })
@@ -157,7 +157,7 @@ impl Secure {
         Ok(())
     }
 
-    /// Answers a node that does not encrypt, without encryption.
+    /// Responds to a node that does not encrypt, without encryption.
     pub fn refuse_plain(&self, refusal: &[u8]) {
         // It only fails if the other end has gone.
         let _ = (&*self.socket).write_all(refusal);

@@ -1,8 +1,8 @@
 //! The interface between the transport and the rest of the node: the options, the `Service` that
 //! handles incoming messages, and the results.
 
-use super::answers::AnswerQueue;
 use super::call::{CallAnswer, CallFailure, CallWithCredentials, FailureKind, UNAUTHORIZED};
+use super::responses::ResponseQueue;
 use crate::auth::Callers;
 use crate::tls::NodeTls;
 use raft::{ClusterId, Envelope, Incarnation, NodeId};
@@ -71,7 +71,7 @@ pub trait Service: Send + Sync + 'static {
     fn call(&self, from: Option<NodeId>, call: CallWithCredentials, reply: AnswerSender);
 
     /// A snapshot that starts with `header`. Runs on the connection's own thread until the snapshot
-    /// is installed. Returns the answer for the sender.
+    /// is installed. Returns the response for the sender.
     ///
     /// # Errors
     /// Why it was not installed. The text is sent to the sender.
@@ -103,7 +103,7 @@ pub trait Service: Send + Sync + 'static {
 /// write waits while too much is unacknowledged. Now and then it returns `Interrupted`, so that the
 /// caller can check whether to go on.
 pub trait Feed: io::Write {
-    /// Starts the stream. A failure before this is an answer to the request; after it, the stream
+    /// Starts the stream. A failure before this is a response to the request; after it, the stream
     /// is cut off. Call it once, before anything is written.
     ///
     /// # Errors
@@ -135,7 +135,7 @@ pub trait SnapshotSource {
         false
     }
 
-    /// Answers the sender between two chunks.
+    /// Responds to the sender between two chunks.
     ///
     /// # Errors
     /// The connection is lost, or the sender takes no replies.
@@ -145,37 +145,37 @@ pub trait SnapshotSource {
     }
 }
 
-/// The destination for the answer to a call. If it is dropped without an answer, the caller hears
-/// that the outcome is unknown.
+/// The destination for the response to a call. If it is dropped without a response, the caller
+/// hears that the outcome is unknown.
 pub struct AnswerSender {
     to: Option<ReplyTo>,
 }
 
 enum ReplyTo {
-    Connection { answers: Arc<AnswerQueue>, tag: u64 },
+    Connection { responses: Arc<ResponseQueue>, tag: u64 },
     Function(Box<dyn FnOnce(CallAnswer) + Send>),
 }
 
 impl AnswerSender {
-    /// For a call that was registered with `answers`.
-    pub(super) fn new(answers: Arc<AnswerQueue>, tag: u64) -> AnswerSender {
-        AnswerSender { to: Some(ReplyTo::Connection { answers, tag }) }
+    /// For a call that was registered with `responses`.
+    pub(super) fn new(responses: Arc<ResponseQueue>, tag: u64) -> AnswerSender {
+        AnswerSender { to: Some(ReplyTo::Connection { responses, tag }) }
     }
 
-    /// Passes the answer to a function of this process.
+    /// Passes the response to a function of this process.
     pub fn to_function(function: impl FnOnce(CallAnswer) + Send + 'static) -> AnswerSender {
         AnswerSender { to: Some(ReplyTo::Function(Box::new(function))) }
     }
 
-    /// Sends the answer. Never blocks. If the connection is lost, so is the answer.
-    pub fn send(mut self, answer: CallAnswer) {
-        self.deliver(answer);
+    /// Sends the response. Never blocks. If the connection is lost, so is the response.
+    pub fn send(mut self, response: CallAnswer) {
+        self.deliver(response);
     }
 
-    fn deliver(&mut self, answer: CallAnswer) {
+    fn deliver(&mut self, response: CallAnswer) {
         match self.to.take() {
-            Some(ReplyTo::Connection { answers, tag }) => answers.push(tag, answer),
-            Some(ReplyTo::Function(function)) => function(answer),
+            Some(ReplyTo::Connection { responses, tag }) => responses.push(tag, response),
+            Some(ReplyTo::Function(function)) => function(response),
             None => {}
         }
     }
@@ -190,7 +190,7 @@ impl Drop for AnswerSender {
     }
 }
 
-/// Why there is no answer to a call.
+/// Why there is no response to a call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The call has certainly not reached the other node.

@@ -23,7 +23,7 @@ pub const ANY_LOCK_HOLDER: u64 = 0;
 /// What a transaction does with the write lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteLockStep {
-    /// The answer is `Readable`, when the lock is granted.
+    /// The response is `Readable`, when the lock is granted.
     Take = 1,
     Renew = 2,
     End = 3,
@@ -32,7 +32,7 @@ pub enum WriteLockStep {
 /// What a transaction does with the locks of its hot statements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StatementLockStep {
-    /// The answer comes when the transaction may go on.
+    /// The response comes when the transaction may go on.
     Take { key: u64 },
     #[default]
     Renew,

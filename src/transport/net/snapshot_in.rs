@@ -62,14 +62,14 @@ pub fn serve(
         kept_alive,
     };
     let verdict = match service.snapshot(from, header, &mut chunks) {
-        Ok(answer) if answer.len() > SNAPSHOT_HEADER_BYTES_MAX => {
+        Ok(response) if response.len() > SNAPSHOT_HEADER_BYTES_MAX => {
             Err("the receiver's answer is too long".to_owned())
         }
         verdict => verdict,
     };
     let is_whole = chunks.stage == Stage::Ended;
     match &verdict {
-        Ok(answer) => drop(chunks.write(FrameKind::SnapshotDone, 0, answer)),
+        Ok(response) => drop(chunks.write(FrameKind::SnapshotDone, 0, response)),
         Err(text) => drop(chunks.write(FrameKind::SnapshotFailed, 0, transfer::failure(text))),
     }
     if !is_whole {

@@ -6,9 +6,9 @@
 //!                         <-      SnapshotResume (tag: from which byte on), or SnapshotFailed
 //! SnapshotChunk... (Zstd) ->
 //!                         <-      SnapshotAck (tag: bytes taken of this connection), KeepAlive,
-//!                                 Answer (with the feature DELTA: which pages it needs)
+//!                                 `Answer` (with the feature DELTA: which pages it needs)
 //! SnapshotEnd             ->
-//!                         <-      KeepAlive..., then SnapshotDone (answer) or SnapshotFailed (text)
+//!                         <-      KeepAlive..., then SnapshotDone (result) or SnapshotFailed (text)
 //! ```
 //!
 //! At most `SNAPSHOT_WINDOW_BYTES` are unacknowledged. So a receiver that hangs is noticed.
@@ -121,17 +121,17 @@ impl SnapshotSender {
         Ok(())
     }
 
-    /// Ends the snapshot and waits for the receiver's answer.
+    /// Ends the snapshot and waits for the receiver's response.
     ///
     /// # Errors
     /// The connection is lost, the receiver has failed, or it sends nothing for
     /// `SNAPSHOT_SILENCE_MAX`.
     pub fn finish(mut self) -> Result<Vec<u8>, NetError> {
         self.write(FrameKind::SnapshotEnd, &[])?;
-        let ReceiverFrame::Done(answer) = self.next_result()? else {
+        let ReceiverFrame::Done(response) = self.next_result()? else {
             return Err(unexpected_frame());
         };
-        Ok(answer)
+        Ok(response)
     }
 
     /// Whether the receiver tells which pages it needs.

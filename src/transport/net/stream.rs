@@ -199,7 +199,7 @@ pub fn accept(streams: &Arc<Streams>, stream: TcpStream) -> io::Result<Arc<Strea
     tune(&stream)?;
     streams.add(match &streams.tls {
         None => Socket::Plain(stream),
-        Some(tls) => Socket::Secure(Secure::answer(tls, stream)?),
+        Some(tls) => Socket::Secure(Secure::accept(tls, stream)?),
     })
 }
 
@@ -345,7 +345,7 @@ impl Stream {
         self.served_lane.get().copied()
     }
 
-    /// Answers a node that does not encrypt, after [`Unsecured::Plain`].
+    /// Responds to a node that does not encrypt, after [`Unsecured::Plain`].
     pub fn refuse_plain(&self, refusal: &[u8]) {
         if let Socket::Secure(secure) = &self.socket {
             secure.refuse_plain(refusal);

@@ -23,7 +23,7 @@ fn connect(
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound").to_string();
     let deadline = Instant::now() + SOON;
-    let answers = std::thread::spawn(move || {
+    let responses = std::thread::spawn(move || {
         let (socket, _) = listener.accept().expect("it is called");
         let stream = accept(&Arc::new(Streams::new(Some(called))), socket).expect("open");
         let verdict = stream.admit(deadline);
@@ -31,7 +31,7 @@ fn connect(
     });
     let streams = Arc::new(Streams::new(Some(caller)));
     let stream = dial(&streams, &address, deadline, &|| false).expect("it is answered");
-    let (called, verdict) = answers.join().expect("no panic");
+    let (called, verdict) = responses.join().expect("no panic");
     (stream, called, verdict)
 }
 

@@ -164,7 +164,7 @@ impl Acceptor {
         let Some(peer) = peer else { return };
         let shared = &self.shared;
         count(&shared.counters.accepted);
-        // Otherwise an answer of more than one segment would wait for the client's delayed
+        // Otherwise a response of more than one segment would wait for the client's delayed
         // acknowledgement.
         if stream.set_nodelay(true).is_err() {
             return;

@@ -23,12 +23,12 @@ pub const CHUNK_BYTES_MAX: u64 = 1 << 40;
 /// A body of up to this many bytes stays in memory. A larger one is written to a scratch file.
 pub const BODY_MEMORY_BYTES_MAX: usize = 256 * 1024;
 /// Most bytes of memory that all connections together use for heads and bodies that are still
-/// arriving, and for answers that are still being sent. When this memory is used up, bodies and
-/// answers go to scratch files, and a connection that needs space for its head gets status 503.
+/// arriving, and for responses that are still being sent. When this memory is used up, bodies and
+/// responses go to scratch files, and a connection that needs space for its head gets status 503.
 /// This is the value for a memory budget of 192 MiB, and it scales with the budget.
 pub const BUFFERS_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Most bytes of all scratch files together. When they are used up, a body gets status 503 and an
-/// answer is cut off. A body counts only until it has arrived completely.
+/// Most bytes of all scratch files together. When they are used up, a body gets status 503 and a
+/// response is cut off. A body counts only until it has arrived completely.
 pub const SCRATCH_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Bytes that must stay free on the disk of the scratch files; otherwise a body gets status 503.
 /// The log and the database may be on the same disk, and a node whose disk is full must stop.
@@ -37,23 +37,23 @@ pub const DISK_FREE_BYTES_MIN: u64 = 128 * 1024 * 1024;
 /// See [`DISK_FREE_BYTES_MIN`].
 pub(crate) const DISK_CHECK_BYTES: u64 = 8 * 1024 * 1024;
 /// Most workers that write to scratch files at the same time, so that a very slow disk does not
-/// block all workers. A body then waits and is not read meanwhile. An answer that finds no memory
+/// block all workers. A body then waits and is not read meanwhile. A response that finds no memory
 /// either is cut off.
 pub const DISK_WRITERS_MAX: usize = 3;
 /// Most bytes that are read and dropped after a request was refused. If the connection were closed
-/// at once, the client could get a reset instead of the answer.
+/// at once, the client could get a reset instead of the response.
 pub const LINGER_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Most requests of one connection that are answered before other connections are served.
+/// Most requests of one connection that are served before other connections are served.
 pub(crate) const SLICE_REQUESTS_MAX: u32 = 32;
 /// Most reads from one connection before other connections are served.
 pub(crate) const SLICE_READS_MAX: u32 = 32;
 /// Most TLS handshakes that have begun and wait for their clients. For a further one, the oldest is
 /// ended. Each needs some ten kilobytes.
 pub const HANDSHAKES_MAX: usize = 512;
-/// Connections above `connections_max` that get a probe's answer or status 503.
-/// Further ones are closed without an answer.
+/// Connections above `connections_max` that get a probe's response or status 503.
+/// Further ones are closed without a response.
 pub const REFUSALS_MAX: usize = 32;
-/// An answer of up to this many bytes is copied behind its head, so that one call writes both.
+/// A response of up to this many bytes is copied behind its head, so that one call writes both.
 pub const ANSWER_COPY_BYTES_MAX: usize = 16 * 1024;
 /// Bytes of a worker's stack. SQLite and the JSON code run on it.
 pub const WORKER_STACK_BYTES: usize = crate::db::limits::WORKER_STACK_BYTES;
@@ -81,7 +81,7 @@ pub struct EngineConfig {
     pub connections_max: usize,
     /// Most bytes of a request's body. A larger one gets status 413.
     pub body_bytes_max: u64,
-    /// Directory of the scratch files, for bodies and answers that do not fit into memory.
+    /// Directory of the scratch files, for bodies and responses that do not fit into memory.
     pub scratch_dir: PathBuf,
     pub deadlines: Deadlines,
 }
@@ -121,14 +121,14 @@ pub struct Deadlines {
     pub head_ms: u64,
     /// Between two requests, and before the first.
     pub idle_ms: u64,
-    /// While a body arrives or an answer is sent, [`Deadlines::window_bytes`] must be transferred
+    /// While a body arrives or a response is sent, [`Deadlines::window_bytes`] must be transferred
     /// in each period of this length. A WebSocket that is silent for as long gets a ping.
     pub window_ms: u64,
     /// See [`Deadlines::window_ms`].
     pub window_bytes: u64,
-    /// From the first to the last byte of an answer that is in memory or in a scratch file.
+    /// From the first to the last byte of a response that is in memory or in a scratch file.
     pub answer_ms: u64,
-    /// The same for a streamed answer.
+    /// The same for a streamed response.
     pub stream_ms: u64,
     /// How long input is read and dropped after a request was refused.
     pub linger_ms: u64,
@@ -190,13 +190,13 @@ pub struct CounterValues {
     pub bad_requests: u64,
     /// Connections closed because the client was too slow.
     pub deadlines_missed: u64,
-    /// Panics in handlers and in functions that make answers.
+    /// Panics in handlers and in functions that make responses.
     pub handler_panics: u64,
-    /// Responders dropped without an answer.
+    /// Responders dropped without a response.
     pub unanswered: u64,
-    /// Bodies and answers written to a scratch file.
+    /// Bodies and responses written to a scratch file.
     pub spooled: u64,
-    /// Answers that were not sent completely.
+    /// Responses that were not sent completely.
     pub cut: u64,
     /// Worker threads that were started.
     pub workers_started: u64,

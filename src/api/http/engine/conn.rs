@@ -3,7 +3,7 @@
 //!
 //! A connection handles one request at a time. While it is answered, nothing is read. So a client
 //! that sends more requests without waiting fills the kernel's buffers and then has to wait.
-//! `receive` reads bodies, `answer` writes answers.
+//! `receive` reads bodies, `respond` writes responses.
 
 use super::config::{Deadlines, SLICE_READS_MAX, SLICE_REQUESTS_MAX, count};
 use super::feed::Feeding;
@@ -14,8 +14,8 @@ use super::output::Output;
 use super::receive::Reading;
 use super::reply;
 use super::slots::{
-    ANSWERED, BROKEN, CUT, ConnToken, EVICT, HANGUP, LATE, NEVER, Phase, READABLE, RECHECK, RESUME,
-    STOP, Slot, WRITABLE,
+    BROKEN, COMPLETED, CUT, ConnToken, EVICT, HANGUP, LATE, NEVER, Phase, READABLE, RECHECK,
+    RESUME, STOP, Slot, WRITABLE,
 };
 use super::socket::Socket;
 use super::spare;
@@ -46,7 +46,7 @@ pub struct Conn {
     pub(super) refused: bool,
     /// The connection should close if no request has arrived.
     pub(super) closes_if_idle: bool,
-    /// There were too many connections. This one only gets the answer to a probe, or status 503.
+    /// There were too many connections. This one only gets the response to a probe, or status 503.
     pub(super) is_surplus: bool,
     /// It was opened during a drain, which waits for its only request.
     pub(super) is_awaited: bool,
@@ -56,7 +56,7 @@ pub struct Conn {
     pub(super) deferred: u32,
     /// For the socket.
     pub(super) descriptor: Option<Descriptors>,
-    /// The memory and the scratch file of the body, until the answer is made.
+    /// The memory and the scratch file of the body, until the response is made.
     pub(super) body_holds: (Option<Admitted>, Option<Descriptors>),
 }
 
@@ -78,13 +78,13 @@ pub(super) enum ConnStage {
     /// Waits for a request or for the rest of its head.
     Head(HeadScan, Option<HeadSince>),
     Body(Box<Reading>),
-    /// Waits for the answer from the handler, or from the thread that has the responder.
+    /// Waits for the response from the handler, or from the thread that has the responder.
     Waiting,
-    /// Waits until the client takes the rest of the answer.
+    /// Waits until the client takes the rest of the response.
     Writing(Box<Writing>),
     /// Waits until the number of streams allows another one.
     Queued(Box<QueuedStream>),
-    /// Sends pieces of an answer whenever there are some.
+    /// Sends pieces of a response whenever there are some.
     Feeding(Box<Feeding>),
     /// Exchanges the messages of a WebSocket.
     Talking(Box<Talking>),
@@ -216,7 +216,7 @@ impl Conn {
         if signals & RECHECK != 0
             && let Some(refusal) = self.refusal_of_upload(worker)
         {
-            return match self.answer_and_close(worker, refusal) {
+            return match self.respond_and_close(worker, refusal) {
                 NextStep::Again => self.run_steps(worker, slot, |_, _, _| NextStep::Again),
                 step => step,
             };
@@ -237,7 +237,7 @@ impl Conn {
             ConnStage::Handshake(ref handshake) => handshake.is_queued && signals & RESUME == 0,
             ConnStage::Queued(_) => signals & RESUME == 0,
             ConnStage::Body(ref reading) => reading.is_queued && signals & RESUME == 0,
-            ConnStage::Waiting => signals & ANSWERED == 0,
+            ConnStage::Waiting => signals & COMPLETED == 0,
             ConnStage::Writing(_) => signals & WRITABLE == 0,
             ConnStage::Feeding(_) => signals & (RESUME | WRITABLE | READABLE | HANGUP | STOP) == 0,
             _ => false,
@@ -381,7 +381,7 @@ impl Conn {
                     ConnStage::Linger(_) | ConnStage::Feeding(_) | ConnStage::Talking(_) => {
                         NextStep::Close
                     }
-                    // The request is not complete. The client may still read an answer.
+                    // The request is not complete. The client may still read a response.
                     _ => self.refuse(worker, Refusal(400)),
                 }
             }
@@ -424,7 +424,7 @@ impl Conn {
             ConnStage::Body(reading) if reading.intake.is_some() => {
                 reading.intake = None;
                 let limit = "busy with other requests (-memory-budget): try again";
-                self.answer_and_close(worker, reply::at_limit(503, limit))
+                self.respond_and_close(worker, reply::at_limit(503, limit))
             }
             ConnStage::Body(reading) => {
                 if !reading.is_queued
@@ -481,7 +481,7 @@ impl Conn {
              in every {window_s} s"
         );
         self.mode.head_only = false;
-        self.answer_and_close(worker, reply::at_limit(408, &limit))
+        self.respond_and_close(worker, reply::at_limit(408, &limit))
     }
 
     fn refuse_surplus(&mut self, worker: &mut Worker) -> NextStep {
@@ -491,7 +491,7 @@ impl Conn {
             let (most, files) = (worker.shared.config.connections_max, descriptors::limit());
             format!("all {most} connections are in use (-http-max-conns; ulimit -n is {files})")
         };
-        self.answer_and_close(worker, reply::at_limit(503, &limit))
+        self.respond_and_close(worker, reply::at_limit(503, &limit))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Answers that grow for as long as the client listens, perhaps for days. Between two pieces no
+//! Responses that grow for as long as the client listens, perhaps for days. Between two pieces no
 //! worker works on the connection, so that thousands of clients can wait.
 
 use super::budget::{ByteBudget, Charge};
@@ -18,15 +18,15 @@ const SLICE_PIECES_MAX: u32 = 16;
 /// Bytes of the line with a chunk's size, before its data.
 const SIZE_LINE_BYTES: usize = 10;
 
-/// Makes the pieces of an answer. One worker at a time calls it.
+/// Makes the pieces of a response. One worker at a time calls it.
 pub trait Feed: Send {
     /// Adds the next piece to `out`, or says what to wait for. It may read the database, but must
     /// not wait for anything else. Pieces should have at most some ten kilobytes: a slow client's
     /// piece stays in memory.
     fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep;
 
-    /// False: the answer is complete only with its last piece. A stop does not end it in an orderly
-    /// way, and its client may pause for longer, to work on what it has read.
+    /// False: the response is complete only with its last piece. A stop does not end it in an
+    /// orderly way, and its client may pause for longer, to work on what it has read.
     #[doc(hidden)]
     fn is_endless(&self) -> bool {
         true
@@ -40,7 +40,7 @@ pub enum FeedStep {
     Piece,
     /// There is nothing now. Ask again when the bell rings, or after this time.
     Wait(Duration),
-    /// The answer is complete.
+    /// The response is complete.
     End,
 }
 
@@ -66,8 +66,8 @@ impl Bell {
     }
 }
 
-/// Writes the whole answer on this thread, for an engine that has a thread for each client. Ends it
-/// when `is_over` says so.
+/// Writes the whole response on this thread, for an engine that has a thread for each client. Ends
+/// it when `is_over` says so.
 ///
 /// # Errors
 /// The client is gone.
@@ -94,7 +94,7 @@ pub(super) fn write_all(
     if feed.is_endless() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
 }
 
-/// The state of a connection with such an answer.
+/// The state of a connection with such a response.
 pub(super) struct Feeding {
     feed: Box<dyn Feed>,
     chunked: bool,
@@ -111,7 +111,7 @@ pub(super) struct Feeding {
 }
 
 impl Feeding {
-    /// `head` is the head of the answer. It is sent with the first piece.
+    /// `head` is the head of the response. It is sent with the first piece.
     pub fn new(
         feed: Box<dyn Feed>,
         chunked: bool,
@@ -218,7 +218,7 @@ impl Conn {
                 }
             };
             match feeding.send(&mut self.socket) {
-                Ok(true) if feeding.is_over => return self.answer_sent(worker),
+                Ok(true) if feeding.is_over => return self.response_sent(worker),
                 Ok(true) => {}
                 Ok(false) => return self.wait_for_listener(worker),
                 Err(_) => return NextStep::Close,

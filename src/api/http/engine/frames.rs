@@ -51,7 +51,7 @@ pub(crate) fn is_upgrade(headers: &Headers) -> bool {
     headers.get("upgrade").is_some_and(|name| name.eq_ignore_ascii_case("websocket"))
 }
 
-/// The headers of the answer 101. `None`: the request is no handshake of version 13.
+/// The headers of the response 101. `None`: the request is no handshake of version 13.
 pub(crate) fn accept(headers: &Headers) -> Option<[(&'static str, String); 3]> {
     let key = headers.get("sec-websocket-key")?;
     (headers.get("sec-websocket-version")? == "13").then(|| {

@@ -77,7 +77,7 @@ impl Conn {
                     encryption.failed(self.peer(), "it sent a request without encryption");
                     count(&shared.counters.handshakes_failed);
                     self.stage = ConnStage::Head(HeadScan::default(), None);
-                    return self.answer_and_close(worker, use_https());
+                    return self.respond_and_close(worker, use_https());
                 }
                 Greeting::Other => return self.handshake_failed(worker, None),
             }
@@ -137,7 +137,7 @@ impl Conn {
     }
 }
 
-/// The answer to a request without encryption.
+/// The response to a request without encryption.
 fn use_https() -> Response {
     let text = "this port speaks HTTPS: begin the URL with https://\n";
     Response { body: super::ResponseBody::Bytes(text.into()), ..reply::plain(400) }

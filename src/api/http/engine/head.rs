@@ -31,7 +31,7 @@ pub struct Head {
     pub query: String,
     pub headers: Headers,
     pub framing: Framing,
-    /// HTTP/1.0 has no chunked answers, and the connection stays open only if the client asks for
+    /// HTTP/1.0 has no chunked responses, and the connection stays open only if the client asks for
     /// it.
     pub is_http_1_0: bool,
     pub keep_alive: bool,

@@ -1,26 +1,26 @@
 //! The HTTP/1.1 engine. It reads requests from sockets, calls a [`Handler`] with each
 //! [`HttpRequest`], and writes the [`Response`]s.
 //!
-//! It knows nothing about SQL or Raft. A handler may answer at once, or keep the [`Responder`] and
-//! answer later from any thread. So a write that waits for the log needs no worker.
+//! It knows nothing about SQL or Raft. A handler may respond at once, or keep the [`Responder`] and
+//! respond later from any thread. So a write that waits for the log needs no worker.
 //!
 //! # Threads
 //!
 //! - `http-accept` (`acceptor`) accepts connections, checks deadlines, and starts and ends workers
 //!   (`pool`).
 //! - `http-N` (`worker`) all wait on one epoll instance (`poller`). The worker that gets an event
-//!   reads and parses the request, runs the handler and writes the answer itself.
-//! - `http-spare` (`spare`) answers health probes while all of those are busy.
+//!   reads and parses the request, runs the handler and writes the response itself.
+//! - `http-spare` (`spare`) responds to health probes while all of those are busy.
 //!
 //! Only one worker at a time works on a connection (`slots`). Other threads leave signals there, or
-//! send an answer through the queue of jobs (`shared`, `responder`).
+//! send a response through the queue of jobs (`shared`, `responder`).
 //!
 //! # Files
 //!
-//! - a connection: `conn` (its state), `receive` (reads bodies), `answer`, `stream` and `feed`
-//!   (write answers), `socket`, `handshake` (begins encrypted ones), `websocket`
+//! - a connection: `conn` (its state), `receive` (reads bodies), `respond`, `stream` and `feed`
+//!   (write responses), `socket`, `handshake` (begins encrypted ones), `websocket`
 //! - formats, as pure functions: `head`, `chunked`, `reply`, `frames`
-//! - limits: `config`, `budget`; and where bodies and answers wait when they are large: `body`,
+//! - limits: `config`, `budget`; and where bodies and responses wait when they are large: `body`,
 //!   `output`
 //! - `server` starts and stops everything, and `drain` sends the clients away before a stop
 //! - `pass` ends the requests of clients that have lost their access
@@ -30,7 +30,6 @@
 //! (`tiny`).
 
 mod acceptor;
-mod answer;
 mod body;
 mod budget;
 mod chunked;
@@ -53,6 +52,7 @@ mod pool;
 mod presence;
 mod receive;
 mod reply;
+mod respond;
 mod responder;
 mod server;
 mod shared;
@@ -175,7 +175,7 @@ impl Body {
     }
 }
 
-/// The answer to a request.
+/// The response to a request.
 pub struct Response {
     pub status: u16,
     /// Names and values. The engine itself adds `Content-Length`, `Transfer-Encoding`, `Connection`
@@ -196,14 +196,14 @@ pub enum ResponseBody {
 
 pub type StreamFn = dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send;
 
-/// Answers requests.
+/// Responds to requests.
 pub trait Handler: Send + Sync + 'static {
-    /// Answers through `responder`, now or later. Runs on a worker and may block it; the number of
+    /// Responds through `responder`, now or later. Runs on a worker and may block it; the number of
     /// workers is limited.
     fn handle(&self, request: HttpRequest, responder: Responder);
 
     /// Called before the body of a request is read, and before `100 Continue` is sent. `Some` is
-    /// sent as the answer, the body is not read, and the connection is closed. It may block the
+    /// sent as the response, the body is not read, and the connection is closed. It may block the
     /// worker, like [`Handler::handle`].
     fn refuse_early(&self, _head: &HeadView<'_>) -> Option<Response> {
         None
@@ -243,7 +243,8 @@ pub struct HeadView<'a> {
     pub peer: SocketAddr,
 }
 
-/// Sends the answer to one request. If it is dropped without an answer, the client gets status 500.
+/// Sends the response to one request. If it is dropped without a response, the client gets status
+/// 500.
 pub struct Responder {
     target: Option<responder::Target>,
     is_http_1_0: bool,

@@ -1,10 +1,10 @@
-//! A connection that cannot park its received bytes still answers its client.
+//! A connection that cannot park its received bytes still responds to its client.
 
 use super::budget::{ByteBudget, Charge};
 use super::conn::{Conn, NextStep};
-use super::responder::Answer;
+use super::responder::Completion;
 use super::shared::{EngineShared, WorkerJob};
-use super::slots::{ANSWERED, READABLE};
+use super::slots::{COMPLETED, READABLE};
 use super::socket::Socket;
 use super::worker::Worker;
 use super::{EngineConfig, Handler, HttpRequest, Responder, reply};
@@ -77,10 +77,11 @@ fn a_request_is_answered_although_the_next_one_is_dropped() {
     let (_, responder) = starved.requests.try_recv().unwrap();
     responder.send(reply::plain(200));
     let shared = Arc::clone(&starved.worker.shared);
-    if let Some(WorkerJob::Answer(token, answer @ Answer::Ready(_))) = shared.take_job() {
-        assert!(shared.slots.deliver(token, answer));
+    if let Some(WorkerJob::Completion(token, completion @ Completion::Ready(_))) = shared.take_job()
+    {
+        assert!(shared.slots.deliver(token, completion));
     }
-    starved.drive(ANSWERED);
+    starved.drive(COMPLETED);
     let mut received = String::new();
     starved.client.read_to_string(&mut received).unwrap();
     assert!(received.starts_with("HTTP/1.1 200"), "{received}");

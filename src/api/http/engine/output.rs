@@ -1,4 +1,4 @@
-//! Stores the rest of an answer that the socket did not take at once. It is in memory if there is
+//! Stores the rest of a response that the socket did not take at once. It is in memory if there is
 //! space, otherwise in a scratch file, so that slow clients cannot use up the memory.
 
 use super::budget::{Charge, ScratchFiles};
@@ -25,7 +25,7 @@ enum Store {
     File { file: File, _descriptor: Descriptors },
 }
 
-/// How far the answer is sent.
+/// How far the response is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
     Done,

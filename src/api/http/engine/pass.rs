@@ -1,5 +1,5 @@
 //! Ends what a client has open when it loses the right to it. The handler leaves a [`Pass`] with
-//! the connection, which keeps it until the answer is sent.
+//! the connection, which keeps it until the response is sent.
 
 use super::conn::{Conn, ConnStage};
 use super::shared::{EngineShared, WorkerJob};
@@ -73,7 +73,7 @@ impl EngineShared {
 }
 
 impl Conn {
-    /// The answer to an upload whose client is no longer let in.
+    /// The response to an upload whose client is no longer let in.
     pub(super) fn refusal_of_upload(&self, worker: &mut Worker) -> Option<Response> {
         let ConnStage::Body(reading) = &self.stage else { return None };
         let refusal = self.ask_early(worker, &reading.head).ok()?;

@@ -2,7 +2,7 @@
 //! end with its client.
 //!
 //! A client that only sends nothing more looks like one that has gone. Such clients close their
-//! side together with the request. So a connection that is closed at the begin gets its answer,
+//! side together with the request. So a connection that is closed at the begin gets its response,
 //! and one that is closed later does not.
 
 use super::shared::EngineShared;

@@ -9,7 +9,7 @@ use super::conn::{Conn, ConnStage, NextStep, SliceUsage, TransferWindow};
 use super::head::{Framing, Head, Refusal};
 use super::intake;
 use super::presence::working_for;
-use super::responder::{Answer, run_handler};
+use super::responder::{Completion, run_handler};
 use super::slots::{ConnToken, NEVER, Phase, Slot};
 use super::worker::{InputBuffer, Worker};
 use super::{Body, HeadView, HttpRequest, Responder, Response};
@@ -64,14 +64,15 @@ impl Conn {
         };
         match self.ask_early(worker, &head) {
             Ok(None) => {}
-            Ok(Some(response)) => return self.answer_and_close(worker, response),
+            Ok(Some(response)) => return self.respond_and_close(worker, response),
             Err(_) => {
                 count(&worker.shared.counters.handler_panics);
                 return self.refuse(worker, Refusal(500));
             }
         }
         if head.expects_continue && worker.input.filled().is_empty() {
-            // The client has read all earlier answers, so that the kernel has space for this line.
+            // The client has read all earlier responses, so that the kernel has space for this
+            // line.
             match self.socket.write(CONTINUE, &[]) {
                 Ok(wrote) if wrote == CONTINUE.len() => {}
                 _ => return NextStep::Close,
@@ -185,7 +186,7 @@ impl Conn {
             Responder::to_connection(Arc::clone(&worker.shared), self.token, self.mode.is_http_1_0);
         worker.enter_handler();
         let mut panicked = false;
-        let answer = run_handler(self.token, || {
+        let immediate = run_handler(self.token, || {
             let handle = AssertUnwindSafe(|| handle(responder));
             panicked = working_for(self.token, || catch_unwind(handle)).is_err();
         });
@@ -193,21 +194,21 @@ impl Conn {
         if panicked {
             count(&worker.shared.counters.handler_panics);
         }
-        match answer {
-            Some(response) => self.answer(worker, response),
-            // Another thread answers later, or has done so already.
+        match immediate {
+            Some(response) => self.respond(worker, response),
+            // Another thread responds later, or has done so already.
             None => NextStep::Park,
         }
     }
 
-    /// Sends the answer from the mailbox, which another thread has put there.
+    /// Sends the response from the mailbox, which another thread has put there.
     pub(super) fn step_waiting(&mut self, worker: &mut Worker, slot: &Slot) -> NextStep {
-        let Some(answer) = slot.mailbox.lock().take() else { return NextStep::Park };
-        match answer {
-            Answer::Ready(response) => self.answer(worker, response),
-            Answer::Resume(work) => self.call(worker, work),
-            Answer::Upgrade(response, dialog) => self.upgrade(worker, &response, dialog),
-            Answer::Make(make) => {
+        let Some(completion) = slot.mailbox.lock().take() else { return NextStep::Park };
+        match completion {
+            Completion::Ready(response) => self.respond(worker, response),
+            Completion::Resume(work) => self.call(worker, work),
+            Completion::Upgrade(response, dialog) => self.upgrade(worker, &response, dialog),
+            Completion::Make(make) => {
                 worker.enter_handler();
                 let made = working_for(self.token, || catch_unwind(AssertUnwindSafe(make)));
                 worker.leave_handler();
@@ -215,7 +216,7 @@ impl Conn {
                     count(&worker.shared.counters.handler_panics);
                     super::reply::plain(500)
                 });
-                self.answer(worker, response)
+                self.respond(worker, response)
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Encodes the head of an answer. Pure functions, except for the current time.
+//! Encodes the head of a response. Pure functions, except for the current time.
 
 use super::config::{HEAD_BYTES_MAX, HEADERS_MAX, SCRATCH_BYTES_MAX, TRAILER_BYTES_MAX};
 use super::{Response, ResponseBody};
@@ -9,18 +9,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Tells nginx whether it may hold a response back until its buffer is full.
 pub(crate) const PROXY_BUFFERING: &str = "X-Accel-Buffering";
 
-/// How the request and the connection change the head of an answer.
+/// How the request and the connection change the head of a response.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyMode {
     /// The client uses HTTP/1.0.
     pub is_http_1_0: bool,
-    /// The method is HEAD: the answer has no body.
+    /// The method is HEAD: the response has no body.
     pub head_only: bool,
-    /// The connection stays open after the answer.
+    /// The connection stays open after the response.
     pub keep_alive: bool,
 }
 
-/// How the client finds the end of an answer's body.
+/// How the client finds the end of a response's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delimited {
     /// There is no body.
@@ -43,7 +43,7 @@ pub fn delimited(response: &Response, mode: ReplyMode) -> Delimited {
     }
 }
 
-/// Whether answers with this status have neither a body nor a length (RFC 9110 section 8.6).
+/// Whether responses with this status have neither a body nor a length (RFC 9110 section 8.6).
 fn bodiless(status: u16) -> bool {
     status == 204 || status == 304 || status < 200
 }
@@ -119,7 +119,7 @@ fn push_number(out: &mut Vec<u8>, mut number: u64) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// An answer from the engine itself.
+/// A response from the engine itself.
 pub fn plain(status: u16) -> Response {
     Response {
         status,
@@ -128,7 +128,7 @@ pub fn plain(status: u16) -> Response {
     }
 }
 
-/// The answer to a request that the engine refuses. At a limit, it names the limit.
+/// The response to a request that the engine refuses. At a limit, it names the limit.
 pub(super) fn refusal(status: u16, body_bytes_max: u64) -> Response {
     let limit = match status {
         413 => format!(

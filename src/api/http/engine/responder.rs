@@ -1,7 +1,7 @@
-//! Brings an answer from the handler, or from another thread, back to the connection.
+//! Brings a response from the handler, or from another thread, back to the connection.
 //!
-//! If the worker that runs the handler answers, the answer is stored in a thread-local variable,
-//! and the worker writes it when the handler returns. An answer from another thread goes into the
+//! If the worker that runs the handler responds, the response is stored in a thread-local variable,
+//! and the worker writes it when the handler returns. A response from another thread goes into the
 //! queue of jobs, so that only workers write to sockets.
 
 use super::config::count;
@@ -14,10 +14,10 @@ use super::{Responder, Response};
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// An answer for a worker.
-pub enum Answer {
+/// A response for a worker, or the work that makes one.
+pub enum Completion {
     Ready(Response),
-    /// The worker calls the function, which makes the answer.
+    /// The worker calls the function, which makes the response.
     Make(Box<dyn FnOnce() -> Response + Send>),
     /// The worker calls the function as it would a handler.
     Resume(Box<dyn FnOnce(Responder) + Send>),
@@ -25,11 +25,11 @@ pub enum Answer {
     Upgrade(Response, Box<dyn Dialog>),
 }
 
-/// Where the answer of a [`Responder`] goes.
+/// Where the response of a [`Responder`] goes.
 pub(super) enum Target {
     Connection(Arc<EngineShared>, ConnToken),
     /// A function. The token identifies the request.
-    Queue(ConnToken, Box<dyn FnOnce(Answer) + Send>),
+    Queue(ConnToken, Box<dyn FnOnce(Completion) + Send>),
 }
 
 impl Target {
@@ -39,10 +39,12 @@ impl Target {
         }
     }
 
-    fn give(self, answer: Answer) {
+    fn give(self, completion: Completion) {
         match self {
-            Target::Connection(shared, token) => shared.post(WorkerJob::Answer(token, answer)),
-            Target::Queue(_, take) => take(answer),
+            Target::Connection(shared, token) => {
+                shared.post(WorkerJob::Completion(token, completion))
+            }
+            Target::Queue(_, take) => take(completion),
         }
     }
 }
@@ -53,26 +55,26 @@ const NO_REQUEST: ConnToken = ConnToken(u64::MAX);
 /// The request whose handler runs on this thread.
 struct Current {
     token: ConnToken,
-    answer: Option<Response>,
+    response: Option<Response>,
 }
 
 thread_local! {
     static CURRENT: RefCell<Option<Current>> = const { RefCell::new(None) };
 }
 
-/// Runs `handle`, the handler for the request of `token`. Returns the answer if this thread gave
+/// Runs `handle`, the handler for the request of `token`. Returns the response if this thread gave
 /// it.
 pub(super) fn run_handler(token: ConnToken, handle: impl FnOnce()) -> Option<Response> {
-    CURRENT.set(Some(Current { token, answer: None }));
+    CURRENT.set(Some(Current { token, response: None }));
     handle();
-    CURRENT.take().and_then(|current| current.answer)
+    CURRENT.take().and_then(|current| current.response)
 }
 
-/// Stores the answer if the handler for `token` runs on this thread. Otherwise returns it.
-fn keep_answer(token: ConnToken, response: Response) -> Option<Response> {
+/// Stores the response if the handler for `token` runs on this thread. Otherwise returns it.
+fn keep_response(token: ConnToken, response: Response) -> Option<Response> {
     CURRENT.with_borrow_mut(|current| match current {
-        Some(current) if current.token == token && current.answer.is_none() => {
-            current.answer = Some(response);
+        Some(current) if current.token == token && current.response.is_none() => {
+            current.response = Some(response);
             None
         }
         _ => Some(response),
@@ -101,53 +103,55 @@ impl Responder {
         self.is_http_1_0
     }
 
-    /// A responder for another engine. `take` gets the answer, unless the thread that runs the
+    /// A responder for another engine. `take` gets the response, unless the thread that runs the
     /// handler of `token` gives it.
     #[cfg(feature = "tiny-http")]
     pub(super) fn to_queue(
         token: ConnToken,
-        take: impl FnOnce(Answer) + Send + 'static,
+        take: impl FnOnce(Completion) + Send + 'static,
     ) -> Responder {
         Responder::to(Some(Target::Queue(token, Box::new(take))))
     }
 
-    /// A responder that calls a function with the answer. For tests of handlers.
+    /// A responder that calls a function with the response. For tests of handlers.
     pub fn to_function(take: impl FnOnce(Response) + Send + 'static) -> Responder {
-        let take = move |answer| match answer {
-            Answer::Ready(response) => take(response),
-            Answer::Make(make) => take(make()),
-            Answer::Resume(_) | Answer::Upgrade(..) => take(plain(501)),
+        let take = move |completion| match completion {
+            Completion::Ready(response) => take(response),
+            Completion::Make(make) => take(make()),
+            Completion::Resume(_) | Completion::Upgrade(..) => take(plain(501)),
         };
         Responder::to(Some(Target::Queue(NO_REQUEST, Box::new(take))))
     }
 
-    /// Answers. Any thread may call it, and it never waits for the client. If the handler itself
-    /// calls it, the answer is written when the handler returns.
+    /// Responds. Any thread may call it, and it never waits for the client. If the handler itself
+    /// calls it, the response is written when the handler returns.
     pub fn send(mut self, response: Response) {
         let Some(target) = self.target.take() else { return };
-        if let Some(response) = keep_answer(target.token(), response) {
-            target.give(Answer::Ready(response));
+        if let Some(response) = keep_response(target.token(), response) {
+            target.give(Completion::Ready(response));
         }
     }
 
-    /// Runs `make` on a worker and sends the answer that it returns. For threads that must not
+    /// Runs `make` on a worker and sends the response that it returns. For threads that must not
     /// block or do much work, such as the raft thread. If the handler itself calls it, `make` runs
     /// at once.
     pub fn send_with(mut self, make: impl FnOnce() -> Response + Send + 'static) {
         if self.target.as_ref().is_some_and(|target| is_handled_here(target.token())) {
-            // If `make` panics, `self` is dropped, which answers 500.
+            // If `make` panics, `self` is dropped, which responds with 500.
             let response = make();
             self.send(response);
         } else if let Some(target) = self.target.take() {
-            target.give(Answer::Make(Box::new(make)));
+            target.give(Completion::Make(Box::new(make)));
         }
     }
 
-    /// Runs `work` on a worker, which may answer or wait again. If the connection is closed, `work`
-    /// is dropped.
+    /// Runs `work` on a worker, which may respond or wait again. If the connection is closed,
+    /// `work` is dropped.
     pub(crate) fn resume(mut self, work: impl FnOnce(Responder) + Send + 'static) {
         match self.target.take() {
-            Some(target @ Target::Connection(..)) => target.give(Answer::Resume(Box::new(work))),
+            Some(target @ Target::Connection(..)) => {
+                target.give(Completion::Resume(Box::new(work)))
+            }
             target => {
                 let responder = Responder::to(target);
                 Executor::default().run(Box::new(move || work(responder)));
@@ -158,7 +162,7 @@ impl Responder {
     /// Sends `response`, which has the status 101, and hands the connection to `dialog`.
     pub(crate) fn upgrade(mut self, response: Response, dialog: Box<dyn Dialog>) {
         if let Some(target) = self.target.take() {
-            target.give(Answer::Upgrade(response, dialog));
+            target.give(Completion::Upgrade(response, dialog));
         }
     }
 }

@@ -27,7 +27,7 @@ const BACKLOG: i32 = 4096;
 /// When the kernel asks whether the machine of a silent client still knows the connection.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// How often a stop checks whether all requests are answered.
+/// How often a stop checks whether all requests have their response.
 const STOP_POLL: Duration = Duration::from_millis(2);
 /// How long the threads may take to end after all connections are closed. After that, a thread in a
 /// handler that still blocks is not waited for.

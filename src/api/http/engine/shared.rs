@@ -1,9 +1,9 @@
 //! The data that the engine's threads share: the table of connections, the queue of jobs for the
 //! workers, the limits, and the handler.
 //!
-//! Other threads send answers and signals to the workers through the queue of jobs. The queue needs
-//! no limit: it has at most one answer and a few signals for each connection, and the number of
-//! connections is limited.
+//! Other threads send responses and signals to the workers through the queue of jobs. The queue
+//! needs no limit: it has at most one response and a few signals for each connection, and the
+//! number of connections is limited.
 
 use super::budget::{ByteBudget, ScratchFiles};
 use super::config::{
@@ -15,7 +15,7 @@ use super::handshake::HandshakeQueue;
 use super::intake::Intake;
 use super::poller::{Poller, Waker};
 use super::pool::WorkerPool;
-use super::responder::Answer;
+use super::responder::Completion;
 use super::slots::{ConnToken, EVICT, NEVER, Phase, RESUME, Slots};
 use super::spare::Spare;
 use super::{Handler, IsUrgent};
@@ -32,8 +32,8 @@ pub const JOBS: u64 = u64::MAX;
 
 /// What a worker takes from the queue.
 pub enum WorkerJob {
-    /// The answer to the request of this connection.
-    Answer(ConnToken, Answer),
+    /// The response to the request of this connection.
+    Completion(ConnToken, Completion),
     /// Signals for this connection, see `slots`.
     Signal(ConnToken, u32),
     Run(Work),
@@ -51,7 +51,7 @@ pub struct EngineShared {
     pub scratch: ScratchFiles,
     pub pool: WorkerPool,
     pub(super) spare: Spare,
-    /// Limits how many answers are streamed at the same time.
+    /// Limits how many responses are streamed at the same time.
     pub streams: Gate,
     /// Limits how many workers write to scratch files at the same time.
     pub disk: Gate,
@@ -68,7 +68,7 @@ pub struct EngineShared {
     pub(super) has_passes: AtomicBool,
     /// The engine takes no new requests.
     pub stopping: AtomicBool,
-    /// The engine sends no more answers.
+    /// The engine sends no more responses.
     pub cutting: AtomicBool,
     /// The engine's threads end.
     pub ending: AtomicBool,

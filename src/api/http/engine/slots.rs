@@ -6,7 +6,7 @@
 
 use super::conn::Conn;
 use super::pass::Held;
-use super::responder::Answer;
+use super::responder::Completion;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
@@ -17,8 +17,8 @@ pub const WRITABLE: u32 = 1 << 1;
 pub const HANGUP: u32 = 1 << 2;
 /// The connection is closed in both directions.
 pub const BROKEN: u32 = 1 << 3;
-/// There is an answer in the mailbox.
-pub const ANSWERED: u32 = 1 << 4;
+/// There is a response in the mailbox.
+pub const COMPLETED: u32 = 1 << 4;
 /// The deadline has passed.
 pub const LATE: u32 = 1 << 5;
 /// The connection can continue what it had to interrupt.
@@ -43,9 +43,9 @@ pub enum Phase {
     Idle = 1,
     /// A head has arrived in part, or a TLS handshake waits for a permit.
     Head = 2,
-    /// A body arrives, a handler runs, or an answer is sent.
+    /// A body arrives, a handler runs, or a response is sent.
     Busy = 3,
-    /// The last answer is sent, and input is dropped.
+    /// The last response is sent, and input is dropped.
     Linger = 4,
     /// A TLS handshake has begun.
     Handshake = 5,
@@ -57,13 +57,13 @@ pub const NEVER: u64 = u64::MAX;
 /// The slot of one connection in the table.
 pub struct Slot {
     signals: AtomicU32,
-    /// How often the slot was freed. It is a part of the token, so that signals and answers for an
-    /// earlier connection are dropped.
+    /// How often the slot was freed. It is a part of the token, so that signals and responses for
+    /// an earlier connection are dropped.
     generation: AtomicU32,
     /// Milliseconds since the engine's start.
     pub deadline_ms: AtomicU64,
     phase: AtomicU8,
-    pub mailbox: Mutex<Option<Answer>>,
+    pub mailbox: Mutex<Option<Completion>>,
     pub(super) pass: Mutex<Option<Held>>,
     pub conn: Mutex<Option<Box<Conn>>>,
 }
@@ -205,21 +205,21 @@ impl Slots {
         slot.deadline_ms.store(NEVER, Ordering::Release);
         slot.set_phase(Phase::Free);
         *slot.pass.lock() = None;
-        let answer = {
+        let completion = {
             let mut mailbox = slot.mailbox.lock();
             slot.generation.fetch_add(1, Ordering::AcqRel);
             mailbox.take()
         };
-        drop(answer);
+        drop(completion);
         let mut free = self.free.lock();
         free.in_use -= 1;
         free.returned.push(token.index());
         debug_assert_eq!(free.in_use + free.returned.len(), free.fresh as usize, "no slot is lost");
     }
 
-    /// Puts an answer into the mailbox of a connection. `false` if the connection is closed
+    /// Puts a response into the mailbox of a connection. `false` if the connection is closed
     /// already.
-    pub fn deliver(&self, token: ConnToken, answer: Answer) -> bool {
+    pub fn deliver(&self, token: ConnToken, completion: Completion) -> bool {
         let slot = self.at(token.index());
         let mut mailbox = slot.mailbox.lock();
         if slot.generation() != token.generation() {
@@ -227,7 +227,7 @@ impl Slots {
             return false;
         }
         debug_assert!(mailbox.is_none(), "a request gets exactly one response");
-        *mailbox = Some(answer);
+        *mailbox = Some(completion);
         true
     }
 
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_for_a_closed_connection_never_reaches_the_next_one() {
+    fn a_response_for_a_closed_connection_never_reaches_the_next_one() {
         let slots = Slots::new(2);
         let first = slots.take().expect("free");
         let second = slots.take().expect("free");
@@ -273,8 +273,8 @@ mod tests {
         let third = slots.take().expect("free again");
         assert_eq!(third.index(), first.index());
         assert_ne!(third, first);
-        assert!(!slots.deliver(first, Answer::Ready(crate_plain())));
-        assert!(slots.deliver(third, Answer::Ready(crate_plain())));
+        assert!(!slots.deliver(first, Completion::Ready(crate_plain())));
+        assert!(slots.deliver(third, Completion::Ready(crate_plain())));
         assert_eq!(slots.in_use(), 2);
     }
 

@@ -121,13 +121,14 @@ impl Socket {
         match self {
             Socket::Plain(stream) => stream.as_fd(),
             Socket::Tls(session) => session.socket().as_fd(),
-            // No descriptor of a connection: the poller answers with an error.
+            // No descriptor of a connection: the poller responds with an error.
             Socket::Failed => rustix::fs::CWD,
         }
     }
 
     /// Tells the client of an encrypted connection that everything was sent. Without this, it could
-    /// not tell a complete answer from one that was cut off. A plain connection needs no such word.
+    /// not tell a complete response from one that was cut off. A plain connection needs no such
+    /// word.
     pub fn say_end(&mut self) {
         if let Socket::Tls(session) = self {
             session.close_write();

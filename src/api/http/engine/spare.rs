@@ -1,4 +1,4 @@
-//! The spare worker (`http-spare`), which answers health probes while all other workers are in
+//! The spare worker (`http-spare`), which responds to health probes while all other workers are in
 //! handlers and no more may be started. Otherwise slow reads would get a sound node restarted.
 //!
 //! It takes events and jobs like any worker. It does handshakes, reads the first bytes of requests,

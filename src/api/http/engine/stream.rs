@@ -1,4 +1,4 @@
-//! Writes a streamed answer: in chunks, or for HTTP/1.0 until the connection is closed. It blocks
+//! Writes a streamed response: in chunks, or for HTTP/1.0 until the connection is closed. It blocks
 //! the worker while the client is slow, but only up to the deadlines. `EngineShared::streams`
 //! limits the number of streams at the same time.
 //!
@@ -24,7 +24,7 @@ pub struct StreamWriter<'a> {
     shared: &'a EngineShared,
     slot: &'a Slot,
     chunked: bool,
-    /// A chunk that is not sent completely. At first the head of the answer is before it.
+    /// A chunk that is not sent completely. At first the head of the response is before it.
     pending: Vec<u8>,
     /// Where the chunk starts in `pending`, with the line for its size.
     chunk: usize,
@@ -36,7 +36,8 @@ pub struct StreamWriter<'a> {
     window_ends_ms: u64,
     window_start_moved: u64,
     total_ends_ms: u64,
-    /// An earlier write failed. Bytes are missing, so that the answer must not get its normal end.
+    /// An earlier write failed. Bytes are missing, so that the response must not get its normal
+    /// end.
     failed: bool,
 }
 
@@ -156,7 +157,7 @@ impl<'a> StreamWriter<'a> {
         Ok(())
     }
 
-    /// Sends the end of the answer. To be called only if the body is complete.
+    /// Sends the end of the response. To be called only if the body is complete.
     ///
     /// # Errors
     /// The connection is broken, or the client is too slow.

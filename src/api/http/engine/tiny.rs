@@ -12,8 +12,8 @@
 //! - A request with `HTTP/2.0` leaks a thread and file descriptors.
 //!
 //! Threads: besides those of the crate, `http-intake-N` takes the requests of one listener, and
-//! `http-N` run handlers and write answers. A slow client blocks the worker that writes its answer.
-//! Answers from other threads go through a queue to the workers.
+//! `http-N` run handlers and write responses. A slow client blocks the worker that writes its
+//! response. Responses from other threads go through a queue to the workers.
 
 use super::body::BodySink;
 use super::budget::{ByteBudget, ScratchFiles};
@@ -24,7 +24,7 @@ use super::config::{
 use super::feed;
 use super::head::{self, Refusal};
 use super::reply::{self, DateCache, Delimited, ReplyMode};
-use super::responder::{Answer, run_handler};
+use super::responder::{Completion, run_handler};
 use super::slots::ConnToken;
 use super::{Handler, Headers, HttpRequest, Responder, Response, ResponseBody};
 use crossbeam_channel::{Receiver, Sender, bounded, select};
@@ -39,9 +39,9 @@ use std::time::{Duration, Instant};
 /// Most requests that wait for a worker. Further ones wait in the crate's own queue, which has no
 /// limit.
 const REQUESTS_QUEUED_MAX: usize = 64;
-/// Most answers from other threads that wait for a worker. If there are more, those threads wait.
-const ANSWERS_WAITING_MAX: usize = 16_384;
-/// How often a stop checks whether all requests are answered.
+/// Most responses from other threads that wait for a worker. If there are more, those threads wait.
+const COMPLETIONS_WAITING_MAX: usize = 16_384;
+/// How often a stop checks whether all requests have their response.
 const STOP_POLL: Duration = Duration::from_millis(2);
 const BODY_PIECE_BYTES: usize = 64 * 1024;
 
@@ -63,15 +63,15 @@ struct Shared {
     stopping: AtomicBool,
     in_flight: AtomicUsize,
     requests: AtomicU64,
-    /// The queue of answers from other threads.
-    answers_tx: Sender<Pending>,
+    /// The queue of responses from other threads.
+    completions_tx: Sender<Pending>,
 }
 
-/// A request with its answer.
+/// A request with its response.
 struct Pending {
     request: tiny_http::Request,
     mode: ReplyMode,
-    answer: Answer,
+    completion: Completion,
 }
 
 impl Engine {
@@ -108,7 +108,7 @@ impl Engine {
         let addresses =
             listeners.iter().map(TcpListener::local_addr).collect::<io::Result<Vec<_>>>()?;
         let (requests_tx, requests_rx) = bounded(REQUESTS_QUEUED_MAX);
-        let (answers_tx, answers_rx) = bounded(ANSWERS_WAITING_MAX);
+        let (completions_tx, completions_rx) = bounded(COMPLETIONS_WAITING_MAX);
         let workers = config.workers_max;
         let shared = Arc::new(Shared {
             memory: ByteBudget::new(BUFFERS_BYTES_MAX as u64),
@@ -119,12 +119,12 @@ impl Engine {
             stopping: AtomicBool::new(false),
             in_flight: AtomicUsize::new(0),
             requests: AtomicU64::new(0),
-            answers_tx,
+            completions_tx,
         });
         let mut engine =
             Engine { shared, servers: Vec::new(), threads: Vec::new(), addresses, workers };
         for listener in listeners {
-            // Connections inherit this option. Otherwise an answer of more than one segment would
+            // Connections inherit this option. Otherwise a response of more than one segment would
             // wait for the client's delayed acknowledgement.
             rustix::net::sockopt::set_tcp_nodelay(&listener, true)?;
             let server = tiny_http::Server::from_listener(listener, None)
@@ -139,14 +139,14 @@ impl Engine {
             })?);
         }
         for number in 1..=workers {
-            let (requests_rx, answers_rx) = (requests_rx.clone(), answers_rx.clone());
+            let (requests_rx, completions_rx) = (requests_rx.clone(), completions_rx.clone());
             let worker = Worker {
                 shared: Arc::clone(&engine.shared),
                 date: DateCache::default(),
                 output: Vec::new(),
             };
             engine.threads.push(spawn(format!("http-{number}"), move || {
-                worker.run(&requests_rx, &answers_rx)
+                worker.run(&requests_rx, &completions_rx)
             })?);
         }
         Ok(engine)
@@ -244,18 +244,22 @@ struct Worker {
 }
 
 impl Worker {
-    fn run(mut self, requests_rx: &Receiver<tiny_http::Request>, answers_rx: &Receiver<Pending>) {
-        // `shared` has a sender of the answers' channel, so that this channel never closes. Only
+    fn run(
+        mut self,
+        requests_rx: &Receiver<tiny_http::Request>,
+        completions_rx: &Receiver<Pending>,
+    ) {
+        // `shared` has a sender of the responses' channel, so that this channel never closes. Only
         // the requests' channel shows the end.
         loop {
             select! {
-                recv(answers_rx) -> pending => if let Ok(pending) = pending { self.finish(pending) },
+                recv(completions_rx) -> pending => if let Ok(pending) = pending { self.finish(pending) },
                 recv(requests_rx) -> request => match request {
                     Ok(request) => self.begin(request),
                     Err(_) if self.shared.in_flight.load(Ordering::Acquire) == 0 => return,
-                    // There are still answers to send. A closed channel is always ready in
+                    // There are still responses to send. A closed channel is always ready in
                     // `select!`, so that this waits a little to use no processor time.
-                    Err(_) => match answers_rx.recv_timeout(STOP_POLL) {
+                    Err(_) => match completions_rx.recv_timeout(STOP_POLL) {
                         Ok(pending) => self.finish(pending),
                         Err(_) => continue,
                     },
@@ -281,7 +285,7 @@ impl Worker {
                 self.finish(Pending {
                     request,
                     mode,
-                    answer: Answer::Ready(reply::refusal(
+                    completion: Completion::Ready(reply::refusal(
                         refusal.0,
                         self.shared.config.body_bytes_max,
                     )),
@@ -336,36 +340,37 @@ impl Worker {
         count(&self.shared.counters.requests);
         let token = ConnToken(self.shared.requests.fetch_add(1, Ordering::Relaxed));
         let held = Arc::new(parking_lot::Mutex::new(Some(request)));
-        let (held_elsewhere, answers_tx) = (Arc::clone(&held), self.shared.answers_tx.clone());
-        let responder = Responder::to_queue(token, move |answer| {
+        let (held_elsewhere, completions_tx) =
+            (Arc::clone(&held), self.shared.completions_tx.clone());
+        let responder = Responder::to_queue(token, move |completion| {
             if let Some(request) = held_elsewhere.lock().take() {
                 // If the workers have ended, the request is dropped, which closes the connection.
-                let _ = answers_tx.send(Pending { request, mode, answer });
+                let _ = completions_tx.send(Pending { request, mode, completion });
             }
         });
         let handler = Arc::clone(&self.shared.handler);
         let mut panicked = false;
-        let answer = run_handler(token, || {
+        let immediate = run_handler(token, || {
             panicked = catch_unwind(AssertUnwindSafe(|| handler.handle(ours, responder))).is_err();
         });
         if panicked {
             count(&self.shared.counters.handler_panics);
         }
-        let Some(response) = answer else { return };
+        let Some(response) = immediate else { return };
         let request = held.lock().take();
         if let Some(request) = request {
-            self.finish(Pending { request, mode, answer: Answer::Ready(response) });
+            self.finish(Pending { request, mode, completion: Completion::Ready(response) });
         }
     }
 
-    /// Writes an answer. The crate's thread for the connection continues when the writer is
+    /// Writes a response. The crate's thread for the connection continues when the writer is
     /// dropped.
     fn finish(&mut self, pending: Pending) {
-        let Pending { request, mode, answer } = pending;
-        let response = match answer {
-            Answer::Ready(response) => response,
-            Answer::Resume(_) | Answer::Upgrade(..) => reply::plain(501),
-            Answer::Make(make) => catch_unwind(AssertUnwindSafe(make)).unwrap_or_else(|_| {
+        let Pending { request, mode, completion } = pending;
+        let response = match completion {
+            Completion::Ready(response) => response,
+            Completion::Resume(_) | Completion::Upgrade(..) => reply::plain(501),
+            Completion::Make(make) => catch_unwind(AssertUnwindSafe(make)).unwrap_or_else(|_| {
                 count(&self.shared.counters.handler_panics);
                 reply::plain(500)
             }),
@@ -509,9 +514,9 @@ mod tests {
         ] {
             let mut stream = TcpStream::connect(engine.addresses()[0]).expect("connected");
             stream.write_all(request.as_bytes()).expect("written");
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).expect("read");
-            assert!(answer.ends_with(expected), "{request:?} {answer:?}");
+            let mut response = String::new();
+            stream.read_to_string(&mut response).expect("read");
+            assert!(response.ends_with(expected), "{request:?} {response:?}");
         }
         assert_eq!(engine.counters().handler_panics, 1);
         assert_eq!(engine.stop(Duration::from_secs(5)), 0);

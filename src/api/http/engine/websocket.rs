@@ -26,7 +26,7 @@ const STRANGER_BYTES_MAX: u64 = 32 << 10;
 /// How often a message that waits for memory tries again. Nothing signals that memory is free.
 const MEMORY_POLL_MS: u64 = 100;
 const NO_MEMORY: &str = "busy with other large messages (-memory-budget)";
-/// Clients may rely on this text: a request that has no answer yet has not run.
+/// Clients may rely on this text: a request that has no response yet has not run.
 const STOPPING: &str = "the node is stopping";
 const REVOKED: &str = "the users of this node have changed: you are no longer authorized";
 
@@ -63,7 +63,7 @@ pub enum DialogState {
     /// The client has yet to say who it is. It has little time and memory for that.
     Greeting,
     Idle,
-    /// Some messages have no answer yet.
+    /// Some messages have no response yet.
     Busy,
     /// So many that no more are read.
     Full,
@@ -260,7 +260,7 @@ impl Talking {
         self.silent_since.0 + shared.config.deadlines.window_ms
     }
 
-    /// An idle client need not answer: the kernel finds out whether its machine is still there.
+    /// An idle client need not respond: the kernel finds out whether its machine is still there.
     fn deadline_ms(&mut self, shared: &EngineShared) -> u64 {
         let now = shared.now_ms();
         if self.silent_since.1 != self.moved {
@@ -284,7 +284,7 @@ impl Talking {
 }
 
 impl Conn {
-    /// Sends the answer 101.
+    /// Sends the response 101.
     pub(super) fn upgrade(
         &mut self,
         worker: &mut Worker,
@@ -330,7 +330,7 @@ impl Conn {
         if talking.is_over {
             // The client may still be sending.
             (self.mode.keep_alive, self.refused) = (false, true);
-            return self.answer_sent(worker);
+            return self.response_sent(worker);
         }
         worker.enter_handler();
         let exchanged = catch_unwind(AssertUnwindSafe(|| talking.exchange(worker)));

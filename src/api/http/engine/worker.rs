@@ -11,7 +11,7 @@ use super::pool::WorkerStat;
 use super::presence;
 use super::reply::DateCache;
 use super::shared::{EngineShared, JOBS, WorkerJob};
-use super::slots::{ANSWERED, BROKEN, ConnToken, HANGUP, READABLE, RESUME, Slot, WRITABLE};
+use super::slots::{BROKEN, COMPLETED, ConnToken, HANGUP, READABLE, RESUME, Slot, WRITABLE};
 use super::socket::Socket;
 use crate::sys::busy_poll::Polling;
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ pub struct Worker {
     /// The bytes that the current connection has received. The buffer belongs to the worker, so
     /// that an idle connection needs none.
     pub(super) input: InputBuffer,
-    /// Here answers are encoded.
+    /// Here responses are encoded.
     pub(super) output: Vec<u8>,
     pub(super) date: DateCache,
     /// This worker was woken for the queue of jobs. Before it blocks, it must wake another one.
@@ -115,9 +115,9 @@ impl Worker {
             let Some(job) = deferred.or_else(|| self.shared.take_job()) else { break };
             let yielded = matches!(job, WorkerJob::Signal(_, RESUME));
             match job {
-                WorkerJob::Answer(token, answer) => {
-                    if self.shared.slots.deliver(token, answer) {
-                        self.signal(token, ANSWERED);
+                WorkerJob::Completion(token, completion) => {
+                    if self.shared.slots.deliver(token, completion) {
+                        self.signal(token, COMPLETED);
                     }
                 }
                 WorkerJob::Signal(token, signals) => self.signal(token, signals),
@@ -195,7 +195,8 @@ impl Worker {
         }
     }
 
-    /// Continues to write an answer. This may block, because the answer may be in a scratch file.
+    /// Continues to write a response. This may block, because the response may be in a scratch
+    /// file.
     pub(super) fn write_kept(
         &mut self,
         socket: &mut Socket,

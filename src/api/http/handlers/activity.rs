@@ -7,7 +7,7 @@ use super::idempotency_key;
 use super::nodes::finish;
 use crate::auth::{Callers, Origin};
 use crate::coordinator::Coordinator;
-use crate::coordinator::activity::{ANSWER_TIME, Verdict, Wanted};
+use crate::coordinator::activity::{RESPONSE_TIME, Verdict, Wanted};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
@@ -38,7 +38,7 @@ pub(in crate::http) fn handle(coordinator: &Coordinator, call: ApiCall, mut repl
             let text = "name an id in the path, or send the Idempotency-Key of your own request";
             return reply.send(reply::text_error(400, text));
         }
-        (None, Err(answer)) => return reply.send(answer),
+        (None, Err(response)) => return reply.send(response),
     };
     let callers = match wanted {
         Wanted::Id(_) => vouched(&call),
@@ -49,7 +49,7 @@ pub(in crate::http) fn handle(coordinator: &Coordinator, call: ApiCall, mut repl
 
 fn list(coordinator: &Coordinator, call: ApiCall, reply: ApiReply) {
     let has_timeout = call.request.query.split('&').any(|pair| pair.starts_with("timeout="));
-    let timeout = if has_timeout { call.params.timeout.min(TIMEOUT_MAX) } else { ANSWER_TIME };
+    let timeout = if has_timeout { call.params.timeout.min(TIMEOUT_MAX) } else { RESPONSE_TIME };
     let callers = vouched(&call);
     let done = Box::new(move |document: Result<Value, _>| {
         reply.send_with(move || match document {

@@ -1,7 +1,7 @@
 //! `GET /db/backup`: streams the database as a file or as SQL.
 //!
-//! Errors before the first byte are normal answers. If a backup fails later, the connection is
-//! broken, so that the client reports an incomplete answer. The error is also logged, because the
+//! Errors before the first byte are normal responses. If a backup fails later, the connection is
+//! broken, so that the client reports an incomplete response. The error is also logged, because the
 //! client may be a script whose output nobody reads.
 
 use crate::coordinator::{BackupRequest, BackupStart, BackupStream, Error};
@@ -31,14 +31,14 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
         reply.send_with(move || match start.and_then(|start| start()) {
             Ok(stream) => {
                 let backend = call.api.backend.clone();
-                let mut answer =
+                let mut response =
                     reply::with(reply::empty(200), headers::CONTENT_TYPE, content_type);
-                answer.body = ResponseBody::Stream(Box::new(move |out| {
+                response.body = ResponseBody::Stream(Box::new(move |out| {
                     send(stream, out)?;
                     backend.backup_sent();
                     Ok(())
                 }));
-                answer
+                response
             }
             Err(error) => {
                 if let Error::Request(text) = &error {
@@ -69,10 +69,10 @@ fn send(stream: BackupStream, out: &mut dyn Write) -> io::Result<()> {
 }
 
 fn refusal(call: &ApiCall, error: &Error) -> Response {
-    let answer = errors::admin_endpoint(call, error, "");
-    match answer.status {
-        301 => reply::with(answer, headers::CONTENT_TYPE, headers::OCTET_STREAM),
-        _ => answer,
+    let response = errors::admin_endpoint(call, error, "");
+    match response.status {
+        301 => reply::with(response, headers::CONTENT_TYPE, headers::OCTET_STREAM),
+        _ => response,
     }
 }
 

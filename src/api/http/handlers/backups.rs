@@ -1,4 +1,4 @@
-//! `POST /backups`: answers when all acknowledged writes are at the destination of `-auto-backup`.
+//! `POST /backups`: responds when all acknowledged writes are at the destination of `-auto-backup`.
 
 use crate::http::errors;
 use crate::http::front::ApiCall;

@@ -1,5 +1,5 @@
 //! `GET /db/changes`: sends the changes of the database as they happen, for as long as the client
-//! listens. With `q`, it sends the answer to that query whenever the answer changes.
+//! listens. With `q`, it sends the response to that query whenever the response changes.
 //!
 //! The format is that of server-sent events, which `curl` shows and browsers understand. The id of
 //! an event names the position of the change in the log, which is the same on every node. A client
@@ -31,7 +31,7 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 const RETRY_TIME: Duration = Duration::from_millis(100);
 /// Shorter pauses are left out, because the engine's clock is coarse.
 const REST_MIN: Duration = Duration::from_millis(40);
-/// The shortest time between two answers to the same query, unless the client wants another.
+/// The shortest time between two results of the same query, unless the client wants another.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 
@@ -61,15 +61,15 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
         return reply.send(reply::empty(401));
     }
     if let Some(sql) = call.params.q.clone() {
-        return reply.send(stream(Answers::of(call, follower, sql), rights));
+        return reply.send(stream(LiveQuery::of(call, follower, sql), rights));
     }
     let (api, timeout) = (Arc::clone(&call.api), call.params.timeout);
-    let answer = match Changes::of(call, follower, cursor.is_none()) {
+    let response = match Changes::of(call, follower, cursor.is_none()) {
         Ok(feed) => stream(feed, rights),
         Err(refusal) => return reply.send(refusal),
     };
     let Some(cursor) = cursor.filter(|cursor| api.changes.ends_long_before(*cursor)) else {
-        return reply.send(answer);
+        return reply.send(response);
     };
     // The id is from another cluster, or this node still waits for a snapshot. The leader can tell.
     let hub = Arc::clone(&api.changes);
@@ -78,7 +78,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
         reply.send(match end.or(hub.end_on_edge().map(|end| end.0)).unwrap_or(0) {
             0 => reply::text_error(503, TEXT_BEHIND),
             end if is_foreign(cursor, Index(end)) => reply::text_error(410, foreign(cursor, end)),
-            _ => answer,
+            _ => response,
         });
     };
     api.backend.leader_report(timeout, Box::new(judge));
@@ -86,9 +86,9 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
 
 fn stream(feed: impl Source, rights: Rights) -> Response {
     let feed = ResponseBody::Feed(Box::new(Guarded { feed, rights }));
-    let answer = Response { body: feed, ..reply::empty(200) };
-    let answer = reply::with(answer, headers::CONTENT_TYPE, headers::EVENTS);
-    reply::unbuffered(reply::with(answer, headers::CACHE_CONTROL, "no-store"))
+    let response = Response { body: feed, ..reply::empty(200) };
+    let response = reply::with(response, headers::CONTENT_TYPE, headers::EVENTS);
+    reply::unbuffered(reply::with(response, headers::CACHE_CONTROL, "no-store"))
 }
 
 /// Reads `INDEX-NUMBER`: behind that change, or `INDEX`: behind all changes of that entry.
@@ -293,46 +293,46 @@ impl Source for Changes {
     }
 }
 
-/// The answer to a query, whenever it changes. The query runs again only after a write to a table
+/// The result of a query, whenever it changes. The query runs again only after a write to a table
 /// that it reads.
-struct Answers {
+struct LiveQuery {
     call: ApiCall,
     follower: Follower,
     request: Request,
     options: RequestOptions,
     interval: Duration,
-    /// Of the last answer.
+    /// Of the last result.
     basis: Option<Basis>,
-    answered: Instant,
+    last_run_at: Instant,
     heard: Instant,
-    /// Of the last answer that the client got.
+    /// Of the last result that the client got.
     hash: Option<blake3::Hash>,
 }
 
-impl Answers {
-    fn of(call: ApiCall, follower: Follower, sql: String) -> Answers {
+impl LiveQuery {
+    fn of(call: ApiCall, follower: Follower, sql: String) -> LiveQuery {
         let request = to_request(&call, vec![Statement { sql, parameters: Vec::new() }]);
-        // Every node answers from its own replica.
+        // Every node responds from its own replica.
         let purpose = ReadPurpose::default();
         let options =
             RequestOptions { level: Consistency::None, ..super::read_options(&call, purpose) };
         let interval = call.params.interval.unwrap_or(INTERVAL_DEFAULT).max(INTERVAL_MIN);
         let now = Instant::now();
-        Answers {
+        LiveQuery {
             call,
             follower,
             request,
             options,
             interval,
             basis: None,
-            answered: now,
+            last_run_at: now,
             heard: now,
             hash: None,
         }
     }
 
-    /// Answers the query from this node's replica.
-    fn answer(&self) -> Response {
+    /// Runs the query on this node's replica.
+    fn run_query(&self) -> Response {
         let (done, permit_rx) = oneshot::channel();
         self.call.api.backend.permit_read(&self.options, done);
         match permit_rx.try_recv() {
@@ -342,7 +342,7 @@ impl Answers {
     }
 }
 
-impl Source for Answers {
+impl Source for LiveQuery {
     /// Its query is judged like any read.
     fn next(&mut self, out: &mut Vec<u8>, bell: &Bell, _: Option<&Grants>) -> FeedStep {
         let now = Instant::now();
@@ -357,23 +357,23 @@ impl Source for Answers {
             self.follower.when_outdated(basis, Box::new(move || bell.ring()));
             return FeedStep::Wait(HEARTBEAT.saturating_sub(silent).max(RETRY_TIME));
         }
-        let since = now.duration_since(self.answered);
+        let since = now.duration_since(self.last_run_at);
         if self.basis.is_some() && since < self.interval {
             return FeedStep::Wait(self.interval - since);
         }
-        // In this order: a write in between then only costs one more answer.
+        // In this order: a write in between then only costs one more result.
         let changed = hub.changed();
         let Some(basis) = hub.basis(&self.request) else { return FeedStep::Wait(RETRY_TIME) };
-        let answer = self.answer();
-        let ResponseBody::Bytes(body) = answer.body else { return FeedStep::Wait(RETRY_TIME) };
-        if answer.status != 200 {
+        let response = self.run_query();
+        let ResponseBody::Bytes(body) = response.body else { return FeedStep::Wait(RETRY_TIME) };
+        if response.status != 200 {
             return FeedStep::Wait(RETRY_TIME);
         }
         // An error may have another reason than the content. So may a column of this name, which
         // does no harm.
         let has_failed = body.windows(ERROR_KEY.len()).any(|part| part == ERROR_KEY);
         self.basis = Some(if has_failed { basis.on_all_tables() } else { basis });
-        self.answered = now;
+        self.last_run_at = now;
         let hash = blake3::hash(&body);
         if self.hash != Some(hash) {
             (self.hash, self.heard) = (Some(hash), now);

@@ -152,11 +152,11 @@ impl File {
         File { path, content_type, plain, compressed, tag, caching: REVALIDATE }
     }
 
-    fn answer(&self, asked: &Headers) -> Response {
+    fn response_to(&self, asked: &Headers) -> Response {
         let is_cached = asked.get("If-None-Match").is_some_and(|tags| tags.contains(&self.tag));
         let takes_gzip =
             asked.get("Accept-Encoding").is_some_and(|codings| codings.contains("gzip"));
-        let answer = match (is_cached, takes_gzip) {
+        let response = match (is_cached, takes_gzip) {
             (true, _) => reply::empty(304),
             (false, true) => reply::with(
                 reply::body(200, self.content_type, self.compressed.clone()),
@@ -174,7 +174,7 @@ impl File {
             (headers::CONTENT_TYPE_OPTIONS, "nosniff"),
         ]
         .into_iter()
-        .fold(answer, |answer, (name, value)| reply::with(answer, name, value))
+        .fold(response, |response, (name, value)| reply::with(response, name, value))
     }
 }
 
@@ -196,7 +196,7 @@ pub fn handle(call: ApiCall, reply: ApiReply) {
     }
     let file = path.and_then(|path| FILES.iter().find(|file| file.path == path));
     reply.send(match file {
-        Some(file) => file.answer(&call.request.headers),
+        Some(file) => file.response_to(&call.request.headers),
         None => reply::text_error(404, "404 page not found"),
     });
 }
@@ -209,10 +209,10 @@ fn redirect(call: &ApiCall, reply: ApiReply, status: u16, phrase: &str) {
         || asked.get("Accept").is_some_and(|types| types.contains("text/html"))
         || PROXY_HEADERS.iter().any(|name| asked.get(name).is_some());
     let target = if is_relative { &CONSOLE[1..] } else { CONSOLE };
-    let answer = match call.request.method.as_str() {
+    let response = match call.request.method.as_str() {
         "GET" => reply::body(status, HTML, format!("<a href=\"{target}\">{phrase}</a>.\n\n")),
         "HEAD" => reply::with(reply::empty(status), headers::CONTENT_TYPE, HTML),
         _ => reply::empty(status),
     };
-    reply.send(reply::with(answer, headers::LOCATION, target));
+    reply.send(reply::with(response, headers::LOCATION, target));
 }

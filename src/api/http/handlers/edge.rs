@@ -50,27 +50,27 @@ fn asked(path: &str, call: &ApiCall) -> Result<Asked, &'static str> {
 pub(crate) fn serve(source: &Arc<Source>, path: &str, call: ApiCall, reply: ApiReply) {
     match asked(path, &call) {
         Err(invalid) => reply.send(reply::text_error(400, invalid)),
-        Ok(Asked::Log(report)) => reply.send(answer(source.log(report))),
-        Ok(Asked::Pages(from, report)) => reply.send(answer(source.pages(from, report))),
+        Ok(Asked::Log(report)) => reply.send(frames_response(source.log(report))),
+        Ok(Asked::Pages(from, report)) => reply.send(frames_response(source.pages(from, report))),
         Ok(Asked::Differences(key)) => {
             let (own, body_bytes) = (Arc::clone(source), call.request.body.len());
-            let scan = move |permit| answer(differences(&own, permit, key, &call));
+            let scan = move |permit| frames_response(differences(&own, permit, key, &call));
             let start = move |permit| reply.resume(move |reply| reply.send(scan(permit)));
             source.scans.enter(body_bytes, Box::new(start));
         }
     }
 }
 
-fn answer(frames: Result<Box<dyn Frames>, Unavailable>) -> Response {
+fn frames_response(frames: Result<Box<dyn Frames>, Unavailable>) -> Response {
     match frames {
         Err(Unavailable(why)) => {
             reply::with(reply::text_error(503, why), headers::RETRY_AFTER, "1")
         }
         Ok(frames) => {
-            let answer =
+            let response =
                 Response { body: ResponseBody::Feed(Box::new(Sent(frames))), ..reply::empty(200) };
-            let answer = reply::with(answer, headers::CONTENT_TYPE, "application/octet-stream");
-            reply::unbuffered(reply::with(answer, headers::CACHE_CONTROL, "no-store"))
+            let response = reply::with(response, headers::CONTENT_TYPE, "application/octet-stream");
+            reply::unbuffered(reply::with(response, headers::CACHE_CONTROL, "no-store"))
         }
     }
 }

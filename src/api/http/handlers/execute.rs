@@ -18,7 +18,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     }
     let statements = match json_or_plain_statements(&mut call) {
         Ok(statements) => statements,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     vars::http::EXECUTE_STMTS_RX.add(statements.len() as u64);
     let request = to_request(&call, statements);
@@ -27,12 +27,12 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     }
     let options = match super::write_options(&call) {
         Ok(options) => options,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     let backend = call.api.backend.clone();
     let done = match results::admit_write(&call, &request, &["returning"]) {
         Ok(slot) => results::when_written(call, reply, slot),
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     backend.execute(request, &options, done);
 }
@@ -58,7 +58,7 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
     let wait = call.params.has(Flag::Wait);
     let statements = match queued_statements(&mut call, wait) {
         Ok(statements) => statements,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     vars::http::QUEUED_EXECUTIONS_NUM_STMTS_RX.add(statements.len() as u64);
     if wait {

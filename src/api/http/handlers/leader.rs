@@ -33,7 +33,7 @@ fn show(call: ApiCall, reply: ApiReply) {
 fn step_down(mut call: ApiCall, reply: ApiReply) {
     let target = match target(&mut call) {
         Ok(target) => target,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     let (backend, wait, options) =
         (call.api.backend.clone(), call.params.has(Flag::Wait), admin_options(&call));
@@ -45,8 +45,8 @@ fn stepped_down(call: &ApiCall, outcome: Result<Option<String>, Error>) -> Respo
     match outcome {
         Ok(leader) => {
             let served_by = leader.as_deref().unwrap_or(&call.api.config.http.adv_addr);
-            let answer = reply::with(reply::empty(200), headers::CONTENT_TYPE, headers::JSON);
-            reply::with(answer, headers::SERVED_BY, served_by)
+            let response = reply::with(reply::empty(200), headers::CONTENT_TYPE, headers::JSON);
+            reply::with(response, headers::SERVED_BY, served_by)
         }
         Err(error @ Error::Redirect { .. }) => reply::with(
             errors::admin_endpoint(call, &error, ""),

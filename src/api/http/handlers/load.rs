@@ -36,7 +36,7 @@ pub(crate) fn serve(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coo
 fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
     let options = match write_options(&call) {
         Ok(options) => options,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     let request = LoadRequest {
         source,
@@ -81,7 +81,7 @@ fn load_sql(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator
     };
     let options = match write_options(&call) {
         Ok(options) => options,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     let source = source(&mut call);
     let done = Box::new(move |start: Result<LoadStart, _>| {
@@ -107,7 +107,7 @@ fn load_text(mut call: ApiCall, reply: ApiReply) {
             ));
             return reply.send(errors::data_endpoint(&call, &error));
         }
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     if is_joined_text(&sql) {
         let text = format_args!(
@@ -117,7 +117,7 @@ fn load_text(mut call: ApiCall, reply: ApiReply) {
     }
     let options = match write_options(&call) {
         Ok(options) => options,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     let statements =
         if sql.is_empty() { Vec::new() } else { vec![Statement { sql, parameters: Vec::new() }] };

@@ -52,7 +52,7 @@ const IDEMPOTENCY_KEY_BYTES_MAX: usize = 200;
 /// From this age on, a short-lived key may expire before its repetition reaches the log.
 const SHORT_KEY_LATE_SECONDS: f64 = 180.0;
 
-/// Reads the body as a JSON list of statements. The error is the answer for the client.
+/// Reads the body as a JSON list of statements. The error is the response for the client.
 fn json_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Response> {
     let body = body(call)?;
     statements::parse_statements(&body).map_err(bad_body)

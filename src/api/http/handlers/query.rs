@@ -16,7 +16,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     } else {
         match json_or_plain_statements(&mut call) {
             Ok(statements) => statements,
-            Err(answer) => return reply.send(answer),
+            Err(response) => return reply.send(response),
         }
     };
     vars::http::QUERY_STMTS_RX.add(statements.len() as u64);

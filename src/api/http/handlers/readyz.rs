@@ -1,8 +1,8 @@
-//! `GET /readyz`: tells a load balancer whether this node can handle requests. The answer is plain
-//! text with one line for each check, up to the first one that fails.
+//! `GET /readyz`: tells a load balancer whether this node can handle requests. The response is
+//! plain text with one line for each check, up to the first one that fails.
 //!
 //! Each check calls the next one when it has its result. Only the check of the database needs a
-//! worker, and not for long: while all others are busy, one spare worker answers all probes.
+//! worker, and not for long: while all others are busy, one spare worker responds to all probes.
 
 use crate::auth::{Origin, Permission, Verdict};
 use crate::command::{Code, Column, Request, ResultSink, SinkFull, SqlError, Statement, ValueRef};
@@ -37,7 +37,7 @@ pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordin
     let mut check = ReadyCheck { call, reply, lines: Vec::new() };
     check.pass("node ok");
     if check.call.params.has(Flag::NoLeader) {
-        return check.reply.send(answer(200, check.lines));
+        return check.reply.send(probe_response(200, check.lines));
     }
     if check.call.params.has(Flag::Alarms) {
         return check.alarms(coordinator);
@@ -52,7 +52,7 @@ pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordin
         return check
             .fail("sync this edge replica has not been up to date within the timeout".into());
     }
-    backend.leader_commit(timeout, Box::new(move |commit| check.leader_answered(commit)));
+    backend.leader_commit(timeout, Box::new(move |commit| check.on_leader_response(commit)));
 }
 
 impl ReadyCheck {
@@ -60,7 +60,7 @@ impl ReadyCheck {
         self.lines.push(format!("[+]{what}"));
     }
 
-    /// Answers with what an operator must look at. A load balancer should not ask for this: the
+    /// Responds with what an operator must look at. A load balancer should not ask for this: the
     /// node can serve nevertheless.
     ///
     /// Details name users, files and hosts. So they need the permission that shows them in
@@ -77,18 +77,18 @@ impl ReadyCheck {
         };
         if alarms.is_empty() {
             self.pass("no alarms");
-            return self.reply.send(answer(200, self.lines));
+            return self.reply.send(probe_response(200, self.lines));
         }
         self.lines.extend(alarms.iter().map(|alarm| format!("[-]{}", alarm.replace('\n', " "))));
-        self.reply.send(answer(503, self.lines));
+        self.reply.send(probe_response(503, self.lines));
     }
 
     fn fail(mut self, what: String) {
         self.lines.push(format!("[+]{what}"));
-        self.reply.send(answer(503, self.lines));
+        self.reply.send(probe_response(503, self.lines));
     }
 
-    fn leader_answered(mut self, commit: Result<Index, Error>) {
+    fn on_leader_response(mut self, commit: Result<Index, Error>) {
         let commit = match commit {
             Ok(commit) => commit,
             Err(Error::LeaderNotFound) => return self.fail("leader does not exist".to_owned()),
@@ -178,7 +178,7 @@ fn check_database(
         (Err(error), _) => error.to_string(),
     };
     lines.push(format!("[+]db not ok: ({problem}, [])"));
-    answer(503, lines)
+    probe_response(503, lines)
 }
 
 /// How the read has ended. Unlike a `StatementResult`, it keeps the code of an error.
@@ -211,9 +211,9 @@ fn ready(call: &ApiCall, mut lines: Vec<String>) -> Response {
     // Still 200: the node serves reads, and the deletes that free space.
     let shortage = call.api.backend.shortage();
     lines.extend(shortage.map(|why| format!("[-]disk: {}", why.replace('\n', " "))));
-    answer(200, lines)
+    probe_response(200, lines)
 }
 
-fn answer(status: u16, lines: Vec<String>) -> Response {
+fn probe_response(status: u16, lines: Vec<String>) -> Response {
     reply::body(status, headers::TEXT, lines.join("\n"))
 }

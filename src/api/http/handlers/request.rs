@@ -11,7 +11,7 @@ use crate::telemetry::vars;
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = match json_statements(&mut call) {
         Ok(statements) => statements,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     vars::http::REQUEST_STMTS_RX.add(statements.len() as u64);
     let request = to_request(&call, statements);
@@ -28,11 +28,11 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     }
     let options = match super::write_options(&call) {
         Ok(options) => options,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     let done = match results::admit_write(&call, &request, &["returning", "select"]) {
         Ok(slot) => results::when_written(call, reply, slot),
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     backend.request(request, &options, done);
 }

@@ -28,7 +28,7 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     } else {
         match json_statements(&mut call) {
             Ok(statements) => statements.into_iter().map(|statement| statement.sql).collect(),
-            Err(answer) => return reply.send(answer),
+            Err(response) => return reply.send(response),
         }
     };
     let Some(checker) = SyntaxChecker::new() else {

@@ -47,7 +47,8 @@ pub fn store(api: &Api, status: &StoreStatus) -> Value {
 }
 
 fn summary(api: &Api, status: &StoreStatus) -> Value {
-    // Programs wait until this names a leader, and expect `/readyz` to answer 200 from then on.
+    // Programs wait until this names a leader, and expect `/readyz` to respond with 200 from then
+    // on.
     let is_shown = status.ready || status.quarantine.is_some();
     let leader = status.leader.clone().filter(|_| is_shown);
     let (leader_id, leader_addr) = leader.unwrap_or_default();

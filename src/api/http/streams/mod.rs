@@ -45,7 +45,7 @@ pub struct Streams {
     texts: Arc<ByteBudget>,
     /// The memory of all results that wait in cursors of WebSockets.
     cursors: Arc<ByteBudget>,
-    /// The bytes of all requests on WebSockets that wait for their answers.
+    /// The bytes of all requests on WebSockets that wait for their responses.
     queued: Arc<ByteBudget>,
     executor: OnceLock<Executor>,
 }
@@ -61,7 +61,7 @@ struct Asked {
     body: Vec<u8>,
 }
 
-/// Where the answer goes.
+/// Where the response goes.
 enum Back {
     /// With the permission for a large body.
     Client(ApiReply, Option<Permit>),
@@ -127,7 +127,7 @@ impl Streams {
         });
         let (key, body) = match read {
             Ok(read) => read,
-            Err(answer) => return reply.send(readable(route, answer)),
+            Err(response) => return reply.send(readable(route, response)),
         };
         // The request may go to a node that knows no lifetimes.
         let has_lifetimes = || self.coordinator.replica.has_level(FeatureLevel::SIXTH);
@@ -184,7 +184,7 @@ pub(super) fn admission(access: &AccessControl, caller: &Credentials, origin: Or
     }
 }
 
-/// The answer to a client that [`admission`] has refused.
+/// The response to a client that [`admission`] has refused.
 pub(super) fn unauthorized(caller: &Credentials) -> Response {
     hrana::Fault::unauthorized(caller).response(401)
 }
@@ -249,7 +249,7 @@ impl Back {
     fn send(self, response: Response) {
         match self {
             Back::Client(reply, _permit) => reply.send(response),
-            Back::Node(reply, _) => reply.send(relay::answer(response)),
+            Back::Node(reply, _) => reply.send(relay::encode_response(response)),
         }
     }
 
@@ -267,7 +267,7 @@ impl Back {
     }
 }
 
-/// Calls `then` on a worker when a session has its answer. If the client's connection is closed
+/// Calls `then` on a worker when a session has its response. If the client's connection is closed
 /// before, the session is dropped, which rolls it back.
 fn when_done(
     progress: Progress,
@@ -275,7 +275,7 @@ fn when_done(
     then: impl FnOnce(Session, Answer, Back) + Send + 'static,
 ) {
     match progress {
-        Progress::Done(session, answer) => then(session, answer, back),
+        Progress::Done(session, result) => then(session, result, back),
         Progress::Waits(waiting) => waiting
             .then(move |ready| back.resume(move |back| when_done(ready.resume(), back, then))),
     }

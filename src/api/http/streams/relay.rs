@@ -1,8 +1,8 @@
-//! Forwards a request to the node that holds its stream, and brings the answer back.
+//! Forwards a request to the node that holds its stream, and brings the response back.
 //!
 //! ```text
-//! request = path, "\n", query, "\n", idempotency key, "\n", body
-//! answer  = status, "\n", content type, "\n", body
+//! request  = path, "\n", query, "\n", idempotency key, "\n", body
+//! response = status, "\n", content type, "\n", body
 //! ```
 //!
 //! The line break before the lifetime of a key (feature level 6) travels as "\r".
@@ -12,8 +12,8 @@
 //! forwarding node goes on, because that may take the password.
 //!
 //! ```text
-//! request = "@", stream id (16 bytes), proof (32 bytes), the request as above
-//! answer  = as above, or "@" and perhaps the sequence u32 of the last baton that was used
+//! request  = "@", stream id (16 bytes), proof (32 bytes), the request as above
+//! response = as above, or "@" and perhaps the sequence u32 of the last baton that was used
 //! ```
 
 use super::ticket::{StreamId, Ticket};
@@ -71,7 +71,7 @@ fn vouched(bytes: &[u8]) -> Option<(StreamId, blake3::Hash, usize)> {
     Some((*id, blake3::Hash::from_bytes(*proof), bytes.len() - rest.len()))
 }
 
-/// Answers with what the holder says. Without an answer from there, `failed` runs on a worker.
+/// Responds with what the holder says. Without a response from there, `failed` runs on a worker.
 pub(super) fn forward(
     streams: &Streams,
     request: Request,
@@ -84,8 +84,8 @@ pub(super) fn forward(
         request.caller,
         request.bytes,
         request.timeout,
-        move |answer| {
-            if let Ok([VOUCHED, spent @ ..]) = answer.as_deref() {
+        move |relayed| {
+            if let Ok([VOUCHED, spent @ ..]) = relayed.as_deref() {
                 if let Ok(sequence) = spent.try_into().map(u32::from_le_bytes) {
                     // An error means that this node knows it already.
                     let _ = registry.spend(&Ticket { sequence, ..ticket });
@@ -93,7 +93,7 @@ pub(super) fn forward(
                 return back.resume(move |back| failed(Unserved::Ended, back));
             }
             let unreadable = || CallError::Unknown("its response cannot be decoded".to_owned());
-            match answer.and_then(|bytes| response(bytes).ok_or_else(unreadable)) {
+            match relayed.and_then(|bytes| response(bytes).ok_or_else(unreadable)) {
                 Ok(response) => back.resume(move |back| back.send(response)),
                 Err(error) => back.resume(move |back| failed(Unserved::Failed(error), back)),
             }
@@ -129,7 +129,7 @@ pub(super) fn receive(
     });
 }
 
-pub(super) fn answer(response: Response) -> CallAnswer {
+pub(super) fn encode_response(response: Response) -> CallAnswer {
     let content_type = response.headers.iter().find(|(name, _)| *name == headers::CONTENT_TYPE);
     let content_type = content_type.map_or(headers::TEXT, |(_, value)| value);
     let mut bytes = format!("{}\n{content_type}\n", response.status).into_bytes();

@@ -62,13 +62,13 @@ pub(super) fn of_script(mut body: Vec<u8>) -> Result<Vec<u8>, Response> {
 pub(super) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
     let (verb, ticket) = match target(streams, &asked) {
         Ok(target) => target,
-        Err(answer) => return back.send(answer),
+        Err(response) => return back.send(response),
     };
     let started = Instant::now();
     let exchange = Exchange { streams: Arc::clone(streams), asked, verb, ticket, started };
     let steps = match exchange.steps() {
         Ok(steps) => steps,
-        Err(answer) => return back.send(answer),
+        Err(response) => return back.send(response),
     };
     if verb == Verb::Begin {
         let is_overridable = is_overridable(&exchange.asked.query);
@@ -181,8 +181,8 @@ impl Exchange {
 
     fn run(self, session: Session, lease: Option<Lease>, steps: Vec<Step>, back: Back) {
         let progress = session.run(steps, self.options());
-        when_done(progress, back, move |session, answer, back| {
-            let Answer::Steps { results, .. } = answer else { unreachable!("steps were run") };
+        when_done(progress, back, move |session, result, back| {
+            let Answer::Steps { results, .. } = result else { unreachable!("steps were run") };
             back.send(self.finish(session, lease, results));
         });
     }
@@ -211,10 +211,10 @@ impl Exchange {
                 return failure(503, Code::LIMIT.name(), &full.text());
             }
         }
-        self.answer(results, raft_index.map_or(0, |index| index.0), is_open)
+        self.results_response(results, raft_index.map_or(0, |index| index.0), is_open)
     }
 
-    fn answer(
+    fn results_response(
         &self,
         results: impl ExactSizeIterator<Item = Option<StepResult>>,
         raft_index: u64,

@@ -66,8 +66,8 @@ fn members(session: &mut Session) -> Result<Vec<Value>> {
     if session.nodes.is_edge_replica() {
         bail!("an edge replica does not know the members: .status edge shows its source");
     }
-    let mut answer = session.nodes.json("nodes?nonvoters&ver=2&timeout=5s")?;
-    match answer["nodes"].take() {
+    let mut response = session.nodes.json("nodes?nonvoters&ver=2&timeout=5s")?;
+    match response["nodes"].take() {
         Value::Array(nodes) => Ok(nodes),
         _ => bail!("this node does not know the others yet"),
     }
@@ -118,14 +118,14 @@ pub fn leader(session: &mut Session, _: &[String]) -> Result<()> {
 }
 
 pub fn ready(session: &mut Session, _: &[String]) -> Result<()> {
-    let answer = session.nodes.ask(&Call::get("readyz"))?;
-    write(session, if answer.status() == 200 { "ready" } else { "not ready" })
+    let response = session.nodes.ask(&Call::get("readyz"))?;
+    write(session, if response.status() == 200 { "ready" } else { "not ready" })
 }
 
-/// Sends a command that answers with nothing but its status.
+/// Sends a command that responds with nothing but its status.
 fn send_command(session: &mut Session, call: &Call) -> Result<String> {
-    let answer = session.nodes.ask(call)?;
-    let (status, text) = (answer.status(), answer.text().unwrap_or_default());
+    let response = session.nodes.ask(call)?;
+    let (status, text) = (response.status(), response.text().unwrap_or_default());
     match status {
         // 204: there was nothing to do.
         200 | 204 => Ok(text),
@@ -183,8 +183,8 @@ pub fn snapshot(session: &mut Session, arguments: &[String]) -> Result<()> {
 
 pub fn reap(session: &mut Session, _: &[String]) -> Result<()> {
     let text = send_command(session, &Call::post("reap", String::new()))?;
-    let answer: Value = serde_json::from_str(&text).unwrap_or_default();
-    let count = |key: &str| answer[key].as_u64().unwrap_or(0);
+    let response: Value = serde_json::from_str(&text).unwrap_or_default();
+    let count = |key: &str| response[key].as_u64().unwrap_or(0);
     let (snapshots, wals) = (count("snapshots_reaped"), count("wals_checkpointed"));
     write(session, &format!("snapshots reaped: {snapshots}, WALs checkpointed: {wals}"))
 }

@@ -54,8 +54,8 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
         names => format!("db/backup?fmt=sql&tables={}", encode(&names.join(","))),
     };
     let Some(name) = file else {
-        let answer = session.nodes.send(&Call::get(path).bulk())?;
-        return copy_lines(BufReader::new(answer), session.out.guarded());
+        let response = session.nodes.send(&Call::get(path).bulk())?;
+        return copy_lines(BufReader::new(response), session.out.guarded());
     };
     download(session, &path, name)?;
     session.say("SQL text file written successfully");
@@ -92,12 +92,12 @@ pub fn encode(text: &str) -> String {
     ferrolite_base::text::percent::encode(text, ",")
 }
 
-/// Writes an answer into a file. An older file stays until the new one is whole.
+/// Writes a response into a file. An older file stays until the new one is whole.
 fn download(session: &mut Session, path: &str, name: &str) -> Result<()> {
-    let mut answer = session.nodes.send(&Call::get(path).bulk())?;
+    let mut response = session.nodes.send(&Call::get(path).bulk())?;
     let partial = format!("{name}.partial");
     let copied = File::create(&partial)
-        .and_then(|mut file| io::copy(&mut answer, &mut file).and_then(|_| file.sync_all()))
+        .and_then(|mut file| io::copy(&mut response, &mut file).and_then(|_| file.sync_all()))
         .and_then(|()| fs::rename(&partial, name));
     copied.inspect_err(|_| drop(fs::remove_file(&partial))).context(name.to_owned())
 }
@@ -146,9 +146,9 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
     let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
     let call = Call::upload("db/load", path, content_type);
     let text = session.nodes.send(&call)?.text()?;
-    let answer: Value = serde_json::from_str(&text).unwrap_or_default();
-    let result = &answer["results"][0];
-    if let Some(error) = answer["error"].as_str().or(result["error"].as_str()) {
+    let response: Value = serde_json::from_str(&text).unwrap_or_default();
+    let result = &response["results"][0];
+    if let Some(error) = response["error"].as_str().or(result["error"].as_str()) {
         bail!("{error}");
     }
     if result.is_object() {
@@ -173,8 +173,8 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
     let merged = merged(session, name, &start)?;
     let path = merged.as_ref().map_or(Path::new(name), |it| &it.path);
     let call = Call::upload("boot", path, "application/octet-stream");
-    let answer = session.nodes.ask(&call)?;
-    let (status, text) = (answer.status(), answer.text().unwrap_or_default());
+    let response = session.nodes.ask(&call)?;
+    let (status, text) = (response.status(), response.text().unwrap_or_default());
     ensure!(status == 200, "boot failed, status code: {status}, {}", text.trim());
     session.say("Node booted successfully.");
     Ok(())

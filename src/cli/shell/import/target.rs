@@ -36,12 +36,12 @@ impl Target for Nodes {
 
     fn write(&mut self, body: String, is_transaction: bool) -> WriteResult {
         let path = if is_transaction { "db/execute?transaction" } else { "db/execute" };
-        let answer = self.send(&Call::statements(path, body)).map_err(|error| WriteError {
+        let response = self.send(&Call::statements(path, body)).map_err(|error| WriteError {
             text: format!("{error:#}"),
             may_have_run: !error.is::<Unauthorized>(),
         })?;
         let mut counts = Counts(Vec::new());
-        results::read(answer, false, &mut counts).map_err(|failure| match failure {
+        results::read(response, false, &mut counts).map_err(|failure| match failure {
             Failure::Request(text) => WriteError::of_text(text),
             other => WriteError { text: other.to_string(), may_have_run: true },
         })?;
@@ -79,7 +79,7 @@ impl Database for Nodes {
     fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message> {
         let body = Self::encode(vec![Sql { text: sql.to_owned(), values: &[] }]);
         let rows = self.send(&Call::statements("db/query", body));
-        let rows = rows.and_then(|answer| results::rows(answer, false));
+        let rows = rows.and_then(|response| results::rows(response, false));
         let rows = rows.map_err(|error| Message::new(format!("{error:#}")))?;
         Ok(rows.into_iter().map(super::texts).collect())
     }

@@ -158,12 +158,15 @@ fn tls_of(
 
 impl Key for Consul {
     fn read(&self) -> Result<Option<Entry>, String> {
-        let answer = self.request("GET", CONSISTENT)?.send().map_err(|error| error.to_string())?;
-        if answer.status() == 404 {
+        let response =
+            self.request("GET", CONSISTENT)?.send().map_err(|error| error.to_string())?;
+        if response.status() == 404 {
             return Ok(None);
         }
-        let text =
-            answer.ok().and_then(|answer| answer.text()).map_err(|error| error.to_string())?;
+        let text = response
+            .ok()
+            .and_then(|response| response.text())
+            .map_err(|error| error.to_string())?;
         let entry = || {
             let entries: Value = serde_json::from_str(&text).ok()?;
             let entry = entries.get(0)?;
@@ -176,8 +179,9 @@ impl Key for Consul {
     fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String> {
         // With 0, Consul writes only if there is no such key.
         let request = self.request("PUT", &format!("cas={}", seen.unwrap_or(0)))?;
-        let answer = request.body(value.as_bytes()).send().and_then(|answer| answer.ok()?.text());
-        match answer.map_err(|error| error.to_string())?.trim() {
+        let response =
+            request.body(value.as_bytes()).send().and_then(|response| response.ok()?.text());
+        match response.map_err(|error| error.to_string())?.trim() {
             "true" => Ok(true),
             "false" => Ok(false),
             _ => Err("not a valid Consul response".to_owned()),

@@ -50,14 +50,15 @@ pub enum DiscoveryError {
     Lookup { name: String, cause: io::Error },
     #[error("lookup {name}: name server {server}: {cause}")]
     NameServer { name: String, server: SocketAddr, cause: io::Error },
-    /// There is no usable answer. The released traits `Discovery` and `Key` give only such a text.
+    /// There is no usable response. The released traits `Discovery` and `Key` give only such a
+    /// text.
     #[error("{0}")]
-    NoAnswer(String),
+    NoResponse(String),
 }
 
 impl From<String> for DiscoveryError {
     fn from(text: String) -> DiscoveryError {
-        DiscoveryError::NoAnswer(text)
+        DiscoveryError::NoResponse(text)
     }
 }
 

@@ -40,7 +40,7 @@ pub struct Dns {
 /// The last lookups, for `/status`.
 #[derive(Default)]
 struct Last {
-    answered: Option<SystemTime>,
+    responded_at: Option<SystemTime>,
     error: Option<String>,
     addresses: Vec<String>,
 }
@@ -110,7 +110,7 @@ impl Discovery for Dns {
         let mut last = self.last.lock();
         match &found {
             Ok(addresses) => {
-                (last.answered, last.error) = (Some(SystemTime::now()), None);
+                (last.responded_at, last.error) = (Some(SystemTime::now()), None);
                 if last.addresses != *addresses {
                     log::info!(target: self.log_target(), "resolved addresses: {}", list(addresses));
                     last.addresses.clone_from(addresses);
@@ -124,7 +124,7 @@ impl Discovery for Dns {
     fn status(&self) -> Option<Value> {
         let last = self.last.lock();
         let mut status = json!({
-            "last_contact": last_contact(last.answered),
+            "last_contact": last_contact(last.responded_at),
             "last_addresses": last.addresses,
         });
         let mut put = |key: &str, value: Value| status[key] = value;
@@ -153,7 +153,7 @@ impl Discovery for Dns {
     }
 }
 
-/// The time of the last answer. Go prints the first moment of the year 1 if there was none.
+/// The time of the last response. Go prints the first moment of the year 1 if there was none.
 pub(super) fn last_contact(time: Option<SystemTime>) -> String {
     match time {
         Some(time) => rfc3339_local(time, Digits::Nanos),

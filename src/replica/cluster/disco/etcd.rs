@@ -1,5 +1,5 @@
 //! A key in etcd, over the JSON gateway of its version 3 API. There may be several servers: the
-//! first that answers counts.
+//! first that responds counts.
 
 use super::registry::{Entry, Key, REQUEST_TIME_MAX};
 use super::settings::{Settings, TlsKeys};
@@ -38,7 +38,7 @@ enum EtcdError {
 /// A client for the leader's key in etcd.
 pub struct Etcd {
     client: Client,
-    /// URLs without a path. The one that has answered last comes first.
+    /// URLs without a path. The one that has responded last comes first.
     endpoints: Mutex<Vec<String>>,
     /// In base64, as etcd wants it.
     key: String,
@@ -107,9 +107,9 @@ impl Etcd {
             let left = until.saturating_duration_since(Instant::now());
             let share = left / u32::try_from(endpoints.len() - position).unwrap_or(u32::MAX);
             match self.ask_one(endpoint, path, question, share) {
-                Ok(answer) => {
+                Ok(response) => {
                     self.endpoints.lock()[..=position].rotate_right(1);
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(error) => failures.push(error),
             }
@@ -129,12 +129,12 @@ impl Etcd {
         // versions just close the connection.
         let known = self.token.lock().take();
         let ask = |token: Option<String>| {
-            let answer = self.post(endpoint, path, question, token.as_deref(), until)?;
+            let response = self.post(endpoint, path, question, token.as_deref(), until)?;
             *self.token.lock() = token;
-            Ok(answer)
+            Ok(response)
         };
         match known.map(|token| ask(Some(token))) {
-            Some(Ok(answer)) => Ok(answer),
+            Some(Ok(response)) => Ok(response),
             Some(Err(EtcdError::Request(error)))
                 if !matches!(error.kind(), ErrorKind::Status(_) | ErrorKind::Broken) =>
             {
@@ -150,7 +150,7 @@ impl Etcd {
         let question = json!({"name": name, "password": password});
         match self.post(endpoint, "auth/authenticate", &question, None, until) {
             Err(EtcdError::AuthenticationOff(_)) => Ok(None),
-            answer => Ok(answer?["token"].as_str().map(str::to_owned)),
+            response => Ok(response?["token"].as_str().map(str::to_owned)),
         }
     }
 
@@ -173,11 +173,11 @@ impl Etcd {
         if let Some(token) = token {
             request = request.header("authorization", token);
         }
-        let text = request.send().and_then(|answer| answer.ok()?.text()).map_err(classify)?;
+        let text = request.send().and_then(|response| response.ok()?.text()).map_err(classify)?;
         // Another service at this address must not pass for an etcd without the key.
-        let answer =
+        let response =
             serde_json::from_str::<Value>(&text).ok().filter(|it| it["header"].is_object());
-        answer.ok_or_else(|| EtcdError::OtherService(without_secrets(endpoint)))
+        response.ok_or_else(|| EtcdError::OtherService(without_secrets(endpoint)))
     }
 }
 
@@ -208,9 +208,9 @@ fn number(value: &Value) -> Option<u64> {
 
 impl Key for Etcd {
     fn read(&self) -> Result<Option<Entry>, String> {
-        let answer =
+        let response =
             self.ask("kv/range", &json!({"key": self.key})).map_err(|it| it.to_string())?;
-        let Some(found) = answer["kvs"].get(0) else { return Ok(None) };
+        let Some(found) = response["kvs"].get(0) else { return Ok(None) };
         let value = STANDARD.decode(found["value"].as_str().unwrap_or_default()).ok();
         let entry = value.zip(number(&found["mod_revision"]));
         let (value, version) = entry.ok_or("not a valid etcd response")?;
@@ -224,8 +224,8 @@ impl Key for Etcd {
         let mut unchanged = json!({"key": self.key, "result": "EQUAL", "target": target});
         unchanged[field] = json!(number.to_string());
         let put = json!({"request_put": {"key": self.key, "value": STANDARD.encode(value)}});
-        let answer = self.ask("kv/txn", &json!({"compare": [unchanged], "success": [put]}));
-        Ok(answer.map_err(|error| error.to_string())?["succeeded"] == true)
+        let response = self.ask("kv/txn", &json!({"compare": [unchanged], "success": [put]}));
+        Ok(response.map_err(|error| error.to_string())?["succeeded"] == true)
     }
 }
 

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 const SERVICE: &str = "_ferrolite._tcp.local.";
 const TARGET: &str = "disco-lan";
-/// How long one lookup listens. Nodes answer within 0.1 seconds.
+/// How long one lookup listens. Nodes respond within 0.1 seconds.
 const LISTEN_TIME: Duration = Duration::from_secs(1);
 /// How soon a cancelled lookup ends.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -135,7 +135,7 @@ impl Discovery for Lan {
     /// Says good-bye, so that the others forget this node at once.
     fn stop(&self) {
         if let Ok(done) = self.daemon.shutdown() {
-            // Without an answer, they forget it after two minutes.
+            // Without a response, they forget it after two minutes.
             let _ = done.recv_timeout(GOOD_BYE_TIME_MAX);
         }
     }

@@ -36,10 +36,10 @@ impl LookupThread {
         limit: Duration,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let (answer_tx, answer_rx) = bounded(1);
+        let (response_tx, response_rx) = bounded(1);
         let job: Job = Box::new(move || {
-            // If the answer is late, the receiver is gone.
-            let _ = answer_tx.send(work());
+            // If the response is late, the receiver is gone.
+            let _ = response_tx.send(work());
         });
         let until = crossbeam_channel::after(limit);
         select! {
@@ -48,7 +48,7 @@ impl LookupThread {
             recv(until) -> _ => return None,
         }
         select! {
-            recv(answer_rx) -> answer => answer.ok(),
+            recv(response_rx) -> response => response.ok(),
             recv(cancel.closed()) -> _ => None,
             recv(until) -> _ => None,
         }

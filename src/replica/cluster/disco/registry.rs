@@ -23,8 +23,8 @@ pub use crate::released::cluster::registry::*;
 
 /// How long one question to the service may take.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long the callers of this module wait for an answer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
+/// How long the callers of this module wait for a response.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
 /// The shortest pause of a node that waits until there is a leader. A random time of up to the same
 /// length is added.
 pub const REGISTER_INTERVAL: Duration = Duration::from_secs(3);
@@ -36,14 +36,14 @@ pub trait Key: Send + Sync + 'static {
     /// Blocks for at most [`REQUEST_TIME_MAX`], as `write` does.
     ///
     /// # Errors
-    /// There is no usable answer.
+    /// There is no usable response.
     fn read(&self) -> Result<Option<Entry>, String>;
 
     /// Writes the value if the key has not changed since `seen` was read; `None` means that there
     /// was no key. Returns whether it was written.
     ///
     /// # Errors
-    /// There is no usable answer. The value may have been written or may still be.
+    /// There is no usable response. The value may have been written or may still be.
     fn write(&self, seen: Option<u64>, value: &str) -> Result<bool, String>;
 }
 
@@ -99,7 +99,7 @@ pub struct Record {
     /// Its Raft address, host:port.
     pub address: String,
     /// Only in the record of a node that wants to found a cluster: marks its directory. So the node
-    /// recognises its own record when the answer was lost or the process has ended, and does not
+    /// recognises its own record when the response was lost or the process has ended, and does not
     /// mistake one from before it has lost its data.
     pub founder: Option<u64>,
 }
@@ -132,7 +132,7 @@ pub struct Registry {
     key: Arc<dyn Key>,
     me: Record,
     lookup_thread: LookupThread,
-    answered: Mutex<Option<SystemTime>>,
+    responded_at: Mutex<Option<SystemTime>>,
 }
 
 impl Registry {
@@ -157,7 +157,7 @@ impl Registry {
 
     fn with(mode: DiscoMode, key: Arc<dyn Key>, me: Record) -> std::io::Result<Registry> {
         let lookup_thread = LookupThread::start()?;
-        Ok(Registry { mode, key, me, lookup_thread, answered: Mutex::default() })
+        Ok(Registry { mode, key, me, lookup_thread, responded_at: Mutex::default() })
     }
 
     /// The URL that others find under the key while this node leads.
@@ -171,18 +171,18 @@ impl Registry {
         question: impl FnOnce(&dyn Key) -> Result<T, String> + Send + 'static,
     ) -> Result<T, DiscoveryError> {
         let key = Arc::clone(&self.key);
-        let answer = self.lookup_thread.run(cancel, ANSWER_TIME_MAX, move || question(&*key));
-        let answer = answer.unwrap_or_else(|| Err("no answer in time".to_owned()))?;
-        *self.answered.lock() = Some(SystemTime::now());
-        Ok(answer)
+        let response = self.lookup_thread.run(cancel, RESPONSE_TIME_MAX, move || question(&*key));
+        let response = response.unwrap_or_else(|| Err("no answer in time".to_owned()))?;
+        *self.responded_at.lock() = Some(SystemTime::now());
+        Ok(response)
     }
 
     fn read(&self, cancel: &Cancel) -> Result<Option<(Record, u64)>, DiscoveryError> {
         let Some(entry) = self.ask(cancel, |key| key.read())? else { return Ok(None) };
         let unusable =
             || "the key does not name a node: delete it, or use another -disco-key".into();
-        let record =
-            Record::from_bytes(&entry.value).ok_or_else(|| DiscoveryError::NoAnswer(unusable()))?;
+        let record = Record::from_bytes(&entry.value)
+            .ok_or_else(|| DiscoveryError::NoResponse(unusable()))?;
         Ok(Some((record, entry.version)))
     }
 
@@ -235,7 +235,7 @@ impl Registry {
     /// names this node.
     ///
     /// # Errors
-    /// There is no answer from the service.
+    /// There is no response from the service.
     pub fn report(&self, cancel: &Cancel, leads: impl FnOnce() -> bool) -> Result<bool, String> {
         let entry = self.ask(cancel, |key| key.read())?;
         let text = self.me.to_text();
@@ -263,7 +263,7 @@ impl Discovery for Registry {
             },
             "register_interval": ns(REGISTER_INTERVAL),
             "report_interval": ns(REPORT_INTERVAL),
-            "last_contact": last_contact(*self.answered.lock()),
+            "last_contact": last_contact(*self.responded_at.lock()),
         }))
     }
 
@@ -278,12 +278,12 @@ pub mod testing {
 
     use super::*;
 
-    /// One key. Answers can get lost.
+    /// One key. Responses can get lost.
     #[derive(Default)]
     pub struct Memory {
         entry: Mutex<Option<Entry>>,
-        /// The next write happens, and its answer is lost.
-        pub loses_answer: Mutex<bool>,
+        /// The next write happens, and its response is lost.
+        pub loses_response: Mutex<bool>,
     }
 
     impl Key for Memory {
@@ -298,7 +298,7 @@ pub mod testing {
             }
             let version = seen.unwrap_or(10) + 1;
             *entry = Some(Entry { value: value.as_bytes().to_vec(), version });
-            match std::mem::take(&mut *self.loses_answer.lock()) {
+            match std::mem::take(&mut *self.loses_response.lock()) {
                 true => Err("timeout".to_owned()),
                 false => Ok(true),
             }
@@ -326,11 +326,11 @@ mod tests {
     }
 
     #[test]
-    fn exactly_one_node_founds_the_cluster_even_if_its_answer_is_lost() {
+    fn exactly_one_node_founds_the_cluster_even_if_its_response_is_lost() {
         let (key, cancel) = (Arc::new(Memory::default()), Cancel::default());
         let (a, b) = (registry(&key, "a", "a:2"), registry(&key, "b", "b:2"));
         assert_eq!(b.register(2, false, &cancel), Ok(Registration::Nowhere), "a read replica");
-        *key.loses_answer.lock() = true;
+        *key.loses_response.lock() = true;
         let error = a.register(1, true, &cancel).expect_err("the answer is lost");
         assert_eq!(error, "failed to initialize as Leader: timeout");
         assert_eq!(b.register(2, true, &cancel), Ok(address("a:2")));

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 pub const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// The largest answer over UDP without extensions. A server sends a larger one over TCP.
+/// The largest response over UDP without extensions. A server sends a larger one over TCP.
 const UDP_BYTES_MAX: usize = 512;
 const DNS_PORT: u16 = 53;
 /// The C library has the same limits.
@@ -105,7 +105,7 @@ impl Resolver {
     /// most servers * attempts * timeout for each search domain.
     ///
     /// # Errors
-    /// There are no such records, or no server answers.
+    /// There are no such records, or no server responds.
     pub fn services(&self, name: &str) -> Result<Vec<Service>, DiscoveryError> {
         let mut failure = None;
         for candidate in self.candidates(name) {
@@ -125,14 +125,14 @@ impl Resolver {
     /// Asks one server after the other until one knows whether this name has records. The error is
     /// that of the last one.
     fn ask_all(&self, name: &str) -> Result<Vec<Service>, (SocketAddr, io::Error)> {
-        let mut answer = Ok(Vec::new());
+        let mut response = Ok(Vec::new());
         for server in (0..self.attempts).flat_map(|_| &self.servers) {
-            answer = self.ask(server, name).map_err(|error| (*server, name_timeout(error)));
-            if answer.is_ok() {
+            response = self.ask(server, name).map_err(|error| (*server, name_timeout(error)));
+            if response.is_ok() {
                 break;
             }
         }
-        answer
+        response
     }
 
     fn ask(&self, server: &SocketAddr, name: &str) -> io::Result<Vec<Service>> {
@@ -145,11 +145,11 @@ impl Resolver {
         query.questions.push(Question::new(owner, kind, class, false));
         let bytes = query.build_bytes_vec().map_err(io::Error::other)?;
         let until = Instant::now() + self.timeout;
-        if let Some(services) = read_answer(&over_udp(server, &bytes, until)?, &query)? {
+        if let Some(services) = read_response(&over_udp(server, &bytes, until)?, &query)? {
             return Ok(services);
         }
-        let answer = over_tcp(server, &bytes, until)?;
-        read_answer(&answer, &query)?.ok_or_else(|| invalid("a truncated answer"))
+        let response = over_tcp(server, &bytes, until)?;
+        read_response(&response, &query)?.ok_or_else(|| invalid("a truncated answer"))
     }
 }
 
@@ -170,7 +170,7 @@ fn left(until: Instant) -> io::Result<Duration> {
     if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
 }
 
-/// Takes the first packet with the id of the query. Others may be late answers.
+/// Takes the first packet with the id of the query. Others may be late responses.
 fn over_udp(server: &SocketAddr, query: &[u8], until: Instant) -> io::Result<Vec<u8>> {
     let any: IpAddr = match server {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -179,12 +179,12 @@ fn over_udp(server: &SocketAddr, query: &[u8], until: Instant) -> io::Result<Vec
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(server)?;
     socket.send(query)?;
-    let mut answer = [0; UDP_BYTES_MAX];
+    let mut response = [0; UDP_BYTES_MAX];
     loop {
         socket.set_read_timeout(Some(left(until)?))?;
-        let length = socket.recv(&mut answer)?;
-        if answer[..length].starts_with(&query[..2]) {
-            return Ok(answer[..length].to_vec());
+        let length = socket.recv(&mut response)?;
+        if response[..length].starts_with(&query[..2]) {
+            return Ok(response[..length].to_vec());
         }
     }
 }
@@ -197,9 +197,9 @@ fn over_tcp(server: &SocketAddr, query: &[u8], until: Instant) -> io::Result<Vec
     stream.write_all(&[&length.to_be_bytes(), query].concat())?;
     let mut length = [0; 2];
     read_all(&mut stream, &mut length, until)?;
-    let mut answer = vec![0; usize::from(u16::from_be_bytes(length))];
-    read_all(&mut stream, &mut answer, until)?;
-    Ok(answer)
+    let mut response = vec![0; usize::from(u16::from_be_bytes(length))];
+    read_all(&mut stream, &mut response, until)?;
+    Ok(response)
 }
 
 fn read_all(stream: &mut TcpStream, mut buffer: &mut [u8], until: Instant) -> io::Result<()> {
@@ -213,8 +213,8 @@ fn read_all(stream: &mut TcpStream, mut buffer: &mut [u8], until: Instant) -> io
     Ok(())
 }
 
-/// `None`: the answer is truncated, and must be asked for over TCP.
-fn read_answer(bytes: &[u8], query: &Packet) -> io::Result<Option<Vec<Service>>> {
+/// `None`: the response is truncated, and must be asked for over TCP.
+fn read_response(bytes: &[u8], query: &Packet) -> io::Result<Option<Vec<Service>>> {
     let packet = Packet::parse(bytes).map_err(|it| invalid(format!("an invalid answer: {it}")))?;
     let is_ours = packet.id() == query.id()
         && packet.has_flags(PacketFlag::RESPONSE)
@@ -269,8 +269,8 @@ mod tests {
         assert_eq!(plain.candidates("y"), ["y.a", "y"]);
     }
 
-    /// Answers a query with `count` records, if the name begins with `_x`.
-    fn answer(query: &[u8], count: u16, is_truncated: bool) -> Vec<u8> {
+    /// Responds to a query with `count` records, if the name begins with `_x`.
+    fn response_to(query: &[u8], count: u16, is_truncated: bool) -> Vec<u8> {
         let query = Packet::parse(query).expect("a valid query");
         let name = query.questions[0].qname.clone();
         let mut reply = Packet::new_reply(query.id());
@@ -289,7 +289,8 @@ mod tests {
         reply.build_bytes_vec().expect("valid")
     }
 
-    /// A name server for `queries` packets. Answers over UDP are cut off if there are many records.
+    /// A name server for `queries` packets. Responses over UDP are cut off if there are many
+    /// records.
     fn server(count: u16, queries: usize) -> (SocketAddr, std::thread::JoinHandle<()>) {
         let both = |_| {
             let tcp = TcpListener::bind("127.0.0.1:0").ok()?;
@@ -304,12 +305,12 @@ mod tests {
                 let is_large = count > 10;
                 // Somebody else's packet comes first.
                 udp.send_to(&[!query[0], 0, 0], client).expect("it can be sent");
-                udp.send_to(&answer(&query[..length], count, is_large), client).expect("sent");
+                udp.send_to(&response_to(&query[..length], count, is_large), client).expect("sent");
                 if is_large {
                     let (mut stream, _) = tcp.accept().expect("a connection");
                     let mut query = vec![0; length + 2];
                     stream.read_exact(&mut query).expect("the same query");
-                    let reply = answer(&query[2..], count, false);
+                    let reply = response_to(&query[2..], count, false);
                     let length = u16::try_from(reply.len()).expect("it is short");
                     stream.write_all(&length.to_be_bytes()).expect("sent");
                     stream.write_all(&reply).expect("sent");
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_answer_is_fetched_over_tcp() {
+    fn a_truncated_response_is_fetched_over_tcp() {
         let (address, thread) = server(500, 1);
         let found = asking(vec![address], 60_000).services("_x._tcp.found").expect("it is there");
         assert_eq!(found.len(), 500);

@@ -84,13 +84,13 @@ impl Verdict {
         }
     }
 
-    fn of_answer(node: &str, answer: Result<Value, super::NoReport>) -> Verdict {
-        let answer = match answer {
-            Ok(answer) => answer,
+    fn of_response(node: &str, response: Result<Value, super::NoReport>) -> Verdict {
+        let response = match response {
+            Ok(response) => response,
             Err(why) => return Verdict::Unavailable(format!("no answer from {node}: {why}")),
         };
-        let text = answer[1].as_str().unwrap_or_default().to_owned();
-        match answer[0].as_str() {
+        let text = response[1].as_str().unwrap_or_default().to_owned();
+        match response[0].as_str() {
             Some("cancelled") => Verdict::Cancelled,
             Some("not running") => Verdict::NotRunning,
             Some("waiting") => Verdict::Waiting(text),
@@ -276,19 +276,19 @@ impl Attempt<'_> {
             Wanted::OwnKey(_) => true,
             Wanted::KeyOnThisNode(_) => false,
         });
-        let (request, (tx, answers)) =
+        let (request, (tx, responses)) =
             (ActivityRequest::Cancel(wanted.clone()), bounded(others.len()));
         for member in &others {
             let (tx, name) = (tx.clone(), format!("node {}", member.id));
-            let done = move |answer| drop(tx.send(Verdict::of_answer(&name, answer)));
+            let done = move |response| drop(tx.send(Verdict::of_response(&name, response)));
             ask_node(coordinator, &member.address, (&request, callers), CANCEL_TIME, done);
         }
         drop(tx);
-        for answer in answers {
-            match answer {
+        for response in responses {
+            match response {
                 Verdict::NotRunning => {}
-                Verdict::Unavailable(_) => verdict = answer,
-                _ => return answer,
+                Verdict::Unavailable(_) => verdict = response,
+                _ => return response,
             }
         }
         verdict
@@ -302,9 +302,9 @@ impl Attempt<'_> {
             Err(error) => return Verdict::Unavailable(error.to_string()),
         };
         let request = ActivityRequest::CancelWrite(name.to_owned());
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         ask_node(coordinator, &address, (&request, callers), COMMIT_TIME, done);
-        let answer = answer.recv().unwrap_or(Err(super::NoReport::Stopping));
-        Verdict::of_answer("the leader", answer)
+        let response = response.recv().unwrap_or(Err(super::NoReport::Stopping));
+        Verdict::of_response("the leader", response)
     }
 }

@@ -156,19 +156,19 @@ fn conflicts(reports: &[(String, Value)]) -> Vec<Value> {
 }
 
 fn merge(reports: Vec<Report>) -> Value {
-    let (mut answered, mut missing) = (Vec::new(), Vec::new());
+    let (mut responded, mut missing) = (Vec::new(), Vec::new());
     for (node, report) in reports {
         match report {
-            Ok(report) => answered.push((node, report)),
+            Ok(report) => responded.push((node, report)),
             Err(error) => missing.push(json!({"node": node, "error": error.to_string()})),
         }
     }
-    answered.sort_by_key(|(_, report)| report["is_leader"] != true);
-    let leader = answered.first().map(|(_, report)| report).filter(|it| it["is_leader"] == true);
+    responded.sort_by_key(|(_, report)| report["is_leader"] != true);
+    let leader = responded.first().map(|(_, report)| report).filter(|it| it["is_leader"] == true);
     let leader = leader.unwrap_or(&Value::Null);
     // All nodes apply a write, each at its own pace. It is listed once, and not also as waiting.
     let mut applied: Vec<(Value, &[Value])> = Vec::new();
-    for (node, report) in answered.iter().filter(|(_, report)| report["applying"].is_object()) {
+    for (node, report) in responded.iter().filter(|(_, report)| report["applying"].is_object()) {
         let applying = &report["applying"];
         let writes = items(&applying["writes"]);
         if applied.iter().all(|(_, others)| *others != writes) {
@@ -176,13 +176,13 @@ fn merge(reports: Vec<Report>) -> Value {
         }
     }
     // The same holds for a commit that is validated.
-    for (node, report) in &answered {
+    for (node, report) in &responded {
         let validated = items(&report["rows"]).iter().filter(|row| row["state"] == VALIDATING);
         applied
             .extend(validated.map(|row| (shown(node, row), std::slice::from_ref(&row["write"]))));
     }
     let mut rows = Vec::new();
-    for (node, report) in &answered {
+    for (node, report) in &responded {
         for row in items(&report["rows"]).iter().filter(|row| row["state"] != VALIDATING) {
             let same = applied.iter_mut().find(|(_, writes)| writes.contains(&row["write"]));
             if let Some((applying, _)) = same {
@@ -200,11 +200,11 @@ fn merge(reports: Vec<Report>) -> Value {
     rows.sort_by(|a, b| age(b).total_cmp(&age(a)));
     let all: Vec<Value> = applied.into_iter().map(|(row, _)| row).chain(rows).collect();
     let mut document = json!({"activity": all});
-    let conflicts = conflicts(&answered);
+    let conflicts = conflicts(&responded);
     if !conflicts.is_empty() {
         document["conflicts"] = conflicts.into();
     }
-    let omitted: u64 = answered.iter().filter_map(|(_, report)| report["omitted"].as_u64()).sum();
+    let omitted: u64 = responded.iter().filter_map(|(_, report)| report["omitted"].as_u64()).sum();
     if omitted > 0 {
         document["omitted"] = omitted.into();
     }

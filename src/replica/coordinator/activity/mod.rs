@@ -1,6 +1,6 @@
 //! What runs in the cluster: `list` gathers it from all nodes, and `cancel` ends one of it. This
 //! file has the ids, and what nodes ask each other. Nothing here needs the database, the log or an
-//! HTTP worker, so it answers while those are busy.
+//! HTTP worker, so it responds while those are busy.
 
 mod cancel;
 mod list;
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// How long another node may take to say what it runs.
-pub const ANSWER_TIME: Duration = Duration::from_secs(2);
+pub const RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 /// Begins the id of a statement that is being applied. No other id begins with it.
 const APPLYING: char = 'w';
@@ -153,7 +153,7 @@ fn id_prefix(coordinator: &Coordinator, node: &NodeHandle) -> String {
     format!("{}{process:012x}-", node_prefix(&coordinator.settings.node_id))
 }
 
-/// Asks the node at `address`. `done` gets its answer, or the reason why there is none.
+/// Asks the node at `address`. `done` gets its response, or the reason why there is none.
 fn ask_node(
     coordinator: &Coordinator,
     address: &str,
@@ -164,8 +164,8 @@ fn ask_node(
     let Some(calls) = coordinator.parts.calls.get() else {
         return done(Err(NoReport::NetworkClosed));
     };
-    let answered = Box::new(|answer| {
-        done(match answer {
+    let on_response = Box::new(|response| {
+        done(match response {
             Ok(CallAnswer::Stream(json)) => serde_json::from_slice(&json).map_err(Into::into),
             Ok(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text })) => {
                 Err(NoReport::Refused(text))
@@ -182,10 +182,10 @@ fn ask_node(
         _ => callers.clone(),
     };
     let call = Call::Activity(request.encode(is_vouched)).in_name_of(callers);
-    calls.call(address, call, timeout, answered);
+    calls.call(address, call, timeout, on_response);
 }
 
-/// Answers another node.
+/// Responds to another node.
 pub(super) fn serve(
     coordinator: &Coordinator,
     access: &AccessControl,
@@ -193,7 +193,7 @@ pub(super) fn serve(
     request: &str,
     reply: AnswerSender,
 ) {
-    let answer = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
+    let response = |json: Value| CallAnswer::Stream(json.to_string().into_bytes());
     let Some((request, is_vouched)) = ActivityRequest::decode(request) else {
         return reply.send(refused("unknown question"));
     };
@@ -205,14 +205,14 @@ pub(super) fn serve(
         Err(error) => return reply.send(not_ready(&error.to_string())),
     };
     match request {
-        ActivityRequest::List => reply.send(answer(list::own(coordinator, node))),
+        ActivityRequest::List => reply.send(response(list::own(coordinator, node))),
         ActivityRequest::Cancel(wanted) => {
             let attempt = cancel::Attempt { coordinator, node, wanted: &wanted, callers };
-            reply.send(answer(attempt.here(is_vouched).encode()));
+            reply.send(response(attempt.here(is_vouched).encode()));
         }
         ActivityRequest::CancelWrite(name) => coordinator.cancellers.run(
             move |node| cancel::cancel_applying(node, &name),
-            move |verdict| reply.send(answer(verdict.encode())),
+            move |verdict| reply.send(response(verdict.encode())),
         ),
     }
 }

@@ -3,7 +3,7 @@
 //! A node that does not lead asks the leader for one number: the index that it must have applied.
 //! The leader may be asked any number of times. If this node's applier is too busy to get there
 //! soon, the permit of a `weak` read names that index, and the leader runs the read. So it
-//! does at any level if this replica does not agree with the stamp on the leader's answer.
+//! does at any level if this replica does not agree with the stamp on the leader's response.
 
 use super::{Destination, ElectionWait, retry_at};
 use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
@@ -38,7 +38,7 @@ pub enum Step {
     Confirm,
     /// Puts an empty entry through the log, and finishes when that is applied.
     Barrier,
-    /// Asks the leader; [`Read::answered`] follows.
+    /// Asks the leader; [`Read::on_response`] follows.
     Ask {
         level: ReadLevel,
         timeout: Duration,
@@ -71,7 +71,7 @@ pub struct Read {
     awaited: Option<(Index, Instant)>,
     /// What this replica must agree with, and the index that the read must see.
     stamp: Option<(Stamp, Index)>,
-    /// Only this replica can answer the read.
+    /// Only this replica can serve the read.
     is_bound: bool,
     /// Such a read waits until then for the replica to agree.
     agrees_by: Option<Instant>,
@@ -223,16 +223,16 @@ impl Read {
         }
     }
 
-    /// The answer of the node at the address `leader`.
-    pub fn answered(
+    /// The response of the node at the address `leader`.
+    pub fn on_response(
         &mut self,
         now: Instant,
-        answer: Result<CallAnswer, CallError>,
+        response: Result<CallAnswer, CallError>,
         leader: String,
         node: &SharedState,
     ) -> Step {
-        let (answer, stamp) = Stamp::detach(answer);
-        match answer {
+        let (response, stamp) = Stamp::detach(response);
+        match response {
             Ok(CallAnswer::Readable { term, index, logged }) => {
                 let index = stamp.map_or(index, |stamp| index.max(stamp.index()));
                 self.stamp = stamp.map(|stamp| (stamp, index));
@@ -256,7 +256,7 @@ impl Read {
             {
                 self.later(now, Error::Request(failure.text))
             }
-            Ok(answer) => Step::Finish(Err(access::error_of(Ok(answer), self.purpose.into()))),
+            Ok(response) => Step::Finish(Err(access::error_of(Ok(response), self.purpose.into()))),
             Err(error) => self.later(now, Error::Request(error.into_text())),
         }
     }
@@ -302,8 +302,8 @@ impl Read {
         }
     }
 
-    /// This replica must not answer. A read that is bound to it waits, because a check may clear
-    /// the replica, or the leader may reach an entry at which the two can be compared.
+    /// This replica must not serve the read. A read that is bound to it waits, because a check may
+    /// clear the replica, or the leader may reach an entry at which the two can be compared.
     fn leave_to_leader(
         &mut self,
         now: Instant,
@@ -396,7 +396,7 @@ mod tests {
         let ask = Step::Ask { level: ReadLevel::Linearizable, timeout: 5 * SECOND };
         assert_eq!(read.routed(now, Ok(Destination::Leader), &node), ask);
         let (term, index) = (Term(2), Index(9));
-        let step = read.answered(
+        let step = read.on_response(
             now,
             Ok(CallAnswer::Readable { term, index, logged: None }),
             "b:1".into(),
@@ -414,8 +414,8 @@ mod tests {
         let behind = |level| {
             let (mut read, node) = read(now, level);
             read.allow_delegation();
-            let answer = Ok(CallAnswer::Readable { term, index, logged: None });
-            let step = read.answered(now, answer, "b:1".into(), &node);
+            let response = Ok(CallAnswer::Readable { term, index, logged: None });
+            let step = read.on_response(now, response, "b:1".into(), &node);
             (read, node, step)
         };
         let (mut weak, node, step) = behind(ReadLevel::Weak);
@@ -438,7 +438,7 @@ mod tests {
         let (mut read, node) = read(now, ReadLevel::Weak);
         read.routed(now, Ok(Destination::Leader), &node);
         let lost = Err(CallError::Unknown("reset".into()));
-        assert!(matches!(read.answered(now, lost, String::new(), &node), Step::RouteAt(_)));
+        assert!(matches!(read.on_response(now, lost, String::new(), &node), Step::RouteAt(_)));
         let mut without_leader = |at| read.routed(at, Err(Error::LeaderNotFound), &node);
         assert!(matches!(without_leader(now + 4 * SECOND), Step::RouteAt(_)));
         assert_eq!(without_leader(now + 5 * SECOND), Step::Finish(Err(Error::LeaderNotFound)));

@@ -35,7 +35,7 @@ pub enum Step {
         payload: Vec<u8>,
         may_block: bool,
     },
-    /// Sends it to the leader; [`Write::answered`] follows.
+    /// Sends it to the leader; [`Write::on_response`] follows.
     Forward {
         payload: Vec<u8>,
         timeout: Duration,
@@ -148,14 +148,14 @@ impl Write {
         Step::Forward { payload: self.payload(now), timeout }
     }
 
-    /// The answer of the node at the address `leader`.
-    pub fn answered(
+    /// The response of the node at the address `leader`.
+    pub fn on_response(
         &mut self,
         now: Instant,
-        answer: Result<CallAnswer, CallError>,
+        response: Result<CallAnswer, CallError>,
         leader: String,
     ) -> Step {
-        match answer {
+        match response {
             Ok(CallAnswer::Written { id, outcome }) => match Outcome::decode(&outcome) {
                 Ok(outcome) => self.applied(AppliedEntry { id, outcome }, Some(leader)),
                 Err(error) => {
@@ -228,7 +228,7 @@ impl Write {
         self.later(now, why)
     }
 
-    /// The leader may have applied the write. Another attempt would get the same useless answer.
+    /// The leader may have applied the write. Another attempt would get the same useless response.
     fn misunderstood(&mut self, why: String) -> Step {
         self.open = true;
         self.fail(Error::Request(why))
@@ -266,7 +266,7 @@ impl Write {
     }
 }
 
-/// The client's answer for the entry `id`, which is applied.
+/// The client's response for the entry `id`, which is applied.
 pub fn written(id: LogId, outcome: Outcome) -> Result<Written, Error> {
     match (outcome.request_error, outcome.repeat) {
         (Some(why), Repeat::Expired) => Err(Error::OutcomeUnknown { why, key: None }),

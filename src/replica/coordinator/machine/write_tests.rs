@@ -46,7 +46,7 @@ fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
         let now = Instant::now();
         let (mut write, is_open) = (write(now, Some(b"k")), reported != "refused");
         let id = forward(&mut write, now);
-        assert!(matches!(write.answered(now, Err(first), String::new()), Step::RetryAt(_)));
+        assert!(matches!(write.on_response(now, Err(first), String::new()), Step::RetryAt(_)));
         let again = forward(&mut write, now + SECOND);
         assert_eq!(again.key(), id.key());
         assert_eq!(
@@ -55,7 +55,7 @@ fn only_an_attempt_that_may_have_arrived_makes_the_outcome_unknown() {
             "a forgotten id is refused"
         );
         let refused = Err(CallError::NotSent("refused".into()));
-        assert_eq!(error(write.answered(now + 30 * SECOND, refused, String::new())), reported);
+        assert_eq!(error(write.on_response(now + 30 * SECOND, refused, String::new())), reported);
     }
 }
 
@@ -66,20 +66,20 @@ fn a_short_lived_key_is_dated_from_its_first_attempt() {
         let mut write = write(now, Some(&[b"k", mark].concat()));
         assert_eq!(forward(&mut write, now).issued_after, Index(date));
         assert_eq!(
-            error(write.answered(now, expired(), String::new())),
+            error(write.on_response(now, expired(), String::new())),
             "expired (outcome unknown)"
         );
     }
 }
 
 #[test]
-fn an_unreadable_answer_makes_the_outcome_unknown() {
+fn an_unreadable_response_makes_the_outcome_unknown() {
     let now = Instant::now();
     let mut write = write(now, Some(b"k"));
     forward(&mut write, now);
     let id = LogId { term: Term(1), index: Index(90) };
-    let answer = Ok(CallAnswer::Written { id, outcome: Vec::new() });
-    let text = error(write.answered(now, answer, String::new()));
+    let response = Ok(CallAnswer::Written { id, outcome: Vec::new() });
+    let text = error(write.on_response(now, response, String::new()));
     assert!(text.starts_with("the leader's response cannot be decoded: "), "{text}");
     assert!(text.ends_with("(outcome unknown: ask again with Idempotency-Key k)"), "{text}");
 }
@@ -89,15 +89,18 @@ fn an_id_that_is_too_old_is_replaced_only_if_no_attempt_may_have_been_applied() 
     let now = Instant::now();
     let mut write = write(now, None);
     let first = forward(&mut write, now);
-    let Step::DrawId { after } = write.answered(now, expired(), String::new()) else {
+    let Step::DrawId { after } = write.on_response(now, expired(), String::new()) else {
         panic!("nothing was applied");
     };
     assert!(matches!(write.renew_id(now, Ok([2; 16]), after), Step::RetryAt(_)));
     let second = forward(&mut write, now);
     assert!(second.key() != first.key() && second.issued_after == Index(90));
-    write.answered(now, Err(CallError::Unknown("reset".into())), String::new());
+    write.on_response(now, Err(CallError::Unknown("reset".into())), String::new());
     assert_eq!(forward(&mut write, now), second);
-    assert_eq!(error(write.answered(now, expired(), String::new())), "expired (outcome unknown)");
+    assert_eq!(
+        error(write.on_response(now, expired(), String::new())),
+        "expired (outcome unknown)"
+    );
 }
 
 #[test]

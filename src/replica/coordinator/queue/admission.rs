@@ -62,7 +62,7 @@ impl Drop for Urgency {
 impl Arrival {
     fn refuse(self, error: Error) {
         if let Some(waiter) = self.queued.waiter {
-            waiter.answer(Err(error));
+            waiter.respond(Err(error));
         } else if let Some(done) = self.done {
             done(Err(error));
         }

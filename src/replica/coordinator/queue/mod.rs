@@ -1,8 +1,8 @@
 //! Queued writes: the statements of many clients go into the log as one request.
 //!
 //! The queue thread collects the requests and writes one batch at a time. It tries again if a
-//! failure may pass, and answers the clients that wait. It never waits for the log: the answer
-//! comes through a channel of its own.
+//! failure may pass, and responds to the clients that wait. It never waits for the log: the
+//! response comes through a channel of its own.
 //!
 //! If another node leads, it is asked in the name of all clients in the batch. If the leader does
 //! not permit the batch to all of them, each client gets a batch of its own. So a client without

@@ -39,7 +39,7 @@ pub enum QueueInput {
 enum Stage {
     /// Requests are collected. The batch is written when it is full, or at the deadline.
     Collect { deadline: Option<Instant> },
-    /// The batch is being written. The answer will come.
+    /// The batch is being written. The response will come.
     Writing,
     /// The batch is tried again at this time.
     Retry { at: Instant },
@@ -52,8 +52,8 @@ pub struct QueueThread {
     /// It is notified when the inbox has capacity again.
     pub(super) entrance: Weak<Entrance>,
     written: Arc<AtomicU64>,
-    answer_tx: Sender<Result<Written, Error>>,
-    answer_rx: Receiver<Result<Written, Error>>,
+    response_tx: Sender<Result<Written, Error>>,
+    response_rx: Receiver<Result<Written, Error>>,
     batch: Vec<Queued>,
     /// The number of requests at the front of the batch that are being written.
     under_way: usize,
@@ -72,15 +72,15 @@ impl QueueThread {
         inbox: Receiver<QueueInput>,
         written: Arc<AtomicU64>,
     ) -> Self {
-        let (answer_tx, answer_rx) = bounded(1);
+        let (response_tx, response_rx) = bounded(1);
         QueueThread {
             coordinator,
             options,
             inbox,
             entrance: Weak::new(),
             written,
-            answer_tx,
-            answer_rx,
+            response_tx,
+            response_rx,
             batch: Vec::new(),
             under_way: 0,
             callers_max: Callers::MAX,
@@ -106,8 +106,8 @@ impl QueueThread {
                     Ok(QueueInput::StopCollecting) => self.collects = false,
                     Ok(QueueInput::Stop) | Err(_) => self.begin_stop(),
                 },
-                recv(self.answer_rx) -> answer => {
-                    self.settle(answer.expect("this thread holds the sender"));
+                recv(self.response_rx) -> response => {
+                    self.settle(response.expect("this thread holds the sender"));
                 }
                 default(wait.unwrap_or(Duration::from_secs(3600))) => {}
             }
@@ -199,10 +199,11 @@ impl QueueThread {
         let statements = Request::join(requests());
         let transaction = self.options.transaction;
         let request = Request { statements, transaction, queued: true, ..Request::default() };
-        let answer_tx = self.answer_tx.clone();
-        let done = Box::new(move |answer| {
-            // This never blocks: the channel has capacity for one answer, and one batch is written.
-            let _ = answer_tx.send(answer);
+        let response_tx = self.response_tx.clone();
+        let done = Box::new(move |response| {
+            // This never blocks: the channel has capacity for one response, and one batch is
+            // written.
+            let _ = response_tx.send(response);
         });
         let options = RequestOptions {
             timeout: WRITE_TIME_MAX,
@@ -213,12 +214,12 @@ impl QueueThread {
         self.coordinator.execute(request, &options, done);
     }
 
-    fn settle(&mut self, answer: Result<Written, Error>) {
+    fn settle(&mut self, response: Result<Written, Error>) {
         debug_assert!(
             (1..=self.batch.len()).contains(&self.under_way),
             "each result belongs to requests that are being written"
         );
-        match answer {
+        match response {
             Ok(written) => {
                 self.report_refused(&written.results);
                 vars::http::QUEUED_EXECUTIONS_OK.add(self.under_way as u64);
@@ -251,7 +252,7 @@ impl QueueThread {
         for queued in &mut self.batch[..self.under_way] {
             let count = queued.statements.iter().filter(|it| !it.sql.is_empty()).count();
             let refusals = results.by_ref().take(count).filter(|it| is_refusal(it)).count();
-            let tell = |waiter: Waiter| waiter.answer(Err(Error::NoSpace(why.to_owned())));
+            let tell = |waiter: Waiter| waiter.respond(Err(Error::NoSpace(why.to_owned())));
             let is_dropped = refusals > 0 || self.options.transaction;
             if is_dropped && !queued.waiter.take().is_some_and(tell) {
                 self.coordinator.alarm_registry().raise(Alarm::QueueDropped, "", &text);
@@ -271,7 +272,7 @@ impl QueueThread {
         }
         for queued in self.batch.drain(..self.under_way) {
             if let Some(waiter) = queued.waiter {
-                waiter.answer(Ok(queued.sequence));
+                waiter.respond(Ok(queued.sequence));
             }
         }
         self.go_on();
@@ -298,8 +299,8 @@ impl QueueThread {
         log::error!(target: "http", "{text}");
         let mut is_unnoticed = false;
         for queued in self.batch.drain(..self.under_way) {
-            // A client that waits learns of it in its answer.
-            is_unnoticed |= !queued.waiter.is_some_and(|waiter| waiter.answer(Err(error.clone())));
+            // A client that waits learns of it in its response.
+            is_unnoticed |= !queued.waiter.is_some_and(|waiter| waiter.respond(Err(error.clone())));
         }
         if is_unnoticed {
             self.coordinator.alarm_registry().raise(Alarm::QueueDropped, "", text);

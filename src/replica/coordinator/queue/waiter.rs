@@ -22,20 +22,20 @@ impl Waiter {
         let late = Arc::downgrade(&client);
         let timeout = timer.at(deadline, move || {
             if let Some(client) = late.upgrade() {
-                answer(&client, Err(Error::QueueWaitTimeout));
+                respond(&client, Err(Error::QueueWaitTimeout));
             }
         });
         Waiter { client, timer, timeout }
     }
 
     /// False: the client has timed out.
-    pub fn answer(self, result: Result<u64, Error>) -> bool {
+    pub fn respond(self, result: Result<u64, Error>) -> bool {
         self.timer.cancel(self.timeout);
-        answer(&self.client, result)
+        respond(&self.client, result)
     }
 }
 
-fn answer(client: &Mutex<Option<(QueueDone, Urgency)>>, result: Result<u64, Error>) -> bool {
+fn respond(client: &Mutex<Option<(QueueDone, Urgency)>>, result: Result<u64, Error>) -> bool {
     let Some((done, _urgency)) = client.lock().take() else { return false };
     done(result);
     true

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// For a call whose answer no client awaits.
+/// For a call whose response no client awaits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a claim is about.
@@ -132,18 +132,18 @@ impl Claim {
             }
             Ok(Route::Leader(leader)) => {
                 let coordinator = Arc::clone(&self.0.coordinator);
-                let answered = Box::new(move |answer| match Stamp::detach(answer) {
+                let on_response = Box::new(move |response| match Stamp::detach(response) {
                     (Ok(CallAnswer::Readable { term, index, .. }), stamp) => {
                         let index = stamp.map_or(index, |stamp| index.max(stamp.index()));
                         coordinator.replica.reading_node().hear_commit(term, index);
                         granted(Ok((index, stamp)));
                     }
                     (Err(_), _) => granted(Err(Error::NotLeader)),
-                    (answer, _) => granted(Err(error_of(answer, Operation::Execute))),
+                    (response, _) => granted(Err(error_of(response, Operation::Execute))),
                 });
                 let call = Call::Turn { id: self.0.id, step: WriteLockStep::Take };
                 let call = call.in_name_of(self.0.callers.clone());
-                leader.call_while_it_leads(call, timeout, answered);
+                leader.call_while_it_leads(call, timeout, on_response);
             }
         }
     }
@@ -321,7 +321,7 @@ impl Shared {
         self.lock_statement(step, CALL_TIMEOUT, Box::new(drop));
     }
 
-    /// Takes a step on the node that keeps the locks of statements. If the leader does not answer
+    /// Takes a step on the node that keeps the locks of statements. If the leader does not respond
     /// within `timeout`, or is replaced, the transaction gets a pass without the lock.
     fn lock_statement(&self, step: StatementLockStep, timeout: Duration, passed: Passed) {
         let (coordinator, id) = (&self.coordinator, self.id);
@@ -331,7 +331,7 @@ impl Shared {
             }
             _ => return coordinator.contention.statement_locks.step(id, step, passed),
         };
-        let answered = Box::new(move |answer| match answer {
+        let on_response = Box::new(move |response| match response {
             Ok(CallAnswer::StatementLock { term, index, was_contended }) => {
                 node.hear_commit(term, index);
                 passed(Pass { index, was_contended });
@@ -339,7 +339,7 @@ impl Shared {
             _ => passed(Pass::default()),
         });
         let call = Call::StatementLock { id, step }.in_name_of(self.callers.clone());
-        leader.call_while_it_leads(call, timeout, answered);
+        leader.call_while_it_leads(call, timeout, on_response);
     }
 
     fn end(&self) {
@@ -374,13 +374,13 @@ impl Coordinator {
                 }
             }
             Ok(Route::Leader(leader)) => {
-                let answered = Box::new(|answer| {
-                    if let Ok(CallAnswer::WritesWait { left }) = answer {
+                let on_response = Box::new(|response| {
+                    if let Ok(CallAnswer::WritesWait { left }) = response {
                         writes_wait(left);
                     }
                 });
                 let call = Call::Turn { id, step }.in_name_of(callers.clone());
-                leader.call(call, CALL_TIMEOUT, answered);
+                leader.call(call, CALL_TIMEOUT, on_response);
             }
             Err(_) => {}
         }

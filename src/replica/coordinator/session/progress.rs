@@ -45,7 +45,7 @@ impl Progress {
     pub fn block(mut self) -> (Session, Answer) {
         loop {
             let waiting = match self {
-                Progress::Done(session, answer) => return (session, answer),
+                Progress::Done(session, result) => return (session, result),
                 Progress::Waits(waiting) => waiting,
             };
             let (wake, rx) = oneshot::channel();

@@ -49,7 +49,7 @@ impl Applier {
             }
             return tidied.unwrap_or_else(|fatal| self.halt_or_stop(&fatal));
         }
-        self.note.answered(self.writer.applied().id.index);
+        self.note.acknowledge(self.writer.applied().id.index);
         if let Err(fatal) = &tidied {
             self.require_damage(fatal);
         }
@@ -79,14 +79,15 @@ impl Applier {
         let committed = batch.items.partition_point(|(id, _)| id.index <= applied.index);
         batch.items.drain(..committed);
         for (done, _) in batch.waiters.drain(..committed).flatten() {
-            self.effects.push(Effect::Answer(Box::new(|| done(Err(NodeError::LeadershipLost)))));
+            self.effects.push(Effect::Respond(Box::new(|| done(Err(NodeError::LeadershipLost)))));
         }
         let Some((last, _)) = batch.items.last() else { return };
         let (id, item) = &batch.items[0];
-        let is_unanswered = batch.waiters[0].is_some() || !self.note.may_be_acknowledged(id.index);
+        let is_unacknowledged =
+            batch.waiters[0].is_some() || !self.note.may_be_acknowledged(id.index);
         if id.index > self.singly_to {
             self.singly_to = last.index;
-        } else if is_unanswered && let Some(outcome) = self.fail_entry(*id, item) {
+        } else if is_unacknowledged && let Some(outcome) = self.fail_entry(*id, item) {
             let applied = AppliedEntry { id: batch.items.remove(0).0, outcome };
             if let Some((done, since)) = batch.waiters.remove(0) {
                 self.effects.push(Effect::Applied { done, applied, since });

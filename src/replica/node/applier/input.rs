@@ -30,7 +30,7 @@ pub enum ApplierInput {
 }
 
 impl ApplierInput {
-    /// Answers an input that this thread did not take.
+    /// Responds to an input that this thread did not take.
     pub fn refuse(self, error: &NodeError) {
         match self {
             // The next start applies them.

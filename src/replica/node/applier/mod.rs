@@ -50,14 +50,14 @@ pub(crate) enum Effect {
     /// The snapshot needs extensions that this node lacks, so the process must end.
     Unusable(String),
     Report(RaftInput),
-    /// Answers a client whose entry was handed over at `since`.
+    /// Responds to a client whose entry was handed over at `since`.
     Applied {
         done: ApplyDone,
         applied: AppliedEntry,
         since: Instant,
     },
     /// The continuation of another caller, together with its result.
-    Answer(Box<dyn FnOnce() + Send>),
+    Respond(Box<dyn FnOnce() + Send>),
     /// Hashes this snapshot for the divergence check.
     Hash(HashSource, Pin),
     /// Reports how long the task has taken.
@@ -136,9 +136,9 @@ impl Applier {
 
     fn discard(&mut self) {
         self.end_stall();
-        let answer =
-            |done: ApplyDone| Effect::Answer(Box::new(|| done(Err(NodeError::LeadershipLost))));
-        self.effects.extend(self.schedule.discard().map(answer));
+        let response =
+            |done: ApplyDone| Effect::Respond(Box::new(|| done(Err(NodeError::LeadershipLost))));
+        self.effects.extend(self.schedule.discard().map(response));
     }
 
     /// `await_log` returns when all entries that the applier has are durable (`node::early_apply`).
@@ -351,7 +351,7 @@ impl Applier {
         self.effects.push(Effect::Took(Work::Snapshot(applied)));
         vars::store::NUM_RESTORES.add(1);
         self.effects.push(Effect::Report(RaftInput::CopyInstalled(meta)));
-        self.effects.push(Effect::Answer(Box::new(move || done(Ok(())))));
+        self.effects.push(Effect::Respond(Box::new(move || done(Ok(())))));
     }
 
     /// Replaces the database with a loaded one, if this entry asks for it and all parts are there.
@@ -441,7 +441,7 @@ impl Applier {
             self.effects.push(Effect::Report(RaftInput::DatabaseDurable { durable, trailing }));
         }
         if let Some(done) = done {
-            self.effects.push(Effect::Answer(Box::new(move || done(Ok(durable.is_some())))));
+            self.effects.push(Effect::Respond(Box::new(move || done(Ok(durable.is_some())))));
         }
     }
 

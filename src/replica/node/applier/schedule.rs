@@ -40,7 +40,7 @@ pub(crate) enum Task {
         entry: LogId,
         why: String,
     },
-    /// Shortens SQLite's WAL after a batch, when its clients have their answers.
+    /// Shortens SQLite's WAL after a batch, when its clients have their responses.
     Tidy,
     Install(Box<ReceivedSnapshot>),
     CaughtUp,

@@ -41,7 +41,7 @@ impl Applier {
         self.stall.as_ref().is_some_and(|stall| stall.is_waiting)
     }
 
-    /// The entry is the first of those that wait. `has_client`: its answer is awaited here.
+    /// The entry is the first of those that wait. `has_client`: its response is awaited here.
     pub(super) fn begin_stall(&mut self, shortage: SpaceShortage, has_client: bool) {
         let SpaceShortage { entry, bytes, refusal, is_large, is_queued, .. } = shortage;
         blame_machine();
@@ -99,9 +99,10 @@ impl Applier {
         }
         if !is_open && !self.state.raft.is_leader.load(Ordering::Acquire) {
             // Other nodes apply their entries long before this one.
-            let answer =
-                |done: ApplyDone| Effect::Answer(Box::new(|| done(Err(NodeError::LeadershipLost))));
-            self.effects.extend(self.schedule.take_clients().map(answer));
+            let response = |done: ApplyDone| {
+                Effect::Respond(Box::new(|| done(Err(NodeError::LeadershipLost))))
+            };
+            self.effects.extend(self.schedule.take_clients().map(response));
         }
         true
     }

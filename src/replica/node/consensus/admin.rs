@@ -22,7 +22,7 @@ impl Consensus {
                 self.now.at,
                 &mut self.effects,
             ),
-            Err(error) => self.effects.answer(done, Err(change_error(error))),
+            Err(error) => self.effects.respond(done, Err(change_error(error))),
         }
     }
 
@@ -33,7 +33,7 @@ impl Consensus {
                 self.end_transfer(Err(AdminError::Failed("superseded by another transfer".into())));
                 self.transferring = Some(done);
             }
-            Err(error) => self.effects.answer(done, Err(transfer_error(error))),
+            Err(error) => self.effects.respond(done, Err(transfer_error(error))),
         }
     }
 
@@ -51,7 +51,7 @@ impl Consensus {
 
     pub(super) fn end_transfer(&mut self, result: Result<NodeId, AdminError>) {
         if let Some(done) = self.transferring.take() {
-            self.effects.answer(done, result);
+            self.effects.respond(done, result);
         }
     }
 }

@@ -106,7 +106,7 @@ impl Commits {
         self.waiting.len()
     }
 
-    /// Nothing of them is proposed. The validator may still answer, so its window stays.
+    /// Nothing of them is proposed. The validator may still respond, so its window stays.
     pub(super) fn refuse_all(&mut self, error: &NodeError, effects: &mut Effects) {
         let mut refused: Vec<_> = self.waiting.drain(..).collect();
         match std::mem::take(&mut self.window) {
@@ -119,7 +119,7 @@ impl Commits {
         }
         refused
             .into_iter()
-            .for_each(|candidate| effects.answer(candidate.done, Err(error.clone())));
+            .for_each(|candidate| effects.respond(candidate.done, Err(error.clone())));
     }
 
     /// The validator has judged the first transactions of its group.
@@ -228,7 +228,7 @@ impl Consensus {
         {
             if let (Err(rejection), false) = (&verdict, candidate.commit.is_resent) {
                 let lost = AppliedEntry { id: base, outcome: rejection.clone().outcome() };
-                self.effects.answer(candidate.done, Ok(lost));
+                self.effects.respond(candidate.done, Ok(lost));
                 continue;
             }
             let entry = match verdict {

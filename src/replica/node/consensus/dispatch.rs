@@ -123,9 +123,9 @@ impl Consensus {
         };
         let tail_until = self.tail_until.take();
         if settled && self.log.is_whole && self.is_sole_voter() {
-            // No client has an answer to a write that is not applied here. So reads need not wait
+            // No client has a response to a write that is not applied here. So reads need not wait
             // until the rest of the log is applied, which may take minutes. They wait a moment
-            // nevertheless: a client without an answer checks for its write, and repeats it if it
+            // nevertheless: a client without a response checks for its write, and repeats it if it
             // does not find it.
             let until = tail_until.unwrap_or(self.now.at + TAIL_WAIT_MAX);
             if self.state.applier.applied.get() < goal && self.now.at < until {

@@ -14,18 +14,18 @@ pub(crate) enum Effect {
     CloseGate {
         append: u64,
     },
-    /// Answered by `RaftInput::Validated`.
+    /// Completed by `RaftInput::Validated`.
     Validate(Group),
     /// The nodes to which connections are kept from now on.
     Connect(Vec<Contact>),
     Send(Envelope),
-    /// Answered by `RaftInput::CopyBegun` and `RaftInput::CopyEnded`.
+    /// Completed by `RaftInput::CopyBegun` and `RaftInput::CopyEnded`.
     SendSnapshot {
         peer: NodeId,
         address: String,
     },
     /// The continuation of a caller, together with its result.
-    Answer(Box<dyn FnOnce() + Send>),
+    Respond(Box<dyn FnOnce() + Send>),
 }
 
 #[derive(Default)]
@@ -36,8 +36,8 @@ impl Effects {
         self.0.push(effect);
     }
 
-    pub fn answer<T: Send + 'static>(&mut self, done: Box<dyn FnOnce(T) + Send>, result: T) {
-        self.push(Effect::Answer(Box::new(move || done(result))));
+    pub fn respond<T: Send + 'static>(&mut self, done: Box<dyn FnOnce(T) + Send>, result: T) {
+        self.push(Effect::Respond(Box::new(move || done(result))));
     }
 
     pub fn drain(&mut self) -> impl Iterator<Item = Effect> {

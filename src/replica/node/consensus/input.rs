@@ -59,7 +59,7 @@ pub enum RaftInput {
         incarnation: Incarnation,
         address: Arc<str>,
     },
-    /// From the network: another node reported its commit index in an answer.
+    /// From the network: another node reported its commit index in a response.
     HearCommit {
         term: Term,
         index: Index,
@@ -126,7 +126,7 @@ pub enum RaftInput {
 }
 
 impl RaftInput {
-    /// Answers an input that this thread did not take.
+    /// Responds to an input that this thread did not take.
     pub fn refuse(self, error: NodeError) {
         match self {
             RaftInput::Propose { done, .. } => done(Err(error)),

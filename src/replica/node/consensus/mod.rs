@@ -175,7 +175,7 @@ impl Consensus {
         let (term, commit) = (self.replica.term(), self.replica.commit());
         self.now = now;
         self.follow_repair();
-        // Inputs come before timeouts: after a pause of this node, the answers that keep it the
+        // Inputs come before timeouts: after a pause of this node, the responses that keep it the
         // leader are among them.
         match mutant!("timeouts_before_the_inbox") {
             false => self.replica.set_time(self.now_ms()),
@@ -224,7 +224,7 @@ impl Consensus {
             || applied.min(self.replica.handed_over()) > self.replica.applied_index()
     }
 
-    /// Takes the last inputs, proposes nothing more, and answers everybody who still waits.
+    /// Takes the last inputs, proposes nothing more, and responds to everybody who still waits.
     pub fn stop(&mut self, inputs: impl Iterator<Item = RaftInput>, links: &dyn Links) {
         inputs.for_each(|input| self.take(input, links));
         let stopped = NodeError::Stopped;
@@ -347,7 +347,7 @@ impl Consensus {
         }
         self.settle_decisions();
         self.hand_over(asked.committed_in_log, std::mem::take(&mut asked.committed));
-        self.answer_reads(&asked);
+        self.complete_reads(&asked);
         self.serve_peers(&mut asked);
         if let Some(change) = asked.role.take() {
             self.role_changed(&change);

@@ -25,7 +25,7 @@ impl Pending {
                 "proposals of one term come in log order: {last} then {id}"
             );
             // Another leader has removed the entry from this log. Another log may still hold it.
-            effects.answer(done, Err(NodeError::LeadershipLost));
+            effects.respond(done, Err(NodeError::LeadershipLost));
         }
         self.waiting.push_back((id, done, now));
     }
@@ -46,7 +46,7 @@ impl Pending {
                 metrics::WRITE_LOG.took(now.saturating_duration_since(since));
                 return Some(done);
             }
-            effects.answer(done, Err(NodeError::Overwritten));
+            effects.respond(done, Err(NodeError::Overwritten));
         }
         None
     }
@@ -64,7 +64,7 @@ impl Pending {
     /// these entries hear that the outcome is unknown.
     pub fn pass(&mut self, index: Index, effects: &mut Effects) {
         while let Some((_, done, _)) = self.waiting.pop_front_if(|(id, ..)| id.index <= index) {
-            effects.answer(done, Err(NodeError::LeadershipLost));
+            effects.respond(done, Err(NodeError::LeadershipLost));
         }
     }
 
@@ -83,10 +83,10 @@ impl Pending {
         }
     }
 
-    /// Answers all clients with `error`.
+    /// Responds to all clients with `error`.
     pub fn fail_all(&mut self, error: &NodeError, effects: &mut Effects) {
         for (_, done, _) in self.waiting.drain(..) {
-            effects.answer(done, Err(error.clone()));
+            effects.respond(done, Err(error.clone()));
         }
     }
 }
@@ -118,20 +118,20 @@ mod tests {
 
     #[test]
     fn only_what_another_entry_has_replaced_is_said_to_be_overwritten() {
-        let (mut pending, answers) = waiting(&[id(2, 10), id(2, 11)]);
+        let (mut pending, responses) = waiting(&[id(2, 10), id(2, 11)]);
         assert!(pending.take(id(3, 10), Instant::now()).is_none());
-        assert_eq!(answers.try_recv(), Ok((id(2, 10), NodeError::Overwritten)));
+        assert_eq!(responses.try_recv(), Ok((id(2, 10), NodeError::Overwritten)));
         assert!(pending.take(id(2, 11), Instant::now()).is_some());
     }
 
     #[test]
     fn an_entry_that_came_in_a_snapshot_of_the_database_is_not_said_to_be_overwritten() {
-        let (mut pending, answers) = waiting(&[id(2, 10), id(2, 11), id(2, 12)]);
+        let (mut pending, responses) = waiting(&[id(2, 10), id(2, 11), id(2, 12)]);
         pending.pass(Index(11));
         assert!(pending.take(id(2, 12), Instant::now()).is_some());
-        let answers: Vec<_> = answers.try_iter().collect();
+        let responses: Vec<_> = responses.try_iter().collect();
         assert_eq!(
-            answers,
+            responses,
             [(id(2, 10), NodeError::LeadershipLost), (id(2, 11), NodeError::LeadershipLost)]
         );
     }

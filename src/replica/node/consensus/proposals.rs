@@ -67,7 +67,7 @@ pub(super) struct Held {
 pub(super) enum Unproposed {
     /// The replica has no capacity now.
     NoCapacity(Held),
-    /// Its client has the answer.
+    /// Its client has the response.
     Refused,
 }
 
@@ -160,7 +160,7 @@ impl Proposals {
     pub(super) fn refuse_all(&mut self, error: &NodeError, effects: &mut Effects) {
         self.release_from_window();
         for held in self.held.drain(..) {
-            effects.answer(held.done, Err(error.clone()));
+            effects.respond(held.done, Err(error.clone()));
         }
     }
 }
@@ -169,7 +169,7 @@ impl Consensus {
     /// Keeps a proposal until `propose_held` proposes it.
     pub(super) fn hold(&mut self, payload: Vec<u8>, done: ApplyDone) {
         if self.proposals.len() + self.commits.len() >= HELD_MAX {
-            return self.effects.answer(done, Err(NodeError::EnqueueTimeout));
+            return self.effects.respond(done, Err(NodeError::EnqueueTimeout));
         }
         let leaving = self.write_lock.given_up_by(&payload);
         let Some((payload, done)) = self.reserve_from_cache(payload, done) else { return };
@@ -252,7 +252,7 @@ impl Consensus {
                 // In this order, because the verdict about the room is published first.
                 let has_room = self.has_room_for_write();
                 if let Some(why) = self.refusal_of(&held.payload) {
-                    self.effects.answer(held.done, Err(NodeError::NoSpace(why)));
+                    self.effects.respond(held.done, Err(NodeError::NoSpace(why)));
                     continue;
                 }
                 if !has_room {
@@ -321,11 +321,11 @@ impl Consensus {
                 return Err(Unproposed::NoCapacity(Held { payload, done, since }));
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring { .. }) => {
-                self.effects.answer(done, Err(NodeError::NotLeader))
+                self.effects.respond(done, Err(NodeError::NotLeader))
             }
             Err(ProposeError::TooLarge { bytes_max }) => {
                 let (bytes, bytes_max) = (payload.len(), bytes_max as usize);
-                self.effects.answer(done, Err(NodeError::TooLarge { bytes, bytes_max }));
+                self.effects.respond(done, Err(NodeError::TooLarge { bytes, bytes_max }));
             }
         }
         Err(Unproposed::Refused)

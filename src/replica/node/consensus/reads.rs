@@ -21,7 +21,7 @@ impl Reads {
     }
 
     pub(super) fn refuse_all(&mut self, error: &NodeError, effects: &mut Effects) {
-        self.waiting.drain(..).for_each(|(_, done)| effects.answer(done, Err(error.clone())));
+        self.waiting.drain(..).for_each(|(_, done)| effects.respond(done, Err(error.clone())));
     }
 }
 
@@ -32,21 +32,21 @@ impl Consensus {
         match self.replica.read_index(token) {
             Ok(()) => self.reads.waiting.push_back((token, done)),
             Err(ReadError::NotLeader { .. }) => {
-                self.effects.answer(done, Err(NodeError::NotLeader))
+                self.effects.respond(done, Err(NodeError::NotLeader))
             }
-            Err(ReadError::Busy) => self.effects.answer(done, Err(NodeError::EnqueueTimeout)),
+            Err(ReadError::Busy) => self.effects.respond(done, Err(NodeError::EnqueueTimeout)),
         }
         token
     }
 
-    pub(super) fn answer_reads(&mut self, asked: &raft::Effects) {
+    pub(super) fn complete_reads(&mut self, asked: &raft::Effects) {
         for (token, index) in &asked.readable {
             self.pauses.read_confirmed(*token);
             let index = self.readable(*index);
-            self.effects.answer(self.reads.take(*token), Ok(index));
+            self.effects.respond(self.reads.take(*token), Ok(index));
         }
         for token in &asked.failed_reads {
-            self.effects.answer(self.reads.take(*token), Err(NodeError::NotLeader));
+            self.effects.respond(self.reads.take(*token), Err(NodeError::NotLeader));
         }
     }
 

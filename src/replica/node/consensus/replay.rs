@@ -110,12 +110,12 @@ impl Replay {
         }
     }
 
-    /// The node stops. Answers the clients that still wait here.
+    /// The node stops. Responds to the clients that still wait here.
     pub fn refuse(&mut self, error: &NodeError, effects: &mut Effects) {
         for step in self.queue.drain(..) {
             if let Step::Input(input) = step {
                 let error = error.clone();
-                effects.push(Effect::Answer(Box::new(move || input.refuse(&error))));
+                effects.push(Effect::Respond(Box::new(move || input.refuse(&error))));
             }
         }
     }

@@ -3,7 +3,7 @@
 //! Ids must rise in the order of acknowledgement, and other inserts get theirs above all that are
 //! reserved. So the cache serves only a *run*: a time in one term in which nothing is proposed but
 //! reservations and concurrent commits, and no commit writes a rowid in or above the cache.
-//! An answer from it waits for a quorum, like a linearizable read, because a newer leader may have
+//! A response from it waits for a quorum, like a linearizable read, because a newer leader may have
 //! given out larger ids. What is left after a run is a gap.
 
 use super::Consensus;
@@ -125,7 +125,7 @@ impl RowidCache {
 }
 
 impl Consensus {
-    /// Answers a reservation from the cache, or gives what must be proposed for it. Any other
+    /// Responds to a reservation from the cache, or gives what must be proposed for it. Any other
     /// proposal comes back as it is.
     pub(super) fn reserve_from_cache(
         &mut self,

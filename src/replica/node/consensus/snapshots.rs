@@ -206,7 +206,7 @@ impl Consensus {
                     "the snapshot up to {} cannot be installed: {error:?}",
                     snapshot.meta.last
                 );
-                self.effects.answer(snapshot.done, Err(why));
+                self.effects.respond(snapshot.done, Err(why));
             }
         }
     }

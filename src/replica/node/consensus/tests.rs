@@ -36,7 +36,7 @@ struct Bench {
     wakes_at: Instant,
 }
 
-type Answer<T> = Receiver<Result<T, NodeError>>;
+type Response<T> = Receiver<Result<T, NodeError>>;
 
 impl Bench {
     fn new() -> Bench {
@@ -94,7 +94,7 @@ impl Bench {
                 Effect::Validate(group) => {
                     self.groups.push(group.iter().map(|it| it.0.seed).collect())
                 }
-                Effect::Answer(answer) => answer(),
+                Effect::Respond(respond) => respond(),
                 _ => {}
             }
         }
@@ -116,17 +116,17 @@ impl Bench {
         self.round([RaftInput::Applied]);
     }
 
-    fn propose(&mut self, action: &Action) -> Answer<AppliedEntry> {
-        let (tx, answer) = bounded(1);
+    fn propose(&mut self, action: &Action) -> Response<AppliedEntry> {
+        let (tx, response) = bounded(1);
         let payload = Command::encode_unstamped(action, None);
         self.round([RaftInput::Propose { payload, done: Box::new(move |it| drop(tx.send(it))) }]);
-        answer
+        response
     }
 
-    fn ask_for_lock(&mut self, id: u64) -> Answer<Index> {
-        let (tx, answer) = bounded(1);
+    fn ask_for_lock(&mut self, id: u64) -> Response<Index> {
+        let (tx, response) = bounded(1);
         self.round([RaftInput::TakeTurn(id, Box::new(move |it| drop(tx.send(it))))]);
-        answer
+        response
     }
 
     fn last(&self) -> Index {
@@ -254,7 +254,7 @@ fn overtaken_commits_are_validated_on_all_proposed_writes_and_winners_form_a_cha
     let mut bench = Bench::new();
     let base = bench.last();
     bench.propose(&write());
-    let answers = [1, 2, 3].map(|seed| bench.propose(&commit(seed, base, false)));
+    let responses = [1, 2, 3].map(|seed| bench.propose(&commit(seed, base, false)));
     bench.propose(&write());
     bench.sync();
     assert!(bench.groups.is_empty(), "the write is not applied yet");
@@ -266,7 +266,7 @@ fn overtaken_commits_are_validated_on_all_proposed_writes_and_winners_form_a_cha
     assert_eq!(bench.seeds(), [0, 1, 3, 0]);
     let Action::Commit(second) = &bench.logged[2].1 else { unreachable!() };
     assert_eq!((second.follows, second.row_hash), (Some(bench.logged[1].0), Some(7)));
-    assert!(!Commit::has_succeeded(&answers[1].try_recv().unwrap().unwrap().outcome));
+    assert!(!Commit::has_succeeded(&responses[1].try_recv().unwrap().unwrap().outcome));
 }
 
 #[test]
@@ -287,7 +287,7 @@ fn a_resent_loser_gets_an_entry_and_the_rest_of_a_group_is_validated_next() {
 }
 
 #[test]
-fn a_stop_answers_those_who_wait_for_the_lock_or_a_verdict() {
+fn a_stop_responds_to_those_who_wait_for_the_lock_or_a_verdict() {
     let mut bench = Bench::new();
     let base = bench.last();
     bench.propose(&write());
@@ -298,7 +298,7 @@ fn a_stop_answers_those_who_wait_for_the_lock_or_a_verdict() {
     bench.consensus.stop([input].into_iter(), &NoLinks);
     bench.round([]);
     assert_eq!(lock.try_recv(), Ok(Err(NodeError::Stopped)));
-    for answer in [candidate, behind, last] {
-        assert_eq!(answer.try_recv().unwrap().err(), Some(NodeError::Stopped));
+    for response in [candidate, behind, last] {
+        assert_eq!(response.try_recv().unwrap().err(), Some(NodeError::Stopped));
     }
 }

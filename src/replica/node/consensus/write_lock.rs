@@ -98,7 +98,7 @@ impl Consensus {
 
     /// `done` gets the index that the transaction's snapshot must have.
     pub(super) fn request_write_lock(&mut self, id: u64, done: ReadDone) {
-        // It asks again if the answer was lost.
+        // It asks again if the response was lost.
         self.release_write_lock(id);
         debug_assert!(
             !self.write_lock.is_of(id) && self.write_lock.queue.iter().all(|it| it.id != id),
@@ -118,7 +118,7 @@ impl Consensus {
     /// Lets a transaction begin without the lock.
     fn let_go_on(&mut self, done: ReadDone) {
         let index = self.readable(self.replica.commit());
-        self.effects.answer(done, Ok(index));
+        self.effects.respond(done, Ok(index));
     }
 
     /// The transaction is over, or does not wait for the lock any longer.
@@ -198,7 +198,7 @@ impl Consensus {
         if let Some(done) = grant.done.take_if(|_| grant.after.is_some_and(is_committed)) {
             debug_assert!(grant.lease_ends.is_none(), "the lease begins with the grant");
             grant.lease_ends = Some(self.now.at + LEASE);
-            self.effects.answer(done, Ok(commit));
+            self.effects.respond(done, Ok(commit));
         }
     }
 
@@ -207,7 +207,7 @@ impl Consensus {
             (std::mem::take(&mut self.write_lock.queue), self.write_lock.current.take());
         let waiting = queue.into_iter().map(|asked| asked.done);
         for done in current.and_then(|grant| grant.done).into_iter().chain(waiting) {
-            self.effects.answer(done, Err(error.clone()));
+            self.effects.respond(done, Err(error.clone()));
         }
         self.proposals.release_blocked_writes();
     }

@@ -76,8 +76,8 @@ fn fetch(node: &NodeHandle, net: &NetHandle, own_id: &str, replica: &Member) {
             }
         }
         // A replica that is behind refuses, or sends a snapshot that is not accepted.
-        let answer = ask(Call::SendCopy { id: own_id.to_owned() });
-        if !matches!(answer, Some(CallAnswer::Done | CallAnswer::Failed(_))) {
+        let response = ask(Call::SendCopy { id: own_id.to_owned() });
+        if !matches!(response, Some(CallAnswer::Done | CallAnswer::Failed(_))) {
             return;
         }
     }

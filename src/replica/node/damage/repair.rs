@@ -3,7 +3,7 @@
 //!
 //! It stops applying meanwhile, or the snapshot would be outdated on arrival. But it does so only
 //! while a leader promises one. Otherwise it serves what it can and may be elected, because the
-//! checksums keep its answers right.
+//! checksums keep its responses right.
 
 use super::from_replica::FromReplica;
 use crate::command::Action;
@@ -102,9 +102,9 @@ impl Repair {
         if now >= self.ask_at {
             self.ask_at = now + ATTEMPT_INTERVAL;
             await_snapshot(node, true);
-            let answer =
+            let response =
                 net.call_wait(&leader, Call::SendCopy { id: own_id.to_owned() }, ASK_TIMEOUT);
-            if !matches!(answer, Ok(CallAnswer::Done)) {
+            if !matches!(response, Ok(CallAnswer::Done)) {
                 await_snapshot(node, false);
             }
         }

@@ -10,7 +10,7 @@ use std::fmt::Display;
 pub(crate) struct Seat {
     pub member: Member,
     pub is_own: bool,
-    /// `None`: it has not answered since this process started.
+    /// `None`: it has not responded since this process started.
     pub profile: Option<Profile>,
 }
 

@@ -26,8 +26,9 @@ pub(crate) struct Transition {
     seen: Option<(FeatureLevel, Index)>,
     /// The processes that were compared after the last doubtful write.
     compared: HashSet<u64>,
-    /// While this node leads in this term, it has answered every write that is not compared yet.
-    answered_in: Option<Term>,
+    /// While this node leads in this term, it has responded to every write that is not compared
+    /// yet.
+    responded_in: Option<Term>,
     pause_until: Option<Instant>,
 }
 
@@ -51,7 +52,7 @@ impl Transition {
         self.is_open = is_mixed || (is_wanted && self.uncompared(roster).next().is_some());
         self.is_of_engines = self.is_open && (self.is_of_engines || of_engines);
         if !self.is_open {
-            self.answered_in = leads_in;
+            self.responded_in = leads_in;
         }
     }
 
@@ -78,7 +79,7 @@ impl Transition {
         let Some(own) = roster.own().filter(|_| self.is_of_engines) else { return report.majority };
         let hash = |seat: &Seat| report.hashes.get(&*seat.member.id.0)?.as_ref();
         let is_alike = |seat: &&Seat| seat.profile.as_ref().is_some_and(|p| p.engine == own.engine);
-        let voted = match self.answered_in == Some(term) && roster.has_mixed_engines() {
+        let voted = match self.responded_in == Some(term) && roster.has_mixed_engines() {
             true => majority(roster.seats.iter().filter(is_alike).filter_map(hash)),
             false => report.majority,
         };
@@ -88,10 +89,10 @@ impl Transition {
     /// A check has ended. `roster` is from before it.
     pub fn note(&mut self, roster: &Roster, report: &Report, term: Term) {
         let missing = report.missing();
-        let answered = roster.seats.iter().filter(|seat| !missing.contains(&&*seat.member.id.0));
-        self.compared.extend(answered.filter_map(|seat| Some(seat.profile.as_ref()?.run)));
+        let responded = roster.seats.iter().filter(|seat| !missing.contains(&&*seat.member.id.0));
+        self.compared.extend(responded.filter_map(|seat| Some(seat.profile.as_ref()?.run)));
         self.compared.retain(|run| roster.profiles().any(|profile| profile.run == *run));
-        self.answered_in = Some(term);
+        self.responded_in = Some(term);
     }
 
     pub fn pause(&mut self, check_took: Duration) {

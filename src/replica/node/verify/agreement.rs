@@ -1,5 +1,5 @@
-//! Whether this follower's replica may answer a read in the leader's place. From feature level 6
-//! on, the leader puts a [`Stamp`] on its answer to a read index, and the follower compares it.
+//! Whether this follower's replica may serve a read in the leader's place. From feature level 6
+//! on, the leader puts a [`Stamp`] on its response to a read index, and the follower compares it.
 //!
 //! A check begins the digest anew, but not the sum of the earlier ones (`Digest::earlier`), which
 //! is in the database. So neither a check nor a restart hides a difference. Only equal content
@@ -43,25 +43,25 @@ impl Stamp {
         self.mark.index
     }
 
-    /// Puts the leader's stamp on an answer. That is made afterwards, so that its term is not older
-    /// than the stamp's entry.
-    pub fn attach(node: &NodeHandle, answer: impl FnOnce() -> CallAnswer) -> CallAnswer {
+    /// Puts the leader's stamp on a response. That is made afterwards, so that its term is not
+    /// older than the stamp's entry.
+    pub fn attach(node: &NodeHandle, make_response: impl FnOnce() -> CallAnswer) -> CallAnswer {
         let state = node.shared();
         let mark = state.digests.newest().filter(|_| node.level() >= FeatureLevel::SIXTH);
-        let Some(mark) = mark else { return answer() };
-        Stamp { mark, content: content(state, mark.digest) }.wrap(answer())
+        let Some(mark) = mark else { return make_response() };
+        Stamp { mark, content: content(state, mark.digest) }.wrap(make_response())
     }
 
-    fn wrap(self, answer: CallAnswer) -> CallAnswer {
+    fn wrap(self, response: CallAnswer) -> CallAnswer {
         let Mark { index, digest: Digest { since, value, earlier } } = self.mark;
         let numbers = [index.0, since.0, value, earlier, self.content.unwrap_or(0)];
         let mut bytes = Vec::with_capacity(2 * STAMP_BYTES);
         bytes.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
-        encode_answer(&answer, &mut bytes).map_or(answer, |()| CallAnswer::Stream(bytes))
+        encode_answer(&response, &mut bytes).map_or(response, |()| CallAnswer::Stream(bytes))
     }
 
-    /// The answer inside, and its stamp. An answer without one stays as it is.
-    pub fn detach<E>(answer: Result<CallAnswer, E>) -> (Result<CallAnswer, E>, Option<Stamp>) {
+    /// The response inside, and its stamp. A response without one stays as it is.
+    pub fn detach<E>(response: Result<CallAnswer, E>) -> (Result<CallAnswer, E>, Option<Stamp>) {
         let unwrap = |bytes: &[u8]| {
             let (stamp, inner) = bytes.split_first_chunk::<STAMP_BYTES>()?;
             let numbers: [[u8; 8]; 5] = stamp.as_chunks().0.try_into().ok()?;
@@ -71,9 +71,9 @@ impl Stamp {
             let stamp = Stamp { mark, content: content.filter(|it| *it != 0) };
             Some((Ok(decode_answer(inner).ok()?), Some(stamp)))
         };
-        match &answer {
-            Ok(CallAnswer::Stream(bytes)) => unwrap(bytes).unwrap_or((answer, None)),
-            _ => (answer, None),
+        match &response {
+            Ok(CallAnswer::Stream(bytes)) => unwrap(bytes).unwrap_or((response, None)),
+            _ => (response, None),
         }
     }
 }
@@ -174,14 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_travels_with_its_answer() {
-        let answer = CallAnswer::Readable { term: Term(2), index: Index(9), logged: None };
+    fn a_stamp_travels_with_its_response() {
+        let response = CallAnswer::Readable { term: Term(2), index: Index(9), logged: None };
         for content in [None, Some(7)] {
             let stamp = stamp(9, digest(3, 4, 5), content);
-            let sent = Ok::<_, ()>(stamp.wrap(answer.clone()));
-            assert_eq!(Stamp::detach(sent), (Ok(answer.clone()), Some(stamp)));
+            let sent = Ok::<_, ()>(stamp.wrap(response.clone()));
+            assert_eq!(Stamp::detach(sent), (Ok(response.clone()), Some(stamp)));
         }
-        for plain in [answer, CallAnswer::Stream(vec![1; 39]), CallAnswer::Stream(vec![1; 50])] {
+        for plain in [response, CallAnswer::Stream(vec![1; 39]), CallAnswer::Stream(vec![1; 50])] {
             assert_eq!(Stamp::detach(Ok::<_, ()>(plain.clone())), (Ok(plain), None));
         }
     }

@@ -1,5 +1,5 @@
 //! One divergence check on the leader: it proposes the position in the log, collects the hashes,
-//! and proposes the verdict. Nodes that have not answered by the deadline are reported as missing.
+//! and proposes the verdict. Nodes that have not completed by the deadline are reported as missing.
 
 use super::checker::Context;
 use super::report::{Report, majority};
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 /// Between two questions to members that have no hash yet.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
-/// After this time without an answer, the check goes on without the member.
+/// After this time without a response, the check goes on without the member.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 type Proposal = Receiver<Result<AppliedEntry, NodeError>>;
@@ -33,7 +33,7 @@ pub(super) struct Check {
     roster: Roster,
     term: Term,
     stage: Stage,
-    /// How long it has gone on only for members that did not answer.
+    /// How long it has gone on only for members that did not respond.
     pub waited_in_vain: Duration,
 }
 
@@ -89,8 +89,8 @@ impl Check {
                     return Ok(None);
                 }
                 let (index, own) = (*index, *own);
-                let last_answer = others.iter().map(|it| it.silent_until - SILENCE_MAX).max();
-                self.waited_in_vain = now - last_answer.unwrap_or(now);
+                let last_response = others.iter().map(|it| it.silent_until - SILENCE_MAX).max();
+                self.waited_in_vain = now - last_response.unwrap_or(now);
                 let others = others.drain(..).map(|other| other.ballot).collect();
                 let (report, verdict) = self.judge(cx, index, own, others);
                 let Some(hash) = verdict else {
@@ -198,12 +198,12 @@ fn applied(proposal: &Proposal, is_late: bool) -> Result<Option<Index>, CheckErr
 /// Another member. It is asked for its hash, and then for what decides about its vote.
 struct Witness {
     address: Arc<str>,
-    /// It has no hash before both answers are there.
+    /// It has no hash before both responses are there.
     ballot: Ballot,
     hash: Option<Hash>,
     pending: PendingCall,
     ask_at: Instant,
-    /// The check gives it up at this time, unless it answers before.
+    /// The check gives it up at this time, unless it responds before.
     silent_until: Instant,
     is_over: bool,
 }
@@ -237,7 +237,7 @@ impl Witness {
             Some(Ok(CallAnswer::Failed(failure))) if failure.kind == FailureKind::Refused => {
                 self.is_over = true;
             }
-            Some(Ok(answer)) => match Evidence::decode(&answer).zip(own) {
+            Some(Ok(response)) => match Evidence::decode(&response).zip(own) {
                 Some((evidence, own)) => {
                     self.ballot.deviates = cx.watch.hear(&cx.node, &self.ballot.id, own, &evidence);
                     self.ballot.differed_before = !self.ballot.deviates
@@ -247,7 +247,7 @@ impl Witness {
                     self.ballot.predecessor = evidence.predecessor;
                     self.is_over = true;
                 }
-                // The node answers, but it is still busy or behind.
+                // The node responds, but it is still busy or behind.
                 None => self.silent_until = now + SILENCE_MAX,
             },
             Some(Err(_)) => self.is_over = now >= self.silent_until,

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 const CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Between two rounds, in which it looks for work.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two polls while it waits for answers.
+/// Between two polls while it waits for responses.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A new leader delays a check that is due by a tenth of the interval, and at most this long, so
 /// that members which were switched on with it take part.
@@ -57,7 +57,7 @@ impl Context {
         members
     }
 
-    /// The other members that answer this leader's heartbeats.
+    /// The other members that respond to this leader's heartbeats.
     fn reachable(&self) -> Vec<Member> {
         let (mut members, peers) = (self.others(), self.node.shared().raft.peers.lock());
         members.retain(|member| {
@@ -238,9 +238,9 @@ impl Checker {
     fn prompt_old_leader(&mut self, roster: &Roster, now: Instant) {
         let Context { node, peers, transition, .. } = &mut self.cx;
         let (pending, asked_at) = &mut self.prompt;
-        if let Some(answer) = pending.take() {
+        if let Some(response) = pending.take() {
             transition.pause(now - *asked_at);
-            if let Some(text) = answer.ok().as_ref().and_then(alarm_of_old_leader) {
+            if let Some(text) = response.ok().as_ref().and_then(alarm_of_old_leader) {
                 node.shared().alarms.raise(Alarm::UpgradeCheck, "", text);
             }
         }
@@ -258,11 +258,11 @@ impl Checker {
     }
 }
 
-fn alarm_of_old_leader(answer: &CallAnswer) -> Option<&'static str> {
+fn alarm_of_old_leader(response: &CallAnswer) -> Option<&'static str> {
     let differed = |report: &str| {
         serde_json::from_str(report).is_ok_and(|it: serde_json::Value| it["equal"] == false)
     };
-    match answer {
+    match response {
         CallAnswer::Verified { report } if differed(report) => Some(
             "replicas differed while nodes ran with different SQLite versions: see the log of the leader",
         ),

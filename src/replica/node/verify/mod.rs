@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `checker` | decides when a check is due, and polls all of the following |
 //! | `digests`, `watch` | the result digests of this replica, and the leader's comparison of them |
-//! | `agreement` | a follower's comparison with the leader, before it answers a read |
+//! | `agreement` | a follower's comparison with the leader, before it serves a read |
 //! | `check`, `votes`, `report` | one check, the rule for its verdict, and its result |
 //! | `hashes`, `origin` | this replica's hashes and its vote |
 //! | `succession` | who led before, which breaks a tie |
@@ -79,9 +79,9 @@ impl PendingCall {
     }
 
     fn ask_within(peers: &dyn Peers, address: &str, call: Call, timeout: Duration) -> PendingCall {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         peers.call(address, call.into(), timeout, done);
-        PendingCall(Some(answer))
+        PendingCall(Some(response))
     }
 
     pub fn is_open(&self) -> bool {
@@ -90,18 +90,18 @@ impl PendingCall {
 
     /// Gives the end of the call once. The network ends every call by its timeout.
     pub fn take(&mut self) -> Option<Result<CallAnswer, CallError>> {
-        let answer = match self.0.as_ref()?.try_recv() {
-            Ok(answer) => answer,
+        let response = match self.0.as_ref()?.try_recv() {
+            Ok(response) => response,
             Err(TryRecvError::Empty) => return None,
             Err(TryRecvError::Disconnected) => Err(CallError::Unknown("stopping".to_owned())),
         };
         self.0 = None;
-        Some(answer)
+        Some(response)
     }
 }
 
-/// Answers the calls of another member's checks.
-pub(crate) fn answer(node: &NodeHandle, call: &Call) -> CallAnswer {
+/// Responds to the calls of another member's checks.
+pub(crate) fn respond(node: &NodeHandle, call: &Call) -> CallAnswer {
     let state = node.shared();
     match *call {
         Call::Hash { index } => {
@@ -153,7 +153,7 @@ pub(super) fn propose(
     }
 }
 
-/// The answer when another check is under way. Clients match this text.
+/// The response when another check is under way. Clients match this text.
 pub const BUSY: &str = "another check is under way: its outcome will be in the log of the leader";
 
 /// Called with the result of a check, on the thread `verify`.

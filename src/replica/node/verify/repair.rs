@@ -65,7 +65,7 @@ impl Repair {
         }
     }
 
-    /// True: it waits for answers.
+    /// True: it waits for responses.
     pub fn poll(&mut self, cx: &Context, now: Instant) -> bool {
         let quarantine = &cx.node.shared().copy.quarantine;
         match self.request.take() {
@@ -116,16 +116,18 @@ impl Repair {
                 self.search.push((voter.id, pending, None));
             }
         }
-        for (_, pending, answer) in &mut self.search {
-            *answer = answer.take().or_else(|| pending.take()?.ok());
+        for (_, pending, response) in &mut self.search {
+            *response = response.take().or_else(|| pending.take()?.ok());
         }
         if self.search.iter().any(|(_, pending, _)| pending.is_open()) {
             return;
         }
         let (search, own) =
             (std::mem::take(&mut self.search), cx.node.shared().copy.hashes.get(index));
-        let answers = || search.iter().filter_map(|(id, _, answer)| Some((id, answer.as_ref()?)));
-        let winners: Vec<_> = answers().filter(|(_, answer)| may_have_won(answer, own)).collect();
+        let responses =
+            || search.iter().filter_map(|(id, _, response)| Some((id, response.as_ref()?)));
+        let winners: Vec<_> =
+            responses().filter(|(_, response)| may_have_won(response, own)).collect();
         if let Some((winner, _)) = winners.get(self.transfers % winners.len().max(1)) {
             cx.node.transfer(Some((*winner).clone()), Box::new(|_| {}));
             (self.transfers, self.failed_searches) = (self.transfers + 1, 0);
@@ -136,7 +138,7 @@ impl Repair {
         // A later verdict may wait in the log, and a node that reaches no quorum knows nothing.
         let is_informed = now >= self.helped_at + LEADER_WAIT_MAX
             && cx.node.applied() >= cx.node.leads_from()
-            && 2 * (answers().count() + 1) > search.len() + 1;
+            && 2 * (responses().count() + 1) > search.len() + 1;
         self.failed_searches = if is_informed { self.failed_searches + 1 } else { 0 };
         if self.failed_searches >= SEARCHES {
             void(cx, index, own);
@@ -145,8 +147,8 @@ impl Repair {
 }
 
 /// A voter without a hash has got a snapshot since, or no verdict has bound it.
-fn may_have_won(answer: &CallAnswer, own: Option<Hash>) -> bool {
-    match answer {
+fn may_have_won(response: &CallAnswer, own: Option<Hash>) -> bool {
+    match response {
         CallAnswer::Hash(hash) => hash.is_none() || *hash != own,
         CallAnswer::Failed(failure) => failure.text != NO_VOTE,
         _ => false,

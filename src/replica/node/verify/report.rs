@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     pub index: Index,
-    /// Hash by node id; `None`: the node did not answer in time.
+    /// Hash by node id; `None`: the node did not respond in time.
     pub hashes: BTreeMap<String, Option<Hash>>,
     /// The hash that has won (`votes`); `None`: none has.
     pub majority: Option<Hash>,
@@ -23,12 +23,12 @@ impl Report {
         wrong.map(|(id, _)| id.as_str()).collect()
     }
 
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     pub fn missing(&self) -> Vec<&str> {
         self.hashes.iter().filter(|(_, hash)| hash.is_none()).map(|(id, _)| id.as_str()).collect()
     }
 
-    /// Whether all hashes are equal; `None`: fewer than two of several nodes have answered.
+    /// Whether all hashes are equal; `None`: fewer than two of several nodes have responded.
     pub fn equal(&self) -> Option<bool> {
         let seen: Vec<&Hash> = self.hashes.values().flatten().collect();
         match seen.as_slice() {
@@ -39,7 +39,7 @@ impl Report {
     }
 }
 
-/// The hash of more than half of the nodes that answered, and of two at least: one node alone
+/// The hash of more than half of the nodes that responded, and of two at least: one node alone
 /// proves nothing.
 pub(in crate::node) fn majority<'a>(hashes: impl Iterator<Item = &'a Hash>) -> Option<Hash> {
     let mut counts: BTreeMap<Hash, usize> = BTreeMap::new();

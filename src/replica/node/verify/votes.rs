@@ -2,11 +2,11 @@
 //!
 //! 1. Clients were told the leader's results. So a hash cannot win if a replica that has it has
 //!    computed other results in the leader's term. If no voter has a third hash, the leader wins.
-//! 2. Otherwise the majority of the voters that answered wins. A replica that is an unconfirmed
+//! 2. Otherwise the majority of the voters that responded wins. A replica that is an unconfirmed
 //!    snapshot of another shares that one's vote.
-//! 3. One replica alone proves nothing. Nor does one vote while a voter has not answered, because
+//! 3. One replica alone proves nothing. Nor does one vote while a voter has not responded, because
 //!    the verdict binds that voter too.
-//! 4. If all voters have answered without a majority, and other results were computed before the
+//! 4. If all voters have responded without a majority, and other results were computed before the
 //!    leader's term, the leader before it wins. Clients were told its results.
 
 use crate::node::quarantine::Hash;
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 pub(super) struct Ballot {
     pub id: String,
     pub is_voter: bool,
-    /// `None`: it has not answered, or is damaged.
+    /// `None`: it has not responded, or is damaged.
     pub hash: Option<Hash>,
     /// See [`super::Origin`].
     pub sender: Option<String>,

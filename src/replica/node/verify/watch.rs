@@ -21,7 +21,7 @@ const PAUSE_REPLICA: Duration = Duration::from_secs(5);
 /// On a metered link, where a question may need a new connection of some kilobytes.
 const PAUSE_METERED: Duration = Duration::from_secs(3600);
 
-/// The answer to [`Call::Digests`].
+/// The response to [`Call::Digests`].
 pub(super) struct Evidence {
     /// In the order of the log. A member that is behind gives those that it has.
     marks: Vec<Mark>,
@@ -69,7 +69,7 @@ impl Evidence {
     }
 
     pub fn encode(&self) -> CallAnswer {
-        let answer = json!({
+        let response = json!({
             "digests": Mark::to_json(&self.marks),
             "earlier": self.earlier,
             "sender": self.sender,
@@ -77,23 +77,24 @@ impl Evidence {
             "metered": self.is_metered,
             "predecessor": self.predecessor.as_ref().map(|(term, id)| json!([term.0, id])),
         });
-        CallAnswer::Stream(answer.to_string().into_bytes())
+        CallAnswer::Stream(response.to_string().into_bytes())
     }
 
-    pub fn decode(answer: &CallAnswer) -> Option<Evidence> {
-        let CallAnswer::Stream(bytes) = answer else { return None };
-        let answer: Value = serde_json::from_slice(bytes).ok()?;
-        let sender = answer["sender"].as_str().map(str::to_owned);
-        let (has_hash, is_metered) = (answer["has_hash"].as_bool(), answer["metered"] == true);
-        let (marks, earlier) = (Mark::from_json(&answer["digests"])?, answer["earlier"].as_u64());
-        let (term, id) = (answer["predecessor"][0].as_u64(), answer["predecessor"][1].as_str());
+    pub fn decode(response: &CallAnswer) -> Option<Evidence> {
+        let CallAnswer::Stream(bytes) = response else { return None };
+        let response: Value = serde_json::from_slice(bytes).ok()?;
+        let sender = response["sender"].as_str().map(str::to_owned);
+        let (has_hash, is_metered) = (response["has_hash"].as_bool(), response["metered"] == true);
+        let (marks, earlier) =
+            (Mark::from_json(&response["digests"])?, response["earlier"].as_u64());
+        let (term, id) = (response["predecessor"][0].as_u64(), response["predecessor"][1].as_str());
         let predecessor = term.map(Term).zip(id.map(str::to_owned));
         Some(Evidence { marks, earlier, sender, has_hash, is_metered, predecessor })
     }
 }
 
 /// Compares the last hash and the digests with those of another member. Both are on disk, so a
-/// restart forgets no difference. `None`: it has not answered, or is behind.
+/// restart forgets no difference. `None`: it has not responded, or is behind.
 pub(in crate::node) fn is_known_to_differ(
     state: &SharedState,
     ask: impl Fn(Call) -> Option<CallAnswer>,
@@ -153,7 +154,7 @@ impl Watch {
         }
     }
 
-    /// `reachable` are the other members that answer heartbeats.
+    /// `reachable` are the other members that respond to heartbeats.
     pub fn ask(
         &mut self,
         node: &NodeHandle,
@@ -181,7 +182,7 @@ impl Watch {
         }
     }
 
-    /// Takes the answers. True: some are still to come.
+    /// Takes the responses. True: some are still to come.
     pub fn listen(&mut self, node: &NodeHandle) -> bool {
         for (id, watched) in &mut self.0 {
             let evidence = watched.pending.take().and_then(|it| Evidence::decode(&it.ok()?));
@@ -199,7 +200,7 @@ impl Watch {
         self.0.values().any(|watched| watched.pending.is_open())
     }
 
-    /// Takes an answer about the leader's mark `own`. True: the member has computed other results
+    /// Takes a response about the leader's mark `own`. True: the member has computed other results
     /// in this term.
     pub fn hear(&mut self, node: &NodeHandle, id: &str, own: Mark, evidence: &Evidence) -> bool {
         let watched = self.0.entry(id.to_owned()).or_default();

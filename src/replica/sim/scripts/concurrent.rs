@@ -181,7 +181,7 @@ fn a_reservation_waits_for_the_write_lock_and_a_change_of_the_schema_takes_it() 
         world.run_for(secs(3));
         world.run_all(holder, &[INSERT]);
     }
-    assert!(!insert.is_answered());
+    assert!(!insert.has_response());
     world.run_all(holder, &["COMMIT"]);
     assert_eq!(world.wait(insert).remove(0).unwrap().last_insert_rowid, Some(6));
     world.run_all(waiting, &["COMMIT"]);

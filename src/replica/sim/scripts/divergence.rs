@@ -342,8 +342,8 @@ impl World {
 
     /// Logs an entry that no checker follows up.
     fn log(&mut self, leader: usize, action: Action) {
-        let logged = self.request(leader, move |process, answer| {
-            process.node.propose(action, Box::new(move |it| answer(it.is_ok())));
+        let logged = self.request(leader, move |process, respond| {
+            process.node.propose(action, Box::new(move |it| respond(it.is_ok())));
         });
         assert!(self.wait(logged));
     }
@@ -388,7 +388,7 @@ fn the_mutant_that_alters_a_value_is_repaired_without_any_read() {
     }
 }
 
-/// What a follower that differs answers, before and after each way to begin the digest anew.
+/// What a follower that differs responds, before and after each way to begin the digest anew.
 fn reads_without_a_verdict(mutant: &'static str) -> Vec<Vec<i64>> {
     let (mut world, leader, wrong) = cluster(Setup::voters(3));
     world.write(leader, "INSERT INTO t VALUES(1)");
@@ -536,7 +536,7 @@ fn equal_content_brings_reads_back_and_keeps_them_through_the_next_check() {
 }
 
 #[test]
-fn a_healthy_follower_answers_its_reads_itself() {
+fn a_healthy_follower_serves_its_reads_itself() {
     let (mut world, [leader, follower, _]) = trio();
     // It is ahead of the leader's applier.
     let apply_time = std::mem::replace(&mut world.hosts[leader].apply_time, secs(2));
@@ -585,7 +585,7 @@ fn a_transaction_fails_rather_than_read_a_replica_that_differs() {
 
 /// Release 0.4.0 would not understand a stamp.
 #[test]
-fn below_level_6_the_leader_stamps_no_answer() {
+fn below_level_6_the_leader_stamps_no_response() {
     let (mut world, leader, wrong) =
         cluster(Setup { level: FeatureLevel::FIFTH, ..Setup::voters(3) });
     world.write(leader, "INSERT INTO t VALUES(1)");

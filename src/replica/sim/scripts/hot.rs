@@ -47,7 +47,7 @@ impl World {
         self.run_all(stream, &[BEGIN]);
         let read = self.pipeline(stream, &READ[..1], options(Consistency::Weak));
         self.run_for(ms(500));
-        assert!(!read.is_answered());
+        assert!(!read.has_response());
         (stream, read)
     }
 
@@ -93,7 +93,7 @@ fn only_those_who_want_the_same_row_wait_and_they_see_the_commit_before_them() {
     assert!(others < ms(200), "{others:?}");
     world.run_all(holder, &["COMMIT"]);
     assert_eq!(world.number(first_read), 100);
-    assert!(!second_read.is_answered());
+    assert!(!second_read.has_response());
     world.run_all(first, &["UPDATE t SET n = 101 WHERE rowid = 1", "COMMIT"]);
     assert_eq!(world.number(second_read), 101);
 }
@@ -112,7 +112,7 @@ fn a_transaction_moves_to_the_commit_that_it_has_waited_for() {
         world.run_for(secs(3));
         world.run_all(holder, &["SELECT 1"]);
     }
-    assert!(!read.is_answered());
+    assert!(!read.has_response());
     world.run_all(holder, &["COMMIT"]);
     assert_eq!(world.number(read), 100);
     world.run_all(waiter, &[BLIND, "COMMIT"]);
@@ -146,7 +146,7 @@ fn a_reader_stops_waiting_when_its_snapshot_keeps_the_wal_from_restarting() {
     world.run_all(waiter, &[BEGIN, reads[0]]);
     let read = world.pipeline(waiter, &READ[..1], options(Consistency::Weak));
     world.run_for(ms(100));
-    assert!(!read.is_answered());
+    assert!(!read.has_response());
     let took = world.time_of(|world| {
         (0..4).for_each(|_| drop(world.write(node, "INSERT INTO log VALUES(zeroblob(10000000))")));
         assert_eq!(world.number(read), 1);
@@ -204,7 +204,7 @@ fn further_locks_give_a_reader_no_more_time() {
         world.run_for(ms(50));
         world.run_all(reader, &[&read(id)]);
     }
-    assert!(waiting.is_answered());
+    assert!(waiting.has_response());
 }
 
 #[test]

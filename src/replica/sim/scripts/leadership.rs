@@ -23,7 +23,7 @@ fn a_leader_that_was_paused_reads_its_inbox_before_it_steps_down() {
         for other in 1..3 {
             world.set_link(leader, (leader + other) % 3, None, ms(10));
         }
-        // The followers answer during the pause, which is longer than the lease.
+        // The followers respond during the pause, which is longer than the lease.
         let write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Consistency::Weak));
         world.run_for(ms(8));
         world.pause(leader, ms(700));

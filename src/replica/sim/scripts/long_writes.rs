@@ -55,7 +55,7 @@ fn a_cancelled_write_changes_no_replica_and_lets_the_next_one_pass() {
         let behind =
             world.execute(leader, &["INSERT INTO t VALUES(0)"], options(Consistency::Weak));
         world.run_for(secs(1));
-        assert!(!behind.is_answered() && world.cancel_write(leader));
+        assert!(!behind.has_response() && world.cancel_write(leader));
         assert!(is_cancelled(&world.wait(write).unwrap().results[0]));
         assert_eq!(world.rowid(behind), 1);
         assert!(world.now - began < secs(2));

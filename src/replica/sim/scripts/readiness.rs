@@ -47,7 +47,7 @@ fn all_nodes_stay_ready_while_the_leader_applies_a_long_write() {
     let write = world.execute(leader, &["INSERT INTO t VALUES(1)"], options(Consistency::Weak));
     world.run_for(secs(15));
     (0..3).for_each(|at| world.assert_serves(at, true));
-    assert!(!write.is_answered());
+    assert!(!write.has_response());
 }
 
 #[test]

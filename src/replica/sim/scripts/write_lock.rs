@@ -31,7 +31,7 @@ fn the_lock_outlasts_silences_that_are_longer_than_its_lease() {
     let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
     for sql in ["SELECT 1", "COMMIT"] {
         world.run_for(secs(9));
-        assert!(!plain.is_answered());
+        assert!(!plain.has_response());
         world.run_all(holder, &[sql]);
     }
     assert_eq!(world.rowid(plain), 2);
@@ -61,7 +61,7 @@ fn a_silent_holder_keeps_the_lock_until_somebody_waits() {
         world.run_all(holder, &["SELECT count(*) FROM t"]);
         let plain = world.execute(leader, &INSERT, options(Consistency::Weak));
         world.run_for(secs(4));
-        assert!(!plain.is_answered());
+        assert!(!plain.has_response());
         world.run_all(holder, &["COMMIT"]);
         assert_eq!(world.rowid(plain), 2);
 
@@ -82,7 +82,7 @@ fn a_busy_holder_that_gives_way_before_its_first_insert_reserves_its_rowid() {
     let holder = world.open_stream(follower);
     world.run_all(holder, &["BEGIN IMMEDIATE"]);
     let plain = world.execute(leader, &INSERT, within(secs(8), Consistency::Weak));
-    while !plain.is_answered() {
+    while !plain.has_response() {
         world.run_all(holder, &["SELECT 1"]);
         world.run_for(ms(100));
     }
@@ -107,7 +107,7 @@ fn a_holder_that_has_given_way_commits_the_rows_from_before_and_after_with_their
             world.execute(leader, &[&insert], within(secs(8), Consistency::Weak))
         };
         let plain = other(&mut world, 3);
-        while !is_silent && !plain.is_answered() {
+        while !is_silent && !plain.has_response() {
             world.run_all(holder, &["SELECT 1"]);
             world.run_for(ms(100));
         }
@@ -133,7 +133,7 @@ fn workers_that_queue_behind_a_long_write_get_different_jobs() {
     let long = world.execute(leader, &["CREATE TABLE slow(n)"], options(Consistency::Weak));
     world.run_for(ms(200));
     world.hosts.iter_mut().for_each(|host| host.apply_time = Duration::ZERO);
-    assert!(!long.is_answered());
+    assert!(!long.has_response());
 
     let work = ["BEGIN IMMEDIATE", "SELECT min(n) FROM t", "DELETE FROM t WHERE n = $", "COMMIT"];
     let mut workers = [0, 1, 2, 0, 1, 2].map(|at| Client::new(world.open_stream(at), 1, &work));
@@ -152,7 +152,7 @@ fn the_holder_gives_way_before_a_waiting_write_times_out() {
     world.run_all(holder, &["BEGIN IMMEDIATE", "UPDATE mine SET n = n + 1"]);
     let began = world.now;
     let plain = world.execute(follower, &INSERT, within(secs(8), Consistency::Weak));
-    while !plain.is_answered() {
+    while !plain.has_response() {
         world.run_all(holder, &["SELECT n FROM mine"]);
         world.run_for(ms(100));
     }

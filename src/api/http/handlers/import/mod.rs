@@ -78,7 +78,7 @@ fn import_params(call: &ApiCall) -> Result<ImportParams, Response> {
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let params = match import_params(&call) {
         Ok(params) => params,
-        Err(answer) => return reply.send(answer),
+        Err(response) => return reply.send(response),
     };
     let input = match std::mem::replace(&mut call.request.body, Body::Memory(Vec::new())) {
         Body::Memory(bytes) => Input::memory(bytes),
@@ -102,7 +102,9 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
                 cluster.columns(&permit, &params.table)
             });
             match existing {
-                Ok(existing) => answer(&call, Import { params, input, dump, existing, cluster }),
+                Ok(existing) => {
+                    import_response(&call, Import { params, input, dump, existing, cluster })
+                }
                 Err(error) => errors::admin_endpoint(&call, &error, ""),
             }
         });
@@ -110,19 +112,19 @@ pub fn handle(mut call: ApiCall, reply: ApiReply) {
     backend.permit_read(&options, done);
 }
 
-fn answer(call: &ApiCall, import: Import) -> Response {
+fn import_response(call: &ApiCall, import: Import) -> Response {
     let Some(permit) = IMPORTS.enter() else {
         return reply::text_error(503, "busy with other imports (2 at a time): try again");
     };
     if import.params.shows_progress {
-        let mut answer =
+        let mut response =
             reply::with(reply::empty(200), headers::CONTENT_TYPE, "application/x-ndjson");
-        answer.body = ResponseBody::Stream(Box::new(move |out| {
+        response.body = ResponseBody::Stream(Box::new(move |out| {
             let _permit = permit;
             let (_, report) = import.run(out);
             writeln!(out, "{report}")
         }));
-        return reply::unbuffered(answer);
+        return reply::unbuffered(response);
     }
     let (status, mut report) = import.run(&mut io::sink());
     if let Some(time) = call.time() {

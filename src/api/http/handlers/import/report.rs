@@ -1,4 +1,5 @@
-//! The answer to an import. It grows with each step, so that an error comes with all that is known.
+//! The response to an import. It grows with each step, so that an error comes with all that is
+//! known.
 
 use crate::command;
 use crate::json::write_literal;

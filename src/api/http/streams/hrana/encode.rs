@@ -97,7 +97,7 @@ impl From<SqlError> for Fault {
     }
 }
 
-/// Appends to an answer of at most `bytes_max` bytes.
+/// Appends to a response of at most `bytes_max` bytes.
 pub(super) struct Encoder<'a> {
     pub out: &'a mut Vec<u8>,
     pub bytes_max: usize,
@@ -111,7 +111,7 @@ impl Encoder<'_> {
     pub fn response(
         &mut self,
         shape: Shape,
-        answer: Answer,
+        result: Answer,
         durations: &[Duration],
     ) -> Result<(), Fault> {
         self.put(match shape {
@@ -121,7 +121,7 @@ impl Encoder<'_> {
             Shape::Sequence => "{\"type\":\"sequence\"",
             Shape::Cursor | Shape::Statements => unreachable!("these have forms of their own"),
         });
-        self.result(shape, answer, durations)?;
+        self.result(shape, result, durations)?;
         self.put("}");
         Ok(())
     }
@@ -133,10 +133,10 @@ impl Encoder<'_> {
     pub fn result(
         &mut self,
         shape: Shape,
-        answer: Answer,
+        result: Answer,
         durations: &[Duration],
     ) -> Result<(), Fault> {
-        let (mut steps, has_written) = match answer {
+        let (mut steps, has_written) = match result {
             Answer::Steps { results, has_written } => (results, has_written),
             Answer::Described(description) => {
                 self.description(&description?);

@@ -23,7 +23,7 @@ fn first_state() -> SessionState {
     SessionState::new(Some(true))
 }
 
-/// The request that has asked for SQL. It decides the form of the answer.
+/// The request that has asked for SQL. It decides the form of the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     Execute,

@@ -6,7 +6,7 @@ use crate::db::tokens::{Token, statement_tokens};
 /// Has no effect, and no result.
 const NOTHING: &str = "PRAGMA fullfsync = 0";
 
-/// Replaces such a PRAGMA by a statement that answers as SQLite does when it keeps its setting.
+/// Replaces such a PRAGMA by a statement that responds as SQLite does when it keeps its setting.
 pub(super) fn replace_needless(sql: &mut String) {
     if let Some(replacement) = replacement(sql) {
         replacement.clone_into(sql);

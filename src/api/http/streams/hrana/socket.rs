@@ -25,17 +25,17 @@ use std::time::Duration;
 const PROTOCOLS: [&str; 3] = ["hrana3", "hrana2", "hrana1"];
 /// Most streams of a connection.
 const STREAMS_MAX: usize = 1024;
-/// While so many requests, or so many bytes of them, wait for their answers, no more are read.
+/// While so many requests, or so many bytes of them, wait for their responses, no more are read.
 const PENDING_MAX: usize = 4096;
 const PENDING_BYTES_MAX: usize = 4 << 20;
 /// The same while the node is short of memory.
 const SCARCE_BYTES_MAX: usize = 64 << 10;
 /// A request of this size is taken even if the node has no capacity for waiting requests.
 const SMALL_BYTES: usize = 1024;
-/// While so many bytes of answers wait for the client, no further request is begun.
+/// While so many bytes of responses wait for the client, no further request is begun.
 const OUTBOX_BYTES_MAX: usize = 1 << 20;
 
-/// Answers `GET /` with `Upgrade: websocket`.
+/// Responds to `GET /` with `Upgrade: websocket`.
 pub(in crate::http::streams) fn open(streams: &Arc<Streams>, call: ApiCall, reply: ApiReply) {
     let headers = &call.request.headers;
     // Browsers let every page open a WebSocket to every site, and it can write.
@@ -97,13 +97,13 @@ struct Shared {
 #[derive(Default)]
 struct Outbox {
     frames: Vec<u8>,
-    /// Jobs without an answer, and their bytes.
+    /// Jobs without a response, and their bytes.
     pending: usize,
     pending_bytes: usize,
     /// They wait until the client has taken the frames.
     paused: Vec<Runner>,
     is_closed: bool,
-    /// A runner has panicked, and its request will never be answered.
+    /// A runner has panicked, and its request will never get a response.
     has_failed: bool,
 }
 
@@ -114,7 +114,7 @@ struct Lane {
     idle: Option<(Session, Option<Cursor>)>,
 }
 
-/// Names a request that waits for its answer.
+/// Names a request that waits for its response.
 struct Receipt {
     id: i32,
     bytes: usize,
@@ -173,8 +173,9 @@ impl Dialog for Connection {
             Ok(Next::Settled(kind)) => Ok(kind),
             Err(fault) => Err(fault),
         };
-        let answer = self.shared.answer(id, |encoder| settled.map(|kind| encoder.plain(kind)));
-        engine::write_text(&mut self.shared.outbox.lock().frames, &answer);
+        let message =
+            self.shared.response_message(id, |encoder| settled.map(|kind| encoder.plain(kind)));
+        engine::write_text(&mut self.shared.outbox.lock().frames, &message);
         Ok(())
     }
 
@@ -369,8 +370,8 @@ impl Drop for Connection {
 }
 
 impl Shared {
-    /// The message that answers request `id`. `write` writes its `response`.
-    fn answer(
+    /// The message that responds to request `id`. `write` writes its `response`.
+    fn response_message(
         &self,
         id: i32,
         write: impl FnOnce(&mut Encoder<'_>) -> Result<(), Fault>,
@@ -392,7 +393,7 @@ impl Shared {
 
 impl Runner {
     /// Does jobs until none is left or one has to wait. `has_news`: the connection does not know of
-    /// the last answer yet. It is notified as late as possible, so that answers leave together.
+    /// the last response yet. It is notified as late as possible, so that responses leave together.
     fn run(mut self, mut has_news: bool) {
         let shared = Arc::clone(&self.shared);
         loop {
@@ -450,10 +451,10 @@ impl Runner {
         }
     }
 
-    /// Answers a task and gives the runner back. `None`: it waits, and a worker goes on later.
+    /// Responds to a task and gives the runner back. `None`: it waits, and a worker goes on later.
     fn follow(mut self, receipt: Receipt, shape: Shape, progress: Progress) -> Option<Runner> {
-        let (mut session, answer) = match progress {
-            Progress::Done(session, answer) => (session, answer),
+        let (mut session, result) = match progress {
+            Progress::Done(session, result) => (session, result),
             Progress::Waits(waiting) => {
                 let line = self.line.clone();
                 waiting.then(move |ready| {
@@ -472,13 +473,13 @@ impl Runner {
         let durations = session.take_durations();
         self.session = Some(session);
         if shape == Shape::Cursor {
-            let opened = Cursor::new(&self.shared.streams, answer, &durations).map(|cursor| {
+            let opened = Cursor::new(&self.shared.streams, result, &durations).map(|cursor| {
                 self.cursor = Some(cursor);
                 "open_cursor"
             });
             self.reply_plain(receipt, opened);
         } else {
-            self.reply(receipt, |encoder| encoder.response(shape, answer, &durations));
+            self.reply(receipt, |encoder| encoder.response(shape, result, &durations));
         }
         Some(self)
     }
@@ -488,9 +489,9 @@ impl Runner {
     }
 
     fn reply(&self, receipt: Receipt, write: impl FnOnce(&mut Encoder<'_>) -> Result<(), Fault>) {
-        let answer = self.shared.answer(receipt.id, write);
+        let message = self.shared.response_message(receipt.id, write);
         let mut outbox = self.shared.outbox.lock();
-        engine::write_text(&mut outbox.frames, &answer);
+        engine::write_text(&mut outbox.frames, &message);
         outbox.pending -= 1;
         outbox.pending_bytes -= receipt.bytes;
     }
@@ -506,11 +507,11 @@ impl Drop for Runner {
 }
 
 impl Cursor {
-    fn new(streams: &Streams, answer: Answer, durations: &[Duration]) -> Result<Cursor, Fault> {
+    fn new(streams: &Streams, result: Answer, durations: &[Duration]) -> Result<Cursor, Fault> {
         let mut lines = Vec::new();
         Encoder { out: &mut lines, bytes_max: streams.result_bytes_max }.result(
             Shape::Cursor,
-            answer,
+            result,
             durations,
         )?;
         let mut charge = Charge::none(&streams.cursors);

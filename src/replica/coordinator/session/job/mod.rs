@@ -1,5 +1,5 @@
 //! One call of a session. It runs `steps` until it needs something from the cluster, asks for that
-//! (`requests`), and goes on with the answer.
+//! (`requests`), and goes on with the response.
 
 mod requests;
 mod steps;
@@ -37,7 +37,7 @@ pub struct Job {
     /// Set if the call describes this statement, and has no steps.
     to_describe: Option<String>,
     options: RequestOptions,
-    /// The answer to `Need::Permit`, until the session writes.
+    /// The response to `Need::Permit`, until the session writes.
     permit: Option<Result<ReadPermit, SqlError>>,
     /// No step before this one begins a log entry.
     unlogged_until: usize,
@@ -75,13 +75,13 @@ enum Need {
 /// What a job has waited for.
 pub enum Event {
     /// With the outcome, if it was a write.
-    Answered(Result<Option<Written>, Error>),
+    Responded(Result<Option<Written>, Error>),
     Permitted(ReadPermit),
     /// The wait for the lock with this key is over.
     Passed(u64, Pass),
     /// It is time to ask again.
     Paused,
-    /// No answer will come: the node stops.
+    /// No response will come: the node stops.
     Stopped,
 }
 
@@ -151,12 +151,12 @@ impl Job {
             let mailbox = Mailbox::default();
             match event {
                 Some(Event::Paused) => self.ask(&mailbox),
-                Some(Event::Answered(Err(error))) if self.waits_for_leader(&error) => {
+                Some(Event::Responded(Err(error))) if self.waits_for_leader(&error) => {
                     self.pause(&mailbox);
                 }
                 event => {
                     match event {
-                        Some(Event::Answered(answer)) => self.take(answer),
+                        Some(Event::Responded(response)) => self.take(response),
                         Some(Event::Permitted(permit)) => {
                             self.election.end();
                             self.permit = Some(Ok(permit));
@@ -166,13 +166,13 @@ impl Job {
                         None => {}
                     }
                     match self.work() {
-                        Ok(answer) => {
+                        Ok(response) => {
                             self.claims_of_request().for_each(Claim::end_request);
                             if let Stage::Open(transaction) = &mut self.session.stage {
                                 transaction.activity.idles();
                                 transaction.pause(None);
                             }
-                            return Progress::Done(self.session, answer);
+                            return Progress::Done(self.session, response);
                         }
                         Err(need) => self.need = need,
                     }

@@ -1,4 +1,4 @@
-//! What a job asks of the cluster, and what it makes of the answers.
+//! What a job asks of the cluster, and what it makes of the responses.
 
 use super::{Event, Job, Need, done, ending_of};
 use crate::auth::Operation;
@@ -23,7 +23,7 @@ impl Job {
         let mut extended = None;
         let sender = mailbox.sender();
         if self.need == Need::Permit {
-            let failed = |error| Event::Answered(Err(error));
+            let failed = |error| Event::Responded(Err(error));
             let done = move |permit: Result<_, _>| {
                 sender.send(permit.map_or_else(failed, Event::Permitted))
             };
@@ -43,15 +43,16 @@ impl Job {
             claim.take_statement_lock(key, wait_max, timeout, passed);
             return self.transaction().give_way_to_checkpoints();
         }
-        let answered = move |answer| sender.send(Event::Answered(answer));
+        let on_response = move |response| sender.send(Event::Responded(response));
         let action = match self.need {
             Need::Permit | Need::StatementLock { .. } => unreachable!("see above"),
             Need::Applied(index) => {
-                let done = Box::new(move |applied: Result<_, _>| answered(applied.map(|()| None)));
+                let done =
+                    Box::new(move |applied: Result<_, _>| on_response(applied.map(|()| None)));
                 return self.session.coordinator.await_own_replica(index, &self.options, done);
             }
             Need::Snapshot => {
-                let done = Box::new(move |permit: Result<_, _>| answered(permit.map(|_| None)));
+                let done = Box::new(move |permit: Result<_, _>| on_response(permit.map(|_| None)));
                 let coordinator = &self.session.coordinator;
                 if self.options.level == Consistency::None {
                     return coordinator.permit_read(&self.options, done);
@@ -69,7 +70,7 @@ impl Job {
             Need::WriteLock => {
                 self.transaction().pause(Some(lock_wait_max(timeout).saturating_add(timeout)));
                 let waits_until = clock::now() + lock_wait_max(timeout);
-                let done = Box::new(move |taken: Result<_, _>| answered(taken.map(|()| None)));
+                let done = Box::new(move |taken: Result<_, _>| on_response(taken.map(|()| None)));
                 let write_lock = self.transaction().write_lock.as_ref().expect("it has queued");
                 return write_lock.take_write_lock(waits_until, timeout, done);
             }
@@ -97,12 +98,12 @@ impl Job {
                     .then(|| RequestOptions { timeout, ..self.options.clone() });
                 match self.transaction().commit(level) {
                     Ok(action) => action,
-                    Err(error) => return answered(Err(Error::Request(error.message))),
+                    Err(error) => return on_response(Err(Error::Request(error.message))),
                 }
             }
             Need::CommitOutcome => Action::Batch(Batch::outcome_query()),
         };
-        let done = Box::new(move |written: Result<_, _>| answered(written.map(Some)));
+        let done = Box::new(move |written: Result<_, _>| on_response(written.map(Some)));
         let (coordinator, options) =
             (&self.session.coordinator, extended.as_ref().unwrap_or(&self.options));
         let once = options.once || self.need == Need::Commit;
@@ -133,16 +134,16 @@ impl Job {
         Batch { steps, state, vm_steps_max: self.vm_steps_max(), told: None }
     }
 
-    pub(super) fn take(&mut self, answer: Result<Option<Written>, Error>) {
+    pub(super) fn take(&mut self, response: Result<Option<Written>, Error>) {
         self.election.end();
         self.has_used_key |= matches!(self.need, Need::Entry { .. } | Need::Vacuum | Need::Commit);
         let unavailable = |error: Error| match SqlError::from(error) {
             SqlError { code: Code::ERROR, message } => SqlError::new(Code::UNAVAILABLE, message),
             error => error,
         };
-        match (self.need, answer) {
-            (Need::Permit | Need::Applied(_), answer) => {
-                self.permit = Some(answer.map(|_| ReadPermit::default()).map_err(unavailable));
+        match (self.need, response) {
+            (Need::Permit | Need::Applied(_), response) => {
+                self.permit = Some(response.map(|_| ReadPermit::default()).map_err(unavailable));
             }
             (Need::Snapshot | Need::StatementLock { .. }, Err(error)) => {
                 self.abort(unavailable(error))
@@ -159,8 +160,8 @@ impl Job {
             (Need::Snapshot | Need::StatementLock { .. }, Ok(_)) => {
                 self.transaction().is_fresh = true
             }
-            (Need::WriteLock, answer) => {
-                match answer {
+            (Need::WriteLock, response) => {
+                match response {
                     Ok(_) => self.transaction().is_fresh = true,
                     Err(_) => {
                         if let Some(write_lock) = &self.transaction().write_lock {
@@ -170,7 +171,7 @@ impl Job {
                 }
                 self.end_wait(None);
             }
-            (Need::Entry { end }, answer) => match self.batch_result(answer) {
+            (Need::Entry { end }, response) => match self.batch_result(response) {
                 Ok(BatchResult { mut steps, state }) => {
                     if self.results.len() + steps.len() > end
                         && let Some(Some(Err(error))) = steps.pop()
@@ -193,24 +194,25 @@ impl Job {
             (Need::CommitOutcome, Err(error)) if !matches!(error, Error::Unauthorized(_)) => {
                 self.push(Some(Err(SqlError::new(Code::OUTCOME_UNKNOWN, error.to_string()))));
             }
-            (Need::CommitOutcome, answer) => {
-                let result = self.only_result(answer).and_then(|_| self.earlier_commit());
+            (Need::CommitOutcome, response) => {
+                let result = self.only_result(response).and_then(|_| self.earlier_commit());
                 self.session.state.defers_foreign_keys = false;
                 self.session.state.has_failed_commit = result.is_err();
                 self.push(Some(result));
             }
-            (Need::Vacuum, answer) => {
-                let result = self.only_result(answer);
+            (Need::Vacuum, response) => {
+                let result = self.only_result(response);
                 self.push(Some(result));
             }
-            (Need::Commit, answer) => {
-                if let (Ok(_), Some(write_lock)) = (&answer, &self.transaction().write_lock) {
+            (Need::Commit, response) => {
+                if let (Ok(_), Some(write_lock)) = (&response, &self.transaction().write_lock) {
                     write_lock.stop_renewing();
                 }
-                if let (Ok(Some(written)), Some(claim)) = (&answer, &self.transaction().hot.claim) {
+                if let (Ok(Some(written)), Some(claim)) = (&response, &self.transaction().hot.claim)
+                {
                     claim.note_commit(written.raft_index);
                 }
-                let result = self.commit_result(answer);
+                let result = self.commit_result(response);
                 self.end(result.as_ref().map_or_else(ending_of, |_| Ending::Committed));
                 self.session.state.has_failed_commit = result.is_err();
                 self.has_written |= result.is_ok();
@@ -221,10 +223,10 @@ impl Job {
 
     fn batch_result(
         &mut self,
-        answer: Result<Option<Written>, Error>,
+        response: Result<Option<Written>, Error>,
     ) -> Result<BatchResult, SqlError> {
         self.permit = None;
-        let mut written = answer?.expect("a write has an outcome");
+        let mut written = response?.expect("a write has an outcome");
         self.session.raft_index = Some(written.raft_index);
         match written.results.pop() {
             Some(StatementResult::Batch(result)) => Ok(*result),
@@ -236,14 +238,14 @@ impl Job {
         }
     }
 
-    fn only_result(&mut self, answer: Result<Option<Written>, Error>) -> StepResult {
-        match <[_; 1]>::try_from(self.batch_result(answer)?.steps) {
+    fn only_result(&mut self, response: Result<Option<Written>, Error>) -> StepResult {
+        match <[_; 1]>::try_from(self.batch_result(response)?.steps) {
             Ok([Some(result)]) => result,
             _ => Err(used_key()),
         }
     }
 
-    /// The answer to a repeated COMMIT whose key belongs to a write that has succeeded.
+    /// The response to a repeated COMMIT whose key belongs to a write that has succeeded.
     fn earlier_commit(&self) -> StepResult {
         let text = "outcome unknown: no transaction is active, and the write that has used this \
                     idempotency key may be another one. Read the data to find out";
@@ -255,8 +257,8 @@ impl Job {
     }
 
     /// The error of a conflict has the position of the step that is the cause, if that is known.
-    fn commit_result(&mut self, answer: Result<Option<Written>, Error>) -> StepResult {
-        let mut steps = self.batch_result(answer)?.steps;
+    fn commit_result(&mut self, response: Result<Option<Written>, Error>) -> StepResult {
+        let mut steps = self.batch_result(response)?.steps;
         let Some(result) = steps.pop().flatten().filter(|_| steps.iter().all(Option::is_none))
         else {
             return Err(used_key());

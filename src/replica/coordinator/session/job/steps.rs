@@ -109,7 +109,7 @@ impl Job {
         self.check_level().or_else(|error| self.require_permit().and(Err(error.into())))
     }
 
-    /// The index that a read must see, if this replica must not answer it yet.
+    /// The index that a read must see, if this replica must not serve it yet.
     fn lacks(&self) -> Result<Option<Index>, Stop> {
         match &self.permit {
             None => Err(Stop::Needs(Need::Permit)),

@@ -205,7 +205,7 @@ impl Pipeline {
         {
             *key = commit_key(key, &ticket.commit_name());
         }
-        // An answer travels between nodes in one piece.
+        // A response travels between nodes in one piece.
         if self.form == Form::Cursor && matches!(back, Back::Client(..)) {
             session.spool_rows();
         }
@@ -232,13 +232,13 @@ impl Pipeline {
                 }
                 Action::Task(task) => {
                     match task.start(session, self.next_options()) {
-                        (shape, Progress::Done(mut session, answer)) => {
-                            self.record_run(shape, answer, &mut session);
+                        (shape, Progress::Done(mut session, result)) => {
+                            self.record_run(shape, result, &mut session);
                             stream = Some(session);
                         }
                         (shape, waits) => {
-                            return when_done(waits, back, move |mut session, answer, back| {
-                                self.record_run(shape, answer, &mut session);
+                            return when_done(waits, back, move |mut session, result, back| {
+                                self.record_run(shape, result, &mut session);
                                 self.advance(Some(session), back);
                             });
                         }
@@ -251,8 +251,8 @@ impl Pipeline {
                 }
                 Action::Forget(shape, count) => {
                     let results = vec![Some(Ok(StepRows::default())); count];
-                    let answer = Answer::Steps { results, has_written: false };
-                    self.record_answer(shape, answer, &vec![Duration::ZERO; count]);
+                    let result = Answer::Steps { results, has_written: false };
+                    self.record_result(shape, result, &vec![Duration::ZERO; count]);
                 }
                 Action::GetAutocommit => self.record(|encoder| {
                     encoder.autocommit(session.is_autocommit());
@@ -279,23 +279,23 @@ impl Pipeline {
         self.record(|encoder| kind.map(|kind| encoder.plain(kind)));
     }
 
-    fn record_run(&mut self, shape: Shape, answer: Answer, session: &mut Session) {
+    fn record_run(&mut self, shape: Shape, result: Answer, session: &mut Session) {
         let durations = session.take_durations();
-        match (session.take_spool(), answer) {
+        match (session.take_spool(), result) {
             (Some(spool), Answer::Steps { results, .. }) => {
                 self.cursor = Some(Cursor::new(results, durations, spool));
             }
-            (_, answer) => self.record_answer(shape, answer, &durations),
+            (_, result) => self.record_result(shape, result, &durations),
         }
     }
 
-    fn record_answer(&mut self, shape: Shape, answer: Answer, durations: &[Duration]) {
+    fn record_result(&mut self, shape: Shape, result: Answer, durations: &[Duration]) {
         if self.form == Form::Pipeline {
-            return self.record(|encoder| encoder.response(shape, answer, durations));
+            return self.record(|encoder| encoder.response(shape, result, durations));
         }
         let bytes_max = self.streams.result_bytes_max;
         self.fault =
-            Encoder { out: &mut self.results, bytes_max }.result(shape, answer, durations).err();
+            Encoder { out: &mut self.results, bytes_max }.result(shape, result, durations).err();
     }
 
     /// Adds one result of a pipeline.

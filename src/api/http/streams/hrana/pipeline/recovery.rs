@@ -77,7 +77,7 @@ impl Pipeline {
             && is_whole_rollback(sql)
         {
             let description = Description { is_readonly: true, ..Description::default() };
-            self.record_answer(Shape::Describe, Answer::Described(Ok(description)), &[]);
+            self.record_result(Shape::Describe, Answer::Described(Ok(description)), &[]);
             return back
                 .send(self.form.envelope(Some(&ticket.encode(&self.caller)), &self.results));
         }

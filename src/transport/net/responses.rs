@@ -1,6 +1,6 @@
-//! The answers that wait to be written to the node that called. Any thread adds one without
+//! The responses that wait to be written to the node that called. Any thread adds one without
 //! blocking; the connection's writer thread writes them. If the other node does not read its
-//! answers, its connection is closed.
+//! responses, its connection is closed.
 
 use super::batch_queue::{BatchQueue, Full, Taken};
 use super::call::{CallAnswer, CallFailure, FailureKind};
@@ -17,44 +17,44 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// How long the writer thread sleeps at a time. Every new answer wakes it.
+/// How long the writer thread sleeps at a time. Every new response wakes it.
 const SLEEP: Duration = Duration::from_secs(3600);
 
-pub struct AnswerQueue {
+pub struct ResponseQueue {
     queue: BatchQueue<(u64, CallAnswer)>,
     stream: Arc<Stream>,
-    unanswered: AtomicUsize,
+    in_flight: AtomicUsize,
 }
 
-impl AnswerQueue {
-    pub fn new(stream: Arc<Stream>) -> AnswerQueue {
+impl ResponseQueue {
+    pub fn new(stream: Arc<Stream>) -> ResponseQueue {
         let queue = BatchQueue::new(ANSWER_QUEUE_MAX, ANSWER_QUEUE_BYTES_MAX);
-        AnswerQueue { queue, stream, unanswered: AtomicUsize::new(0) }
+        ResponseQueue { queue, stream, in_flight: AtomicUsize::new(0) }
     }
 
-    /// Registers a call that has arrived. Returns false if too many calls wait for their answers.
+    /// Registers a call that has arrived. Returns false if too many calls wait for their responses.
     pub fn expect(&self) -> bool {
-        self.unanswered.fetch_add(1, Ordering::Relaxed) < CALLS_UNANSWERED_MAX
+        self.in_flight.fetch_add(1, Ordering::Relaxed) < CALLS_UNANSWERED_MAX
     }
 
-    /// Whether a call waits for its answer.
+    /// Whether a call waits for its response.
     pub(super) fn is_awaited(&self) -> bool {
-        self.unanswered.load(Ordering::Relaxed) > 0
+        self.in_flight.load(Ordering::Relaxed) > 0
     }
 
-    /// Answers a call that was registered.
-    pub fn push(&self, tag: u64, answer: CallAnswer) {
-        let waiting = self.unanswered.fetch_sub(1, Ordering::Relaxed);
+    /// Responds to a call that was registered.
+    pub fn push(&self, tag: u64, response: CallAnswer) {
+        let waiting = self.in_flight.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(waiting > 0, "a call gets exactly one response");
-        let bytes = answer_bytes(&answer);
-        if let Err(Full) = self.queue.push((tag, answer), bytes) {
+        let bytes = answer_bytes(&response);
+        if let Err(Full) = self.queue.push((tag, response), bytes) {
             // The other node does not read. When its connection is closed, it treats the outcome of
             // its calls as unknown, which is right.
             self.close();
         }
     }
 
-    /// Closes the connection. Queued answers are lost.
+    /// Closes the connection. Queued responses are lost.
     pub fn close(&self) {
         self.queue.close();
         self.stream.shutdown();
@@ -62,20 +62,20 @@ impl AnswerQueue {
 
     /// The writer thread. Ends when the queue is closed.
     pub fn run(&self, shared: &NetState) {
-        let mut answers = VecDeque::new();
+        let mut responses = VecDeque::new();
         let mut out = Vec::new();
         loop {
-            match self.queue.take(&mut answers, SLEEP) {
+            match self.queue.take(&mut responses, SLEEP) {
                 Taken::Some => {}
                 Taken::Timeout => continue,
                 Taken::Closed => return,
             }
-            while !answers.is_empty() {
+            while !responses.is_empty() {
                 out.clear();
                 while out.len() < WRITE_BATCH_BYTES
-                    && let Some((tag, answer)) = answers.pop_front()
+                    && let Some((tag, response)) = responses.pop_front()
                 {
-                    put_answer(shared, tag, &answer, &mut out);
+                    put_response(shared, tag, &response, &mut out);
                 }
                 if self.stream.write_all(&[&out], WRITE_STALL_MAX).is_err() {
                     self.close();
@@ -89,11 +89,11 @@ impl AnswerQueue {
     }
 }
 
-fn put_answer(shared: &NetState, tag: u64, answer: &CallAnswer, out: &mut Vec<u8>) {
+fn put_response(shared: &NetState, tag: u64, response: &CallAnswer, out: &mut Vec<u8>) {
     let at = frame::begin(out);
-    let encoded = encode_answer(answer, out);
+    let encoded = encode_answer(response, out);
     if encoded.is_err() || out.len() - at > CALL_FRAME_BYTES_MAX {
-        // The call was carried out; only its answer is too large.
+        // The call was carried out; only its response is too large.
         out.truncate(at + frame::HEADER_BYTES);
         let text = "the answer is too large to be sent to another node".to_owned();
         encode_answer(&CallAnswer::Failed(CallFailure { kind: FailureKind::Unknown, text }), out)

@@ -1,4 +1,4 @@
-//! Writes answers: at once if the socket takes them, otherwise step by step. Runs on the worker
+//! Writes responses: at once if the socket takes them, otherwise step by step. Runs on the worker
 //! that owns the connection. Only streams block it, see `stream`.
 
 use super::config::{ANSWER_COPY_BYTES_MAX, LINGER_BYTES_MAX, count};
@@ -22,18 +22,22 @@ impl Conn {
         count(&worker.shared.counters.bad_requests);
         self.mode.head_only = false;
         let response = reply::refusal(refusal.0, worker.shared.config.body_bytes_max);
-        self.answer_and_close(worker, response)
+        self.respond_and_close(worker, response)
     }
 
-    /// Answers a request that was not read completely, and closes the connection.
-    pub(super) fn answer_and_close(&mut self, worker: &mut Worker, response: Response) -> NextStep {
+    /// Responds to a request that was not read completely, and closes the connection.
+    pub(super) fn respond_and_close(
+        &mut self,
+        worker: &mut Worker,
+        response: Response,
+    ) -> NextStep {
         self.mode.keep_alive = false;
         self.refused = true;
-        self.answer(worker, response)
+        self.respond(worker, response)
     }
 
-    /// Starts to send an answer.
-    pub(super) fn answer(&mut self, worker: &mut Worker, response: Response) -> NextStep {
+    /// Starts to send a response.
+    pub(super) fn respond(&mut self, worker: &mut Worker, response: Response) -> NextStep {
         debug_assert!(
             matches!(
                 self.stage,
@@ -81,7 +85,7 @@ impl Conn {
         self.write_first(worker, body)
     }
 
-    /// Writes the answer. Nearly always the socket takes all of it.
+    /// Writes the response. Nearly always the socket takes all of it.
     fn write_first(&mut self, worker: &mut Worker, mut body: Vec<u8>) -> NextStep {
         if body.len() <= ANSWER_COPY_BYTES_MAX {
             worker.output.extend_from_slice(&body);
@@ -100,10 +104,10 @@ impl Conn {
                 Err(_) => return NextStep::Close,
             }
         }
-        self.answer_sent(worker)
+        self.response_sent(worker)
     }
 
-    /// The socket is full. Stores the rest of the answer until the socket is writable.
+    /// The socket is full. Stores the rest of the response until the socket is writable.
     fn write_later(&mut self, worker: &mut Worker, body: Vec<u8>, at: usize) -> NextStep {
         let shared = Arc::clone(&worker.shared);
         worker.enter_handler();
@@ -142,7 +146,7 @@ impl Conn {
             unreachable!("only called in this stage")
         };
         match worker.write_kept(&mut self.socket, &mut writing.output) {
-            Ok(Progress::Done) => self.answer_sent(worker),
+            Ok(Progress::Done) => self.response_sent(worker),
             Ok(Progress::Blocked) => NextStep::Park,
             Err(_) => NextStep::Close,
         }
@@ -167,7 +171,7 @@ impl Conn {
         shared.leave_gate(&shared.streams);
         worker.leave_handler();
         match result {
-            Ok(Ok(())) => return self.answer_sent(worker),
+            Ok(Ok(())) => return self.response_sent(worker),
             Ok(Err(error)) if error.kind() == io::ErrorKind::TimedOut => {
                 count(&worker.shared.counters.deadlines_missed);
             }
@@ -176,13 +180,13 @@ impl Conn {
             }
             Err(_) => count(&worker.shared.counters.handler_panics),
         }
-        // The missing last chunk, or the reset, shows the client that the answer is not complete.
+        // The missing last chunk, or the reset, shows the client that the response is not complete.
         count(&worker.shared.counters.cut);
         NextStep::Close
     }
 
-    /// The answer was sent completely.
-    pub(super) fn answer_sent(&mut self, worker: &mut Worker) -> NextStep {
+    /// The response was sent completely.
+    pub(super) fn response_sent(&mut self, worker: &mut Worker) -> NextStep {
         worker.shared.drop_pass(self.token);
         if self.mode.keep_alive {
             self.stage = ConnStage::Head(HeadScan::default(), None);
@@ -196,8 +200,8 @@ impl Conn {
             return self.end();
         }
         // If a connection is closed with unread input, the kernel sends a reset, and the client may
-        // get it before the answer. So only the sending side is closed, and the input is read until
-        // the client has finished too.
+        // get it before the response. So only the sending side is closed, and the input is read
+        // until the client has finished too.
         self.socket.shutdown_write();
         worker.input.clear();
         self.stage = ConnStage::Linger(LINGER_BYTES_MAX);

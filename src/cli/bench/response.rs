@@ -1,20 +1,20 @@
-//! Finds the end of an HTTP answer that arrives in pieces, and what it reports. Pure.
+//! Finds the end of an HTTP response that arrives in pieces, and what it reports. Pure.
 
 use ferrolite_api::http::engine::{Chunked, Piece};
 use memchr::memmem;
 use std::io;
 
-/// Most bytes of an answer's head.
+/// Most bytes of a response's head.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of a failed answer that are kept for people.
+/// Bytes of a failed response that are kept for people.
 const EXCERPT_BYTES_MAX: usize = 300;
-/// A statement has failed although the status is 200. In a text of the answer these bytes cannot
+/// A statement has failed although the status is 200. In a text of the response these bytes cannot
 /// occur, because JSON writes a quote in a text as `\"`.
 const ERROR_KEY: &[u8] = b"\"error\":";
 
-/// A complete answer.
+/// A complete response.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     /// The server closes the connection after it.
     pub closes: bool,
@@ -24,7 +24,7 @@ pub struct Answer {
     excerpt: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     /// What has failed, in one line; `None` if all is well.
     pub fn failure(&self) -> Option<String> {
         let is_good = (200..300).contains(&self.status);
@@ -49,9 +49,9 @@ fn error_text(excerpt: &str) -> Option<String> {
 
 /// The state of one connection between two pieces.
 #[derive(Debug, Default)]
-pub struct AnswerReader {
+pub struct ResponseReader {
     stage: Stage,
-    answer: Answer,
+    response: Response,
     /// The first part of a head that has not arrived completely.
     head: Vec<u8>,
     /// The last bytes of the body so far, in which [`ERROR_KEY`] may have begun.
@@ -69,12 +69,12 @@ enum Stage {
     UntilClose,
 }
 
-impl AnswerReader {
-    /// Reads the next piece. Returns the answer when it is complete.
+impl ResponseReader {
+    /// Reads the next piece. Returns the response when it is complete.
     ///
     /// # Errors
-    /// The piece is not HTTP, or has more than the answer.
-    pub fn read(&mut self, piece: &[u8]) -> io::Result<Option<Answer>> {
+    /// The piece is not HTTP, or has more than the response.
+    pub fn read(&mut self, piece: &[u8]) -> io::Result<Option<Response>> {
         if !matches!(self.stage, Stage::Head) {
             return self.read_body(piece);
         }
@@ -86,12 +86,12 @@ impl AnswerReader {
         self.read_head(&all)
     }
 
-    /// The server has closed the connection. Returns the answer if that was its end.
-    pub fn close(&mut self) -> Option<Answer> {
+    /// The server has closed the connection. Returns the response if that was its end.
+    pub fn close(&mut self) -> Option<Response> {
         matches!(self.stage, Stage::UntilClose).then(|| self.finish())
     }
 
-    fn read_head(&mut self, bytes: &[u8]) -> io::Result<Option<Answer>> {
+    fn read_head(&mut self, bytes: &[u8]) -> io::Result<Option<Response>> {
         let Some(end) = memmem::find(bytes, b"\r\n\r\n") else {
             if bytes.len() > HEAD_BYTES_MAX || !b"HTTP/1.".starts_with(&bytes[..bytes.len().min(7)])
             {
@@ -103,16 +103,16 @@ impl AnswerReader {
         let (head, body) = (&bytes[..end], &bytes[end + 4..]);
         let (status, stage, closes) =
             parse_head(head).ok_or_else(|| io::Error::other("the answer is not HTTP"))?;
-        // An interim answer, such as 100 Continue.
+        // An interim response, such as 100 Continue.
         if status < 200 {
             return if body.is_empty() { Ok(None) } else { self.read_head(body) };
         }
         self.stage = stage;
-        self.answer = Answer { status, closes, ..Answer::default() };
+        self.response = Response { status, closes, ..Response::default() };
         self.read_body(body)
     }
 
-    fn read_body(&mut self, mut piece: &[u8]) -> io::Result<Option<Answer>> {
+    fn read_body(&mut self, mut piece: &[u8]) -> io::Result<Option<Response>> {
         let is_complete = match std::mem::take(&mut self.stage) {
             Stage::Length(left) if (piece.len() as u64) <= left => {
                 let left = left - piece.len() as u64;
@@ -149,28 +149,28 @@ impl AnswerReader {
 
     /// Searches a part of the body for an error.
     fn inspect(&mut self, part: &[u8], is_last: bool) {
-        let answer = &mut self.answer;
-        let capacity = EXCERPT_BYTES_MAX.saturating_sub(answer.excerpt.len());
-        if answer.has_error || !(200..300).contains(&answer.status) {
-            answer.excerpt.extend_from_slice(&part[..part.len().min(capacity)]);
+        let response = &mut self.response;
+        let capacity = EXCERPT_BYTES_MAX.saturating_sub(response.excerpt.len());
+        if response.has_error || !(200..300).contains(&response.status) {
+            response.excerpt.extend_from_slice(&part[..part.len().min(capacity)]);
             return;
         }
         // The key may be divided between two parts.
         let joined = (!self.last.is_empty()).then(|| [&self.last, part].concat());
         let part = joined.as_deref().unwrap_or(part);
         if let Some(at) = memmem::find(part, ERROR_KEY) {
-            answer.has_error = true;
-            answer.excerpt = part[at..part.len().min(at + EXCERPT_BYTES_MAX)].to_vec();
+            response.has_error = true;
+            response.excerpt = part[at..part.len().min(at + EXCERPT_BYTES_MAX)].to_vec();
         }
         if !is_last {
             self.last = part[part.len().saturating_sub(ERROR_KEY.len() - 1)..].to_vec();
         }
     }
 
-    fn finish(&mut self) -> Answer {
-        let answer = std::mem::take(&mut self.answer);
-        *self = AnswerReader::default();
-        answer
+    fn finish(&mut self) -> Response {
+        let response = std::mem::take(&mut self.response);
+        *self = ResponseReader::default();
+        response
     }
 }
 
@@ -208,9 +208,9 @@ fn parse_head(head: &[u8]) -> Option<(u16, Stage, bool)> {
 mod tests {
     use super::*;
 
-    /// Reads an answer that arrives in pieces of this length.
-    fn read(text: &str, piece_bytes: usize) -> Result<Option<Answer>, String> {
-        let mut reader = AnswerReader::default();
+    /// Reads a response that arrives in pieces of this length.
+    fn read(text: &str, piece_bytes: usize) -> Result<Option<Response>, String> {
+        let mut reader = ResponseReader::default();
         let mut found = None;
         for piece in text.as_bytes().chunks(piece_bytes) {
             assert_eq!(found, None, "{text}");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_ends_where_its_head_says_in_pieces_of_any_length() {
+    fn a_response_ends_where_its_head_says_in_pieces_of_any_length() {
         let error = "{\"results\":[{\"error\":\"no such table: x\"}]}";
         let chunked = format!(
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n10\r\n{}\r\n1a\r\n{}\r\n0\r\n\r\n",
@@ -252,15 +252,15 @@ mod tests {
             (&chunked, false, Some(failure)),
         ] {
             for piece_bytes in [1, 2, 3, 7, 16, 50, 10_000] {
-                let answer = read(text, piece_bytes).expect(text).expect(text);
-                assert_eq!(answer.failure().as_deref(), expected, "{text} {piece_bytes}");
-                assert_eq!(answer.closes, closes, "{text}");
+                let response = read(text, piece_bytes).expect(text).expect(text);
+                assert_eq!(response.failure().as_deref(), expected, "{text} {piece_bytes}");
+                assert_eq!(response.closes, closes, "{text}");
             }
         }
     }
 
     #[test]
-    fn what_is_no_answer_is_refused() {
+    fn what_is_no_response_is_refused() {
         for text in [
             "SSH-2.0-OpenSSH_9.2\r\n",
             "HTTP/2 200 OK\r\n\r\n",
