@@ -197,7 +197,7 @@ impl Front {
         // Many monitors call themselves browsers, and a page can do no harm at `/readyz`.
         let is_for_monitors = route.permissions == [Permission::Ready];
         if !is_for_monitors
-            && let Some(reason) = sites::strange_name(http, head.headers)
+            && let Some(reason) = sites::host_refusal(http, head.headers)
             && !access.knows(&caller, origin)
         {
             // With users, the browser asks for a password.

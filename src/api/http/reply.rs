@@ -1,7 +1,7 @@
 //! Makes and sends the responses of the API.
 
 use super::audit::Pending;
-use super::engine::{Dialog, PROXY_BUFFERING, Responder, Response, ResponseBody};
+use super::engine::{PROXY_BUFFERING, Responder, Response, ResponseBody, Subprotocol};
 use super::headers::{self, CommonHeaders};
 use crate::telemetry::metrics::Endpoint;
 use std::fmt::Display;
@@ -62,9 +62,9 @@ impl ApiReply {
     }
 
     /// Accepts a WebSocket.
-    pub(super) fn upgrade(self, mut response: Response, dialog: Box<dyn Dialog>) {
+    pub(super) fn upgrade(self, mut response: Response, subprotocol: Box<dyn Subprotocol>) {
         self.common.add_to(&mut response);
-        self.responder.upgrade(response, dialog);
+        self.responder.upgrade(response, subprotocol);
     }
 }
 

@@ -10,7 +10,7 @@
 //!
 //! A user who keeps a grant on some table counts as one who may read and write.
 
-use super::engine::{Executor, Pass};
+use super::engine::{Authorization, Executor};
 use super::params::Params;
 use super::router::Route;
 use crate::auth::{AccessControl, Credentials, Permission, Verdict};
@@ -43,7 +43,7 @@ pub fn start(
             // Not only after a change: what was let in just before it may begin later.
             if version > 0 {
                 coordinator.cancel_revoked();
-                engine.check_passes(std::mem::replace(&mut seen, version) != version);
+                engine.check_authorizations(std::mem::replace(&mut seen, version) != version);
             }
             drop(coordinator);
             std::thread::sleep(INTERVAL);
@@ -97,13 +97,13 @@ impl Admission {
         Arc::new(Admission { access, caller, needs, version, is_revoked })
     }
 
-    /// What [`Pass::is_valid`] has found. It never blocks.
+    /// What [`Authorization::is_valid`] has found. It never blocks.
     pub fn is_revoked(&self) -> bool {
         self.is_revoked.load(Ordering::Acquire)
     }
 }
 
-impl Pass for Admission {
+impl Authorization for Admission {
     fn is_valid(&self) -> bool {
         let version = self.access.version();
         if !self.is_revoked() && self.version.swap(version, Ordering::Relaxed) != version {

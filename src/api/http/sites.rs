@@ -37,7 +37,7 @@ pub fn refusal(config: &HttpConfig, method: &str, headers: &Headers) -> Option<S
 ///
 /// Only a right password proves that the name is good: a browser gives it only to the name for
 /// which the user typed it. Wrong ones prove nothing, because the page can make them up.
-pub fn strange_name(config: &HttpConfig, headers: &Headers) -> Option<String> {
+pub fn host_refusal(config: &HttpConfig, headers: &Headers) -> Option<String> {
     let host = headers.get("Host").unwrap_or_default();
     let is_browser = headers.get("Origin").is_some()
         || headers.get("Sec-Fetch-Site").is_some()
@@ -102,7 +102,7 @@ mod tests {
         let headers =
             headers.iter().map(|(name, value)| ((*name).to_owned(), value.as_bytes().to_vec()));
         let headers = Headers(headers.collect());
-        refusal(config, method, &headers).or_else(|| strange_name(config, &headers)).is_some()
+        refusal(config, method, &headers).or_else(|| host_refusal(config, &headers)).is_some()
     }
 
     #[test]

@@ -100,20 +100,20 @@ pub struct Builds {
     others: Mutex<HashMap<NodeId, Profile>>,
     in_force: Mutex<FeatureLevel>,
     /// The cluster began with a restore.
-    restored: Mutex<Fact>,
+    restored: Mutex<ClusterOrigin>,
     /// It began empty, although it had `-auto-restore`.
-    started_empty: Mutex<Fact>,
+    started_empty: Mutex<ClusterOrigin>,
 }
 
 /// How this node's cluster began. Members tell each other, because any of them may make its first
 /// backup.
 #[derive(Default)]
-enum Fact {
+enum ClusterOrigin {
     #[default]
     Unknown,
     /// Is called when a node says so of this cluster.
     Awaited(String, Box<dyn FnOnce() + Send>),
-    Known(String),
+    Reported(String),
 }
 
 impl Builds {
@@ -128,26 +128,26 @@ impl Builds {
 
     /// Tells other nodes that `cluster` began with a restore.
     pub fn tell_restored(&self, cluster: ClusterId) {
-        *self.restored.lock() = Fact::Known(cluster.to_string());
+        *self.restored.lock() = ClusterOrigin::Reported(cluster.to_string());
     }
 
     /// Calls `learn` once, when another node tells that of `cluster`.
     pub fn when_restored(&self, cluster: ClusterId, learn: impl FnOnce() + Send + 'static) {
-        *self.restored.lock() = Fact::Awaited(cluster.to_string(), Box::new(learn));
+        *self.restored.lock() = ClusterOrigin::Awaited(cluster.to_string(), Box::new(learn));
     }
 
     /// Tells other nodes that `cluster` began empty in place of a restore.
     pub fn tell_started_empty(&self, cluster: ClusterId) {
-        *self.started_empty.lock() = Fact::Known(cluster.to_string());
+        *self.started_empty.lock() = ClusterOrigin::Reported(cluster.to_string());
     }
 
     /// Calls `learn` once, when another node tells that of `cluster`.
     pub fn when_started_empty(&self, cluster: ClusterId, learn: impl FnOnce() + Send + 'static) {
-        *self.started_empty.lock() = Fact::Awaited(cluster.to_string(), Box::new(learn));
+        *self.started_empty.lock() = ClusterOrigin::Awaited(cluster.to_string(), Box::new(learn));
     }
 
     /// Each with its key in a welcome.
-    fn facts(&self) -> [(&str, &Mutex<Fact>); 2] {
+    fn facts(&self) -> [(&str, &Mutex<ClusterOrigin>); 2] {
         [("restored", &self.restored), ("started_empty", &self.started_empty)]
     }
 
@@ -171,8 +171,8 @@ impl Builds {
                 let mut reported = own.to_json();
                 reported["clock_us"] =
                     json!(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64);
-                for (key, fact) in self.facts() {
-                    if let Fact::Known(cluster) = &*fact.lock() {
+                for (key, origin) in self.facts() {
+                    if let ClusterOrigin::Reported(cluster) = &*origin.lock() {
                         reported[key] = json!(cluster);
                     }
                 }
@@ -188,12 +188,12 @@ impl Builds {
             None => self.others.lock().remove(&welcome.node_id),
         };
         let reported = reported_in(welcome).unwrap_or_default();
-        for (key, fact) in self.facts() {
+        for (key, origin) in self.facts() {
             let Some(reported) = reported[key].as_str() else { continue };
-            let mut fact = fact.lock();
-            if matches!(&*fact, Fact::Awaited(cluster, _) if cluster == reported)
-                && let Fact::Awaited(_, learn) =
-                    std::mem::replace(&mut *fact, Fact::Known(reported.to_owned()))
+            let mut origin = origin.lock();
+            if matches!(&*origin, ClusterOrigin::Awaited(cluster, _) if cluster == reported)
+                && let ClusterOrigin::Awaited(_, learn) =
+                    std::mem::replace(&mut *origin, ClusterOrigin::Reported(reported.to_owned()))
             {
                 // Under the lock, so that no other handshake ends before the fact is recorded.
                 learn();

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// If an older response is known, a new one is awaited only this long.
-const KNOWN_WAIT_MAX: Duration = Duration::from_millis(250);
+const CACHED_WAIT_MAX: Duration = Duration::from_millis(250);
 
 type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
@@ -32,7 +32,7 @@ struct State {
 /// What is known about one address (host:port).
 #[derive(Default)]
 struct Host {
-    is_asked: bool,
+    is_resolving: bool,
     lookups: u64,
     found: Vec<SocketAddr>,
     /// The error of the last lookup, if it failed.
@@ -60,7 +60,7 @@ impl Hosts {
         }
         let mut hosts = self.state.hosts.lock();
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(address) {
-            hosts.retain(|_, host| host.is_asked);
+            hosts.retain(|_, host| host.is_resolving);
             if hosts.len() >= HOSTS_MAX {
                 return Err(io::Error::other(
                     "the name servers do not answer, and too many names wait for them",
@@ -68,12 +68,13 @@ impl Hosts {
             }
         }
         let host = hosts.entry(address.to_owned()).or_default();
-        if !host.is_asked {
+        if !host.is_resolving {
             self.ask(address)?;
-            host.is_asked = true;
+            host.is_resolving = true;
         }
-        let (lookups, is_known) = (host.lookups, !host.found.is_empty());
-        let until = if is_known { deadline.min(Instant::now() + KNOWN_WAIT_MAX) } else { deadline };
+        let (lookups, is_cached) = (host.lookups, !host.found.is_empty());
+        let until =
+            if is_cached { deadline.min(Instant::now() + CACHED_WAIT_MAX) } else { deadline };
         let waits = |hosts: &HashMap<String, Host>| {
             hosts.get(address).is_some_and(|host| host.lookups == lookups)
         };
@@ -94,7 +95,7 @@ impl Hosts {
                 let response = resolve(&address);
                 let mut hosts = state.hosts.lock();
                 let host = hosts.entry(address).or_default();
-                (host.is_asked, host.lookups, host.error) = (false, host.lookups + 1, None);
+                (host.is_resolving, host.lookups, host.error) = (false, host.lookups + 1, None);
                 match response {
                     Ok(found) if !found.is_empty() => host.found = found,
                     Ok(_) => {
@@ -160,7 +161,7 @@ mod tests {
     #[test]
     fn names_that_nobody_resolves_do_not_fill_the_memory() {
         let hosts = Hosts::with(|_| unreachable!("the cache is full"));
-        let asked = |n: usize| (n.to_string(), Host { is_asked: true, ..Host::default() });
+        let asked = |n: usize| (n.to_string(), Host { is_resolving: true, ..Host::default() });
         hosts.state.hosts.lock().extend((0..HOSTS_MAX).map(asked));
         let late = Instant::now() + Duration::from_secs(60);
         let error = hosts.find("one-more:4002", late).expect_err("it is not looked up");

@@ -78,7 +78,7 @@ struct Entry {
     /// The node and purpose, known after the handshake.
     from: Option<(NodeId, Lane)>,
     /// The process at the other end, known after the handshake.
-    speaker: Option<(Name, u64)>,
+    peer_process: Option<(Name, u64)>,
 }
 
 impl Table {
@@ -86,12 +86,12 @@ impl Table {
     fn claim(&mut self, number: u64, claim: &Claim) -> Result<(), Rival> {
         let connections = &self.connections;
         let connected = |name: &Name, run: u64| {
-            connections
-                .values()
-                .any(|entry| entry.speaker.as_ref().is_some_and(|(n, r)| n == name && *r == run))
+            connections.values().any(|entry| {
+                entry.peer_process.as_ref().is_some_and(|(n, r)| n == name && *r == run)
+            })
         };
         self.names.claim(claim, connected)?;
-        self.set_speaker(number, claim);
+        self.set_peer_process(number, claim);
         Ok(())
     }
 
@@ -99,20 +99,21 @@ impl Table {
     /// its remaining connections.
     fn take_over(&mut self, number: u64, claim: &Claim, rival: u64) -> TakeOver {
         let whose = (claim.name.clone(), rival);
-        let of_rival =
-            || self.connections.values().filter(|entry| entry.speaker.as_ref() == Some(&whose));
+        let of_rival = || {
+            self.connections.values().filter(|entry| entry.peer_process.as_ref() == Some(&whose))
+        };
         let received = of_rival().map(|entry| entry.stream.received_bytes()).reduce(|a, b| a + b);
         let outcome = self.names.take_over(claim, rival, received, Instant::now());
         if outcome == TakeOver::Done {
             of_rival().for_each(|entry| entry.stream.shutdown());
-            self.set_speaker(number, claim);
+            self.set_peer_process(number, claim);
         }
         outcome
     }
 
-    fn set_speaker(&mut self, number: u64, claim: &Claim) {
+    fn set_peer_process(&mut self, number: u64, claim: &Claim) {
         if let Some(entry) = self.connections.get_mut(&number) {
-            entry.speaker = Some((claim.name.clone(), claim.run));
+            entry.peer_process = Some((claim.name.clone(), claim.run));
         }
     }
 
@@ -186,7 +187,7 @@ impl NetAcceptor {
                     since: Instant::now(),
                     is_leaving: false,
                     from: None,
-                    speaker: None,
+                    peer_process: None,
                 },
             );
             number
@@ -196,7 +197,7 @@ impl NetAcceptor {
             service: Arc::clone(&self.service),
             reader: FrameReader::new(Arc::clone(&self.shared.incoming)),
             stream,
-            seat: Seat { table: Arc::clone(table), number },
+            slot: ConnectionSlot { table: Arc::clone(table), number },
         };
         if let Err(error) = self.shared.threads.spawn("net-in", move || connection.run()) {
             // The connection was closed with the closure.
@@ -216,7 +217,7 @@ struct Connection {
     stream: Arc<Stream>,
     /// Must be the last field: the slot is released when everything else of the connection is
     /// gone.
-    seat: Seat,
+    slot: ConnectionSlot,
 }
 
 impl Drop for Connection {
@@ -226,12 +227,12 @@ impl Drop for Connection {
 }
 
 /// The slot of a connection in the table.
-struct Seat {
+struct ConnectionSlot {
     table: Arc<Connections>,
     number: u64,
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         // Close the descriptor with the lock held, so that no new connection gets the slot before.
         let mut table = self.table.lock();
@@ -405,14 +406,14 @@ impl Connection {
         }
         let name = (hello.node_id.clone(), hello.incarnation);
         let claim = Claim { name, run: hello.run, address: hello.address.clone() };
-        if !self.seat.table.lock().names.is_held_by(&claim)
+        if !self.slot.table.lock().names.is_held_by(&claim)
             && let Some(there) = self.responds_elsewhere(hello)
         {
             return self.refuse_clone(hello, &there);
         }
         let until = Instant::now() + self.shared.rival_times.wait;
         loop {
-            let Err(rival) = self.seat.table.lock().claim(self.seat.number, &claim) else {
+            let Err(rival) = self.slot.table.lock().claim(self.slot.number, &claim) else {
                 return Ok(());
             };
             let responses = process_at(&self.shared, &rival.address, &hello.node_id);
@@ -420,7 +421,7 @@ impl Connection {
                 return self.refuse_clone(hello, &rival.address);
             }
             loop {
-                match self.seat.table.lock().take_over(self.seat.number, &claim, rival.run) {
+                match self.slot.table.lock().take_over(self.slot.number, &claim, rival.run) {
                     TakeOver::Done => return Ok(()),
                     TakeOver::Overtaken => break,
                     TakeOver::Wait => {}
@@ -455,11 +456,11 @@ impl Connection {
     /// Whether no other connection of this node carries its small Raft messages.
     fn was_last_of(&self, from: &NodeId) -> bool {
         let whose = Some((from.clone(), Lane::Control));
-        let table = self.seat.table.lock();
+        let table = self.slot.table.lock();
         !table
             .connections
             .iter()
-            .any(|(number, entry)| *number != self.seat.number && entry.from == whose)
+            .any(|(number, entry)| *number != self.slot.number && entry.from == whose)
     }
 
     /// Records the node and purpose of this connection. If there are too many of the same kind,
@@ -472,8 +473,8 @@ impl Connection {
             _ => CONNECTIONS_PER_LANE_MAX,
         };
         let whose = Some((from.clone(), lane));
-        let mut table = self.seat.table.lock();
-        if let Some(entry) = table.connections.get_mut(&self.seat.number) {
+        let mut table = self.slot.table.lock();
+        if let Some(entry) = table.connections.get_mut(&self.slot.number) {
             entry.from = whose.clone();
         }
         let same = table.connections.values().filter(|entry| entry.from == whose);
@@ -737,7 +738,7 @@ mod tests {
             since: if number == 1 { young } else { overdue },
             is_leaving: false,
             from: (number == 0).then(|| (NodeId("a".into()), Lane::Control)),
-            speaker: None,
+            peer_process: None,
         };
         let mut table =
             Table { next: 0, connections: BTreeMap::new(), names: Names::new(Duration::ZERO) };

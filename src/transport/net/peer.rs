@@ -72,19 +72,19 @@ struct LaneOut {
 /// What the lane's thread has to write.
 enum Out {
     Message(Envelope),
-    Rest(Rest),
+    Remainder(Remainder),
 }
 
 /// The part of a directly sent message that the kernel did not accept. On an encrypted connection
 /// it may be the whole message. It is always the first item in the queue, because the queue was
 /// empty.
-struct Rest {
+struct Remainder {
     stream: Arc<Stream>,
     bytes: Vec<u8>,
     is_written: bool,
 }
 
-impl Drop for Rest {
+impl Drop for Remainder {
     /// After half a message, no other message may follow, so the connection must end.
     fn drop(&mut self) {
         if !self.is_written {
@@ -241,10 +241,11 @@ impl LaneOut {
         match stream.write_some(&direct.out) {
             Err(_) => return false,
             Ok(count) if count < direct.out.len() => {
-                let rest = Rest { stream, bytes: direct.out.split_off(count), is_written: false };
+                let rest =
+                    Remainder { stream, bytes: direct.out.split_off(count), is_written: false };
                 let bytes = rest.bytes.len();
                 // The queue is empty, so there is capacity.
-                let _ = self.queue.push(Out::Rest(rest), bytes);
+                let _ = self.queue.push(Out::Remainder(rest), bytes);
             }
             Ok(_) => {}
         }
@@ -284,7 +285,9 @@ impl LaneOut {
                 Taken::Some => {}
             }
             while !batch.is_empty() {
-                if let Some(Out::Rest(rest)) = batch.pop_front_if(|it| matches!(it, Out::Rest(_))) {
+                if let Some(Out::Remainder(rest)) =
+                    batch.pop_front_if(|it| matches!(it, Out::Remainder(_)))
+                {
                     sender.finish(rest);
                     continue;
                 }
@@ -376,7 +379,7 @@ impl Sender<'_> {
         let Some(Connected { stream, .. }) = &self.connected else { return false };
         let bytes = batch.iter().map(|out| match out {
             Out::Message(envelope) => payload_bytes(envelope),
-            Out::Rest(_) => 0,
+            Out::Remainder(_) => 0,
         });
         if stream.has(PACED) && self.lane.needs_pacing(bytes.sum()) {
             // After a failure, Raft finds out where to go on.
@@ -454,7 +457,7 @@ impl Sender<'_> {
     }
 
     /// Writes the rest of a message, if the connection is still the same.
-    fn finish(&mut self, mut rest: Rest) {
+    fn finish(&mut self, mut rest: Remainder) {
         let Some(connected) = &self.connected else { return };
         if !Arc::ptr_eq(&connected.stream, &rest.stream) {
             return;

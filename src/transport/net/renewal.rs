@@ -35,7 +35,7 @@ fn renew(shared: &Arc<NetState>) {
     let (streams, cut_at) = (shared.streams.all(), Instant::now() + GRACE);
     streams.iter().for_each(|stream| stream.set_outdated());
     for stream in streams.iter().filter(|stream| !stream.is_trusted()) {
-        stream.distrust(cut_at);
+        stream.cut_off_at(cut_at);
     }
     shared.clock.notice(cut_at);
     // A write may block until the cut.

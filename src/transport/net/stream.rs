@@ -320,7 +320,7 @@ impl Stream {
         }
     }
 
-    pub(super) fn distrust(&self, cut_at: Instant) {
+    pub(super) fn cut_off_at(&self, cut_at: Instant) {
         self.cut_at.get_or_init(|| cut_at);
     }
 

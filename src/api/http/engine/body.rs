@@ -2,10 +2,10 @@
 //! otherwise in a scratch file. Writing to the file may block.
 
 use super::Body;
+use super::admission;
 use super::budget::{ByteBudget, Charge, ScratchFiles};
 use super::config::{BODY_MEMORY_BYTES_MAX, DISK_CHECK_BYTES, SCRATCH_BYTES_MAX};
 use super::head::Refusal;
-use super::intake;
 use crate::sys::descriptors::Descriptors;
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
@@ -49,7 +49,7 @@ impl BodySink {
     pub fn push(&mut self, data: &[u8], scratch: &ScratchFiles) -> Result<bool, Refusal> {
         let checked = self.bytes / DISK_CHECK_BYTES;
         self.bytes += data.len() as u64;
-        if intake::COUNTED_BYTES.contains(&self.bytes) {
+        if admission::COUNTED_BYTES.contains(&self.bytes) {
             self.commas += memchr::memchr_iter(b',', data).count() as u64;
         }
         let mut moved = false;
@@ -92,7 +92,7 @@ impl BodySink {
         self.bytes
     }
 
-    /// About the number of statements and parameters, in a body that `intake` counts.
+    /// About the number of statements and parameters, in a body that `admission` counts.
     pub fn commas(&self) -> u64 {
         self.commas
     }

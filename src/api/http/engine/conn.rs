@@ -5,11 +5,11 @@
 //! that sends more requests without waiting fills the kernel's buffers and then has to wait.
 //! `receive` reads bodies, `respond` writes responses.
 
+use super::admission::Admitted;
 use super::config::{Deadlines, SLICE_READS_MAX, SLICE_REQUESTS_MAX, count};
 use super::feed::Feeding;
 use super::handshake::Handshake;
 use super::head::{self, HeadScan, Refusal};
-use super::intake::Admitted;
 use super::output::Output;
 use super::receive::Reading;
 use super::reply;
@@ -19,7 +19,7 @@ use super::slots::{
 };
 use super::socket::Socket;
 use super::spare;
-use super::websocket::Talking;
+use super::websocket::OpenWebSocket;
 use super::worker::Worker;
 use super::{StreamFn, budget::Charge};
 use crate::sys::descriptors::{self, Descriptors, Exhausted};
@@ -87,7 +87,7 @@ pub(super) enum ConnStage {
     /// Sends pieces of a response whenever there are some.
     Feeding(Box<Feeding>),
     /// Exchanges the messages of a WebSocket.
-    Talking(Box<Talking>),
+    OpenWebSocket(Box<OpenWebSocket>),
     /// Reads and drops input, up to this number of bytes, the deadline or the end of the input.
     Linger(u64),
 }
@@ -280,9 +280,9 @@ impl Conn {
     fn on_lost_input(&mut self, worker: &mut Worker, step: NextStep) -> NextStep {
         match &self.stage {
             ConnStage::Handshake(_) | ConnStage::Linger(_) => NextStep::Close,
-            ConnStage::Talking(_) => self.talking_lacks_memory(worker),
+            ConnStage::OpenWebSocket(_) => self.websocket_lacks_memory(worker),
             ConnStage::Head(..) => self.refuse(worker, Refusal(503)),
-            ConnStage::Body(reading) if reading.intake.is_none() => {
+            ConnStage::Body(reading) if reading.admission.is_none() => {
                 self.refuse(worker, Refusal(503))
             }
             // The bytes belong to pipelined requests, none of which has run.
@@ -302,7 +302,7 @@ impl Conn {
             ConnStage::Writing(_) => self.step_writing(worker),
             ConnStage::Queued(_) => self.step_queued(worker),
             ConnStage::Feeding(_) => self.step_feeding(worker, slice),
-            ConnStage::Talking(_) => self.step_talking(worker, slice),
+            ConnStage::OpenWebSocket(_) => self.step_websocket(worker, slice),
             ConnStage::Linger(_) => self.step_linger(worker, slice),
         }
     }
@@ -378,7 +378,7 @@ impl Conn {
                 self.flow.ended = true;
                 match self.stage {
                     ConnStage::Head(..) if worker.input.filled().is_empty() => self.end(),
-                    ConnStage::Linger(_) | ConnStage::Feeding(_) | ConnStage::Talking(_) => {
+                    ConnStage::Linger(_) | ConnStage::Feeding(_) | ConnStage::OpenWebSocket(_) => {
                         NextStep::Close
                     }
                     // The request is not complete. The client may still read a response.
@@ -405,7 +405,7 @@ impl Conn {
 
     /// Closes the connection after everything was answered.
     pub(super) fn end(&mut self) -> NextStep {
-        self.socket.say_end();
+        self.socket.send_close_notify();
         NextStep::Close
     }
 
@@ -421,8 +421,8 @@ impl Conn {
             ConnStage::Head(..) if self.is_surplus => self.refuse_surplus(worker),
             ConnStage::Head(_, None) => self.end(),
             ConnStage::Head(_, Some(_)) => self.refuse_late(worker),
-            ConnStage::Body(reading) if reading.intake.is_some() => {
-                reading.intake = None;
+            ConnStage::Body(reading) if reading.admission.is_some() => {
+                reading.admission = None;
                 let limit = "busy with other requests (-memory-budget): try again";
                 self.respond_and_close(worker, reply::at_limit(503, limit))
             }
@@ -466,7 +466,7 @@ impl Conn {
             }
             ConnStage::Waiting => NextStep::Park,
             ConnStage::Feeding(_) => self.feeding_is_late(worker),
-            ConnStage::Talking(_) => self.talking_is_late(worker),
+            ConnStage::OpenWebSocket(_) => self.websocket_is_late(worker),
             ConnStage::Linger(_) => NextStep::Close,
         }
     }

@@ -23,11 +23,11 @@ impl Executor {
         self.shared.as_ref().is_some_and(|it| it.upgrade().is_none_or(|shared| shared.is_ending()))
     }
 
-    /// Ends the requests whose `Pass` is invalid, and if `with_uploads`, the uploads that are now
-    /// refused. Unlike the other methods, it may block.
-    pub fn check_passes(&self, with_uploads: bool) {
+    /// Ends the requests whose `Authorization` is invalid, and if `with_uploads`, the uploads that
+    /// are now refused. Unlike the other methods, it may block.
+    pub fn check_authorizations(&self, with_uploads: bool) {
         if let Some(shared) = self.shared.as_ref().and_then(Weak::upgrade) {
-            shared.check_passes();
+            shared.check_authorizations();
             if with_uploads {
                 shared.check_uploads();
             }

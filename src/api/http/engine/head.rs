@@ -118,15 +118,15 @@ pub fn parse(bytes: &[u8], body_bytes_max: u64) -> Result<Head, Refusal> {
     }
     let method = parsed.method.ok_or(BAD)?;
     let (path, query) = target(method, parsed.path.ok_or(BAD)?)?;
-    let facts = Facts::gather(parsed.headers)?;
-    if facts.hosts > 1 || (facts.hosts == 0 && !is_http_1_0) {
+    let summary = HeaderSummary::gather(parsed.headers)?;
+    if summary.hosts > 1 || (summary.hosts == 0 && !is_http_1_0) {
         return Err(BAD);
     }
-    let framing = facts.framing(is_http_1_0)?;
+    let framing = summary.framing(is_http_1_0)?;
     if matches!(framing, Framing::Length(length) if length > body_bytes_max) {
         return Err(Refusal(413));
     }
-    let expects_continue = match facts.expect {
+    let expects_continue = match summary.expect {
         Expect::Nothing => false,
         Expect::Continue => !is_http_1_0 && framing != Framing::None,
         Expect::Unknown => return Err(Refusal(417)),
@@ -139,7 +139,7 @@ pub fn parse(bytes: &[u8], body_bytes_max: u64) -> Result<Head, Refusal> {
         headers: Headers(headers),
         framing,
         is_http_1_0,
-        keep_alive: if is_http_1_0 { facts.keep_alive && !facts.close } else { !facts.close },
+        keep_alive: if is_http_1_0 { summary.keep_alive && !summary.close } else { !summary.close },
         expects_continue,
     })
 }
@@ -199,7 +199,7 @@ enum Expect {
 }
 
 /// What the engine needs to know from all header lines together.
-struct Facts {
+struct HeaderSummary {
     hosts: usize,
     length: Option<u64>,
     length_too_large: bool,
@@ -210,9 +210,9 @@ struct Facts {
     expect: Expect,
 }
 
-impl Facts {
-    fn gather(headers: &[httparse::Header<'_>]) -> Result<Facts, Refusal> {
-        let mut facts = Facts {
+impl HeaderSummary {
+    fn gather(headers: &[httparse::Header<'_>]) -> Result<HeaderSummary, Refusal> {
+        let mut summary = HeaderSummary {
             hosts: 0,
             length: None,
             length_too_large: false,
@@ -223,9 +223,9 @@ impl Facts {
             expect: Expect::Nothing,
         };
         for header in headers {
-            facts.take(header)?;
+            summary.take(header)?;
         }
-        Ok(facts)
+        Ok(summary)
     }
 
     fn take(&mut self, header: &httparse::Header<'_>) -> Result<(), Refusal> {

@@ -23,13 +23,15 @@
 //! - limits: `config`, `budget`; and where bodies and responses wait when they are large: `body`,
 //!   `output`
 //! - `server` starts and stops everything, and `drain` sends the clients away before a stop
-//! - `pass` ends the requests of clients that have lost their access
+//! - `authorization` ends the requests of clients that have lost their access
 //! - `executor` runs work that belongs to no connection
 //!
 //! With the cargo feature `tiny-http`, [`Engine`] is built on the crate of that name instead
 //! (`tiny`).
 
 mod acceptor;
+mod admission;
+mod authorization;
 mod body;
 mod budget;
 mod chunked;
@@ -42,11 +44,9 @@ mod frames;
 pub mod fuzz;
 mod handshake;
 mod head;
-mod intake;
 #[cfg(test)]
 mod no_memory_tests;
 mod output;
-mod pass;
 mod poller;
 mod pool;
 mod presence;
@@ -67,6 +67,7 @@ mod tiny;
 mod websocket;
 mod worker;
 
+pub(crate) use authorization::Authorization;
 pub(crate) use body::BODY_START_BYTES;
 pub(crate) use budget::{ByteBudget, Charge};
 pub use chunked::{Chunked, Piece};
@@ -76,7 +77,6 @@ pub use feed::{Bell, Feed, FeedStep};
 pub use frames::fuzz_websocket;
 pub(crate) use frames::{Closing, accept, is_upgrade, write_text};
 pub use fuzz::{fuzz_head, fuzz_stream};
-pub(crate) use pass::Pass;
 pub use poller::Poller;
 pub(crate) use reply::PROXY_BUFFERING;
 #[cfg(not(feature = "tiny-http"))]
@@ -86,7 +86,7 @@ pub use server::Engine;
 pub use server::Engine as OwnEngine;
 #[cfg(feature = "tiny-http")]
 pub use tiny::Engine;
-pub(crate) use websocket::{Dialog, DialogState, DialogUsage, Line};
+pub(crate) use websocket::{Subprotocol, SubprotocolState, SubprotocolUsage, WebSocketHandle};
 
 pub(super) use crate::text::percent;
 

@@ -35,7 +35,7 @@ impl Starved {
         let config = EngineConfig { scratch_dir: std::env::temp_dir(), ..EngineConfig::default() };
         let mut shared = EngineShared::new(config, Arc::new(Forward(requests_tx))).unwrap();
         shared.memory = ByteBudget::new(0);
-        while shared.disk.try_enter() {}
+        while shared.disk.try_acquire() {}
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, peer) = listener.accept().unwrap();

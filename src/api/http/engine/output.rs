@@ -75,11 +75,11 @@ impl Output {
         if !charge.set(bytes as u64) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        if !shared.disk.try_enter() {
+        if !shared.disk.try_acquire() {
             return Err(io::ErrorKind::ResourceBusy.into());
         }
         let file = write_file(head_rest, &body[body_at..], &shared.scratch);
-        shared.leave_gate(&shared.disk);
+        shared.release_permit(&shared.disk);
         Ok((Output { store: file?, at: 0, bytes: bytes as u64, _charge: charge }, true))
     }
 

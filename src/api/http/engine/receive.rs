@@ -1,13 +1,13 @@
 //! Reads the body of a request after its head was accepted, and calls the handler. Runs on the
 //! worker that owns the connection.
 
+use super::admission;
 use super::body::BodySink;
 use super::budget::Charge;
 use super::chunked::{Chunked, Piece};
 use super::config::count;
 use super::conn::{Conn, ConnStage, NextStep, SliceUsage, TransferWindow};
 use super::head::{Framing, Head, Refusal};
-use super::intake;
 use super::presence::working_for;
 use super::responder::{Completion, run_handler};
 use super::slots::{ConnToken, NEVER, Phase, Slot};
@@ -27,7 +27,7 @@ pub(super) struct Reading {
     /// Waits until it may write to a scratch file or be handled, and not for input.
     pub is_queued: bool,
     /// Set while the whole body waits for memory.
-    pub intake: Option<intake::Queued>,
+    pub admission: Option<admission::Queued>,
 }
 
 /// How far a body has arrived.
@@ -92,7 +92,7 @@ impl Conn {
             moved: 0,
             window,
             is_queued: false,
-            intake: None,
+            admission: None,
         }));
         NextStep::Again
     }
@@ -130,7 +130,7 @@ impl Conn {
         let ConnStage::Body(reading) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
-        let has_waited = reading.intake.is_some();
+        let has_waited = reading.admission.is_some();
         let progress = match has_waited {
             true => Ok(BodyProgress::Whole),
             false => reading.feed(worker, self.token, &mut self.parked_charge),
@@ -142,17 +142,17 @@ impl Conn {
             Ok(BodyProgress::More) => return NextStep::Park,
             Err(refusal) => return self.refuse(worker, refusal),
         }
-        if intake::COUNTED_BYTES.contains(&reading.sink.bytes()) {
-            let (shared, Reading { head, sink, intake, .. }) = (&worker.shared, &mut **reading);
+        if admission::COUNTED_BYTES.contains(&reading.sink.bytes()) {
+            let (shared, Reading { head, sink, admission, .. }) = (&worker.shared, &mut **reading);
             let is_urgent = !has_waited
                 && shared
                     .is_urgent
                     .get()
                     .is_some_and(|it| it(&head.path, &head.headers, &sink.start()));
-            self.body_holds.0 = intake::admit(shared, self.token, sink, is_urgent, intake);
+            self.body_holds.0 = admission::admit(shared, self.token, sink, is_urgent, admission);
             if self.body_holds.0.is_none() {
                 if !has_waited {
-                    self.deadline_ms = shared.now_ms() + intake::WAIT_MAX_MS;
+                    self.deadline_ms = shared.now_ms() + admission::WAIT_MAX_MS;
                 }
                 reading.is_queued = true;
                 return NextStep::Park;
@@ -207,7 +207,9 @@ impl Conn {
         match completion {
             Completion::Ready(response) => self.respond(worker, response),
             Completion::Resume(work) => self.call(worker, work),
-            Completion::Upgrade(response, dialog) => self.upgrade(worker, &response, dialog),
+            Completion::Upgrade(response, subprotocol) => {
+                self.upgrade(worker, &response, subprotocol)
+            }
             Completion::Make(make) => {
                 worker.enter_handler();
                 let made = working_for(self.token, || catch_unwind(AssertUnwindSafe(make)));
@@ -236,7 +238,7 @@ impl Reading {
         // disk at once. This is rare, and the pool notices if the worker blocks.
         let uses_gate =
             received > 0 && self.sink.needs_disk(received) && parked.set(received as u64);
-        self.is_queued = uses_gate && !shared.disk.enter_or_wait(token);
+        self.is_queued = uses_gate && !shared.disk.acquire_or_wait(token);
         if self.is_queued {
             return Ok(BodyProgress::Queued);
         }
@@ -244,7 +246,7 @@ impl Reading {
         let decoded = self.decode(&mut worker.input, &shared);
         worker.leave_handler();
         if uses_gate {
-            shared.leave_gate(&shared.disk);
+            shared.release_permit(&shared.disk);
         }
         Ok(if decoded? { BodyProgress::Whole } else { BodyProgress::More })
     }

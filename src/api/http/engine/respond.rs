@@ -153,7 +153,7 @@ impl Conn {
     }
 
     pub(super) fn step_queued(&mut self, worker: &mut Worker) -> NextStep {
-        if !worker.shared.streams.enter_or_wait(self.token) {
+        if !worker.shared.streams.acquire_or_wait(self.token) {
             return NextStep::Park;
         }
         let stage = std::mem::replace(&mut self.stage, ConnStage::Waiting);
@@ -168,7 +168,7 @@ impl Conn {
             writer.finish()
         });
         let result = working_for(self.token, || catch_unwind(send));
-        shared.leave_gate(&shared.streams);
+        shared.release_permit(&shared.streams);
         worker.leave_handler();
         match result {
             Ok(Ok(())) => return self.response_sent(worker),
@@ -187,7 +187,7 @@ impl Conn {
 
     /// The response was sent completely.
     pub(super) fn response_sent(&mut self, worker: &mut Worker) -> NextStep {
-        worker.shared.drop_pass(self.token);
+        worker.shared.drop_authorization(self.token);
         if self.mode.keep_alive {
             self.stage = ConnStage::Head(HeadScan::default(), None);
             return NextStep::Again;

@@ -9,7 +9,7 @@ use super::executor::Executor;
 use super::reply::plain;
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::ConnToken;
-use super::websocket::Dialog;
+use super::websocket::Subprotocol;
 use super::{Responder, Response};
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub enum Completion {
     /// The worker calls the function as it would a handler.
     Resume(Box<dyn FnOnce(Responder) + Send>),
     /// The connection becomes a WebSocket.
-    Upgrade(Response, Box<dyn Dialog>),
+    Upgrade(Response, Box<dyn Subprotocol>),
 }
 
 /// Where the response of a [`Responder`] goes.
@@ -159,10 +159,10 @@ impl Responder {
         }
     }
 
-    /// Sends `response`, which has the status 101, and hands the connection to `dialog`.
-    pub(crate) fn upgrade(mut self, response: Response, dialog: Box<dyn Dialog>) {
+    /// Sends `response`, which has the status 101, and hands the connection to `subprotocol`.
+    pub(crate) fn upgrade(mut self, response: Response, subprotocol: Box<dyn Subprotocol>) {
         if let Some(target) = self.target.take() {
-            target.give(Completion::Upgrade(response, dialog));
+            target.give(Completion::Upgrade(response, subprotocol));
         }
     }
 }

@@ -5,6 +5,7 @@
 //! needs no limit: it has at most one response and a few signals for each connection, and the
 //! number of connections is limited.
 
+use super::admission::Admission;
 use super::budget::{ByteBudget, ScratchFiles};
 use super::config::{
     Counters, DISK_WRITERS_MAX, EngineConfig, REFUSALS_MAX, SCRATCH_BYTES_MAX, count,
@@ -12,7 +13,6 @@ use super::config::{
 use super::drain::Drain;
 use super::executor::Work;
 use super::handshake::HandshakeQueue;
-use super::intake::Intake;
 use super::poller::{Poller, Waker};
 use super::pool::WorkerPool;
 use super::responder::Completion;
@@ -47,14 +47,14 @@ pub struct EngineShared {
     pub poller: Poller,
     pub slots: Slots,
     pub memory: Arc<ByteBudget>,
-    pub(super) intake: Intake,
+    pub(super) admission: Admission,
     pub scratch: ScratchFiles,
     pub pool: WorkerPool,
     pub(super) spare: Spare,
     /// Limits how many responses are streamed at the same time.
-    pub streams: Gate,
+    pub streams: Semaphore,
     /// Limits how many workers write to scratch files at the same time.
-    pub disk: Gate,
+    pub disk: Semaphore,
     /// Limits how many workers begin TLS handshakes at the same time.
     pub handshake_queue: HandshakeQueue,
     /// A worker needs one of these to poll, so that many cores are not all kept busy.
@@ -64,8 +64,8 @@ pub struct EngineShared {
     worker_is_coming: AtomicBool,
     jobs_waker: Waker,
     pub(super) drain: Drain,
-    /// A connection has had a pass. Without users none ever has.
-    pub(super) has_passes: AtomicBool,
+    /// A connection has had an authorization. Without users none ever has.
+    pub(super) has_authorizations: AtomicBool,
     /// The engine takes no new requests.
     pub stopping: AtomicBool,
     /// The engine sends no more responses.
@@ -89,19 +89,19 @@ impl EngineShared {
             poller,
             slots: Slots::new(config.connections_max + REFUSALS_MAX),
             memory: ByteBudget::common(budget::get().common_bytes / 3 * 2),
-            intake: Intake::new(),
+            admission: Admission::new(),
             scratch: ScratchFiles::new(config.scratch_dir.clone(), SCRATCH_BYTES_MAX),
             pool: WorkerPool::new(&config)?,
             spare: Spare::default(),
-            streams: Gate::new((config.workers_max / 2).max(1)),
-            disk: Gate::new(DISK_WRITERS_MAX),
+            streams: Semaphore::new((config.workers_max / 2).max(1)),
+            disk: Semaphore::new(DISK_WRITERS_MAX),
             handshake_queue: HandshakeQueue::new((config.workers_base / 2).max(1)),
             polling_slots: Default::default(),
             jobs: Mutex::new(VecDeque::new()),
             worker_is_coming: AtomicBool::new(false),
             jobs_waker,
             drain: Drain::default(),
-            has_passes: AtomicBool::new(false),
+            has_authorizations: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             cutting: AtomicBool::new(false),
             ending: AtomicBool::new(false),
@@ -206,24 +206,24 @@ impl EngineShared {
 
 /// A semaphore for connections. It limits how many of them do something that can block a worker for
 /// a long time, such as streaming to a slow client.
-pub struct Gate {
+pub struct Semaphore {
     max: usize,
-    state: Mutex<GateState>,
+    state: Mutex<SemaphoreState>,
 }
 
-struct GateState {
+struct SemaphoreState {
     inside: usize,
     waiting: Vec<ConnToken>,
 }
 
-impl Gate {
-    fn new(max: usize) -> Gate {
-        Gate { max, state: Mutex::new(GateState { inside: 0, waiting: Vec::new() }) }
+impl Semaphore {
+    fn new(max: usize) -> Semaphore {
+        Semaphore { max, state: Mutex::new(SemaphoreState { inside: 0, waiting: Vec::new() }) }
     }
 
-    /// Enters if the limit allows it. `true`: the caller must call [`EngineShared::leave_gate`]
+    /// Enters if the limit allows it. `true`: the caller must call [`EngineShared::release_permit`]
     /// later.
-    pub fn try_enter(&self) -> bool {
+    pub fn try_acquire(&self) -> bool {
         let mut state = self.state.lock();
         let is_free = state.inside < self.max;
         state.inside += usize::from(is_free);
@@ -232,7 +232,7 @@ impl Gate {
 
     /// The same. If the limit does not allow it, the connection gets the signal `RESUME` when it
     /// can try again.
-    pub fn enter_or_wait(&self, token: ConnToken) -> bool {
+    pub fn acquire_or_wait(&self, token: ConnToken) -> bool {
         let mut state = self.state.lock();
         let is_free = state.inside < self.max;
         state.inside += usize::from(is_free);
@@ -244,11 +244,11 @@ impl Gate {
 }
 
 impl EngineShared {
-    /// Leaves a gate. All waiting connections then try again, in their order. Waking only one is
-    /// not enough, because that one may be closed by now.
-    pub fn leave_gate(&self, gate: &Gate) {
+    /// Releases a permit. All waiting connections then try again, in their order. Waking only one
+    /// is not enough, because that one may be closed by now.
+    pub fn release_permit(&self, semaphore: &Semaphore) {
         let waiting = {
-            let mut state = gate.state.lock();
+            let mut state = semaphore.state.lock();
             state.inside -= 1;
             std::mem::take(&mut state.waiting)
         };

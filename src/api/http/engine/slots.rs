@@ -4,8 +4,8 @@
 //! The table grows in chunks when there are more connections. An idle connection needs a slot and
 //! its `Conn`, but no buffer.
 
+use super::authorization::Held;
 use super::conn::Conn;
-use super::pass::Held;
 use super::responder::Completion;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
@@ -64,7 +64,7 @@ pub struct Slot {
     pub deadline_ms: AtomicU64,
     phase: AtomicU8,
     pub mailbox: Mutex<Option<Completion>>,
-    pub(super) pass: Mutex<Option<Held>>,
+    pub(super) authorization: Mutex<Option<Held>>,
     pub conn: Mutex<Option<Box<Conn>>>,
 }
 
@@ -76,7 +76,7 @@ impl Slot {
             deadline_ms: AtomicU64::new(NEVER),
             phase: AtomicU8::new(Phase::Free as u8),
             mailbox: Mutex::new(None),
-            pass: Mutex::new(None),
+            authorization: Mutex::new(None),
             conn: Mutex::new(None),
         }
     }
@@ -204,7 +204,7 @@ impl Slots {
         debug_assert_eq!(slot.generation(), token.generation(), "a slot is freed once");
         slot.deadline_ms.store(NEVER, Ordering::Release);
         slot.set_phase(Phase::Free);
-        *slot.pass.lock() = None;
+        *slot.authorization.lock() = None;
         let completion = {
             let mut mailbox = slot.mailbox.lock();
             slot.generation.fetch_add(1, Ordering::AcqRel);

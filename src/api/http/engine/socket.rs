@@ -129,7 +129,7 @@ impl Socket {
     /// Tells the client of an encrypted connection that everything was sent. Without this, it could
     /// not tell a complete response from one that was cut off. A plain connection needs no such
     /// word.
-    pub fn say_end(&mut self) {
+    pub fn send_close_notify(&mut self) {
         if let Socket::Tls(session) = self {
             session.close_write();
         }
@@ -143,7 +143,7 @@ impl Socket {
 
     /// Tells the client that nothing more will be sent. Reading is still possible.
     pub fn shutdown_write(&mut self) {
-        self.say_end();
+        self.send_close_notify();
         let stream = match self {
             Socket::Plain(stream) => stream,
             Socket::Tls(session) if !session.has_output() => session.socket(),

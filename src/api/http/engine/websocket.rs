@@ -1,13 +1,13 @@
 //! A connection after its upgrade to WebSocket. Like every other, it has no thread: a worker comes
-//! when there is input, or when its [`Dialog`] has something to send.
+//! when there is input, or when its [`Subprotocol`] has something to send.
 
 use super::Response;
+use super::authorization::Authorization;
 use super::budget::Charge;
 use super::config::count;
 use super::conn::{Conn, ConnStage, NextStep, SliceUsage, TransferWindow};
 use super::frames::{Closing, Incoming, MessageReader, write_ping};
 use super::output::{Output, Progress};
-use super::pass::Pass;
 use super::presence::working_for;
 use super::reply::{self, ReplyMode};
 use super::shared::{EngineShared, WorkerJob};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// Most bytes of a message.
 const MESSAGE_BYTES_MAX: u64 = 24 << 20;
 /// The same before the client has said who it is.
-const STRANGER_BYTES_MAX: u64 = 32 << 10;
+const UNAUTHENTICATED_BYTES_MAX: u64 = 32 << 10;
 
 /// How often a message that waits for memory tries again. Nothing signals that memory is free.
 const MEMORY_POLL_MS: u64 = 100;
@@ -35,22 +35,22 @@ const PAUSE_MS: u64 = 1_000;
 
 /// The protocol that is spoken over a WebSocket. One worker at a time calls it, and it must not
 /// wait for other nodes. It is dropped when the connection ends.
-pub trait Dialog: Send {
+pub trait Subprotocol: Send {
     /// # Errors
     /// The connection ends, after what `collect` gives.
-    fn receive(&mut self, text: &str, line: &Line) -> Result<(), Closing>;
+    fn receive(&mut self, text: &str, handle: &WebSocketHandle) -> Result<(), Closing>;
 
     /// Takes the frames to send. Called again only when the socket has taken them.
-    fn collect(&mut self, line: &Line) -> Vec<u8>;
+    fn collect(&mut self, handle: &WebSocketHandle) -> Vec<u8>;
 
-    fn state(&self) -> DialogState;
+    fn state(&self) -> SubprotocolState;
 
-    fn usage(&self) -> DialogUsage;
+    fn usage(&self) -> SubprotocolUsage;
 }
 
 /// What a client would lose with its connection, in rising order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DialogUsage {
+pub enum SubprotocolUsage {
     Nothing,
     /// Streams that it can open again.
     Streams,
@@ -59,9 +59,9 @@ pub enum DialogUsage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DialogState {
+pub enum SubprotocolState {
     /// The client has yet to say who it is. It has little time and memory for that.
-    Greeting,
+    Unauthenticated,
     Idle,
     /// Some messages have no response yet.
     Busy,
@@ -75,18 +75,19 @@ pub enum DialogState {
 
 /// The way from other threads back to a connection. It stays valid when the connection has ended.
 #[derive(Clone)]
-pub struct Line {
+pub struct WebSocketHandle {
     shared: Arc<EngineShared>,
     token: ConnToken,
 }
 
-impl Line {
-    /// The connection ends when `pass` becomes invalid. Only for the methods of a [`Dialog`].
-    pub fn guard(&self, pass: Arc<dyn Pass>) {
-        self.shared.guard(self.token, pass);
+impl WebSocketHandle {
+    /// The connection ends when `authorization` becomes invalid. Only for the methods of a
+    /// [`Subprotocol`].
+    pub fn guard(&self, authorization: Arc<dyn Authorization>) {
+        self.shared.guard(self.token, authorization);
     }
 
-    /// Has [`Dialog::collect`] called.
+    /// Has [`Subprotocol::collect`] called.
     pub fn ring(&self) {
         self.shared.post(WorkerJob::Signal(self.token, RESUME));
     }
@@ -101,7 +102,7 @@ impl Line {
         self.shared.post_for_self(WorkerJob::Signal(self.token, RESUME));
     }
 
-    /// As `run`, but no other worker is woken. Only for the methods of a [`Dialog`].
+    /// As `run`, but no other worker is woken. Only for the methods of a [`Subprotocol`].
     pub fn run_next(&self, work: impl FnOnce() + Send + 'static) {
         self.shared.post_for_self(self.job(work));
     }
@@ -113,9 +114,9 @@ impl Line {
 }
 
 /// The state of such a connection.
-pub(super) struct Talking {
-    dialog: Box<dyn Dialog>,
-    line: Line,
+pub(super) struct OpenWebSocket {
+    subprotocol: Box<dyn Subprotocol>,
+    handle: WebSocketHandle,
     reader: MessageReader,
     /// For a message that has arrived in part.
     charge: Charge,
@@ -135,13 +136,13 @@ pub(super) struct Talking {
     is_over: bool,
 }
 
-impl Talking {
-    /// Hands the messages that have arrived to the dialog. Returns what is to be sent, and whether
-    /// more input is wanted.
+impl OpenWebSocket {
+    /// Hands the messages that have arrived to the subprotocol. Returns what is to be sent, and
+    /// whether more input is wanted.
     fn exchange(&mut self, worker: &mut Worker) -> (Vec<u8>, bool) {
         let mut replies = Vec::new();
         let received = self.receive(worker, &mut replies);
-        let mut out = self.dialog.collect(&self.line);
+        let mut out = self.subprotocol.collect(&self.handle);
         out.append(&mut replies);
         if let Err(closing) = &received {
             closing.write(&mut out);
@@ -155,16 +156,18 @@ impl Talking {
             return Ok(false);
         }
         loop {
-            let bytes_max = match (self.dialog.state(), worker.shared.is_stopping()) {
-                (DialogState::Greeting | DialogState::Idle, true) => {
+            let bytes_max = match (self.subprotocol.state(), worker.shared.is_stopping()) {
+                (SubprotocolState::Unauthenticated | SubprotocolState::Idle, true) => {
                     return Err(Closing::new(Closing::GOING_AWAY, STOPPING));
                 }
-                (DialogState::Failed, _) => {
+                (SubprotocolState::Failed, _) => {
                     return Err(Closing::new(Closing::INTERNAL, "internal error"));
                 }
-                (DialogState::Revoked, _) => return Err(Closing::new(Closing::POLICY, REVOKED)),
-                (DialogState::Full, _) | (DialogState::Busy, true) => return Ok(false),
-                (DialogState::Greeting, _) => STRANGER_BYTES_MAX,
+                (SubprotocolState::Revoked, _) => {
+                    return Err(Closing::new(Closing::POLICY, REVOKED));
+                }
+                (SubprotocolState::Full, _) | (SubprotocolState::Busy, true) => return Ok(false),
+                (SubprotocolState::Unauthenticated, _) => UNAUTHENTICATED_BYTES_MAX,
                 _ => MESSAGE_BYTES_MAX
                     .min(worker.shared.config.body_bytes_max)
                     .min(worker.shared.memory.max()),
@@ -181,7 +184,7 @@ impl Talking {
                 return Ok(false);
             }
             match next {
-                Incoming::Text(text) => self.dialog.receive(text.as_str(), &self.line)?,
+                Incoming::Text(text) => self.subprotocol.receive(text.as_str(), &self.handle)?,
                 Incoming::More => return Ok(true),
                 Incoming::End => {
                     self.is_over = true;
@@ -222,7 +225,7 @@ impl Talking {
                     return worker
                         .shared
                         .poller
-                        .watch_output(socket.descriptor(), self.line.token.0);
+                        .watch_output(socket.descriptor(), self.handle.token.0);
                 }
                 Err(error) => return Err(error),
             }
@@ -249,10 +252,10 @@ impl Talking {
         if !shared.drain.refuses_clients() || self.window.is_some() {
             return false;
         }
-        let usage = self.dialog.usage();
-        self.was_used_in_drain |= usage != DialogUsage::Nothing;
-        usage == DialogUsage::Nothing && self.was_used_in_drain
-            || usage != DialogUsage::Work && shared.now_ms() >= self.silent_since.0 + PAUSE_MS
+        let usage = self.subprotocol.usage();
+        self.was_used_in_drain |= usage != SubprotocolUsage::Nothing;
+        usage == SubprotocolUsage::Nothing && self.was_used_in_drain
+            || usage != SubprotocolUsage::Work && shared.now_ms() >= self.silent_since.0 + PAUSE_MS
     }
 
     /// A silent connection gets pings, because proxies would close it.
@@ -271,7 +274,7 @@ impl Talking {
         }
         let is_awaited = self.output.is_some()
             || self.reader.held_bytes() > 0
-            || self.dialog.state() == DialogState::Greeting;
+            || self.subprotocol.state() == SubprotocolState::Unauthenticated;
         if !is_awaited {
             self.window = None;
             let pause_ms = self.silent_since.0 + PAUSE_MS;
@@ -289,15 +292,15 @@ impl Conn {
         &mut self,
         worker: &mut Worker,
         response: &Response,
-        dialog: Box<dyn Dialog>,
+        subprotocol: Box<dyn Subprotocol>,
     ) -> NextStep {
         self.body_holds = (None, None);
         let mode = ReplyMode { is_http_1_0: false, head_only: false, keep_alive: true };
         let mut head = Vec::new();
         reply::encode_head(response, mode, &mut worker.date, &mut head);
-        let mut talking = Talking {
-            dialog,
-            line: Line { shared: Arc::clone(&worker.shared), token: self.token },
+        let mut websocket = OpenWebSocket {
+            subprotocol,
+            handle: WebSocketHandle { shared: Arc::clone(&worker.shared), token: self.token },
             reader: MessageReader::new(),
             charge: Charge::none(&worker.shared.memory),
             memory_wait_ends_ms: None,
@@ -308,52 +311,56 @@ impl Conn {
             was_used_in_drain: false,
             is_over: false,
         };
-        if talking.send(&mut self.socket, worker, head).is_err() {
+        if websocket.send(&mut self.socket, worker, head).is_err() {
             return NextStep::Close;
         }
-        self.stage = ConnStage::Talking(Box::new(talking));
+        self.stage = ConnStage::OpenWebSocket(Box::new(websocket));
         NextStep::Again
     }
 
-    pub(super) fn step_talking(&mut self, worker: &mut Worker, slice: &mut SliceUsage) -> NextStep {
-        let ConnStage::Talking(talking) = &mut self.stage else {
+    pub(super) fn step_websocket(
+        &mut self,
+        worker: &mut Worker,
+        slice: &mut SliceUsage,
+    ) -> NextStep {
+        let ConnStage::OpenWebSocket(websocket) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
-        match talking.flush(&mut self.socket, worker) {
+        match websocket.flush(&mut self.socket, worker) {
             Ok(true) => {}
             Ok(false) => {
-                self.deadline_ms = talking.deadline_ms(&worker.shared);
+                self.deadline_ms = websocket.deadline_ms(&worker.shared);
                 return NextStep::Park;
             }
             Err(_) => return NextStep::Close,
         }
-        if talking.is_over {
+        if websocket.is_over {
             // The client may still be sending.
             (self.mode.keep_alive, self.refused) = (false, true);
             return self.response_sent(worker);
         }
         worker.enter_handler();
-        let exchanged = catch_unwind(AssertUnwindSafe(|| talking.exchange(worker)));
+        let exchanged = catch_unwind(AssertUnwindSafe(|| websocket.exchange(worker)));
         worker.leave_handler();
         worker.has_own_jobs = true;
         let (out, wants_input) = exchanged.unwrap_or_else(|_| {
             count(&worker.shared.counters.handler_panics);
             let mut out = Vec::new();
             Closing::new(Closing::INTERNAL, "internal error").write(&mut out);
-            talking.is_over = true;
+            websocket.is_over = true;
             (out, false)
         });
-        if !out.is_empty() || talking.is_over {
-            return match talking.send(&mut self.socket, worker, out) {
+        if !out.is_empty() || websocket.is_over {
+            return match websocket.send(&mut self.socket, worker, out) {
                 Ok(()) => NextStep::Again,
                 Err(_) => NextStep::Close,
             };
         }
-        self.deadline_ms = talking.deadline_ms(&worker.shared);
+        self.deadline_ms = websocket.deadline_ms(&worker.shared);
         match wants_input {
             true if self.flow.readable => self.read_more(worker, slice),
-            true if talking.suits_drain(&worker.shared) => {
-                self.close_talking(worker, &Closing::new(Closing::GOING_AWAY, STOPPING))
+            true if websocket.suits_drain(&worker.shared) => {
+                self.close_websocket(worker, &Closing::new(Closing::GOING_AWAY, STOPPING))
             }
             false if self.flow.hangup => NextStep::Close,
             _ => NextStep::Park,
@@ -361,46 +368,46 @@ impl Conn {
     }
 
     /// Ends a WebSocket whose unread messages were dropped.
-    pub(super) fn talking_lacks_memory(&mut self, worker: &mut Worker) -> NextStep {
-        self.close_talking(worker, &Closing::new(Closing::LATER, NO_MEMORY))
+    pub(super) fn websocket_lacks_memory(&mut self, worker: &mut Worker) -> NextStep {
+        self.close_websocket(worker, &Closing::new(Closing::LATER, NO_MEMORY))
     }
 
-    fn close_talking(&mut self, worker: &mut Worker, closing: &Closing) -> NextStep {
-        let ConnStage::Talking(talking) = &mut self.stage else {
+    fn close_websocket(&mut self, worker: &mut Worker, closing: &Closing) -> NextStep {
+        let ConnStage::OpenWebSocket(websocket) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
-        if talking.output.is_some() {
+        if websocket.output.is_some() {
             return NextStep::Close;
         }
         let mut out = Vec::new();
         closing.write(&mut out);
-        talking.is_over = true;
-        talking.send(&mut self.socket, worker, out).map_or(NextStep::Close, |()| NextStep::Again)
+        websocket.is_over = true;
+        websocket.send(&mut self.socket, worker, out).map_or(NextStep::Close, |()| NextStep::Again)
     }
 
-    pub(super) fn talking_is_late(&mut self, worker: &mut Worker) -> NextStep {
-        let ConnStage::Talking(talking) = &mut self.stage else {
+    pub(super) fn websocket_is_late(&mut self, worker: &mut Worker) -> NextStep {
+        let ConnStage::OpenWebSocket(websocket) = &mut self.stage else {
             unreachable!("only called in this stage")
         };
         // The kernel reports free space only when there is much of it.
-        if talking.flush(&mut self.socket, worker).is_err() {
+        if websocket.flush(&mut self.socket, worker).is_err() {
             return NextStep::Close;
         }
         let bytes_min = worker.shared.config.deadlines.window_bytes;
-        if talking.window.take().is_some_and(|window| window.is_slow(talking.moved, bytes_min))
-            || talking.dialog.state() == DialogState::Greeting
+        if websocket.window.take().is_some_and(|window| window.is_slow(websocket.moved, bytes_min))
+            || websocket.subprotocol.state() == SubprotocolState::Unauthenticated
         {
             count(&worker.shared.counters.deadlines_missed);
             return NextStep::Close;
         }
-        let is_silent = talking.output.is_none() && talking.silent_since.1 == talking.moved;
+        let is_silent = websocket.output.is_none() && websocket.silent_since.1 == websocket.moved;
         if is_silent
-            && !talking.is_over
-            && worker.shared.now_ms() >= talking.ping_at_ms(&worker.shared)
+            && !websocket.is_over
+            && worker.shared.now_ms() >= websocket.ping_at_ms(&worker.shared)
         {
             let mut ping = Vec::new();
             write_ping(&mut ping);
-            if talking.send(&mut self.socket, worker, ping).is_err() {
+            if websocket.send(&mut self.socket, worker, ping).is_err() {
                 return NextStep::Close;
             }
         }
@@ -428,22 +435,22 @@ mod tests {
         }
     }
 
-    impl Dialog for Echo {
-        fn receive(&mut self, text: &str, _: &Line) -> Result<(), Closing> {
+    impl Subprotocol for Echo {
+        fn receive(&mut self, text: &str, _: &WebSocketHandle) -> Result<(), Closing> {
             write_text(&mut self.0, text.as_bytes());
             Ok(())
         }
 
-        fn collect(&mut self, _: &Line) -> Vec<u8> {
+        fn collect(&mut self, _: &WebSocketHandle) -> Vec<u8> {
             std::mem::take(&mut self.0)
         }
 
-        fn state(&self) -> DialogState {
-            DialogState::Idle
+        fn state(&self) -> SubprotocolState {
+            SubprotocolState::Idle
         }
 
-        fn usage(&self) -> DialogUsage {
-            DialogUsage::Nothing
+        fn usage(&self) -> SubprotocolUsage {
+            SubprotocolUsage::Nothing
         }
     }
 

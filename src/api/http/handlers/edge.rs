@@ -21,7 +21,7 @@ pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
 }
 
 /// What an edge replica asks for.
-enum Asked {
+enum EdgeRequest {
     Log(Report),
     /// From this page on. Release 0.4.0 sends no report here.
     Pages(u64, Option<Report>),
@@ -29,7 +29,7 @@ enum Asked {
     Differences(u128),
 }
 
-fn asked(path: &str, call: &ApiCall) -> Result<Asked, &'static str> {
+fn asked(path: &str, call: &ApiCall) -> Result<EdgeRequest, &'static str> {
     let query: HashMap<String, String> = params::pairs(&call.request.query).collect();
     let report = Report::parse(&query, call.caller.username(), call.request.peer.ip());
     if path == LOG_PATH {
@@ -37,22 +37,27 @@ fn asked(path: &str, call: &ApiCall) -> Result<Asked, &'static str> {
         if let Body::Memory(followers) = &call.request.body {
             report.read_followers(followers);
         }
-        return Ok(Asked::Log(report));
+        return Ok(EdgeRequest::Log(report));
     }
     if call.request.method == "GET" {
         let from = query.get("from").map_or(Ok(u64::MAX), |from| from.parse());
-        return Ok(Asked::Pages(from.map_err(|_| "from must be the number of a page")?, report));
+        return Ok(EdgeRequest::Pages(
+            from.map_err(|_| "from must be the number of a page")?,
+            report,
+        ));
     }
     let key = query.get("key").and_then(|key| u128::from_str_radix(key, 16).ok());
-    key.map(Asked::Differences).ok_or("key must be the hexadecimal key of the hashes")
+    key.map(EdgeRequest::Differences).ok_or("key must be the hexadecimal key of the hashes")
 }
 
 pub(crate) fn serve(source: &Arc<Source>, path: &str, call: ApiCall, reply: ApiReply) {
     match asked(path, &call) {
         Err(invalid) => reply.send(reply::text_error(400, invalid)),
-        Ok(Asked::Log(report)) => reply.send(frames_response(source.log(report))),
-        Ok(Asked::Pages(from, report)) => reply.send(frames_response(source.pages(from, report))),
-        Ok(Asked::Differences(key)) => {
+        Ok(EdgeRequest::Log(report)) => reply.send(frames_response(source.log(report))),
+        Ok(EdgeRequest::Pages(from, report)) => {
+            reply.send(frames_response(source.pages(from, report)))
+        }
+        Ok(EdgeRequest::Differences(key)) => {
             let (own, body_bytes) = (Arc::clone(source), call.request.body.len());
             let scan = move |permit| frames_response(differences(&own, permit, key, &call));
             let start = move |permit| reply.resume(move |reply| reply.send(scan(permit)));

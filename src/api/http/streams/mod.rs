@@ -51,7 +51,7 @@ pub struct Streams {
 }
 
 /// A request, from a client or from the node that the client has reached.
-struct Asked {
+struct StreamRequest {
     /// Decoded.
     path: String,
     query: String,
@@ -62,7 +62,7 @@ struct Asked {
 }
 
 /// Where the response goes.
-enum Back {
+enum ReplyTo {
     /// With the permission for a large body.
     Client(ApiReply, Option<Permit>),
     Node(AnswerSender, Executor),
@@ -134,14 +134,14 @@ impl Streams {
         let key =
             key.map(|key| if has_lifetimes() { key } else { split_at_lifetime(&key)[0].into() });
         let ApiCall { request, params, caller, turn: permit, .. } = call;
-        let asked = Asked { path, query: request.query, params, caller, key, body };
-        self.serve(asked, Back::Client(reply, permit));
+        let asked = StreamRequest { path, query: request.query, params, caller, key, body };
+        self.serve(asked, ReplyTo::Client(reply, permit));
     }
 
-    fn serve(self: &Arc<Self>, asked: Asked, back: Back) {
+    fn serve(self: &Arc<Self>, asked: StreamRequest, reply_to: ReplyTo) {
         match asked.path.starts_with(router::TRANSACTIONS) {
-            true => transactions::serve(self, asked, back),
-            false => hrana::pipeline::serve(self, asked, back),
+            true => transactions::serve(self, asked, reply_to),
+            false => hrana::pipeline::serve(self, asked, reply_to),
         }
     }
 
@@ -151,8 +151,8 @@ impl Streams {
     }
 
     /// Whether a request must go to `holder`. It is forwarded only once.
-    fn is_elsewhere(&self, holder: NodeTag, back: &Back) -> bool {
-        holder != self.own && matches!(back, Back::Client(..))
+    fn is_elsewhere(&self, holder: NodeTag, reply_to: &ReplyTo) -> bool {
+        holder != self.own && matches!(reply_to, ReplyTo::Client(..))
     }
 }
 
@@ -186,12 +186,16 @@ pub(super) fn admission(access: &AccessControl, caller: &Credentials, origin: Or
 
 /// The response to a client that [`admission`] has refused.
 pub(super) fn unauthorized(caller: &Credentials) -> Response {
-    hrana::Fault::unauthorized(caller).response(401)
+    hrana::HranaError::unauthorized(caller).response(401)
 }
 
 /// A refusal in the form that the clients of `route` show to their users.
 pub(super) fn readable(route: &Route, refusal: Response) -> Response {
-    if route.is_hrana() && refusal.status >= 400 { hrana::Fault::reword(refusal) } else { refusal }
+    if route.is_hrana() && refusal.status >= 400 {
+        hrana::HranaError::reword(refusal)
+    } else {
+        refusal
+    }
 }
 
 /// The key with which a COMMIT asks for its verdict: only the lifetime, because the client's own
@@ -229,7 +233,7 @@ pub(super) fn refuse_replica(_: ApiCall, reply: ApiReply) {
     reply.send(reply::body(404, "text/plain", text));
 }
 
-impl Asked {
+impl StreamRequest {
     fn options(&self) -> RequestOptions {
         let (callers, idempotency_key) = (self.caller.clone().into(), self.key.clone());
         RequestOptions { callers, idempotency_key, ..self.params.read_options() }
@@ -245,23 +249,23 @@ impl Asked {
     }
 }
 
-impl Back {
+impl ReplyTo {
     fn send(self, response: Response) {
         match self {
-            Back::Client(reply, _permit) => reply.send(response),
-            Back::Node(reply, _) => reply.send(relay::encode_response(response)),
+            ReplyTo::Client(reply, _permit) => reply.send(response),
+            ReplyTo::Node(reply, _) => reply.send(relay::encode_response(response)),
         }
     }
 
     /// Runs `work` on a worker. Any thread may call it.
-    fn resume(self, work: impl FnOnce(Back) + Send + 'static) {
+    fn resume(self, work: impl FnOnce(ReplyTo) + Send + 'static) {
         match self {
-            Back::Client(reply, permit) => {
-                reply.resume(move |reply| work(Back::Client(reply, permit)))
+            ReplyTo::Client(reply, permit) => {
+                reply.resume(move |reply| work(ReplyTo::Client(reply, permit)))
             }
-            Back::Node(reply, executor) => {
+            ReplyTo::Node(reply, executor) => {
                 let same = executor.clone();
-                executor.run(Box::new(move || work(Back::Node(reply, same))));
+                executor.run(Box::new(move || work(ReplyTo::Node(reply, same))));
             }
         }
     }
@@ -271,12 +275,13 @@ impl Back {
 /// before, the session is dropped, which rolls it back.
 fn when_done(
     progress: Progress,
-    back: Back,
-    then: impl FnOnce(Session, Answer, Back) + Send + 'static,
+    reply_to: ReplyTo,
+    then: impl FnOnce(Session, Answer, ReplyTo) + Send + 'static,
 ) {
     match progress {
-        Progress::Done(session, result) => then(session, result, back),
-        Progress::Waits(waiting) => waiting
-            .then(move |ready| back.resume(move |back| when_done(ready.resume(), back, then))),
+        Progress::Done(session, result) => then(session, result, reply_to),
+        Progress::Waits(waiting) => waiting.then(move |ready| {
+            reply_to.resume(move |reply_to| when_done(ready.resume(), reply_to, then))
+        }),
     }
 }

@@ -1,6 +1,6 @@
 //! The streams that wait on this node for their next request. Any thread.
 
-use super::hrana::Texts;
+use super::hrana::SqlStore;
 use super::ticket::{Kind, StreamId, Ticket};
 use crate::auth::Credentials;
 use crate::coordinator::Session;
@@ -20,14 +20,14 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Stream {
     pub session: Session,
-    pub texts: Texts,
+    pub texts: SqlStore,
 }
 
 /// Why a ticket does not give its stream. The stream stays as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     /// The password differs.
-    Stranger,
+    WrongPassword,
     /// A request has used the ticket. It may still run.
     Used,
     /// The stream has ended or expired, or this process never had it.
@@ -124,7 +124,7 @@ impl Registry {
             return Err(if state.is_spent(ticket) { Refusal::Used } else { Refusal::Gone });
         };
         if entry.user != *user {
-            return Err(Refusal::Stranger);
+            return Err(Refusal::WrongPassword);
         }
         if entry.is_expired(Instant::now()) {
             return Err(Refusal::Gone);

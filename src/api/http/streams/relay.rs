@@ -17,7 +17,7 @@
 //! ```
 
 use super::ticket::{StreamId, Ticket};
-use super::{Asked, Back, Streams};
+use super::{ReplyTo, StreamRequest, Streams};
 use crate::auth::Credentials;
 use crate::http::engine::{Response, ResponseBody};
 use crate::http::params::Params;
@@ -30,7 +30,7 @@ use std::time::Duration;
 const VOUCHED: u8 = b'@';
 
 /// Why the holder has not served a request.
-pub(super) enum Unserved {
+pub(super) enum RelayError {
     /// It no longer has the stream. This node's registry now gives the same refusal.
     Ended,
     Failed(CallError),
@@ -45,7 +45,7 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub fn of(streams: &Streams, asked: &Asked, ticket: Ticket) -> Request {
+    pub fn of(streams: &Streams, asked: &StreamRequest, ticket: Ticket) -> Request {
         // The other node may wait for the write lock, and then for the log.
         let timeout =
             asked.params.timeout.saturating_mul(2).saturating_add(asked.params.db_timeout);
@@ -75,8 +75,8 @@ fn vouched(bytes: &[u8]) -> Option<(StreamId, blake3::Hash, usize)> {
 pub(super) fn forward(
     streams: &Streams,
     request: Request,
-    back: Back,
-    failed: impl FnOnce(Unserved, Back) + Send + 'static,
+    reply_to: ReplyTo,
+    failed: impl FnOnce(RelayError, ReplyTo) + Send + 'static,
 ) {
     let (ticket, registry) = (request.ticket, Arc::clone(&streams.registry));
     streams.coordinator.relay(
@@ -90,12 +90,14 @@ pub(super) fn forward(
                     // An error means that this node knows it already.
                     let _ = registry.spend(&Ticket { sequence, ..ticket });
                 }
-                return back.resume(move |back| failed(Unserved::Ended, back));
+                return reply_to.resume(move |reply_to| failed(RelayError::Ended, reply_to));
             }
             let unreadable = || CallError::Unknown("its response cannot be decoded".to_owned());
             match relayed.and_then(|bytes| response(bytes).ok_or_else(unreadable)) {
-                Ok(response) => back.resume(move |back| back.send(response)),
-                Err(error) => back.resume(move |back| failed(Unserved::Failed(error), back)),
+                Ok(response) => reply_to.resume(move |reply_to| reply_to.send(response)),
+                Err(error) => {
+                    reply_to.resume(move |reply_to| failed(RelayError::Failed(error), reply_to))
+                }
             }
         },
     );
@@ -123,9 +125,9 @@ pub(super) fn receive(
         }
     }
     let executor = streams.executor.get().cloned().unwrap_or_default();
-    Back::Node(to, executor).resume(move |back| match decode(caller, bytes) {
-        Some(asked) => streams.serve(asked, back),
-        None => back.send(reply::text_error(400, "a forwarded request cannot be read")),
+    ReplyTo::Node(to, executor).resume(move |reply_to| match decode(caller, bytes) {
+        Some(asked) => streams.serve(asked, reply_to),
+        None => reply_to.send(reply::text_error(400, "a forwarded request cannot be read")),
     });
 }
 
@@ -139,15 +141,15 @@ pub(super) fn encode_response(response: Response) -> CallAnswer {
     CallAnswer::Stream(bytes)
 }
 
-fn encode(asked: &Asked) -> Vec<u8> {
+fn encode(asked: &StreamRequest) -> Vec<u8> {
     let key = asked.key.iter().flatten().map(|byte| if *byte == b'\n' { b'\r' } else { *byte });
     [asked.path.as_bytes(), asked.query.as_bytes(), &Vec::from_iter(key), &asked.body].join(&b'\n')
 }
 
-fn decode(caller: Credentials, bytes: Vec<u8>) -> Option<Asked> {
+fn decode(caller: Credentials, bytes: Vec<u8>) -> Option<StreamRequest> {
     let ([path, query, key], body) = split(bytes)?;
     let key = (!key.is_empty()).then(|| key.replace('\r', "\n").into_bytes().into());
-    Some(Asked { path, params: Params::parse(&query).ok()?, query, caller, key, body })
+    Some(StreamRequest { path, params: Params::parse(&query).ok()?, query, caller, key, body })
 }
 
 fn response(bytes: Vec<u8>) -> Option<Response> {

@@ -4,11 +4,11 @@
 //! These are paths of their own and not a parameter of `/db/execute`, which an older node would
 //! ignore: it would commit the statement at once.
 
-use super::hrana::Texts;
+use super::hrana::SqlStore;
 use super::registry::{Lease, Refusal, Stream};
-use super::relay::Unserved;
+use super::relay::RelayError;
 use super::ticket::{Kind, Ticket};
-use super::{Asked, Back, Streams, relay, when_done, without_own_part};
+use super::{ReplyTo, StreamRequest, Streams, relay, when_done, without_own_part};
 use crate::command::request_id::commit_key;
 use crate::command::{
     Code, Condition, FeatureLevel, SessionState, SqlError, Statement, StatementResult, Step,
@@ -38,7 +38,7 @@ enum Verb {
 /// A request for a transaction.
 struct Exchange {
     streams: Arc<Streams>,
-    asked: Asked,
+    asked: StreamRequest,
     verb: Verb,
     ticket: Ticket,
     started: Instant,
@@ -59,43 +59,43 @@ pub(super) fn of_script(mut body: Vec<u8>) -> Result<Vec<u8>, Response> {
     Ok(list)
 }
 
-pub(super) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
+pub(super) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: ReplyTo) {
     let (verb, ticket) = match target(streams, &asked) {
         Ok(target) => target,
-        Err(response) => return back.send(response),
+        Err(response) => return reply_to.send(response),
     };
     let started = Instant::now();
     let exchange = Exchange { streams: Arc::clone(streams), asked, verb, ticket, started };
     let steps = match exchange.steps() {
         Ok(steps) => steps,
-        Err(response) => return back.send(response),
+        Err(response) => return reply_to.send(response),
     };
     if verb == Verb::Begin {
         let is_overridable = is_overridable(&exchange.asked.query);
         let session = streams.session(ticket.state).using_transaction_mode(is_overridable);
-        return exchange.run(session, None, steps, back);
+        return exchange.run(session, None, steps, reply_to);
     }
-    if streams.is_elsewhere(ticket.holder, &back) {
-        return exchange.forward(steps, back);
+    if streams.is_elsewhere(ticket.holder, &reply_to) {
+        return exchange.forward(steps, reply_to);
     }
-    continue_here(exchange, steps, back);
+    continue_here(exchange, steps, reply_to);
 }
 
-fn continue_here(exchange: Exchange, steps: Vec<Step>, back: Back) {
+fn continue_here(exchange: Exchange, steps: Vec<Step>, reply_to: ReplyTo) {
     let Exchange { streams, ticket, verb, .. } = &exchange;
     match streams.registry.claim(ticket, &exchange.asked.caller) {
-        Ok((stream, lease)) => exchange.run(stream.session, Some(lease), steps, back),
-        Err(Refusal::Gone) if *verb == Verb::Commit => exchange.inquire(steps, back),
-        Err(Refusal::Gone | Refusal::Stranger) => back.send(not_open(streams)),
+        Ok((stream, lease)) => exchange.run(stream.session, Some(lease), steps, reply_to),
+        Err(Refusal::Gone) if *verb == Verb::Commit => exchange.inquire(steps, reply_to),
+        Err(Refusal::Gone | Refusal::WrongPassword) => reply_to.send(not_open(streams)),
         Err(Refusal::Used) => {
             let text = "another request of this transaction is still running";
-            back.send(failure(423, "TRANSACTION_IN_USE", text));
+            reply_to.send(failure(423, "TRANSACTION_IN_USE", text));
         }
     }
 }
 
 /// What the path asks for.
-fn target(streams: &Streams, asked: &Asked) -> Result<(Verb, Ticket), Response> {
+fn target(streams: &Streams, asked: &StreamRequest) -> Result<(Verb, Ticket), Response> {
     let rest = asked.path[router::TRANSACTIONS.len()..].trim_end_matches('/');
     if rest.is_empty() {
         let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
@@ -152,38 +152,38 @@ impl Exchange {
         options
     }
 
-    fn forward(self, steps: Vec<Step>, back: Back) {
+    fn forward(self, steps: Vec<Step>, reply_to: ReplyTo) {
         let streams = Arc::clone(&self.streams);
         let request = relay::Request::of(&streams, &self.asked, self.ticket);
-        relay::forward(&streams, request, back, move |why, back| match why {
-            Unserved::Ended => continue_here(self, steps, back),
-            _ if self.verb == Verb::Commit => self.inquire(steps, back),
-            Unserved::Failed(CallError::NotSent(why)) => {
+        relay::forward(&streams, request, reply_to, move |why, reply_to| match why {
+            RelayError::Ended => continue_here(self, steps, reply_to),
+            _ if self.verb == Verb::Commit => self.inquire(steps, reply_to),
+            RelayError::Failed(CallError::NotSent(why)) => {
                 let text = format!("the node of this transaction cannot be reached: {why}");
-                back.send(failure(503, Code::UNAVAILABLE.name(), &text));
+                reply_to.send(failure(503, Code::UNAVAILABLE.name(), &text));
             }
-            Unserved::Failed(CallError::Unknown(why)) => {
+            RelayError::Failed(CallError::Unknown(why)) => {
                 let text =
                     format!("the node of this transaction gave no answer: {why} (outcome unknown)");
-                back.send(failure(502, Code::OUTCOME_UNKNOWN.name(), &text));
+                reply_to.send(failure(502, Code::OUTCOME_UNKNOWN.name(), &text));
             }
         });
     }
 
     /// Without its transaction, a COMMIT asks the log what has become of its key.
-    fn inquire(mut self, steps: Vec<Step>, back: Back) {
+    fn inquire(mut self, steps: Vec<Step>, reply_to: ReplyTo) {
         if self.ticket.has_own_verdict {
             self.asked.key = self.asked.key.as_deref().map(without_own_part);
         }
         let session = self.streams.session(self.ticket.state).asking_since(self.ticket.began_after);
-        self.run(session, None, steps, back);
+        self.run(session, None, steps, reply_to);
     }
 
-    fn run(self, session: Session, lease: Option<Lease>, steps: Vec<Step>, back: Back) {
+    fn run(self, session: Session, lease: Option<Lease>, steps: Vec<Step>, reply_to: ReplyTo) {
         let progress = session.run(steps, self.options());
-        when_done(progress, back, move |session, result, back| {
+        when_done(progress, reply_to, move |session, result, reply_to| {
             let Answer::Steps { results, .. } = result else { unreachable!("steps were run") };
-            back.send(self.finish(session, lease, results));
+            reply_to.send(self.finish(session, lease, results));
         });
     }
 
@@ -205,7 +205,7 @@ impl Exchange {
             // Only now: a node that has just started learns the level while it serves the request.
             self.ticket.has_own_verdict |=
                 self.verb == Verb::Begin && session.level() >= FeatureLevel::FIFTH;
-            let stream = Stream { session, texts: Texts::new(&self.streams.texts) };
+            let stream = Stream { session, texts: SqlStore::new(&self.streams.texts) };
             let held = self.streams.registry.hold(&self.ticket, &self.asked.caller, stream, lease);
             if let Err(full) = held {
                 return failure(503, Code::LIMIT.name(), &full.text());

@@ -45,7 +45,7 @@ pub(super) struct Batch {
 
 /// A request that needs SQL to be run or prepared.
 #[derive(Debug, PartialEq)]
-pub(super) enum Order {
+pub(super) enum SqlRequest {
     Run(Shape, Batch),
     Sequence(Sql),
     Describe(Sql),
@@ -53,7 +53,7 @@ pub(super) enum Order {
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Request {
-    Order(Order),
+    SqlRequest(SqlRequest),
     StoreSql(i32, String),
     CloseSql(i32),
     GetAutocommit,
@@ -89,7 +89,7 @@ pub(super) fn body(text: &str, single: Option<Shape>) -> Read<Body<'_>> {
     let mut reader = Reader::new(text);
     let (mut baton, mut requests) = (None, None);
     reader.object("the body", |reader, key| {
-        let run = |shape, batch| Some(vec![Request::Order(Order::Run(shape, batch))]);
+        let run = |shape, batch| Some(vec![Request::SqlRequest(SqlRequest::Run(shape, batch))]);
         match (key, single) {
             ("baton", _) if single != Some(Shape::Statements) => {
                 baton = Some(reader.string("baton")?)
@@ -175,10 +175,12 @@ impl<'a> Reader<'a> {
         })?;
         let cursor = || needed(cursor, "cursor_id");
         let request = match &*needed(kind, "type")? {
-            "execute" => Request::Order(Order::Run(Shape::Execute, needed(step, "stmt")?)),
-            "batch" => Request::Order(Order::Run(Shape::Batch, needed(batch, "batch")?)),
-            "sequence" => Request::Order(Order::Sequence(sql(text, text_id)?)),
-            "describe" => Request::Order(Order::Describe(sql(text, text_id)?)),
+            "execute" => {
+                Request::SqlRequest(SqlRequest::Run(Shape::Execute, needed(step, "stmt")?))
+            }
+            "batch" => Request::SqlRequest(SqlRequest::Run(Shape::Batch, needed(batch, "batch")?)),
+            "sequence" => Request::SqlRequest(SqlRequest::Sequence(sql(text, text_id)?)),
+            "describe" => Request::SqlRequest(SqlRequest::Describe(sql(text, text_id)?)),
             "store_sql" => Request::StoreSql(needed(text_id, "sql_id")?, needed(text, "sql")?),
             "close_sql" => Request::CloseSql(needed(text_id, "sql_id")?),
             "get_autocommit" => Request::GetAutocommit,
@@ -445,7 +447,7 @@ mod tests {
     fn argument(value: &str) -> Read<Value> {
         let text = format!(r#"{{"stmt":{{"args":[{value}],"sql":"?","sql_id":null}}}}"#);
         match body(&text, Some(Shape::Execute))?.requests.remove(0) {
-            Request::Order(Order::Run(_, mut batch)) => {
+            Request::SqlRequest(SqlRequest::Run(_, mut batch)) => {
                 Ok(batch.steps.remove(0).statement.parameters.remove(0).value)
             }
             other => panic!("{other:?}"),

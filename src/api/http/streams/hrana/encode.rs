@@ -21,30 +21,30 @@ pub(super) const JSON: &str = "application/json";
 
 /// An error as drivers get it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(in crate::http::streams) struct Fault {
+pub(in crate::http::streams) struct HranaError {
     pub message: String,
     pub code: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     extended_code: Option<&'static str>,
 }
 
-impl Fault {
-    pub fn new(code: &'static str, message: impl Into<String>) -> Fault {
-        Fault { code, extended_code: None, message: message.into() }
+impl HranaError {
+    pub fn new(code: &'static str, message: impl Into<String>) -> HranaError {
+        HranaError { code, extended_code: None, message: message.into() }
     }
 
     /// The client has violated the protocol.
-    pub fn protocol(message: impl Into<String>) -> Fault {
-        Fault::new("PROTOCOL_ERROR", message)
+    pub fn protocol(message: impl Into<String>) -> HranaError {
+        HranaError::new("PROTOCOL_ERROR", message)
     }
 
-    pub fn unauthorized(caller: &Credentials) -> Fault {
+    pub fn unauthorized(caller: &Credentials) -> HranaError {
         match caller.is_anonymous() {
-            true => Fault::new(
+            true => HranaError::new(
                 "AUTH_JWT_MISSING",
                 "unauthorized: the token must be base64 of name:password",
             ),
-            false => Fault::new(
+            false => HranaError::new(
                 "AUTH_JWT_INVALID",
                 "unauthorized: wrong name or password, or no permission for SQL",
             ),
@@ -66,7 +66,7 @@ impl Fault {
         reply::body(status, JSON, body)
     }
 
-    /// Turns an error in the form of our own API into a [`Fault::response`].
+    /// Turns an error in the form of our own API into a [`HranaError::response`].
     pub fn reword(Response { status, mut headers, body }: Response) -> Response {
         let is_reworded = headers.iter().any(|it| it.0 == headers::CONTENT_TYPE && it.1 == JSON);
         let message = match &body {
@@ -76,10 +76,10 @@ impl Fault {
             _ => format!("HTTP status {status}"),
         };
         let fault = match status {
-            401 | 403 => Fault::new("AUTH_FORBIDDEN", message),
-            429 => Fault::new("AUTH_TOO_MANY_ATTEMPTS", message),
-            500.. => Fault::new(Code::UNAVAILABLE.name(), message),
-            _ => Fault::protocol(message),
+            401 | 403 => HranaError::new("AUTH_FORBIDDEN", message),
+            429 => HranaError::new("AUTH_TOO_MANY_ATTEMPTS", message),
+            500.. => HranaError::new(Code::UNAVAILABLE.name(), message),
+            _ => HranaError::protocol(message),
         };
         let mut response = fault.response(status);
         headers.retain(|(name, _)| *name != headers::CONTENT_TYPE);
@@ -88,12 +88,12 @@ impl Fault {
     }
 }
 
-impl From<SqlError> for Fault {
-    fn from(SqlError { code, message }: SqlError) -> Fault {
+impl From<SqlError> for HranaError {
+    fn from(SqlError { code, message }: SqlError) -> HranaError {
         let message = with_limit(&message).into_owned();
         let message = if code.0 > 0 { format!("SQLite error: {message}") } else { message };
         let extended_code = Some(code.extended_name()).filter(|name| *name != code.name());
-        Fault { code: code.name(), extended_code, message }
+        HranaError { code: code.name(), extended_code, message }
     }
 }
 
@@ -113,7 +113,7 @@ impl Encoder<'_> {
         shape: Shape,
         result: Answer,
         durations: &[Duration],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), HranaError> {
         self.put(match shape {
             Shape::Execute => "{\"type\":\"execute\",\"result\":",
             Shape::Batch => "{\"type\":\"batch\",\"result\":",
@@ -135,7 +135,7 @@ impl Encoder<'_> {
         shape: Shape,
         result: Answer,
         durations: &[Duration],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), HranaError> {
         let (mut steps, has_written) = match result {
             Answer::Steps { results, has_written } => (results, has_written),
             Answer::Described(description) => {
@@ -193,7 +193,7 @@ impl Encoder<'_> {
         let Some(step) = step else { return };
         let start = self.out.len();
         if let Err(fault) = step
-            .map_err(Fault::from)
+            .map_err(HranaError::from)
             .and_then(|rows| self.entries(number, &rows, durations[number]))
         {
             self.out.truncate(start);
@@ -205,7 +205,12 @@ impl Encoder<'_> {
         }
     }
 
-    fn entries(&mut self, number: usize, rows: &StepRows, duration: Duration) -> Result<(), Fault> {
+    fn entries(
+        &mut self,
+        number: usize,
+        rows: &StepRows,
+        duration: Duration,
+    ) -> Result<(), HranaError> {
         self.step_begin(number, &rows.columns);
         if !rows.columns.is_empty() {
             self.check_size()?;
@@ -238,7 +243,7 @@ impl Encoder<'_> {
         self.put("}\n");
     }
 
-    fn rows(&mut self, rows: &StepRows, duration: Duration) -> Result<(), Fault> {
+    fn rows(&mut self, rows: &StepRows, duration: Duration) -> Result<(), HranaError> {
         self.put("{\"cols\":");
         self.columns(&rows.columns);
         if !rows.columns.is_empty() {
@@ -255,12 +260,12 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn row(&mut self, row: &[Value]) -> Result<(), Fault> {
+    fn row(&mut self, row: &[Value]) -> Result<(), HranaError> {
         write_array(self.out, row, write_value);
         self.check_size()
     }
 
-    pub fn check_size(&self) -> Result<(), Fault> {
+    pub fn check_size(&self) -> Result<(), HranaError> {
         if self.out.len() <= self.bytes_max {
             return Ok(());
         }
@@ -269,7 +274,7 @@ impl Encoder<'_> {
              select fewer rows or columns, or page with LIMIT",
             self.bytes_max
         );
-        Err(Fault::new(Code::TOO_LARGE.name(), text))
+        Err(HranaError::new(Code::TOO_LARGE.name(), text))
     }
 
     fn counts(&mut self, rows: &StepRows, rows_read: u64, duration: Duration) {

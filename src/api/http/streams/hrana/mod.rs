@@ -12,8 +12,8 @@ pub(super) mod socket;
 mod statements;
 mod texts;
 
-pub(super) use encode::Fault;
-pub(super) use texts::Texts;
+pub(super) use encode::HranaError;
+pub(super) use texts::SqlStore;
 
 use crate::command::{SessionState, Step};
 use crate::coordinator::{Progress, RequestOptions, Session};
@@ -67,7 +67,7 @@ pub fn fuzz_hrana(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let _ = super::ticket::Ticket::decode(text, &crate::auth::Credentials::anonymous());
     let budget = crate::http::engine::ByteBudget::new(1 << 20);
-    let mut texts = Texts::new(&budget);
+    let mut texts = SqlStore::new(&budget);
     let mut is_taken = decode::message(text).is_ok();
     for form in [None, Some(Shape::Execute), Some(Shape::Batch), Some(Shape::Statements)] {
         let Ok(body) = decode::body(text, form) else { continue };

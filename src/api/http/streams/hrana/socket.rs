@@ -3,12 +3,14 @@
 //! The worker of the connection only reads messages. Each stream has a queue, and while that has
 //! jobs, a `Runner` does them on some worker. So a slow statement holds up only its own stream.
 
-use super::decode::{self, Message, Order, Request, Unreadable};
+use super::decode::{self, Message, Request, SqlRequest, Unreadable};
 use super::encode::{Encoder, boolean};
-use super::{Fault, Shape, Task, Texts, first_state};
+use super::{HranaError, Shape, SqlStore, Task, first_state};
 use crate::auth::{Credentials, Origin, Verdict};
 use crate::coordinator::{Answer, Progress, RequestOptions, Session};
-use crate::http::engine::{self, Charge, Closing, Dialog, DialogState, DialogUsage, Line};
+use crate::http::engine::{
+    self, Charge, Closing, Subprotocol, SubprotocolState, SubprotocolUsage, WebSocketHandle,
+};
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
 use crate::http::revocation::{Admission, Needs};
@@ -67,7 +69,7 @@ pub(in crate::http::streams) fn open(streams: &Arc<Streams>, call: ApiCall, repl
         caller: call.caller,
         is_greeted: false,
         admission: None,
-        texts: Texts::new(&streams.texts),
+        texts: SqlStore::new(&streams.texts),
         lanes: HashMap::new(),
         cursors: HashMap::new(),
     };
@@ -82,7 +84,7 @@ struct Connection {
     options: RequestOptions,
     is_greeted: bool,
     admission: Option<Arc<Admission>>,
-    texts: Texts,
+    texts: SqlStore,
     lanes: HashMap<i32, Arc<Mutex<Lane>>>,
     /// The stream of each cursor.
     cursors: HashMap<i32, i32>,
@@ -139,20 +141,20 @@ struct Cursor {
 struct Runner {
     shared: Arc<Shared>,
     lane: Arc<Mutex<Lane>>,
-    line: Line,
+    handle: WebSocketHandle,
     /// `None` while it works.
     session: Option<Session>,
     cursor: Option<Cursor>,
 }
 
-impl Dialog for Connection {
-    fn receive(&mut self, text: &str, line: &Line) -> Result<(), Closing> {
+impl Subprotocol for Connection {
+    fn receive(&mut self, text: &str, handle: &WebSocketHandle) -> Result<(), Closing> {
         let message = decode::message(text).map_err(|error| {
             let code = if error == Unreadable::Json { Closing::INVALID } else { Closing::POLICY };
             Closing::new(code, error.to_string())
         })?;
         let (id, stream, request) = match message {
-            Message::Hello { token } => return self.hello(token.as_deref(), line),
+            Message::Hello { token } => return self.hello(token.as_deref(), handle),
             Message::Request { .. } if !self.is_greeted => {
                 return Err(broken("hello must come first"));
             }
@@ -167,7 +169,7 @@ impl Dialog for Connection {
                     let reason = "busy with other large requests (-memory-budget)";
                     return Err(Closing::new(Closing::LATER, reason));
                 }
-                self.queue(lane, Receipt { id, bytes, _charge: charge }, job, line);
+                self.queue(lane, Receipt { id, bytes, _charge: charge }, job, handle);
                 return Ok(());
             }
             Ok(Next::Settled(kind)) => Ok(kind),
@@ -179,37 +181,41 @@ impl Dialog for Connection {
         Ok(())
     }
 
-    fn collect(&mut self, line: &Line) -> Vec<u8> {
+    fn collect(&mut self, handle: &WebSocketHandle) -> Vec<u8> {
         let mut outbox = self.shared.outbox.lock();
         for runner in std::mem::take(&mut outbox.paused) {
-            line.run(move || runner.run(false));
+            handle.run(move || runner.run(false));
         }
         std::mem::take(&mut outbox.frames)
     }
 
-    fn state(&self) -> DialogState {
+    fn state(&self) -> SubprotocolState {
         let outbox = self.shared.outbox.lock();
         match outbox.pending {
-            _ if outbox.has_failed => DialogState::Failed,
-            _ if self.admission.as_ref().is_some_and(|it| it.is_revoked()) => DialogState::Revoked,
-            _ if !self.is_greeted => DialogState::Greeting,
-            _ if outbox.pending_bytes >= PENDING_BYTES_MAX => DialogState::Full,
-            PENDING_MAX.. => DialogState::Full,
-            0 => DialogState::Idle,
-            _ if outbox.pending_bytes > SCARCE_BYTES_MAX && is_common_scarce() => DialogState::Full,
-            _ => DialogState::Busy,
+            _ if outbox.has_failed => SubprotocolState::Failed,
+            _ if self.admission.as_ref().is_some_and(|it| it.is_revoked()) => {
+                SubprotocolState::Revoked
+            }
+            _ if !self.is_greeted => SubprotocolState::Unauthenticated,
+            _ if outbox.pending_bytes >= PENDING_BYTES_MAX => SubprotocolState::Full,
+            PENDING_MAX.. => SubprotocolState::Full,
+            0 => SubprotocolState::Idle,
+            _ if outbox.pending_bytes > SCARCE_BYTES_MAX && is_common_scarce() => {
+                SubprotocolState::Full
+            }
+            _ => SubprotocolState::Busy,
         }
     }
 
-    fn usage(&self) -> DialogUsage {
-        if self.state() != DialogState::Idle {
-            return DialogUsage::Work;
+    fn usage(&self) -> SubprotocolUsage {
+        if self.state() != SubprotocolState::Idle {
+            return SubprotocolUsage::Work;
         }
         let usages = self.lanes.values().map(|lane| match &lane.lock().idle {
-            Some((session, None)) if session.is_autocommit() => DialogUsage::Streams,
-            _ => DialogUsage::Work,
+            Some((session, None)) if session.is_autocommit() => SubprotocolUsage::Streams,
+            _ => SubprotocolUsage::Work,
         });
-        usages.max().unwrap_or(DialogUsage::Nothing)
+        usages.max().unwrap_or(SubprotocolUsage::Nothing)
     }
 }
 
@@ -221,19 +227,19 @@ enum Next {
 }
 
 impl Connection {
-    fn hello(&mut self, token: Option<&str>, line: &Line) -> Result<(), Closing> {
+    fn hello(&mut self, token: Option<&str>, handle: &WebSocketHandle) -> Result<(), Closing> {
         let version = self.shared.streams.access.version();
         let caller = token.and_then(basic::of_token).unwrap_or_else(|| self.caller.clone());
         let fault = match admission(&self.shared.streams.access, &caller, self.origin) {
             Verdict::Permitted
                 if self.is_greeted && caller.username() != self.caller.username() =>
             {
-                Fault::new("AUTH_JWT_INVALID", "a connection cannot change its user")
+                HranaError::new("AUTH_JWT_INVALID", "a connection cannot change its user")
             }
             Verdict::Permitted => {
                 let admission =
                     Admission::new(&self.shared.streams.access, version, &caller, Needs::Session);
-                line.guard(Arc::clone(self.admission.insert(admission)) as _);
+                handle.guard(Arc::clone(self.admission.insert(admission)) as _);
                 self.options.callers = caller.clone().into();
                 (self.caller, self.is_greeted) = (caller, true);
                 engine::write_text(
@@ -244,12 +250,12 @@ impl Connection {
             }
             Verdict::Refused => {
                 self.shared.streams.access.audit_refusal(&caller, self.origin);
-                Fault::unauthorized(&caller)
+                HranaError::unauthorized(&caller)
             }
             Verdict::Later(wait) => {
                 let seconds = wait.as_secs_f64().ceil();
                 let text = format!("too many passwords to check, try again in {seconds} s");
-                Fault::new("AUTH_LATER", text)
+                HranaError::new("AUTH_LATER", text)
             }
         };
         let mut message = b"{\"type\":\"hello_error\",\"error\":".to_vec();
@@ -266,7 +272,7 @@ impl Connection {
         stream: Option<i32>,
         request: Request,
         bytes: &mut usize,
-    ) -> Result<Result<Next, Fault>, Closing> {
+    ) -> Result<Result<Next, HranaError>, Closing> {
         let stream = || stream.ok_or_else(|| broken("stream_id is missing"));
         Ok(match request {
             Request::OpenStream => self.open_stream(stream()?)?,
@@ -289,7 +295,7 @@ impl Connection {
                 self.texts.close(id);
                 Ok(Next::Settled("close_sql"))
             }
-            Request::Order(order) => self.task(stream()?, order, bytes),
+            Request::SqlRequest(order) => self.task(stream()?, order, bytes),
             Request::GetAutocommit => self.on(stream()?, Job::GetAutocommit),
             Request::OpenCursor(cursor, batch) => {
                 let stream = stream()?;
@@ -298,7 +304,7 @@ impl Connection {
                 {
                     return Err(broken("the cursor_id is in use, or the stream has a cursor"));
                 }
-                let next = self.task(stream, Order::Run(Shape::Cursor, batch), bytes);
+                let next = self.task(stream, SqlRequest::Run(Shape::Cursor, batch), bytes);
                 self.cursors.extend(next.is_ok().then_some((cursor, stream)));
                 next
             }
@@ -314,32 +320,33 @@ impl Connection {
         })
     }
 
-    fn open_stream(&mut self, stream: i32) -> Result<Result<Next, Fault>, Closing> {
+    fn open_stream(&mut self, stream: i32) -> Result<Result<Next, HranaError>, Closing> {
         if self.lanes.contains_key(&stream) {
             return Err(broken(format!("stream_id {stream} is in use")));
         }
         if self.lanes.len() >= STREAMS_MAX {
             let text = format!("a connection may have at most {STREAMS_MAX} streams");
-            return Ok(Err(Fault::new("STREAMS_TOO_MANY", text)));
+            return Ok(Err(HranaError::new("STREAMS_TOO_MANY", text)));
         }
         let idle = Some((self.shared.streams.session(first_state()), None));
         self.lanes.insert(stream, Arc::new(Mutex::new(Lane { jobs: VecDeque::new(), idle })));
         Ok(Ok(Next::Settled("open_stream")))
     }
 
-    fn task(&self, stream: i32, order: Order, bytes: &mut usize) -> Result<Next, Fault> {
+    fn task(&self, stream: i32, order: SqlRequest, bytes: &mut usize) -> Result<Next, HranaError> {
         let task = self.texts.resolve(order, bytes)?;
         self.on(stream, Job::Task(task, Box::new(self.options.clone())))
     }
 
-    fn on(&self, stream: i32, job: Job) -> Result<Next, Fault> {
+    fn on(&self, stream: i32, job: Job) -> Result<Next, HranaError> {
         let lane = self.lanes.get(&stream);
-        let lane = lane
-            .ok_or_else(|| Fault::new("STREAM_NOT_OPEN", format!("stream {stream} is not open")))?;
+        let lane = lane.ok_or_else(|| {
+            HranaError::new("STREAM_NOT_OPEN", format!("stream {stream} is not open"))
+        })?;
         Ok(Next::Queue(Arc::clone(lane), job))
     }
 
-    fn queue(&self, lane: Arc<Mutex<Lane>>, receipt: Receipt, job: Job, line: &Line) {
+    fn queue(&self, lane: Arc<Mutex<Lane>>, receipt: Receipt, job: Job, handle: &WebSocketHandle) {
         {
             let mut outbox = self.shared.outbox.lock();
             outbox.pending += 1;
@@ -352,8 +359,8 @@ impl Connection {
         };
         if let Some((session, cursor)) = idle {
             let (shared, session) = (Arc::clone(&self.shared), Some(session));
-            let runner = Runner { shared, lane, line: line.clone(), session, cursor };
-            line.run_next(move || runner.run(false));
+            let runner = Runner { shared, lane, handle: handle.clone(), session, cursor };
+            handle.run_next(move || runner.run(false));
         }
     }
 }
@@ -374,7 +381,7 @@ impl Shared {
     fn response_message(
         &self,
         id: i32,
-        write: impl FnOnce(&mut Encoder<'_>) -> Result<(), Fault>,
+        write: impl FnOnce(&mut Encoder<'_>) -> Result<(), HranaError>,
     ) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
         let mut encoder = Encoder { out: &mut out, bytes_max: self.streams.result_bytes_max };
@@ -403,7 +410,7 @@ impl Runner {
                 return;
             }
             if outbox.frames.len() >= OUTBOX_BYTES_MAX {
-                self.line.ring();
+                self.handle.ring();
                 return outbox.paused.push(self);
             }
             drop(outbox);
@@ -411,13 +418,13 @@ impl Runner {
             let Some((receipt, job)) = lane.jobs.pop_front() else {
                 lane.jobs.shrink_to(4);
                 lane.idle = self.session.take().map(|session| (session, self.cursor.take()));
-                return self.line.ring_next();
+                return self.handle.ring_next();
             };
             drop(lane);
             match job {
                 Job::Task(task, options) => {
                     if has_news {
-                        self.line.ring();
+                        self.handle.ring();
                     }
                     let session = self.session.take().expect("no job comes after the close");
                     let (shape, progress) = task.start(session, *options);
@@ -456,9 +463,9 @@ impl Runner {
         let (mut session, result) = match progress {
             Progress::Done(session, result) => (session, result),
             Progress::Waits(waiting) => {
-                let line = self.line.clone();
+                let handle = self.handle.clone();
                 waiting.then(move |ready| {
-                    line.run(move || {
+                    handle.run(move || {
                         let is_closed = self.shared.outbox.lock().is_closed;
                         if !is_closed
                             && let Some(runner) = self.follow(receipt, shape, ready.resume())
@@ -484,11 +491,15 @@ impl Runner {
         Some(self)
     }
 
-    fn reply_plain(&self, receipt: Receipt, kind: Result<&str, Fault>) {
+    fn reply_plain(&self, receipt: Receipt, kind: Result<&str, HranaError>) {
         self.reply(receipt, |encoder| kind.map(|kind| encoder.plain(kind)));
     }
 
-    fn reply(&self, receipt: Receipt, write: impl FnOnce(&mut Encoder<'_>) -> Result<(), Fault>) {
+    fn reply(
+        &self,
+        receipt: Receipt,
+        write: impl FnOnce(&mut Encoder<'_>) -> Result<(), HranaError>,
+    ) {
         let message = self.shared.response_message(receipt.id, write);
         let mut outbox = self.shared.outbox.lock();
         engine::write_text(&mut outbox.frames, &message);
@@ -501,13 +512,17 @@ impl Drop for Runner {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.shared.outbox.lock().has_failed = true;
-            self.line.ring();
+            self.handle.ring();
         }
     }
 }
 
 impl Cursor {
-    fn new(streams: &Streams, result: Answer, durations: &[Duration]) -> Result<Cursor, Fault> {
+    fn new(
+        streams: &Streams,
+        result: Answer,
+        durations: &[Duration],
+    ) -> Result<Cursor, HranaError> {
         let mut lines = Vec::new();
         Encoder { out: &mut lines, bytes_max: streams.result_bytes_max }.result(
             Shape::Cursor,
@@ -518,7 +533,7 @@ impl Cursor {
         if !charge.set(lines.len() as u64) {
             let text = "the batch has run, but this node has no capacity for the rows of another \
                  cursor (-memory-budget)";
-            return Err(Fault::new(crate::command::Code::TOO_LARGE.name(), text));
+            return Err(HranaError::new(crate::command::Code::TOO_LARGE.name(), text));
         }
         Ok(Cursor { lines, fetched: 0, _charge: charge })
     }
@@ -538,8 +553,8 @@ impl Cursor {
     }
 }
 
-fn no_cursor() -> Fault {
-    Fault::new("CURSOR_NOT_OPEN", "the cursor is not open")
+fn no_cursor() -> HranaError {
+    HranaError::new("CURSOR_NOT_OPEN", "the cursor is not open")
 }
 
 /// The client has violated the protocol.

@@ -7,7 +7,7 @@
 //! ```
 
 use super::decode::{Batch, Read, Reader, blob, fault, needed};
-use super::encode::{Encoder, Fault, write_base64, write_real};
+use super::encode::{Encoder, HranaError, write_base64, write_real};
 use crate::command::{Condition, Parameter, Statement, Step, StepResult, StepRows, Value};
 use crate::db::session::nesting::leaves_transaction_open;
 use crate::json::{write_array, write_i64, write_string};
@@ -115,7 +115,7 @@ impl Encoder<'_> {
         self.put("]");
     }
 
-    fn plain_rows(&mut self, rows: &StepRows, duration: Duration) -> Result<(), Fault> {
+    fn plain_rows(&mut self, rows: &StepRows, duration: Duration) -> Result<(), HranaError> {
         self.put("{\"results\":{\"columns\":");
         write_array(self.out, &rows.columns, |out, it| write_string(out, it.name.as_bytes()));
         if !rows.columns.is_empty() {

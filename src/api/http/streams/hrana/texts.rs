@@ -1,7 +1,7 @@
 //! The SQL texts that a client has stored under numbers (`store_sql`).
 
-use super::decode::{Batch, Order, Sql};
-use super::{Fault, Shape, Task};
+use super::decode::{Batch, Sql, SqlRequest};
+use super::{HranaError, Shape, Task};
 use crate::coordinator::script_steps;
 use crate::http::engine::{ByteBudget, Charge};
 use std::collections::HashMap;
@@ -20,15 +20,15 @@ const EXPANDED_BYTES_MAX: usize = 64 << 20;
 /// What each statement of a script adds to those.
 const STEP_BYTES: usize = 256;
 
-pub(in crate::http::streams) struct Texts {
+pub(in crate::http::streams) struct SqlStore {
     texts: HashMap<i32, String>,
     bytes: u64,
     charge: Charge,
 }
 
-impl Texts {
-    pub fn new(budget: &Arc<ByteBudget>) -> Texts {
-        Texts { texts: HashMap::new(), bytes: 0, charge: Charge::none(budget) }
+impl SqlStore {
+    pub fn new(budget: &Arc<ByteBudget>) -> SqlStore {
+        SqlStore { texts: HashMap::new(), bytes: 0, charge: Charge::none(budget) }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -41,22 +41,22 @@ impl Texts {
 
     /// # Errors
     /// The number is in use, or a limit is reached.
-    pub(super) fn store(&mut self, id: i32, sql: String) -> Result<(), Fault> {
+    pub(super) fn store(&mut self, id: i32, sql: String) -> Result<(), HranaError> {
         if self.has(id) {
-            return Err(Fault::protocol(format!("sql_id {id} is in use")));
+            return Err(HranaError::protocol(format!("sql_id {id} is in use")));
         }
         if sql.len() > TEXT_BYTES_MAX {
             let text = format!("a stored SQL text may have at most {TEXT_BYTES_MAX} bytes");
-            return Err(Fault::new("SQL_STORE_TOO_LARGE", text));
+            return Err(HranaError::new("SQL_STORE_TOO_LARGE", text));
         }
         let bytes = self.bytes + ENTRY_BYTES + sql.len() as u64;
         if self.texts.len() >= TEXTS_MAX || bytes > STORED_BYTES_MAX {
             let text =
                 format!("{TEXTS_MAX} SQL texts of {STORED_BYTES_MAX} bytes in all can be stored");
-            return Err(Fault::new("SQL_STORE_TOO_MANY", text));
+            return Err(HranaError::new("SQL_STORE_TOO_MANY", text));
         }
         if !self.charge.set(bytes) {
-            return Err(Fault::new(
+            return Err(HranaError::new(
                 "SQL_STORE_TOO_MANY",
                 "this node has no capacity for more SQL texts (-memory-budget)",
             ));
@@ -77,37 +77,42 @@ impl Texts {
     ///
     /// # Errors
     /// A number is unknown, or the texts are too much.
-    pub(super) fn resolve(&self, order: Order, expanded: &mut usize) -> Result<Task, Fault> {
+    pub(super) fn resolve(
+        &self,
+        order: SqlRequest,
+        expanded: &mut usize,
+    ) -> Result<Task, HranaError> {
         let mut text = |sql| match sql {
             Sql::Text(text) => Ok(text),
             Sql::Stored(id) => {
-                let unknown = || Fault::protocol(format!("no SQL text is stored as sql_id {id}"));
+                let unknown =
+                    || HranaError::protocol(format!("no SQL text is stored as sql_id {id}"));
                 let text = self.texts.get(&id).ok_or_else(unknown)?;
                 *expanded += text.len();
                 if *expanded > EXPANDED_BYTES_MAX {
                     let text = format!("more than {EXPANDED_BYTES_MAX} bytes of SQL at once");
-                    return Err(Fault::protocol(text));
+                    return Err(HranaError::protocol(text));
                 }
                 Ok(text.clone())
             }
         };
         Ok(match order {
-            Order::Run(shape, Batch { mut steps, stored, .. }) => {
+            SqlRequest::Run(shape, Batch { mut steps, stored, .. }) => {
                 for (at, id) in stored {
                     steps[at].statement.sql = text(Sql::Stored(id))?;
                 }
                 Task::Run(shape, steps)
             }
-            Order::Sequence(sql) => {
+            SqlRequest::Sequence(sql) => {
                 let script = text(sql)?;
                 let counted = script_steps(&script).map(|step| {
                     *expanded += STEP_BYTES;
                     (*expanded <= EXPANDED_BYTES_MAX).then_some(step)
                 });
-                let too_many = || Fault::protocol("too many statements at once");
+                let too_many = || HranaError::protocol("too many statements at once");
                 Task::Run(Shape::Sequence, counted.collect::<Option<_>>().ok_or_else(too_many)?)
             }
-            Order::Describe(sql) => Task::Describe(text(sql)?),
+            SqlRequest::Describe(sql) => Task::Describe(text(sql)?),
         })
     }
 }

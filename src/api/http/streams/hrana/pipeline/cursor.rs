@@ -4,7 +4,7 @@ use crate::command::{StepResult, StepRows};
 use crate::db::session::spool::Spool;
 use crate::http::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
 use crate::http::reply;
-use crate::http::streams::hrana::encode::{Encoder, Fault};
+use crate::http::streams::hrana::encode::{Encoder, HranaError};
 use std::time::Duration;
 
 pub(super) struct Cursor {
@@ -50,7 +50,7 @@ impl Feed for Cursor {
                     Ok(values) => values,
                     Err(error) => {
                         encoder.put("{\"type\":\"error\",\"error\":");
-                        Fault::from(error).write(encoder.out);
+                        HranaError::from(error).write(encoder.out);
                         encoder.put("}\n");
                         return FeedStep::End;
                     }

@@ -6,7 +6,7 @@ mod recovery;
 
 use super::decode::{self, Request};
 use super::encode::{Encoder, JSON, write_optional};
-use super::{Fault, Shape, Task, Texts, first_state};
+use super::{HranaError, Shape, SqlStore, Task, first_state};
 use crate::auth::Credentials;
 use crate::command::request_id::commit_key;
 use crate::command::{Code, FeatureLevel, StepRows};
@@ -15,7 +15,7 @@ use crate::http::engine::Response;
 use crate::http::reply;
 use crate::http::streams::registry::{Lease, Refusal, Stream};
 use crate::http::streams::ticket::{Kind, Ticket};
-use crate::http::streams::{Asked, Back, Streams, relay, when_done};
+use crate::http::streams::{ReplyTo, StreamRequest, Streams, relay, when_done};
 use crate::net::CallError;
 use crate::sys::random;
 use cursor::Cursor;
@@ -62,7 +62,7 @@ pub(super) enum Action {
     GetAutocommit,
     Close,
     /// The type of the response of a request that is done.
-    Settled(Result<&'static str, Fault>),
+    Settled(Result<&'static str, HranaError>),
 }
 
 /// An HTTP request while its actions run.
@@ -74,19 +74,23 @@ struct Pipeline {
     /// The baton that came with the request.
     ticket: Option<Ticket>,
     lease: Option<Lease>,
-    texts: Texts,
+    texts: SqlStore,
     actions: std::vec::IntoIter<Action>,
     /// The number of tasks that have begun.
     tasks: usize,
     /// The results so far, with commas between them.
     results: Vec<u8>,
     /// The error of a request of version 1.
-    fault: Option<Fault>,
+    fault: Option<HranaError>,
     /// The results of a cursor, if they are too large for `results`.
     cursor: Option<Cursor>,
 }
 
-pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back: Back) {
+pub(in crate::http::streams) fn serve(
+    streams: &Arc<Streams>,
+    asked: StreamRequest,
+    reply_to: ReplyTo,
+) {
     let (form, single) = match asked.path.as_str() {
         "/" => (Form::Single(Shape::Statements), Some(Shape::Statements)),
         "/v1/execute" => (Form::Single(Shape::Execute), Some(Shape::Execute)),
@@ -97,15 +101,17 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
     let text = std::str::from_utf8(&asked.body).map_err(|_| decode::Unreadable::Json);
     let decode::Body { baton, requests } = match text.and_then(|text| decode::body(text, single)) {
         Ok(body) => body,
-        Err(error) => return back.send(Fault::protocol(error.to_string()).response(400)),
+        Err(error) => return reply_to.send(HranaError::protocol(error.to_string()).response(400)),
     };
     let ticket = match baton.map(|baton| Ticket::decode(&baton, &asked.caller)) {
         None => None,
         Some(Some(ticket)) if ticket.kind != Kind::Transaction => Some(ticket),
-        Some(_) => return back.send(refused(Refusal::Stranger)),
+        Some(_) => return reply_to.send(refused(Refusal::WrongPassword)),
     };
     let elsewhere = ticket
-        .filter(|ticket| ticket.kind == Kind::Held && streams.is_elsewhere(ticket.holder, &back))
+        .filter(|ticket| {
+            ticket.kind == Kind::Held && streams.is_elsewhere(ticket.holder, &reply_to)
+        })
         .map(|ticket| relay::Request::of(streams, &asked, ticket));
     let pipeline = Pipeline {
         streams: Arc::clone(streams),
@@ -114,7 +120,7 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
         caller: asked.caller,
         ticket,
         lease: None,
-        texts: Texts::new(&streams.texts),
+        texts: SqlStore::new(&streams.texts),
         actions: Vec::new().into_iter(),
         tasks: 0,
         results: Vec::with_capacity(512),
@@ -122,17 +128,17 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
         cursor: None,
     };
     drop(asked.body);
-    let Some(request) = elsewhere else { return pipeline.open(requests, back) };
-    relay::forward(streams, request, back, move |why, back| match why {
-        relay::Unserved::Ended => pipeline.open(requests, back),
-        _ if pipeline.may_repeat_commit(&requests) => pipeline.inquire(requests, back),
-        relay::Unserved::Failed(CallError::NotSent(why)) => {
+    let Some(request) = elsewhere else { return pipeline.open(requests, reply_to) };
+    relay::forward(streams, request, reply_to, move |why, reply_to| match why {
+        relay::RelayError::Ended => pipeline.open(requests, reply_to),
+        _ if pipeline.may_repeat_commit(&requests) => pipeline.inquire(requests, reply_to),
+        relay::RelayError::Failed(CallError::NotSent(why)) => {
             let text = format!("The stream has expired: its node cannot be reached ({why})");
-            pipeline.continue_lost(requests, text, back);
+            pipeline.continue_lost(requests, text, reply_to);
         }
-        relay::Unserved::Failed(CallError::Unknown(why)) => {
+        relay::RelayError::Failed(CallError::Unknown(why)) => {
             let text = format!("the node of this stream gave no answer: {why} (outcome unknown)");
-            back.send(Fault::new(Code::OUTCOME_UNKNOWN.name(), text).response(502));
+            reply_to.send(HranaError::new(Code::OUTCOME_UNKNOWN.name(), text).response(502));
         }
     });
 }
@@ -141,11 +147,14 @@ pub(in crate::http::streams) fn serve(streams: &Arc<Streams>, asked: Asked, back
 ///
 /// # Errors
 /// The client has violated the protocol.
-pub(super) fn actions(requests: Vec<Request>, texts: &mut Texts) -> Result<Vec<Action>, Fault> {
+pub(super) fn actions(
+    requests: Vec<Request>,
+    texts: &mut SqlStore,
+) -> Result<Vec<Action>, HranaError> {
     let mut expanded = 0;
     let action = |request| {
         Ok(match request {
-            Request::Order(order) => Action::Task(texts.resolve(order, &mut expanded)?),
+            Request::SqlRequest(order) => Action::Task(texts.resolve(order, &mut expanded)?),
             Request::StoreSql(id, sql) => {
                 let is_in_use = texts.has(id);
                 match texts.store(id, sql) {
@@ -160,7 +169,7 @@ pub(super) fn actions(requests: Vec<Request>, texts: &mut Texts) -> Result<Vec<A
             }
             Request::GetAutocommit => Action::GetAutocommit,
             Request::Close => Action::Close,
-            _ => return Err(Fault::protocol("this type of request needs a WebSocket")),
+            _ => return Err(HranaError::protocol("this type of request needs a WebSocket")),
         })
     };
     requests.into_iter().map(action).collect()
@@ -168,7 +177,7 @@ pub(super) fn actions(requests: Vec<Request>, texts: &mut Texts) -> Result<Vec<A
 
 impl Pipeline {
     /// Finds the stream on this node, and runs the requests.
-    fn open(mut self, requests: Vec<Request>, back: Back) {
+    fn open(mut self, requests: Vec<Request>, reply_to: ReplyTo) {
         let registry = &self.streams.registry;
         let session = match self.ticket {
             None => Ok(self.streams.session(first_state())),
@@ -182,22 +191,22 @@ impl Pipeline {
         };
         match session {
             Ok(session) => match actions(requests, &mut self.texts) {
-                Ok(actions) => self.start(session, actions, back),
-                Err(fault) => back.send(fault.response(400)),
+                Ok(actions) => self.start(session, actions, reply_to),
+                Err(fault) => reply_to.send(fault.response(400)),
             },
             Err(Refusal::Gone | Refusal::Used) if self.may_repeat_commit(&requests) => {
-                self.inquire(requests, back);
+                self.inquire(requests, reply_to);
             }
             Err(Refusal::Gone) => {
                 let text = "The stream has expired due to inactivity, or its node has restarted";
-                self.continue_lost(requests, text.to_owned(), back);
+                self.continue_lost(requests, text.to_owned(), reply_to);
             }
-            Err(Refusal::Used) => self.continue_used(requests, back),
-            Err(refusal) => back.send(refused(refusal)),
+            Err(Refusal::Used) => self.continue_used(requests, reply_to),
+            Err(refusal) => reply_to.send(refused(refusal)),
         }
     }
 
-    fn start(mut self, mut session: Session, actions: Vec<Action>, back: Back) {
+    fn start(mut self, mut session: Session, actions: Vec<Action>, reply_to: ReplyTo) {
         session.keep_alive();
         if let Some(ticket) = self.ticket.filter(|ticket| ticket.has_own_verdict)
             && let Some(key) = &mut self.options.idempotency_key
@@ -206,18 +215,18 @@ impl Pipeline {
             *key = commit_key(key, &ticket.commit_name());
         }
         // A response travels between nodes in one piece.
-        if self.form == Form::Cursor && matches!(back, Back::Client(..)) {
+        if self.form == Form::Cursor && matches!(reply_to, ReplyTo::Client(..)) {
             session.spool_rows();
         }
         self.actions = actions.into_iter();
-        self.advance(Some(session), back);
+        self.advance(Some(session), reply_to);
     }
 
     /// Runs actions until one has to wait. Without a session, the stream is closed.
-    fn advance(mut self, mut stream: Option<Session>, back: Back) {
+    fn advance(mut self, mut stream: Option<Session>, reply_to: ReplyTo) {
         while let Some(action) = self.actions.next() {
             let Some(session) = stream.take() else {
-                self.record(|_| Err(Fault::protocol("the stream is closed")));
+                self.record(|_| Err(HranaError::protocol("the stream is closed")));
                 continue;
             };
             let bytes_max = self.streams.result_bytes_max;
@@ -228,7 +237,7 @@ impl Pipeline {
                         "the batch has not run: the answer is already larger than {bytes_max} bytes \
                          (-db-max-result-size)"
                     );
-                    self.record(|_| Err(Fault::new(Code::TOO_LARGE.name(), text)));
+                    self.record(|_| Err(HranaError::new(Code::TOO_LARGE.name(), text)));
                 }
                 Action::Task(task) => {
                     match task.start(session, self.next_options()) {
@@ -237,10 +246,14 @@ impl Pipeline {
                             stream = Some(session);
                         }
                         (shape, waits) => {
-                            return when_done(waits, back, move |mut session, result, back| {
-                                self.record_run(shape, result, &mut session);
-                                self.advance(Some(session), back);
-                            });
+                            return when_done(
+                                waits,
+                                reply_to,
+                                move |mut session, result, reply_to| {
+                                    self.record_run(shape, result, &mut session);
+                                    self.advance(Some(session), reply_to);
+                                },
+                            );
                         }
                     }
                     continue;
@@ -262,7 +275,7 @@ impl Pipeline {
             }
             stream = Some(session);
         }
-        back.send(self.finish(stream));
+        reply_to.send(self.finish(stream));
     }
 
     /// Each request of a pipeline needs a key of its own, or the second would be taken for a
@@ -275,7 +288,7 @@ impl Pipeline {
         }
     }
 
-    fn record_plain(&mut self, kind: Result<&str, Fault>) {
+    fn record_plain(&mut self, kind: Result<&str, HranaError>) {
         self.record(|encoder| kind.map(|kind| encoder.plain(kind)));
     }
 
@@ -299,7 +312,7 @@ impl Pipeline {
     }
 
     /// Adds one result of a pipeline.
-    fn record(&mut self, write: impl FnOnce(&mut Encoder<'_>) -> Result<(), Fault>) {
+    fn record(&mut self, write: impl FnOnce(&mut Encoder<'_>) -> Result<(), HranaError>) {
         let mut encoder =
             Encoder { out: &mut self.results, bytes_max: self.streams.result_bytes_max };
         encoder.put(if encoder.out.is_empty() { "" } else { "," });
@@ -331,11 +344,11 @@ impl Pipeline {
     }
 
     /// Keeps the stream if it has something to lose, and returns the next baton.
-    fn keep(self, session: Session) -> Result<String, Fault> {
+    fn keep(self, session: Session) -> Result<String, HranaError> {
         // The requests have run, and some may have written.
         let failed = |why: &str| {
             let text = format!("{why}: the stream is closed and rolled back (outcome unknown)");
-            Fault::new(Code::OUTCOME_UNKNOWN.name(), text)
+            HranaError::new(Code::OUTCOME_UNKNOWN.name(), text)
         };
         let is_free = session.is_autocommit() && self.texts.is_empty();
         // After a lost response, another node may go on with a free baton. So a stream that is
@@ -365,7 +378,7 @@ impl Pipeline {
 fn refused(refusal: Refusal) -> Response {
     let text = match refusal {
         Refusal::Used => "Received a baton that has already been used",
-        Refusal::Stranger | Refusal::Gone => "Received an invalid baton",
+        Refusal::WrongPassword | Refusal::Gone => "Received an invalid baton",
     };
     reply::body(400, TEXT, text)
 }

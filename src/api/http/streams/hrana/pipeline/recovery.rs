@@ -7,16 +7,18 @@ use crate::coordinator::Answer;
 use crate::db::session::kind::{self, Control};
 use crate::db::tokens::Tokens;
 use crate::http::engine::Response;
-use crate::http::streams::hrana::decode::{Order, Request};
-use crate::http::streams::hrana::{Fault, Shape, Task, first_state};
+use crate::http::streams::hrana::decode::{Request, SqlRequest};
+use crate::http::streams::hrana::{HranaError, Shape, Task, first_state};
 use crate::http::streams::registry::Refusal;
 use crate::http::streams::ticket::{Kind, Ticket};
-use crate::http::streams::{Back, without_own_part};
+use crate::http::streams::{ReplyTo, without_own_part};
 
 impl Pipeline {
     /// Whether the requests are a lone COMMIT with a key, of a transaction that may have been open.
     pub(super) fn may_repeat_commit(&self, requests: &[Request]) -> bool {
-        let [Request::Order(Order::Run(_, batch)), rest @ ..] = requests else { return false };
+        let [Request::SqlRequest(SqlRequest::Run(_, batch)), rest @ ..] = requests else {
+            return false;
+        };
         self.options.idempotency_key.is_some()
             && self.ticket.is_some_and(|ticket| ticket.kind == Kind::Held)
             && is_commit(&batch.steps)
@@ -24,10 +26,10 @@ impl Pipeline {
     }
 
     /// Asks the log what has become of that COMMIT. If it is not there, it never will be.
-    pub(super) fn inquire(mut self, requests: Vec<Request>, back: Back) {
+    pub(super) fn inquire(mut self, requests: Vec<Request>, reply_to: ReplyTo) {
         let actions = match actions(requests, &mut self.texts) {
             Ok(actions) => actions,
-            Err(fault) => return back.send(fault.response(400)),
+            Err(fault) => return reply_to.send(fault.response(400)),
         };
         let ticket = self.ticket.take().expect("the caller has checked");
         // A COMMIT that has failed may have left the transaction open.
@@ -38,47 +40,47 @@ impl Pipeline {
             *key = commit_key(&without_own_part(key), &ticket.commit_name());
             session = session.asking_since(ticket.began_after);
         }
-        self.start(session, actions, back);
+        self.start(session, actions, reply_to);
     }
 
     /// A client that has missed a response has only the baton that it has used, and some drivers go
     /// on with it. They get a new stream through requests that are harmless if they are repeated,
     /// and through a script outside of a transaction, before which they send no such request.
-    pub(super) fn continue_used(mut self, requests: Vec<Request>, back: Back) {
+    pub(super) fn continue_used(mut self, requests: Vec<Request>, reply_to: ReplyTo) {
         let is_script = is_script(&requests);
         let actions = actions(requests, &mut self.texts).unwrap_or_default();
         match self.ticket {
             Some(Ticket { kind: Kind::Free, .. })
                 if only_prepares(&actions) || is_script && !actions.is_empty() =>
             {
-                self.start_anew(actions, back);
+                self.start_anew(actions, reply_to);
             }
             Some(ticket @ Ticket { kind: Kind::Held, .. })
                 if only_rolls_back(&actions)
                     && self.streams.registry.abandon(&ticket, &self.caller) =>
             {
-                self.give_up(actions, refused(Refusal::Used), back);
+                self.give_up(actions, refused(Refusal::Used), reply_to);
             }
-            _ => back.send(refused(Refusal::Used)),
+            _ => reply_to.send(refused(Refusal::Used)),
         }
     }
 
     /// The stream has expired, or its node is gone.
-    pub(super) fn continue_lost(mut self, requests: Vec<Request>, why: String, back: Back) {
+    pub(super) fn continue_lost(mut self, requests: Vec<Request>, why: String, reply_to: ReplyTo) {
         let actions = actions(requests, &mut self.texts).unwrap_or_default();
-        self.give_up(actions, Fault::new("STREAM_EXPIRED", why).response(400), back);
+        self.give_up(actions, HranaError::new("STREAM_EXPIRED", why).response(400), reply_to);
     }
 
     /// The rest of a lost transaction must not run in autocommit mode. But some drivers send the
     /// same baton for ever, so that a client that gives the transaction up gets a new stream.
-    fn give_up(mut self, mut actions: Vec<Action>, refusal: Response, back: Back) {
+    fn give_up(mut self, mut actions: Vec<Action>, refusal: Response, reply_to: ReplyTo) {
         // Some drivers describe each statement first. The baton stays that of a lost stream.
         if let ([Action::Task(Task::Describe(sql))], Some(ticket)) = (&actions[..], self.ticket)
             && is_whole_rollback(sql)
         {
             let description = Description { is_readonly: true, ..Description::default() };
             self.record_result(Shape::Describe, Answer::Described(Ok(description)), &[]);
-            return back
+            return reply_to
                 .send(self.form.envelope(Some(&ticket.encode(&self.caller)), &self.results));
         }
         match actions.iter_mut().find(|action| !matches!(action, Action::Settled(_))) {
@@ -87,18 +89,18 @@ impl Pipeline {
                 Action::Task(Task::Run(shape, steps)) if is_rollback(steps) => {
                     *action = Action::Forget(*shape, steps.len());
                 }
-                _ => return back.send(refusal),
+                _ => return reply_to.send(refusal),
             },
-            None => return back.send(refusal),
+            None => return reply_to.send(refusal),
         }
-        self.start_anew(actions, back);
+        self.start_anew(actions, reply_to);
     }
 
     /// Runs the actions on a new stream that has the settings of the old one.
-    fn start_anew(mut self, actions: Vec<Action>, back: Back) {
+    fn start_anew(mut self, actions: Vec<Action>, reply_to: ReplyTo) {
         let state = self.ticket.take().map_or_else(first_state, |ticket| ticket.state);
         let session = self.streams.session(state);
-        self.start(session, actions, back);
+        self.start(session, actions, reply_to);
     }
 }
 
@@ -128,9 +130,9 @@ fn only_prepares(actions: &[Action]) -> bool {
 /// Whether the requests are a script as libSQL's Rust driver sends it.
 fn is_script(requests: &[Request]) -> bool {
     match requests {
-        [Request::Order(Order::Run(Shape::Batch, batch)), Request::GetAutocommit]
+        [Request::SqlRequest(SqlRequest::Run(Shape::Batch, batch)), Request::GetAutocommit]
         | [
-            Request::Order(Order::Run(Shape::Batch, batch)),
+            Request::SqlRequest(SqlRequest::Run(Shape::Batch, batch)),
             Request::GetAutocommit,
             Request::Close,
         ] => batch.is_script,

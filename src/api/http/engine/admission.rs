@@ -19,7 +19,7 @@ pub(super) const COUNTED_BYTES: RangeInclusive<u64> = 16 * 1024..=LARGE_BODY_BYT
 /// How long a request may wait. Writes in progress may wait 25 s for the write lock.
 pub(super) const WAIT_MAX_MS: u64 = 60_000;
 
-pub(super) struct Intake {
+pub(super) struct Admission {
     memory: Arc<ByteBudget>,
     state: Mutex<State>,
 }
@@ -42,9 +42,9 @@ pub(super) struct Queued {
     token: ConnToken,
 }
 
-impl Intake {
-    pub fn new() -> Intake {
-        Intake {
+impl Admission {
+    pub fn new() -> Admission {
+        Admission {
             memory: ByteBudget::common(budget::get().common_bytes / 2),
             state: Mutex::default(),
         }
@@ -62,9 +62,9 @@ pub(super) fn admit(
 ) -> Option<Admitted> {
     // It is in memory as statements and as a log entry.
     let bytes = 2 * body.bytes() + body.commas() * budget::ITEM_BYTES as u64;
-    let bytes = bytes.min(shared.intake.memory.max() / 2);
-    let mut state = shared.intake.state.lock();
-    let mut charge = Charge::none(&shared.intake.memory);
+    let bytes = bytes.min(shared.admission.memory.max() / 2);
+    let mut state = shared.admission.state.lock();
+    let mut charge = Charge::none(&shared.admission.memory);
     let is_next = is_urgent || state.waiting.front().is_none_or(|first| *first == token);
     if is_next && (charge.set(bytes) || is_urgent || state.in_progress == 0) {
         state.in_progress += 1;
@@ -89,7 +89,7 @@ impl State {
 
 impl Drop for Queued {
     fn drop(&mut self) {
-        let mut state = self.shared.intake.state.lock();
+        let mut state = self.shared.admission.state.lock();
         state.waiting.retain(|token| *token != self.token);
         state.wake_first(&self.shared);
     }
@@ -98,7 +98,7 @@ impl Drop for Queued {
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.charge = None;
-        let mut state = self.shared.intake.state.lock();
+        let mut state = self.shared.admission.state.lock();
         state.in_progress -= 1;
         state.wake_first(&self.shared);
     }
@@ -118,12 +118,12 @@ mod tests {
     #[test]
     fn the_queue_has_each_waiting_request_once_and_an_urgent_one_passes_it() {
         let mut shared = EngineShared::new(EngineConfig::default(), Arc::new(Nothing)).unwrap();
-        shared.intake.memory = ByteBudget::new(4);
+        shared.admission.memory = ByteBudget::new(4);
         let shared = Arc::new(shared);
         let mut body = BodySink::new(&ByteBudget::new(1), &shared.scratch);
         assert!(body.push(b"x", &shared.scratch).is_ok());
         let ask = |id, queued: &mut _| admit(&shared, ConnToken(id), &body, false, queued);
-        let waiting = || shared.intake.state.lock().waiting.len();
+        let waiting = || shared.admission.state.lock().waiting.len();
         let (first, second) = (ask(1, &mut None), ask(2, &mut None));
         assert!(first.is_some() && second.is_some());
         let (mut closed, mut last) = (None, None);
