@@ -48,7 +48,7 @@
 //! - `coordinator::backup_now`: text and JSON. Release 0.4.0 refuses them.
 //! - `coordinator::delegated_read`: feature level 4.
 //! - `node::verify::watch`: feature level 5.
-//! - `node::verify::agreement`, `coordinator::rooms`, and the reservation in
+//! - `node::verify::agreement`, `coordinator::free_space`, and the reservation in
 //!   `coordinator::session::claim`: feature level 6.
 
 pub mod activity;

@@ -1,7 +1,7 @@
 //! Tests of `admit` with a model of the node. It changes its membership at once, or as a test wants
 //! it.
 
-use super::super::testing::{Doors, FakeNode, Process, TempDir, cluster_among, cluster_of};
+use super::super::testing::{FakeNode, FakePeers, Process, TempDir, cluster_among, cluster_of};
 use super::*;
 use crate::net::call::{CallFailure, Candidate, FailureKind};
 use raft::{Index, Term};
@@ -15,20 +15,21 @@ fn request(id: &str, address: &str, incarnation: u64) -> JoinRequest {
 /// A cluster whose leader is `a`, and the nodes that ask to join.
 struct Scene {
     cluster: Process,
-    doors: Arc<Doors>,
+    fake_peers: Arc<FakePeers>,
     node: Arc<FakeNode>,
 }
 
 impl Scene {
     fn new(dir: &TempDir, members: &[(&str, &str, u64)]) -> Scene {
-        let (node, doors) = (FakeNode::leading(members), Arc::new(Doors::default()));
-        let cluster = cluster_among(Arc::clone(&doors), "a", dir.path(), Some(Arc::clone(&node)));
-        Scene { cluster, doors, node }
+        let (node, fake_peers) = (FakeNode::leading(members), Arc::new(FakePeers::default()));
+        let cluster =
+            cluster_among(Arc::clone(&fake_peers), "a", dir.path(), Some(Arc::clone(&node)));
+        Scene { cluster, fake_peers, node }
     }
 
     /// A node without a log asks to join. It responds at its address.
     fn admit(&self, request: &JoinRequest) -> CallAnswer {
-        self.doors
+        self.fake_peers
             .open(&request.address, NodeInfo { id: request.id.clone(), ..NodeInfo::default() });
         self.cluster.admit(request)
     }
@@ -37,7 +38,7 @@ impl Scene {
     fn admit_with_log(&self, request: JoinRequest, term: u64, index: u64) -> CallAnswer {
         let log_end = LogId { term: Term(term), index: Index(index) };
         let (id, cluster) = (request.id.clone(), Some(self.node.cluster()));
-        self.doors.open(
+        self.fake_peers.open(
             &request.address,
             NodeInfo { id, cluster, term: Term(1), log_end, ..NodeInfo::default() },
         );
@@ -147,7 +148,7 @@ fn a_new_node_with_a_used_id_does_not_throw_out_a_member_that_responds() {
             cluster: Some(scene.node.cluster()),
             ..NodeInfo::default()
         };
-        scene.doors.open(at, member);
+        scene.fake_peers.open(at, member);
         let same_address = scene.cluster.admit(&request(id, at, 9));
         assert_eq!(refusal(&same_address), text);
     }
@@ -225,7 +226,7 @@ fn a_node_that_moves_during_writes_is_not_taken_for_an_older_clone() {
     scene.node.set_matched("b", 100);
     // More is acknowledged between the two checks of the leader.
     let node = Arc::clone(&scene.node);
-    scene.doors.when_asked(move || node.set_matched("b", 150));
+    scene.fake_peers.when_asked(move || node.set_matched("b", 150));
     assert!(matches!(
         scene.admit_with_log(request("b", "localhost:2", 2), 1, 120),
         CallAnswer::Joined { .. }
@@ -244,7 +245,7 @@ fn a_node_that_does_not_respond_at_its_address_is_refused_with_advice() {
             && refusal(&response).contains("-raft-adv-addr")
     );
     // Every machine calls itself `localhost`.
-    scene.doors.open("127.0.0.1:2", NodeInfo { id: "a".to_owned(), ..NodeInfo::default() });
+    scene.fake_peers.open("127.0.0.1:2", NodeInfo { id: "a".to_owned(), ..NodeInfo::default() });
     let response = scene.cluster.admit(&lost);
     assert!(
         refusal(&response).contains("leads to node a")

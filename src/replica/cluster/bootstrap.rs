@@ -10,7 +10,7 @@ use super::form::{Bootstrapper, FormError, Formation, Formed};
 use super::identity;
 use super::join::{JOIN_TIMEOUT, join_failure_text, join_through};
 use super::step::{
-    CallResult, Context, FOR_EVER, Step, ask_all, check, jitter, look_up, random, sleep,
+    CallResult, Context, FOREVER, Step, ask_all, check, jitter, look_up, random, sleep,
     wait_for_bootstrap,
 };
 use crate::net::call::{Call, CallAnswer, FailureKind};
@@ -56,7 +56,7 @@ impl Bootstrap {
     ) -> Step<Formed> {
         // A read replica can do nothing but wait, so it has no time limit.
         let flags = &cx.settings.flags;
-        let limit = if flags.non_voter { FOR_EVER } else { flags.bootstrap_timeout };
+        let limit = if flags.non_voter { FOREVER } else { flags.bootstrap_timeout };
         let bootstrap = Bootstrap {
             shared,
             incarnation,

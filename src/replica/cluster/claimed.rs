@@ -160,7 +160,7 @@ fn accept_claim(cx: &Context, claim: &Claimant) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Doors, FakeNode, TempDir, cluster_among};
+    use super::super::testing::{FakeNode, FakePeers, TempDir, cluster_among};
     use super::*;
     use crate::net::call::NodeInfo;
     use raft::ClusterId;
@@ -216,12 +216,12 @@ mod tests {
             (two, Duration::from_secs(1), Some(ours), false),
         ];
         for (members, age, response, is_given_up) in cases {
-            let (node, doors) = (FakeNode::leading(members), Arc::new(Doors::default()));
+            let (node, fake_peers) = (FakeNode::leading(members), Arc::new(FakePeers::default()));
             node.set_age(age);
             if let Some(meta) = &response {
-                doors.open("127.0.0.1:2", meta.clone());
+                fake_peers.open("127.0.0.1:2", meta.clone());
             }
-            let cluster = cluster_among(doors, "a", dir.path(), Some(node));
+            let cluster = cluster_among(fake_peers, "a", dir.path(), Some(node));
             let count = Arc::new(AtomicUsize::new(0));
             let counted = Arc::clone(&count);
             cluster.state().when_claimed(move || {

@@ -2,7 +2,7 @@
 
 use super::super::ask::RequestError;
 use super::super::identity;
-use super::super::testing::{Doors, FakeNode, Nowhere, TempDir, settings};
+use super::super::testing::{FakeNode, FakePeers, Nowhere, TempDir, settings};
 use super::*;
 use crate::cluster::disco::Fixed;
 use crate::net::call::{JoinRequest, NodeInfo};
@@ -29,10 +29,10 @@ fn handle_call(cluster: &Cluster, call: Call) -> CallAnswer {
 
 #[test]
 fn a_leader_handles_calls_on_its_admin_threads() {
-    let (dir, doors) = (TempDir::new("driver-leader"), Arc::new(Doors::default()));
-    doors.open("127.0.0.1:2", NodeInfo { id: "b".to_owned(), ..NodeInfo::default() });
+    let (dir, fake_peers) = (TempDir::new("driver-leader"), Arc::new(FakePeers::default()));
+    fake_peers.open("127.0.0.1:2", NodeInfo { id: "b".to_owned(), ..NodeInfo::default() });
     let fake = FakeNode::leading(&[("a", "127.0.0.1:1", 1)]);
-    let cluster = node_among(doors, dir.path(), "a", &[]);
+    let cluster = node_among(fake_peers, dir.path(), "a", &[]);
     cluster
         .attach(Arc::clone(&fake) as _, &Formation { origin: Origin::Existing, incarnation: None });
     let (id, address) = ("b".to_owned(), "127.0.0.1:2".to_owned());

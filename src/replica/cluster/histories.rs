@@ -50,7 +50,7 @@ pub(super) enum Verdict<'a> {
     /// It sets its data aside, and joins the successor.
     Follow(&'a Neighbour),
     /// It keeps its files and serves nobody, also after a restart.
-    Bar(&'a Neighbour),
+    RefuseRequests(&'a Neighbour),
     /// It does not serve in this run, because it is a clone of that node.
     CloneOf(&'a Neighbour),
     /// The same, because it has a new address and is to join that clone of a running member.
@@ -73,7 +73,7 @@ pub(super) fn decide<'a>(
         .or_else(|| view.as_old_copy())
         .unwrap_or(Verdict::Serve);
     match verdict {
-        Verdict::Follow(other) | Verdict::Bar(other) => {
+        Verdict::Follow(other) | Verdict::RefuseRequests(other) => {
             debug_assert!(own.leader.is_none(), "a cluster with a leader gives way to nobody");
             debug_assert!(other.voters.contains(&other.info.id), "only a voter is proof");
             debug_assert_ne!(
@@ -155,7 +155,7 @@ impl<'a> View<'a, '_> {
         }
     }
 
-    /// Given a proven successor, voters bar themselves and read replicas follow.
+    /// Given a proven successor, voters refuse all requests and read replicas follow.
     fn without_leader(self) -> Option<Verdict<'a>> {
         let (View { settings, own, found }, me) = (self, &self.settings.node);
         // The leader knows best how much of this history its cluster has.
@@ -175,7 +175,7 @@ impl<'a> View<'a, '_> {
         } else if is_replica {
             Verdict::Serve
         } else {
-            Verdict::Bar(other)
+            Verdict::RefuseRequests(other)
         })
     }
 

@@ -174,7 +174,7 @@ fn a_node_gives_way_only_on_proof() {
             Verdict::Unite => "unite".to_owned(),
             Verdict::Remove(member) => format!("remove {}", member.id),
             Verdict::Follow(other) => format!("follow {}", other.info.id),
-            Verdict::Bar(other) => format!("bar {}", other.info.id),
+            Verdict::RefuseRequests(other) => format!("bar {}", other.info.id),
             Verdict::CloneOf(other) => format!("clone {}", other.info.id),
             Verdict::ClonedWith(other) => format!("cloned with {}", other.info.id),
             Verdict::Behind(other) => format!("behind {}", other.info.id),

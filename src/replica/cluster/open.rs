@@ -7,7 +7,7 @@ use super::histories::{Own, Verdict, decide};
 use super::identity::IdentityError;
 use super::neighbours::{HistoryRequest, Neighbour, inquire, inquire_with_leaders};
 use super::peers_json::{Peers, PeersError};
-use super::step::{Context, FOR_EVER, Step, check, look_up, sleep};
+use super::step::{Context, FOREVER, Step, check, look_up, sleep};
 use super::superseded::Superseded;
 use super::watch::Suspects;
 use super::{claimed, conflicts, identity};
@@ -198,13 +198,13 @@ impl Opener {
             Verdict::Serve | Verdict::Resume | Verdict::Remove(_) => {}
             Verdict::Unite => return self.unite(cx, store),
             Verdict::Follow(other) => return self.leave(cx, store, by(other).followed()),
-            Verdict::Bar(other) => return self.leave(cx, store, by(other)),
-            Verdict::ClonedWith(other) => return self.bar(cx, why_cloned_with(other)),
+            Verdict::RefuseRequests(other) => return self.leave(cx, store, by(other)),
+            Verdict::ClonedWith(other) => return self.refuse_requests(cx, why_cloned_with(other)),
             Verdict::Behind(other) => {
-                return self.bar(cx, why_rolled_back(cx, store.log_end().index, other));
+                return self.refuse_requests(cx, why_rolled_back(cx, store.log_end().index, other));
             }
             Verdict::CloneOf(other) if own.is_unused => {
-                return self.bar(cx, why_same_id(cx, other));
+                return self.refuse_requests(cx, why_same_id(cx, other));
             }
             Verdict::CloneOf(other) => {
                 let why = clone_text(&settings.node, &settings.address, &other.address)
@@ -212,7 +212,7 @@ impl Opener {
                        run ferrolite recover on its directory";
                 let notice = HistoryRequest { is_clone: true, ..HistoryRequest::default() };
                 let told = inquire(cx, own.addresses(cx), notice, ASK_TIMEOUT);
-                return told.then(cx, |cx, _| self.bar(cx, why));
+                return told.then(cx, |cx, _| self.refuse_requests(cx, why));
             }
         }
         for other in found.iter().filter(|other| own.is_foreign(settings, other)) {
@@ -246,13 +246,13 @@ impl Opener {
     }
 
     /// Serves nobody until the process is stopped, or `-rejoin` finds a leader.
-    fn bar(self, cx: &Context, why: String) -> Step<Opened> {
+    fn refuse_requests(self, cx: &Context, why: String) -> Step<Opened> {
         log::error!(target: "store", "{why}");
         self.coordinator.bar(why.clone());
         if cx.settings.flags.rejoin {
             return self.rejoin_when_possible(cx);
         }
-        sleep(FOR_EVER).map(cx, |_, ()| Err(StoreError::Undecided(why).into()))
+        sleep(FOREVER).map(cx, |_, ()| Err(StoreError::Undecided(why).into()))
     }
 
     pub(super) fn follow_successor(
@@ -272,9 +272,9 @@ impl Opener {
             if !superseded.follows {
                 let why = superseded.why_barred(dir);
                 if cx.settings.flags.rejoin {
-                    return self.bar(cx, why);
+                    return self.refuse_requests(cx, why);
                 }
-                let Some(inventory) = inventory else { return self.bar(cx, why) };
+                let Some(inventory) = inventory else { return self.refuse_requests(cx, why) };
                 log::error!(target: "store", "{why}");
                 self.coordinator.bar(why);
                 return self.stay_barred(cx, Own::of(&inventory, dir), superseded);
@@ -314,12 +314,12 @@ impl Opener {
                 }
                 _ => {
                     return sleep(BARRED_PAUSE).then(cx, |cx, ()| match cx.is_cancelled {
-                        true => self.bar(cx, superseded.why_barred(&cx.settings.data_dir)),
+                        true => self.refuse_requests(cx, superseded.why_barred(&cx.settings.data_dir)),
                         false => self.stay_barred(cx, own, superseded),
                     });
                 }
             }
-            self.coordinator.unbar();
+            self.coordinator.clear_barred();
             self.resume(cx, true)
         })
     }
@@ -367,7 +367,8 @@ impl Opener {
                 return self.open_as_it_is(cx, true);
             }
             if check!(store.holds_writes()) {
-                return self.bar(cx, claimed::why_barred(&cx.settings.node.0, dir, &claim));
+                return self
+                    .refuse_requests(cx, claimed::why_barred(&cx.settings.node.0, dir, &claim));
             }
             drop(store);
             let moved_to = check!(self.files.retire("mistaken"));

@@ -66,7 +66,7 @@ fn serves_http(address: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Doors, Nowhere};
+    use super::super::testing::{FakePeers, Nowhere};
     use super::*;
     use crate::net::call::NodeInfo;
     use std::net::TcpListener;
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(first_that_serves_http(&nobody, &addresses[..2]), None);
         assert_eq!(first_that_serves_http(&nobody, &[]), None);
         // This address would respond to an HTTP request, but it must not get one.
-        let (node, address) = (Doors::default(), listener(b"HTTP/1.0 404 Not Found\r\n\r\n"));
+        let (node, address) = (FakePeers::default(), listener(b"HTTP/1.0 404 Not Found\r\n\r\n"));
         node.open(&address, NodeInfo::default());
         assert_eq!(first_that_serves_http(&(Arc::new(node) as _), &[address]), None);
     }

@@ -2,7 +2,7 @@
 //! removed node are the real machines; only the replicas and the network are models.
 
 use super::super::NodeControl as _;
-use super::super::testing::{Doors, FakeNode, Process, TempDir, cluster_among};
+use super::super::testing::{FakeNode, FakePeers, Process, TempDir, cluster_among};
 use super::*;
 use crate::net::call::{CallFailure, NodeInfo};
 use raft::{Index, LogId, Term};
@@ -13,7 +13,7 @@ const MEMBERS: [(&str, &str, u64); 2] = [("a", "127.0.0.1:1", 1), ("b", ADDRESS,
 /// The leader `a`, and the node `b`, which is started and removed.
 struct Scene {
     dir: TempDir,
-    doors: Arc<Doors>,
+    fake_peers: Arc<FakePeers>,
     node: Arc<FakeNode>,
     leader: Process,
 }
@@ -21,21 +21,22 @@ struct Scene {
 impl Scene {
     fn new(name: &str) -> Scene {
         let dir = TempDir::new(name);
-        let (doors, node) = (Arc::new(Doors::default()), FakeNode::leading(&MEMBERS));
-        let leader = cluster_among(Arc::clone(&doors), "a", dir.path(), Some(Arc::clone(&node)));
-        Scene { dir, doors, node, leader }
+        let (fake_peers, node) = (Arc::new(FakePeers::default()), FakeNode::leading(&MEMBERS));
+        let leader =
+            cluster_among(Arc::clone(&fake_peers), "a", dir.path(), Some(Arc::clone(&node)));
+        Scene { dir, fake_peers, node, leader }
     }
 
     /// Another process of `b`, which does not respond yet.
     fn start(&self) -> Process {
-        cluster_among(Arc::clone(&self.doors), "b", self.dir.path(), None)
+        cluster_among(Arc::clone(&self.fake_peers), "b", self.dir.path(), None)
     }
 
     fn runs(&self, process: &Process) {
         let log_end = LogId { term: Term(1), index: Index(9) };
         let (id, cluster) = ("b".to_owned(), Some(self.node.cluster()));
         let meta = NodeInfo { id, cluster, term: Term(1), log_end, ..NodeInfo::default() };
-        self.doors.run(ADDRESS, meta, process);
+        self.fake_peers.run(ADDRESS, meta, process);
     }
 
     fn remove(&self) {
@@ -84,7 +85,7 @@ fn a_process_that_was_running_at_the_removal_never_brings_its_node_back() {
     assert!(!scene.lets_in() && !scene.lets_in());
     // The request reaches a later leader.
     let replica = FakeNode::leading(&MEMBERS[..1]);
-    let later = cluster_among(Arc::clone(&scene.doors), "a", scene.dir.path(), Some(replica));
+    let later = cluster_among(Arc::clone(&scene.fake_peers), "a", scene.dir.path(), Some(replica));
     assert!(!scene.is_let_in_by(&later));
     scene.runs(&scene.start());
     assert!(scene.lets_in(), "it was started again");

@@ -200,7 +200,7 @@ impl Opener {
                 && !superseded.follows
             {
                 check!(Superseded::forget(dir));
-                self.coordinator.unbar();
+                self.coordinator.clear_barred();
                 return self.resume(cx, true);
             }
             let keeps_waiting = match until {
@@ -277,7 +277,7 @@ impl Opener {
             let has_more = |it: &Inventory| it.has_more_than(leader.epoch.as_ref(), it.cluster);
             check!(self.give_way(&superseded.by, findings.inventory.as_ref().is_none_or(has_more)));
         }
-        self.coordinator.unbar();
+        self.coordinator.clear_barred();
         self.follow_successor(cx, superseded, false)
     }
 }

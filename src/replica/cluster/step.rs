@@ -16,7 +16,7 @@ use std::ops::Deref;
 use std::time::{Duration, Instant};
 
 /// Longer than any process runs: a hundred years.
-pub(super) const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+pub(super) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// The pause between two checks of the node's state.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the log may take to return an entry.

@@ -79,7 +79,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is known about the other nodes.
 #[derive(Default)]
-struct Known {
+struct SurveyState {
     /// The last log entry of each node that is being recovered.
     ends: BTreeMap<NodeId, LogId>,
     /// The same for nodes that were already running when they first responded; `None` if that is in
@@ -97,7 +97,7 @@ struct Known {
     has_gone_on: bool,
 }
 
-impl Known {
+impl SurveyState {
     fn hear(&mut self, Epochs { old, new }: Epochs, other: Neighbour) {
         let (id, meta) = (&NodeId(other.info.id.as_str().into()), &other.info);
         self.empty.remove(id);
@@ -209,7 +209,7 @@ pub(crate) fn survey(
         quorum: voters / 2 + 1,
         votes: voters > others.len(),
         others,
-        known: Known::default(),
+        peers: SurveyState::default(),
         majority_since: None,
         is_logged: false,
     };
@@ -227,7 +227,7 @@ struct Comparison {
     votes: bool,
     /// The other voters in the file.
     others: Vec<Member>,
-    known: Known,
+    peers: SurveyState,
     majority_since: Option<Instant>,
     /// The missing nodes were named in the log.
     is_logged: bool,
@@ -236,44 +236,44 @@ struct Comparison {
 impl Comparison {
     fn round(mut self, cx: &Context) -> Step<Result<Survey, FormError>> {
         if !self.votes {
-            self.known.ends.clear();
-        } else if self.known.ends.len() + self.known.empty.len() >= self.others.len() {
+            self.peers.ends.clear();
+        } else if self.peers.ends.len() + self.peers.empty.len() >= self.others.len() {
             return self.finish(cx);
         }
         hear_from(cx, self.others.clone()).then(cx, |cx, heard| {
             for other in heard {
-                self.known.hear(self.epochs, other);
+                self.peers.hear(self.epochs, other);
             }
             self.end_round(cx)
         })
     }
 
     fn end_round(mut self, cx: &Context) -> Step<Result<Survey, FormError>> {
-        let (successor, stranger) = (self.known.successor.take(), self.known.stranger.take());
+        let (successor, stranger) = (self.peers.successor.take(), self.peers.stranger.take());
         let yields_to = if self.is_blank { successor.or(stranger) } else { successor };
         if let Some(other) = yields_to {
             let standing = SurvivorStanding::Behind(NodeId(other.info.id.as_str().into()));
             return Step::Done(Ok(Survey::cut_short(standing, other)));
         }
-        self.known.settle_equal(self.own);
-        let known = &self.known;
+        self.peers.settle_equal(self.own);
+        let peers = &self.peers;
         debug_assert!(
-            known
+            peers
                 .ends
                 .keys()
-                .all(|id| !known.empty.contains(id) && !known.running.contains_key(id)),
+                .all(|id| !peers.empty.contains(id) && !peers.running.contains_key(id)),
             "a node that runs or has no data does not count as a survivor"
         );
         // With a running node the comparison cannot end, even if the leader itself took part in it.
-        if !known.running.is_empty()
-            && let Some(leader) = known.leaders.values().next()
+        if !peers.running.is_empty()
+            && let Some(leader) = peers.leaders.values().next()
         {
             let standing = SurvivorStanding::Late(leader.address.clone());
             return Step::Done(Ok(Survey::cut_short(standing, leader.clone())));
         }
         let is_enough =
-            known.ends.len() + 1 >= self.quorum && (!self.is_blank || known.has_gone_on);
-        if known.running.is_empty() && is_enough && self.votes {
+            peers.ends.len() + 1 >= self.quorum && (!self.is_blank || peers.has_gone_on);
+        if peers.running.is_empty() && is_enough && self.votes {
             let since = *self.majority_since.get_or_insert(cx.now);
             if cx.now - since >= MINORITY_WAIT_MAX {
                 return self.finish(cx);
@@ -282,7 +282,7 @@ impl Comparison {
         if !self.is_logged {
             self.is_logged = true;
             let missing = self.others.iter().filter(|other| {
-                !known.ends.contains_key(&other.id) && !known.empty.contains(&other.id)
+                !peers.ends.contains_key(&other.id) && !peers.empty.contains(&other.id)
             });
             let missing: Vec<String> =
                 missing.map(|other| format!("{} at {}", other.id, other.address)).collect();
@@ -298,21 +298,21 @@ impl Comparison {
 
     fn finish(self, cx: &Context) -> Step<Result<Survey, FormError>> {
         debug_assert!(self.votes, "a read replica takes no part in a recovery");
-        let Comparison { own, quorum, known, .. } = self;
+        let Comparison { own, quorum, peers, .. } = self;
         let survivors: BTreeSet<_> =
-            known.ends.keys().chain([&cx.settings.node]).cloned().collect();
+            peers.ends.keys().chain([&cx.settings.node]).cloned().collect();
         let has_quorum = survivors.len() >= quorum;
         debug_assert!(
-            has_quorum || known.ends.len() + known.empty.len() >= self.others.len(),
+            has_quorum || peers.ends.len() + peers.empty.len() >= self.others.len(),
             "a minority goes on only when it has heard every voter"
         );
-        let first_equal = known.ends.iter().find(|(_, end)| **end == own).map(|(id, _)| id.clone());
+        let first_equal = peers.ends.iter().find(|(_, end)| **end == own).map(|(id, _)| id.clone());
         let survey = Survey {
-            standing: known.standing(own),
+            standing: peers.standing(own),
             survivors,
             senior: first_equal.filter(|id| *id < cx.settings.node),
             // Without a majority of survivors, all voters have responded: each finds the same set.
-            left_out: if has_quorum { BTreeSet::new() } else { known.empty },
+            left_out: if has_quorum { BTreeSet::new() } else { peers.empty },
             yields_to: None,
         };
         if self.others.is_empty() {
@@ -329,7 +329,7 @@ pub(super) fn voters(members: &[Member]) -> impl Iterator<Item = &Member> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Doors, TempDir, cluster_among};
+    use super::super::testing::{FakePeers, TempDir, cluster_among};
     use super::*;
     use crate::net::call::NodeInfo;
     use raft::{Incarnation, Index, Term};
@@ -348,14 +348,15 @@ mod tests {
 
     /// The result for n1, whose log ends at 5@2, with these responses from the other nodes.
     fn standing(others: &[Option<NodeInfo>]) -> SurvivorStanding {
-        let (dir, doors) = (TempDir::new("survivors"), Arc::new(Doors::default()));
+        let (dir, fake_peers) = (TempDir::new("survivors"), Arc::new(FakePeers::default()));
         let members: Vec<Member> = (1..=others.len() as u16 + 1).map(member).collect();
         for (member, meta) in members[1..].iter().zip(others) {
             if let Some(meta) = meta {
-                doors.open(&member.address, NodeInfo { id: member.id.to_string(), ..meta.clone() });
+                fake_peers
+                    .open(&member.address, NodeInfo { id: member.id.to_string(), ..meta.clone() });
             }
         }
-        let cluster = cluster_among(doors, "n1", dir.path(), None);
+        let cluster = cluster_among(fake_peers, "n1", dir.path(), None);
         let survey = cluster.run(|cx, _| survey(cx, &members, EPOCHS, at(2, 5), false));
         survey.expect("nobody cancels it").standing
     }
@@ -402,11 +403,11 @@ mod tests {
             ..NodeInfo::default()
         });
         for others in [vec![None, None], vec![other, None]] {
-            let (dir, doors) = (TempDir::new("survivors-few"), Arc::new(Doors::default()));
+            let (dir, fake_peers) = (TempDir::new("survivors-few"), Arc::new(FakePeers::default()));
             if let Some(meta) = &others[0] {
-                doors.open("127.0.0.1:2", NodeInfo { id: "n2".to_owned(), ..meta.clone() });
+                fake_peers.open("127.0.0.1:2", NodeInfo { id: "n2".to_owned(), ..meta.clone() });
             }
-            let cluster = cluster_among(doors, "n1", dir.path(), None);
+            let cluster = cluster_among(fake_peers, "n1", dir.path(), None);
             let members: Vec<Member> = (1..=3).map(member).collect();
             cluster.cancel_after(3 * MINORITY_WAIT_MAX);
             assert!(cluster.run(|cx, _| survey(cx, &members, EPOCHS, at(2, 5), false)).is_err());

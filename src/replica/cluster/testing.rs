@@ -295,14 +295,14 @@ impl Clock {
 
 /// Nodes that only say who they are, and whether they may be added.
 #[derive(Default)]
-pub struct Doors {
+pub struct FakePeers {
     clock: Clock,
     responses: Mutex<BTreeMap<String, NodeInfo>>,
     processes: Mutex<BTreeMap<String, Arc<Removals>>>,
     meanwhile: Mutex<Option<Box<dyn Fn() + Send>>>,
 }
 
-impl Doors {
+impl FakePeers {
     pub fn open(&self, address: &str, meta: NodeInfo) {
         self.responses.lock().insert(address.to_owned(), meta);
     }
@@ -319,7 +319,7 @@ impl Doors {
     }
 }
 
-impl Ask for Doors {
+impl Ask for FakePeers {
     fn ask(&self, address: &str, call: Call, timeout: Duration) -> Result<CallAnswer, CallError> {
         if let Some(act) = &*self.meanwhile.lock() {
             act();
@@ -346,10 +346,10 @@ pub fn settings(id: &str, dir: &Path, flags: &[&str]) -> ClusterSettings {
     ClusterSettings::from_config(&Config::from_words(&words).expect("valid flags"))
 }
 
-/// The machines of one process, in the virtual time of its `Doors`.
+/// The machines of one process, in the virtual time of its `FakePeers`.
 pub struct Process {
     tasks: RefCell<Tasks>,
-    doors: Arc<Doors>,
+    fake_peers: Arc<FakePeers>,
     cancelled_at: Cell<Option<Instant>>,
 }
 
@@ -366,12 +366,12 @@ impl Process {
     }
 
     pub fn cancel_after(&self, time: Duration) {
-        self.cancelled_at.set(Some(self.doors.clock.now() + time));
+        self.cancelled_at.set(Some(self.fake_peers.clock.now() + time));
     }
 
     /// Runs a machine until it has its result.
     pub fn run<T: Send + 'static>(&self, start: impl FnOnce(&Context, &Jobs) -> Step<T>) -> T {
-        let (mut tasks, clock) = (self.tasks.borrow_mut(), &self.doors.clock);
+        let (mut tasks, clock) = (self.tasks.borrow_mut(), &self.fake_peers.clock);
         let result = tasks.spawn(clock.now(), start);
         loop {
             let now = clock.now();
@@ -412,15 +412,15 @@ pub fn cluster_of(id: &str, dir: &Path, node: Option<Arc<FakeNode>>) -> Process 
 
 /// As `cluster_of`, but other nodes can be called.
 pub fn cluster_among(
-    doors: Arc<Doors>,
+    fake_peers: Arc<FakePeers>,
     id: &str,
     dir: &Path,
     node: Option<Arc<FakeNode>>,
 ) -> Process {
-    let now = doors.clock.now();
-    let mut tasks = Tasks::new(settings(id, dir, &[]), Arc::clone(&doors) as _, 0, now);
+    let now = fake_peers.clock.now();
+    let mut tasks = Tasks::new(settings(id, dir, &[]), Arc::clone(&fake_peers) as _, 0, now);
     if let Some(node) = node {
         tasks.attach(now, node, &Formation { origin: Origin::Existing, incarnation: None });
     }
-    Process { tasks: RefCell::new(tasks), doors, cancelled_at: Cell::new(None) }
+    Process { tasks: RefCell::new(tasks), fake_peers, cancelled_at: Cell::new(None) }
 }

@@ -244,9 +244,9 @@ impl Watch {
         let by = |other| Superseded::by(settings, &own, other);
         let removal = match decide(settings, &own, found) {
             Verdict::Follow(it) if is_leaderless => return self.leave(cx, &by(it).followed()),
-            Verdict::Bar(it) if is_leaderless => return self.leave(cx, &by(it)),
+            Verdict::RefuseRequests(it) if is_leaderless => return self.leave(cx, &by(it)),
             // An election may still end, and the members have not been asked.
-            Verdict::Follow(it) | Verdict::Bar(it) => {
+            Verdict::Follow(it) | Verdict::RefuseRequests(it) => {
                 self.suspects.insert(it.address.clone());
                 return self.wait(cx);
             }

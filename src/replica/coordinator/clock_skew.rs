@@ -155,12 +155,12 @@ impl Watch {
         let text =
             |us| format!("the clock of this node is {} that of node {}", relation(us), peer.id);
         let seems_wrong = ahead_us.abs() > SMOOTHED_US;
-        let is_doubtful = seems_wrong || is_unheard;
-        let interval = factor * if is_doubtful { RECHECK_INTERVAL } else { CHECK_INTERVAL };
+        let needs_recheck = seems_wrong || is_unheard;
+        let interval = factor * if needs_recheck { RECHECK_INTERVAL } else { CHECK_INTERVAL };
         let last = self.asked.get(&peer.id).copied();
         let differed = last.is_some_and(|(_, differed)| differed);
         if !last
-            .map_or(is_doubtful || heard.elapsed() > interval, |(at, _)| at.elapsed() > interval)
+            .map_or(needs_recheck || heard.elapsed() > interval, |(at, _)| at.elapsed() > interval)
         {
             return (seems_wrong && differed).then(|| text(ahead_us));
         }

@@ -39,7 +39,7 @@ const SCORED_VALUES_MAX: usize = 8;
 const PAUSE: Duration = Duration::from_secs(2);
 const DURATIONS: u32 = 8;
 const HOT_MAX: Duration = Duration::from_secs(120);
-/// See [`Heat::grace`]: this time, and twice that of the transaction.
+/// See [`ConflictStats::grace`]: this time, and twice that of the transaction.
 const GRACE: Duration = Duration::from_millis(100);
 /// See [`Conflicts::are_rare`].
 const WINS_MIN: u32 = 100;
@@ -81,7 +81,7 @@ struct Streak {
 }
 
 /// What is known of a statement that has a streak.
-pub(crate) struct Heat {
+pub(crate) struct ConflictStats {
     pub keys: Keys,
     /// `None`: it is not hot. A transaction that does not write within this time is unlike those
     /// that have lost.
@@ -289,7 +289,7 @@ impl Conflicts {
     }
 
     /// `None`: the statement has no streak, so [`Conflicts::win`] need not hear of it.
-    pub fn heat(&self, statement: &Statement, context: u64, now: Instant) -> Option<Heat> {
+    pub fn heat(&self, statement: &Statement, context: u64, now: Instant) -> Option<ConflictStats> {
         if self.0.lock().hot_until <= Some(now) {
             return None;
         }
@@ -301,7 +301,7 @@ impl Conflicts {
             Some((is_hot && now < streak.starves_until, grace))
         });
         let (is_starving, grace) = streaks.max()?;
-        Some(Heat { keys, grace, is_starving })
+        Some(ConflictStats { keys, grace, is_starving })
     }
 
     /// A transaction has taken the locks of these statements, and has only read.

@@ -22,7 +22,7 @@ pub(super) fn send_reminders(coordinator: &Coordinator, node: &NodeHandle) {
 }
 
 /// An entry that is not applied here gets its decision in the usual way.
-pub(super) fn hear_reminder(node: &NodeHandle, entry: Index) {
+pub(super) fn on_reminder(node: &NodeHandle, entry: Index) {
     if entry <= node.applied() && node.level() >= FeatureLevel::FOURTH {
         node.shared().applying.remind(entry);
     }

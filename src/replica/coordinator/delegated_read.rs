@@ -6,7 +6,7 @@
 //! If the leader cannot serve it, the read waits for the follower's own replica after all, and
 //! fails if that differs.
 
-use super::activity::Wanted;
+use super::activity::CancelTarget;
 use super::leader::Route;
 use super::{Coordinator, Error, RequestOptions};
 use crate::activity::Kind;
@@ -96,7 +96,11 @@ impl Delegation<'_> {
             match rx.recv_timeout(POLL_INTERVAL) {
                 Ok(Ok(CallAnswer::Stream(outcome))) => return Outcome::decode(&outcome).ok(),
                 Err(RecvTimeoutError::Timeout) if cancel::is_work_unwanted() => {
-                    coordinator.cancel_activity(Wanted::OwnKey(key), options.callers.clone(), drop);
+                    coordinator.cancel_activity(
+                        CancelTarget::OwnKey(key),
+                        options.callers.clone(),
+                        drop,
+                    );
                     return Some(Outcome::error(TEXT_READ_CANCELLED, Repeat::First));
                 }
                 Err(RecvTimeoutError::Timeout) => {}

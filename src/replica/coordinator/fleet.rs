@@ -23,12 +23,12 @@ impl Coordinator {
     #[doc(hidden)]
     pub fn gather_fleet(&self, done: Box<dyn FnOnce(Value) + Send>) {
         let (edges, unreachable) = (own(self), Vec::new());
-        let gathering = Arc::new(Mutex::new(Gathering { edges, unreachable, done: Some(done) }));
+        let collector = Arc::new(Mutex::new(Collector { edges, unreachable, done: Some(done) }));
         let (Some(node), Some(calls)) = (self.replica.opened(), self.parts.calls.get()) else {
             return;
         };
         for member in node.members().into_iter().filter(|it| *it.id.0 != *self.settings.node_id) {
-            let (gathering, id) = (Arc::clone(&gathering), member.id.0.to_string());
+            let (collector, id) = (Arc::clone(&collector), member.id.0.to_string());
             let on_response = Box::new(move |response| {
                 let edges = match response {
                     Ok(CallAnswer::Stream(json)) => {
@@ -37,8 +37,8 @@ impl Coordinator {
                     _ => None,
                 };
                 match edges {
-                    Some(edges) => gathering.lock().edges.extend(edges),
-                    None => gathering.lock().unreachable.push(id),
+                    Some(edges) => collector.lock().edges.extend(edges),
+                    None => collector.lock().unreachable.push(id),
                 }
             });
             let request = Call::Activity(FLEET_REQUEST.to_owned());
@@ -48,7 +48,7 @@ impl Coordinator {
 }
 
 /// It responds when the last call drops it.
-struct Gathering {
+struct Collector {
     edges: Vec<Value>,
     unreachable: Vec<String>,
     done: Option<Box<dyn FnOnce(Value) + Send>>,
@@ -83,7 +83,7 @@ fn remove_moved(edges: &mut Vec<Value>, latest: &BTreeMap<[String; 2], f64>) {
     });
 }
 
-impl Drop for Gathering {
+impl Drop for Collector {
     fn drop(&mut self) {
         self.edges.sort_by(|a, b| silence(b).total_cmp(&silence(a)));
         let key = |edge: &Value| ["name", "user", "id"].map(|key| edge[key].to_string());

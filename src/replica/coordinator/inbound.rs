@@ -8,7 +8,7 @@
 use super::machine::lock_table::Pass;
 use super::machine::read::check_ready;
 use super::{Coordinator, Error, ReportStatus, access, activity, backup, decision_requests};
-use super::{backup_now, delegated_read, fleet, log_fetch, peer_users, readiness, rooms};
+use super::{backup_now, delegated_read, fleet, free_space, log_fetch, peer_users, readiness};
 use crate::activity::{Client, Kind};
 use crate::auth::{AccessControl, Callers, Operation};
 use crate::command::{FeatureLevel, codec};
@@ -113,11 +113,11 @@ impl Service for Inbound {
                 let fleet = serde_json::Value::from(fleet::own(&self.coordinator));
                 reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
             }
-            Call::Activity(request) if request.starts_with(rooms::PREFIX) => {
-                reply.send(rooms::respond(
+            Call::Activity(request) if request.starts_with(free_space::PREFIX) => {
+                reply.send(free_space::respond(
                     &self.coordinator,
                     from,
-                    &request[rooms::PREFIX.len()..],
+                    &request[free_space::PREFIX.len()..],
                 ));
             }
             Call::Activity(request) => {
@@ -164,7 +164,7 @@ impl Service for Inbound {
             }
             Call::Remind { entry } => {
                 if let Some(node) = self.coordinator.replica.member() {
-                    decision_requests::hear_reminder(node, entry);
+                    decision_requests::on_reminder(node, entry);
                 }
                 reply.send(CallAnswer::Done);
             }
@@ -215,7 +215,7 @@ impl Service for Inbound {
             self.coordinator.replica.member().ok_or_else(|| Error::StoreNotOpen.to_string())?;
         let dir = &self.coordinator.settings.data_dir;
         snapshot_in::receive_confirming(node, dir, &from, &header, source, &|snapshot, source| {
-            rooms::others_have(&self.coordinator, snapshot, source)
+            free_space::others_have(&self.coordinator, snapshot, source)
         })
     }
 
@@ -319,7 +319,7 @@ impl Inbound {
             _ if needs_applied && node.applied() < node.leads_from() => {
                 reply.send(not_ready(&Error::StoreNotReady.to_string()));
             }
-            ReadLevel::Weak if node.shared().lead_in_doubt().is_none() => {
+            ReadLevel::Weak if node.shared().unconfirmed_lead_age().is_none() => {
                 reply.send(readable(node.applied(), None));
             }
             ReadLevel::Weak | ReadLevel::Linearizable => node.read_index(Box::new(move |index| {

@@ -4,7 +4,7 @@
 
 use super::leader::Route;
 use super::machine::read::check_ready;
-use super::{Coordinator, Done, Error, RequestOptions, Written, rooms};
+use super::{Coordinator, Done, Error, RequestOptions, Written, free_space};
 use crate::auth::{Callers, Operation};
 use crate::command::{Action, Extensions, FeatureLevel};
 use crate::db::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
@@ -24,7 +24,7 @@ const FILE_BYTES_PER_S_MIN: u64 = 4 * 1024 * 1024;
 /// The same for the SQL that the last entry runs.
 const SQL_BYTES_PER_S_MIN: u64 = 32 * 1024;
 /// The parts of a load are in the log, in the `-wal` file, in the database, and then in the result.
-const ROOM_FACTOR: u64 = 4;
+const SPACE_FACTOR: u64 = 4;
 /// The time for each part of a booted file: clients of `/boot` set none.
 const BOOT_STEP_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -152,7 +152,7 @@ impl Load<'_> {
         source
             .check_space_for_sql(&coordinator.settings.data_dir)
             .map_err(|error| Error::NoSpace(error.to_string()))?;
-        rooms::check_load(coordinator, ROOM_FACTOR * source.bytes())?;
+        free_space::check_load(coordinator, SPACE_FACTOR * source.bytes())?;
         let mut sections = Sections::new(source);
         while let Some(section) = sections.next_section().map_err(no_sql)? {
             for part in section.parts() {
@@ -178,7 +178,7 @@ impl Load<'_> {
         upload
             .check_free_space(&coordinator.settings.data_dir, keys_bytes)
             .map_err(|error| Error::NoSpace(error.to_string()))?;
-        rooms::check_load(coordinator, ROOM_FACTOR * upload.bytes() + keys_bytes)?;
+        free_space::check_load(coordinator, SPACE_FACTOR * upload.bytes() + keys_bytes)?;
         let with_permit = |error| match error {
             Error::Request(text) if is_remote => {
                 Error::Request(format!("remote node failed to load: {text}"))

@@ -24,6 +24,7 @@ mod decision_requests;
 mod delegated_read;
 pub mod error;
 mod fleet;
+mod free_space;
 mod grants;
 pub mod idempotency;
 pub mod inbound;
@@ -45,7 +46,6 @@ pub mod relay;
 mod replica;
 pub(crate) mod request_options;
 mod restart;
-mod rooms;
 mod services;
 mod session;
 pub mod space;
@@ -277,7 +277,7 @@ impl Coordinator {
     }
 
     /// Ends what [`Coordinator::bar`] has begun.
-    pub(crate) fn unbar(&self) {
+    pub(crate) fn clear_barred(&self) {
         self.replica.set_barred(None);
         self.alarm_registry.clear(Alarm::Barred, "");
     }

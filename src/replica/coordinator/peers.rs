@@ -61,7 +61,7 @@ pub trait ReportNodes {
 }
 
 /// Collects the responses of all nodes.
-struct Gathering {
+struct Collector {
     reports: Vec<Option<NodeReport>>,
     done: Option<NodesDone>,
 }
@@ -79,17 +79,17 @@ impl ReportNodes for Coordinator {
         if members.is_empty() {
             return done(Ok(Vec::new()));
         }
-        let gathering = Arc::new(Mutex::new(Gathering {
+        let collector = Arc::new(Mutex::new(Collector {
             reports: vec![None; members.len()],
             done: Some(done),
         }));
         for (position, member) in members.into_iter().enumerate() {
-            let gathering = Arc::clone(&gathering);
+            let collector = Arc::clone(&collector);
             ask_member(
                 self,
                 member,
                 timeout,
-                Box::new(move |report| Gathering::take(&gathering, position, report)),
+                Box::new(move |report| Collector::take(&collector, position, report)),
             );
         }
     }
@@ -196,10 +196,10 @@ fn ask_member(
     calls.call(&address, Call::Meta.into(), timeout, on_response);
 }
 
-impl Gathering {
+impl Collector {
     /// Takes one report. The last one sends all of them.
-    fn take(gathering: &Mutex<Gathering>, position: usize, report: NodeReport) {
-        let mut state = gathering.lock();
+    fn take(collector: &Mutex<Collector>, position: usize, report: NodeReport) {
+        let mut state = collector.lock();
         state.reports[position] = Some(report);
         if state.reports.iter().any(Option::is_none) {
             return;
@@ -243,7 +243,7 @@ mod tests {
         let (tx, rx) = crossbeam_channel::bounded(2);
         let done: NodesDone =
             Box::new(move |reports| tx.send(reports.expect("no error")).expect("the test listens"));
-        let gathering = Mutex::new(Gathering { reports: vec![None; 3], done: Some(done) });
+        let collector = Mutex::new(Collector { reports: vec![None; 3], done: Some(done) });
         let member = |id: &str| Member {
             id: NodeId(id.into()),
             incarnation: Incarnation(0),
@@ -252,7 +252,7 @@ mod tests {
         };
         for (position, id) in [(2, "c"), (0, "a"), (1, "b")] {
             assert!(rx.is_empty());
-            Gathering::take(&gathering, position, unreachable(&member(id), "x".to_owned()));
+            Collector::take(&collector, position, unreachable(&member(id), "x".to_owned()));
         }
         let ids: Vec<_> = rx.recv().expect("sent").into_iter().map(|report| report.id).collect();
         assert_eq!(ids, ["a", "b", "c"]);

@@ -122,7 +122,7 @@ impl Coordinator {
         let (me, again) =
             (self.shared_self(), RequestOptions { redirect: false, ..options.clone() });
         let applied = Box::new(move |applied: Result<(), Error>| match applied {
-            Ok(()) if me.replica.is_in_doubt(index) => {
+            Ok(()) if me.replica.is_unverified(index) => {
                 me.permit_here(&again, Box::new(|permit| done(permit.map(drop))));
             }
             applied => done(applied),

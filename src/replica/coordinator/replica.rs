@@ -80,7 +80,7 @@ impl LocalReplica {
     }
 
     /// Whether the start waits for an operator, or for a cluster.
-    pub(super) fn is_held_up(&self) -> bool {
+    pub(super) fn is_start_blocked(&self) -> bool {
         self.barred.lock().is_some() || self.seeking.load(Ordering::Acquire)
     }
 
@@ -169,12 +169,12 @@ impl LocalReplica {
         permit.raft_index.filter(|index| {
             self.applied_index() < *index
                 || self.is_under_repair()
-                || permit.served_by.is_some() && self.is_in_doubt(*index)
+                || permit.served_by.is_some() && self.is_unverified(*index)
         })
     }
 
     /// Whether the leader's stamps have yet to show that this replica is right up to `index`.
-    pub(super) fn is_in_doubt(&self, index: Index) -> bool {
+    pub(super) fn is_unverified(&self, index: Index) -> bool {
         self.has_level(FeatureLevel::SIXTH) && !self.reading_node().shared().agreement.covers(index)
     }
 

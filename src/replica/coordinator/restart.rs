@@ -67,7 +67,7 @@ impl Restart {
         }
         let is_over = match self.replica.opened() {
             Some(node) => is_ready() || node.shared().facts.started.elapsed() >= self.election_wait,
-            None => self.replica.is_held_up(),
+            None => self.replica.is_start_blocked(),
         };
         self.is_returning.fetch_and(!is_over, Ordering::AcqRel);
         !is_over

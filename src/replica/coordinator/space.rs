@@ -13,7 +13,7 @@
 //! cluster needs to record that the webhook has got them.
 
 use super::Coordinator;
-use super::rooms::Reporter;
+use super::free_space::Reporter;
 use super::status::Service;
 use crate::command::{Action, KeepChanges};
 use crate::db::changes;
@@ -132,7 +132,7 @@ impl Watcher {
             }
             // After the verdict, so that a write that has waited meets it.
             let state = self.node.shared();
-            if state.space.note_room(applied, state.room_of_quorum()) {
+            if state.space.note_free_space(applied, state.space_of_quorum()) {
                 if let Some(wake) = state.applying.wake_raft.get() {
                     wake(());
                 }
@@ -174,8 +174,9 @@ impl Watcher {
                 }));
                 // Any voter that still applies the log can at least serve deletes.
                 if space.stall().is_some() {
-                    let rooms = &self.node.shared().rooms;
-                    let is_stalled = |id: &NodeId| rooms.of(&id.0).is_none_or(|it| it.is_stalled);
+                    let free_space = &self.node.shared().free_space;
+                    let is_stalled =
+                        |id: &NodeId| free_space.of(&id.0).is_none_or(|it| it.is_stalled);
                     let stalled: Vec<_> = short.into_iter().filter(is_stalled).collect();
                     self.hand_over(&stalled);
                 }
@@ -203,7 +204,7 @@ impl Watcher {
         let has_backlog =
             kept.sent.is_some() && bytes > kept.limits.bytes_max.saturating_add(slack);
         !has_backlog
-            || state.room_of_quorum() > slack
+            || state.space_of_quorum() > slack
             || readers.file_space().is_ok_and(|file| file.reusable > slack)
     }
 
@@ -320,7 +321,7 @@ impl Service for DiskService {
             "min_free": space.disk().min_bytes(),
             "refuses": space.refusal(),
             "room": space.room().map(|room| room.bytes()),
-            "room_of_voters": self.0.shared().rooms_of_voters(),
+            "room_of_voters": self.0.shared().space_of_voters(),
             "state": space.level().name(),
         })
     }

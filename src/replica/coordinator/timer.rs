@@ -46,7 +46,7 @@ impl State {
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    bell: Condvar,
+    wakeup: Condvar,
 }
 
 /// Adds and cancels jobs. Clones use the same thread.
@@ -80,7 +80,7 @@ impl Timer {
     /// more.
     pub fn stop(self) {
         self.handle.shared.state.lock().is_closed = true;
-        self.handle.shared.bell.notify_one();
+        self.handle.shared.wakeup.notify_one();
         let _ = self.join.join();
     }
 }
@@ -101,7 +101,7 @@ impl TimerHandle {
         let must_wake = state.wakes_at.is_some_and(|wakes_at| when < wakes_at);
         drop(state);
         if must_wake {
-            self.shared.bell.notify_one();
+            self.shared.wakeup.notify_one();
         }
         key
     }
@@ -157,7 +157,7 @@ fn run(shared: &Shared) {
         }
         let wakes_at = state.due_at().map_or(now + SLEEP_MAX, |at| at.min(now + SLEEP_MAX));
         state.wakes_at = Some(wakes_at);
-        shared.bell.wait_until(&mut state, wakes_at);
+        shared.wakeup.wait_until(&mut state, wakes_at);
         state.wakes_at = None;
     }
     let left = std::mem::take(&mut state.jobs);

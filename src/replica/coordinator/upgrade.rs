@@ -24,10 +24,10 @@ impl Service for UpgradeReport {
         state.is_watched.store(true, Ordering::Release);
         let roster = Roster::read(&self.node, &self.net, &self.own_id);
         let silent = state.silent.lock().clone();
-        let nodes = roster.seats.iter().map(|seat| {
+        let nodes = roster.entries.iter().map(|entry| {
             (
-                seat.member.id.to_string(),
-                seat.profile.as_ref().map_or(Value::Null, Profile::to_json),
+                entry.member.id.to_string(),
+                entry.profile.as_ref().map_or(Value::Null, Profile::to_json),
             )
         });
         json!({

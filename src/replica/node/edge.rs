@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// After this time an entry is tried again even if the room on the disk seems too small.
+/// After this time an entry is tried again even if the space on the disk seems too small.
 const SHORTAGE_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub struct EdgeReplica {
@@ -42,15 +42,15 @@ pub struct EdgeReplica {
 }
 
 /// Why no more entries were applied.
-enum Halt {
+enum StopReason {
     /// This program, its flags or its disk cannot apply the next one.
     Unfit(String),
     Failed(Fatal),
 }
 
-impl From<Fatal> for Halt {
-    fn from(fatal: Fatal) -> Halt {
-        Halt::Failed(fatal)
+impl From<Fatal> for StopReason {
+    fn from(fatal: Fatal) -> StopReason {
+        StopReason::Failed(fatal)
     }
 }
 
@@ -172,14 +172,14 @@ impl EdgeReplica {
         drop(supervised);
         match applied {
             Ok(()) => Ok(()),
-            Err(Halt::Unfit(why)) => Err(why),
-            Err(Halt::Failed(fatal)) if fatal.is_damage() => {
+            Err(StopReason::Unfit(why)) => Err(why),
+            Err(StopReason::Failed(fatal)) if fatal.is_damage() => {
                 log::error!(target: "store", "{fatal}: the database is repaired from the source");
                 self.database.abandon_transaction();
                 self.handle.state.damage.halt(fatal.text);
                 Ok(())
             }
-            Err(Halt::Failed(fatal)) => {
+            Err(StopReason::Failed(fatal)) => {
                 // A failed sync is never tried again.
                 let is_lasting = fatal.is_of_machine() && !fatal.is_of_full_disk();
                 if is_lasting || self.database.start_over().is_err() {
@@ -196,20 +196,20 @@ impl EdgeReplica {
         entries: &[Entry],
         skipped: &[(LogId, u64)],
         digests: &[Mark],
-    ) -> Result<(), Halt> {
+    ) -> Result<(), StopReason> {
         if let Some((shortage, since)) = self.shortage {
-            self.handle.state.end_transfers_for_room();
+            self.handle.state.end_transfers_for_space();
             self.database.truncate_wal()?;
             let lacks =
                 self.handle.state.space.room().is_some_and(|it| it.spare() < shortage.bytes);
             // An attempt would only fill the disk again.
             if lacks && !shortage.is_elsewhere && clock::since(since) < SHORTAGE_TIME_MAX {
-                return Err(Halt::Unfit(shortage.to_string()));
+                return Err(StopReason::Unfit(shortage.to_string()));
             }
         }
         let mut batch = Vec::new();
         for entry in entries {
-            let item = self.decode(entry).map_err(Halt::Unfit);
+            let item = self.decode(entry).map_err(StopReason::Unfit);
             let kept = skipped.iter().find(|(id, _)| *id == entry.id).map(|(_, kept)| *kept);
             if kept.is_some() || item.as_ref().map_or(true, Item::may_exchange) {
                 self.commit(&mut batch, digests)?;
@@ -222,7 +222,7 @@ impl EdgeReplica {
             }
             let item = item?;
             self.database.has_space_for(entry.id.index, &item)?;
-            self.check_room()?;
+            self.check_space()?;
             if let Some(incoming) = self.database.take_load(entry.id, &item)? {
                 self.exchange(incoming);
                 continue;
@@ -230,7 +230,7 @@ impl EdgeReplica {
             let (ends_batch, action) = (item.ends_batch(), item.command().map(|it| &it.action));
             let is_hashed = matches!(action, Some(Action::Hash));
             if let Some(Action::Verdict { index, hash }) = action {
-                self.handle.state.hear_verdict(*index, *hash);
+                self.handle.state.on_verdict(*index, *hash);
             }
             batch.push((entry.id, item));
             if ends_batch {
@@ -256,9 +256,13 @@ impl EdgeReplica {
         Ok(item)
     }
 
-    fn commit(&mut self, batch: &mut Vec<(LogId, Item)>, digests: &[Mark]) -> Result<(), Halt> {
+    fn commit(
+        &mut self,
+        batch: &mut Vec<(LogId, Item)>,
+        digests: &[Mark],
+    ) -> Result<(), StopReason> {
         if let Some(lack) = self.database.lack_for(batch) {
-            return Err(Halt::Unfit(lack.to_owned()));
+            return Err(StopReason::Unfit(lack.to_owned()));
         }
         while !batch.is_empty() {
             self.database.sync_commits()?;
@@ -266,15 +270,15 @@ impl EdgeReplica {
             batch.drain(..applied);
             self.compare(digests);
             self.publish();
-            self.check_room()?;
+            self.check_space()?;
             self.database.tidy_up(self.handle.state.copy.pins.is_any())?;
         }
         Ok(())
     }
 
-    fn check_room(&mut self) -> Result<(), Halt> {
+    fn check_space(&mut self) -> Result<(), StopReason> {
         self.shortage = self.database.take_shortage().map(|shortage| (shortage, clock::now()));
-        self.shortage.map_or(Ok(()), |(shortage, _)| Err(Halt::Unfit(shortage.to_string())))
+        self.shortage.map_or(Ok(()), |(shortage, _)| Err(StopReason::Unfit(shortage.to_string())))
     }
 
     fn compare(&self, expected: &[Mark]) {
@@ -314,8 +318,8 @@ impl EdgeReplica {
 
     fn publish(&self) {
         let (state, applied) = (&self.handle.state, self.applied());
-        state.show_setup(&self.database);
-        state.show_applied(&self.database);
+        state.publish_setup(&self.database);
+        state.publish_applied(&self.database);
         state.raft.term.store(applied.term.0, Ordering::Release);
         state.applier.applied_time_us.store(clock::wall_us(), Ordering::Relaxed);
         state.applier.applied.publish(applied.index);

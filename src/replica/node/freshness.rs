@@ -88,7 +88,7 @@ impl NodeState {
 impl SharedState {
     /// On a leader that was suspended or stopped, and that no quorum has confirmed since: how long
     /// ago it last knew that it leads.
-    pub fn lead_in_doubt(&self) -> Option<Duration> {
+    pub fn unconfirmed_lead_age(&self) -> Option<Duration> {
         let until_ms = self.freshness.leads_until_ms.load(Ordering::Acquire);
         (until_ms != 0 && !self.age_of(until_ms).is_zero())
             .then(|| self.age_of(self.freshness.led_ms.load(Ordering::Relaxed)))
@@ -101,7 +101,7 @@ impl SharedState {
         if self.raft.is_leader.load(Ordering::Acquire)
             && (!is_strict || self.applier.applied.get().0 >= leads_from)
         {
-            return Some(self.lead_in_doubt().unwrap_or_default());
+            return Some(self.unconfirmed_lead_age().unwrap_or_default());
         }
         let heard_ms = match self.raft.leader_heard_ms.load(Ordering::Relaxed) {
             0 => return None,

@@ -163,7 +163,7 @@ impl NodeHandle {
     fn refuse_unless_repeated(&self, request: Option<RequestId>, why: String, done: ApplyDone) {
         let can_ask = self.level() >= FeatureLevel::SIXTH
             && self.state.space.stall().is_none()
-            && self.state.room_of_quorum() > 0;
+            && self.state.space_of_quorum() > 0;
         let Some(request) = request.filter(|id| can_ask && id.is_from_client()) else {
             return done(Err(NodeError::NoSpace(why)));
         };
@@ -198,7 +198,7 @@ impl NodeHandle {
         // Later levels decide at its position in the log.
         if self.level() < FeatureLevel::SIXTH
             && begins_with_vacuum(&payload)
-            && let Err(why) = self.check_room_for_vacuum()
+            && let Err(why) = self.check_space_for_vacuum()
         {
             return done(Err(NodeError::NoSpace(why)));
         }
@@ -211,7 +211,7 @@ impl NodeHandle {
         let is_large = payload.len() > LARGE_PAYLOAD_BYTES
             && Tag::peek(&payload).is_some_and(Tag::has_sql)
             && self.is_leader();
-        if is_large && let Err(why) = self.check_room_for_entry(bytes) {
+        if is_large && let Err(why) = self.check_space_for_entry(bytes) {
             return done(Err(NodeError::NoSpace(why)));
         }
         if payload.len() <= SMALL_PAYLOAD_BYTES {
@@ -228,7 +228,7 @@ impl NodeHandle {
             done(applied);
         });
         let min_bytes = self.state.space.disk().min_bytes();
-        let fills_logs = is_large && self.check_room_for_entry(bytes + min_bytes).is_err();
+        let fills_logs = is_large && self.check_space_for_entry(bytes + min_bytes).is_err();
         self.send(RaftInput::Propose { payload, done });
         if fills_logs {
             // Its segment can be dropped only after another entry, and writes may be refused now.

@@ -14,19 +14,19 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 /// The thread to wake. Set by the receiver when it first waits; before that nobody sleeps.
-type Bell = Arc<OnceLock<Thread>>;
+type Waker = Arc<OnceLock<Thread>>;
 
 /// The sending half; cheap to clone.
 pub struct InboxSender<T> {
     /// `None` only while it is dropped.
     tx: Option<Sender<T>>,
-    bell: Bell,
+    waker: Waker,
 }
 
 /// The receiving half. Belongs to one thread, from its first receive on.
 pub struct Inbox<T> {
     rx: Receiver<T>,
-    bell: Bell,
+    waker: Waker,
     polling: Polling,
 }
 
@@ -40,16 +40,16 @@ pub enum Quiet {
 /// An inbox that holds `capacity` inputs at most.
 pub fn inbox<T>(capacity: usize) -> (InboxSender<T>, Inbox<T>) {
     let (tx, rx) = bounded(capacity);
-    let bell = Bell::default();
+    let waker = Waker::default();
     (
-        InboxSender { tx: Some(tx), bell: Arc::clone(&bell) },
-        Inbox { rx, bell, polling: Polling::default() },
+        InboxSender { tx: Some(tx), waker: Arc::clone(&waker) },
+        Inbox { rx, waker, polling: Polling::default() },
     )
 }
 
 impl<T> Clone for InboxSender<T> {
     fn clone(&self) -> Self {
-        InboxSender { tx: self.tx.clone(), bell: Arc::clone(&self.bell) }
+        InboxSender { tx: self.tx.clone(), waker: Arc::clone(&self.waker) }
     }
 }
 
@@ -58,7 +58,7 @@ impl<T> Clone for InboxSender<T> {
 impl<T> Drop for InboxSender<T> {
     fn drop(&mut self) {
         self.tx = None;
-        self.ring();
+        self.wake();
     }
 }
 
@@ -70,7 +70,7 @@ impl<T> InboxSender<T> {
     /// Blocks while the inbox is full.
     pub fn send(&self, input: T) -> Result<(), SendError<T>> {
         self.tx().send(input)?;
-        self.ring();
+        self.wake();
         Ok(())
     }
 
@@ -78,14 +78,14 @@ impl<T> InboxSender<T> {
     pub(super) fn send_before(&self, input: T, urgent: impl FnOnce()) -> Result<(), SendError<T>> {
         let sent = self.tx().send(input);
         urgent();
-        self.ring();
+        self.wake();
         sent
     }
 
     /// Blocks while the inbox is full, for `timeout` at most.
     pub fn send_timeout(&self, input: T, timeout: Duration) -> Result<(), SendTimeoutError<T>> {
         self.tx().send_timeout(input, timeout)?;
-        self.ring();
+        self.wake();
         Ok(())
     }
 
@@ -102,7 +102,7 @@ impl<T> InboxSender<T> {
         // the receiver sees the input.
         fence(Ordering::SeqCst);
         if !busy.load(Ordering::Relaxed) {
-            self.ring();
+            self.wake();
         }
         Ok(())
     }
@@ -110,13 +110,13 @@ impl<T> InboxSender<T> {
     /// Never blocks.
     pub fn try_send(&self, input: T) -> Result<(), TrySendError<T>> {
         self.tx().try_send(input)?;
-        self.ring();
+        self.wake();
         Ok(())
     }
 
     /// If the wake-up comes before the sleep, the sleep ends at once. So no wake-up is lost.
-    fn ring(&self) {
-        if let Some(thread) = self.bell.get() {
+    fn wake(&self) {
+        if let Some(thread) = self.waker.get() {
             thread.unpark();
         }
     }
@@ -146,9 +146,9 @@ impl<T> Inbox<T> {
 
     /// Waits for the next input.
     pub fn recv_deadline(&self, deadline: Instant) -> Result<T, Quiet> {
-        let mine = self.bell.get_or_init(thread::current);
+        let mine = self.waker.get_or_init(thread::current);
         assert_eq!(mine.id(), thread::current().id(), "an inbox belongs to one thread");
-        // The bell is set before each poll, so a later sender wakes this thread.
+        // The waker is set before each poll, so a later sender wakes this thread.
         let poll = || match self.rx.try_recv() {
             Ok(input) => Some(Ok(input)),
             Err(TryRecvError::Disconnected) => Some(Err(Quiet::Disconnected)),

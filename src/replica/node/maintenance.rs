@@ -163,7 +163,7 @@ fn try_action(node: &NodeHandle, action: Action, stop_rx: &Receiver<()>) -> Resu
 fn vacuum(node: &NodeHandle, stop_rx: &Receiver<()>) -> bool {
     let alarms = &node.shared().alarms;
     let tried =
-        node.check_room_for_vacuum().and_then(|()| try_action(node, Action::Vacuum, stop_rx));
+        node.check_space_for_vacuum().and_then(|()| try_action(node, Action::Vacuum, stop_rx));
     match &tried {
         Ok(_) => alarms.clear(Alarm::VacuumSkipped, ""),
         Err(why) => {

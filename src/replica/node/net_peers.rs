@@ -5,7 +5,7 @@ use super::inbox::InboxSender;
 use super::pins::Lent;
 use super::raft_peers::PeerNetwork;
 use super::raft_thread::RaftInput;
-use super::snapshot_room::TEXT_NO_ROOM;
+use super::snapshot_space::TEXT_NO_SPACE;
 use super::state::NodeState;
 use crate::db::delta::{self, HASH_BYTES, Needed};
 use crate::db::{Fatal, SnapshotHeader, SnapshotReader};
@@ -114,7 +114,7 @@ impl Transfer {
             match self.attempt(&source, &meta) {
                 Ok(()) => return Ok(last),
                 Err(TransferError::Connection(NetError::Failed(text)))
-                    if text.starts_with(TEXT_NO_ROOM) =>
+                    if text.starts_with(TEXT_NO_SPACE) =>
                 {
                     return Err(NetError::Failed(text).into());
                 }

@@ -22,7 +22,7 @@ const MARK_FORMAT: &str = "\n(format 1)";
 pub(super) const HASH_FILE: &str = "database-hash";
 /// How the mark begins if a verdict is its reason. The index follows.
 const OUTVOTED: &str = "the database differs from the majority's at index ";
-/// The mark of a replica that has given its database up for a snapshot (`snapshot_room`).
+/// The mark of a replica that has given its database up for a snapshot (`snapshot_space`).
 pub(super) const VACATED: &str =
     "the disk has no room for a second database, so a snapshot is replacing this one in place";
 /// This program writes no larger file.
@@ -106,7 +106,7 @@ impl Quarantine {
     }
 
     /// The replica must neither apply entries nor be elected.
-    pub(crate) fn is_barred(&self) -> bool {
+    pub(crate) fn is_fenced(&self) -> bool {
         self.is_marked() && !(self.stranded.load(Ordering::Acquire) && self.outvoted_at().is_some())
     }
 

@@ -100,7 +100,7 @@ impl Comparison {
                 difference.find(index, &format!("this node and {leader}"));
                 // The leader that began the check may have been lost before its verdict.
                 if index < term_start {
-                    state.result_mismatch.doubt(term_start);
+                    state.result_mismatch.request_check(term_start);
                 }
             }
             Some(Ok(CallAnswer::Failed(failure))) if failure.kind == FailureKind::Refused => {}

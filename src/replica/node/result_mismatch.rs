@@ -26,15 +26,15 @@ const PAUSE_FACTOR: u32 = 10;
 pub struct ResultMismatch {
     /// The entry that the alarm names, and when it was applied.
     last: Mutex<Option<(Index, Instant)>>,
-    /// The last entry that has deviated here, and the last one that any replica has doubts about.
+    /// The last entry that has deviated here, and the last one for which any replica wants a check.
     newest: AtomicU64,
-    doubted: AtomicU64,
+    check_index: AtomicU64,
 }
 
 impl ResultMismatch {
     pub fn note(&self, index: Index, now: Instant) {
         self.newest.store(index.0, Ordering::Relaxed);
-        self.doubt(index);
+        self.request_check(index);
         let mut last = self.last.lock();
         if last.is_none_or(|(_, at)| now - at >= LOG_INTERVAL) {
             *last = Some((index, now));
@@ -47,8 +47,8 @@ impl ResultMismatch {
     }
 
     /// The replicas must be compared at this applied entry or a later one.
-    pub fn doubt(&self, index: Index) {
-        self.doubted.fetch_max(index.0, Ordering::Relaxed);
+    pub fn request_check(&self, index: Index) {
+        self.check_index.fetch_max(index.0, Ordering::Relaxed);
     }
 
     pub fn alarm(&self) -> Option<String> {
@@ -73,7 +73,7 @@ impl FollowUp {
     pub fn poll(&mut self, node: &NodeHandle, peers: &dyn Peers, now: Instant) -> bool {
         let state = node.shared();
         self.checked = self.checked.max(state.copy.hashes.newest().unwrap_or_default().0);
-        let index = Index(state.result_mismatch.doubted.load(Ordering::Relaxed));
+        let index = Index(state.result_mismatch.check_index.load(Ordering::Relaxed));
         if index <= self.checked {
             return false;
         }

@@ -4,16 +4,16 @@ use super::change_list::ChangeList;
 use super::crash_note::Suspect;
 use super::damage::Damage;
 use super::early_apply::Gate;
+use super::free_space::VoterSpace;
 use super::freshness::Freshness;
 use super::pins::Pins;
 use super::quarantine::Quarantine;
 use super::replica_mismatch::ReplicaMismatch;
 use super::result_mismatch::ResultMismatch;
-use super::rooms::Rooms;
-use super::snapshot_room::Errand;
+use super::snapshot_space::SpaceTask;
 use super::state::NodeState;
 use super::upgrade::UpgradeState;
-use super::verify::{Agreement, Digests, Hashes, LastRepair, Origin, Succession};
+use super::verify::{Agreement, Digests, Hashes, LastRepair, LeaderHistory, Origin};
 use crate::activity::Registry;
 use crate::config::{TransactionMode, WriteLockTimes};
 use crate::db::KeyRetention;
@@ -70,7 +70,7 @@ pub struct SharedState {
     /// See `Writer::kept_statements`. The applier writes it before `applier.skipped`.
     pub kept_statements: Mutex<Vec<(raft::Index, u64)>>,
     pub origin: Origin,
-    pub(crate) succession: Succession,
+    pub(crate) leader_history: LeaderHistory,
     pub last_repair: LastRepair,
     /// The applier is at work, and not idle or stuck. It writes this.
     pub is_applying: AtomicBool,
@@ -80,9 +80,9 @@ pub struct SharedState {
     pub applying: Arc<Applying>,
     /// The lowest index from which the log before the start was searched for cancellations.
     pub cancellations_from: Mutex<Option<Index>>,
-    pub(crate) rooms: Rooms,
+    pub(crate) free_space: VoterSpace,
     /// What the applier does for an incoming snapshot when it next makes the database durable.
-    pub(crate) errand: Mutex<Option<Errand>>,
+    pub(crate) space_task: Mutex<Option<SpaceTask>>,
     /// Any thread registers what it does for a client.
     pub activity: Arc<Registry>,
 }

@@ -8,7 +8,7 @@ use super::NodeHandle;
 use super::consensus::ReceivedSnapshot;
 use super::open::DATABASE_FILE;
 use super::pins::Lent;
-use super::snapshot_room::{Confirm, make_room};
+use super::snapshot_space::{Confirm, make_room};
 use crate::db::delta::{self, HASH_BYTES, Needed};
 use crate::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use crate::net::SnapshotSource;
@@ -48,7 +48,7 @@ pub fn receive(
     receive_confirming(node, data_dir, from, header, source, &|_, _| false)
 }
 
-/// The same, but the database may be given up for the snapshot (`snapshot_room`).
+/// The same, but the database may be given up for the snapshot (`snapshot_space`).
 pub(crate) fn receive_confirming(
     node: &NodeHandle,
     data_dir: &Path,

@@ -20,8 +20,8 @@
 //! its thread waits here until there is space, and starts the program again. A node whose process
 //! ended would be started by its supervisor, and end, again and again.
 
+use super::free_space::SpaceReport;
 use super::open::{DATABASE_FILE, WAL_DIR};
-use super::rooms::RoomReport;
 use crate::db::{DiskSpace, FileSpace, Readers};
 use crate::sys::machine::{disk, unnamed};
 use crate::text::size::friendly;
@@ -228,11 +228,11 @@ impl Space {
     }
 
     /// What the leader needs to know of this node.
-    pub(crate) fn report(&self) -> Option<RoomReport> {
+    pub(crate) fn report(&self) -> Option<SpaceReport> {
         let bytes = self.room()?.bytes();
         let of_log = |disk: Disk| Some(disk.free_bytes()?.saturating_sub(disk.min_bytes / 2));
         let log_bytes = self.disk.of_log().and_then(of_log).unwrap_or(bytes);
-        Some(RoomReport { bytes, log_bytes, is_stalled: self.stall.lock().is_some() })
+        Some(SpaceReport { bytes, log_bytes, is_stalled: self.stall.lock().is_some() })
     }
 
     /// The free bytes of the log's own disk, if that is the one that is short of space.
@@ -318,7 +318,7 @@ impl Space {
     }
 
     /// A quorum had so much room when `applied` was applied. True: more entries fit than before.
-    pub(crate) fn note_room(&self, applied: Index, room: u64) -> bool {
+    pub(crate) fn note_free_space(&self, applied: Index, room: u64) -> bool {
         let above_min = room.saturating_sub(self.disk.min_bytes / 2);
         let fits_to = match above_min.saturating_add(self.disk.min_bytes) < self.disk.tight_bytes()
         {

@@ -108,7 +108,7 @@ fn run(node: &NodeHandle, net: &NetHandle, own_id: &str, suspect: Suspect) {
 
 /// A member, and its response about the entry; `None`: no response.
 #[derive(Clone, Copy, Debug)]
-struct Voice {
+struct MemberFate {
     is_voter: bool,
     fate: Option<Fate>,
 }
@@ -123,7 +123,7 @@ enum Verdict {
 }
 
 /// Decides from the responses of all members, this node included.
-fn verdict(voices: &[Voice], waited: Duration) -> Verdict {
+fn verdict(voices: &[MemberFate], waited: Duration) -> Verdict {
     if voices.iter().any(|voice| voice.fate == Some(Fate::Past)) {
         return Verdict::Past;
     }
@@ -137,13 +137,13 @@ fn verdict(voices: &[Voice], waited: Duration) -> Verdict {
     }
 }
 
-fn ask(node: &NodeHandle, net: &NetHandle, own_id: &str, entry: Index) -> Vec<Voice> {
+fn ask(node: &NodeHandle, net: &NetHandle, own_id: &str, entry: Index) -> Vec<MemberFate> {
     let members = node.members();
     let fate_at = |address: &str| match net.call_wait(address, Call::Fate { entry }, ASK_TIMEOUT) {
         Ok(CallAnswer::Fate(fate)) => Some(fate),
         _ => None,
     };
-    let voices = members.iter().map(|member| Voice {
+    let voices = members.iter().map(|member| MemberFate {
         is_voter: member.suffrage == Suffrage::Voter,
         fate: if *member.id.0 == *own_id { Some(Fate::Withheld) } else { fate_at(&member.address) },
     });
@@ -171,12 +171,12 @@ mod tests {
 
     #[test]
     fn an_entry_is_let_fail_by_a_majority_and_never_when_somebody_is_past_it() {
-        let voter = |fate| Voice { is_voter: true, fate };
+        let voter = |fate| MemberFate { is_voter: true, fate };
         let (withheld, open, silent) =
             (voter(Some(Fate::Withheld)), voter(Some(Fate::Open)), voter(None));
         let past = voter(Some(Fate::Past));
-        let soon = |voices: &[Voice]| verdict(voices, Duration::ZERO);
-        let late = |voices: &[Voice]| verdict(voices, VOTER_WAIT_MAX);
+        let soon = |voices: &[MemberFate]| verdict(voices, Duration::ZERO);
+        let late = |voices: &[MemberFate]| verdict(voices, VOTER_WAIT_MAX);
         assert_eq!(soon(&[withheld]), Verdict::Skip, "a node alone");
         assert_eq!(soon(&[withheld; 3]), Verdict::Skip);
         for other in [open, silent] {
@@ -190,9 +190,9 @@ mod tests {
             );
         }
         assert_eq!(late(&[withheld, withheld, past]), Verdict::Past);
-        let replica = Voice { is_voter: false, ..past };
+        let replica = MemberFate { is_voter: false, ..past };
         assert_eq!(late(&[withheld, withheld, withheld, replica]), Verdict::Past);
-        let replica = Voice { is_voter: false, ..withheld };
+        let replica = MemberFate { is_voter: false, ..withheld };
         assert_eq!(late(&[replica, replica, open]), Verdict::Wait, "they have no vote");
     }
 }

@@ -113,7 +113,7 @@ impl Calls for Transport {
 impl Peers for Transport {
     /// All nodes have the same build.
     fn roster(&self, node: &NodeHandle, _: &str) -> Roster {
-        Roster { seats: Vec::new(), in_force: node.settings() }
+        Roster { entries: Vec::new(), in_force: node.settings() }
     }
 }
 

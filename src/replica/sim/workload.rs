@@ -70,7 +70,7 @@ enum Step {
 }
 
 /// What a client does or waits for.
-enum Doing {
+enum ClientState {
     Resting,
     /// With a key it is sent again, to any node, until it succeeds.
     Write {
@@ -97,7 +97,7 @@ struct Transaction {
 }
 
 struct Client {
-    doing: Doing,
+    doing: ClientState,
     operation: Operation,
     began: Duration,
     rests_until: Duration,
@@ -120,7 +120,7 @@ pub struct Workload {
 impl Workload {
     pub fn new(think: Duration, is_calm: bool) -> Workload {
         let client = |_| Client {
-            doing: Doing::Resting,
+            doing: ClientState::Resting,
             operation: Operation::default(),
             began: Duration::ZERO,
             rests_until: Duration::ZERO,
@@ -136,14 +136,14 @@ impl Workload {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.clients.iter().all(|client| matches!(client.doing, Doing::Resting))
+        self.clients.iter().all(|client| matches!(client.doing, ClientState::Resting))
     }
 
     /// Lets every client go on that can. Call it after each event.
     pub fn poll(&mut self, world: &mut World, may_begin: bool) {
         let mut working = 0;
         for client in &mut self.clients {
-            let is_resting = matches!(client.doing, Doing::Resting);
+            let is_resting = matches!(client.doing, ClientState::Resting);
             working += usize::from(is_resting || world.now < client.began + STUCK_TIME);
             if client.rests_until > world.now {
                 continue;
@@ -166,7 +166,7 @@ impl Workload {
             }
             operation.ended = world.serial();
             self.history.push(operation);
-            client.doing = Doing::Resting;
+            client.doing = ClientState::Resting;
             let has_failed = matches!(end, End::Failed { .. });
             client.rest(world, if has_failed { ms(200) } else { self.think });
         }
@@ -218,7 +218,7 @@ impl Client {
         let options =
             RequestOptions { idempotency_key: key, timeout, ..options(Consistency::Weak) };
         let reply = world.execute(at, &plain(item), options.clone());
-        self.doing = Doing::Write { reply, options, attempts: 1 };
+        self.doing = ClientState::Write { reply, options, attempts: 1 };
         what
     }
 
@@ -245,7 +245,7 @@ impl Client {
         };
         let min_index = written.map_or(0, |(_, index)| index);
         let options = RequestOptions { min_index, timeout: secs(3), ..options(level) };
-        self.doing = Doing::Read { reply: world.query(at, &select(list), options), list };
+        self.doing = ClientState::Read { reply: world.query(at, &select(list), options), list };
         format!("read of list {list} at level {level:?}")
     }
 
@@ -254,7 +254,7 @@ impl Client {
         let ((list, _), _) = self.written.expect("it has written");
         self.operation.is_linearizable = true;
         let options = RequestOptions { timeout: secs(3), ..options(Consistency::Linearizable) };
-        self.doing = Doing::Read { reply: world.query(at, &select(list), options), list };
+        self.doing = ClientState::Read { reply: world.query(at, &select(list), options), list };
         format!("read of list {list} after its write")
     }
 
@@ -278,7 +278,7 @@ impl Client {
         let is_stable = !steps.iter().any(|step| matches!(step, Step::Control(UNSTABLE_READ)));
         // Steps without a condition would go on outside of a transaction that has failed.
         let is_one_entry = is_stable && !self.operation.writes.is_empty() && world.rng.percent(15);
-        self.doing = Doing::Transaction(Transaction {
+        self.doing = ClientState::Transaction(Transaction {
             stream: world.open_stream(at),
             together: if is_one_entry { steps.len() } else { 1 },
             steps,
@@ -294,8 +294,8 @@ impl Client {
         let operation = &mut self.operation;
         let failed = |why: String| Some(End::Failed { why, is_excused: false });
         match &mut self.doing {
-            Doing::Resting => return None,
-            Doing::Write { reply, options, attempts } => match reply.take(world)? {
+            ClientState::Resting => return None,
+            ClientState::Write { reply, options, attempts } => match reply.take(world)? {
                 Ok(Ok(written)) if is_cancelled(&written.results[0]) => {
                     operation.is_cancelled = true;
                     return failed(format!("{:?}", written.results));
@@ -327,11 +327,11 @@ impl Client {
                     return None;
                 }
             },
-            Doing::Read { reply, list } => match reply.take(world)? {
+            ClientState::Read { reply, list } => match reply.take(world)? {
                 Ok(Ok(rows)) => operation.reads.push((*list, integers(&rows, 0))),
                 error => return failed(format!("{error:?}")),
             },
-            Doing::Transaction(transaction) => {
+            ClientState::Transaction(transaction) => {
                 let Some(reply) = &transaction.reply else {
                     transaction.send(world);
                     return None;

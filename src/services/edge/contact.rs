@@ -39,7 +39,7 @@ impl LeaderContact {
             return (node.applied(), age);
         }
         if node.is_leader() {
-            let age = node.shared().lead_in_doubt().unwrap_or_default();
+            let age = node.shared().unconfirmed_lead_age().unwrap_or_default();
             let commit = Index(node.shared().raft_status().commit_index);
             return (commit.max(node.leads_from()), Some(age));
         }

@@ -7,7 +7,7 @@ use super::idempotency_key;
 use super::nodes::finish;
 use crate::auth::{Callers, Origin};
 use crate::coordinator::Coordinator;
-use crate::coordinator::activity::{RESPONSE_TIME, Verdict, Wanted};
+use crate::coordinator::activity::{CancelTarget, RESPONSE_TIME, Verdict};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
@@ -30,10 +30,10 @@ pub(in crate::http) fn handle(coordinator: &Coordinator, call: ApiCall, mut repl
     let wanted = match (path.strip_prefix(ACTIVITY_ID), idempotency_key(&call)) {
         (Some(id), _) => {
             reply.audit.add("id", id);
-            Wanted::Id(id.to_owned())
+            CancelTarget::Id(id.to_owned())
         }
-        (None, Ok(Some(key))) if has_wrong_password(&call) => Wanted::KeyOnThisNode(key),
-        (None, Ok(Some(key))) => Wanted::OwnKey(key),
+        (None, Ok(Some(key))) if has_wrong_password(&call) => CancelTarget::KeyOnThisNode(key),
+        (None, Ok(Some(key))) => CancelTarget::OwnKey(key),
         (None, Ok(None)) => {
             let text = "name an id in the path, or send the Idempotency-Key of your own request";
             return reply.send(reply::text_error(400, text));
@@ -41,7 +41,7 @@ pub(in crate::http) fn handle(coordinator: &Coordinator, call: ApiCall, mut repl
         (None, Err(response)) => return reply.send(response),
     };
     let callers = match wanted {
-        Wanted::Id(_) => vouched(&call),
+        CancelTarget::Id(_) => vouched(&call),
         _ => call.caller.clone().into(),
     };
     coordinator.cancel_activity(wanted, callers, move |verdict| reply.send(response(verdict)));

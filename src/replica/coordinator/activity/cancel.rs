@@ -53,7 +53,7 @@ const TEXT_UNDECIDED: &str = "outcome unknown: the cancellation is not committed
      write has not reached a point at which it can be cancelled";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum CancelTarget {
     Id(String),
     /// The request that the caller has sent with this `Idempotency-Key`.
     OwnKey(Box<[u8]>),
@@ -153,7 +153,7 @@ impl Coordinator {
     #[doc(hidden)]
     pub fn cancel_activity(
         &self,
-        wanted: Wanted,
+        wanted: CancelTarget,
         callers: Callers,
         done: impl FnOnce(Verdict) + Send + 'static,
     ) {
@@ -209,7 +209,7 @@ impl Cancellers {
 pub(super) struct Attempt<'a> {
     pub coordinator: &'a Coordinator,
     pub node: &'a NodeHandle,
-    pub wanted: &'a Wanted,
+    pub wanted: &'a CancelTarget,
     pub callers: &'a Callers,
 }
 
@@ -218,7 +218,7 @@ impl Attempt<'_> {
         let began = Instant::now();
         loop {
             let (verdict, wait_max) = match self.wanted {
-                Wanted::Id(id) if id.starts_with(APPLYING) => {
+                CancelTarget::Id(id) if id.starts_with(APPLYING) => {
                     (self.on_leader(id), RESTART_WAIT_MAX)
                 }
                 _ => match self.on_its_node() {
@@ -240,11 +240,11 @@ impl Attempt<'_> {
     pub(super) fn here(&self, is_vouched: bool) -> Verdict {
         let Attempt { coordinator, node, wanted, callers } = *self;
         let target = match wanted {
-            Wanted::Id(id) => {
+            CancelTarget::Id(id) => {
                 let serial = id.strip_prefix(&id_prefix(coordinator, node));
                 serial.and_then(|serial| serial.parse().ok()).map(Target::Serial)
             }
-            Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key) => {
+            CancelTarget::OwnKey(key) | CancelTarget::KeyOnThisNode(key) => {
                 let client = Client { callers, key: Some(key) };
                 Some(if is_vouched {
                     Target::RequestByName(client)
@@ -272,9 +272,9 @@ impl Attempt<'_> {
         let mut others = node.members();
         others.retain(|member| match wanted {
             _ if *member.id.0 == *coordinator.settings.node_id => false,
-            Wanted::Id(id) => id.starts_with(&node_prefix(&member.id.0)),
-            Wanted::OwnKey(_) => true,
-            Wanted::KeyOnThisNode(_) => false,
+            CancelTarget::Id(id) => id.starts_with(&node_prefix(&member.id.0)),
+            CancelTarget::OwnKey(_) => true,
+            CancelTarget::KeyOnThisNode(_) => false,
         });
         let (request, (tx, responses)) =
             (ActivityRequest::Cancel(wanted.clone()), bounded(others.len()));

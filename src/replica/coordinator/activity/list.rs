@@ -23,7 +23,7 @@ const VALIDATING: &str = "validating";
 /// A node's id, and its report or why there is none.
 type Report = (String, Result<Value, NoReport>);
 
-struct Gathering {
+struct Collector {
     reports: Vec<Report>,
     awaited: usize,
     done: Option<Done<Value>>,
@@ -46,21 +46,21 @@ impl Coordinator {
         if others.is_empty() {
             return done(Ok(merge(reports)));
         }
-        let gathering = Gathering { reports, awaited: others.len(), done: Some(done) };
-        let gathering = Arc::new(Mutex::new(gathering));
-        let late = Arc::clone(&gathering);
-        self.timer().after(timeout, move || Gathering::finish(&late));
+        let collector = Collector { reports, awaited: others.len(), done: Some(done) };
+        let collector = Arc::new(Mutex::new(collector));
+        let late = Arc::clone(&collector);
+        self.timer().after(timeout, move || Collector::finish(&late));
         for (at, member) in others.iter().enumerate() {
-            let (gathering, request) = (Arc::clone(&gathering), (&ActivityRequest::List, callers));
+            let (collector, request) = (Arc::clone(&collector), (&ActivityRequest::List, callers));
             ask_node(self, &member.address, request, timeout, move |report| {
-                let mut state = gathering.lock();
+                let mut state = collector.lock();
                 if let Some((_, kept)) = state.reports.get_mut(at) {
                     *kept = report;
                 }
                 state.awaited -= 1;
                 if state.awaited == 0 {
                     drop(state);
-                    Gathering::finish(&gathering);
+                    Collector::finish(&collector);
                 }
             });
         }
@@ -119,9 +119,9 @@ fn seconds(time: Duration) -> f64 {
     time.as_millis() as f64 / 1000.0
 }
 
-impl Gathering {
-    fn finish(gathering: &Mutex<Gathering>) {
-        let mut state = gathering.lock();
+impl Collector {
+    fn finish(collector: &Mutex<Collector>) {
+        let mut state = collector.lock();
         let (reports, done) = (std::mem::take(&mut state.reports), state.done.take());
         drop(state);
         if let Some(done) = done {

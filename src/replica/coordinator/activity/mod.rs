@@ -7,7 +7,7 @@ mod list;
 mod revoke;
 
 pub(super) use cancel::Cancellers;
-pub use cancel::{Verdict, Wanted};
+pub use cancel::{CancelTarget, Verdict};
 
 use super::{Coordinator, RequestOptions, relay};
 use crate::activity::{Activity, Client, Kind, WriteRef};
@@ -31,7 +31,7 @@ const APPLYING: char = 'w';
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ActivityRequest {
     List,
-    Cancel(Wanted),
+    Cancel(CancelTarget),
     /// For the leader: cancel the statement that is being applied, if it has this name.
     CancelWrite(String),
 }
@@ -40,8 +40,10 @@ impl ActivityRequest {
     fn encode(&self, is_vouched: bool) -> String {
         let mut request = match self {
             ActivityRequest::List => json!(["list", ""]),
-            ActivityRequest::Cancel(Wanted::Id(id)) => json!(["cancel", id]),
-            ActivityRequest::Cancel(Wanted::OwnKey(key) | Wanted::KeyOnThisNode(key)) => {
+            ActivityRequest::Cancel(CancelTarget::Id(id)) => json!(["cancel", id]),
+            ActivityRequest::Cancel(
+                CancelTarget::OwnKey(key) | CancelTarget::KeyOnThisNode(key),
+            ) => {
                 json!(["cancel key", hex::encode(key)])
             }
             ActivityRequest::CancelWrite(name) => json!(["cancel write", name]),
@@ -58,9 +60,9 @@ impl ActivityRequest {
         let is_vouched = request[2] == true;
         let request = match request[0].as_str()? {
             "list" => ActivityRequest::List,
-            "cancel" => ActivityRequest::Cancel(Wanted::Id(argument)),
+            "cancel" => ActivityRequest::Cancel(CancelTarget::Id(argument)),
             "cancel key" => {
-                ActivityRequest::Cancel(Wanted::OwnKey(hex::decode(argument).ok()?.into()))
+                ActivityRequest::Cancel(CancelTarget::OwnKey(hex::decode(argument).ok()?.into()))
             }
             "cancel write" => ActivityRequest::CancelWrite(argument),
             _ => return None,
@@ -71,10 +73,10 @@ impl ActivityRequest {
     fn is_permitted(&self, access: &AccessControl, callers: &Callers, is_vouched: bool) -> bool {
         let name = callers.as_slice().first().map_or("", Credentials::username);
         match self {
-            ActivityRequest::List | ActivityRequest::Cancel(Wanted::Id(_)) if is_vouched => {
+            ActivityRequest::List | ActivityRequest::Cancel(CancelTarget::Id(_)) if is_vouched => {
                 access.permits_activity_by_name(name)
             }
-            ActivityRequest::List | ActivityRequest::Cancel(Wanted::Id(_)) => {
+            ActivityRequest::List | ActivityRequest::Cancel(CancelTarget::Id(_)) => {
                 access.permits_activity(callers)
             }
             // It finds only what was sent with the same credentials.

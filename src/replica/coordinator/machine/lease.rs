@@ -74,7 +74,7 @@ impl Lease {
     }
 
     /// `None`: its time is over. Otherwise the lease is renewed, but the transaction must
-    /// give way if other writes cannot wait as long as the result says: after its commit they must
+    /// yield if other writes cannot wait as long as the result says: after its commit they must
     /// still wait until the applier has repeated its work.
     pub fn renew(&mut self, now: Instant, overloads: u64) -> Option<Duration> {
         // While no HTTP worker is free, the client's next request may be waiting for one.

@@ -180,7 +180,7 @@ impl Read {
             (ReadLevel::Strong, _) => Step::Barrier,
             (_, Err(error)) => Step::Finish(Err(error)),
             (ReadLevel::Linearizable, _) => Step::Confirm,
-            (ReadLevel::Weak, _) if node.lead_in_doubt().is_some() => Step::Confirm,
+            (ReadLevel::Weak, _) if node.unconfirmed_lead_age().is_some() => Step::Confirm,
             (ReadLevel::Weak, _) if is_current => Step::Finish(Ok(ReadPermit::default())),
             // A new leader may not have applied yet what the one before it has acknowledged.
             (ReadLevel::Weak, _) => Step::Await { index: leads_from, term: None, timeout },

@@ -53,7 +53,7 @@ pub struct Write {
     action: Action,
     request: RequestId,
     deadline: Instant,
-    /// Then the holder of the write lock must give way.
+    /// Then the holder of the write lock must yield.
     needs_lock_at: Instant,
     attempts: u32,
     election: ElectionWait,

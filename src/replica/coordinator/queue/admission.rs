@@ -1,7 +1,7 @@
 //! The way into the queue, for any thread. Requests that find it full wait here, in order.
 //!
 //! They hold no HTTP worker meanwhile. The queue may be waiting for the write lock, whose holder
-//! needs a worker to finish. And if a client is about to give up, the holder is asked to give way.
+//! needs a worker to finish. And if a client is about to give up, the holder is asked to yield.
 
 use super::thread::QueueInput;
 use super::{QueueDone, Queued};
@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 /// How often deadlines are checked while any client waits.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) struct Entrance {
+pub(super) struct Admission {
     coordinator: Arc<Coordinator>,
     queue_tx: Sender<QueueInput>,
-    line: Mutex<Line>,
+    line: Mutex<WaitQueue>,
     urgencies: Mutex<Urgencies>,
 }
 
-struct Line {
+struct WaitQueue {
     /// The last number that a request got. The numbers rise in the order of the queue.
     sequence: u64,
     waiting: VecDeque<Arrival>,
@@ -49,13 +49,13 @@ struct Urgencies {
 
 /// A client waits for the queue until this is dropped.
 pub(super) struct Urgency {
-    entrance: Arc<Entrance>,
+    admission: Arc<Admission>,
     key: (Instant, u64),
 }
 
 impl Drop for Urgency {
     fn drop(&mut self) {
-        self.entrance.urgencies.lock().clients.remove(&self.key);
+        self.admission.urgencies.lock().clients.remove(&self.key);
     }
 }
 
@@ -69,17 +69,17 @@ impl Arrival {
     }
 }
 
-impl Entrance {
+impl Admission {
     pub fn new(
         coordinator: Arc<Coordinator>,
         queue_tx: Sender<QueueInput>,
         sequence: u64,
-    ) -> Arc<Entrance> {
-        let line = Mutex::new(Line { sequence, waiting: VecDeque::new() });
-        Arc::new(Entrance { coordinator, queue_tx, line, urgencies: Mutex::default() })
+    ) -> Arc<Admission> {
+        let line = Mutex::new(WaitQueue { sequence, waiting: VecDeque::new() });
+        Arc::new(Admission { coordinator, queue_tx, line, urgencies: Mutex::default() })
     }
 
-    /// After `wait_max`, the holder of the write lock gives way for this client.
+    /// After `wait_max`, the holder of the write lock yields for this client.
     pub fn urge(self: &Arc<Self>, caller: &Credentials, wait_max: Duration) -> Urgency {
         let mut urgencies = self.urgencies.lock();
         urgencies.number_last += 1;
@@ -88,7 +88,7 @@ impl Entrance {
         if !std::mem::replace(&mut urgencies.is_checked, true) {
             self.check_later();
         }
-        Urgency { entrance: Arc::clone(self), key }
+        Urgency { admission: Arc::clone(self), key }
     }
 
     /// `lock_wait_max` counts if the queue is full.
@@ -134,8 +134,8 @@ impl Entrance {
     }
 
     fn check_later(self: &Arc<Self>) {
-        let entrance = Arc::clone(self);
-        self.coordinator.timer().after(CHECK_INTERVAL, move || entrance.check());
+        let admission = Arc::clone(self);
+        self.coordinator.timer().after(CHECK_INTERVAL, move || admission.check());
     }
 
     fn check(self: &Arc<Self>) {

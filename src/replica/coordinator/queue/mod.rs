@@ -21,7 +21,7 @@ use crate::node::spawn::spawn_critical;
 use crate::sys::admission::{Capacity, Reserved};
 use crate::sys::budget;
 use crate::telemetry::vars;
-use admission::{Arrival, Entrance};
+use admission::{Admission, Arrival};
 use crossbeam_channel::{Sender, bounded};
 use std::io;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ fn bytes_of(statements: &[Statement]) -> usize {
 pub struct QueueHandle {
     coordinator: Arc<Coordinator>,
     queue_tx: Sender<QueueInput>,
-    entrance: Arc<Entrance>,
+    admission: Arc<Admission>,
     written: Arc<AtomicU64>,
     capacity: Arc<Capacity>,
 }
@@ -131,20 +131,20 @@ impl QueueWrites for QueueHandle {
         // empty, so each batch fits into a log entry, unless a single request does not.
         let take = |deadline| self.capacity.take(bytes, budget::get().queue_bytes, deadline);
         let capacity = take(Instant::now()).or_else(|| {
-            let _urgency = self.entrance.urge(&caller, lock_wait_max.min(CROWDED_WAIT_MAX));
+            let _urgency = self.admission.urge(&caller, lock_wait_max.min(CROWDED_WAIT_MAX));
             take(deadline)
         });
         let Some(capacity) = capacity else { return done(Err(Error::QueueWaitTimeout)) };
         vars::queue::OBJECTS_RX.add(1);
         let (waiter, done) = match wait {
             true => {
-                let urgency = self.entrance.urge(&caller, lock_wait_max);
+                let urgency = self.admission.urge(&caller, lock_wait_max);
                 (Some(Waiter::new(done, urgency, self.coordinator.timer().clone(), deadline)), None)
             }
             false => (None, Some(done)),
         };
         let queued = Queued { sequence: 0, caller, statements, waiter, _capacity: capacity };
-        self.entrance.enter(Arrival { queued, done, deadline, urgency: None }, lock_wait_max);
+        self.admission.enter(Arrival { queued, done, deadline, urgency: None }, lock_wait_max);
     }
 
     fn written_sequence(&self) -> u64 {
@@ -161,13 +161,13 @@ impl QueueHandle {
         let (queue_tx, inbox) = bounded(options.capacity.max(1));
         let written = Arc::new(AtomicU64::new(0));
         let start = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64);
-        let entrance = Entrance::new(Arc::clone(&coordinator), queue_tx.clone(), start);
+        let admission = Admission::new(Arc::clone(&coordinator), queue_tx.clone(), start);
         let mut thread =
             QueueThread::new(Arc::clone(&coordinator), options, inbox, Arc::clone(&written));
-        thread.entrance = Arc::downgrade(&entrance);
+        thread.admission = Arc::downgrade(&admission);
         let join = spawn_critical("queue", move || thread.run())?;
         let handle =
-            QueueHandle { coordinator, queue_tx, entrance, written, capacity: Arc::default() };
+            QueueHandle { coordinator, queue_tx, admission, written, capacity: Arc::default() };
         Ok((handle, join))
     }
 

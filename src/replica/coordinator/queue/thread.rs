@@ -1,6 +1,6 @@
 //! The queue thread: collects requests into batches and writes one batch at a time.
 
-use super::admission::Entrance;
+use super::admission::Admission;
 use super::{QueueOptions, Queued, Waiter};
 use crate::auth::{Callers, Operation};
 use crate::command::{Request, StatementResult};
@@ -50,7 +50,7 @@ pub struct QueueThread {
     options: QueueOptions,
     inbox: Receiver<QueueInput>,
     /// It is notified when the inbox has capacity again.
-    pub(super) entrance: Weak<Entrance>,
+    pub(super) admission: Weak<Admission>,
     written: Arc<AtomicU64>,
     response_tx: Sender<Result<Written, Error>>,
     response_rx: Receiver<Result<Written, Error>>,
@@ -77,7 +77,7 @@ impl QueueThread {
             coordinator,
             options,
             inbox,
-            entrance: Weak::new(),
+            admission: Weak::new(),
             written,
             response_tx,
             response_rx,
@@ -112,9 +112,9 @@ impl QueueThread {
                 default(wait.unwrap_or(Duration::from_secs(3600))) => {}
             }
             if self.stop_by.is_none()
-                && let Some(entrance) = self.entrance.upgrade()
+                && let Some(admission) = self.admission.upgrade()
             {
-                entrance.admit();
+                admission.admit();
             }
             self.flush_if_due();
         }
@@ -316,8 +316,8 @@ impl QueueThread {
             self.drop_batch(&error);
         }
         drop(self.inbox);
-        if let Some(entrance) = self.entrance.upgrade() {
-            entrance.admit();
+        if let Some(admission) = self.admission.upgrade() {
+            admission.admit();
         }
     }
 }

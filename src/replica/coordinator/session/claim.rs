@@ -3,7 +3,7 @@
 //! The timer renews the lease, so that no wait for this node counts as silence of the client.
 //!
 //! From feature level 6 on, a silent transaction keeps the write lock until somebody waits. One
-//! that gives way reserves the rowids of its new rows as it does so, ahead of all who wait.
+//! that yields reserves the rowids of its new rows as it does so, ahead of all who wait.
 
 use crate::auth::{Callers, Operation};
 use crate::command::{Action, FeatureLevel, RequestId, Reservation, RowidRange};
@@ -56,7 +56,7 @@ struct State {
     committed: Index,
     /// By table, the largest rowid that the holder of the write lock has given to a new row.
     rowids: BTreeMap<String, i64>,
-    has_given_way: bool,
+    has_yielded: bool,
 }
 
 impl Claim {
@@ -177,15 +177,15 @@ impl Claim {
     }
 
     /// Whether it has left the write lock to others, and has reserved the noted rowids.
-    pub fn has_given_way(&self) -> bool {
-        self.0.state.lock().has_given_way
+    pub fn has_yielded(&self) -> bool {
+        self.0.state.lock().has_yielded
     }
 
     /// The same for its commit, which no later reservation may overtake.
-    pub fn has_given_way_before_commit(&self) -> bool {
+    pub fn has_yielded_before_commit(&self) -> bool {
         let mut state = self.0.state.lock();
         state.rowids.clear();
-        state.has_given_way
+        state.has_yielded
     }
 
     pub fn note_commit(&self, index: Index) {
@@ -273,7 +273,7 @@ impl Shared {
             let needed = needed.unwrap_or_default();
             // A reservation needs some time to get ahead of the waiting write.
             if is_patient && left >= RENEW_INTERVAL / 2 {
-                claim.give_way_if_due(left, needed);
+                claim.yield_if_due(left, needed);
             } else if left < needed {
                 claim.end();
             }
@@ -281,12 +281,12 @@ impl Shared {
     }
 
     /// Somebody waits for the write lock, and can do so for the time `left`.
-    fn give_way_if_due(self: &Arc<Self>, left: Duration, needed: Duration) {
+    fn yield_if_due(self: &Arc<Self>, left: Duration, needed: Duration) {
         let mut state = self.state.lock();
         // If the leader took the lock away, neither earlier nor later rowids would be reserved.
         let is_due = left < needed + 2 * RENEW_INTERVAL || state.lease.is_silent(clock::now());
         let Some(renewal) = state.renewal.take_if(|_| is_due) else { return };
-        state.has_given_way = true;
+        state.has_yielded = true;
         let range = |(table, first)| RowidRange { table, first, count: 1 };
         let wanted: Vec<_> = std::mem::take(&mut state.rowids).into_iter().map(range).collect();
         drop(state);
@@ -352,7 +352,7 @@ impl Shared {
 }
 
 impl Coordinator {
-    /// Has the holder of the write lock give way to the writes that wait for it. Never blocks.
+    /// Has the holder of the write lock yield to the writes that wait for it. Never blocks.
     pub(in crate::coordinator) fn release_writes(&self, callers: &Callers) {
         self.notify_leader(ANY_LOCK_HOLDER, WriteLockStep::End, callers, |_| {});
     }

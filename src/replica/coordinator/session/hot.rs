@@ -12,7 +12,7 @@ use super::claim::{Claim, Locks};
 use crate::auth::Callers;
 use crate::command::Statement;
 use crate::coordinator::Coordinator;
-use crate::coordinator::conflicts::{Attempt, Heat, Keys};
+use crate::coordinator::conflicts::{Attempt, ConflictStats, Keys};
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::timer::{TimerHandle, TimerKey};
 use crate::sys::clock;
@@ -27,7 +27,7 @@ const WATCHED_MAX: usize = 4 * LOCKS_MAX;
 
 /// The lock that a statement needs first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum WantedLock {
     StatementLock { key: u64 },
     WriteLock,
 }
@@ -50,8 +50,8 @@ pub struct HotLocks {
     reader_limit: Option<Limit>,
     /// Set from its first lock to its first write.
     reader: Option<Reader>,
-    /// See [`HotLocks::giving_way`].
-    has_given_way: Arc<AtomicBool>,
+    /// See [`HotLocks::yield_callback`].
+    has_yielded: Arc<AtomicBool>,
 }
 
 /// The hot statements of a transaction that has only read. If it ends so, they are suspended.
@@ -90,7 +90,7 @@ impl HotLocks {
             locked_at: None,
             reader_limit: None,
             reader: None,
-            has_given_way: Arc::default(),
+            has_yielded: Arc::default(),
         }
     }
 
@@ -98,8 +98,12 @@ impl HotLocks {
         self.context = Keys::context(first);
     }
 
-    pub fn wanted(&mut self, coordinator: &Coordinator, statement: &Statement) -> Option<Wanted> {
-        let Heat { keys, grace, is_starving } =
+    pub fn wanted(
+        &mut self,
+        coordinator: &Coordinator,
+        statement: &Statement,
+    ) -> Option<WantedLock> {
+        let ConflictStats { keys, grace, is_starving } =
             coordinator.contention.conflicts.heat(statement, self.context, clock::now())?;
         let key = keys.lock;
         if self.watched.len() < WATCHED_MAX {
@@ -107,9 +111,9 @@ impl HotLocks {
         }
         self.grace = self.grace.max(grace?);
         if self.asked.len() < LOCKS_MAX && !self.asked.contains_key(&key) {
-            return Some(Wanted::StatementLock { key });
+            return Some(WantedLock::StatementLock { key });
         }
-        is_starving.then_some(Wanted::WriteLock)
+        is_starving.then_some(WantedLock::WriteLock)
     }
 
     /// The claim under which the transaction `id` asks for the locks of statements.
@@ -168,16 +172,16 @@ impl HotLocks {
 
     /// What ends the wait of a transaction whose snapshot keeps the WAL from restarting. The holder
     /// of its lock could not commit, because the applier waits for that snapshot.
-    pub fn giving_way(&self) -> Option<Box<dyn FnOnce() + Send>> {
-        let (release, flag) = (self.claim.as_ref()?.releaser(), Arc::clone(&self.has_given_way));
+    pub fn yield_callback(&self) -> Option<Box<dyn FnOnce() + Send>> {
+        let (release, flag) = (self.claim.as_ref()?.releaser(), Arc::clone(&self.has_yielded));
         Some(Box::new(move || {
             flag.store(true, Ordering::Release);
             release();
         }))
     }
 
-    pub fn has_given_way(&self) -> bool {
-        self.has_given_way.load(Ordering::Acquire)
+    pub fn has_yielded(&self) -> bool {
+        self.has_yielded.load(Ordering::Acquire)
     }
 
     pub fn note_write(&mut self) {
@@ -193,7 +197,7 @@ impl HotLocks {
         let (now, context) = (clock::now(), self.context);
         // Then a conflict does not show that locks are useless.
         static NONE: BTreeMap<u64, bool> = BTreeMap::new();
-        let asked = if self.has_given_way() { &NONE } else { &self.asked };
+        let asked = if self.has_yielded() { &NONE } else { &self.asked };
         Attempt { context, asked, duration: now - self.began, now }
     }
 }

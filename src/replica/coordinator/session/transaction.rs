@@ -7,7 +7,7 @@
 //! before its first write, so that a conflict shows early, and when the lock of a hot statement has
 //! had another holder since its snapshot.
 //!
-//! The holder of the write lock notes the rowids of its new rows. If it gives way, they become
+//! The holder of the write lock notes the rowids of its new rows. If it yields, they become
 //! reserved ones, and it reserves those of its later rows.
 //!
 //! The rowids stay unreserved after a change of leaders, for rows that follow a schema change, or
@@ -15,7 +15,7 @@
 //! unrelated insert.
 
 use super::claim::{Claim, Locks};
-use super::hot::{HotLocks, Wanted};
+use super::hot::{HotLocks, WantedLock};
 use super::rowids::Rowids;
 use crate::activity::Activity;
 use crate::auth::Callers;
@@ -71,7 +71,7 @@ pub struct Transaction {
     time_left: Option<Duration>,
     commit_waits_since: Option<Instant>,
     pub rowids: Rowids,
-    /// The rowids of the steps from this one on are reserved only if it has given way.
+    /// The rowids of the steps from this one on are reserved only if it has yielded.
     locked_from: usize,
     /// It has changed only rows, and the rowids of all of them are known.
     can_keep_rowids: bool,
@@ -214,7 +214,7 @@ impl Transaction {
         statement: &Statement,
         kind: &Kind,
         may_write: bool,
-    ) -> Option<Wanted> {
+    ) -> Option<WantedLock> {
         if self.write_lock.is_some() {
             return None;
         }
@@ -232,7 +232,7 @@ impl Transaction {
         match needs_write_lock {
             _ if !may_write => None,
             false if self.mode == Mode::Concurrent => self.hot.wanted(coordinator, statement),
-            needs_write_lock => needs_write_lock.then_some(Wanted::WriteLock),
+            needs_write_lock => needs_write_lock.then_some(WantedLock::WriteLock),
         }
     }
 
@@ -241,12 +241,12 @@ impl Transaction {
         &mut self,
         coordinator: &Arc<Coordinator>,
         callers: &Callers,
-        wanted: Wanted,
+        wanted: WantedLock,
         kind: &Kind,
     ) {
         let id = self.start.seed;
         self.hot.begin_wait();
-        if wanted != Wanted::WriteLock {
+        if wanted != WantedLock::WriteLock {
             let claim = self.hot.claim(coordinator, id, callers);
             return self.activity.locks_statement(claim.releaser());
         }
@@ -262,9 +262,9 @@ impl Transaction {
     }
 
     /// Call it when the transaction has asked for the lock of a statement.
-    pub fn give_way_to_checkpoints(&mut self) {
+    pub fn yield_to_checkpoints(&mut self) {
         if self.is_reader()
-            && let (Ok(overlay), Some(give_way)) = (&mut self.overlay, self.hot.giving_way())
+            && let (Ok(overlay), Some(give_way)) = (&mut self.overlay, self.hot.yield_callback())
         {
             overlay.when_snapshot_is_wanted(give_way);
         }
@@ -275,7 +275,7 @@ impl Transaction {
         if let Some((key, pass)) = passed {
             self.hot.note_pass(key, pass);
             // A new snapshot would wait for the applier, which waits for the old one.
-            let can_move = !self.is_reader() || !self.hot.has_given_way();
+            let can_move = !self.is_reader() || !self.hot.has_yielded();
             self.is_outdated |= can_move && pass.index > self.base.index;
         }
         if self.is_reader() {
@@ -346,7 +346,7 @@ impl Transaction {
             *kind == Kind::Write && self.can_keep_rowids && self.base.level >= FeatureLevel::SIXTH;
         let needs_supply = *kind == Kind::Write && self.reserves_rowids()
             || keeps_rowids
-                && self.write_lock.as_ref().is_some_and(Claim::has_given_way)
+                && self.write_lock.as_ref().is_some_and(Claim::has_yielded)
                 && !self.rowids.are_unobtainable();
         if needs_supply
             && let Some(table) = coordinator.contention.single_inserts.table_of(&statement.sql)
@@ -479,9 +479,8 @@ impl Transaction {
     /// What is sent to the leader, after the COMMIT has run on the overlay.
     pub fn commit(&self, level: FeatureLevel) -> Result<Action, SqlError> {
         let mut steps = self.steps.load()?;
-        let has_given_way =
-            self.write_lock.as_ref().is_some_and(Claim::has_given_way_before_commit);
-        if !has_given_way {
+        let has_yielded = self.write_lock.as_ref().is_some_and(Claim::has_yielded_before_commit);
+        if !has_yielded {
             steps.iter_mut().skip(self.locked_from).for_each(|step| step.rowids = None);
         }
         let Start { state, seed, vm_steps_max, time_us, .. } = self.start;
@@ -494,7 +493,7 @@ impl Transaction {
         Ok(Action::Commit(Commit {
             seed,
             time_us,
-            base: if self.needs_validation || has_given_way { Index(0) } else { self.base.index },
+            base: if self.needs_validation || has_yielded { Index(0) } else { self.base.index },
             has_asked_for_lock: self.write_lock.is_some(),
             is_concurrent: self.reserves_rowids(),
             row_hash: self.row_hash,

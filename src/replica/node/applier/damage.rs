@@ -42,7 +42,7 @@ impl Applier {
     }
 
     /// A batch is answered, and the `-wal` file was squashed or checkpointed with this result.
-    pub(super) fn after_tidy(&mut self, tidied: Result<(), Fatal>) {
+    pub(super) fn after_shrink_wal(&mut self, tidied: Result<(), Fatal>) {
         if self.state.has_other_voters() {
             if tidied.is_ok() {
                 self.note.shown(self.writer.applied().id);
@@ -53,7 +53,7 @@ impl Applier {
         if let Err(fatal) = &tidied {
             self.require_damage(fatal);
         }
-        let outcome = match self.mend_wal() {
+        let outcome = match self.repair_wal() {
             Ok(true) => Ok(()),
             Ok(false) => tidied,
             Err(fatal) => Err(fatal),
@@ -66,7 +66,7 @@ impl Applier {
         self.writer.abandon_transaction();
         let may_go_on = fatal.is_damage()
             && !self.state.has_other_voters()
-            && self.mend_wal().is_ok()
+            && self.repair_wal().is_ok()
             && self.writer.start_over().is_ok()
             && self.is_alone();
         if !may_go_on {
@@ -85,8 +85,8 @@ impl Applier {
         let (id, item) = &batch.items[0];
         let is_unacknowledged =
             batch.waiters[0].is_some() || !self.note.may_be_acknowledged(id.index);
-        if id.index > self.singly_to {
-            self.singly_to = last.index;
+        if id.index > self.unbatched_to {
+            self.unbatched_to = last.index;
         } else if is_unacknowledged && let Some(outcome) = self.fail_entry(*id, item) {
             let applied = AppliedEntry { id: batch.items.remove(0).0, outcome };
             if let Some((done, since)) = batch.waiters.remove(0) {
@@ -123,7 +123,7 @@ impl Applier {
         // The log does not hold this decision, so a replay must not meet the entry again.
         self.writer.commit_full().ok()?;
         log::error!(target: "store", "entry {id} has failed, because it needs a damaged page");
-        self.show_skipped();
+        self.publish_skipped();
         self.publish(id);
         Some(if outcome.repeat == Repeat::First {
             Outcome::error(report, Repeat::First)

@@ -4,7 +4,7 @@
 //! If the log can compute those commits again, the process starts anew, as after a power cut.
 //! Otherwise a checkpoint moves the damage into the database file, where it costs only its page.
 
-use super::{Applier, showing::READERS_GRACE};
+use super::{Applier, publish::READERS_GRACE};
 use crate::db::Fatal;
 use crate::db::transfer::swap::dir_of;
 use crate::node::space;
@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 impl Applier {
     /// Returns whether the `-wal` file was damaged. It is sound afterwards.
-    pub(super) fn mend_wal(&mut self) -> Result<bool, Fatal> {
+    pub(super) fn repair_wal(&mut self) -> Result<bool, Fatal> {
         if !self.state.damage.is_proven() {
             return Ok(false);
         }
@@ -37,7 +37,7 @@ impl Applier {
         self.state.copy.pins.allow();
         self.state.damage.ask_for_scrub();
         // An entry that has failed gets another try.
-        (self.wal_checked_for, self.singly_to) = (Vec::new(), Index(0));
+        (self.wal_checked_for, self.unbatched_to) = (Vec::new(), Index(0));
         emptied.map(|()| true)
     }
 

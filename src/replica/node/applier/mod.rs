@@ -5,8 +5,8 @@
 mod damage;
 mod damaged_wal;
 mod input;
+mod publish;
 mod schedule;
-mod showing;
 mod stall;
 
 pub use input::{ApplierInput, Committed};
@@ -81,7 +81,7 @@ pub(crate) struct Applier {
     /// The log of the start was discarded, so only the next snapshot catches up with it.
     owes_caught_up: bool,
     /// Entries up to here are applied one by one, to find those that need a damaged page.
-    singly_to: Index,
+    unbatched_to: Index,
     /// The damaged pages at the last look at the `-wal` file.
     wal_checked_for: Vec<u32>,
     /// Set until the entry for which the disk had no room is applied.
@@ -112,7 +112,7 @@ impl Applier {
             state,
             note,
             owes_caught_up: false,
-            singly_to: Index(0),
+            unbatched_to: Index(0),
             wal_checked_for: Vec::new(),
         }
     }
@@ -145,7 +145,7 @@ impl Applier {
     pub fn run(&mut self, task: Task, now: Instant, await_log: &dyn Fn()) {
         let is_halted = self.state.damage.is_halted();
         match task {
-            Task::Tidy if is_halted => {}
+            Task::ShrinkWal if is_halted => {}
             Task::Announce(entry) => {
                 await_log();
                 self.note.begin(entry);
@@ -163,14 +163,14 @@ impl Applier {
             Task::Unreadable { entry, why } => {
                 stop_process(&format!("log entry {entry} cannot be read"), &why)
             }
-            Task::Tidy => self.tidy(),
+            Task::ShrinkWal => self.shrink_wal(),
             Task::Install(snapshot) => self.install(*snapshot),
             Task::CaughtUp if is_halted || self.state.applying.next() == Next::Discard => {
                 self.owes_caught_up = true
             }
             Task::CaughtUp => self.effects.push(Effect::CaughtUp),
             Task::MakeDurable { trailing, done } => {
-                self.run_errand();
+                self.run_space_task();
                 self.make_durable(trailing, done);
             }
             Task::Stop => unreachable!("the driver calls `close`"),
@@ -188,7 +188,7 @@ impl Applier {
             items.iter_mut().for_each(|(_, item)| alter_a_value(item));
         }
         debug_assert_eq!(items.len(), waiters.len(), "each entry has its client's place");
-        let count = if items[0].0.index <= self.singly_to { 1 } else { items.len() };
+        let count = if items[0].0.index <= self.unbatched_to { 1 } else { items.len() };
         let (last, item) = &items[count - 1];
         let applied = match self.writer.has_space_for(last.index, item) {
             Ok(true) => {
@@ -242,11 +242,11 @@ impl Applier {
         if let Item::Command(Command { action, .. }) = item {
             match action {
                 Action::Verdict { index, hash } => {
-                    self.state.hear_verdict(*index, *hash);
+                    self.state.on_verdict(*index, *hash);
                     self.effects.push(Effect::Report(RaftInput::Applied));
                 }
-                Action::Skip { entry } => self.hear_skip(*entry),
-                Action::Configure(settings) => self.hear_settings(*settings, items),
+                Action::Skip { entry } => self.on_skip(*entry),
+                Action::Configure(settings) => self.on_settings(*settings, items),
                 _ => {}
             }
         }
@@ -262,7 +262,7 @@ impl Applier {
         let outcomes = outcomes?;
         let Some((last, item)) = items[..outcomes.len()].last() else { return Ok(outcomes) };
         if item.reconnects() {
-            self.state.show_setup(&self.writer);
+            self.state.publish_setup(&self.writer);
         }
         if let Some(index) = self.writer.take_deviation() {
             self.state.result_mismatch.note(index, now);
@@ -274,27 +274,27 @@ impl Applier {
         Ok(outcomes)
     }
 
-    fn tidy(&mut self) {
+    fn shrink_wal(&mut self) {
         let last = self.writer.applied().id;
         // Some file systems need space to overwrite, and a failure in the middle would stop reads.
         let has_space = || self.state.space.level() == space::DiskState::Ample;
         let squashed = self.writer.squash_wal(|| has_space() && self.note.may_set_back(last));
         let is_pinned = self.state.copy.pins.is_any();
         let tidied = squashed.and_then(|()| self.writer.tidy_up(is_pinned));
-        self.after_tidy(tidied);
+        self.after_shrink_wal(tidied);
     }
 
     /// The cluster has let an earlier entry fail. Checks that it failed here too. Call it before
     /// the skip is applied, for the same reason.
-    fn hear_skip(&mut self, entry: LogId) {
+    fn on_skip(&mut self, entry: LogId) {
         if !self.writer.has_skipped(entry).unwrap_or_else(|fatal| self.stop(&fatal)) {
-            self.distrust(&format!("entry {entry} was applied here, but the cluster skipped it"));
+            self.quarantine(&format!("entry {entry} was applied here, but the cluster skipped it"));
         }
     }
 
     /// At level 1 this node applies the log by its own `-fk`. If the cluster turns out to have the
     /// other value, the results may be wrong. Call it before the settings are applied.
-    fn hear_settings(&mut self, agreed: Settings, batch: &[(LogId, Item)]) {
+    fn on_settings(&mut self, agreed: Settings, batch: &[(LogId, Item)]) {
         let own = self.writer.settings();
         let Settings { level, foreign_keys, .. } = agreed;
         log::info!(target: "store", "the cluster is at feature level {level}, with -fk={foreign_keys}");
@@ -306,7 +306,9 @@ impl Applier {
             && has_data
             && self.state.has_other_voters()
         {
-            self.distrust("writes were applied here with another value of -fk than the cluster's");
+            self.quarantine(
+                "writes were applied here with another value of -fk than the cluster's",
+            );
         }
     }
 
@@ -316,11 +318,11 @@ impl Applier {
         if self.state.raft.members.lock().len() <= 1 {
             stop_process("the log cannot be applied", &lack);
         }
-        self.distrust(lack);
+        self.quarantine(lack);
         self.writer.ignore_lack();
     }
 
-    fn distrust(&mut self, why: &str) {
+    fn quarantine(&mut self, why: &str) {
         self.state.copy.quarantine.begin(why);
         // No other node may get a snapshot of this database, and its hashes are useless.
         self.state.copy.pins.cancel();
@@ -380,8 +382,8 @@ impl Applier {
     fn exchange(&mut self, incoming: Incoming) -> LogId {
         let exchanged = self.state.exchange(&mut self.writer, &self.readers, incoming);
         exchanged.unwrap_or_else(|fatal| self.stop(&fatal));
-        self.show_skipped();
-        self.state.show_setup(&self.writer);
+        self.publish_skipped();
+        self.state.publish_setup(&self.writer);
         let applied = self.writer.applied().id;
         self.schedule.made_durable(applied.index);
         applied
@@ -404,7 +406,7 @@ impl Applier {
         let lost =
             format!("entry {} had crashed the nodes that applied it, and has failed", entry.id);
         self.state.alarms.raise(Alarm::EntrySkipped, "", lost);
-        self.show_skipped();
+        self.publish_skipped();
         self.publish(entry.id);
         if let Some(done) = done {
             let applied = AppliedEntry { id: entry.id, outcome };
@@ -412,7 +414,7 @@ impl Applier {
         }
     }
 
-    fn show_skipped(&self) {
+    fn publish_skipped(&self) {
         let kept = self.writer.kept_statements().unwrap_or_else(|fatal| self.stop(&fatal));
         *self.state.kept_statements.lock() = kept;
         let skipped = self.writer.skipped().unwrap_or_else(|fatal| self.stop(&fatal));
@@ -421,7 +423,7 @@ impl Applier {
 
     fn publish(&mut self, last: LogId) {
         debug_assert_eq!(last, self.writer.applied().id, "the database holds what is published");
-        self.state.show_applied(&self.writer);
+        self.state.publish_applied(&self.writer);
         self.effects.push(Effect::Publish(last.index));
     }
 

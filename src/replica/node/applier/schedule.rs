@@ -41,7 +41,7 @@ pub(crate) enum Task {
         why: String,
     },
     /// Shortens SQLite's WAL after a batch, when its clients have their responses.
-    Tidy,
+    ShrinkWal,
     Install(Box<ReceivedSnapshot>),
     CaughtUp,
     /// `done` hears whether there was anything new.
@@ -74,7 +74,7 @@ pub(crate) struct Schedule {
     /// Entries up to here are applied one by one (`node::crash_note`).
     careful_to: Index,
     announced: Option<LogId>,
-    is_untidy: bool,
+    needs_wal_shrink: bool,
     /// The last entry whose result in the database survives a power cut.
     durable: Index,
     bytes_since_durable: u64,
@@ -94,7 +94,7 @@ impl Schedule {
             skips: Vec::new(),
             careful_to,
             announced: None,
-            is_untidy: false,
+            needs_wal_shrink: false,
             durable: Index(0),
             bytes_since_durable: 0,
             disk: DiskState::Ample,
@@ -174,11 +174,11 @@ impl Schedule {
 
     /// `applied` is the index of the database, after the task before.
     pub fn next(&mut self, now: Instant, applied: Index) -> Option<Task> {
-        if std::mem::take(&mut self.is_untidy) && !self.is_durable_to(applied) {
-            return Some(Task::Tidy);
+        if std::mem::take(&mut self.needs_wal_shrink) && !self.is_durable_to(applied) {
+            return Some(Task::ShrinkWal);
         }
         if let Some(rest) = self.rest.take() {
-            self.is_untidy = true;
+            self.needs_wal_shrink = true;
             return Some(Task::Apply(rest));
         }
         if let Some(first) = self.entries.front() {
@@ -261,7 +261,7 @@ impl Schedule {
             batch.items.len() == 1 || !batch.items.iter().any(|(_, item)| item.may_exchange()),
             "an entry that may replace the database is alone"
         );
-        self.is_untidy = true;
+        self.needs_wal_shrink = true;
         Task::Apply(batch)
     }
 }

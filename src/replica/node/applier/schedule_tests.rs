@@ -39,14 +39,17 @@ impl Bench {
         }
     }
 
-    /// All tasks that are due, apart from the tidying up after each batch.
+    /// All tasks that are due, apart from shrinking the WAL after each batch.
     fn tasks(&mut self) -> Vec<String> {
         let mut tasks = Vec::new();
         while let Some(task) = self.schedule.next(self.now, self.applied) {
             tasks.push(match task {
                 Task::Apply(Batch { items, .. }) => {
                     self.applied = items[items.len() - 1].0.index;
-                    assert!(matches!(self.schedule.next(self.now, self.applied), Some(Task::Tidy)));
+                    assert!(matches!(
+                        self.schedule.next(self.now, self.applied),
+                        Some(Task::ShrinkWal)
+                    ));
                     format!("{}-{}", items[0].0.index, self.applied)
                 }
                 Task::Announce(entry) => format!("announce {}", entry.index),

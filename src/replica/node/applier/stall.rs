@@ -7,7 +7,7 @@ use crate::db::applying::{REMINDER_INTERVAL, SpaceRequest};
 use crate::db::{Fatal, SpaceShortage, TEXT_NO_SPACE};
 use crate::node::crash_note::blame_machine;
 use crate::node::handle::{ApplyDone, NodeError};
-use crate::node::snapshot_room::Errand;
+use crate::node::snapshot_space::SpaceTask;
 use crate::sys::mutant::mutant;
 use crate::telemetry::alarms::Alarm;
 use raft::Index;
@@ -137,7 +137,7 @@ impl Applier {
     pub fn watch_wal(&mut self, now: Instant) -> Option<Instant> {
         let room = self.state.space.room()?.clone();
         if self.trim_at.is_some_and(|at| now >= at) && !self.state.damage.is_proven() {
-            self.state.end_transfers_for_room();
+            self.state.end_transfers_for_space();
             // After a VACUUM, only a checkpoint shrinks the database file.
             let vacuum_us = self.writer.applied().vacuum_us;
             let must_shrink = vacuum_us != self.shrunk_us && room.free() / 4 < room.min_bytes();
@@ -148,7 +148,7 @@ impl Applier {
                     }),
                     false => self.writer.trim_wal(),
                 };
-            trimmed.unwrap_or_else(|fatal| self.after_tidy(Err(fatal)));
+            trimmed.unwrap_or_else(|fatal| self.after_shrink_wal(Err(fatal)));
             let is_left = must_shrink && vacuum_us != self.shrunk_us;
             let must_look_again = is_left || self.is_stalled() || room.has_long_wal();
             self.trim_at = must_look_again.then(|| now + TRIM_INTERVAL);
@@ -168,17 +168,17 @@ impl Applier {
             && self.writer.start_over().is_ok()
     }
 
-    /// See `snapshot_room`.
-    pub(super) fn run_errand(&mut self) {
-        let errand = self.state.errand.lock().take();
+    /// See `snapshot_space`.
+    pub(super) fn run_space_task(&mut self) {
+        let space_task = self.state.space_task.lock().take();
         let may_vacate =
             self.state.copy.quarantine.is_vacated() || mutant!("patch_without_quarantine");
-        match errand {
-            Some(Errand::TruncateWal) if !self.state.damage.is_proven() => {
+        match space_task {
+            Some(SpaceTask::TruncateWal) if !self.state.damage.is_proven() => {
                 let truncated = self.writer.truncate_wal().map(drop);
                 truncated.unwrap_or_else(|fatal| self.halt_or_stop(&fatal));
             }
-            Some(Errand::Vacate) if may_vacate => match self.writer.begin_vacating() {
+            Some(SpaceTask::Vacate) if may_vacate => match self.writer.begin_vacating() {
                 Ok(placeholder) => {
                     self.exchange(placeholder);
                     // Nobody may get a snapshot of the placeholder.

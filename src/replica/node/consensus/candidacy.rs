@@ -13,8 +13,11 @@ impl Consensus {
         if self.replica.leader().is_some() {
             self.leader_known_at = self.now.at;
         }
-        let (now_ms, gives_way) = (self.now_ms(), self.now.at < self.leader_known_at + HEAD_START);
-        self.without_campaign(gives_way && self.state.agreement.differs(), |it| it.tick(now_ms));
+        let (now_ms, yields_election) =
+            (self.now_ms(), self.now.at < self.leader_known_at + HEAD_START);
+        self.without_campaign(yields_election && self.state.agreement.differs(), |it| {
+            it.tick(now_ms)
+        });
     }
 
     /// Whether it refuses to take over from the leader. That ends soon, because the leader may be
@@ -23,16 +26,16 @@ impl Consensus {
         self.state.agreement.differed_at().is_some_and(|at| self.now.at < at + HEAD_START)
     }
 
-    /// With `gives_way`, the replica starts no election in `step`.
+    /// With `yields_election`, the replica starts no election in `step`.
     pub(super) fn without_campaign<T>(
         &mut self,
-        gives_way: bool,
+        yields_election: bool,
         step: impl FnOnce(&mut Replica) -> T,
     ) -> T {
         // A candidacy that a transfer has begun goes on. In a quarantine, the trust is not ours to
         // give back.
         let is_follower = self.replica.role() == RoleKind::Follower;
-        if !gives_way || !is_follower || self.state.copy.quarantine.is_on() {
+        if !yields_election || !is_follower || self.state.copy.quarantine.is_on() {
             return step(&mut self.replica);
         }
         self.replica.distrust_state_machine();

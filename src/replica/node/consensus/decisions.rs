@@ -139,7 +139,7 @@ impl Consensus {
         if let Some((_, since)) = self.skips.decisions.handed_over.filter(|it| it.0 == id) {
             return now < since + HAND_OVER_TIME_MAX;
         }
-        let Some(next) = self.state.roomier_voter(bytes) else { return false };
+        let Some(next) = self.state.voter_with_more_space(bytes) else { return false };
         log::warn!(target: "store", "node {next} has more room on its disk for log entry {}", id.entry);
         self.skips.decisions.handed_over = Some((id, now));
         self.transfer(Some(NodeId(next.as_str().into())), Box::new(drop));

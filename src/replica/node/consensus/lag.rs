@@ -15,13 +15,13 @@ const MARKS_MAX: usize = 2048;
 
 /// Whether one peer gets closer to the end of the log.
 #[derive(Default)]
-pub(super) struct Advance {
+pub(super) struct PeerProgress {
     matched: Index,
     receipts: u64,
     moved_ms: Option<u64>,
 }
 
-impl Advance {
+impl PeerProgress {
     /// `receipts` rises while a large entry or a snapshot reaches the peer. Returns whether the
     /// peer has advanced, or needs nothing.
     pub(super) fn note(
@@ -35,7 +35,7 @@ impl Advance {
             || matched > self.matched
             || (receipts > self.receipts && failures < FAILURES_MAX);
         let moved_ms = self.moved_ms.filter(|_| !has_moved).unwrap_or(now_ms);
-        *self = Advance { matched, receipts, moved_ms: Some(moved_ms) };
+        *self = PeerProgress { matched, receipts, moved_ms: Some(moved_ms) };
         has_moved
     }
 
@@ -65,7 +65,7 @@ impl Backlog {
 
     /// The log from before this index up to `applied` is clearly larger than the database. Clearly,
     /// because statements compress better than pages.
-    pub(super) fn dearer_before(&self, applied: Index, database_bytes: u64) -> Index {
+    pub(super) fn snapshot_cheaper_before(&self, applied: Index, database_bytes: u64) -> Index {
         let mut marks = self.marks.iter().rev().skip_while(|(index, _)| *index > applied);
         let end = marks.next().map_or(0, |(_, sum)| *sum);
         let worth = BACKLOG_BYTES_MIN.max(2 * database_bytes);
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn a_slow_peer_is_not_stalled_but_one_that_is_gone_or_drops_everything_is() {
         let is_stalled = |at: fn(u64) -> (u64, u64, u32)| {
-            let mut advance = Advance::default();
+            let mut advance = PeerProgress::default();
             for second in 0..=100 {
                 let (matched, receipts, failures) = at(second);
                 advance.note(second * 1000, (Index(matched), Index(500)), receipts, failures);
@@ -102,7 +102,8 @@ mod tests {
             let (id, payload) = (LogId { term: Term(1), index }, vec![0; 1 << 20].into());
             backlog.add(&[Entry { id, kind: EntryKind::Command, payload }]);
         }
-        let before = |applied, mib: u64| backlog.dearer_before(Index(applied), mib << 20).0;
+        let before =
+            |applied, mib: u64| backlog.snapshot_cheaper_before(Index(applied), mib << 20).0;
         assert_eq!([before(40, 10), before(30, 10), before(40, 1), before(40, 20)], [19, 9, 31, 0]);
     }
 }

@@ -97,7 +97,7 @@ pub(crate) struct Consensus {
     skips: Skips,
     caught_up: bool,
     /// At the last round, a quarantine kept the replica from applying and campaigning.
-    was_barred: bool,
+    was_fenced: bool,
     /// The last round in which the replica knew a leader.
     leader_known_at: Instant,
     /// Until when the only voter waits at its start for the end of its log to be applied.
@@ -140,7 +140,7 @@ impl Consensus {
             applied_seen: Index(0),
             skips: Skips::default(),
             caught_up: false,
-            was_barred: false,
+            was_fenced: false,
             leader_known_at: started,
             tail_until: None,
             append_last: 0,
@@ -202,14 +202,14 @@ impl Consensus {
     /// A replica that must apply nothing before its repair must not be elected.
     fn follow_repair(&mut self) {
         let quarantine = &self.state.copy.quarantine;
-        let is_barred =
-            quarantine.is_barred() || quarantine.is_held() && self.state.damage.is_halted();
-        if is_barred {
+        let is_fenced =
+            quarantine.is_fenced() || quarantine.is_held() && self.state.damage.is_halted();
+        if is_fenced {
             self.replica.distrust_state_machine();
-        } else if self.was_barred {
+        } else if self.was_fenced {
             self.replica.trust_state_machine();
         }
-        self.was_barred = is_barred;
+        self.was_fenced = is_fenced;
     }
 
     /// What the driver must do. Call it after `start`, each round, and `stop`.
@@ -252,7 +252,7 @@ impl Consensus {
             propose_at,
             self.tail_until,
             self.write_lock.due_at(),
-            self.holder_gives_way_at(),
+            self.holder_yields_at(),
             self.skips.decisions.due_at,
         ];
         Wait {
@@ -379,7 +379,7 @@ impl Consensus {
             self.pending.give_until(self.now.at + OUTCOME_WAIT);
         }
         self.settle_transfer(change);
-        self.show_leader();
+        self.publish_leader();
         self.state.raft.is_leader.store(leads, Ordering::Release);
     }
 

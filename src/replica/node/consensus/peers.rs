@@ -1,7 +1,7 @@
 //! Messages from and to other nodes, and what this node shows of them: the members, the leader, and
 //! how far each peer is behind.
 
-use super::lag::{Advance, Backlog};
+use super::lag::{Backlog, PeerProgress};
 use super::pauses::commit_in;
 use super::{Consensus, Effect, Links};
 use crate::node::space::DiskState;
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const CONTACTS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Peers {
-    advances: BTreeMap<NodeId, Advance>,
+    progress: BTreeMap<NodeId, PeerProgress>,
     pub(super) backlog: Backlog,
     contacts_next: Instant,
     log_ages: LogAges,
@@ -31,7 +31,7 @@ pub(super) struct Peers {
 impl Peers {
     pub(super) fn new(now: Instant, retires_when_removed: bool) -> Peers {
         Peers {
-            advances: BTreeMap::new(),
+            progress: BTreeMap::new(),
             backlog: Backlog::default(),
             contacts_next: now,
             log_ages: LogAges::default(),
@@ -107,7 +107,7 @@ impl Consensus {
     pub(super) fn serve_peers(&mut self, asked: &mut raft::Effects) {
         if let Some(contacts) = asked.contacts.take() {
             self.effects.push(Effect::Connect(contacts));
-            self.show_members();
+            self.publish_members();
         }
         for envelope in asked.messages.drain(..) {
             self.effects.push(Effect::Send(envelope));
@@ -119,7 +119,7 @@ impl Consensus {
             self.want_snapshot(peer);
         }
         if asked.membership.take().is_some() {
-            self.show_members();
+            self.publish_members();
         }
         self.check_standing();
         for alarm in asked.alarms.drain(..) {
@@ -140,7 +140,7 @@ impl Consensus {
         };
     }
 
-    fn show_members(&mut self) {
+    fn publish_members(&mut self) {
         let Some(roster) = self.replica.roster() else { return };
         let mut members = roster.membership.members().to_vec();
         for member in &mut members {
@@ -149,10 +149,10 @@ impl Consensus {
         *self.state.raft.members.lock() = members;
         self.state.damage.wake_repair();
         // The address of the leader may be known only now, or may have changed.
-        self.show_leader();
+        self.publish_leader();
     }
 
-    pub(super) fn show_leader(&self) {
+    pub(super) fn publish_leader(&self) {
         let leader = self.replica.leader().map(|id| (id.0.to_string(), self.address_of(id)));
         let leader = leader.filter(|(_, address)| !address.is_empty());
         let before = std::mem::replace(&mut *self.state.raft.leader.lock(), leader.clone());
@@ -195,7 +195,7 @@ impl Consensus {
         self.replica.expect_pause(links.heartbeat_pause().as_millis() as u64);
         if !self.replica.is_leader() {
             self.peers.log_ages = LogAges::default();
-            self.peers.advances.clear();
+            self.peers.progress.clear();
             self.state.stalled.lock().clear();
             return self.state.raft.peers.lock().clear();
         }
@@ -221,7 +221,7 @@ impl Consensus {
 
     fn check_lag(&mut self, status: &raft::Status, now_ms: u64, links: &dyn Links) {
         let notes = &mut self.peers;
-        let mut before = std::mem::take(&mut notes.advances);
+        let mut before = std::mem::take(&mut notes.progress);
         for peer in &status.peers {
             let mut advance = before.remove(&peer.id).unwrap_or_default();
             let receipts = links.figures(&peer.id).receipts;
@@ -229,9 +229,9 @@ impl Consensus {
             if advance.note(now_ms, (peer.matched, status.last.index), receipts, failures) {
                 self.snapshots.note_progress(&peer.id, self.now.at);
             }
-            notes.advances.insert(peer.id.clone(), advance);
+            notes.progress.insert(peer.id.clone(), advance);
         }
-        let stalled = notes.advances.iter().filter(|(_, advance)| advance.is_stalled(now_ms));
+        let stalled = notes.progress.iter().filter(|(_, advance)| advance.is_stalled(now_ms));
         *self.state.stalled.lock() = stalled.map(|(id, _)| id.clone()).collect();
         self.weigh_log_against_snapshot();
     }
@@ -239,7 +239,8 @@ impl Consensus {
     /// Decides from where on a replica that returns gets the log instead of a snapshot.
     pub(super) fn weigh_log_against_snapshot(&mut self) {
         if let (index, bytes @ 1..) = *self.state.database_size.lock() {
-            self.replica.prefer_snapshot_before(self.peers.backlog.dearer_before(index, bytes));
+            self.replica
+                .prefer_snapshot_before(self.peers.backlog.snapshot_cheaper_before(index, bytes));
         }
     }
 }

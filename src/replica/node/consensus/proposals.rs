@@ -250,7 +250,7 @@ impl Consensus {
             }
             if self.replica.is_leader() && !is_urgent && codec::is_write(&held.payload) {
                 // In this order, because the verdict about the room is published first.
-                let has_room = self.has_room_for_write();
+                let has_room = self.has_capacity_for_write();
                 if let Some(why) = self.refusal_of(&held.payload) {
                     self.effects.respond(held.done, Err(NodeError::NoSpace(why)));
                     continue;
@@ -270,7 +270,7 @@ impl Consensus {
         }
     }
 
-    fn has_room_for_write(&self) -> bool {
+    fn has_capacity_for_write(&self) -> bool {
         let last = self.replica.last().index;
         let is_overdue = |batch: &Batch| self.now.at >= batch.sent + MEASURE_WAIT_MAX;
         self.state.space.admits(last.next())

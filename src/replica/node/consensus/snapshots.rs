@@ -38,7 +38,7 @@ pub(super) struct Snapshots {
     /// Peers that have taken over a snapshot and now need the log after it.
     catching_up: BTreeMap<NodeId, CatchUp>,
     /// Peers to which a snapshot could not be sent, and the time until which they wait.
-    resting: BTreeMap<NodeId, Instant>,
+    backoff_until: BTreeMap<NodeId, Instant>,
     /// The failures since the last snapshot that a peer has installed.
     failures: BTreeMap<NodeId, u32>,
     extra_transfer_from: Instant,
@@ -52,7 +52,7 @@ impl Snapshots {
             transfers: BTreeMap::new(),
             transfers_wanted: BTreeMap::new(),
             catching_up: BTreeMap::new(),
-            resting: BTreeMap::new(),
+            backoff_until: BTreeMap::new(),
             failures: BTreeMap::new(),
             extra_transfer_from: now,
             is_from_replica: false,
@@ -94,7 +94,7 @@ impl CatchUp {
 impl Consensus {
     pub(super) fn want_snapshot(&mut self, peer: NodeId) {
         if !self.snapshots.transfers.contains_key(&peer) {
-            let from = self.snapshots.resting.remove(&peer).unwrap_or(self.now.at);
+            let from = self.snapshots.backoff_until.remove(&peer).unwrap_or(self.now.at);
             self.snapshots.transfers_wanted.insert(peer, from);
         }
     }
@@ -171,7 +171,7 @@ impl Consensus {
                     TRANSFER_RETRY_INTERVAL * failures.saturating_sub(FAILURES_AT_ONCE).max(1);
                 // The replica asks again when it hears from the peer.
                 let from = self.now.at + pause.min(TRANSFER_RETRY_INTERVAL_MAX);
-                self.snapshots.resting.insert(peer, from);
+                self.snapshots.backoff_until.insert(peer, from);
             }
         }
     }

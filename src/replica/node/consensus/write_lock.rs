@@ -91,7 +91,7 @@ impl WriteLock {
 
 impl Consensus {
     /// When the holder loses the lock to the writes that wait for it.
-    pub(super) fn holder_gives_way_at(&self) -> Option<Instant> {
+    pub(super) fn holder_yields_at(&self) -> Option<Instant> {
         let is_migration = self.write_lock.current.as_ref().is_some_and(|grant| grant.is_migration);
         self.proposals.needs_lock_at().filter(|_| !is_migration)
     }
@@ -105,7 +105,7 @@ impl Consensus {
             "a transaction holds or awaits the lock once"
         );
         if self.write_lock.queue.len() >= QUEUE_MAX {
-            return self.let_go_on(done);
+            return self.resume_holder(done);
         }
         let now = self.now.at;
         let waits_until = now + self.state.write_lock.times.lock().wait;
@@ -116,7 +116,7 @@ impl Consensus {
     }
 
     /// Lets a transaction begin without the lock.
-    fn let_go_on(&mut self, done: ReadDone) {
+    fn resume_holder(&mut self, done: ReadDone) {
         let index = self.readable(self.replica.commit());
         self.effects.respond(done, Ok(index));
     }
@@ -125,10 +125,9 @@ impl Consensus {
     pub(super) fn release_write_lock(&mut self, id: u64) {
         if let Some(at) = self.write_lock.queue.iter().position(|asked| asked.id == id) {
             let asked = self.write_lock.queue.remove(at).expect("just found");
-            self.let_go_on(asked.done);
+            self.resume_holder(asked.done);
         }
-        if self.write_lock.is_of(id)
-            || (id == ANY_LOCK_HOLDER && self.holder_gives_way_at().is_some())
+        if self.write_lock.is_of(id) || (id == ANY_LOCK_HOLDER && self.holder_yields_at().is_some())
         {
             self.next_holder();
         }
@@ -137,13 +136,13 @@ impl Consensus {
     /// The writes that have waited go first. So none waits for more than one holder.
     fn next_holder(&mut self) {
         if let Some(done) = self.write_lock.current.take().and_then(|grant| grant.done) {
-            self.let_go_on(done);
+            self.resume_holder(done);
         }
         self.proposals.release_blocked_writes();
         while let Some(Asked { id, lease_ends, done, .. }) = self.write_lock.queue.pop_front() {
             // Below level 4, a node may have a build that renews nothing while it waits.
             if self.now.at >= lease_ends && self.state.upgrade.level() >= FeatureLevel::FOURTH {
-                self.let_go_on(done);
+                self.resume_holder(done);
                 continue;
             }
             let (done, after, lease_ends) = (Some(done), None, None);
@@ -165,9 +164,9 @@ impl Consensus {
         let now = self.now.at;
         while let Some(asked) = self.write_lock.queue.pop_front_if(|asked| now >= asked.waits_until)
         {
-            self.let_go_on(asked.done);
+            self.resume_holder(asked.done);
         }
-        if [lease_ends, self.holder_gives_way_at()].into_iter().flatten().any(|at| now >= at) {
+        if [lease_ends, self.holder_yields_at()].into_iter().flatten().any(|at| now >= at) {
             self.next_holder();
         }
     }
@@ -182,7 +181,7 @@ impl Consensus {
                 "no write waits for a free lock"
             );
         }
-        let until = self.holder_gives_way_at();
+        let until = self.holder_yields_at();
         if std::mem::replace(&mut self.write_lock.shown_until, until) != until {
             *self.state.write_lock.writes_wait_until.lock() = until;
         }

@@ -67,7 +67,7 @@ struct Found {
     /// The table or index of a page, once it was looked up.
     owners: BTreeMap<u32, Option<String>>,
     /// What the integrity check has found.
-    flaw: Option<String>,
+    integrity_error: Option<String>,
     /// The error at which the applier has halted.
     halt: Option<String>,
 }
@@ -83,7 +83,7 @@ impl Found {
             names.push(format!("and {} more", self.pages.len() - NAMED_PAGES_MAX));
         }
         let what = match names.is_empty() {
-            true => self.flaw.as_ref().or(self.halt.as_ref())?.replace('\n', " "),
+            true => self.integrity_error.as_ref().or(self.halt.as_ref())?.replace('\n', " "),
             false => format!("the checksum is wrong in {}", names.join(", ")),
         };
         Some(format!("the database file is damaged, so its disk may be failing: {what}"))
@@ -93,7 +93,7 @@ impl Found {
     fn is_in_indexes(&self) -> bool {
         let is_index =
             |page| matches!(self.owners.get(page), Some(Some(it)) if it.starts_with("index "));
-        !self.pages.is_empty() && self.flaw.is_none() && self.pages.iter().all(is_index)
+        !self.pages.is_empty() && self.integrity_error.is_none() && self.pages.iter().all(is_index)
     }
 }
 
@@ -108,7 +108,7 @@ impl Damage {
 
     /// Whether there is damage that no checksum keeps from being read.
     pub fn is_unguarded(&self) -> bool {
-        self.found.lock().flaw.is_some()
+        self.found.lock().integrity_error.is_some()
     }
 
     /// What is damaged.

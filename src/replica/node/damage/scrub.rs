@@ -8,7 +8,7 @@
 use crate::db::transfer::swap::dir_of;
 use crate::db::{check_structure, checksums};
 use crate::node::NodeHandle;
-use crate::node::timetable::Timetable;
+use crate::node::check_schedule::CheckSchedule;
 use crate::sys::machine::threads::work_in_background;
 use crate::telemetry::alarms::Alarm;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(24 * 3600);
-const TIMETABLE_FILE: &str = "last-scrub";
+const SCHEDULE_FILE: &str = "last-scrub";
 const BYTES_PER_SECOND: f64 = 8_000_000.0;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After a pass it rests so many times as long, however often clients give cause for another.
@@ -28,7 +28,7 @@ pub(in crate::node) fn run(node: &NodeHandle) {
     work_in_background();
     let (state, database) = (node.shared(), node.readers().path());
     let damage = &state.damage;
-    let mut timetable = Timetable::open(dir_of(database), TIMETABLE_FILE);
+    let mut check_schedule = CheckSchedule::open(dir_of(database), SCHEDULE_FILE);
     // The generation of the database at the last pass.
     let mut examined = None;
     let mut pause = POLL_INTERVAL;
@@ -43,13 +43,13 @@ pub(in crate::node) fn run(node: &NodeHandle) {
         let is_wanted = damage.wants_scrub.swap(false, Ordering::AcqRel);
         let has_unknown = checksums::has_unknown(database);
         let is_new = has_unknown && examined != Some(generation);
-        if !(is_suspected || is_wanted || is_new || timetable.is_due(INTERVAL)) {
+        if !(is_suspected || is_wanted || is_new || check_schedule.is_due(INTERVAL)) {
             continue;
         }
         let is_sound =
             (is_suspected || has_unknown || damage.is_unguarded()) && check_integrity(node);
         if damage.is_unguarded() || read_all(node, generation) {
-            timetable.restart();
+            check_schedule.restart();
             examined = checksums::has_unknown(database).then_some(generation);
         }
         if is_sound {
@@ -62,18 +62,19 @@ pub(in crate::node) fn run(node: &NodeHandle) {
 /// Returns whether the database has passed.
 fn check_integrity(node: &NodeHandle) -> bool {
     let Ok(permit) = node.permit_snapshot() else { return false };
-    let flaw = match check_structure(node.readers().path(), Arc::clone(&permit.may_go_on)) {
-        Ok(()) => None,
-        Err(fatal) if fatal.is_damage() && !fatal.is_bad_page() => Some(fatal.text),
-        Err(fatal) => {
-            log::info!(target: "store", "the integrity check has ended early: {fatal}");
-            return false;
-        }
-    };
-    let is_sound = flaw.is_none();
+    let integrity_error =
+        match check_structure(node.readers().path(), Arc::clone(&permit.may_go_on)) {
+            Ok(()) => None,
+            Err(fatal) if fatal.is_damage() && !fatal.is_bad_page() => Some(fatal.text),
+            Err(fatal) => {
+                log::info!(target: "store", "the integrity check has ended early: {fatal}");
+                return false;
+            }
+        };
+    let is_sound = integrity_error.is_none();
     // SQLite also reports a page that has failed its checksum as a flaw.
     if is_sound || !node.shared().review_damage(node.readers().path()) {
-        node.shared().damage.update(|found| found.flaw = flaw);
+        node.shared().damage.update(|found| found.integrity_error = integrity_error);
     }
     is_sound
 }

@@ -42,7 +42,7 @@ use crate::net::{NetHandle, Profile};
 use last_build::LastBuild;
 use parking_lot::{Condvar, Mutex};
 use raft::{Index, NodeId};
-use roster::Seat;
+use roster::RosterEntry;
 use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
@@ -173,7 +173,7 @@ impl Upgrade {
     pub fn start(mut self, node: NodeHandle) -> io::Result<()> {
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         let is_due = |roster: Roster| {
-            roster.seats.iter().all(|seat| seat.is_own) && roster.change().is_some()
+            roster.entries.iter().all(|entry| entry.is_own) && roster.change().is_some()
         };
         // The log may hold the settings already. A proposal would wait for all of its replay.
         let log_end = Index(node.state.raft_status().last_log_index);
@@ -225,7 +225,7 @@ impl Upgrade {
     /// Passes the settings in force on to the network, the data directory and the operator.
     fn follow(&mut self, node: &NodeHandle) {
         let roster = self.roster(node);
-        let is_member = |id: &NodeId| roster.seats.iter().any(|seat| seat.member.id == *id);
+        let is_member = |id: &NodeId| roster.entries.iter().any(|entry| entry.member.id == *id);
         self.net.builds().retain(is_member);
         self.net.builds().require(roster.in_force.level);
         let has_risen = self.build.level != roster.in_force.level;
@@ -252,11 +252,12 @@ impl Upgrade {
         // A member may just be going back to its old build. The one that was silent is asked first,
         // so that the others are not asked every second while it is away.
         let last_silent = silent.lock().clone();
-        roster.seats.sort_by_key(|seat| Some(&seat.member.id) != last_silent.as_ref());
-        let unconfirmed = roster.seats.iter().find(|seat| !seat.is_own && !self.ask(node, seat));
-        *silent.lock() = unconfirmed.map(|seat| seat.member.id.clone());
+        roster.entries.sort_by_key(|entry| Some(&entry.member.id) != last_silent.as_ref());
+        let unconfirmed =
+            roster.entries.iter().find(|entry| !entry.is_own && !self.ask(node, entry));
+        *silent.lock() = unconfirmed.map(|entry| entry.member.id.clone());
         let now = self.roster(node);
-        let is_confirmed = unconfirmed.is_none() && now.profiles().count() == now.seats.len();
+        let is_confirmed = unconfirmed.is_none() && now.profiles().count() == now.entries.len();
         let Some(settings) = now.change().filter(|_| is_confirmed) else { return false };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         verify::propose(node, Action::Configure(settings), deadline).is_ok()
@@ -265,15 +266,15 @@ impl Upgrade {
     /// Only the leader connects to every member anyway.
     fn refresh(&mut self, node: &NodeHandle) {
         let roster = self.roster(node);
-        let votes = roster.seats.iter().any(|seat| seat.is_own && seat.votes());
+        let votes = roster.entries.iter().any(|entry| entry.is_own && entry.votes());
         let silent = &node.state.upgrade.silent;
-        for seat in roster.seats.iter().filter(|seat| !seat.is_own) {
-            let (id, is_near) = (&seat.member.id, votes && seat.votes());
+        for entry in roster.entries.iter().filter(|entry| !entry.is_own) {
+            let (id, is_near) = (&entry.member.id, votes && entry.votes());
             let age_max = if is_near { VOTER_PROFILE_AGE_MAX } else { REPLICA_PROFILE_AGE_MAX };
             if node.is_leader() || self.asked.get(id).is_some_and(|at| at.elapsed() < age_max) {
                 continue;
             }
-            if self.ask(node, seat) {
+            if self.ask(node, entry) {
                 silent.lock().take_if(|silent| silent == id);
             } else {
                 *silent.lock() = Some(id.clone());
@@ -282,7 +283,7 @@ impl Upgrade {
     }
 
     /// Whether the member has reported its profile just now.
-    fn ask(&mut self, node: &NodeHandle, Seat { member, .. }: &Seat) -> bool {
+    fn ask(&mut self, node: &NodeHandle, RosterEntry { member, .. }: &RosterEntry) -> bool {
         let timeout =
             if node.state.upgrade.is_founding() { FOUNDING_TIME_MAX } else { ASK_TIMEOUT };
         self.asked.insert(member.id.clone(), Instant::now());

@@ -7,14 +7,14 @@ use crate::node::NodeHandle;
 use raft::{Member, Suffrage};
 use std::fmt::Display;
 
-pub(crate) struct Seat {
+pub(crate) struct RosterEntry {
     pub member: Member,
     pub is_own: bool,
     /// `None`: it has not responded since this process started.
     pub profile: Option<Profile>,
 }
 
-impl Seat {
+impl RosterEntry {
     pub fn votes(&self) -> bool {
         self.member.suffrage == Suffrage::Voter
     }
@@ -25,26 +25,29 @@ impl Seat {
 }
 
 pub(crate) struct Roster {
-    pub seats: Vec<Seat>,
+    pub entries: Vec<RosterEntry>,
     pub in_force: Settings,
 }
 
 impl Roster {
     pub fn read(node: &NodeHandle, net: &NetHandle, own_id: &str) -> Roster {
-        let seat = |member: Member| {
+        let entry = |member: Member| {
             let is_own = *member.id.0 == *own_id;
             let profile = if is_own { net.builds().own() } else { net.builds().of(&member.id) };
-            Seat { member, is_own, profile }
+            RosterEntry { member, is_own, profile }
         };
-        Roster { seats: node.members().into_iter().map(seat).collect(), in_force: node.settings() }
+        Roster {
+            entries: node.members().into_iter().map(entry).collect(),
+            in_force: node.settings(),
+        }
     }
 
     pub fn profiles(&self) -> impl Iterator<Item = &Profile> {
-        self.seats.iter().filter_map(|seat| seat.profile.as_ref())
+        self.entries.iter().filter_map(|entry| entry.profile.as_ref())
     }
 
     pub fn own(&self) -> Option<&Profile> {
-        self.seats.iter().find(|seat| seat.is_own)?.profile.as_ref()
+        self.entries.iter().find(|entry| entry.is_own)?.profile.as_ref()
     }
 
     /// The change that the known builds and flags ask for. Every member must confirm its profile
@@ -53,13 +56,13 @@ impl Roster {
         let allowed = self.profiles().map(|profile| profile.level_allowed).min()?;
         let level = allowed.max(self.in_force.level);
         let current = self.in_force.foreign_keys;
-        let is_against = |seat: &&Seat| seat.foreign_keys() == Some(!current);
+        let is_against = |entry: &&RosterEntry| entry.foreign_keys() == Some(!current);
         let flips = if self.in_force.level == FeatureLevel::FIRST {
             // No value is agreed yet. In a tie this node's flag stays.
-            let voters = || self.seats.iter().filter(|seat| seat.votes());
+            let voters = || self.entries.iter().filter(|entry| entry.votes());
             2 * voters().filter(is_against).count() > voters().count()
         } else {
-            self.seats.iter().filter(is_against).count() == self.profiles().count()
+            self.entries.iter().filter(is_against).count() == self.profiles().count()
         };
         let mut wanted = Settings::new(level, current != flips);
         if level >= FeatureLevel::FOURTH {
@@ -82,20 +85,20 @@ impl Roster {
     /// Why the level is below the newest one of this build. `silent`: who did not confirm.
     pub fn holds(&self, silent: Option<&str>) -> Vec<String> {
         let level = self.in_force.level;
-        let hold = |seat: &Seat| {
-            let why = match &seat.profile {
+        let hold = |entry: &RosterEntry| {
+            let why = match &entry.profile {
                 Some(profile) if profile.level_newest <= level => {
                     format!("runs Ferrolite {}", profile.version)
                 }
                 Some(profile) if profile.level_allowed <= level => {
                     format!("has -feature-level-max {}", profile.level_allowed)
                 }
-                Some(_) if silent != Some(&*seat.member.id.0) => return None,
+                Some(_) if silent != Some(&*entry.member.id.0) => return None,
                 _ => "has not answered".to_owned(),
             };
-            Some(format!("node {} {why}", seat.member.id))
+            Some(format!("node {} {why}", entry.member.id))
         };
-        self.seats.iter().filter(|_| level < FeatureLevel::NEWEST).filter_map(hold).collect()
+        self.entries.iter().filter(|_| level < FeatureLevel::NEWEST).filter_map(hold).collect()
     }
 
     pub fn has_mixed_engines(&self) -> bool {
@@ -104,8 +107,9 @@ impl Roster {
 
     /// Members apply the log with different values of `-fk`. Only level 1 lets them.
     pub fn has_mixed_flags(&self) -> bool {
-        let differs = |seat: &Seat| seat.foreign_keys() == Some(!self.in_force.foreign_keys);
-        self.in_force.level == FeatureLevel::FIRST && self.seats.iter().any(differs)
+        let differs =
+            |entry: &RosterEntry| entry.foreign_keys() == Some(!self.in_force.foreign_keys);
+        self.in_force.level == FeatureLevel::FIRST && self.entries.iter().any(differs)
     }
 
     /// What the operator of this node must know about the flags that are settings of the cluster.
@@ -146,7 +150,7 @@ pub(super) mod tests {
 
     /// Voters `0`, `1`, ... with allowed level and `-fk`. The first is this node.
     pub fn roster(level: u8, foreign_keys: bool, members: &[(u8, bool)]) -> Roster {
-        let seat = |(at, (allowed, foreign_keys)): (usize, &(u8, bool))| Seat {
+        let entry = |(at, (allowed, foreign_keys)): (usize, &(u8, bool))| RosterEntry {
             member: Member {
                 id: NodeId(at.to_string().into()),
                 incarnation: Incarnation(1),
@@ -162,8 +166,8 @@ pub(super) mod tests {
                 ..Profile::default()
             }),
         };
-        let seats = members.iter().enumerate().map(seat).collect();
-        Roster { seats, in_force: Settings::new(FeatureLevel(level), foreign_keys) }
+        let entries = members.iter().enumerate().map(entry).collect();
+        Roster { entries, in_force: Settings::new(FeatureLevel(level), foreign_keys) }
     }
 
     #[test]
@@ -193,8 +197,8 @@ pub(super) mod tests {
     fn the_first_budget_of_keys_is_the_largest_and_all_members_choose_a_later_one() {
         let with = |level, allowed, flags: [u64; 3]| {
             let mut roster = roster(level, false, &[(allowed, false); 3]);
-            for (seat, flag) in roster.seats.iter_mut().zip(flags) {
-                seat.profile.as_mut().unwrap().keys_max = Some(flag);
+            for (entry, flag) in roster.entries.iter_mut().zip(flags) {
+                entry.profile.as_mut().unwrap().keys_max = Some(flag);
             }
             (roster.change().map(|settings| settings.keys_max), roster.flag_warnings().len())
         };

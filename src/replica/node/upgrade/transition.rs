@@ -2,7 +2,7 @@
 //! Belongs to the thread `verify`.
 
 use super::Roster;
-use super::roster::Seat;
+use super::roster::RosterEntry;
 use crate::command::FeatureLevel;
 use crate::node::quarantine::Hash;
 use crate::node::verify::{Report, majority};
@@ -24,7 +24,7 @@ pub(crate) struct Transition {
     was_mixed: bool,
     /// At the last poll: the level, and the last entry that could change data.
     seen: Option<(FeatureLevel, Index)>,
-    /// The processes that were compared after the last doubtful write.
+    /// The processes that were compared after the last write that may have diverged.
     compared: HashSet<u64>,
     /// While this node leads in this term, it has responded to every write that is not compared
     /// yet.
@@ -41,14 +41,14 @@ impl Transition {
             self.seen.replace((level, changed)).unwrap_or((level, changed));
         // Nobody knows whether the flags were equal before the level rose.
         let has_risen = leads_in.is_some() && level > old_level && old_changed > Index(0);
-        let is_doubtful = (is_mixed || self.was_mixed) && changed != old_changed;
-        if is_doubtful || has_risen {
+        let may_diverge = (is_mixed || self.was_mixed) && changed != old_changed;
+        if may_diverge || has_risen {
             self.compared.clear();
         }
         self.was_mixed = is_mixed;
         let of_engines = roster.has_mixed_engines() || roster.profiles().any(|p| p.has_new_engine);
         let skips = roster.profiles().any(|profile| profile.skips_entry);
-        let is_wanted = self.is_open || is_doubtful || has_risen || of_engines || skips;
+        let is_wanted = self.is_open || may_diverge || has_risen || of_engines || skips;
         self.is_open = is_mixed || (is_wanted && self.uncompared(roster).next().is_some());
         self.is_of_engines = self.is_open && (self.is_of_engines || of_engines);
         if !self.is_open {
@@ -56,10 +56,11 @@ impl Transition {
         }
     }
 
-    fn uncompared<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a Seat> {
-        let is_left =
-            |seat: &&Seat| seat.profile.as_ref().is_none_or(|p| !self.compared.contains(&p.run));
-        roster.seats.iter().filter(is_left)
+    fn uncompared<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a RosterEntry> {
+        let is_left = |entry: &&RosterEntry| {
+            entry.profile.as_ref().is_none_or(|p| !self.compared.contains(&p.run))
+        };
+        roster.entries.iter().filter(is_left)
     }
 
     pub fn is_open(&self) -> bool {
@@ -70,27 +71,29 @@ impl Transition {
     pub fn is_due(&self, roster: &Roster, is_reachable: impl Fn(&str) -> bool) -> bool {
         self.is_open
             && self.pause_until.is_none_or(|until| clock::now() >= until)
-            && self.uncompared(roster).any(|seat| seat.is_own || is_reachable(&seat.member.id.0))
+            && self.uncompared(roster).any(|entry| entry.is_own || is_reachable(&entry.member.id.0))
     }
 
     /// The hash that all replicas must have. Between two engines a majority proves nothing: the
     /// right results are those that clients have observed, and the leader reported them.
     pub fn reference(&self, roster: &Roster, report: &Report, term: Term) -> Option<Hash> {
         let Some(own) = roster.own().filter(|_| self.is_of_engines) else { return report.majority };
-        let hash = |seat: &Seat| report.hashes.get(&*seat.member.id.0)?.as_ref();
-        let is_alike = |seat: &&Seat| seat.profile.as_ref().is_some_and(|p| p.engine == own.engine);
+        let hash = |entry: &RosterEntry| report.hashes.get(&*entry.member.id.0)?.as_ref();
+        let is_alike =
+            |entry: &&RosterEntry| entry.profile.as_ref().is_some_and(|p| p.engine == own.engine);
         let voted = match self.responded_in == Some(term) && roster.has_mixed_engines() {
-            true => majority(roster.seats.iter().filter(is_alike).filter_map(hash)),
+            true => majority(roster.entries.iter().filter(is_alike).filter_map(hash)),
             false => report.majority,
         };
-        voted.or_else(|| hash(roster.seats.iter().find(|seat| seat.is_own)?).copied())
+        voted.or_else(|| hash(roster.entries.iter().find(|entry| entry.is_own)?).copied())
     }
 
     /// A check has ended. `roster` is from before it.
     pub fn note(&mut self, roster: &Roster, report: &Report, term: Term) {
         let missing = report.missing();
-        let responded = roster.seats.iter().filter(|seat| !missing.contains(&&*seat.member.id.0));
-        self.compared.extend(responded.filter_map(|seat| Some(seat.profile.as_ref()?.run)));
+        let responded =
+            roster.entries.iter().filter(|entry| !missing.contains(&&*entry.member.id.0));
+        self.compared.extend(responded.filter_map(|entry| Some(entry.profile.as_ref()?.run)));
         self.compared.retain(|run| roster.profiles().any(|profile| profile.run == *run));
         self.responded_in = Some(term);
     }
@@ -107,8 +110,8 @@ mod tests {
 
     fn with_engines(engines: &str) -> Roster {
         let mut roster = roster(2, false, &vec![(2, false); engines.len()]);
-        for (seat, engine) in roster.seats.iter_mut().zip(engines.chars()) {
-            let profile = seat.profile.as_mut().unwrap();
+        for (entry, engine) in roster.entries.iter_mut().zip(engines.chars()) {
+            let profile = entry.profile.as_mut().unwrap();
             (profile.engine, profile.has_new_engine) = (engine.to_string(), engine == 'n');
             profile.run += 10 * u64::from(engine);
         }

@@ -80,10 +80,10 @@ impl Stamp {
 
 /// What the comparisons with stamps have shown.
 #[derive(Default)]
-pub struct Agreement(Mutex<Known>);
+pub struct Agreement(Mutex<AgreementState>);
 
 #[derive(Default)]
-struct Known {
+struct AgreementState {
     /// The newest stamp that has agreed.
     agreed: Index,
     /// The first stamp that has differed since, and when the last one has.
@@ -98,8 +98,8 @@ struct Known {
 impl Agreement {
     /// Whether the replica is known to be like the leader's up to `index`.
     pub(crate) fn covers(&self, index: Index) -> bool {
-        let known = self.0.lock();
-        known.differs.is_none() && known.agreed >= index
+        let agreement = self.0.lock();
+        agreement.differs.is_none() && agreement.agreed >= index
     }
 
     /// When the replica was last seen to differ from a leader's, unless that is settled.
@@ -114,9 +114,9 @@ impl Agreement {
     /// The check at `index` has found this replica right, or it was replaced there. If it differs
     /// in later entries, the next stamp shows that.
     pub(in crate::node) fn confirm(&self, index: Index) {
-        let mut known = self.0.lock();
-        known.differs = None;
-        known.refuted.take_if(|at| *at <= index);
+        let mut agreement = self.0.lock();
+        agreement.differs = None;
+        agreement.refuted.take_if(|at| *at <= index);
     }
 }
 
@@ -128,28 +128,29 @@ impl SharedState {
         let own = self.digests.at(index).filter(|own| own.since == theirs.since);
         let Some(own) = own.filter(|_| !self.copy.quarantine.is_on()) else { return false };
         let (gap, hashes) = (own.earlier ^ theirs.earlier, stamp.content.zip(content(self, own)));
-        let mut known = self.agreement.0.lock();
+        let mut agreement = self.agreement.0.lock();
         match hashes.map(|(theirs, ours)| theirs == ours) {
             Some(true) => {
-                known.excused = gap;
-                known.refuted.take_if(|at| *at <= own.since);
+                agreement.excused = gap;
+                agreement.refuted.take_if(|at| *at <= own.since);
             }
-            Some(false) => known.refuted = known.refuted.max(Some(own.since)),
+            Some(false) => agreement.refuted = agreement.refuted.max(Some(own.since)),
             None => {}
         }
-        let began_alike = known.refuted.is_none()
-            && (gap == 0 || gap == known.excused || mutant!("check_hides_a_difference"));
+        let began_alike = agreement.refuted.is_none()
+            && (gap == 0 || gap == agreement.excused || mutant!("check_hides_a_difference"));
         if began_alike && own.value == theirs.value || mutant!("read_without_comparison") {
-            known.agreed = known.agreed.max(index);
-            known.differs.take_if(|(first, _)| *first <= index);
-            return known.differs.is_none();
+            agreement.agreed = agreement.agreed.max(index);
+            agreement.differs.take_if(|(first, _)| *first <= index);
+            return agreement.differs.is_none();
         }
-        known.differs = Some((known.differs.map_or(index, |(first, _)| first), clock::now()));
-        drop(known);
+        agreement.differs =
+            Some((agreement.differs.map_or(index, |(first, _)| first), clock::now()));
+        drop(agreement);
         // The leader compares a read replica only now and then.
         if own.value != theirs.value && self.replica_mismatch.is_news(index) {
             self.replica_mismatch.suspect(index, "the leader");
-            self.result_mismatch.doubt(index);
+            self.result_mismatch.request_check(index);
         }
         false
     }

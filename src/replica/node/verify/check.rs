@@ -4,7 +4,7 @@
 use super::checker::Context;
 use super::report::{Report, majority};
 use super::votes::{self, Ballot};
-use super::watch::Evidence;
+use super::watch::DigestReport;
 use super::{ASK_TIMEOUT, CheckError, PendingCall};
 use crate::command::{Action, FeatureLevel};
 use crate::db::digest::Mark;
@@ -40,7 +40,7 @@ pub(super) struct Check {
 enum Stage {
     Proposing(Proposal),
     Hashing(Index),
-    Asking { index: Index, own: Option<Hash>, others: Vec<Witness> },
+    Asking { index: Index, own: Option<Hash>, others: Vec<Participant> },
     Concluding(Report, Proposal),
 }
 
@@ -76,7 +76,7 @@ impl Check {
                 if own.is_none() && !will_never_come && !is_late {
                     return Ok(None);
                 }
-                let others = cx.others().into_iter().map(|it| Witness::new(it, now)).collect();
+                let others = cx.others().into_iter().map(|it| Participant::new(it, now)).collect();
                 self.stage = Stage::Asking { index, own, others };
             }
             Stage::Asking { index, own, others } => {
@@ -132,7 +132,7 @@ impl Check {
             ballots.iter_mut().for_each(|other| other.deviates = false);
         }
         let (id, sender) = (cx.own_id.clone(), state.origin.sender());
-        let predecessor = state.succession.before(self.term);
+        let predecessor = state.leader_history.before(self.term);
         let own_ballot =
             Ballot { id, is_voter: true, hash: own, sender, predecessor, ..Ballot::default() };
         ballots.push(own_ballot);
@@ -196,7 +196,7 @@ fn applied(proposal: &Proposal, is_late: bool) -> Result<Option<Index>, CheckErr
 }
 
 /// Another member. It is asked for its hash, and then for what decides about its vote.
-struct Witness {
+struct Participant {
     address: Arc<str>,
     /// It has no hash before both responses are there.
     ballot: Ballot,
@@ -208,10 +208,10 @@ struct Witness {
     is_over: bool,
 }
 
-impl Witness {
-    fn new(member: Member, now: Instant) -> Witness {
+impl Participant {
+    fn new(member: Member, now: Instant) -> Participant {
         let is_voter = member.suffrage == Suffrage::Voter;
-        Witness {
+        Participant {
             address: member.address,
             ballot: Ballot { id: member.id.to_string(), is_voter, ..Ballot::default() },
             hash: None,
@@ -237,7 +237,7 @@ impl Witness {
             Some(Ok(CallAnswer::Failed(failure))) if failure.kind == FailureKind::Refused => {
                 self.is_over = true;
             }
-            Some(Ok(response)) => match Evidence::decode(&response).zip(own) {
+            Some(Ok(response)) => match DigestReport::decode(&response).zip(own) {
                 Some((evidence, own)) => {
                     self.ballot.deviates = cx.watch.hear(&cx.node, &self.ballot.id, own, &evidence);
                     self.ballot.differed_before = !self.ballot.deviates

@@ -10,10 +10,10 @@ use crate::command::FeatureLevel;
 use crate::db::transfer::swap::dir_of;
 use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::node::NodeHandle;
+use crate::node::check_schedule::CheckSchedule;
 use crate::node::quarantine::Hash;
 use crate::node::replica_mismatch::Comparison;
 use crate::node::result_mismatch::FollowUp;
-use crate::node::timetable::Timetable;
 use crate::node::upgrade::{Roster, Transition};
 use crate::sys::clock;
 use crate::telemetry::alarms::Alarm;
@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// that members which were switched on with it take part.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
 /// When this node last took part in a check.
-const TIMETABLE_FILE: &str = "last-verify";
+const SCHEDULE_FILE: &str = "last-verify";
 
 /// What a check and a repair work with.
 pub(super) struct Context {
@@ -71,7 +71,7 @@ impl Context {
 }
 
 /// Why a check is made.
-enum Occasion {
+enum CheckReason {
     Asked(CheckDone),
     Automatic { began: Instant, follows_mismatch: bool },
 }
@@ -80,12 +80,12 @@ pub(crate) struct Checker {
     cx: Context,
     /// `None` turns the periodic check off.
     interval: Option<Duration>,
-    timetable: Timetable,
+    check_schedule: CheckSchedule,
     round_at: Instant,
     /// The term in which this node leads other members, and since when.
     leads: Option<(Term, Instant)>,
     hashed: Option<(Index, Hash)>,
-    check: Option<(Check, Occasion)>,
+    check: Option<(Check, CheckReason)>,
     repair: Option<Repair>,
     comparison: Comparison,
     follow_up: FollowUp,
@@ -103,7 +103,7 @@ impl Checker {
         let (transition, watch, now) = (Transition::default(), Watch::default(), clock::now());
         Checker {
             interval,
-            timetable: Timetable::open(dir_of(node.readers().path()), TIMETABLE_FILE),
+            check_schedule: CheckSchedule::open(dir_of(node.readers().path()), SCHEDULE_FILE),
             round_at: now + ROUND_INTERVAL,
             leads: None,
             hashed: node.shared().copy.hashes.newest(),
@@ -122,7 +122,7 @@ impl Checker {
 
     /// Begins a check for a caller. No other may be under way.
     pub fn check(&mut self, deadline: Instant, done: CheckDone) {
-        self.begin(deadline, Occasion::Asked(done), clock::now());
+        self.begin(deadline, CheckReason::Asked(done), clock::now());
     }
 
     /// Returns when it must be polled again.
@@ -136,13 +136,13 @@ impl Checker {
         }
         if let Some((check, _)) = &mut self.check
             && let Some(result) = check.poll(&mut self.cx, now).transpose()
-            && let Some((check, mut occasion)) = self.check.take()
+            && let Some((check, mut reason)) = self.check.take()
         {
             // The pauses are for the work of hashing, and a member that is away adds none.
-            if let Occasion::Automatic { began, .. } = &mut occasion {
+            if let CheckReason::Automatic { began, .. } = &mut reason {
                 *began += check.waited_in_vain;
             }
-            self.end(occasion, result, now);
+            self.end(reason, result, now);
         }
         if self.cx.node.shared().copy.quarantine.is_marked() {
             is_waiting |= self.repair.get_or_insert_with(|| Repair::new(now)).poll(&self.cx, now);
@@ -168,7 +168,7 @@ impl Checker {
         if leader != self.cx.own_id {
             self.cx.watch = Watch::default();
         }
-        node.shared().succession.note(term, leader);
+        node.shared().leader_history.note(term, leader);
     }
 
     fn round(&mut self, now: Instant) {
@@ -180,7 +180,7 @@ impl Checker {
         let newest = node.shared().copy.hashes.newest();
         if newest > self.hashed {
             self.hashed = newest;
-            self.timetable.restart();
+            self.check_schedule.restart();
         }
         self.comparison.poll(node, &**peers, now);
         let follows_deviation = self.follow_up.poll(node, &**peers, now);
@@ -196,37 +196,38 @@ impl Checker {
             && node.shared().signals.verify_wanted.swap(false, Ordering::AcqRel);
         let is_reachable = |id: &str| reachable.iter().any(|member| *member.id.0 == *id);
         let is_due = |interval| {
-            self.timetable.is_due(interval) && now - since >= SETTLE_TIME_MAX.min(interval / 10)
+            self.check_schedule.is_due(interval)
+                && now - since >= SETTLE_TIME_MAX.min(interval / 10)
         };
         if is_wanted
             || follows_mismatch
             || transition.is_due(&roster, is_reachable)
             || self.interval.is_some_and(is_due)
         {
-            let occasion = Occasion::Automatic { began: now, follows_mismatch };
-            self.begin(now + CHECK_TIMEOUT, occasion, now);
+            let reason = CheckReason::Automatic { began: now, follows_mismatch };
+            self.begin(now + CHECK_TIMEOUT, reason, now);
         }
     }
 
-    fn begin(&mut self, deadline: Instant, occasion: Occasion, now: Instant) {
+    fn begin(&mut self, deadline: Instant, reason: CheckReason, now: Instant) {
         self.follow_term(now);
         match Check::begin(&mut self.cx, deadline, now) {
-            Ok(check) => self.check = Some((check, occasion)),
-            Err(error) => self.end(occasion, Err(error), now),
+            Ok(check) => self.check = Some((check, reason)),
+            Err(error) => self.end(reason, Err(error), now),
         }
     }
 
-    fn end(&mut self, occasion: Occasion, result: Result<Report, CheckError>, now: Instant) {
+    fn end(&mut self, reason: CheckReason, result: Result<Report, CheckError>, now: Instant) {
         let result = result.inspect(log_report).map_err(|error| error.to_string());
-        let (began, follows_mismatch) = match occasion {
-            Occasion::Asked(done) => return done(result),
-            Occasion::Automatic { began, follows_mismatch } => (began, follows_mismatch),
+        let (began, follows_mismatch) = match reason {
+            CheckReason::Asked(done) => return done(result),
+            CheckReason::Automatic { began, follows_mismatch } => (began, follows_mismatch),
         };
         if let Err(error) = result {
             log::warn!(target: "store", "the divergence check did not run: {error}");
         }
         if self.cx.node.is_leader() && !self.cx.node.shared().is_stopping() {
-            self.timetable.restart();
+            self.check_schedule.restart();
         }
         self.cx.transition.pause(now - began);
         if follows_mismatch {
@@ -245,8 +246,8 @@ impl Checker {
             }
         }
         let Some((id, address)) = node.known_leader() else { return };
-        let leader = roster.seats.iter().find(|seat| *seat.member.id.0 == *id && !seat.is_own);
-        let profile = leader.and_then(|seat| seat.profile.as_ref());
+        let leader = roster.entries.iter().find(|entry| *entry.member.id.0 == *id && !entry.is_own);
+        let profile = leader.and_then(|entry| entry.profile.as_ref());
         if !pending.is_open()
             && roster.has_mixed_engines()
             && profile.is_some_and(|profile| profile.level_newest == FeatureLevel::FIRST)

@@ -146,24 +146,24 @@ impl SharedState {
         self.copy.hashes.end(index, hash);
         let verdict = self.copy.hashes.state.lock().verdicts.remove(&index);
         if let Some((own, verdict)) = hash.zip(verdict) {
-            self.obey(index, own == verdict);
+            self.apply_verdict(index, own == verdict);
         }
     }
 
     /// Call it before the verdict is applied: if the process ends in between, it reads the verdict
     /// again. The raft thread must look at the quarantine afterwards.
-    pub(in crate::node) fn hear_verdict(&self, index: Index, verdict: Hash) {
+    pub(in crate::node) fn on_verdict(&self, index: Index, verdict: Hash) {
         self.replica_mismatch.settle(index);
         let mut hashes = self.copy.hashes.state.lock();
         if hashes.computing.contains(&index) {
             hashes.verdicts.insert(index, verdict);
         } else if let Some(own) = hashes.get(index) {
             drop(hashes);
-            self.obey(index, own == verdict);
+            self.apply_verdict(index, own == verdict);
         }
     }
 
-    fn obey(&self, index: Index, is_right: bool) {
+    fn apply_verdict(&self, index: Index, is_right: bool) {
         let quarantine = &self.copy.quarantine;
         if is_right {
             self.origin.confirm();

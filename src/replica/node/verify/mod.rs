@@ -9,7 +9,7 @@
 //! | `agreement` | a follower's comparison with the leader, before it serves a read |
 //! | `check`, `votes`, `report` | one check, the rule for its verdict, and its result |
 //! | `hashes`, `origin` | this replica's hashes and its vote |
-//! | `succession` | who led before, which breaks a tie |
+//! | `leader_history` | who led before, which breaks a tie |
 //! | `repair` | what a replica in quarantine does |
 //!
 //! None of them blocks. The thread `verify` (in this file) drives them, and so does the simulator.
@@ -19,10 +19,10 @@ mod check;
 mod checker;
 mod digests;
 mod hashes;
+mod leader_history;
 mod origin;
 mod repair;
 mod report;
-mod succession;
 mod votes;
 mod watch;
 
@@ -33,11 +33,11 @@ pub(crate) use agreement::{Agreement, Stamp};
 pub(crate) use checker::Checker;
 pub(crate) use digests::Digests;
 pub(crate) use hashes::spawn_hash;
+pub(crate) use leader_history::LeaderHistory;
 pub(crate) use origin::Origin;
 pub(super) use origin::SENDER_FILE;
 pub(crate) use repair::LastRepair;
 pub(super) use report::majority;
-pub(crate) use succession::Succession;
 pub(super) use watch::is_known_to_differ;
 
 use super::upgrade::Roster;
@@ -107,7 +107,7 @@ pub(crate) fn respond(node: &NodeHandle, call: &Call) -> CallAnswer {
         Call::Hash { index } => {
             let (hashes, applied) = (&state.copy.hashes, node.applied());
             if node.is_leader() && index <= applied {
-                state.result_mismatch.doubt(index);
+                state.result_mismatch.request_check(index);
             }
             if state.damage.is_proven() || state.copy.quarantine.is_marked() {
                 refused(NO_VOTE)
@@ -117,7 +117,7 @@ pub(crate) fn respond(node: &NodeHandle, call: &Call) -> CallAnswer {
                 CallAnswer::Hash(hashes.get(index))
             }
         }
-        Call::Digests { since, index } => watch::Evidence::of(node, since, index).encode(),
+        Call::Digests { since, index } => watch::DigestReport::of(node, since, index).encode(),
         Call::Outvoted { index } => {
             state.last_repair.note(index, node.applied());
             CallAnswer::Done

@@ -84,9 +84,9 @@ impl Repair {
             (true, None) => {}
             (false, outvoted_at) => self.ask_for_snapshot(cx, outvoted_at, now),
         }
-        let was_barred = quarantine.is_barred();
+        let was_fenced = quarantine.is_fenced();
         quarantine.set_stranded(now >= self.helped_at + LEADER_WAIT_MAX);
-        if quarantine.is_barred() != was_barred {
+        if quarantine.is_fenced() != was_fenced {
             let _ = cx.node.raft_tx.try_send(RaftInput::Applied);
         }
         self.request.is_open() || !self.search.is_empty()

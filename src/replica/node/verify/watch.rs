@@ -22,7 +22,7 @@ const PAUSE_REPLICA: Duration = Duration::from_secs(5);
 const PAUSE_METERED: Duration = Duration::from_secs(3600);
 
 /// The response to [`Call::Digests`].
-pub(super) struct Evidence {
+pub(super) struct DigestReport {
     /// In the order of the log. A member that is behind gives those that it has.
     marks: Vec<Mark>,
     /// `Digest::earlier` of the last of them.
@@ -31,7 +31,7 @@ pub(super) struct Evidence {
     /// See [`has_last_hash`].
     has_hash: Option<bool>,
     is_metered: bool,
-    /// See [`super::Succession`].
+    /// See [`super::LeaderHistory`].
     pub predecessor: Option<(Term, String)>,
 }
 
@@ -43,21 +43,21 @@ fn has_last_hash(state: &SharedState) -> Option<bool> {
     state.copy.hashes.get(since).map(|_| true).or(is_before_start.then_some(false))
 }
 
-impl Evidence {
-    pub fn of(node: &NodeHandle, since: Index, index: Index) -> Evidence {
+impl DigestReport {
+    pub fn of(node: &NodeHandle, since: Index, index: Index) -> DigestReport {
         let state = node.shared();
         let first = state.digests.at(since).map(|digest| Mark { index: since, digest });
         let mut marks: Vec<_> = first.into_iter().chain(state.digests.upto(index)).collect();
         marks.sort_by_key(|mark| mark.index);
         marks.dedup();
         let is_metered = state.is_metered.load(Ordering::Relaxed);
-        Evidence {
+        DigestReport {
             earlier: marks.last().map(|mark| mark.digest.earlier),
             marks,
             sender: state.origin.sender(),
             has_hash: has_last_hash(state),
             is_metered,
-            predecessor: state.succession.before(node.term()),
+            predecessor: state.leader_history.before(node.term()),
         }
     }
 
@@ -80,7 +80,7 @@ impl Evidence {
         CallAnswer::Stream(response.to_string().into_bytes())
     }
 
-    pub fn decode(response: &CallAnswer) -> Option<Evidence> {
+    pub fn decode(response: &CallAnswer) -> Option<DigestReport> {
         let CallAnswer::Stream(bytes) = response else { return None };
         let response: Value = serde_json::from_slice(bytes).ok()?;
         let sender = response["sender"].as_str().map(str::to_owned);
@@ -89,7 +89,7 @@ impl Evidence {
             (Mark::from_json(&response["digests"])?, response["earlier"].as_u64());
         let (term, id) = (response["predecessor"][0].as_u64(), response["predecessor"][1].as_str());
         let predecessor = term.map(Term).zip(id.map(str::to_owned));
-        Some(Evidence { marks, earlier, sender, has_hash, is_metered, predecessor })
+        Some(DigestReport { marks, earlier, sender, has_hash, is_metered, predecessor })
     }
 }
 
@@ -108,7 +108,7 @@ pub(in crate::node) fn is_known_to_differ(
     }
     let Some(own) = state.digests.newest() else { return Some(false) };
     let marks =
-        Evidence::decode(&ask(Call::Digests { since: own.index, index: own.index })?)?.marks;
+        DigestReport::decode(&ask(Call::Digests { since: own.index, index: own.index })?)?.marks;
     // One that has restarted beyond this entry has no digest to compare.
     let Some(newest) = marks.last() else { return Some(false) };
     let agrees = state.digests.at(newest.index).and_then(|it| it.agrees_with(newest.digest));
@@ -185,7 +185,7 @@ impl Watch {
     /// Takes the responses. True: some are still to come.
     pub fn listen(&mut self, node: &NodeHandle) -> bool {
         for (id, watched) in &mut self.0 {
-            let evidence = watched.pending.take().and_then(|it| Evidence::decode(&it.ok()?));
+            let evidence = watched.pending.take().and_then(|it| DigestReport::decode(&it.ok()?));
             if let Some((evidence, own)) = evidence.zip(watched.asked) {
                 watched.compare(node, id, own, &evidence);
                 // The digests began anew at a check that one of the two has missed.
@@ -202,7 +202,13 @@ impl Watch {
 
     /// Takes a response about the leader's mark `own`. True: the member has computed other results
     /// in this term.
-    pub fn hear(&mut self, node: &NodeHandle, id: &str, own: Mark, evidence: &Evidence) -> bool {
+    pub fn hear(
+        &mut self,
+        node: &NodeHandle,
+        id: &str,
+        own: Mark,
+        evidence: &DigestReport,
+    ) -> bool {
         let watched = self.0.entry(id.to_owned()).or_default();
         watched.compare(node, id, own, evidence);
         watched.deviates
@@ -228,7 +234,7 @@ impl Watch {
 }
 
 impl Watched {
-    fn compare(&mut self, node: &NodeHandle, id: &str, asked: Mark, evidence: &Evidence) {
+    fn compare(&mut self, node: &NodeHandle, id: &str, asked: Mark, evidence: &DigestReport) {
         let (state, term_start) = (node.shared(), node.leads_from());
         self.is_metered = evidence.is_metered || state.is_metered.load(Ordering::Relaxed);
         for mark in &evidence.marks {
@@ -254,7 +260,13 @@ impl Watched {
     }
 
     /// Finds a difference from before the digests began anew, which no check has dealt with.
-    fn compare_earlier(&mut self, state: &SharedState, id: &str, own: Digest, evidence: &Evidence) {
+    fn compare_earlier(
+        &mut self,
+        state: &SharedState,
+        id: &str,
+        own: Digest,
+        evidence: &DigestReport,
+    ) {
         let is_current = evidence.marks.last().is_some_and(|it| it.digest.since == own.since);
         let Some(earlier) = evidence.earlier.filter(|_| is_current) else { return };
         let gap = earlier ^ own.earlier;

@@ -41,7 +41,7 @@ impl Job {
             let passed = Box::new(move |pass| sender.send(Event::Passed(key, pass)));
             let claim = self.transaction().hot.claim.as_ref().expect("it has queued");
             claim.take_statement_lock(key, wait_max, timeout, passed);
-            return self.transaction().give_way_to_checkpoints();
+            return self.transaction().yield_to_checkpoints();
         }
         let on_response = move |response| sender.send(Event::Responded(response));
         let action = match self.need {

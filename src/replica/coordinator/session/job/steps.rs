@@ -6,7 +6,7 @@ use crate::auth::Operation;
 use crate::command::outcome::VALUES_BYTES_MAX;
 use crate::command::{self, Code, Description, Grants, SqlError, StepRows};
 use crate::coordinator::delegated_read::Delegation;
-use crate::coordinator::session::hot::Wanted;
+use crate::coordinator::session::hot::WantedLock;
 use crate::coordinator::session::transaction::{self, Transaction};
 use crate::coordinator::session::{Answer, Session, Stage};
 use crate::coordinator::{Error, access};
@@ -307,10 +307,10 @@ impl Job {
         let wanted =
             transaction.wanted_lock(coordinator, &self.steps[at].statement, kind, may_write);
         let need = match wanted {
-            Some(Wanted::WriteLock) => Some(Need::WriteLock),
+            Some(WantedLock::WriteLock) => Some(Need::WriteLock),
             // Before a statement's lock, so that nobody waits for this round trip.
             _ if !transaction.is_fresh => return Err(Stop::Needs(Need::Snapshot)),
-            Some(Wanted::StatementLock { key }) => Some(Need::StatementLock { key }),
+            Some(WantedLock::StatementLock { key }) => Some(Need::StatementLock { key }),
             None => None,
         };
         if let Some((wanted, need)) = wanted.zip(need) {

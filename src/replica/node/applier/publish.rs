@@ -15,7 +15,7 @@ pub(super) const READERS_GRACE: Duration = Duration::from_secs(1);
 
 impl SharedState {
     /// All that goes with the applied index. Call it before that is published.
-    pub(in crate::node) fn show_applied(&self, writer: &Writer) {
+    pub(in crate::node) fn publish_applied(&self, writer: &Writer) {
         let applied = writer.applied();
         self.applier.last_entry_time_us.store(applied.time_us, Ordering::Relaxed);
         // At level 4, a commit that deviates can have effects that `changed` omits.
@@ -30,7 +30,7 @@ impl SharedState {
         self.digests.extend(writer.digests());
     }
 
-    pub(in crate::node) fn show_setup(&self, writer: &Writer) {
+    pub(in crate::node) fn publish_setup(&self, writer: &Writer) {
         *self.applier.extensions.lock() = writer.extensions().clone();
         self.applier.extensions_changed.notify_all();
         self.upgrade.show(writer.settings());
@@ -59,7 +59,7 @@ impl SharedState {
     }
 
     /// Ends the snapshots for other nodes if they hold a `-wal` file whose space the disk needs.
-    pub(in crate::node) fn end_transfers_for_room(&self) {
+    pub(in crate::node) fn end_transfers_for_space(&self) {
         if self.space.room().is_some_and(|room| room.wants_reads_ended()) {
             self.copy.pins.take_back();
         }

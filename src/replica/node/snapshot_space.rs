@@ -1,4 +1,4 @@
-//! Makes room for an incoming snapshot, or refuses it before a page is sent.
+//! Makes space for an incoming snapshot, or refuses it before a page is sent.
 //!
 //! If the disk can hold the snapshot but not a second database, the snapshot is received in place:
 //! the replica goes into quarantine, a placeholder takes over for its database, and the old file
@@ -21,17 +21,17 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The beginning of a refusal. The sender does not resume such a snapshot.
-pub(super) const TEXT_NO_ROOM: &str = "the disk has no room for a snapshot";
+pub(super) const TEXT_NO_SPACE: &str = "the disk has no room for a snapshot";
 
-/// The applier may be busy with a long write. The next snapshot finds its errand done.
-const ERRAND_SECONDS_MAX: u32 = 10;
+/// The applier may be busy with a long write. The next snapshot finds the task done.
+const SPACE_TASK_SECONDS_MAX: u32 = 10;
 
 /// Tells whether a quorum of other voters is healthy and has the snapshot's index.
 pub(crate) type Confirm<'a> = &'a dyn Fn(&SnapshotHeader, &mut dyn SnapshotSource) -> bool;
 
-/// What only the applier can do for the room.
+/// What only the applier can do for the space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Errand {
+pub(crate) enum SpaceTask {
     TruncateWal,
     Vacate,
 }
@@ -73,13 +73,13 @@ pub(super) fn make_room(
         }
         // The applier may be waiting for space, or for a decision.
         state.applying.give_up(meta.applied.index);
-        run(node, Errand::Vacate, source)?;
+        run(node, SpaceTask::Vacate, source)?;
     } else if room.free() < needed() {
         if room.spare() < needed() {
             disk.release_reserve();
         }
         if room.free() < needed() {
-            run(node, Errand::TruncateWal, source)?;
+            run(node, SpaceTask::TruncateWal, source)?;
         }
     }
     state.alarms.clear(Alarm::SnapshotSpace, "");
@@ -88,18 +88,22 @@ pub(super) fn make_room(
 
 fn refuse(node: &NodeHandle, meta: &SnapshotHeader, lacks: u64, more: &str) -> String {
     let text = format!(
-        "{TEXT_NO_ROOM} of {} bytes: it needs at least {lacks} bytes more{more}",
+        "{TEXT_NO_SPACE} of {} bytes: it needs at least {lacks} bytes more{more}",
         meta.bytes()
     );
     node.shared().alarms.raise(Alarm::SnapshotSpace, "", &text);
     text
 }
 
-fn run(node: &NodeHandle, errand: Errand, source: &mut dyn SnapshotSource) -> Result<(), String> {
+fn run(
+    node: &NodeHandle,
+    space_task: SpaceTask,
+    source: &mut dyn SnapshotSource,
+) -> Result<(), String> {
     let (done, done_rx) = oneshot::channel();
-    *node.shared().errand.lock() = Some(errand);
+    *node.shared().space_task.lock() = Some(space_task);
     node.snapshot(None, done);
-    for _ in 0..ERRAND_SECONDS_MAX {
+    for _ in 0..SPACE_TASK_SECONDS_MAX {
         match done_rx.recv_timeout(Duration::from_secs(1)) {
             Ok(Ok(_)) => return Ok(()),
             Err(RecvTimeoutError::Timeout) => source.keep_alive(),

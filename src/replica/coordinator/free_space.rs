@@ -1,4 +1,4 @@
-//! What nodes tell and ask each other about the room on their disks (`node::rooms`).
+//! What nodes tell and ask each other about the space on their disks (`node::free_space`).
 //!
 //! The messages travel as `Call::Activity`: a prefix, and JSON with new keys only. They go only to
 //! builds that know feature level 6, which the handshake tells. Nodes trust each other with them.
@@ -10,7 +10,7 @@ use crate::db::SnapshotHeader;
 use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, not_ready, refused};
 use crate::net::{NetHandle, SnapshotSource};
 use crate::node::NodeHandle;
-use crate::node::rooms::RoomReport;
+use crate::node::free_space::SpaceReport;
 use raft::{Membership, NodeId, Suffrage};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 pub(super) const PREFIX: &str = "room ";
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two reports of a room that has hardly changed.
+/// Between two reports of free space that has hardly changed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// A voter may apply the snapshot's last entry a moment after the leader.
 const CONFIRM_ATTEMPTS: u32 = 3;
@@ -33,10 +33,10 @@ fn understands(net: &NetHandle, id: &str) -> bool {
     profile.is_some_and(|it| it.level_newest >= FeatureLevel::SIXTH)
 }
 
-/// Tells the leader the room of this voter. Thread `disk`.
+/// Tells the leader the space of this voter. Thread `disk`.
 #[derive(Default)]
 pub(super) struct Reporter {
-    last: Option<(raft::Term, RoomReport, Instant)>,
+    last: Option<(raft::Term, SpaceReport, Instant)>,
 }
 
 impl Reporter {
@@ -72,12 +72,12 @@ pub(super) fn respond(
     if let Some((bytes, from)) = message["has"].as_u64().zip(from) {
         let is_stalled = message["stalled"] == true;
         let log_bytes = message["log"].as_u64().unwrap_or(bytes);
-        node.shared().rooms.hear(&from.0, RoomReport { bytes, log_bytes, is_stalled });
+        node.shared().free_space.hear(&from.0, SpaceReport { bytes, log_bytes, is_stalled });
         return CallAnswer::Done;
     }
     if let Some(bytes) = message["load"].as_u64() {
         let refusal = |text| CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text });
-        return node.check_room("the load", bytes).map_or_else(refusal, |()| CallAnswer::Done);
+        return node.check_space("the load", bytes).map_or_else(refusal, |()| CallAnswer::Done);
     }
     let Some(index) = message["applied"].as_u64() else { return refused("unknown question") };
     let is_sound = message["node"] == coordinator.settings.node_id.as_str()
@@ -92,10 +92,10 @@ pub(super) fn respond(
     }
 }
 
-/// Fails unless the leader and a quorum have room for a load that needs so many bytes. Blocks.
+/// Fails unless the leader and a quorum have space for a load that needs so many bytes. Blocks.
 pub(super) fn check_load(coordinator: &Coordinator, bytes: u64) -> Result<(), Error> {
     let checked = match coordinator.route() {
-        Ok(Route::Here(node)) => node.check_room("the load", bytes),
+        Ok(Route::Here(node)) => node.check_space("the load", bytes),
         _ => match ask_leader(coordinator, &json!({"load": bytes})) {
             Some(CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text })) => Err(text),
             // The parts find out whether there is a leader.

@@ -5,9 +5,9 @@ use raft::Term;
 
 /// The last two leaders that this node has known since its start, the newer first.
 #[derive(Default)]
-pub struct Succession(Mutex<[Option<(Term, String)>; 2]>);
+pub struct LeaderHistory(Mutex<[Option<(Term, String)>; 2]>);
 
-impl Succession {
+impl LeaderHistory {
     pub(super) fn note(&self, term: Term, leader: String) {
         let mut leaders = self.0.lock();
         if leaders[0].as_ref().is_none_or(|(newest, _)| *newest < term) {

@@ -1,6 +1,7 @@
-//! What the leader knows of the room on the disks of the voters (`coordinator::rooms`). Any thread.
+//! What the leader knows of the space on the disks of the voters (`coordinator::free_space`). Any
+//! thread.
 //!
-//! A voter that has not reported, such as one of an earlier release, counts as having room.
+//! A voter that has not reported, such as one of an earlier release, counts as having space.
 
 use super::NodeHandle;
 use super::shared::SharedState;
@@ -10,13 +11,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const REPORT_VALID: Duration = Duration::from_secs(30);
-/// A voter that has been silent for longer applies nothing, whatever room it has.
+/// A voter that has been silent for longer applies nothing, whatever space it has.
 const CONTACT_MS_MAX: u64 = 3000;
-/// Only a voter with so much more room is worth a transfer of the leadership.
+/// Only a voter with so much more space is worth a transfer of the leadership.
 const ADVANTAGE_BYTES_MIN: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoomReport {
+pub struct SpaceReport {
     /// See [`DiskSpace::bytes`](crate::db::DiskSpace::bytes).
     pub bytes: u64,
     /// The same for its log, which may have a disk of its own.
@@ -25,7 +26,7 @@ pub struct RoomReport {
     pub is_stalled: bool,
 }
 
-impl RoomReport {
+impl SpaceReport {
     fn for_database(self) -> u64 {
         if self.is_stalled { 0 } else { self.bytes }
     }
@@ -36,19 +37,19 @@ impl RoomReport {
 }
 
 /// Picks one of the numbers of a report.
-type Measure = fn(RoomReport) -> u64;
+type Measure = fn(SpaceReport) -> u64;
 
 #[derive(Default)]
-pub struct Rooms(Mutex<BTreeMap<String, (RoomReport, Instant)>>);
+pub struct VoterSpace(Mutex<BTreeMap<String, (SpaceReport, Instant)>>);
 
-impl Rooms {
-    pub fn hear(&self, id: &str, report: RoomReport) {
+impl VoterSpace {
+    pub fn hear(&self, id: &str, report: SpaceReport) {
         let mut reports = self.0.lock();
         reports.retain(|_, (_, at)| clock::since(*at) < REPORT_VALID);
         reports.insert(id.to_owned(), (report, clock::now()));
     }
 
-    pub fn of(&self, id: &str) -> Option<RoomReport> {
+    pub fn of(&self, id: &str) -> Option<SpaceReport> {
         let (report, at) = *self.0.lock().get(id)?;
         (clock::since(at) < REPORT_VALID).then_some(report)
     }
@@ -61,7 +62,7 @@ struct Voter {
     is_in_contact: bool,
 }
 
-/// The voters that lack the bytes, if there is no quorum without them. The leader has the room.
+/// The voters that lack the bytes, if there is no quorum without them. The leader has the space.
 fn lacking(others: &[Voter], bytes: u64) -> Vec<&Voter> {
     let lacks = |voter: &&Voter| voter.room.is_some_and(|room| room < bytes);
     let able = others.iter().filter(|it| it.is_in_contact && !lacks(it)).count();
@@ -69,8 +70,8 @@ fn lacking(others: &[Voter], bytes: u64) -> Vec<&Voter> {
     others.iter().filter(|it| !has_quorum && lacks(it)).collect()
 }
 
-/// The voter with the most room, if a quorum has the bytes and clearly more than `own`.
-fn roomiest(others: &[Voter], own: u64, bytes: u64) -> Option<&Voter> {
+/// The voter with the most space, if a quorum has the bytes and clearly more than `own`.
+fn most_free(others: &[Voter], own: u64, bytes: u64) -> Option<&Voter> {
     let least = Some(bytes.max(own + ADVANTAGE_BYTES_MIN.max(own / 4)));
     let able = || others.iter().filter(|it| it.is_in_contact && it.room >= least);
     able().max_by_key(|it| it.room).filter(|_| 2 * able().count() > others.len() + 1)
@@ -81,30 +82,31 @@ impl SharedState {
         let peers = self.raft.peers.lock();
         let voters = peers.iter().filter(|peer| peer.voter).map(|peer| Voter {
             id: peer.id.clone(),
-            room: self.rooms.of(&peer.id).map(measure),
+            room: self.free_space.of(&peer.id).map(measure),
             is_in_contact: peer.last_contact_ms < CONTACT_MS_MAX,
         });
         voters.collect()
     }
 
     /// As they have told this leader.
-    pub(crate) fn rooms_of_voters(&self) -> BTreeMap<String, u64> {
-        let voters = self.other_voters(RoomReport::for_database);
+    pub(crate) fn space_of_voters(&self) -> BTreeMap<String, u64> {
+        let voters = self.other_voters(SpaceReport::for_database);
         voters.into_iter().filter_map(|it| Some((it.id, it.room?))).collect()
     }
 
-    /// The room that this leader and a quorum have at least.
-    pub(crate) fn room_of_quorum(&self) -> u64 {
-        let voters = self.other_voters(RoomReport::for_database);
-        let mut rooms: Vec<u64> = voters.iter().map(|it| it.room.unwrap_or(u64::MAX)).collect();
-        rooms.sort_unstable();
+    /// The space that this leader and a quorum have at least.
+    pub(crate) fn space_of_quorum(&self) -> u64 {
+        let voters = self.other_voters(SpaceReport::for_database);
+        let mut free_space: Vec<u64> =
+            voters.iter().map(|it| it.room.unwrap_or(u64::MAX)).collect();
+        free_space.sort_unstable();
         let own = self.space.room().map_or(u64::MAX, |room| room.bytes());
-        rooms.get(rooms.len() / 2).map_or(own, |room| own.min(*room))
+        free_space.get(free_space.len() / 2).map_or(own, |room| own.min(*room))
     }
 
-    /// Which other voters keep a quorum from having room for so many bytes. `None`: it has.
+    /// Which other voters keep a quorum from having space for so many bytes. `None`: it has.
     pub(super) fn lack_of_quorum(&self, bytes: u64) -> Option<String> {
-        self.lack_by(RoomReport::for_database, bytes)
+        self.lack_by(SpaceReport::for_database, bytes)
     }
 
     fn lack_by(&self, measure: Measure, bytes: u64) -> Option<String> {
@@ -114,23 +116,23 @@ impl SharedState {
         (!lacks.is_empty()).then(|| lacks.join(" and "))
     }
 
-    /// Who should lead, if this leader has no room for so many bytes.
-    pub(super) fn roomier_voter(&self, bytes: u64) -> Option<String> {
+    /// Who should lead, if this leader has no space for so many bytes.
+    pub(super) fn voter_with_more_space(&self, bytes: u64) -> Option<String> {
         let own = self.space.room()?.bytes();
-        let others = self.other_voters(RoomReport::for_database);
-        roomiest(&others, own, bytes).map(|voter| voter.id.clone())
+        let others = self.other_voters(SpaceReport::for_database);
+        most_free(&others, own, bytes).map(|voter| voter.id.clone())
     }
 }
 
 impl NodeHandle {
-    /// Fails unless this leader and a quorum have room for so many bytes. `what` needs them.
-    pub(crate) fn check_room(&self, what: &str, bytes: u64) -> Result<(), String> {
-        self.check_by(RoomReport::for_database, what, bytes)
+    /// Fails unless this leader and a quorum have space for so many bytes. `what` needs them.
+    pub(crate) fn check_space(&self, what: &str, bytes: u64) -> Result<(), String> {
+        self.check_by(SpaceReport::for_database, what, bytes)
     }
 
     /// The same for a log entry.
-    pub(super) fn check_room_for_entry(&self, bytes: u64) -> Result<(), String> {
-        self.check_by(RoomReport::for_log, "the log entry of the write", bytes)
+    pub(super) fn check_space_for_entry(&self, bytes: u64) -> Result<(), String> {
+        self.check_by(SpaceReport::for_log, "the log entry of the write", bytes)
     }
 
     fn check_by(&self, measure: Measure, what: &str, bytes: u64) -> Result<(), String> {
@@ -143,12 +145,12 @@ impl NodeHandle {
     }
 
     /// The same for a VACUUM. Blocks for a connection.
-    pub(super) fn check_room_for_vacuum(&self) -> Result<(), String> {
+    pub(super) fn check_space_for_vacuum(&self) -> Result<(), String> {
         let Some(room) = self.state.space.room().filter(|_| self.is_leader()) else {
             return Ok(());
         };
         let used = self.readers.used_bytes().unwrap_or(0);
-        self.check_room("VACUUM", room.needed_for_vacuum(used))
+        self.check_space("VACUUM", room.needed_for_vacuum(used))
     }
 }
 
@@ -158,30 +160,31 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// A room of 0 stands for no report, and one of 1 for a voter that is silent.
-    fn voters(rooms: &[u64]) -> Vec<Voter> {
+    /// A value of 0 stands for no report, and one of 1 for a voter that is silent.
+    fn voters(free_space: &[u64]) -> Vec<Voter> {
         let voter = |room: &u64| Voter {
             id: room.to_string(),
             room: (*room > 1).then_some(room * MIB),
             is_in_contact: *room != 1,
         };
-        rooms.iter().map(voter).collect()
+        free_space.iter().map(voter).collect()
     }
 
     #[test]
-    fn a_write_is_refused_only_if_known_rooms_leave_no_quorum() {
-        let count = |rooms: &[u64]| lacking(&voters(rooms), 50 * MIB).len();
+    fn a_write_is_refused_only_if_the_reported_space_leaves_no_quorum() {
+        let count = |free_space: &[u64]| lacking(&voters(free_space), 50 * MIB).len();
         assert_eq!([count(&[]), count(&[40, 60]), count(&[40, 0]), count(&[1, 1])], [0; 4]);
         assert_eq!([count(&[40]), count(&[40, 30]), count(&[40, 1])], [1, 2, 1]);
     }
 
     #[test]
     fn a_leader_hands_over_only_to_a_quorum_with_clearly_more_room() {
-        let next =
-            |rooms: &[u64]| roomiest(&voters(rooms), 100 * MIB, 110 * MIB).map(|it| it.id.clone());
+        let next = |free_space: &[u64]| {
+            most_free(&voters(free_space), 100 * MIB, 110 * MIB).map(|it| it.id.clone())
+        };
         assert_eq!(next(&[200, 300]).as_deref(), Some("300"));
-        for rooms in [&[][..], &[300], &[300, 120], &[300, 0], &[300, 1]] {
-            assert_eq!(next(rooms), None, "{rooms:?}");
+        for free_space in [&[][..], &[300], &[300, 120], &[300, 0], &[300, 1]] {
+            assert_eq!(next(free_space), None, "{free_space:?}");
         }
     }
 }

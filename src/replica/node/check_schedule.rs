@@ -5,28 +5,28 @@ use crate::sys::{clock, durable};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-pub(super) struct Timetable {
+pub(super) struct CheckSchedule {
     file: PathBuf,
     /// How long ago the last check was at `known_at`. Later steps of the clock change nothing.
     age: Duration,
     known_at: Instant,
 }
 
-impl Timetable {
+impl CheckSchedule {
     /// Without a file, the first interval begins now. If the file cannot be read or the clock has
     /// gone back, the check is due.
-    pub fn open(data_dir: &Path, name: &str) -> Timetable {
+    pub fn open(data_dir: &Path, name: &str) -> CheckSchedule {
         let age = |text: String| {
             let age_us = clock::wall_us().checked_sub(text.trim().parse().ok()?)?;
             u64::try_from(age_us).ok().map(Duration::from_micros)
         };
-        let mut timetable =
-            Timetable { file: data_dir.join(name), age: Duration::MAX, known_at: clock::now() };
+        let mut check_schedule =
+            CheckSchedule { file: data_dir.join(name), age: Duration::MAX, known_at: clock::now() };
         match durable::read_checksummed(data_dir, name, 64) {
-            Ok(None) => timetable.restart(),
-            text => timetable.age = text.ok().flatten().and_then(age).unwrap_or(Duration::MAX),
+            Ok(None) => check_schedule.restart(),
+            text => check_schedule.age = text.ok().flatten().and_then(age).unwrap_or(Duration::MAX),
         }
-        timetable
+        check_schedule
     }
 
     pub fn is_due(&self, interval: Duration) -> bool {
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn the_interval_goes_on_across_restarts_and_a_doubtful_time_is_due() {
         let (scratch, hour) = (crate::sys::testing::Scratch::new(), Duration::from_secs(3600));
-        let open = || Timetable::open(scratch.dir(), "last");
+        let open = || CheckSchedule::open(scratch.dir(), "last");
         assert!(!open().is_due(hour) && scratch.dir().join("last").exists());
         let ago = |minutes: i64| (clock::wall_us() - minutes * 60_000_000).to_string();
         for (text, is_due) in
