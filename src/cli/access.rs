@@ -1,7 +1,7 @@
 //! How commands reach a node: its URL, the credentials, and the certificates. `bench` and `status`
 //! share the flags, and `status` and the shell share the variables.
 
-use super::command::{Flag, Given, flag, switch};
+use super::command::{Flag, ParsedArgs, flag, switch};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::tls::CertificateFiles;
 use ferrolite_transport::client::{Client, ClientSettings, Target, TlsSettings};
@@ -143,8 +143,8 @@ impl Access {
     }
 
     /// As [`Access::of`], with the credentials of the environment if no flag has any.
-    pub(super) fn with_defaults(given: &Given) -> Result<Access> {
-        let mut access = Access::of(given)?;
+    pub(super) fn with_defaults(args: &ParsedArgs) -> Result<Access> {
+        let mut access = Access::of(args)?;
         let user = Defaults::of(|name| std::env::var(name).ok()).user;
         if let (None, Some(user)) = (&access.credentials, user) {
             access.credentials = Some(credentials(Defaults::USER, &user)?);
@@ -152,8 +152,8 @@ impl Access {
         Ok(access)
     }
 
-    pub fn of(given: &Given) -> Result<Access> {
-        let file = |name| match given.value(name) {
+    pub fn of(args: &ParsedArgs) -> Result<Access> {
+        let file = |name| match args.value(name) {
             Some("") => bail!("-{name} needs a value"),
             path => Ok(path),
         };
@@ -168,10 +168,10 @@ impl Access {
         let tls = TlsSettings {
             authorities_pem: file("ca-cert")?.map(read).transpose()?,
             certificate,
-            accepts_any: given.has("insecure"),
+            accepts_any: args.has("insecure"),
             ..TlsSettings::default()
         };
-        let credentials = given.value("user").map(|it| credentials("-user", it)).transpose()?;
+        let credentials = args.value("user").map(|it| credentials("-user", it)).transpose()?;
         Ok(Access { credentials, tls })
     }
 }

@@ -1,7 +1,7 @@
 //! `ferrolite backup-now`: calls `POST /backups`.
 
 use super::access::{Access, CA_CERT, CERT, INSECURE, KEY, USER};
-use super::command::{Command, Given, flag};
+use super::command::{Command, ParsedArgs, flag};
 use anyhow::{Context, Result};
 use ferrolite_base::config::command_line::say;
 use serde_json::Value;
@@ -32,8 +32,8 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("backup-now", main)
 };
 
-fn main(given: &Given) -> i32 {
-    given.run(super::status::options(given, TIMEOUT), |(url, access, timeout)| {
+fn main(args: &ParsedArgs) -> i32 {
+    args.run(super::status::options(args, TIMEOUT), |(url, access, timeout)| {
         let index = ask(&url, &access, timeout)?;
         say(format_args!("The destination has all writes up to entry {index}."));
         Ok(0)

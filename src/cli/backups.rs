@@ -1,6 +1,6 @@
 //! `ferrolite backups`: its help and its flag.
 
-use super::command::{Command, Given, flag, switch};
+use super::command::{Command, ParsedArgs, flag, switch};
 use super::restore::{SOURCE, options};
 use anyhow::ensure;
 use ferrolite_services::backup::continuous::{Output, list, set_aside};
@@ -22,16 +22,16 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::new("backups", main)
 };
 
-fn main(given: &Given) -> i32 {
-    let options = options(given).and_then(|options| {
-        ensure!(!(given.has("json") && given.has("set-aside")), "-set-aside has no JSON report");
+fn main(args: &ParsedArgs) -> i32 {
+    let options = options(args).and_then(|options| {
+        ensure!(!(args.has("json") && args.has("set-aside")), "-set-aside has no JSON report");
         Ok(options)
     });
-    given.run(options, |(mut options, [_])| {
-        options.wanted.history = given.value("set-aside").map(str::to_owned);
+    args.run(options, |(mut options, [_])| {
+        options.wanted.history = args.value("set-aside").map(str::to_owned);
         match &options.wanted.history {
             Some(id) => set_aside(&options, id)?,
-            None => Output::run(given.has("json"), |output| list(&options, output))?,
+            None => Output::run(args.has("json"), |output| list(&options, output))?,
         }
         Ok(0)
     })

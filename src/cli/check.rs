@@ -1,7 +1,7 @@
 //! `ferrolite check`: its help, and its report. The steps of a start write to the log, so this
 //! command is their logger.
 
-use super::command::{Command, Given, failed, help, switch};
+use super::command::{Command, ParsedArgs, failed, help, switch};
 use super::serve;
 use crate::server;
 use ferrolite_base::config::command_line::{FAILED, MISUSED, Syntax, print, say};
@@ -38,20 +38,20 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("check", main)
 };
 
-fn main(given: &Given) -> i32 {
+fn main(args: &ParsedArgs) -> i32 {
     let report: &Report =
-        Box::leak(Box::new(Report { is_json: given.has("json"), ..Report::default() }));
+        Box::leak(Box::new(Report { is_json: args.has("json"), ..Report::default() }));
     if log::set_logger(report).is_err() {
         return failed("this process has a logger already");
     }
     log::set_max_level(LevelFilter::Warn);
     let refuse = |error: String| match report.is_json {
         true => report.refuse(None, error, MISUSED),
-        false => given.command.misused(error),
+        false => args.command.misused(error),
     };
-    let mut raw = match (RawFlags::from_line(&given.line), given.is_complete()) {
-        (Err(ParseError::HelpWanted), _) => return print(&help::of(given.command)),
-        (Err(error), _) => return refuse(given.command.explain(&error)),
+    let mut raw = match (RawFlags::from_line(&args.line), args.is_complete()) {
+        (Err(ParseError::HelpWanted), _) => return print(&help::of(args.command)),
+        (Err(error), _) => return refuse(args.command.explain(&error)),
         (_, Err(error)) => return refuse(error.to_string()),
         (Ok(raw), _) => raw,
     };

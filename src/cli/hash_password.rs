@@ -1,7 +1,7 @@
 //! `ferrolite hash-password`: prints the hash of a password for the credentials file. Runs on the
 //! main thread.
 
-use super::command::{Command, Given, failed};
+use super::command::{Command, ParsedArgs, failed};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::auth::password::{Password, hash};
 use ferrolite_base::auth::{CREDENTIAL_BYTES_MAX, Credentials};
@@ -26,11 +26,11 @@ pub fn run(arguments: &[String]) -> i32 {
     COMMAND.main(arguments)
 }
 
-fn main(given: &Given) -> i32 {
+fn main(args: &ParsedArgs) -> i32 {
     // It could be the password. Other users of the machine see it in the list of processes.
-    if let Err(error) = given.operands::<0>() {
+    if let Err(error) = args.operands::<0>() {
         let error = format!("{error}: it reads the password from the terminal or from stdin");
-        return given.command.misused(error);
+        return args.command.misused(error);
     }
     match read_password().and_then(|password| Ok(hash(&password)?)) {
         Ok(line) => print(&(line + "\n")),

@@ -1,6 +1,6 @@
 //! The commands that describe the program: `help`, `flags`, `completions` and `version`.
 
-use super::command::{Command, Given, completions, help, manual, switch};
+use super::command::{Command, ParsedArgs, completions, help, manual, switch};
 use super::{COMMANDS, find, serve};
 use crate::build_info;
 use ferrolite_base::config;
@@ -49,16 +49,16 @@ pub(super) const VERSION: Command = Command {
     })
 };
 
-fn print_help(given: &Given) -> i32 {
-    match given.line.operands.first().map(|word| find(word).ok_or(word)) {
-        _ if given.has("man") => print(&manual::man_page(COMMANDS)),
-        _ if given.has("markdown") => print(&manual::markdown(COMMANDS)),
+fn print_help(args: &ParsedArgs) -> i32 {
+    match args.line.operands.first().map(|word| find(word).ok_or(word)) {
+        _ if args.has("man") => print(&manual::man_page(COMMANDS)),
+        _ if args.has("markdown") => print(&manual::markdown(COMMANDS)),
         Some(Ok(command)) => print(&help::of(command)),
         topic => {
             let status = print(&help::overview(COMMANDS));
             if let Some(Err(word)) = topic {
                 let hint =
-                    meant(word).map(|name| format!("\nDid you mean 'ferrolite help {name}'?"));
+                    suggestion(word).map(|name| format!("\nDid you mean 'ferrolite help {name}'?"));
                 complain(format_args!("\nunknown command: {word}{}", hint.unwrap_or_default()));
             }
             status
@@ -66,33 +66,33 @@ fn print_help(given: &Given) -> i32 {
     }
 }
 
-fn print_flags(given: &Given) -> i32 {
-    match given.operands() {
-        Ok([]) if given.has("markdown") => print(&config::help::markdown()),
+fn print_flags(args: &ParsedArgs) -> i32 {
+    match args.operands() {
+        Ok([]) if args.has("markdown") => print(&config::help::markdown()),
         Ok([]) => print(&help::of(&serve::COMMAND)),
-        Err(error) => given.command.misused(error),
+        Err(error) => args.command.misused(error),
     }
 }
 
-fn print_completions(given: &Given) -> i32 {
-    match given.operands().map(|[shell]| shell.as_str()) {
+fn print_completions(args: &ParsedArgs) -> i32 {
+    match args.operands().map(|[shell]| shell.as_str()) {
         Ok("bash") => print(&completions::bash(COMMANDS)),
         Ok("zsh") => print(&completions::zsh(COMMANDS)),
         Ok("fish") => print(&completions::fish(COMMANDS)),
         Ok(other) => {
-            given.command.misused(format!("unknown shell {other:?}: use bash, zsh or fish"))
+            args.command.misused(format!("unknown shell {other:?}: use bash, zsh or fish"))
         }
-        Err(error) => given.command.misused(error),
+        Err(error) => args.command.misused(error),
     }
 }
 
-fn meant(word: &str) -> Option<&'static str> {
+fn suggestion(word: &str) -> Option<&'static str> {
     suggest::meant(word, COMMANDS.iter().map(|command| command.name))
 }
 
 /// The error for a first argument that is not a command.
 pub(super) fn unknown(word: &str, arguments: &[String]) -> String {
-    let advice = match meant(word) {
+    let advice = match suggestion(word) {
         Some(name) => format!("Did you mean 'ferrolite {name}'?"),
         None if matches!(word, "start" | "run") => "Did you mean 'ferrolite serve'?".to_owned(),
         None => format!("To run a node: ferrolite serve {word} {}", arguments.join(" ")),

@@ -1,6 +1,6 @@
 //! `ferrolite import`: its help and its flags. `backup::rqlite` does the work.
 
-use super::command::{Command, Given, flag};
+use super::command::{Command, ParsedArgs, flag};
 use super::restore::advise_on_owner;
 use anyhow::{Result, anyhow, bail};
 use ferrolite_base::config::command_line::Syntax;
@@ -40,21 +40,21 @@ pub fn run(arguments: &[String]) -> i32 {
     COMMAND.main(arguments)
 }
 
-fn main(given: &Given) -> i32 {
-    given.run(options(given), |options| {
+fn main(args: &ParsedArgs) -> i32 {
+    args.run(options(args), |options| {
         import(&options).map_err(|error| anyhow!("{error:#}\nNothing was imported."))?;
         advise_on_owner(&options.target);
         Ok(0)
     })
 }
 
-fn options(given: &Given) -> Result<ImportOptions> {
-    let from = match given.value("from") {
+fn options(args: &ParsedArgs) -> Result<ImportOptions> {
+    let from = match args.value("from") {
         None | Some("newest") => Choice::Newest,
         Some("database") => Choice::Database,
         Some("snapshot") => Choice::Snapshot,
         Some(other) => bail!("-from must be newest, database or snapshot, not {other:?}"),
     };
-    let ([source, target], extensions) = (given.operands()?, given.extensions());
+    let ([source, target], extensions) = (args.operands()?, args.extensions());
     Ok(ImportOptions { from, extensions, source: source.into(), target: target.into() })
 }

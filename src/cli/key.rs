@@ -1,6 +1,6 @@
 //! `ferrolite key`: prints a new cluster key as a key file.
 
-use super::command::{Command, Given, failed};
+use super::command::{Command, ParsedArgs, failed};
 use ferrolite_base::config::command_line::print;
 use ferrolite_base::tls::ClusterKey;
 
@@ -12,9 +12,9 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("key", main)
 };
 
-fn main(given: &Given) -> i32 {
-    if let Err(error) = given.operands::<0>() {
-        return given.command.misused(error);
+fn main(args: &ParsedArgs) -> i32 {
+    if let Err(error) = args.operands::<0>() {
+        return args.command.misused(error);
     }
     match ClusterKey::generate() {
         Ok(key) => print(&format!(

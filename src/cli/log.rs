@@ -1,6 +1,6 @@
 //! `ferrolite log`: lists the writes in continuous backups.
 
-use super::command::{Command, Given, flag, switch};
+use super::command::{Command, ParsedArgs, flag, switch};
 use super::restore::{CLUSTER, HISTORY, IDENTITY, SOURCE, moment_us, options};
 use ferrolite_base::command::{Parameter, Statement, Value};
 use ferrolite_base::config::command_line::print;
@@ -41,12 +41,12 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("log", main)
 };
 
-fn main(given: &Given) -> i32 {
-    let since_us = given.value("since").map_or(Ok(i64::MIN), |text| moment_us("since", text));
-    let options = since_us.and_then(|since_us| Ok((options(given)?, since_us)));
-    given.run(options, |((source, [_]), since_us)| {
+fn main(args: &ParsedArgs) -> i32 {
+    let since_us = args.value("since").map_or(Ok(i64::MIN), |text| moment_us("since", text));
+    let options = since_us.and_then(|since_us| Ok((options(args)?, since_us)));
+    args.run(options, |((source, [_]), since_us)| {
         let (wanted, is_json) =
-            (in_one_line(given.value("match").unwrap_or("")).to_lowercase(), given.has("json"));
+            (in_one_line(args.value("match").unwrap_or("")).to_lowercase(), args.has("json"));
         let (mut count, mut status) = (0, 0);
         let mut visit = |logged: LoggedWrite| {
             if !logged.statements.iter().any(|it| matches(it, &wanted)) {

@@ -2,7 +2,7 @@
 //! goes on alone. The next start does the recovery, because only that has the node's flags.
 //! It also lists the data that the node has set aside, and puts that back.
 
-use super::command::{Command, Given, flag, switch};
+use super::command::{Command, ParsedArgs, flag, switch};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::command_line::print;
 use ferrolite_base::sys::random;
@@ -49,20 +49,20 @@ enum Action {
     PutBack(String),
 }
 
-fn main(given: &Given) -> i32 {
-    given.run(options(given), |(dir, action)| {
+fn main(args: &ParsedArgs) -> i32 {
+    args.run(options(args), |(dir, action)| {
         act(&dir, action).with_context(|| format!("cannot recover {}", dir.display()))
     })
 }
 
-fn options(given: &Given) -> Result<(PathBuf, Action)> {
-    let action = match (given.has("dry-run"), given.value("put-back")) {
+fn options(args: &ParsedArgs) -> Result<(PathBuf, Action)> {
+    let action = match (args.has("dry-run"), args.value("put-back")) {
         (false, None) => Action::Recover,
         (true, None) => Action::Show,
         (false, Some(name)) => Action::PutBack(name.to_owned()),
         (true, Some(_)) => bail!("-dry-run cannot be used with -put-back"),
     };
-    let [dir] = given.operands()?;
+    let [dir] = args.operands()?;
     Ok((dir.into(), action))
 }
 

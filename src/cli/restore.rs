@@ -1,6 +1,6 @@
 //! `ferrolite restore`: its help, and its flags, of which `backups` and `verify` take a part.
 
-use super::command::{Command, Flag, Given, flag};
+use super::command::{Command, Flag, ParsedArgs, flag};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::{access, clock};
@@ -73,8 +73,8 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::new("restore", main)
 };
 
-fn main(given: &Given) -> i32 {
-    given.run(options(given), |(options, [_, target])| {
+fn main(args: &ParsedArgs) -> i32 {
+    args.run(options(args), |(options, [_, target])| {
         restore(&options, Path::new(target))?;
         advise_on_owner(Path::new(target));
         Ok(0)
@@ -103,21 +103,21 @@ pub(super) fn moment_us(flag: &str, text: &str) -> Result<i64> {
 
 /// The options, and the `N` operands, of which the first is the source.
 pub(super) fn options<'a, const N: usize>(
-    given: &'a Given,
+    args: &'a ParsedArgs,
 ) -> Result<(RestoreOptions, &'a [String; N])> {
     let mut wanted = RestoreTarget::NEWEST;
-    wanted.backup = given.value("backup").map(str::to_owned);
-    wanted.history = given.value("history").map(str::to_owned);
+    wanted.backup = args.value("backup").map(str::to_owned);
+    wanted.history = args.value("history").map(str::to_owned);
     ensure!(
         wanted.history.is_none() || wanted.backup.is_none(),
         "-history cannot be used with -backup"
     );
-    if let Some(id) = given.value("cluster") {
+    if let Some(id) = args.value("cluster") {
         let wrong = || format!("-cluster must be a cluster ID, not {id:?}");
         wanted.cluster = Some(parse_cluster(id).with_context(wrong)?);
     }
-    let moments = given.line.flags.iter().filter(|(name, _)| name.starts_with("to-")).count();
-    wanted.moment = match (given.value("to-time"), given.value("to-index")) {
+    let moments = args.line.flags.iter().filter(|(name, _)| name.starts_with("to-")).count();
+    wanted.moment = match (args.value("to-time"), args.value("to-index")) {
         _ if moments > 1 => bail!("give only one -to-time or -to-index"),
         (Some(text), _) => Moment::Time(moment_us("to-time", text)?),
         (_, Some(text)) => {
@@ -126,8 +126,8 @@ pub(super) fn options<'a, const N: usize>(
         }
         _ => Moment::Newest,
     };
-    ensure!(given.value("identity") != Some(""), "-identity needs a file");
-    let (identity, extensions) = (given.value("identity").map(Into::into), given.extensions());
-    let operands: &[String; N] = given.operands()?;
+    ensure!(args.value("identity") != Some(""), "-identity needs a file");
+    let (identity, extensions) = (args.value("identity").map(Into::into), args.extensions());
+    let operands: &[String; N] = args.operands()?;
     Ok((RestoreOptions { source: operands[0].clone(), identity, wanted, extensions }, operands))
 }

@@ -1,6 +1,6 @@
 //! `ferrolite serve`: from the command line to a running node.
 
-use super::command::{self, Command, Given, failed};
+use super::command::{self, Command, ParsedArgs, failed};
 use crate::build_info;
 use crate::server;
 use ferrolite_base::config::command_line::{FAILED, MISUSED, Syntax, print};
@@ -42,11 +42,11 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("serve", main)
 };
 
-fn main(given: &Given) -> i32 {
-    match RawFlags::from_line(&given.line) {
+fn main(args: &ParsedArgs) -> i32 {
+    match RawFlags::from_line(&args.line) {
         Ok(raw) => run("ferrolite", raw),
-        Err(ParseError::HelpWanted) => print(&command::help::of(given.command)),
-        Err(error) => given.command.misused(given.command.explain(&error)),
+        Err(ParseError::HelpWanted) => print(&command::help::of(args.command)),
+        Err(error) => args.command.misused(args.command.explain(&error)),
     }
 }
 

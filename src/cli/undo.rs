@@ -1,7 +1,7 @@
 //! `ferrolite undo`: prints the script that takes writes back, or sends it to a node.
 
 use super::access::{Access, CA_CERT, CERT, INSECURE, KEY, USER};
-use super::command::{Command, Given, flag, switch};
+use super::command::{Command, ParsedArgs, flag, switch};
 use super::restore::{self, CLUSTER, EXTENSIONS_PATH, HISTORY, IDENTITY, SOURCE};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use crossbeam_channel::{RecvTimeoutError, bounded};
@@ -63,15 +63,15 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("undo", main)
 };
 
-struct Order<'a> {
+struct UndoRequest<'a> {
     source: RestoreOptions,
     entries: RangeInclusive<u64>,
     options: Options,
     node: Option<(&'a str, Access)>,
 }
 
-fn order<'a>(given: &Given<'a>) -> Result<Order<'a>> {
-    let (source, [_, text]) = restore::options(given)?;
+fn order<'a>(args: &ParsedArgs<'a>) -> Result<UndoRequest<'a>> {
+    let (source, [_, text]) = restore::options(args)?;
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let range = first
         .parse()
@@ -81,30 +81,30 @@ fn order<'a>(given: &Given<'a>) -> Result<Order<'a>> {
     let (first, last): (u64, u64) = range.with_context(|| {
         format!("{text:?} is no log index such as 4711, and no range such as 4711-4720")
     })?;
-    let aside = match (given.has("aside"), given.has("aside-all")) {
+    let aside = match (args.has("aside"), args.has("aside-all")) {
         (_, true) => Aside::All,
         (true, _) => Aside::Conflicts,
         _ => Aside::Nothing,
     };
-    let lists = given.line.flags.iter().filter(|(name, _)| *name == "except");
+    let lists = args.line.flags.iter().filter(|(name, _)| *name == "except");
     let excepted = lists.flat_map(|(_, list)| list.unwrap_or_default().split(','));
     let options = Options {
         aside,
         excepted: excepted.map(|it| it.trim().to_owned()).collect(),
         index: first,
     };
-    let node = given.value("apply").map(|url| {
-        let access = Access::with_defaults(given)?;
+    let node = args.value("apply").map(|url| {
+        let access = Access::with_defaults(args)?;
         access.target(url).context("-apply")?;
         Ok::<_, anyhow::Error>((url, access))
     });
-    Ok(Order { source, entries: first..=last, options, node: node.transpose()? })
+    Ok(UndoRequest { source, entries: first..=last, options, node: node.transpose()? })
 }
 
-fn main(given: &Given) -> i32 {
-    given.run(order(given), |order| {
+fn main(args: &ParsedArgs) -> i32 {
+    args.run(order(args), |order| {
         let Undo { mut script, summary } =
-            rehearse(&order).map_err(|error| anyhow!("{error}\nNothing was changed."))?;
+            plan_undo(&order).map_err(|error| anyhow!("{error}\nNothing was changed."))?;
         complain(format_args!("The script will do this:\n  {}", summary.join("\n  ")));
         match &order.node {
             Some((url, access)) => apply(&mut script, url, access)?,
@@ -119,7 +119,7 @@ fn main(given: &Given) -> i32 {
 }
 
 /// On a thread with the stack that deep SQL needs.
-fn rehearse(Order { source, entries, options, .. }: &Order<'_>) -> Result<Undo> {
+fn plan_undo(UndoRequest { source, entries, options, .. }: &UndoRequest<'_>) -> Result<Undo> {
     let work = || {
         let mut count = 0;
         let mut show = |logged| {

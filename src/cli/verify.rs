@@ -1,6 +1,6 @@
 //! `ferrolite verify`: its help and its flags.
 
-use super::command::{Command, Given, switch};
+use super::command::{Command, ParsedArgs, switch};
 use super::restore::{
     BACKUP, CLUSTER, EXTENSIONS_PATH, EXTENSIONS_TRUST, HISTORY, IDENTITY, SOURCE, options,
 };
@@ -29,9 +29,9 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::new("verify", main)
 };
 
-fn main(given: &Given) -> i32 {
-    given.run(options(given), |(options, [_])| {
-        Output::run(given.has("json"), |output| verify(&options, output))?;
+fn main(args: &ParsedArgs) -> i32 {
+    args.run(options(args), |(options, [_])| {
+        Output::run(args.has("json"), |output| verify(&options, output))?;
         Ok(0)
     })
 }

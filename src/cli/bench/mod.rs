@@ -32,7 +32,7 @@ pub(super) use options::COMMAND;
 #[doc(hidden)]
 pub use crate::released::cli::BENCH_USAGE as USAGE;
 
-use super::command::Given;
+use super::command::ParsedArgs;
 use anyhow::{Context, Result, bail};
 use chart::Line;
 use ferrolite_base::config::command_line;
@@ -56,8 +56,8 @@ pub fn run(arguments: &[String]) -> i32 {
     COMMAND.main(arguments)
 }
 
-fn main(given: &Given) -> i32 {
-    given.run(Options::new(given), |options| {
+fn main(args: &ParsedArgs) -> i32 {
+    args.run(Options::new(args), |options| {
         let text = measure(&options, &*stop_on_signal()?)?;
         Ok(command_line::print(&text))
     })
@@ -91,7 +91,7 @@ fn measure(options: &Options, stop: &AtomicBool) -> Result<String> {
     let (measured, ratio) = measured?;
     removed.into_iter().collect::<Result<(), _>>()?;
     if let Some(path) = &options.svg {
-        let written = std::fs::write(path, picture(options, &measured));
+        let written = std::fs::write(path, chart_svg(options, &measured));
         written.context(path.display().to_string())?;
     }
     if let Some(error) = measured.iter().find_map(|measured| total_failure(&measured.tally)) {
@@ -169,7 +169,7 @@ fn in_json(options: &Options, measured: &[Measured], ratio: Option<Ratio>) -> St
     format!("{value:#}\n")
 }
 
-fn picture(options: &Options, measured: &[Measured]) -> String {
+fn chart_svg(options: &Options, measured: &[Measured]) -> String {
     let mut lines = Vec::new();
     for one in measured {
         // The line for all would only lie between the others.

@@ -3,7 +3,7 @@
 use super::load::LoadSettings;
 use super::workload::{SqlWork, Work};
 use crate::cli::access::{Access, CA_CERT, CERT, INSECURE, KEY, USER};
-use crate::cli::command::{Command, Given, flag, switch};
+use crate::cli::command::{Command, ParsedArgs, flag, switch};
 use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::text::duration;
 use std::fmt::Display;
@@ -64,11 +64,11 @@ pub struct Options {
 }
 
 impl Options {
-    pub(super) fn new(given: &Given) -> Result<Options> {
-        let (access, mut sql, mut other) = (Access::of(given)?, SqlWork::default(), None);
+    pub(super) fn new(args: &ParsedArgs) -> Result<Options> {
+        let (access, mut sql, mut other) = (Access::of(args)?, SqlWork::default(), None);
         let (mut load, mut get) = (LoadSettings::default(), None);
         let (mut rounds, mut is_json, mut svg) = (None, false, None);
-        for &(name, value) in &given.line.flags {
+        for &(name, value) in &args.line.flags {
             let value = value.unwrap_or_default();
             match name {
                 "reads" => sql.reads_percent = number(name, value.trim_end_matches('%'), 0, 100)?,
@@ -92,7 +92,7 @@ impl Options {
                 _ => unreachable!("-{name} is in the table, but has no meaning"),
             }
         }
-        let mut urls = given.line.operands.clone();
+        let mut urls = args.line.operands.clone();
         match urls.len() {
             0 => urls.push("http://localhost:4001".to_owned()),
             1 => {}
@@ -101,22 +101,22 @@ impl Options {
         ensure!(rounds.is_none() || other.is_some(), "-rounds has no effect without -compare");
         let rounds = rounds.unwrap_or(if other.is_some() { 3 } else { 1 });
         urls.extend(other);
-        refuse_without_effect(given, &sql)?;
+        refuse_without_effect(args, &sql)?;
         let work = get.map_or(Work::Sql(sql), Work::Get);
         Ok(Options { urls, access, work, load, rounds, is_json, svg })
     }
 }
 
 /// A flag that changes nothing would mislead: people would believe that they have measured it.
-fn refuse_without_effect(given: &Given, sql: &SqlWork) -> Result<()> {
+fn refuse_without_effect(args: &ParsedArgs, sql: &SqlWork) -> Result<()> {
     let of_reads: &[&str] = &["read", "level"];
     let of_writes: &[&str] = &["write", "batch", "queue"];
     for (is_without, flags, why) in [
-        (given.has("get"), &["reads", "read", "level", "write", "batch", "queue"][..], "with -get"),
+        (args.has("get"), &["reads", "read", "level", "write", "batch", "queue"][..], "with -get"),
         (sql.reads_percent == 0, of_reads, "without reads"),
         (sql.reads_percent == 100, of_writes, "without writes"),
     ] {
-        if let Some(flag) = flags.iter().find(|flag| is_without && given.has(flag)) {
+        if let Some(flag) = flags.iter().find(|flag| is_without && args.has(flag)) {
             bail!("-{flag} has no effect {why}");
         }
     }
@@ -152,10 +152,9 @@ mod tests {
 
     fn parse(line: &str) -> Result<Option<Options>, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let given = COMMAND.read(&words);
-        given
-            .is_complete()
-            .and_then(|is_complete| is_complete.then(|| Options::new(&given)).transpose())
+        let args = COMMAND.read(&words);
+        args.is_complete()
+            .and_then(|is_complete| is_complete.then(|| Options::new(&args)).transpose())
             .map_err(|error| format!("{error:#}"))
     }
 

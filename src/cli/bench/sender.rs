@@ -26,7 +26,7 @@ pub struct Sender<'a> {
     /// Connections without a request. The first is unused longest.
     free: VecDeque<usize>,
     /// Connections that have failed. They are free again after a pause.
-    resting: Vec<usize>,
+    backing_off: Vec<usize>,
     pace: Pace,
     mix: Mix,
     end: Instant,
@@ -46,7 +46,7 @@ impl<'a> Sender<'a> {
             poller: Poller::new()?,
             connections: (0..own).map(connection).collect(),
             free: (0..own).collect(),
-            resting: Vec::new(),
+            backing_off: Vec::new(),
             pace: Pace::new(load.settings.rate, number, threads),
             mix: Mix::new(load.requests.reads_percent),
             end: now,
@@ -97,7 +97,7 @@ impl<'a> Sender<'a> {
                 self.end = self.end.min(now);
                 self.count_unsent(checked, &mut tally.lock());
             }
-            let is_busy = self.free.len() + self.resting.len() < self.connections.len();
+            let is_busy = self.free.len() + self.backing_off.len() < self.connections.len();
             if is_stopped || (is_over && !is_busy) {
                 break;
             }
@@ -188,7 +188,7 @@ impl<'a> Sender<'a> {
             }
         }
         if is_broken {
-            self.resting.push(at);
+            self.backing_off.push(at);
         } else if !self.start_next(at, now, tally) {
             self.free.push_back(at);
         }
@@ -196,7 +196,7 @@ impl<'a> Sender<'a> {
 
     /// Gives up requests that wait too long, and uses connections again that have failed.
     fn sweep(&mut self, now: Instant, tally: &mut Tally) {
-        self.free.extend(self.resting.drain(..));
+        self.free.extend(self.backing_off.drain(..));
         let timeout = self.load.settings.timeout;
         for at in 0..self.connections.len() {
             let job = self.connections[at].job().copied();

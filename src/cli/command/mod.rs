@@ -38,7 +38,7 @@ pub(crate) struct Command {
     /// A wrong flag is reported, but the command runs and succeeds.
     pub is_lenient: bool,
     /// Gives the exit status.
-    pub run: fn(&Given) -> i32,
+    pub run: fn(&ParsedArgs) -> i32,
 }
 
 #[derive(Clone, Copy)]
@@ -73,7 +73,7 @@ impl Flag {
 
 impl Command {
     /// A row with nothing but a name and a function.
-    pub const fn new(name: &'static str, run: fn(&Given) -> i32) -> Command {
+    pub const fn new(name: &'static str, run: fn(&ParsedArgs) -> i32) -> Command {
         Command {
             name,
             summary: "",
@@ -91,13 +91,13 @@ impl Command {
 
     /// Runs the command with the words after its name, and gives the exit status.
     pub fn main(&'static self, words: &[String]) -> i32 {
-        let given = self.read(words);
-        match given.is_complete() {
-            _ if self.takes_node_flags => (self.run)(&given),
-            Ok(true) => (self.run)(&given),
+        let args = self.read(words);
+        match args.is_complete() {
+            _ if self.takes_node_flags => (self.run)(&args),
+            Ok(true) => (self.run)(&args),
             Ok(false) => print(&help::of(self)),
             Err(error) if self.is_lenient => {
-                let status = (self.run)(&given);
+                let status = (self.run)(&args);
                 complain(error);
                 status
             }
@@ -105,13 +105,13 @@ impl Command {
         }
     }
 
-    pub fn read<'a>(&'static self, words: &'a [String]) -> Given<'a> {
+    pub fn read<'a>(&'static self, words: &'a [String]) -> ParsedArgs<'a> {
         let find = |name: &str| {
             let own = self.flags.iter().find(|it| it.name == name || it.aliases.contains(&name));
             own.map(|flag| (flag.name, !flag.value.is_empty()))
                 .or_else(|| parse::find_flag(name).filter(|_| self.takes_node_flags))
         };
-        Given { command: self, words, line: command_line::read(words, self.syntax, find) }
+        ParsedArgs { command: self, words, line: command_line::read(words, self.syntax, find) }
     }
 
     /// Go's text of the error, with what was probably meant or expected.
@@ -149,13 +149,13 @@ Run 'ferrolite {} -h' for usage.",
 }
 
 /// The command line of a command.
-pub(crate) struct Given<'a> {
+pub(crate) struct ParsedArgs<'a> {
     pub command: &'static Command,
     pub words: &'a [String],
     pub line: Line<'a>,
 }
 
-impl<'a> Given<'a> {
+impl<'a> ParsedArgs<'a> {
     /// `false`: the help is wanted. The values of a node's flags are not checked here.
     pub fn is_complete(&self) -> Result<bool> {
         // The shell's switches take `=false`.
@@ -173,12 +173,12 @@ impl<'a> Given<'a> {
     }
 
     pub fn has(&self, name: &str) -> bool {
-        self.line.flags.iter().any(|(given, _)| *given == name)
+        self.line.flags.iter().any(|(args, _)| *args == name)
     }
 
     /// The last value of the flag.
     pub fn value(&self, name: &str) -> Option<&'a str> {
-        self.line.flags.iter().rev().find_map(|(given, value)| value.filter(|_| *given == name))
+        self.line.flags.iter().rev().find_map(|(args, value)| value.filter(|_| *args == name))
     }
 
     /// The operands, if there are `N`.

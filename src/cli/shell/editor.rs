@@ -111,7 +111,7 @@ const FILE_COMMANDS: [&str; 9] =
     [".backup", ".boot", ".dump", ".import", ".once", ".output", ".read", ".restore", ".sysdump"];
 
 pub struct Editor {
-    editor: rustyline::Editor<Assistant, FileHistory>,
+    editor: rustyline::Editor<LineHelper, FileHistory>,
     /// `None`: there is no home directory, or nobody wants a history.
     history: Option<PathBuf>,
     by_line: bool,
@@ -146,7 +146,7 @@ impl Editor {
             .history_ignore_space(true)
             .completion_type(CompletionType::List)
             .build();
-        let assistant = Assistant { with_colours, ..Assistant::default() };
+        let assistant = LineHelper { with_colours, ..LineHelper::default() };
         let mut editor = rustyline::Editor::with_config(config).map_err(Error::msg)?;
         editor.set_helper(Some(assistant));
         if let Some(path) = &history {
@@ -217,7 +217,7 @@ impl Editor {
 
 /// Helps the library while a line is edited.
 #[derive(Default)]
-struct Assistant {
+struct LineHelper {
     /// The earlier lines of a statement that has not ended yet.
     before: String,
     with_colours: bool,
@@ -225,7 +225,7 @@ struct Assistant {
     names: Vec<String>,
 }
 
-impl Assistant {
+impl LineHelper {
     fn complete_word(&self, line: &str) -> (usize, Vec<String>) {
         let is_part = |c: char| c.is_alphanumeric() || c == '_';
         if let Some((command, argument)) = line.split_once(' ').filter(|_| line.starts_with('.')) {
@@ -293,7 +293,7 @@ fn files(word: &str) -> Vec<String> {
     found
 }
 
-impl Completer for Assistant {
+impl Completer for LineHelper {
     type Candidate = String;
 
     fn complete(
@@ -307,9 +307,9 @@ impl Completer for Assistant {
     }
 }
 
-impl Validator for Assistant {}
+impl Validator for LineHelper {}
 
-impl Highlighter for Assistant {
+impl Highlighter for LineHelper {
     fn highlight_prompt<'b, 's: 'b, 'p: 'b>(
         &'s self,
         prompt: &'p str,
@@ -329,7 +329,7 @@ impl Highlighter for Assistant {
     }
 }
 
-impl Hinter for Assistant {
+impl Hinter for LineHelper {
     type Hint = Note;
 
     /// Enter has begun a new line, and somebody may wonder why nothing happens.
@@ -360,7 +360,7 @@ impl Hint for Note {
     }
 }
 
-impl Helper for Assistant {}
+impl Helper for LineHelper {}
 
 #[cfg(test)]
 mod tests {
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn words_are_completed_by_what_may_stand_there() {
         let names = ["flights", "From_Date", "id"].map(str::to_owned).to_vec();
-        let assistant = Assistant { names, ..Assistant::default() };
+        let assistant = LineHelper { names, ..LineHelper::default() };
         for (line, start, expected) in [
             (".ta", 0, &[".tables "][..]),
             ("select * f", 9, &["flights", "From_Date", "foreign", "from"]),

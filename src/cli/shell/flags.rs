@@ -55,7 +55,7 @@ pub(crate) const COMMAND: Command = Command {
               flag names one, such as http://localhost:4001. Proxies come from HTTP_PROXY, HTTPS_PROXY \
               and NO_PROXY."],
     syntax: Syntax::Sql,
-    ..Command::new("shell", |given| super::run(given.words, "ferrolite"))
+    ..Command::new("shell", |args| super::run(args.words, "ferrolite"))
 };
 
 /// What `rqlite -h` prints. It stays as released.
@@ -124,10 +124,10 @@ pub fn parse(
     is_rqlite: bool,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Action> {
-    let given = COMMAND.read(arguments);
+    let args = COMMAND.read(arguments);
     // Only `rqlite` gets here with such a mistake, and these are its texts.
-    match &given.line.stop {
-        _ if given.has("version") => return Ok(Action::Version),
+    match &args.line.stop {
+        _ if args.has("version") => return Ok(Action::Version),
         Some((ParseError::HelpWanted, _)) => return Ok(Action::Help),
         Some((ParseError::NeedsArgument(_), word)) => bail!("{word} needs a value"),
         Some((_, word)) => bail!("unknown flag: {word}"),
@@ -135,7 +135,7 @@ pub fn parse(
     }
     let (mut accepts_any, mut stops_at_error, mut mode) = (false, false, None);
     let mut with_header = true;
-    for &(name, value) in &given.line.flags {
+    for &(name, value) in &args.line.flags {
         let is_on = !matches!(value, Some("false" | "0"));
         match name {
             "insecure" => accepts_any = is_on,
@@ -145,11 +145,11 @@ pub fn parse(
             _ => mode = Mode::named(name).or(mode),
         }
     }
-    let value = |name| given.value(name).map(str::to_owned);
+    let value = |name| args.value(name).map(str::to_owned);
     let [scheme, host, port, prefix] = ["scheme", "host", "port", "prefix"].map(value);
     let [ca, certificate, key] = ["ca-cert", "client-cert", "client-key"].map(value);
     let [alternatives, user, timeout] = ["alternatives", "user", "http-timeout"].map(value);
-    let mut rest = given.line.operands.clone();
+    let mut rest = args.line.operands.clone();
 
     if let Some(word) = rest.first().filter(|word| is_file(word)) {
         bail!(

@@ -81,13 +81,13 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
     };
     let mut session = Session::new(flavor, &flags, nodes, is_interactive);
     if let Err(error) = greet(&mut session) {
-        session.complain(&format!(
+        session.report_error(&format!(
             "{error:#}\nNo node answers. To start one: ferrolite serve DIRECTORY"
         ));
         return FAILED;
     }
     let done = match is_interactive {
-        true => converse(&mut session, &interrupt),
+        true => run_interactive(&mut session, &interrupt),
         false => {
             // Without the thread, Ctrl-C just ends the process.
             let _ = interrupt.listen(true);
@@ -99,11 +99,11 @@ pub fn run(arguments: &[String], program: &str) -> i32 {
         }
     };
     if let Err(error) = done {
-        session.complain(&format!("{error:#}"));
+        session.report_error(&format!("{error:#}"));
         return FAILED;
     }
     if flavor == Flavor::Rqlite {
-        session.say("bye~");
+        session.print_message("bye~");
         return 0;
     }
     // After a conversation, the errors were seen.
@@ -120,13 +120,13 @@ fn greet(session: &mut Session) -> Result<()> {
     }
     session.nodes.ask(&Call::get("status?key=build"))?;
     let (url, version) = (session.nodes.url().to_owned(), session.nodes.version().to_owned());
-    session.say(if is_rqlite {
+    session.print_message(if is_rqlite {
         "Welcome to the rqlite CLI."
     } else {
         "Welcome to the Ferrolite shell."
     });
-    session.say("Enter \".help\" for usage hints.");
-    session.say(format_args!("Connected to {url} running version {version}"));
+    session.print_message("Enter \".help\" for usage hints.");
+    session.print_message(format_args!("Connected to {url} running version {version}"));
     Ok(())
 }
 
@@ -135,7 +135,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
     if flags.statements.is_empty() {
         session.script = Some("line ".to_owned());
         if let Err(error) = commands::run_lines(session, io::stdin().lock()) {
-            session.complain(&format!("stdin: {error}"));
+            session.report_error(&format!("stdin: {error}"));
         }
     }
     for text in &flags.statements {
@@ -151,7 +151,7 @@ fn run_script(session: &mut Session, flags: &Flags) {
 }
 
 /// Talks with a person until they leave.
-fn converse(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
+fn run_interactive(session: &mut Session, interrupt: &Interrupt) -> Result<()> {
     interrupt.listen(false)?;
     session.nodes.discover();
     let mut editor = Editor::new(session.flavor, session.out.with_colours)?;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 /// Writes ESC and the like as `\x1b`.
-pub fn harmless(text: &str) -> Cow<'_, str> {
+pub fn for_terminal(text: &str) -> Cow<'_, str> {
     escape_controls(text, &['\n', '\t'])
 }
 
@@ -18,7 +18,7 @@ pub struct Guarded<'a> {
 impl Write for Guarded<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self.is_screen {
-            true => self.out.write_all(harmless(&String::from_utf8_lossy(bytes)).as_bytes())?,
+            true => self.out.write_all(for_terminal(&String::from_utf8_lossy(bytes)).as_bytes())?,
             false => self.out.write_all(bytes)?,
         }
         Ok(bytes.len())

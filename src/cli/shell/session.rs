@@ -13,7 +13,7 @@ use super::output::Output;
 use super::pragmas::{self, Pragmas};
 use super::rebuild;
 use super::results::{self, Done, Failure, Results, SqlError, Value};
-use super::sanitize::harmless;
+use super::sanitize::for_terminal;
 use super::script::Input;
 use super::spelling;
 use super::suggest::closest;
@@ -163,7 +163,7 @@ impl Session {
             match done.map_err(anyhow::Error::downcast::<StatementError>) {
                 Ok(()) => {}
                 Err(Ok(error)) => self.report(&error.to_string()),
-                Err(Err(error)) => self.complain(&format!("{error:#}")),
+                Err(Err(error)) => self.report_error(&format!("{error:#}")),
             }
             if let Err(error) = self.out.end_command() {
                 self.stop_writing(&error);
@@ -177,7 +177,7 @@ impl Session {
     }
 
     /// Reports an error. Scripts get the status 1.
-    pub fn complain(&mut self, text: &str) {
+    pub fn report_error(&mut self, text: &str) {
         let prefix = if self.flavor == Flavor::Rqlite { "ERR!" } else { "Error:" };
         self.report(&format!("{prefix} {text}"));
     }
@@ -185,7 +185,7 @@ impl Session {
     fn report(&mut self, text: &str) {
         self.has_failed = true;
         self.has_ended |= self.settings.stops_at_error && !self.is_interactive;
-        let text = harmless(text);
+        let text = for_terminal(text);
         let text = match self.out.with_colours {
             true => format!("\x1b[31m{text}\x1b[0m\n"),
             false => format!("{text}\n"),
@@ -208,13 +208,13 @@ impl Session {
         }
         let _ = self.out.redirect(None, false);
         if !is_enough {
-            self.complain(&format!("{name}: {error}"));
+            self.report_error(&format!("{name}: {error}"));
         }
     }
 
     /// A line for people, which is not part of the results.
-    pub fn say(&mut self, text: impl fmt::Display) {
-        let text = harmless(&text.to_string()).into_owned();
+    pub fn print_message(&mut self, text: impl fmt::Display) {
+        let text = for_terminal(&text.to_string()).into_owned();
         if self.is_interactive || self.flavor == Flavor::Rqlite {
             let _ = writeln!(io::stdout(), "{text}");
         } else {
@@ -228,7 +228,7 @@ impl Session {
 
     fn warn(&mut self, text: &str) {
         let _ = self.out.flush();
-        let _ = writeln!(io::stderr(), "Warning: {}", harmless(text));
+        let _ = writeln!(io::stderr(), "Warning: {}", for_terminal(text));
     }
 
     /// Checks a command that loads data. It runs at once, and is no part of a transaction.
@@ -443,11 +443,11 @@ impl Session {
                 }
                 Ok(None) => {}
                 // What is pasted behind a failed BEGIN must not run statement by statement.
-                Err(why) => self.say(format_args!(
+                Err(why) => self.print_message(format_args!(
                     "The node cannot begin an interactive transaction: {why:#}."
                 )),
             }
-            self.say("The statements up to COMMIT run together, at COMMIT.");
+            self.print_message("The statements up to COMMIT run together, at COMMIT.");
         }
         self.transaction = Some(Vec::new());
         Ok(())
@@ -530,14 +530,14 @@ impl Session {
     pub fn end_conversation(&mut self) {
         if let Some(open) = self.open.take() {
             open.roll_back(&mut self.nodes);
-            self.say("The open transaction was rolled back.");
+            self.print_message("The open transaction was rolled back.");
         }
     }
 
     /// Reports a transaction that a script has begun and not ended.
     pub fn end_script(&mut self) {
         if self.transaction.take().is_some() {
-            self.complain("the last transaction has no COMMIT, and was not run");
+            self.report_error("the last transaction has no COMMIT, and was not run");
         }
     }
 

@@ -75,7 +75,7 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
             Ok(response) if response.status() == 200 => {
                 if std::mem::take(&mut is_away) {
                     let address = session.nodes.address().to_owned();
-                    session.say(format_args!("Continuing with {address}."));
+                    session.print_message(format_args!("Continuing with {address}."));
                 }
                 follow(session, response, &mut cursor, is_json)
             }
@@ -89,7 +89,7 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
             End::Unread => return Ok(()),
             End::Gap { cursor: next, text } => {
                 cursor = Some(next);
-                session.complain(&format!("some changes are missing: {text}"));
+                session.report_error(&format!("some changes are missing: {text}"));
             }
             End::Disabled => bail!(TEXT_OFF),
             End::Refused(text) => bail!("cannot read the change stream of this node: {text}"),
@@ -97,7 +97,7 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
             End::Gone => {
                 if cursor.is_some() && !std::mem::replace(&mut is_away, true) {
                     let address = session.nodes.address().to_owned();
-                    session.say(format_args!(
+                    session.print_message(format_args!(
                         "Lost the connection to {address}. Trying the other nodes."
                     ));
                 }
@@ -107,7 +107,7 @@ pub fn run(session: &mut Session, tables: &[String]) -> Result<()> {
         }
     }
     // The terminal shows `^C`.
-    session.say("");
+    session.print_message("");
     Ok(())
 }
 
@@ -133,7 +133,7 @@ fn follow(
                 }
                 if cursor.is_none() && id.is_some() {
                     // From here on, nothing is missed.
-                    session.say("Watching the changes. Ctrl-C ends it.");
+                    session.print_message("Watching the changes. Ctrl-C ends it.");
                 }
                 if !data.is_empty() && print(session, &data, is_json).is_err() {
                     return End::Unread;

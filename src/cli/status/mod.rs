@@ -5,7 +5,7 @@ mod report;
 mod survey;
 
 use super::access::{Access, CA_CERT, CERT, Defaults, INSECURE, KEY, USER};
-use super::command::{Command, Given, flag, switch};
+use super::command::{Command, ParsedArgs, flag, switch};
 use anyhow::{Context, Result, bail};
 use ferrolite_base::config::command_line::{FAILED, print, say};
 use ferrolite_base::text::duration;
@@ -43,26 +43,26 @@ pub(super) const COMMAND: Command = Command {
 };
 
 /// The node, how to reach it, and the timeout.
-pub(super) fn options(given: &Given, default: Duration) -> Result<(String, Access, Duration)> {
+pub(super) fn options(args: &ParsedArgs, default: Duration) -> Result<(String, Access, Duration)> {
     let defaults = Defaults::of(|name| std::env::var(name).ok());
-    let url = match &given.line.operands[..] {
+    let url = match &args.line.operands[..] {
         [] => defaults.node.unwrap_or_else(|| "http://localhost:4001".to_owned()),
         [url] => url.clone(),
-        _ => bail!("too many arguments: {} takes one URL", given.command.name),
+        _ => bail!("too many arguments: {} takes one URL", args.command.name),
     };
-    let access = Access::with_defaults(given)?;
+    let access = Access::with_defaults(args)?;
     let timeout = |text| {
         let ns = duration::parse_setting_ns(text).ok().and_then(|ns| u64::try_from(ns).ok());
         ns.filter(|ns| *ns > 0)
             .map(Duration::from_nanos)
             .context("-timeout must be a time such as 5s")
     };
-    Ok((url, access, given.value("timeout").map_or(Ok(default), timeout)?))
+    Ok((url, access, args.value("timeout").map_or(Ok(default), timeout)?))
 }
 
-fn main(given: &Given) -> i32 {
-    let is_json = given.has("json");
-    given.run(options(given, TIMEOUT), |(url, access, timeout)| {
+fn main(args: &ParsedArgs) -> i32 {
+    let is_json = args.has("json");
+    args.run(options(args, TIMEOUT), |(url, access, timeout)| {
         let survey = survey::take(&url, access, timeout).inspect_err(|error| {
             if is_json {
                 say(format_args!("{:#}", json!({"ok": false, "error": format!("{error:#}")})));

@@ -22,7 +22,7 @@ pub(super) struct Member {
     pub status: Option<Result<Value, String>>,
 }
 
-struct Asker {
+struct NodeClient {
     client: Client,
     credentials: Option<(String, String)>,
     timeout: Duration,
@@ -33,7 +33,7 @@ pub(super) fn take(url: &str, access: Access, timeout: Duration) -> Result<Surve
     let base = format!("{endpoint}{prefix}");
     let tls = access.tls;
     let settings = ClientSettings { tls, connect_timeout: timeout, ..ClientSettings::default() };
-    let asker = Asker { client: Client::new(settings)?, credentials, timeout };
+    let asker = NodeClient { client: Client::new(settings)?, credentials, timeout };
 
     let own = asker.get(&base, "/status")?;
     ensure!(own["build"].is_object(), "{base} does not answer as a node does");
@@ -65,7 +65,7 @@ pub(super) fn take(url: &str, access: Access, timeout: Duration) -> Result<Surve
     Ok(Survey { own, members, edges })
 }
 
-impl Asker {
+impl NodeClient {
     fn ask_member(&self, named: &str, api: &str) -> Result<Value, String> {
         // Behind a proxy that ends TLS, members advertise plain addresses.
         if self.credentials.is_some() && named.starts_with("https:") && !api.starts_with("https:") {

@@ -148,10 +148,14 @@ pub fn activity(session: &mut Session, _: &[String]) -> Result<()> {
     session.print(&COLUMNS, rows.collect())?;
     for missing in list("missing") {
         let text = |key: &str| missing[key].as_str().unwrap_or_default();
-        session.say(format_args!("Node {} is not listed: {}", text("node"), text("error")));
+        session.print_message(format_args!(
+            "Node {} is not listed: {}",
+            text("node"),
+            text("error")
+        ));
     }
     if let Some(count) = document["omitted"].as_u64() {
-        session.say(format_args!("{count} more are not listed."));
+        session.print_message(format_args!("{count} more are not listed."));
     }
     Ok(())
 }

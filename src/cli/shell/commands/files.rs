@@ -26,7 +26,7 @@ pub fn backup(session: &mut Session, arguments: &[String]) -> Result<()> {
         bail!("SQLite would apply {} to the backup: choose another name", journal.display());
     }
     download(session, "db/backup", name)?;
-    session.say("backup file written successfully");
+    session.print_message("backup file written successfully");
     Ok(())
 }
 
@@ -58,7 +58,7 @@ pub fn dump(session: &mut Session, arguments: &[String]) -> Result<()> {
         return copy_lines(BufReader::new(response), session.out.guarded());
     };
     download(session, &path, name)?;
-    session.say("SQL text file written successfully");
+    session.print_message("SQL text file written successfully");
     Ok(())
 }
 
@@ -131,7 +131,7 @@ fn merged(session: &mut Session, name: &str, start: &[u8]) -> Result<Option<Merg
     let merged = journals::merge_file(Path::new(name), &std::env::temp_dir(), &Default::default())
         .context(name.to_owned())?;
     if let Some(warning) = merged.as_ref().and_then(|it| it.warning.as_ref()) {
-        session.say(warning);
+        session.print_message(warning);
     }
     Ok(merged)
 }
@@ -155,10 +155,10 @@ pub fn restore(session: &mut Session, arguments: &[String]) -> Result<()> {
         for (label, key) in
             [("last inserted ID", "last_insert_id"), ("rows affected", "rows_affected")]
         {
-            session.say(format_args!("{label}: {}", result[key].as_i64().unwrap_or(0)));
+            session.print_message(format_args!("{label}: {}", result[key].as_i64().unwrap_or(0)));
         }
     }
-    session.say("Database restored successfully.");
+    session.print_message("Database restored successfully.");
     Ok(())
 }
 
@@ -176,7 +176,7 @@ pub fn boot(session: &mut Session, arguments: &[String]) -> Result<()> {
     let response = session.nodes.ask(&call)?;
     let (status, text) = (response.status(), response.text().unwrap_or_default());
     ensure!(status == 200, "boot failed, status code: {status}, {}", text.trim());
-    session.say("Node booted successfully.");
+    session.print_message("Node booted successfully.");
     Ok(())
 }
 

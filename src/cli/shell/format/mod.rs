@@ -7,7 +7,7 @@ mod table;
 mod tests;
 
 use super::results::Value;
-use super::sanitize::harmless;
+use super::sanitize::for_terminal;
 use ferrolite_sql::db::quote;
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -141,8 +141,8 @@ pub fn hexadecimal(bytes: &[u8]) -> String {
 /// Control characters of the data must not command the terminal.
 pub fn without_controls(text: &str) -> Cow<'_, str> {
     match text.contains('\t') {
-        true => Cow::Owned(harmless(text).replace('\t', "    ")),
-        false => harmless(text),
+        true => Cow::Owned(for_terminal(text).replace('\t', "    ")),
+        false => for_terminal(text),
     }
 }
 
@@ -154,7 +154,7 @@ pub fn literal(value: &Value) -> Cow<'_, str> {
         Value::Number(digits) => Cow::Borrowed(digits),
         // SQL text would end at a NUL, sqlite3 omits a CR at the end of a line, and a terminal
         // would not show the others.
-        Value::Text(text) if harmless(text) != text.as_str() => {
+        Value::Text(text) if for_terminal(text) != text.as_str() => {
             Cow::Owned(format!("CAST({} AS TEXT)", hexadecimal(text.as_bytes())))
         }
         Value::Text(text) => Cow::Owned(quote::literal(text)),

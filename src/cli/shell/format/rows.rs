@@ -28,14 +28,14 @@ impl Rows {
             // Without the quotes, these texts would be read as NULL or as a BLOB.
             let is_quoted =
                 is_text && (text.is_empty() || text == self.style.null_text() || is_blob(&text));
-            let text = if is_text { self.defused(&text) } else { Cow::Borrowed(&*text) };
+            let text = if is_text { self.escape_formula(&text) } else { Cow::Borrowed(&*text) };
             self.csv_field(out, at, &text, is_quoted)?;
         }
         writeln!(out)
     }
 
     /// A spreadsheet takes what follows an apostrophe for a text.
-    fn defused<'a>(&self, text: &'a str) -> Cow<'a, str> {
+    fn escape_formula<'a>(&self, text: &'a str) -> Cow<'a, str> {
         let is_formula = || {
             text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@'])
         };
@@ -131,7 +131,7 @@ impl Format for Rows {
         match self.style.mode {
             Mode::Csv | Mode::Tsv | Mode::Spreadsheet => {
                 names.enumerate().try_for_each(|(at, name)| {
-                    self.csv_field(out, at, &self.defused(name), false)
+                    self.csv_field(out, at, &self.escape_formula(name), false)
                 })?;
                 writeln!(out)
             }

@@ -19,14 +19,14 @@ pub fn run(
     let plan = dump.plan(only, &mut session.nodes, &mut bar);
     drop(bar);
     let mut plan = plan.map_err(|error| anyhow!(located(file, error)))?;
-    plan.notes.drain(..).for_each(|note| session.say(located(file, note)));
+    plan.notes.drain(..).for_each(|note| session.print_message(located(file, note)));
     let format = dump.format();
     if is_dry {
         for statement in &plan.statements {
-            session.say(format_args!("{statement};"));
+            session.print_message(format_args!("{statement};"));
         }
         let tables = listed(&plan, |_, rows| rows);
-        session.say(format_args!(
+        session.print_message(format_args!(
             "{} rows would go into the database: format {format}; {tables}",
             plan.rows
         ));

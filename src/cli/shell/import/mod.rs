@@ -157,9 +157,9 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
     let plan =
         Plan::make(&mut reader, options, table, &existing, &mut progress(session, "reading"));
     let mut plan = plan.map_err(locate)?;
-    plan.notes.drain(..).for_each(|note| session.say(located(file, note)));
+    plan.notes.drain(..).for_each(|note| session.print_message(located(file, note)));
     if is_dry {
-        session.say(format_args!(
+        session.print_message(format_args!(
             "{} rows would go into {table}: {}",
             plan.rows,
             summary(&plan, &[])
@@ -205,16 +205,20 @@ fn finish(
 ) -> Result<()> {
     let state = outcome.state(table);
     let Outcome { stored, ignored, refused, refusals, notes, error, .. } = outcome;
-    refusals.into_iter().chain(notes).for_each(|message| session.say(located(file, message)));
+    refusals
+        .into_iter()
+        .chain(notes)
+        .for_each(|message| session.print_message(located(file, message)));
     if let Some(error) = error {
         bail!("{}. {state}", located(file, error));
     }
     let table = table.unwrap_or("the database");
     if ignored > 0 {
-        session
-            .say(format_args!("{ignored} rows went to a conflict clause or a trigger of {table}"));
+        session.print_message(format_args!(
+            "{ignored} rows went to a conflict clause or a trigger of {table}"
+        ));
     }
-    session.say(format_args!("{stored} rows into {table} {details}"));
+    session.print_message(format_args!("{stored} rows into {table} {details}"));
     ensure!(refused == 0, "{refused} rows were refused");
     Ok(())
 }
