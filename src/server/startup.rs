@@ -154,7 +154,7 @@ impl Startup<'_> {
             .context(FAILED)?;
         // Do this before anybody can write: the imported data replace everything that is there.
         let cancel = self.cluster.canceller();
-        first_start::load(dir, &self.coordinator.apart(node.handle()), &node.handle(), &cancel)
+        first_start::load(dir, &self.coordinator.private_for(node.handle()), &node.handle(), &cancel)
             .map_err(Error::msg)
             .context(FAILED)?;
         if let Some(restore) = restore {
@@ -162,7 +162,7 @@ impl Startup<'_> {
             // committed.
             self.coordinator.prepares(node.handle());
             self.cluster.attach(Arc::new(node.handle()), &formation);
-            let coordinator = self.coordinator.apart(node.handle());
+            let coordinator = self.coordinator.private_for(node.handle());
             coordinator.attach_net(self.net.handle());
             restore.run(dir, &coordinator, &node.handle(), &cancel).map_err(Error::msg)?;
             self.share_origin(node.handle().shared().facts.cluster);

@@ -248,7 +248,7 @@ impl Opener {
     /// Serves nobody until the process is stopped, or `-rejoin` finds a leader.
     fn refuse_requests(self, cx: &Context, why: String) -> Step<Opened> {
         log::error!(target: "store", "{why}");
-        self.coordinator.bar(why.clone());
+        self.coordinator.refuse_requests(why.clone());
         if cx.settings.flags.rejoin {
             return self.rejoin_when_possible(cx);
         }
@@ -276,7 +276,7 @@ impl Opener {
                 }
                 let Some(inventory) = inventory else { return self.refuse_requests(cx, why) };
                 log::error!(target: "store", "{why}");
-                self.coordinator.bar(why);
+                self.coordinator.refuse_requests(why);
                 return self.stay_barred(cx, Own::of(&inventory, dir), superseded);
             }
             let has_more = |it: Inventory| it.has_more_than(superseded.epoch.as_ref(), it.cluster);

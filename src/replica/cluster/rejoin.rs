@@ -118,7 +118,7 @@ impl Opener {
                 "{damage}. This node has -rejoin, and keeps its files in place until it finds a leader of its cluster"
             );
             log::error!(target: "store", "{why}");
-            self.coordinator.bar(why);
+            self.coordinator.refuse_requests(why);
             return self.seek_leader(cx, findings, None);
         }
         // The clock of `cx` has stood still during the scan.
@@ -137,7 +137,7 @@ impl Opener {
             "{error}. This node keeps its files in place until it finds a leader of its cluster, and then repairs itself"
         );
         log::error!(target: "store", "{why}");
-        self.coordinator.bar(why);
+        self.coordinator.refuse_requests(why);
         let findings = Findings { cluster, damage: Some(error.to_string()), ..Findings::default() };
         self.seek_leader(cx, findings, None)
     }

@@ -271,12 +271,12 @@ impl Coordinator {
 
     /// The store stays closed until an operator has decided something. Every request is refused
     /// with `why`, which is also an alarm.
-    pub fn bar(&self, why: String) {
+    pub(crate) fn refuse_requests(&self, why: String) {
         self.alarm_registry.raise(Alarm::Barred, "", why.clone());
         self.replica.set_barred(Some(why));
     }
 
-    /// Ends what [`Coordinator::bar`] has begun.
+    /// Ends what [`Coordinator::refuse_requests`] has begun.
     pub(crate) fn clear_barred(&self) {
         self.replica.set_barred(None);
         self.alarm_registry.clear(Alarm::Barred, "");
@@ -309,10 +309,11 @@ impl Coordinator {
     }
 
     /// Another coordinator for `node`, for work on it before anybody else may ask it.
-    pub fn apart(&self, node: NodeHandle) -> Arc<Coordinator> {
-        let apart = Coordinator::new(self.settings.clone(), self.timer.clone());
-        apart.attach_node(node);
-        apart
+    #[doc(hidden)]
+    pub fn private_for(&self, node: NodeHandle) -> Arc<Coordinator> {
+        let coordinator = Coordinator::new(self.settings.clone(), self.timer.clone());
+        coordinator.attach_node(node);
+        coordinator
     }
 
     /// From now on, whatever needs the leader fails unless this node leads in `term`.

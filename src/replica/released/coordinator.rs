@@ -1,6 +1,7 @@
 //! Released names of `coordinator`.
 
 use crate::coordinator::{Coordinator, Service};
+use crate::node::NodeHandle;
 use crate::telemetry::alarms::Alarm;
 use std::sync::Arc;
 
@@ -14,6 +15,16 @@ pub mod options {
 }
 
 impl Coordinator {
+    /// Refuses every request with `why`, which is also an alarm.
+    pub fn bar(&self, why: String) {
+        self.refuse_requests(why);
+    }
+
+    /// Another coordinator for `node`, which clients cannot reach.
+    pub fn apart(&self, node: NodeHandle) -> Arc<Coordinator> {
+        self.private_for(node)
+    }
+
     /// From now on `/status` and the alarms show a service of a program that embeds this crate.
     pub fn attach_service(&self, service: Arc<dyn Service>) {
         self.services.show(service, Alarm::Embedded);

@@ -87,7 +87,7 @@ fn nobody_is_ready_while_the_leader_is_in_quarantine() {
 #[test]
 fn a_node_that_serves_nobody_raises_an_alarm() {
     let (mut world, node, _) = cluster(Setup::voters(1));
-    world.process(node).coordinator.bar("decide".to_owned());
+    world.process(node).coordinator.refuse_requests("decide".to_owned());
     assert_eq!(world.alarms(node), "store: decide");
 }
 

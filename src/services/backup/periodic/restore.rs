@@ -263,7 +263,7 @@ impl Restore {
         // Another node may have led during the download, and served. After this check, nobody has
         // written as long as the term lasts, and the load ends with the term.
         apply_committed(node)?;
-        let loader = coordinator.apart(node.clone());
+        let loader = coordinator.private_for(node.clone());
         loader.only_in(node.term());
         apply_committed(node)?;
         if node.shared().applier.changed_index.load(Ordering::Acquire) > 0 {
