@@ -83,7 +83,11 @@ class Contender(abc.ABC):
 
     def cpu_seconds(self) -> float:
         """Includes the children that have ended."""
-        return sum(int(ticks) for fields in self.processes().values() for ticks in fields[11:15]) / os.sysconf("SC_CLK_TCK")
+        # A child that ends during a reading is counted neither by itself nor in its parent.
+        earlier = self.processes()
+        while (found := self.processes()).keys() != earlier.keys():
+            earlier = found
+        return sum(int(ticks) for fields in found.values() for ticks in fields[11:15]) / os.sysconf("SC_CLK_TCK")
 
     def pss_bytes(self) -> int:
         total = 0
