@@ -154,9 +154,14 @@ impl Startup<'_> {
             .context(FAILED)?;
         // Do this before anybody can write: the imported data replace everything that is there.
         let cancel = self.cluster.canceller();
-        first_start::load(dir, &self.coordinator.private_for(node.handle()), &node.handle(), &cancel)
-            .map_err(Error::msg)
-            .context(FAILED)?;
+        first_start::load(
+            dir,
+            &self.coordinator.private_for(node.handle()),
+            &node.handle(),
+            &cancel,
+        )
+        .map_err(Error::msg)
+        .context(FAILED)?;
         if let Some(restore) = restore {
             // The other nodes of a new cluster must find it first: without them, nothing can be
             // committed.

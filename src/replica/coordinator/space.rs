@@ -132,10 +132,10 @@ impl Watcher {
             }
             // After the verdict, so that a write that has waited meets it.
             let state = self.node.shared();
-            if state.space.note_free_space(applied, state.space_of_quorum()) {
-                if let Some(wake) = state.applying.wake_raft.get() {
-                    wake(());
-                }
+            if state.space.note_free_space(applied, state.space_of_quorum())
+                && let Some(wake) = state.applying.wake_raft.get()
+            {
+                wake(());
             }
             pause = if level == DiskState::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
         }
