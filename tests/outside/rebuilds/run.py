@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs migrations of Knex, MikroORM and Django that rebuild a table with child rows, against three real nodes.
+"""Runs migrations of Knex, MikroORM and Django that rebuild a table with child rows, and Prisma's client, against three real nodes.
 
     run.py --server target/release/ferrolite [--work DIR] [--only TEXT]
 
@@ -42,6 +42,15 @@ def rebuilding(script: str, step: str, *, then_drops: bool = False) -> Callable[
     return check
 
 
+def prisma(project: Project, _: Setup) -> None:
+    for name in ["schema.prisma", "with-prisma.mjs"]:
+        shutil.copy(HERE / name, project.path)
+    # Prisma would otherwise look for updates, and download an engine that only its migrations need.
+    project.environment |= {"CHECKPOINT_DISABLE": "1", "PRISMA_SCHEMA_ENGINE_BINARY": "/bin/false"}
+    project.run("node_modules/.bin/prisma", "generate")
+    project.run("with-prisma.mjs")
+
+
 CHECKS = {
     "Knex over HTTP": ("http", rebuilding("with-knex.mjs", "rebuild", then_drops=True)),
     "Knex over WebSocket": ("ws", rebuilding("with-knex.mjs", "rebuild", then_drops=True)),
@@ -49,6 +58,7 @@ CHECKS = {
     "MikroORM's migrator": ("http", rebuilding("with-mikro-orm.mjs", "rebuild", then_drops=True)),
     "MikroORM's schema generator": ("http", rebuilding("with-mikro-orm.mjs", "update")),
     "Django": ("http", rebuilding("with_django.py", "rebuild")),
+    "Prisma's client": ("http", prisma),
 }
 
 
