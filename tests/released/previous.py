@@ -51,6 +51,7 @@ VARYING = {
     r'((\btime|_ms|_seconds)"?: ?)[\d.e-]+': r"\1DURATION",
     r"\b(?!\d+\b)[0-9a-f]{16,}\b": "ID",
     r'(\bid: |"index":)\d{12,}|("transaction":")[\w-]+|(\$argon2id\$[^$]+\$[^$]+\$)\S+': r"\1\2\3ID",
+    r"(?<=: the base backup )(from|of) .* of the log \(.*\)": "and the log",
 }
 # These commands print measurements, or the progress of work in the background. Only names, units and their order count.
 MEASURES = re.compile(r"/metrics$|^ferrolite (bench -duration|backups \S+$)")
