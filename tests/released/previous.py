@@ -45,10 +45,11 @@ ISOLATED = ["unshare", "--net", "--uts", "--pid", "--fork", "--kill-child", "--m
 YEAR, EPOCH = time.gmtime().tm_year, int(time.time()) // 10**7
 # What differs between two runs or two builds of one program. Times of other years, and whole durations, are data or settings.
 VARYING = {
-    r"(?<=ferrolite\.)\d+\.\d+\.\d+": "VERSION",
+    r'(ferrolite\.|version="|  )\d\.\d+\.\d\b': r"\1VERSION",
+    r'(commit[ =]"?)([0-9a-f]{7,}(-dirty)?|unknown)': r"\1ID",
     rf"\b{YEAR}(-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?|\d{{10}})|\b{EPOCH}\d{{7}}(\d{{3}})*\b": "TIME",
     r"\b(\d+\.\d+ ?([nµm]?s|seconds)|\d+ m?s|\d+ns)\b": "DURATION",
-    r'((\btime|_ms|_seconds)"?: ?)[\d.e-]+': r"\1DURATION",
+    r'((\btime|_ms|_seconds|_days_left)"?: ?)[\d.e-]+': r"\1DURATION",
     r"\b(?!\d+\b)[0-9a-f]{16,}\b": "ID",
     r'(\bid: |"index":)\d{12,}|("transaction":")[\w-]+|(\$argon2id\$[^$]+\$[^$]+\$)\S+': r"\1\2\3ID",
     r"(?<=: the base backup )(from|of) .* of the log \(.*\)": "and the log",

@@ -91,8 +91,8 @@ done
 
 ## watch changes
 timeout 60 ferrolite shell -csv '.changes t' >seen 2>/dev/null &
-until grep -q UPDATE seen; do ferrolite shell 'UPDATE t SET weight = coalesce(-weight, 0) WHERE id = 4' && sleep 0.2; done >/dev/null
-kill $! && head -n 1 seen | cut -d ' ' -f 2- && ferrolite shell '.restore start.sqlite'
+until grep -q -- '-> 7' seen; do ferrolite shell 'UPDATE t SET weight = '{6,7}' WHERE id = 4' && sleep 0.2; done >/dev/null
+kill $! && grep -m 1 -- '-> 7' seen | cut -d ' ' -f 2- && ferrolite shell '.restore start.sqlite'
 
 ## exit status
 for command in .quit '.exit 3' '.quit 4' .tabels '.mode wrong' '.read nothing' 'SELEC 1' "SELECT 'open" '' ';'; do
