@@ -26,7 +26,7 @@
 //!
 //! `http` passes it to `coordinator::write`, which proposes it here or forwards it to the leader.
 //! `node::consensus` has it written to the logs of a quorum, and hands it to `node::applier`, which
-//! runs it in SQLite and answers. No HTTP worker waits meanwhile.
+//! runs it in SQLite and responds. No HTTP worker waits meanwhile.
 //!
 //! `docs/design.md` follows it step by step, and describes reads, transactions and backups.
 //! [`server`] lists the threads, and `node` says which of them may wait for which.

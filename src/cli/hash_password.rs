@@ -60,7 +60,7 @@ fn read_password() -> Result<String> {
 
 fn ask(question: &str) -> Result<String> {
     let mut terminal = io::stderr();
-    // A question that cannot be written must not prevent the response.
+    // The password is read even if the prompt cannot be written.
     let _ = terminal.write_all(question.as_bytes());
     let input = read_line();
     let _ = terminal.write_all(b"\n");

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const RIGHT_TIME: Duration = Duration::from_secs(600);
 /// A program with an old password asks again and again. It costs nothing, and is not a guess.
 const WRONG_TIME: Duration = Duration::from_secs(60);
-/// Most entries of each kind. They are apart, so that guesses drive out nothing that is right.
+/// Most entries of each kind. They are separate, so that guesses evict no valid password.
 const ENTRIES_MAX: usize = 1024;
 
 /// Stands for credentials from an address. It reveals nothing about them.

@@ -23,7 +23,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 pub struct LoadSettings {
     pub connections: usize,
     pub keeps_connections: bool,
-    /// Requests per second. `None`: as many as the server responds.
+    /// Requests per second. `None`: as many as the server can handle.
     pub rate: Option<u32>,
     pub duration: Duration,
     /// A request without a response fails after this time.

@@ -1,4 +1,4 @@
-//! `ferrolite bench`: measures how many requests a server responds in a second, and how long they
+//! `ferrolite bench`: measures how many requests a server handles in a second, and how long they
 //! take. The server may be Ferrolite or another one with the same API. Runs in a process of its
 //! own, and not in a node.
 //!

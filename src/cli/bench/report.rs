@@ -166,7 +166,7 @@ pub struct Ratio {
 }
 
 impl Ratio {
-    /// `rounds`: the values of both servers. `None`: the second has responded nothing.
+    /// `rounds`: the values of both servers. `None`: the second has sent no response.
     pub fn of(rounds: &[[f64; 2]]) -> Option<Ratio> {
         let mut ratios: Vec<f64> = rounds.iter().map(|[first, second]| first / second).collect();
         ratios.sort_by(f64::total_cmp);

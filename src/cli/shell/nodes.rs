@@ -298,7 +298,7 @@ impl Nodes {
         }
     }
 
-    /// Asks a node something that it can always respond at once.
+    /// Sends a request to which a node can always respond at once.
     fn probe(&self, at: usize) -> Result<Answer, Error> {
         self.follow(&self.urls[at], &Call::get("status?key=build").brief())
     }

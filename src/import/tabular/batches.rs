@@ -101,7 +101,7 @@ impl Outcome {
         }
     }
 
-    /// The rows that are dealt with.
+    /// The rows that were stored, ignored or refused.
     fn rows(&self) -> u64 {
         self.stored + self.ignored + self.refused
     }

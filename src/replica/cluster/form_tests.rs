@@ -180,7 +180,7 @@ impl World {
                 let (to, call, done) = self.wire.0.lock().remove(index);
                 self.deliver(&to, call, done);
             } else if was_idle {
-                // A machine may have responded one that was polled before it, so not at once.
+                // A machine may have responded to one that was polled earlier, so not at once.
                 let deadlines = self.nodes.values().filter_map(|node| node.tasks.next_deadline());
                 self.clock.advance_to(deadlines.min().expect("a machine waits"));
             }

@@ -80,7 +80,7 @@ impl Joiner {
             }
             Err(why) => {
                 log::warn!(target: TARGET, "{}", join_failure_text(cx, &self.targets[index], &why));
-                // The response is still open, as during a long restore. That uses up no attempt.
+                // The outcome is unknown, as during a long restore. That uses up no attempt.
                 if matches!(&why, RequestError::Failed(it) if it.kind == FailureKind::Unknown) {
                     self.attempts = self.attempts.saturating_add(1);
                 }

@@ -13,7 +13,7 @@ const TARGET: &str = "disco";
 /// The pause after a leader has not let this node in.
 const JOIN_PAUSE: Duration = Duration::from_secs(1);
 
-/// Founds the cluster or joins it, however long that takes. No response of the service is an error.
+/// Founds the cluster or joins it, however long that takes. A failure of the service is retried.
 pub(super) fn found_or_join(cx: &Context, me: Incarnation) -> Step<Formed> {
     log::info!(target: TARGET, "no preexisting nodes, registering with discovery service");
     ask_registry(cx, me, String::new())

@@ -112,7 +112,7 @@ impl ServeReads for Coordinator {
 }
 
 impl Coordinator {
-    /// As [`ServeReads::permit_read`], for a read that only this node's replica can serve it.
+    /// As [`ServeReads::permit_read`], for a read that only this node's replica can serve.
     pub(super) fn permit_here(&self, options: &RequestOptions, done: PermitDone) {
         self.permit(options, true, done);
     }

@@ -102,7 +102,7 @@ impl Coordinator {
         let Some(key) = &options.idempotency_key else {
             return self.write_action(Action::Batch(batch), options, options.once, done);
         };
-        // The id is that of the request as it was sent, which an earlier level may have responded.
+        // The id is that of the request as it was sent, which an earlier level may have applied.
         let id = RequestId::from_client(key, Index(0), &action);
         self.write_with_id(Action::Batch(batch), id, options, done);
     }

@@ -29,7 +29,7 @@ const SPACE_TASK_SECONDS_MAX: u32 = 10;
 /// Tells whether a quorum of other voters is healthy and has the snapshot's index.
 pub(crate) type Confirm<'a> = &'a dyn Fn(&SnapshotHeader, &mut dyn SnapshotSource) -> bool;
 
-/// What only the applier can do for the space.
+/// The ways to free space that only the applier has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SpaceTask {
     TruncateWal,

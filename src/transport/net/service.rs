@@ -103,7 +103,7 @@ pub trait Service: Send + Sync + 'static {
 /// write waits while too much is unacknowledged. Now and then it returns `Interrupted`, so that the
 /// caller can check whether to go on.
 pub trait Feed: io::Write {
-    /// Starts the stream. A failure before this is a response to the request; after it, the stream
+    /// Starts the stream. A failure before this is sent as the response; after it, the stream
     /// is cut off. Call it once, before anything is written.
     ///
     /// # Errors

@@ -121,7 +121,7 @@ impl Socket {
         match self {
             Socket::Plain(stream) => stream.as_fd(),
             Socket::Tls(session) => session.socket().as_fd(),
-            // No descriptor of a connection: the poller responds with an error.
+            // No descriptor of a connection: the poller returns an error.
             Socket::Failed => rustix::fs::CWD,
         }
     }

@@ -1,5 +1,5 @@
 //! One divergence check on the leader: it proposes the position in the log, collects the hashes,
-//! and proposes the verdict. Nodes that have not completed by the deadline are reported as missing.
+//! and proposes the verdict. Nodes that have sent no hash by the deadline are reported as missing.
 
 use super::checker::Context;
 use super::report::{Report, majority};

@@ -388,7 +388,7 @@ fn the_mutant_that_alters_a_value_is_repaired_without_any_read() {
     }
 }
 
-/// What a follower that differs responds, before and after each way to begin the digest anew.
+/// What a follower that differs returns, before and after each way to begin the digest anew.
 fn reads_without_a_verdict(mutant: &'static str) -> Vec<Vec<i64>> {
     let (mut world, leader, wrong) = cluster(Setup::voters(3));
     world.write(leader, "INSERT INTO t VALUES(1)");

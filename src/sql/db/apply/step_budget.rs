@@ -9,7 +9,7 @@
 //!
 //! Inner steps have a limit of their own, because they too can go on forever (a view behind an
 //! external-content FTS5 table). Ordinary statements stay far below it. The limit is not exact: two
-//! nodes may end such a statement some steps apart. Both then undo all of it and return the same.
+//! nodes may end such a statement some steps apart. Both then undo all of it and fail alike.
 //! Only a statement that ends by itself between these two steps could have different results.
 //!
 //! The work of our own SQL functions counts as steps of the statement itself (`policy::work`).

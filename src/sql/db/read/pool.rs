@@ -213,7 +213,7 @@ impl Readers {
         self.is_wal_large.load(Ordering::Relaxed)
     }
 
-    /// The writer tells what [`Readers::is_wal_large`] returns.
+    /// The writer sets the value that [`Readers::is_wal_large`] returns.
     pub(in crate::db) fn set_wal_large(&self, is_large: bool) {
         self.is_wal_large.store(is_large, Ordering::Relaxed);
     }
