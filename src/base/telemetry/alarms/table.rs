@@ -165,8 +165,8 @@ alarms! {
         "The source of `-disco-mode` cannot be used, so new nodes may not find the cluster."
         => "Repair DNS, Consul or etcd, or the settings for it.";
     Settings("settings", "upgrade", None)
-        "A flag of this node differs from the [cluster's setting](cluster.md#upgrading), or needs \
-         a higher feature level."
+        "A flag of this node differs from the \
+         [cluster's setting](cluster.md#settings-of-the-whole-cluster), or needs a higher feature level."
         => "Start all nodes with the same value, or finish the upgrade.";
     UpgradeCheck("upgrade_check", "upgrade", DAY)
         "While nodes ran different builds, their replicas differed or could not be compared."
