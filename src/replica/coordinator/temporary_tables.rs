@@ -21,7 +21,7 @@ pub(super) struct Plan {
     strings: Vec<Range<usize>>,
     /// The step that commits, if the request is a transaction.
     commit: Option<usize>,
-    answers_reads: bool,
+    returns_read_rows: bool,
 }
 
 fn creates_temporary(sql: &str) -> bool {
@@ -71,7 +71,7 @@ pub(super) fn as_batch(action: &Action) -> Option<(Batch, Plan)> {
         steps.push(Step { condition: Some(is_open), ..step("ROLLBACK", None) });
     }
     let (state, vm_steps_max) = (SessionState::native(), request.vm_steps_max);
-    let plan = Plan { strings, commit, answers_reads: matches!(action, Action::Request(_)) };
+    let plan = Plan { strings, commit, returns_read_rows: matches!(action, Action::Request(_)) };
     is_used.then_some((Batch { steps, state, vm_steps_max, told: None }, plan))
 }
 
@@ -94,7 +94,7 @@ impl Plan {
                         last_insert_id = step.last_insert_rowid.unwrap_or(last_insert_id);
                         rows_affected = step.rows_affected.map_or(rows_affected, u64::cast_signed);
                         if !step.columns.is_empty()
-                            && (self.answers_reads || step.rows_affected.is_some())
+                            && (self.returns_read_rows || step.rows_affected.is_some())
                         {
                             let columns = step.columns.into_iter().map(lower_type).collect();
                             shown =

@@ -24,7 +24,7 @@ pub struct Hashes {
 
 #[derive(Default)]
 struct Computed {
-    known: VecDeque<(Index, Hash)>,
+    computed: VecDeque<(Index, Hash)>,
     /// Snapshots that are being read.
     computing: Vec<Index>,
     /// The index of the database when this process got it. No other hash up to here can follow.
@@ -37,7 +37,7 @@ struct Computed {
 
 impl Computed {
     fn get(&self, index: Index) -> Option<Hash> {
-        self.known.iter().find(|(at, _)| *at == index).map(|(_, hash)| *hash)
+        self.computed.iter().find(|(at, _)| *at == index).map(|(_, hash)| *hash)
     }
 
     fn will_never_come(&self, index: Index, applied: Index) -> bool {
@@ -52,7 +52,7 @@ impl Hashes {
     }
 
     pub(in crate::node) fn newest(&self) -> Option<(Index, Hash)> {
-        self.state.lock().known.iter().max().copied()
+        self.state.lock().computed.iter().max().copied()
     }
 
     /// Whether there will never be a hash for `index`: the node was restarted or got a new snapshot
@@ -66,13 +66,13 @@ impl Hashes {
     pub fn begin_at(&self, base: Index) {
         let mut state = self.state.lock();
         state.base = base;
-        state.known.clear();
+        state.computed.clear();
         state.verdicts.clear();
     }
 
     /// Adds a hash that an earlier process has computed for this replica.
     pub fn remember(&self, index: Index, hash: Hash) {
-        self.state.lock().known.push_back((index, hash));
+        self.state.lock().computed.push_back((index, hash));
     }
 
     /// The hash is being computed. Call it before anything after `index` is applied, and
@@ -86,11 +86,11 @@ impl Hashes {
         let mut state = self.state.lock();
         state.computing.retain(|at| *at != index);
         match hash {
-            Some(hash) => state.known.push_back((index, hash)),
+            Some(hash) => state.computed.push_back((index, hash)),
             None => state.failed.push_back(index),
         }
-        if state.known.len() > HASHES_MAX {
-            state.known.pop_front();
+        if state.computed.len() > HASHES_MAX {
+            state.computed.pop_front();
         }
         if state.failed.len() > HASHES_MAX {
             state.failed.pop_front();

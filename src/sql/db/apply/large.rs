@@ -158,7 +158,7 @@ pub(super) fn entry_begins(
     id: LogId,
     command: &Command,
     is_alone: bool,
-    known: Refusals,
+    refusals: Refusals,
 ) {
     let tag = Tag::of(&command.action);
     if !db.rules.asks_for_space || !(tag.has_sql() || tag == Tag::Vacuum) {
@@ -166,15 +166,15 @@ pub(super) fn entry_begins(
     }
     let done = db.record.progress.statements;
     let is_queued = command.action.request().is_some_and(|request| request.queued);
-    let is_decided = known.fits_to >= Some(statement(id, u64::MAX));
+    let is_decided = refusals.fits_to >= Some(statement(id, u64::MAX));
     db.large.subject = Some(Subject { id, is_queued, is_alone, is_begun: done > 0, is_decided });
-    (db.large.refused, db.large.first) = (known.statements, None);
+    (db.large.refused, db.large.first) = (refusals.statements, None);
     if is_alone {
         db.large.shared_to = None;
         disk_space::restart();
     }
     disk_space::set_undecided(
-        supervision::has_clients() && known.fits_to <= Some(statement(id, done)),
+        supervision::has_clients() && refusals.fits_to <= Some(statement(id, done)),
     );
 }
 

@@ -24,7 +24,7 @@ const SHAPE_BYTES: usize = 64 * 1024;
 pub struct SlowReads {
     /// A shape in the upper half, and in the lower its last duration in milliseconds. 0 ms: it has
     /// taken long once, and its next run shows why. A shape replaces another with the same slot.
-    known: [AtomicU64; SHAPES],
+    durations: [AtomicU64; SHAPES],
     running: AtomicUsize,
     deferred_until: Mutex<Option<Instant>>,
     admitted: Condvar,
@@ -33,7 +33,7 @@ pub struct SlowReads {
 impl Default for SlowReads {
     fn default() -> SlowReads {
         SlowReads {
-            known: [const { AtomicU64::new(0) }; SHAPES],
+            durations: [const { AtomicU64::new(0) }; SHAPES],
             running: AtomicUsize::new(0),
             deferred_until: Mutex::new(None),
             admitted: Condvar::new(),
@@ -64,8 +64,8 @@ impl SlowReads {
         oldest: impl Fn() -> Option<Duration>,
     ) -> ReadPermit<'_> {
         let shape = shape_of(texts);
-        let known = self.known[shape as usize % SHAPES].load(Relaxed);
-        let usual = (known >> 32 == u64::from(shape)).then_some(known as u32);
+        let slot = self.durations[shape as usize % SHAPES].load(Relaxed);
+        let usual = (slot >> 32 == u64::from(shape)).then_some(slot as u32);
         let is_slow = usual.is_some_and(|ms| ms > 0);
         if is_slow {
             let now = Instant::now();
@@ -106,7 +106,7 @@ pub struct ReadPermit<'a> {
 
 impl Drop for ReadPermit<'_> {
     fn drop(&mut self) {
-        let (took, slot) = (self.began.elapsed(), &self.of.known[self.shape as usize % SHAPES]);
+        let (took, slot) = (self.began.elapsed(), &self.of.durations[self.shape as usize % SHAPES]);
         let note = |ms: u32| slot.store(u64::from(self.shape) << 32 | u64::from(ms), Relaxed);
         match self.cpu {
             None if took > SHORT_READ_TIME => note(0),
@@ -150,7 +150,7 @@ mod tests {
     fn only_slow_reads_wait_and_only_for_their_like() {
         let (reads, hour) = (SlowReads::default(), Duration::from_secs(3600));
         let shape = shape_of(["report"].into_iter());
-        reads.known[shape as usize % SHAPES].store(u64::from(shape) << 32 | 600_000, Relaxed);
+        reads.durations[shape as usize % SHAPES].store(u64::from(shape) << 32 | 600_000, Relaxed);
         *reads.deferred_until.lock() = Some(Instant::now() + hour);
         let enter = |sql, age| reads.enter([sql].into_iter(), Instant::now() + hour, move || age);
         let beside_a_longer_one = enter("report", Some(hour));

@@ -2,7 +2,7 @@
 //! functions.
 //!
 //! SQLite calls them on the thread that prepares or steps. The functions have no state of their own
-//! (see `policy::context`), so there is nothing that must stay in memory for them. They must not
+//! (they use thread-locals), so there is nothing that must stay in memory for them. They must not
 //! use the connection that calls them. A panic in them aborts the process.
 
 use super::error::checked;

@@ -15,7 +15,7 @@
 //! At COMMIT, rows that had no parent before the DROP TABLE do not count, unless the transaction
 //! had a deferred violation of its own at that moment.
 
-use super::violations::{KnownViolations, Reference, has_column, has_table, references_to};
+use super::violations::{ExistingViolations, Reference, has_column, has_table, references_to};
 use crate::command::Code;
 use crate::db::apply::applier::Applier;
 use crate::db::apply::statement::{Core, TEXT_FOREIGN_KEY};
@@ -74,7 +74,7 @@ pub(super) struct Dropped {
     /// At feature level 4: the rows that referred to it and had no parent even then.
     orphans: u64,
     /// From level 5 on, the first of these tables has it for the whole transaction.
-    pub known: KnownViolations,
+    pub existing: ExistingViolations,
     /// The number of savepoints that were open around the statement and still are.
     pub depth: usize,
 }
@@ -93,7 +93,7 @@ impl Dropped {
         is_renamed.then(|| Dropped {
             table: new.name(),
             orphans: self.orphans,
-            known: KnownViolations::default(),
+            existing: ExistingViolations::default(),
             depth,
         })
     }
@@ -136,12 +136,12 @@ impl DropTable {
             if !is_deferred {
                 return Ok(DropPlan::AsInSqlite);
             }
-            let known = match core.db.rules.compares_violations && dropped.is_empty() {
-                true => KnownViolations::before_drop(core, &self.table)?,
-                false => KnownViolations::default(),
+            let existing = match core.db.rules.compares_violations && dropped.is_empty() {
+                true => ExistingViolations::before_drop(core, &self.table)?,
+                false => ExistingViolations::default(),
             };
             let table = self.table.clone();
-            return Ok(DropPlan::Deferred(Dropped { table, orphans, known, depth }));
+            return Ok(DropPlan::Deferred(Dropped { table, orphans, existing, depth }));
         }
         let table = format!("main.{}", identifier(&self.table));
         for copy in possible_copies(core.db, &self.table)? {
@@ -177,7 +177,7 @@ impl DropTable {
 /// The transaction must not commit: rows have lost their parent since it has dropped these tables.
 pub(super) fn check(core: &mut Core<'_>, dropped: &mut [Dropped]) -> Result<(), SqliteError> {
     let violated = match core.db.rules.compares_violations {
-        true => dropped[0].known.find_new(core)?,
+        true => dropped[0].existing.find_new(core)?,
         false => find_more_orphans(core, dropped)?,
     };
     let Some(Reference { child, parent, key }) = violated else { return Ok(()) };

@@ -379,8 +379,9 @@ impl SessionRun {
             compiled.meta = read;
         }
         if db.rules.compares_violations && !self.dropped.is_empty() && !compiled.meta.readonly {
-            let watch =
-                |core: &mut Core<'_>, dropped: &mut [Dropped]| dropped[0].known.watch(core, &meta);
+            let watch = |core: &mut Core<'_>, dropped: &mut [Dropped]| {
+                dropped[0].existing.watch(core, &meta)
+            };
             if let Err(refused) = self.run_check(db, &step.sql, watch)? {
                 return Ok(refused);
             }

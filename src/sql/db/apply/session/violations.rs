@@ -17,7 +17,7 @@ type Orphans = BTreeMap<[u8; 16], u64>;
 
 /// The violations that are older than the rebuild. They do not prevent it.
 #[derive(Default)]
-pub(super) struct KnownViolations {
+pub(super) struct ExistingViolations {
     /// By the child's rowid in the catalogue, and then in the order of its keys. A RENAME changes
     /// neither.
     of_tables: BTreeMap<i64, Vec<Orphans>>,
@@ -25,17 +25,17 @@ pub(super) struct KnownViolations {
     watched: TableSet,
 }
 
-impl KnownViolations {
+impl ExistingViolations {
     /// Call it before the transaction drops its first parent.
     pub fn before_drop(core: &mut Core<'_>, table: &str) -> Result<Self, SqliteError> {
-        let mut known = KnownViolations::default();
+        let mut existing = ExistingViolations::default();
         if core.db.violates_foreign_keys() {
             // The transaction has caused some itself, and nothing tells which. So none may remain.
             let tables = children(&core.db.connection)?.into_iter();
-            known.of_tables = tables.map(|(rowid, _)| (rowid, Vec::new())).collect();
+            existing.of_tables = tables.map(|(rowid, _)| (rowid, Vec::new())).collect();
         }
-        known.search(core, TableSet::of(table))?;
-        Ok(known)
+        existing.search(core, TableSet::of(table))?;
+        Ok(existing)
     }
 
     /// Call it before each later write.
@@ -65,11 +65,11 @@ impl KnownViolations {
     /// A key with a violation that is not among these.
     pub fn find_new(&self, core: &mut Core<'_>) -> Result<Option<Reference>, SqliteError> {
         for (rowid, child) in children(&core.db.connection)? {
-            let Some(known) = self.of_tables.get(&rowid) else { continue };
+            let Some(existing) = self.of_tables.get(&rowid) else { continue };
             for (at, reference) in
                 references_of(&core.db.connection, &child)?.into_iter().enumerate()
             {
-                let (mut left, mut is_new) = (known.get(at).cloned().unwrap_or_default(), false);
+                let (mut left, mut is_new) = (existing.get(at).cloned().unwrap_or_default(), false);
                 reference.visit_orphans(core, |value| {
                     match left.get_mut(&value) {
                         Some(rows @ 1..) => *rows -= 1,
