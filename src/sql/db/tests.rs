@@ -613,7 +613,8 @@ fn the_kept_statements_of_a_skipped_entry_run_by_the_same_rules() {
     let action = execute(&[refused, "INSERT INTO t VALUES(1)", "INSERT INTO t VALUES(2)"]);
     let item = Item::Command(Command { unix_time_us: 2, seed: 14, action, request: None });
     let id = LogId { term: Term(1), index: Index(2) };
-    node.writer.skip_after(id, Some(&item), 2).unwrap();
+    // At this feature level, a statement that does not compile is not counted.
+    node.writer.skip_after(id, Some(&item), 1).unwrap();
     assert_eq!(node.integer("SELECT sum(x) FROM t"), 1);
     assert_eq!(node.integer("SELECT count(*) FROM sqlite_schema WHERE name = 'on_shadow'"), 0);
 }
