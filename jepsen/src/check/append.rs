@@ -48,6 +48,7 @@ pub fn check(
                 })
             })
             .collect();
+        let appended = ops.len();
         for read in reads.iter().filter(|read| read.key == key) {
             let placed = Placed {
                 place: read.list.len() as u64 * 2,
@@ -63,7 +64,11 @@ pub fn check(
             };
             match read.level {
                 "linearizable" | "strong" => ops.push(placed),
-                _ => *stale.entry(read.level).or_default() += u64::from(is_stale(&placed, &ops)),
+                // Another read may have seen a write that is not acknowledged yet.
+                level => {
+                    *stale.entry(level).or_default() +=
+                        u64::from(is_stale(&placed, &ops[..appended]))
+                }
             }
         }
         check_order(&mut verdict, key, ops);
