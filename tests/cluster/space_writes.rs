@@ -267,7 +267,9 @@ fn a_leader_without_room_hands_over_and_catches_up_when_it_has_some() {
     group.node(1).execute(SMALL);
     let logged = |at| status(group.node(at), "store.raft.last_log_index").as_u64();
     poll("the log to be stored", LIMIT, || (logged(0) == logged(1)).then_some(()));
-    assert!(applied(group.node(0)) < applied(group.node(1)));
+    // If the other follower leads now, this one may still be applying the large write.
+    let is_behind = || applied(group.node(0)) < applied(group.node(1));
+    poll("a follower with room to get ahead", LIMIT, || is_behind().then_some(()));
     disks[0].resize(1 << 30);
     group.assert_equal_copies(&[ROWS]);
     group.node(0).wait_cleared("applier_stopped");
