@@ -128,7 +128,8 @@ fn reads_are_ended_at_the_limit_of_the_wal() {
     const ENDLESS: &str = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) \
                            SELECT sum(n) FROM c, small";
     let (mut node, readers) = started();
-    let deadline = Instant::now() + Duration::from_secs(90);
+    let began = Instant::now();
+    let deadline = began + Duration::from_secs(90);
     std::thread::scope(|scope| {
         let report = scope.spawn(|| {
             let mut results: Vec<StatementResult> = Vec::new();
@@ -144,6 +145,7 @@ fn reads_are_ended_at_the_limit_of_the_wal() {
         write(&mut node, 1, false);
         let ended = format!("{:?}", report.join().unwrap());
         assert!(ended.contains("interrupted"), "{ended}");
+        assert!(began.elapsed() >= Duration::from_secs(10), "a shorter read is never ended");
     });
     while frames(&node) >= 6000 {
         assert!(Instant::now() < deadline, "the WAL never starts again");

@@ -54,8 +54,8 @@ const LAST_PAGES_MAX: u32 = 400;
 const WITHIN_ENTRY_PAGES: u32 = 4 * MOVE_PAGES;
 /// From this number of pages on, long reads are interrupted: 1 GB.
 const INTERRUPT_PAGES: u32 = 256 * 1024;
-/// At this number of pages, and at each doubling, all reads but short ones are interrupted: 2 GB.
-/// Reads of a few seconds can follow each other for ever, each too long for writes to wait.
+/// At this number of pages, and at each doubling, everything waits for the running reads: 2 GB.
+/// Reads of a few seconds can follow each other for ever, each outlasting the usual wait.
 const LIMIT_PAGES: u32 = 2 * INTERRUPT_PAGES;
 /// The WAL file is truncated to this size when it starts again.
 pub const WAL_BYTES_KEPT: u32 = 64 * 1024 * 1024;
@@ -116,7 +116,7 @@ struct Attempts {
     press_at: Option<Instant>,
     /// Size in pages at which the operator is warned next.
     alarm_at: u32,
-    /// Size in pages at which reads are ended next.
+    /// Size in pages at which everything waits next.
     limit_at: u32,
 }
 
@@ -298,7 +298,7 @@ impl Checkpoints {
             self.attempts.allow_for(pages.min(WITHIN_ENTRY_PAGES));
         }
         if pages >= self.attempts.limit_at && !self.is_pinned {
-            return self.end_reads(connection, &readers, pages);
+            return self.outwait_reads(connection, &readers, pages);
         }
         let oldest = readers.oldest_read().unwrap_or_default();
         let is_blocked = self.is_pinned || oldest > LONG_READ_TIME;
@@ -388,19 +388,22 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Restarts the WAL at the expense of the reads that are running.
-    fn end_reads(
+    /// Restarts the WAL once the running reads have ended, or have used up their granted time.
+    fn outwait_reads(
         &mut self,
         connection: &Connection,
         readers: &Readers,
         pages: u32,
     ) -> Result<(), Fatal> {
-        // If another process holds the WAL, it is no use to end them again soon.
+        // If another process holds the WAL, it is no use to wait again soon.
         self.attempts.limit_at = pages.saturating_mul(2);
         self.background.finish()?;
         let _held = readers.hold_off();
-        std::thread::sleep(HOLD_TIME);
-        let ended = readers.interrupt_older_than(Duration::ZERO);
+        let deadline = Instant::now() + READ_TIME_GRANTED;
+        while readers.oldest_read().is_some() && Instant::now() < deadline {
+            std::thread::sleep(HOLD_STEP);
+        }
+        let ended = readers.interrupt_older_than(READ_TIME_GRANTED);
         log::warn!(target: "store", "the -wal file has {pages} pages: {ended} reads were ended");
         self.restart_wal(connection, readers, pages, true)
     }
