@@ -10,7 +10,7 @@
 //! # Invariants
 //!
 //! - The front checks the permissions of a route before its handler runs.
-//! - No worker waits for the log or for another node. A handler passes a callback that responds.
+//! - No worker waits for a commit or for another node. A handler passes a callback that responds.
 //! - `docs/openapi.json` describes exactly the routes of the router.
 //!
 //! # Why the engine is our own
