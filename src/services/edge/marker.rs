@@ -29,6 +29,8 @@ pub(super) struct Marker {
     pub adopted: Vec<ClusterId>,
     /// It has gone back to an old copy of its cluster, whose abandoned log a relay may still have.
     pub has_rewound: bool,
+    /// The last attempt to write the file has failed.
+    is_unsaved: bool,
     dir: PathBuf,
     position: File,
 }
@@ -56,6 +58,7 @@ impl Marker {
                 .filter_map(parse_cluster)
                 .collect(),
             has_rewound: value["rewound"] == true,
+            is_unsaved: false,
             dir: dir.to_owned(),
             position: options.open(dir.join(POSITION_FILE))?,
         };
@@ -65,7 +68,19 @@ impl Marker {
         Ok(marker)
     }
 
-    pub fn write(&self) -> io::Result<()> {
+    /// Records a change that has taken effect already, so a failure stops nothing. It only matters
+    /// after a restart, and [`Marker::adopt`] tries again with each response of the source.
+    pub fn save(&mut self) {
+        let written = self.write();
+        let had_failed = std::mem::replace(&mut self.is_unsaved, written.is_err());
+        if let Err(error) = written
+            && !had_failed
+        {
+            log::warn!(target: "edge", "cannot record which cluster this replica follows: {error}");
+        }
+    }
+
+    fn write(&self) -> io::Result<()> {
         let cluster = self.cluster.map(|cluster| cluster.to_string());
         let left: Vec<String> = self.left.iter().map(ClusterId::to_string).collect();
         let mut value = json!({"format": 1, "id": self.id, "cluster": cluster, "left": left});
@@ -74,16 +89,24 @@ impl Marker {
         durable::replace_checksummed(&self.dir, FILE, &value.to_string())
     }
 
+    pub fn adopt(&mut self, clusters: &[ClusterId]) {
+        if self.adopted != clusters || self.is_unsaved {
+            clusters.clone_into(&mut self.adopted);
+            self.save();
+        }
+    }
+
     /// Records the cluster of the database. True: it is another one than before.
-    pub fn follow(&mut self, cluster: ClusterId) -> io::Result<bool> {
+    pub fn follow(&mut self, cluster: ClusterId) -> bool {
         let before = self.cluster.replace(cluster);
         if before == Some(cluster) {
-            return Ok(false);
+            return false;
         }
         self.has_rewound = false;
         self.left.extend(before);
         self.left.drain(..self.left.len().saturating_sub(LEFT_MAX));
-        self.write().map(|()| true)
+        self.save();
+        true
     }
 
     /// `None` before the first snapshot.

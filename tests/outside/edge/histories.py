@@ -129,6 +129,29 @@ def a_restore(world: World) -> None:
 
 
 @story
+def a_restore_is_followed_although_the_marker_cannot_be_written(world: World) -> None:
+    """The database has been replaced by then, so the device and its child must go on from the new one."""
+    backups = backup_config(world)
+    [source] = world.cluster(1, "-auto-backup", str(backups))
+    followers = Followers(world, source)
+    index = backed_up_write(world, source, backups)
+    transfers(source, 10)
+    followers.all_equal()
+    source.kill()
+    followers.go_back()
+    region = followers.all[0]
+    marker, obstacle = Path(region.data, "edge-replica"), Path(region.data, "edge-replica.tmp")
+    obstacle.mkdir()
+    source.flags, source.data = [], str(world.folder / "restored")
+    world.command("restore", "-to-index", str(index), str(backups), source.data)
+    source.start()
+    followers.all_equal()
+    expect(obstacle.name in region.tail(100), "the log does not name the file")
+    obstacle.rmdir()
+    wait("the marker names the new cluster", lambda: region.edge()["cluster"] in marker.read_text())
+
+
+@story
 def after_a_rehearsal_of_auto_restore_the_old_cluster_prevails(world: World) -> None:
     backups = backup_config(world)
     [source] = world.cluster(1, "-auto-backup", str(backups))

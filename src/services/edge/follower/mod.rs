@@ -193,24 +193,24 @@ impl Following {
         self.source.keep_segments(replica.handle());
         let hash = self.marker.hash_of(replica.applied());
         self.replica = Some(replica);
-        self.begin_at_replica(hash)
+        self.begin_at_replica(hash);
+        Ok(())
     }
 
     /// The database does not continue the segments before it.
-    fn begin_at_replica(&mut self, hash: Option<EntryHash>) -> Result<(), String> {
+    fn begin_at_replica(&mut self, hash: Option<EntryHash>) {
         self.hash = hash;
         let (cluster, at) = (self.replica().cluster(), self.mark());
         self.marker.note_position(at);
         self.source.set_cluster(cluster);
         self.source.segment_cache.begin_at(Some(at));
-        if self.marker.follow(cluster).map_err(|error| error.to_string())? {
+        if self.marker.follow(cluster) {
             self.heartbeats.clear();
         }
         self.progress.0.lock().cluster = Some(cluster);
         if let Some(own) = self.marker.own() {
             self.rivals.set_own(own);
         }
-        Ok(())
     }
 
     fn run(mut self) {
@@ -401,11 +401,7 @@ impl Following {
     }
 
     fn adopt(&mut self, clusters: Vec<ClusterId>) {
-        if self.marker.adopted != clusters {
-            self.marker.adopted.clone_from(&clusters);
-            // Without it, only a restart may lead it to an adopted cluster for a moment.
-            let _ = self.marker.write();
-        }
+        self.marker.adopt(&clusters);
         self.source.adopt(clusters.clone());
         self.rivals.set_adopted(clusters);
     }
@@ -447,8 +443,7 @@ impl Following {
         if self.replica().applied() != head.name.last || self.replica().needs_repair() {
             let last = self.replica().applied();
             let hash = entries.iter().find(|entry| entry.id == last).map(EntryHash::of);
-            self.begin_at_replica(hash.or(at.hash.filter(|_| at.id == last)))
-                .map_err(FollowError::Stopped)?;
+            self.begin_at_replica(hash.or(at.hash.filter(|_| at.id == last)));
             return applied.map(|()| true).map_err(FollowError::Stopped);
         }
         self.hash = Some(head.name.hash);

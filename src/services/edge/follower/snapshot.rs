@@ -209,13 +209,19 @@ impl Following {
         description: &Description,
     ) -> Result<(), FollowError> {
         let (dir, applied) = (&self.options.data_dir, incoming.applied());
-        // Those that follow this replica must be able to tell a successor from a stranger too.
-        description.epoch.iter().try_for_each(|epoch| epoch.write(dir)).map_err(on_disk)?;
         // Behind a relay, only the order shows that this may be an old copy of the own cluster.
         let moved = self.rivals.with_own(|own| match own.cluster == description.cluster {
             true => description.adopted.contains(&own.cluster).then_some((own.cluster, false)),
             false => Some((own.cluster, own.is_continued_by(description))),
         });
+        // Those that follow this replica must be able to tell a successor from a stranger too.
+        match &description.epoch {
+            Some(epoch) => epoch.write(dir).map_err(on_disk)?,
+            None if moved.flatten().is_some() => {
+                durable::remove(dir, epoch::FILE).map_err(on_disk)?;
+            }
+            None => {}
+        }
         match &mut self.replica {
             Some(replica) => replica.install(incoming, description.cluster),
             None => {
@@ -224,18 +230,16 @@ impl Following {
                 self.replica.as_ref().ok_or_else(|| on_disk("it is damaged"))?;
             }
         }
+        // Nothing may fail from here on, or the old position would be used with the new database.
         if let Some((from, continues)) = moved.flatten() {
             log::warn!(target: "edge", "this replica has left a history of cluster {from} for one of cluster {}", description.cluster);
             self.hub.change_history(continues);
             self.marker.has_rewound = from == description.cluster;
-            self.marker.write().map_err(on_disk)?;
+            self.marker.save();
             self.heartbeats.clear();
             self.pause = PAUSE_MIN;
-            if description.epoch.is_none() {
-                durable::remove(&self.options.data_dir, epoch::FILE).map_err(on_disk)?;
-            }
         }
-        self.begin_at_replica(description.hash).map_err(FollowError::Stopped)?;
+        self.begin_at_replica(description.hash);
         self.adopt(description.adopted.clone());
         log::info!(target: "edge", "installed a snapshot up to {applied}");
         (self.is_log_gone, self.is_rewinding, self.stalls) = (false, false, 0);
