@@ -116,7 +116,8 @@ impl Stock {
         let is_dml = inserts || sql.starts_with("UPDATE") || sql.starts_with("DELETE");
         if is_dml {
             self.changes = self.connection.changes();
-        } else {
+        } else if !sql.starts_with("CREATE VIRTUAL TABLE") {
+            // The rows that a new virtual table inserts set the rowid for us too.
             restore_rowid();
         }
         match rows {
