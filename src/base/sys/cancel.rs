@@ -5,8 +5,8 @@ use super::clock;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Nothing is ever sent. The channel closes when it is cancelled.
@@ -17,18 +17,33 @@ type Nothing = std::convert::Infallible;
 pub struct Cancel {
     open: Arc<Mutex<Option<Sender<Nothing>>>>,
     closed: Receiver<Nothing>,
+    silence_max: Arc<OnceLock<Duration>>,
 }
 
 impl Default for Cancel {
     fn default() -> Cancel {
         let (open, closed) = bounded(0);
-        Cancel { open: Arc::new(Mutex::new(Some(open))), closed }
+        Cancel { open: Arc::new(Mutex::new(Some(open))), closed, silence_max: Arc::default() }
     }
 }
 
 impl Cancel {
     pub fn cancel(&self) {
         *self.open.lock() = None;
+    }
+
+    /// From now on it is also cancelled when a peer has been silent for this long.
+    #[doc(hidden)]
+    pub fn cancel_on_silence(&self, silence_max: Duration) {
+        self.silence_max.get_or_init(|| silence_max);
+    }
+
+    /// A thread that waits for a peer reports how long it has heard nothing.
+    #[doc(hidden)]
+    pub fn note_silence(&self, silence: Duration) {
+        if self.silence_max.get().is_some_and(|max| silence >= *max) {
+            self.cancel();
+        }
     }
 
     pub fn is_cancelled(&self) -> bool {

@@ -5,12 +5,16 @@ use super::error::BackupError;
 use super::task;
 use crate::coordinator::Coordinator;
 use crate::node::NodeHandle;
+use crate::sys::cancel::Cancel;
+use crossbeam_channel::select;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Less than the time that Kubernetes and systemd give a stop.
 pub const TIME_MAX: Duration = Duration::from_secs(20);
+/// A destination that does not respond must not hold up the stop until Docker kills it, at 10 s.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// The leadership may be changing hands, because the other nodes stop too.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -20,6 +24,8 @@ type Stored = Box<dyn Fn(&str) -> Result<Option<u64>, BackupError> + Send>;
 
 pub struct LastBackup {
     pub(super) stored: Stored,
+    /// Ends all requests to the destination.
+    pub(super) cancel: Cancel,
     /// The leader sends its last entries at every stop.
     pub(super) is_continuous: bool,
 }
@@ -27,11 +33,18 @@ pub struct LastBackup {
 impl LastBackup {
     /// Call it when this node takes no more writes, and still takes part in Raft.
     pub fn make(self, coordinator: &Arc<Coordinator>, node: NodeHandle) {
-        let coordinator = Arc::clone(coordinator);
+        let (coordinator, cancel) = (Arc::clone(coordinator), self.cancel.clone());
         let started = task::spawn("backup-last", move || self.run(&coordinator, &node));
-        let late = |_| Err(format!("it is not finished after {TIME_MAX:?}"));
-        let made = started.map_err(|error| error.to_string());
-        if let Err(why) = made.and_then(|rx| rx.recv_timeout(TIME_MAX).unwrap_or_else(late)) {
+        let made = started.map_err(|error| error.to_string()).and_then(|ended| {
+            select! {
+                recv(ended) -> made => made.map_err(|error| error.to_string())?,
+                recv(cancel.closed()) -> _ => {
+                    Err(format!("the destination was silent for {SILENCE_MAX:?}"))
+                }
+                default(TIME_MAX) => Err(format!("it is not finished after {TIME_MAX:?}")),
+            }
+        });
+        if let Err(why) = made {
             log::error!(
                 target: "uploader",
                 "the last backup could not be made, so the newest writes may be only in the data directories: {why}"
@@ -45,6 +58,7 @@ impl LastBackup {
             return Ok(());
         }
         log::info!(target: "uploader", "this stop ends the cluster: making a last backup");
+        self.cancel.cancel_on_silence(SILENCE_MAX);
         loop {
             let left = TIME_MAX.saturating_sub(began.elapsed());
             let Err(error) = coordinator.demand_last_backup(left) else { return Ok(()) };

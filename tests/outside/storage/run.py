@@ -102,6 +102,8 @@ class Test:
         began = time.monotonic()
         if backup.terminate() != 0 or time.monotonic() - began > 10:
             raise Failed("the node has not stopped in order")
+        if "the last backup could not be made" not in backup.tail(20):
+            raise Failed("the node has not said that its last backup is missing")
         self.proxy.calm()
         client.close()
         self.start(backup)

@@ -132,7 +132,7 @@ impl Archive {
             let timelines = super::timeline::read(&destination, &[])?;
             Ok(timelines.iter().find(|it| it.cluster == cluster).map(|it| it.last_write))
         });
-        LastBackup { stored, is_continuous: true }
+        LastBackup { stored, cancel: self.destination.cancel.clone(), is_continuous: true }
     }
 
     /// Starts the thread. `foreign_keys`: they are enforced (`-fk`).

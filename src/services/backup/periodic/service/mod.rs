@@ -105,7 +105,7 @@ impl Plan {
             let listing = BackupListing::take(&*storage, &name)?;
             Ok(listing.newest_of(cluster).and_then(|it| Some(it.id.as_ref()?.index)))
         });
-        LastBackup { stored, is_continuous: false }
+        LastBackup { stored, cancel: self.destination.cancel.clone(), is_continuous: false }
     }
 
     /// Starts the thread.
