@@ -99,31 +99,44 @@ impl World {
     }
 
     /// Waits until `check` holds. The members are not asked meanwhile, which saves processor time.
-    fn await_edges(&mut self, check: impl Fn(&Self) -> Result<(), Failure>) -> Result<(), Failure> {
+    /// The inner result is that of `check`.
+    fn await_edges(
+        &mut self,
+        check: impl Fn(&Self) -> Result<(), Failure>,
+    ) -> Result<Result<(), Failure>, Failure> {
         self.settle()?;
         let end = Instant::now() + FLEET_LIMIT;
         loop {
             self.watch_fleet()?;
             match check(self) {
                 Err(_) if Instant::now() < end => std::thread::sleep(POLL_PAUSE),
-                verdict => return verdict,
+                verdict => return Ok(verdict),
             }
         }
     }
 
     /// Waits until each edge that can reach production holds its data, or has stopped with a right.
     pub(super) fn await_fleet(&mut self) -> Result<(), Failure> {
-        let leads = |at: &usize| self.views.get(at).is_some_and(|view| view.serves);
-        if !self.model.has_quorum(self.model.production) || self.model.rivals().iter().any(leads) {
+        if !self.leads_alone() {
             return Ok(());
         }
-        self.await_edges(World::check_fleet)?;
+        if let Err(failure) = self.await_edges(World::check_fleet)? {
+            // A rival that had just started may have elected a leader since it was asked.
+            self.settle()?;
+            return if self.leads_alone() { Err(failure) } else { Ok(()) };
+        }
         let current = self.shown().into_iter().filter(|it| it.is_current);
         let current = Vec::from_iter(current.map(|it| it.edge.name));
         for edge in self.fleet.edges.iter_mut().filter(|edge| current.contains(&edge.name)) {
             edge.floor = edge.rows.clone().map(|rows| (self.model.production, rows));
         }
         Ok(())
+    }
+
+    /// Whether production was the only history with a leader when the members were last asked.
+    fn leads_alone(&self) -> bool {
+        let leads = |at: &usize| self.views.get(at).is_some_and(|view| view.serves);
+        self.model.has_quorum(self.model.production) && !self.model.rivals().iter().any(leads)
     }
 
     fn check_fleet(&self) -> Result<(), Failure> {
@@ -171,7 +184,7 @@ impl World {
                 }
             }
             Ok(())
-        })
+        })?
     }
 
     /// At the end of the procedure, all edges follow production without an alarm.
@@ -186,7 +199,7 @@ impl World {
                     Ok(())
                 }
             })
-        })
+        })?
     }
 }
 
