@@ -266,6 +266,28 @@ def an_old_copy_whose_log_ends_before_the_device_is_not_followed(world: World) -
     is_not_followed(world, device, link, copy)
 
 
+@long_story
+def a_stranded_relay_does_not_end_the_alarm_about_an_old_copy(world: World) -> None:
+    relay, link, copy = with_an_old_copy(world, 6)
+    device, metered = world.device("shop", f"{relay.url},{copy.url}"), world.device("boat", relay.url, "-metered-link")
+    transfers(copy, 20)
+    link.lead_to(copy.port)
+    relay.stops()
+    device.stops()
+    metered.terminate()
+    metered.source = f"{copy.url},{relay.url}"
+    metered.start()
+    metered.stops()
+    wait("both are back at the relay", lambda: device.edge()["source"] == metered.edge()["source"] == relay.url)
+    received = metered.edge()["received_bytes"]
+    for _ in range(3):
+        wait("a heartbeat arrives", lambda before=device.edge()["received_bytes"]: device.edge()["received_bytes"] > before)
+    expect("edge_stopped" in device.alarms() and "again" not in device.tail(5), "old news have ended the alarm")
+    expect(metered.edge()["received_bytes"] < received + 100, "the metered device asks again and again")
+    link.lead_to(world.members[0].port)
+    world.all_equal(relay, device, metered)
+
+
 @story
 def a_cluster_at_feature_level_1_is_not_followed(world: World) -> None:
     """There, `-fk` is not in the log, so a device without the flag would keep the rows of a cascade."""

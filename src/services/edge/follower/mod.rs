@@ -106,6 +106,7 @@ impl Follower {
             heartbeats,
             is_log_gone: false,
             other_cluster: None,
+            other_history_met: None,
             is_rewinding: false,
             stalls: 0,
             may_have_download: true,
@@ -157,6 +158,9 @@ struct Following {
     is_log_gone: bool,
     /// The source has just said that it belongs to this one.
     other_cluster: Option<ClusterId>,
+    /// When a source's history has last stopped it. Only later news of its own leader end that
+    /// alarm, because another source may be a relay that is stranded too.
+    other_history_met: Option<Instant>,
     /// The source is an old copy of the cluster, and an operator has ordered to follow it.
     is_rewinding: bool,
     stalls: u32,
@@ -171,6 +175,10 @@ fn broken(error: impl ToString) -> FollowError {
 
 fn invalid() -> FollowError {
     broken("the answer is not that of a Ferrolite node")
+}
+
+fn is_troubled(Report { edge, .. }: &Report) -> bool {
+    edge.state == STOPPED || edge.alarms.iter().any(|it| it.name == Alarm::EdgeOffline.row().name)
 }
 
 impl Following {
@@ -329,9 +337,6 @@ impl Following {
         let mut response = self.upstream.get_with(&path, body.as_deref())?;
         let (mut is_source_behind, began_at) = (false, report.at.id.index);
         let (mut adopted, mut is_first) = (Vec::new(), true);
-        let mut is_report_outdated =
-            report.edge.alarms.iter().any(|it| it.name == Alarm::EdgeOffline.row().name);
-        is_report_outdated |= report.edge.state == STOPPED;
         while let Some((kind, payload)) = self.next_log_frame(&mut response)? {
             if kind == frame::ADOPTED {
                 adopted = frame::decode_clusters(&payload);
@@ -371,7 +376,8 @@ impl Following {
                 return Ok(());
             }
             // The next report of a metered link would come minutes later.
-            if is_fresh && is_report_outdated && self.is_metered {
+            let may_have_recovered = is_fresh && self.is_metered && is_troubled(&report);
+            if may_have_recovered && !is_troubled(&self.own_report()) {
                 return Ok(());
             }
         }
@@ -413,11 +419,16 @@ impl Following {
             (self.is_log_gone, self.is_rewinding) = (true, true);
             return Ok(());
         }
-        Err(FollowError::Stopped(format!(
+        Err(self.stop_at_other_history(format!(
             "its log lacks the entry that this replica has applied at index {index}, as after the \
              return of an old copy of its directory. To follow it, start its members with \
              -adopt-edges=own"
         )))
+    }
+
+    fn stop_at_other_history(&mut self, why: String) -> FollowError {
+        self.other_history_met = Some(clock::boot_now());
+        FollowError::Stopped(why)
     }
 
     /// False: the segment belongs to another log.
@@ -488,7 +499,8 @@ impl Following {
             if std::mem::take(&mut self.may_have_download) {
                 Download::discard(&self.options.data_dir);
             }
-            if state.alarm.take().is_some() {
+            self.other_history_met.take_if(|met| moment >= *met);
+            if self.other_history_met.is_none() && state.alarm.take().is_some() {
                 log::info!(target: "edge", "following {} again", state.source);
             }
         }

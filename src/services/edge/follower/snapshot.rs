@@ -133,8 +133,8 @@ impl Following {
                 "it belongs to cluster {other}, and has not heard from a leader of that lately"
             ))),
             Verdict::Outranked(false) => Err(broken(outranked())),
-            Verdict::Outranked(true) => Err(FollowError::Stopped(outranked())),
-            Verdict::Stranger => Err(FollowError::Stopped(format!(
+            Verdict::Outranked(true) => Err(self.stop_at_other_history(outranked())),
+            Verdict::Stranger => Err(self.stop_at_other_history(format!(
                 "it belongs to cluster {other}, which is not cluster {own} and was not restored or \
                  recovered from it. To follow it, start its members with -adopt-edges={own}"
             ))),
@@ -237,6 +237,7 @@ impl Following {
             self.marker.has_rewound = from == description.cluster;
             self.marker.save();
             self.heartbeats.clear();
+            self.other_history_met = None;
             self.pause = PAUSE_MIN;
         }
         self.begin_at_replica(description.hash);
