@@ -32,6 +32,8 @@ JAVASCRIPT = ["s3rver@3.7.1"]
 KEY = "S3RVER"      # the only key of s3rver, and its secret
 # More than one part of an upload, and not compressible.
 FILL = "INSERT INTO t(x) WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n WHERE i < 20) SELECT randomblob(1000000) FROM n"
+# Ends the nodes of a test before their folder is removed.
+RUNNING = contextlib.ExitStack()
 
 
 def call(method, url, body=None):
@@ -64,6 +66,7 @@ class Test:
 
     def start(self, node):
         node.variables = self.environment
+        RUNNING.callback(node.kill)
         node.start()
 
     def refused(self, reason, node):
@@ -301,7 +304,7 @@ def main():
     for name, test in tests.items():
         if options.only not in (None, name):
             continue
-        with tempfile.TemporaryDirectory() as folder:
+        with tempfile.TemporaryDirectory() as folder, RUNNING:
             try:
                 test(server, work, folder)
             except Failed as failure:
