@@ -115,7 +115,7 @@ impl Startup<'_> {
         }
         if self.restore.is_none()
             && empty_start::is_recorded(dir)
-            && !store.holds_writes().context(FAILED)?
+            && store.is_blank().context(FAILED)?
         {
             empty_start::forget_restore(dir).context(FAILED)?;
         }

@@ -224,6 +224,7 @@ pub(crate) fn assemble(
     peers: impl FnOnce(&NodeHandle) -> Box<dyn PeerNetwork>,
 ) -> Result<Parts, OpenError> {
     let Store { wal, found, mut writer, options, origin, skip, mut skips, .. } = store;
+    debug_assert_eq!(recovered.applied, writer.applied().id, "Raft goes on from the database");
     let replica = replica(&options, incarnation, recovered, &origin)?;
     let members = replica.membership().map_or_else(Vec::new, |(_, m)| m.members().to_vec());
     let voters = members.iter().filter(|member| member.suffrage == Suffrage::Voter);

@@ -2,6 +2,7 @@
 
 use super::alarms::wait_for_alarm;
 use super::*;
+use crate::support::group::local_rows;
 
 /// Three nodes that form a cluster with both flags.
 fn bootstrap(site: &Site) -> Group {
@@ -79,6 +80,29 @@ fn a_cluster_starts_empty_once_and_is_restored_from_then_on() {
             assert_eq!(site.restore(&[]), Ok(rows));
         }
     }
+}
+
+#[test]
+fn a_member_that_started_empty_applies_no_uncommitted_write_once_the_flag_is_gone() {
+    let site = Site::new(&with(periodic(), "continue_if_missing"));
+    std::fs::create_dir(site.path("nas")).expect("a directory");
+    let mut group = bootstrap(&site);
+    let leader = group.leader();
+    write(group.node(leader), 1);
+    (0..3).filter(|at| *at != leader).for_each(|at| group.kill(at));
+    let log_end = |group: &Group| status(group.node(leader), "store.raft.last_log_index").as_u64();
+    let committed = log_end(&group);
+    group.node(leader).execute_in_background(r#"["INSERT INTO t VALUES(2)"]"#);
+    poll("the write is in the log", LIMIT, || (log_end(&group) > committed).then_some(()));
+    group.stop(leader);
+
+    group.replan(leader, &[]);
+    group.spawn(leader);
+    group.node(leader).wait_for_log("node HTTP API available");
+    assert_eq!(local_rows(group.node(leader), "t"), json!([[1]]));
+    (0..3).filter(|at| *at != leader).for_each(|at| group.spawn(at));
+    group.nodes.iter_mut().flatten().for_each(Node::wait_ready);
+    group.assert_equal_copies(&["t"]);
 }
 
 #[test]
