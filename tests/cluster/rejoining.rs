@@ -178,3 +178,20 @@ fn an_empty_database_is_not_read_in_place_of_one_that_was_set_aside() {
     group.restart(0);
     await_read(&group, "[[7]]");
 }
+
+#[test]
+fn a_replica_that_has_set_its_data_aside_is_read_only_once_it_has_them_again() {
+    const SLOW: &str = "WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s \
+        WHERE i < 2000000) INSERT INTO slow SELECT max(i) FROM s";
+    let (mut group, _) = pair("rejoin-replay", &["CREATE TABLE slow(x)", SLOW]);
+    for file in ["db.sqlite", "db.sqlite-wal"] {
+        fs::write(group.data(1).join(file), [7; 8192]).expect("writable");
+    }
+    group.spawn(1);
+    let first = poll("a read", LIMIT, || {
+        let reply = group.node(1).client().get("/db/query?level=none&q=SELECT+x+FROM+t").ok()?;
+        (reply.status == 200).then(|| reply.json()["results"].get(0).cloned())?
+    });
+    assert_eq!(first["values"], json!([["first row"]]), "{first}");
+    assert!(group.node(1).log().contains("rejoins as a new member"));
+}

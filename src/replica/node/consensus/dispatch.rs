@@ -112,7 +112,11 @@ impl Consensus {
             return;
         }
         // Another leader may have removed entries that were never committed.
-        let goal = self.log.last_at_start.min(self.replica.last().index);
+        let mut goal = self.log.last_at_start.min(self.replica.last().index);
+        if self.state.is_set_back.load(Ordering::Relaxed) {
+            // If its log was set aside, all that it had shown precedes the entry that took it back.
+            goal = self.replica.membership().map_or(goal, |(since, _)| since.max(goal));
+        }
         let settled = match self.replica.is_leader() {
             true => self.replica.commit() > self.log.last_at_start,
             false => {
