@@ -281,7 +281,8 @@ def a_stranded_relay_does_not_end_the_alarm_about_an_old_copy(world: World) -> N
     wait("both are back at the relay", lambda: device.edge()["source"] == metered.edge()["source"] == relay.url)
     received = metered.edge()["received_bytes"]
     for _ in range(3):
-        wait("a heartbeat arrives", lambda before=device.edge()["received_bytes"]: device.edge()["received_bytes"] > before)
+        before = device.edge()["received_bytes"]
+        wait("a heartbeat arrives", lambda least=before: device.edge()["received_bytes"] > least)
     expect("edge_stopped" in device.alarms() and "again" not in device.tail(5), "old news have ended the alarm")
     expect(metered.edge()["received_bytes"] < received + 100, "the metered device asks again and again")
     link.lead_to(world.members[0].port)
