@@ -116,6 +116,7 @@ impl ClaimChecker {
             let is_confirmed = responses.first().is_some_and(|other| {
                 *other.info.id == *claim.by.0
                     && other.info.cluster == Some(claim.cluster)
+                    && !other.is_store_closed()
                     && !replaces_only_voter(cx, other)
             });
             let will_restart = is_confirmed && accept_claim(cx, &claim);
@@ -185,6 +186,24 @@ mod tests {
         forget(dir.path()).expect("it can be removed");
         forget(dir.path()).expect("once more");
         assert_eq!(read(dir.path()).expect("no file is fine"), None);
+    }
+
+    #[test]
+    fn a_node_whose_store_is_closed_confirms_no_claim() {
+        let Claimant { cluster, by, address } = claim();
+        let open = json!({"address": address, "voters": ["a", &*by.0]});
+        for (history, is_given_up) in [(json!({"address": address}), false), (open, true)] {
+            let (dir, peers) = (TempDir::new("claim-closed"), Arc::new(FakePeers::default()));
+            let id = by.0.to_string();
+            peers.open(&address, NodeInfo { id, cluster: Some(cluster), ..NodeInfo::default() });
+            *peers.history.lock() = Some(history.to_string());
+            let node = FakeNode::leading(&[("a", "127.0.0.1:1", 1)]);
+            node.set_age(Duration::from_secs(1));
+            let process = cluster_among(peers, "a", dir.path(), Some(node));
+            process.state().when_claimed(|| {});
+            process.run(|cx, jobs| jobs.claims.on_claim(cx, claim()));
+            assert_eq!(read(dir.path()).expect("valid").is_some(), is_given_up, "{history}");
+        }
     }
 
     #[test]

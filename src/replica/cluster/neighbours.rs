@@ -76,6 +76,11 @@ impl Neighbour {
         self.voters.iter().chain(&self.replicas).any(|id| **id == *node.0)
     }
 
+    /// It is starting or stopping, and does not say who its members are.
+    pub(super) fn is_store_closed(&self) -> bool {
+        self.advertised.is_some() && self.voters.is_empty()
+    }
+
     pub fn has_id(&self, node: &NodeId) -> bool {
         *self.info.id == *node.0
     }

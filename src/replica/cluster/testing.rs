@@ -298,6 +298,8 @@ impl Clock {
 pub struct FakePeers {
     clock: Clock,
     responses: Mutex<BTreeMap<String, NodeInfo>>,
+    /// The response of every node to `Call::History`. Without one, they are of an early release.
+    pub history: Mutex<Option<String>>,
     processes: Mutex<BTreeMap<String, Arc<Removals>>>,
     meanwhile: Mutex<Option<Box<dyn Fn() + Send>>>,
 }
@@ -330,6 +332,9 @@ impl Ask for FakePeers {
                 Some(removals) => removals.on_readmission(&question, self.clock.now()),
                 None => CallAnswer::Readmissible { running: Duration::ZERO },
             }),
+            (Some(_), Call::History(_)) if self.history.lock().is_some() => {
+                Ok(CallAnswer::History(self.history.lock().clone().unwrap_or_default()))
+            }
             (_, call) => Nowhere.ask(address, call, timeout),
         }
     }
