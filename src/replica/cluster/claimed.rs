@@ -116,7 +116,7 @@ impl ClaimChecker {
             let is_confirmed = responses.first().is_some_and(|other| {
                 *other.info.id == *claim.by.0
                     && other.info.cluster == Some(claim.cluster)
-                    && !other.is_store_closed()
+                    && (other.is_early_release || !other.voters.is_empty())
                     && !replaces_only_voter(cx, other)
             });
             let will_restart = is_confirmed && accept_claim(cx, &claim);
@@ -163,7 +163,8 @@ fn accept_claim(cx: &Context, claim: &Claimant) -> bool {
 mod tests {
     use super::super::testing::{FakeNode, FakePeers, TempDir, cluster_among};
     use super::*;
-    use crate::net::call::NodeInfo;
+    use crate::net::CallError;
+    use crate::net::call::{CallAnswer, CallFailure, FailureKind, NodeInfo};
     use raft::ClusterId;
     use std::sync::atomic::AtomicUsize;
 
@@ -189,20 +190,27 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_store_is_closed_confirms_no_claim() {
+    fn a_node_that_withholds_its_voters_confirms_no_claim() {
         let Claimant { cluster, by, address } = claim();
-        let open = json!({"address": address, "voters": ["a", &*by.0]});
-        for (history, is_given_up) in [(json!({"address": address}), false), (open, true)] {
+        let history = |response: Value| Ok(CallAnswer::History(response.to_string()));
+        let failed = |kind| Ok(CallAnswer::Failed(CallFailure { kind, text: String::new() }));
+        for (history, is_given_up) in [
+            (history(json!({"address": address, "voters": ["a", &*by.0]})), true),
+            (history(json!({"address": address})), false),
+            (Err(CallError::Unknown("it has exited".to_owned())), false),
+            (failed(FailureKind::NotReady), false),
+            (failed(FailureKind::Refused), true),
+        ] {
             let (dir, peers) = (TempDir::new("claim-closed"), Arc::new(FakePeers::default()));
             let id = by.0.to_string();
             peers.open(&address, NodeInfo { id, cluster: Some(cluster), ..NodeInfo::default() });
-            *peers.history.lock() = Some(history.to_string());
+            *peers.history.lock() = Some(history.clone());
             let node = FakeNode::leading(&[("a", "127.0.0.1:1", 1)]);
             node.set_age(Duration::from_secs(1));
             let process = cluster_among(peers, "a", dir.path(), Some(node));
             process.state().when_claimed(|| {});
             process.run(|cx, jobs| jobs.claims.on_claim(cx, claim()));
-            assert_eq!(read(dir.path()).expect("valid").is_some(), is_given_up, "{history}");
+            assert_eq!(read(dir.path()).expect("valid").is_some(), is_given_up, "{history:?}");
         }
     }
 

@@ -14,7 +14,7 @@
 use super::step::{Context, Step, ask_all, read_entry};
 use super::watch::{Suspects, own_history};
 use crate::db::checksums;
-use crate::net::call::{Call, CallAnswer, NodeInfo};
+use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, NodeInfo};
 use crate::net::handshake::{clone_text, printable};
 use crate::node::epoch::{Epoch, Mark, parse_cluster};
 use crate::telemetry::alarms::Alarm;
@@ -35,9 +35,11 @@ pub(super) struct Neighbour {
     pub leader: Option<String>,
     /// As its directory has it, also while its store is closed.
     pub epoch: Option<Epoch>,
-    /// The members of its cluster; learners count as voters.
+    /// The members of its cluster; learners count as voters. Empty while it starts or stops.
     pub voters: Vec<String>,
     pub replicas: Vec<String>,
+    /// Its release does not know the question, so it never names its members.
+    pub is_early_release: bool,
     /// It would give up its unused cluster for one that it finds.
     pub seeks: bool,
     /// Its database holds no write yet.
@@ -51,7 +53,11 @@ pub(super) struct Neighbour {
 }
 
 impl Neighbour {
-    fn new(address: String, info: NodeInfo, response: &Value) -> Neighbour {
+    fn new(address: String, info: NodeInfo, history: Option<&CallAnswer>) -> Neighbour {
+        let response: Value = match history {
+            Some(CallAnswer::History(text)) => serde_json::from_str(text).unwrap_or_default(),
+            _ => Value::Null,
+        };
         let text = |key: &str| response[key].as_str().map(printable);
         let ids = |key: &str| serde_json::from_value(response[key].clone()).unwrap_or_default();
         let epoch = Epoch::from_json(&response["epoch"]);
@@ -62,6 +68,10 @@ impl Neighbour {
             epoch: epoch.filter(|epoch| info.cluster.is_none_or(|it| it == epoch.cluster)),
             voters: ids("voters"),
             replicas: ids("replicas"),
+            is_early_release: matches!(
+                history,
+                Some(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, .. }))
+            ),
             seeks: response["seeks"] == true,
             is_blank: response["blank"] == true,
             is_damaged: response["damaged"] == true,
@@ -74,11 +84,6 @@ impl Neighbour {
 
     pub fn lists(&self, node: &NodeId) -> bool {
         self.voters.iter().chain(&self.replicas).any(|id| **id == *node.0)
-    }
-
-    /// It is starting or stopping, and does not say who its members are.
-    pub(super) fn is_store_closed(&self) -> bool {
-        self.advertised.is_some() && self.voters.is_empty()
     }
 
     pub fn has_id(&self, node: &NodeId) -> bool {
@@ -131,11 +136,7 @@ pub(super) fn inquire(
     ask_all(calls.collect(), timeout).map(cx, |_, responses| {
         let neighbour = |(address, responses): (String, &[_])| {
             let Ok(CallAnswer::Meta(info)) = &responses[0] else { return None };
-            let response = match &responses[1] {
-                Ok(CallAnswer::History(text)) => serde_json::from_str(text).ok(),
-                _ => None,
-            };
-            Some(Neighbour::new(address, info.clone(), &response.unwrap_or_default()))
+            Some(Neighbour::new(address, info.clone(), responses[1].as_ref().ok()))
         };
         addresses.into_iter().zip(responses.chunks(2)).filter_map(neighbour).collect()
     })

@@ -11,7 +11,9 @@ use super::tasks::Tasks;
 use super::{Ask, Asked, ClusterSettings, CurrentMembership, Formation, NodeControl};
 use crate::config::Config;
 use crate::net::CallError;
-use crate::net::call::{Call, CallAnswer, JoinRequest, LeaderHint, NodeInfo};
+use crate::net::call::{
+    Call, CallAnswer, CallFailure, FailureKind, JoinRequest, LeaderHint, NodeInfo,
+};
 use crate::node::Origin;
 use crate::node::PeerContact;
 use crate::node::handle::{AdminError, ChangeDone, TransferDone};
@@ -299,7 +301,7 @@ pub struct FakePeers {
     clock: Clock,
     responses: Mutex<BTreeMap<String, NodeInfo>>,
     /// The response of every node to `Call::History`. Without one, they are of an early release.
-    pub history: Mutex<Option<String>>,
+    pub history: Mutex<Option<Result<CallAnswer, CallError>>>,
     processes: Mutex<BTreeMap<String, Arc<Removals>>>,
     meanwhile: Mutex<Option<Box<dyn Fn() + Send>>>,
 }
@@ -332,9 +334,10 @@ impl Ask for FakePeers {
                 Some(removals) => removals.on_readmission(&question, self.clock.now()),
                 None => CallAnswer::Readmissible { running: Duration::ZERO },
             }),
-            (Some(_), Call::History(_)) if self.history.lock().is_some() => {
-                Ok(CallAnswer::History(self.history.lock().clone().unwrap_or_default()))
-            }
+            (Some(_), Call::History(_)) => self.history.lock().clone().unwrap_or_else(|| {
+                let text = "the call is not understood".to_owned();
+                Ok(CallAnswer::Failed(CallFailure { kind: FailureKind::Refused, text }))
+            }),
             (_, call) => Nowhere.ask(address, call, timeout),
         }
     }
