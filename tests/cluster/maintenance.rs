@@ -274,6 +274,20 @@ fn a_second_cluster_with_client_writes_stops_serving_explains_why_and_keeps_its_
 }
 
 #[test]
+fn a_cluster_that_has_gained_a_member_since_a_claim_is_not_given_up() {
+    let mut group = Group::start("maintenance-late-claim", 2, &[]);
+    group.node(0).execute(r#"["CREATE TABLE t(x)", "INSERT INTO t VALUES(1)"]"#);
+    group.stop(0);
+    let (file, address) = (group.data(0).join("claimed"), group.raft_address(1));
+    let claim = serde_json::json!({"cluster": "5", "node": "stranger", "address": address});
+    std::fs::write(&file, claim.to_string()).expect("writable");
+    group.restart(0);
+    execute_until_done(group.node(0), "INSERT INTO t VALUES(2)");
+    group.assert_equal_copies(&["t"]);
+    assert!(!file.exists());
+}
+
+#[test]
 fn a_node_without_a_quorum_names_the_missing_members() {
     let mut group = Group::for_failover("maintenance-missing", 2, &[]);
     group.kill(0);

@@ -361,7 +361,8 @@ impl Opener {
         let dir = &cx.settings.data_dir;
         if exists {
             let mut store = check!(self.files.open(Origin::Existing));
-            if store.cluster() == claim.cluster {
+            // A node may have joined while the claim was checked. Such a cluster is not given up.
+            if store.cluster() == claim.cluster || check!(store.inventory()).members.len() > 1 {
                 drop(store);
                 check!(claimed::forget(dir));
                 return self.open_as_it_is(cx, true);
