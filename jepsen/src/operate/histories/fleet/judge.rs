@@ -123,7 +123,11 @@ impl World {
         if let Err(failure) = self.await_edges(World::check_fleet)? {
             // A rival that had just started may have elected a leader since it was asked.
             self.settle()?;
-            return if self.leads_alone() { Err(failure) } else { Ok(()) };
+            if self.leads_alone() {
+                return Err(failure);
+            }
+            self.site.note("# the devices are not judged here, because a rival has a leader");
+            return Ok(());
         }
         let current = self.shown().into_iter().filter(|it| it.is_current);
         let current = Vec::from_iter(current.map(|it| it.edge.name));
