@@ -36,9 +36,11 @@ program=$work/ferrolite-$arch
     zig=$(python3 -c 'import ziglang; print(ziglang.__path__[0])')/zig
     export CARGO_ZIGBUILD_ZIG_COMMAND=$zig
     [ -d "$(rustc --print target-libdir --target "$target")" ] || use_debian_rust
-    # Zig strips everything or nothing, and backtraces need the symbol table.
+    # Zig strips everything or nothing, and backtraces need the symbol table. Cargo does not apply the
+    # profile's `strip` to a package that has settings of its own.
     OPENSSL_NO_VENDOR=0 CARGO_PROFILE_DIST_STRIP=none CFLAGS="-g0 ${CFLAGS-}" \
-        cargo zigbuild --locked --profile dist --target "$target.$glibc" --target-dir "$work/cargo"
+        cargo zigbuild --locked --profile dist --target "$target.$glibc" --target-dir "$work/cargo" \
+        --config 'profile.dist.package.ferrolite.strip="none"'
     linked=$work/cargo/$target/dist/ferrolite
     # A backtrace names only functions. The symbols of data would add half a megabyte.
     "$gnu-readelf" --syms --wide "$linked" | awk '$4 == "FUNC" { print $8 }' >"$program.functions"

@@ -52,7 +52,8 @@ class Archives(Case):
         def stacks():
             return run("gdb", "-batch", "-p", node.pid, "-ex", "thread apply all bt")
 
-        until("frames of Rust below SQLite", lambda: re.search(r"sqlite3VdbeExec.*\n(#.*\n)*#.*ferrolite::", stacks()))
+        frames = re.compile(r"sqlite3VdbeExec.*\n(#.*\n)*#.*ferrolite_sql::")
+        until("frames of Rust below SQLite", lambda: frames.search(stacks()))
 
     def test_licences_are_included(self):
         doc = self.unpack() / "share/doc/ferrolite"
