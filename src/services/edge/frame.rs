@@ -122,6 +122,18 @@ pub(super) struct Description {
 }
 
 impl Description {
+    /// Takes the epoch from `known` if it names no ancestors itself. A member that has just joined
+    /// does not know them yet, and a relay that forgot them would pass for a stranger.
+    pub fn keeping_ancestors(self, known: Option<Epoch>) -> Description {
+        let names_ancestors = |it: &Epoch| it.cluster == self.cluster && !it.ancestors.is_empty();
+        match known.filter(names_ancestors) {
+            Some(epoch) if !self.epoch.as_ref().is_some_and(names_ancestors) => {
+                Description { epoch: Some(epoch), ..self }
+            }
+            _ => self,
+        }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let value = json!({
             "cluster": self.cluster.to_string(),

@@ -307,6 +307,20 @@ mod tests {
     }
 
     #[test]
+    fn a_relay_stays_related_if_its_last_pages_come_from_a_member_that_has_just_joined() {
+        let (device, successor) = (Device::on(restored(1, &[])), restored(2, &[1]));
+        let unaware = successor.epoch.clone().map(|it| Epoch { ancestors: [].into(), ..it });
+        for epoch in [unaware, None] {
+            let last = Description { epoch, ..successor.clone() };
+            assert_eq!(device.sees(&last, 0), Stranger);
+            assert_eq!(last.clone().keeping_ancestors(restored(3, &[1]).epoch), last);
+            assert_eq!(device.sees(&last.keeping_ancestors(successor.epoch.clone()), 0), Follow);
+        }
+        let newer = restored(2, &[1, 0]);
+        assert_eq!(newer.clone().keeping_ancestors(successor.epoch), newer);
+    }
+
+    #[test]
     fn a_device_that_was_away_gives_its_own_leader_time() {
         let (device, old) = (Device::on(restored(2, &[1])), restored(1, &[]));
         assert_eq!(device.sees(&old, 0), Outranked(false));

@@ -12,7 +12,7 @@ use crate::edge::report::{FOLLOWING, SNAPSHOT};
 use crate::edge::rivals::Verdict;
 use crate::edge::upstream::{FollowError, Upstream};
 use crate::node::edge;
-use crate::node::epoch;
+use crate::node::epoch::{self, Epoch};
 use crate::sys::{clock, durable, random};
 use raft::ClusterId;
 use std::ops::Range;
@@ -53,7 +53,7 @@ impl Following {
             }
             this.next_frame(&mut response)?;
             this.check_history(&found, asked)?;
-            this.check_fitness(&found).map(|()| found)
+            this.check_fitness(&found).map(|()| found.keeping_ancestors(Epoch::read_any(&dir)))
         })?;
         SNAPSHOT.clone_into(&mut report.edge.state);
         let bytes = description.pages * u64::from(description.page_bytes);
@@ -185,7 +185,7 @@ impl Following {
         *description = self.retry_declined(|this| {
             let response = response.insert(ask(&mut this.upstream)?);
             let found = this.read_description(response, wanted)?;
-            this.check_fitness(&found).map(|()| found)
+            this.check_fitness(&found).map(|()| found.keeping_ancestors(description.epoch.clone()))
         })?;
         let mut response = response.expect("it has a description");
         if description.page_bytes != download.page_bytes {
