@@ -123,6 +123,39 @@ fn a_clone_that_has_continued_the_log_before_its_original_is_found() {
 }
 
 #[test]
+fn an_old_clone_is_found_although_it_completes_no_base_backup() {
+    let keys = json!({"continuous": true, "lag": "100ms", "base_interval": "200ms"});
+    let (site, elsewhere) = (Site::new(&keys), Site::new(&keys));
+    let start_with_base = |rows| {
+        let node = site.launch("node").start();
+        let index = back_up(&node, rows);
+        poll("a base backup", LIMIT, || {
+            (backups(&node)["copy_index"].as_u64()? >= index).then_some(())
+        });
+        node
+    };
+    start_with_base(1).terminate();
+    clone(&site, "node", "clone");
+    start_with_base(2).terminate();
+    clone(&site, "nas", elsewhere.path("nas").to_str().expect("a path"));
+    let node = start_with_base(3);
+    let mut other = Launch::new(&site.path("clone"), &[&elsewhere.flag("-auto-backup")]).start();
+    back_up(&other, 9);
+    other.terminate();
+
+    // The original gets what the clone would have stored before the end of a long base backup.
+    let stored = elsewhere.files("nas");
+    let log = stored.iter().filter(|name| name.contains("/log/"));
+    let notices = stored.iter().filter(|name| name.ends_with(".fork"));
+    for name in log.chain(notices).filter(|name| !site.path(name).exists()) {
+        let target = site.path(name);
+        std::fs::create_dir_all(target.parent().expect("a directory")).expect("a directory");
+        std::fs::hard_link(elsewhere.path(name), target).expect("a file");
+    }
+    node.wait_for_alarms(ALARM);
+}
+
+#[test]
 fn a_node_that_was_rolled_back_keeps_what_it_has_lost() {
     let short =
         json!({"continuous": true, "lag": "100ms", "base_interval": "200ms", "keep": "1ms"});

@@ -3,7 +3,7 @@
 use super::calls::ReportingStorage;
 use super::catalog::Backups;
 use super::forks;
-use super::name::{BaseName, SegmentName};
+use super::name::{BaseName, SegmentName, is_fork_notice};
 use crate::backup::destination::Destination;
 use crate::backup::history::{self, Mark};
 use crate::backup::storage::Error;
@@ -47,8 +47,8 @@ pub struct ForkDetector {
 }
 
 impl ForkDetector {
-    /// Lists `prefixes`, and examines the destination if they hold a new base, or a segment that
-    /// this node's log contradicts.
+    /// Lists `prefixes`, and examines the destination if they hold a new base, a new fork notice,
+    /// or a segment that this node's log contradicts.
     pub fn round(
         &mut self,
         calls: &ReportingStorage,
@@ -68,7 +68,7 @@ impl ForkDetector {
         let is_foreign = |mark: Mark| history::owns(node, mark) == Some(false);
         let is_news = |name: &String| match SegmentName::parse(name) {
             Some(segment) => self.fork.is_none() && is_foreign(segment.mark()),
-            None => BaseName::parse(name).is_some(),
+            None => BaseName::parse(name).is_some() || is_fork_notice(name),
         };
         is_due = is_due || listed.difference(&self.seen).any(is_news);
         if is_due {

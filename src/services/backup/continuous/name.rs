@@ -5,6 +5,7 @@
 //! bases/CLUSTER/INDEX-TERM-TIME-FINGERPRINT-ID.json                 a base backup, ready
 //! bases/CLUSTER/INDEX-TERM-TIME-FINGERPRINT-ID.passed               empty: restore test passed
 //! bases/CLUSTER/INDEX.rival-ID                                      empty: see `BaseName::rival`
+//! bases/CLUSTER/TIME.fork                                           empty: see `fork_notice`
 //! pages/CLUSTER/INDEX-ID/NUMBER                                     its parts
 //! log/CLUSTER/CHAIN/FIRST-LAST-BEFORE-TERM-FROM-TO-FINGERPRINT-HASH entries of the log
 //! ```
@@ -23,6 +24,7 @@ pub const PAGES: &str = "pages/";
 pub const LOG: &str = "log/";
 /// The name with which the access to the destination is probed. It is never stored.
 pub const PROBE: &str = "bases/probe";
+const FORK_NOTICE: &str = ".fork";
 
 /// A base backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +91,16 @@ impl BaseName {
 pub(super) fn parse_rival(name: &str) -> Option<(Index, u64)> {
     let (index, id) = name.rsplit_once('/')?.1.split_once(".rival-")?;
     Some((Index(number(index)?), u64::from_str_radix(id, 16).ok()?))
+}
+
+/// The name of the object that makes another leader examine the whole log. That leader lists the
+/// bases, but only its own newest log chains, so it would miss the segments of an older clone.
+pub(super) fn fork_notice(cluster: ClusterId, time_us: i64) -> String {
+    format!("{}{time_us}{FORK_NOTICE}", BaseName::prefix(cluster))
+}
+
+pub(super) fn is_fork_notice(name: &str) -> bool {
+    name.starts_with(BASES) && name.ends_with(FORK_NOTICE)
 }
 
 /// Index and id of the base to which a part belongs.

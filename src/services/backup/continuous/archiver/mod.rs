@@ -259,6 +259,8 @@ struct ArchiveState {
     base_problem: Option<String>,
     /// Another history has left the destination, so all this must be looked up again.
     is_outdated: bool,
+    /// The newest base belongs to another history, whose leader has not been told of this one.
+    owes_fork_notice: bool,
     maintenance: Maintenance,
     work: BaseWork,
     /// A base is needed although there is one.

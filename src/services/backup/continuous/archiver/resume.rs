@@ -12,7 +12,7 @@ use crate::backup::continuous::name::{BaseName, EntryHash, SegmentName};
 use crate::backup::continuous::retention::ExpiredObjects;
 use crate::backup::continuous::timeline;
 use crate::backup::error::BackupError;
-use crate::backup::history;
+use crate::backup::history::{self, Mark};
 use crate::backup::schedule::{Wait, rest_of};
 use crate::node::applier_thread::now_us;
 use crate::node::log_read::LogReadError;
@@ -62,7 +62,13 @@ impl Archiver {
         let mut bases: Vec<_> =
             found.iter().filter_map(|found| BaseName::parse(&found.name)).collect();
         bases.sort_by_key(|base| base.applied);
+        let newest_of_all = bases.last().cloned();
         let (position, segments) = self.end_of_log(&mut bases)?;
+        let is_foreign = |base: &BaseName| match position {
+            Some(_) => bases.last() != Some(base),
+            None => history::owns(&self.node, Mark::unhashed(base.applied)) == Some(false),
+        };
+        let owes_fork_notice = newest_of_all.as_ref().is_some_and(is_foreign);
         let (mut base_bytes, mut time_to_next_base, mut has_other_keys) =
             (None, Duration::ZERO, false);
         if let Some(newest) = bases.last() {
@@ -93,6 +99,7 @@ impl Archiver {
             base_wait: Wait::new(time_to_next_base),
             base_problem: None,
             is_outdated: false,
+            owes_fork_notice,
             maintenance,
             work: BaseWork::None,
             next_log: now,

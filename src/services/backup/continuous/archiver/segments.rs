@@ -3,8 +3,10 @@
 use super::source::{self, Request, Sent, Source};
 use super::{ArchiveState, Archiver, Position};
 use crate::backup::continuous::base::PART_BYTES;
+use crate::backup::continuous::name::fork_notice;
 use crate::backup::error::BackupError;
 use crate::backup::history;
+use crate::node::applier_thread::now_us;
 use raft::Index;
 
 /// So many small objects of the log become one. A year of small objects could not be listed.
@@ -53,6 +55,16 @@ impl Archiver {
             state.small.add(position, &sent);
             let needed = state.small.from.unwrap_or(sent.position);
             self.node.keep_log_after(Some(needed.last.index));
+            self.send_fork_notice(state)?;
+        }
+        Ok(())
+    }
+
+    /// Call it after a segment, or the other leader would examine the log too early.
+    fn send_fork_notice(&mut self, state: &mut ArchiveState) -> Result<(), BackupError> {
+        if state.owes_fork_notice {
+            self.calls.put(&fork_notice(self.node.shared().facts.cluster, now_us()), b"")?;
+            state.owes_fork_notice = false;
         }
         Ok(())
     }
