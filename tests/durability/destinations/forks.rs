@@ -142,6 +142,10 @@ fn an_old_clone_is_found_although_it_completes_no_base_backup() {
     let mut other = Launch::new(&site.path("clone"), &[&elsewhere.flag("-auto-backup")]).start();
     back_up(&other, 9);
     other.terminate();
+    // The audit after its own base backup examines the whole log. Several more follow in this time.
+    let requests = || node.counter("archive", "num_requests");
+    let before = requests();
+    poll("audits", LIMIT, || (requests() >= before + 25).then_some(()));
 
     // The original gets what the clone would have stored before the end of a long base backup.
     let stored = elsewhere.files("nas");
