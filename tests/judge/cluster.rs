@@ -107,7 +107,9 @@ impl Cluster {
     /// Waits until both nodes have applied the whole log, and returns its last index.
     pub fn settle(&mut self) -> Result<u64, Finding> {
         let index = self.write_nothing()?;
-        self.post(FOLLOWER, &format!("/db/query?min_index={index}"), &json!(["SELECT 1"]))?;
+        // At the default level, a follower that lags has the leader run the read.
+        let path = format!("/db/query?level=none&min_index={index}");
+        self.post(FOLLOWER, &path, &json!(["SELECT 1"]))?;
         [LEADER, FOLLOWER].into_iter().try_for_each(|node| self.check_alarms(node))?;
         Ok(index)
     }
