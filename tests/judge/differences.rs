@@ -4,7 +4,7 @@
 //! 1. **Unpredictable values.** Random numbers, the time, `rootpage`, EXPLAIN, PRAGMAs that
 //!    describe the node, and the rowids after the largest one or after a concurrent transaction.
 //!    `PRAGMA optimize` considers all tables. `optimize()` in a query fails on a read connection,
-//!    and EXPLAIN compiles no foreign keys there.
+//!    and EXPLAIN compiles no foreign keys there and accepts indexes on shadow tables.
 //! 2. **Counters.** What a full-text table writes for a commit or savepoint moves SQLite's, and
 //!    ours less often. `total_changes()` begins at 0 in each transaction or batch of a stream.
 //! 3. **The schema** is read again, and virtual tables are connected again, after each transaction
@@ -159,7 +159,10 @@ impl Client {
         if matches!(sql, "COMMIT" | "END") && self.stock.has_violations() {
             return Answer::failed("FOREIGN KEY constraint failed");
         }
+        let may_be_read =
+            self.route.is_session() || matches!(self.route, Route::Request | Route::AtomicRequest);
         if self.meets_shadow_index(sql) {
+            self.is_unknown |= sql.starts_with("EXPLAIN") && may_be_read; // (1)
             return REFUSED;
         }
         // (3)
@@ -193,8 +196,6 @@ impl Client {
         if is_busy(&answer) && self.stock.in_transaction() {
             self.stock.run("ROLLBACK"); // (5)
         }
-        let may_be_read =
-            self.route.is_session() || matches!(self.route, Route::Request | Route::AtomicRequest);
         self.is_unknown |= sql == "PRAGMA optimize" // (1)
             || sql.starts_with("SELECT optimize(") && may_be_read // (1)
             || sql.starts_with("SELECT optimize(") && answer.meets(&Answer::failed("SQL logic error")) // (3)
