@@ -30,14 +30,27 @@ fn post(node: &Node, path: &str, sql: &[&str]) -> Reply {
     client.post(path, &json!(sql).to_string()).expect("the node answers")
 }
 
+/// While a large write runs and just after it, the disk may count as low. No write begins then.
+fn admitted(mut send: impl FnMut() -> Reply) -> Reply {
+    let is_admitted = |reply: &Reply| !reply.text().contains("only reads and deletes");
+    poll("a disk that is not low", LIMIT, || Some(send()).filter(is_admitted))
+}
+
 fn write(node: &Node, sql: &str) {
-    let reply = post(node, "/db/execute", &[sql]);
+    assert_written(sql, &post(node, "/db/execute", &[sql]));
+}
+
+fn write_when_admitted(node: &Node, sql: &str) {
+    assert_written(sql, &admitted(|| post(node, "/db/execute", &[sql])));
+}
+
+fn assert_written(sql: &str, reply: &Reply) {
     assert!(reply.status == 200 && !reply.text().contains("error"), "{sql}: {}", reply.text());
 }
 
 fn fill(node: &Node, mib: u64) {
     node.execute(SCHEMA);
-    (0..mib / 5).for_each(|_| write(node, &insert(5)));
+    (0..mib / 5).for_each(|_| write_when_admitted(node, &insert(5)));
 }
 
 fn assert_refused(reply: &Reply) {
@@ -76,12 +89,6 @@ fn edge(dir: &Path, source: &Node) -> Node {
 fn wait_equal(node: &Node, other: &Node) {
     let expected = local_rows(other, ROWS);
     poll("equal rows", LIMIT, || (local_rows(node, ROWS) == expected).then_some(()));
-}
-
-/// While a large write runs and just after it, the disk may count as low. No write begins then.
-fn admitted(mut send: impl FnMut() -> Reply) -> Reply {
-    let is_admitted = |reply: &Reply| !reply.text().contains("only reads and deletes");
-    poll("a disk that is not low", LIMIT, || Some(send()).filter(is_admitted))
 }
 
 #[test]
@@ -240,15 +247,15 @@ fn a_write_for_which_no_quorum_has_room_is_refused_everywhere() {
     wait_for_reports(group.node(0));
     let before = local_rows(group.node(0), ROWS);
     for at in [0, 1] {
-        assert_refused(&post(group.node(at), "/db/execute", &[&insert(70)]));
+        assert_refused(&admitted(|| post(group.node(at), "/db/execute", &[&insert(70)])));
     }
     let file = group.data(7);
     let rows = "CREATE TABLE loaded AS SELECT zeroblob(10000000) FROM (VALUES(1), (2), (3))";
     rusqlite::Connection::open(&file).and_then(|it| it.execute_batch(rows)).expect("a database");
     let (headers, bytes) = ([("Content-Type", "application/octet-stream")], std::fs::read(file));
-    let mut client = group.node(0).client().with_timeout(LIMIT);
-    let reply = client.call("POST", "/db/load", &headers, &bytes.expect("it is there"));
-    assert_refused(&reply.expect("an answer"));
+    let (mut client, bytes) = (group.node(0).client().with_timeout(LIMIT), bytes.expect("a file"));
+    let load = || client.call("POST", "/db/load", &headers, &bytes).expect("an answer");
+    assert_refused(&admitted(load));
     assert_eq!(local_rows(group.node(0), ROWS), before);
     poll("a small write", LIMIT, || accepts(group.node(2), SMALL).then_some(()));
     group.assert_equal_copies(&[ROWS]);
@@ -430,7 +437,7 @@ fn the_disk_of_the_log_is_watched_too() {
 /// Sends `last` behind statements that commit, with and without a key, and checks their results.
 /// Gives the results from that of `last` on.
 fn results_behind_commits(node: &Node, last: &[&str]) -> [Vec<serde_json::Value>; 2] {
-    write(node, "CREATE TABLE IF NOT EXISTS marks(x UNIQUE)");
+    write_when_admitted(node, "CREATE TABLE IF NOT EXISTS marks(x UNIQUE)");
     let key = format!("key-{}", last.len());
     [&[][..], &[("Idempotency-Key", key.as_str())]].map(|key| {
         write(node, "DELETE FROM marks");
@@ -446,8 +453,8 @@ fn results_behind_commits(node: &Node, last: &[&str]) -> [Vec<serde_json::Value>
         let body = json!([&first[..], last].concat()).to_string();
         let headers = [key, &[("Content-Type", "application/json")]].concat();
         let mut client = node.client().with_timeout(LIMIT);
-        let reply = client.call("POST", "/db/request", &headers, body.as_bytes());
-        let answer = reply.expect("an answer").json();
+        let mut send = || client.call("POST", "/db/request", &headers, body.as_bytes());
+        let answer = admitted(|| send().expect("an answer")).json();
         let results = answer["results"].as_array().expect("results");
         assert_eq!(results.len(), first.len() + last.len(), "{key:?}");
         assert!(results[3]["error"].as_str().is_some_and(|it| it.contains("UNIQUE")), "{key:?}");
