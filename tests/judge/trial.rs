@@ -203,7 +203,7 @@ impl Trial<'_> {
         let Some(at) = call.witness().filter(is_committed) else { return Ok(()) };
         let read = self.cluster.post(LEADER, "/db/query?exact", &json!([texts[at]]))?;
         let found = Answer::of_api(read["results"].get(0).unwrap_or(&read));
-        if found.meets(&Answer::failed("malformed")) && self.reads_client_index(&texts[at])? {
+        if found.meets(&Answer::failed("malformed")) && self.reads_contentless(&texts[at])? {
             return Ok(());
         }
         match found.rows() == answers[at].rows() {
@@ -216,11 +216,11 @@ impl Trial<'_> {
         }
     }
 
-    /// Whether the query reads a full-text index whose content is elsewhere. A client that repeats
-    /// a rowid corrupts it, in stock SQLite too, and that may only show after the commit.
-    fn reads_client_index(&mut self, query: &str) -> Result<bool, Finding> {
+    /// Whether the query reads a contentless full-text index. A client that repeats a rowid
+    /// corrupts it, in stock SQLite too, and that may only show after the commit.
+    fn reads_contentless(&mut self, query: &str) -> Result<bool, Finding> {
         let content = self.content.read_again(self.cluster, LEADER)?;
-        let mut tables = content.virtual_tables().filter(|(_, sql)| sql.contains("content="));
+        let mut tables = content.virtual_tables().filter(|(_, sql)| sql.contains("content=''"));
         Ok(tables.any(|(name, _)| query.contains(&format!("FROM {name} "))))
     }
 
