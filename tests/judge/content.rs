@@ -44,8 +44,10 @@ impl Content {
         let response = cluster.post(node, "/db/query?exact", &body)?;
         let parts = queries.into_iter().enumerate().map(|(at, (table, query))| {
             let result = response["results"].get(at).unwrap_or(&response);
-            let columns = list(&result["columns"]).to_vec();
-            Part { table, query, columns, answer: Answer::of_api(result) }
+            let answer = Answer::of_api(result);
+            // What precedes an error is sent only if the node runs the read itself.
+            let columns = if answer.is_failure() { &[] } else { list(&result["columns"]) };
+            Part { table, query, columns: columns.to_vec(), answer }
         });
         let content = Content(parts.collect());
         if content.schema() == self.schema() {
