@@ -32,10 +32,3 @@ mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
-
-use ferrolite_base::{auth, command, config, sys, telemetry, text, tls};
-use ferrolite_import::tabular;
-use ferrolite_replica::{cluster, coordinator, node};
-use ferrolite_services::{changes, edge};
-use ferrolite_sql::{db, json};
-use ferrolite_transport::net;

@@ -16,6 +16,3 @@
 #[path = "../../tests/support/rng.rs"]
 mod rng;
 pub mod tabular;
-
-use ferrolite_base::{command, text};
-use ferrolite_sql::db;

@@ -61,7 +61,3 @@ mod released;
 mod rng;
 #[cfg(test)]
 mod sim;
-
-use ferrolite_base::{auth, command, config, sys, telemetry, text, tls};
-use ferrolite_sql::db;
-use ferrolite_transport::{client, net};

@@ -45,8 +45,3 @@ mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
-
-use ferrolite_base::{auth, command, config, sys, telemetry, text, tls};
-use ferrolite_replica::{coordinator, node};
-use ferrolite_sql::{db, json};
-use ferrolite_transport::client;

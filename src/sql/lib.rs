@@ -70,5 +70,3 @@ mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
-
-use ferrolite_base::{command, config, sys, telemetry, text, tls};

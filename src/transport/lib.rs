@@ -39,5 +39,3 @@ pub mod client;
 pub mod net;
 pub mod otlp;
 mod released;
-
-use ferrolite_base::{auth, command, config, sys, telemetry, text, tls};

@@ -5,9 +5,9 @@
 //! of rqlite. What fails is not sent again: the next report holds the same sums.
 
 use crate::client::{Answer, Client, ClientSettings, TlsSettings};
-use crate::sys::cancel::Cancel;
-use crate::sys::machine::process;
-use crate::telemetry::vars;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::machine::process;
+use ferrolite_base::telemetry::vars;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //! one if the client has gone before.
 
 use super::router::{self, Route};
-use crate::auth::Permission;
-use crate::telemetry::audit::Line;
+use ferrolite_base::auth::Permission;
+use ferrolite_base::telemetry::audit::Line;
 
 /// The event of a request, if it is audited.
 pub(super) fn event(route: &Route, method: &str) -> Option<&'static str> {

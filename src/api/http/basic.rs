@@ -2,9 +2,9 @@
 //! bearer token (RFC 6750) with the same content, for clients that know only tokens.
 
 use super::engine::Headers;
-use crate::auth::Credentials;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ferrolite_base::auth::Credentials;
 
 const AUTHORIZATION: &str = "Authorization";
 const SCHEMES: [&str; 2] = ["Basic ", "Bearer "];
@@ -30,7 +30,7 @@ pub fn of_token(encoded: &str) -> Option<Credentials> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::CREDENTIAL_BYTES_MAX;
+    use ferrolite_base::auth::CREDENTIAL_BYTES_MAX;
 
     fn read(value: &str) -> Option<(String, String)> {
         let caller =

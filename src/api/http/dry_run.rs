@@ -5,8 +5,8 @@ use super::engine::{Body, Response};
 use super::front::ApiCall;
 use super::router::{self, Route};
 use super::{params, reply};
-use crate::db::session::kind::{Control, Kind};
-use crate::db::split;
+use ferrolite_sql::db::session::kind::{Control, Kind};
+use ferrolite_sql::db::split;
 use serde_json::Value;
 
 /// Routes that change nothing, whatever their method, and the one that has a dry run.

@@ -8,9 +8,9 @@ use super::engine::Response;
 use super::front::ApiCall;
 use super::params::Flag;
 use super::{headers, reply};
-use crate::coordinator::Error;
-use crate::json::{ResponseTail, empty_response};
-use crate::telemetry::vars;
+use ferrolite_base::telemetry::vars;
+use ferrolite_replica::coordinator::Error;
+use ferrolite_sql::json::{ResponseTail, empty_response};
 
 /// The form in which `/db/execute`, `/db/query` and `/db/request` report an error.
 enum Form<'a> {

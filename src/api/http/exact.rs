@@ -9,9 +9,9 @@ use super::engine::{Response, ResponseBody};
 use super::front::ApiCall;
 use super::params::Flag;
 use super::{errors, headers, reply};
-use crate::command::{Column, Request, ResultSink, SinkFull, ValueRef};
-use crate::coordinator::{Error, ReadPermit, RequestOptions, Written};
-use crate::json;
+use ferrolite_base::command::{Column, Request, ResultSink, SinkFull, ValueRef};
+use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, Written};
+use ferrolite_sql::json;
 use std::io::{self, Write};
 
 /// So many bytes are sent at once.

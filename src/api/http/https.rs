@@ -2,10 +2,10 @@
 //! refused clients.
 
 use super::engine::Encrypt;
-use crate::config::HttpsConfig;
-use crate::telemetry::logging::Rarely;
-use crate::telemetry::vars;
-use crate::tls::{ClientCheck, HttpsServer, Reminder, Session, check_authorities};
+use ferrolite_base::config::HttpsConfig;
+use ferrolite_base::telemetry::logging::Rarely;
+use ferrolite_base::telemetry::vars;
+use ferrolite_base::tls::{ClientCheck, HttpsServer, Reminder, Session, check_authorities};
 use serde_json::{Value, json};
 use std::io;
 use std::net::{SocketAddr, TcpStream};

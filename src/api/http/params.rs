@@ -3,15 +3,16 @@
 //! API. Pure functions.
 
 use super::engine::percent;
-use crate::coordinator::{Consistency, RequestOptions};
-use crate::text::{self, duration};
+use ferrolite_base::text::{self, duration};
+use ferrolite_replica::coordinator::{Consistency, RequestOptions};
 use std::borrow::Cow;
 use std::time::Duration;
 
 /// The default of `timeout`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// The default of `linearizable_timeout`.
-const LINEARIZABLE_TIMEOUT_DEFAULT: Duration = crate::coordinator::readiness::READ_WAIT_DEFAULT;
+const LINEARIZABLE_TIMEOUT_DEFAULT: Duration =
+    ferrolite_replica::coordinator::readiness::READ_WAIT_DEFAULT;
 /// The meaning of a `linearizable_timeout` of 0 or less.
 const LINEARIZABLE_TIMEOUT_OF_ZERO: Duration = Duration::from_secs(1);
 

@@ -3,7 +3,7 @@
 use super::audit::Pending;
 use super::engine::{PROXY_BUFFERING, Responder, Response, ResponseBody, Subprotocol};
 use super::headers::{self, CommonHeaders};
-use crate::telemetry::metrics::Endpoint;
+use ferrolite_base::telemetry::metrics::Endpoint;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;

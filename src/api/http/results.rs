@@ -9,11 +9,11 @@ use super::headers;
 use super::params::Flag;
 use super::reply::{self, ApiReply};
 use super::returned_rows::{RETURNED_ROWS, Slot};
-use crate::command::{Request, StatementResult};
-use crate::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
-use crate::db::tokens::mentions;
-use crate::json::{EncodeOptions, ResponseTail, ResultEncoder};
-use crate::sys::budget;
+use ferrolite_base::command::{Request, StatementResult};
+use ferrolite_base::sys::budget;
+use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
+use ferrolite_sql::db::tokens::mentions;
+use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
 
 const TEXT_ROWS_DROPPED: &str = "the statement has run, but its rows were dropped: too many writes \
                                  return large results at once (-memory-budget)";

@@ -4,7 +4,7 @@
 //! may return rows wait before they are proposed, for a slot in a window. As in TCP's slow start,
 //! each small result widens the window, and a large one resets it.
 
-use crate::sys::admission::LARGE_RESULT_BYTES;
+use ferrolite_base::sys::admission::LARGE_RESULT_BYTES;
 use parking_lot::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 

@@ -13,9 +13,9 @@
 use super::engine::{Authorization, Executor};
 use super::params::Params;
 use super::router::Route;
-use crate::auth::{AccessControl, Credentials, Permission, Verdict};
-use crate::coordinator::Coordinator;
-use crate::telemetry::audit;
+use ferrolite_base::auth::{AccessControl, Credentials, Permission, Verdict};
+use ferrolite_base::telemetry::audit;
+use ferrolite_replica::coordinator::Coordinator;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

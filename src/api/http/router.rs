@@ -10,10 +10,10 @@ use super::handlers::{
 use super::headers::{JSON, TEXT};
 use super::reply::ApiReply;
 use super::streams;
-use crate::auth::Permission;
-use crate::edge::{LOG_PATH, SNAPSHOT_PATH};
-use crate::telemetry::metrics::Endpoint;
-use crate::telemetry::vars::{self, Counter};
+use ferrolite_base::auth::Permission;
+use ferrolite_base::telemetry::metrics::Endpoint;
+use ferrolite_base::telemetry::vars::{self, Counter};
+use ferrolite_services::edge::{LOG_PATH, SNAPSHOT_PATH};
 
 /// How the path of a request is compared with that of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -253,7 +253,7 @@ static ROUTES: &[Route] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Operation;
+    use ferrolite_base::auth::Operation;
     use serde_json::Value;
 
     #[test]
@@ -276,10 +276,10 @@ mod tests {
                 let names = operation["x-permissions"].as_array().expect("x-permissions is a list");
                 let needs_activity = route.is_activity() && !route.cancels_own(&method);
                 let (activity, names): (Vec<_>, Vec<_>) =
-                    names.iter().partition(|name| **name == crate::auth::ACTIVITY);
+                    names.iter().partition(|name| **name == ferrolite_base::auth::ACTIVITY);
                 assert_eq!(activity.len(), usize::from(needs_activity), "{method} {path}");
                 let (replicate, names): (Vec<&Value>, Vec<_>) =
-                    names.into_iter().partition(|name| **name == crate::auth::REPLICATE);
+                    names.into_iter().partition(|name| **name == ferrolite_base::auth::REPLICATE);
                 assert_eq!(replicate.len(), usize::from(route.is_for_edges()), "{method} {path}");
                 let named = names.iter().map(|name| Permission::from_name(name.as_str()?));
                 let named: Option<Vec<_>> = named.collect();

@@ -5,7 +5,7 @@
 //! functions.
 
 use super::engine::Headers;
-use crate::config::HttpConfig;
+use ferrolite_base::config::HttpConfig;
 use std::net::IpAddr;
 
 /// Names that nobody can register, so that no stranger decides to which machine they lead.

@@ -6,9 +6,9 @@
 //! is wrong with the element. Pure functions.
 
 use super::scan::{Malformed, Scanner};
-use crate::command::{Parameter, Statement, Value};
-use crate::text;
-use crate::text::blob_literal;
+use ferrolite_base::command::{Parameter, Statement, Value};
+use ferrolite_base::text;
+use ferrolite_base::text::blob_literal;
 use std::borrow::Cow;
 
 /// Most statements and parameters in one body, counted together. One of them may have only two

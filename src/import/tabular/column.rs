@@ -5,7 +5,7 @@ use super::literal::{blob, is_missing};
 use super::number::{self, Mark};
 use super::options::{Options, Type};
 use super::record::{Cell, Kind};
-use crate::command::Value;
+use ferrolite_base::command::Value;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Conversion {

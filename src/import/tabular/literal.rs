@@ -3,7 +3,7 @@
 //! `x'00ff'` is a BLOB. Quoted in CSV or escaped in JSON it is a text, unless the column is
 //! declared BLOB. Such a column also takes PostgreSQL's `\x00ff`.
 
-pub(super) use crate::text::blob_literal as blob;
+pub(super) use ferrolite_base::text::blob_literal as blob;
 
 /// What programs and people write for a missing number or date. Among texts it may be a text, such
 /// as the code of Namibia.

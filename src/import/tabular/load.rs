@@ -6,7 +6,7 @@ use super::message::Message;
 use super::plan::Plan;
 use super::read::TableReader;
 use super::target::{Target, run_all};
-use crate::db::quote::identifier;
+use ferrolite_sql::db::quote::identifier;
 use std::sync::Arc;
 
 /// A longer definition of a table has a line for each column.

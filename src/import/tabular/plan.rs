@@ -11,7 +11,7 @@ use super::options::{Format, Named, Options, Quote, Type};
 use super::read::{Dialect, TableReader};
 use super::record::{Record, Visit};
 use super::row_size::{self, LargeRows};
-use crate::command::Value;
+use ferrolite_base::command::Value;
 use std::collections::HashSet;
 
 const PREVIEW_ROWS: usize = 6;

@@ -2,8 +2,8 @@
 
 use super::message::{Message, Occurrences, counted};
 use super::options::Options;
-use crate::command::Value;
-use crate::db::limits::VALUE_BYTES_MAX;
+use ferrolite_base::command::Value;
+use ferrolite_sql::db::limits::VALUE_BYTES_MAX;
 
 const ROW_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
 

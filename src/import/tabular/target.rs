@@ -1,8 +1,8 @@
 //! The database that an import writes to: a node's own cluster, or the server of the shell.
 
 use super::message::Message;
-use crate::command::Value;
-use crate::command::outcome::TEXT_FOREIGN_KEY;
+use ferrolite_base::command::Value;
+use ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;
 
 /// A statement with its parameters.
 pub struct Sql<'a> {

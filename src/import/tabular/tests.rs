@@ -1,7 +1,7 @@
 //! Files of each kind, with the rows and the messages that they must give.
 
 use super::*;
-use crate::command::Value;
+use ferrolite_base::command::Value;
 
 /// The note on a header of words above words.
 pub const GUESS: &str = "header, which is a guess";

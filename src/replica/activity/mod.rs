@@ -4,9 +4,9 @@
 //! Every request registers here, so slots and their buffers are reused, and nothing is formatted
 //! before somebody asks. Parameter values never get here.
 
-use crate::auth::{Callers, Credentials};
-use crate::command::RequestId;
-use crate::sys::cancel::{self, Watching};
+use ferrolite_base::auth::{Callers, Credentials};
+use ferrolite_base::command::RequestId;
+use ferrolite_base::sys::cancel::{self, Watching};
 use parking_lot::Mutex;
 use raft::LogId;
 use std::hash::{BuildHasher, RandomState};

@@ -1,7 +1,7 @@
 //! Tests of the registry.
 
 use super::*;
-use crate::auth::Credentials;
+use ferrolite_base::auth::Credentials;
 use raft::{Index, Term};
 
 fn user(name: &str, password: &str) -> Callers {

@@ -2,7 +2,7 @@
 //! Each thread handles one request, and their number is limited. So neither the network threads nor
 //! the HTTP workers wait.
 
-use crate::net::call::{CallAnswer, not_ready};
+use ferrolite_transport::net::call::{CallAnswer, not_ready};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -3,7 +3,7 @@
 
 use super::super::testing::{FakeNode, FakePeers, Process, TempDir, cluster_among, cluster_of};
 use super::*;
-use crate::net::call::{CallFailure, Candidate, FailureKind};
+use ferrolite_transport::net::call::{CallFailure, Candidate, FailureKind};
 use raft::{Index, Term};
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! How this module calls other nodes. Tests replace it, so they need no sockets. It is also the
 //! only code that knows the user for this node's own calls (`-join-as`).
 
-use crate::auth::OwnUser;
-use crate::net::call::{Call, CallAnswer, CallFailure, CallWithCredentials};
-use crate::net::{CallError, NetHandle};
+use ferrolite_base::auth::OwnUser;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, CallWithCredentials};
+use ferrolite_transport::net::{CallError, NetHandle};
 use std::time::{Duration, Instant};
 
 /// Takes the response to a call, or the reason why there is none. Called exactly once, on any

@@ -13,8 +13,8 @@ use super::step::{
     CallResult, Context, FOREVER, Step, ask_all, check, jitter, look_up, random, sleep,
     wait_for_bootstrap,
 };
-use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::node::Origin;
+use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
 use raft::{ClusterId, Incarnation};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -181,7 +181,7 @@ impl Bootstrap {
                 target: BOOTSTRAP,
                 "node {} has not answered since {}: this node withdraws from the bootstrap of \
                  cluster {cluster}",
-                promise.founder.id, crate::text::duration::format(silence)
+                promise.founder.id, ferrolite_base::text::duration::format(silence)
             );
         }
     }

@@ -60,7 +60,7 @@
 //! voters refuses it, so no node was or will be released from its promise.
 
 use super::identity::{ClusterPlan, FormingRecord, Founder, IdentityError, SavedPromise};
-use crate::net::call::{CallAnswer, Candidate, not_ready, refused};
+use ferrolite_transport::net::call::{CallAnswer, Candidate, not_ready, refused};
 use raft::{ClusterId, Member, Membership, NodeId, Suffrage};
 use std::collections::BTreeMap;
 

@@ -3,8 +3,8 @@
 //! the state of all nodes and checks it after every step.
 
 use super::*;
-use crate::net::call::{CallFailure, FailureKind};
 use crate::rng::Rng;
+use ferrolite_transport::net::call::{CallFailure, FailureKind};
 use parking_lot::Mutex;
 use raft::Incarnation;
 use std::collections::BTreeSet;

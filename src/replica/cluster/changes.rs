@@ -3,9 +3,9 @@
 
 use super::peers_json::shown;
 use super::step::{self, Context, POLL_INTERVAL, Step, pause, transfer};
-use crate::config::address::split_host_port;
-use crate::net::call::{CallAnswer, CallFailure, FailureKind, refused};
 use crate::node::handle::AdminError;
+use ferrolite_base::config::address::split_host_port;
+use ferrolite_transport::net::call::{CallAnswer, CallFailure, FailureKind, refused};
 use raft::{Change, NodeId};
 use std::time::{Duration, Instant};
 

@@ -16,10 +16,10 @@ use super::control::NodeControl;
 use super::neighbours::{HistoryRequest, Neighbour, inquire};
 use super::step::{Context, Step};
 use super::watch::Suspects;
-use crate::net::Claimant;
 use crate::node::epoch::{Epoch, parse_cluster};
-use crate::sys::durable;
-use crate::text::duration;
+use ferrolite_base::sys::durable;
+use ferrolite_base::text::duration;
+use ferrolite_transport::net::Claimant;
 use raft::NodeId;
 use serde_json::{Value, json};
 use std::io;
@@ -163,8 +163,8 @@ fn accept_claim(cx: &Context, claim: &Claimant) -> bool {
 mod tests {
     use super::super::testing::{FakeNode, FakePeers, TempDir, cluster_among};
     use super::*;
-    use crate::net::CallError;
-    use crate::net::call::{CallAnswer, CallFailure, FailureKind, NodeInfo};
+    use ferrolite_transport::net::CallError;
+    use ferrolite_transport::net::call::{CallAnswer, CallFailure, FailureKind, NodeInfo};
     use raft::ClusterId;
     use std::sync::atomic::AtomicUsize;
 

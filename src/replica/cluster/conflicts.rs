@@ -9,7 +9,7 @@ use super::ClusterSettings;
 use super::histories::Own;
 use super::neighbours::Neighbour;
 use crate::node::epoch::{Epoch, parse_cluster};
-use crate::sys::durable;
+use ferrolite_base::sys::durable;
 use raft::ClusterId;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

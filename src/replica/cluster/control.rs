@@ -1,10 +1,10 @@
 //! What this module needs from the running node. Tests replace it, so they need no node.
 
-use crate::command::Extensions;
-use crate::net::call::LeaderHint;
 use crate::node::handle::{ChangeDone, TransferDone};
 use crate::node::{NodeHandle, PeerContact};
-use crate::sys::clock;
+use ferrolite_base::command::Extensions;
+use ferrolite_base::sys::clock;
+use ferrolite_transport::net::call::LeaderHint;
 use raft::{Change, ClusterId, Member, NodeId, Suffrage};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -12,8 +12,8 @@ use super::identity::{self, ClusterPlan, FormingRecord, Identity, IdentityError}
 use super::join::{JoinError, Joiner};
 use super::register::found_or_join;
 use super::step::{Context, Step, check, look_up, probe, random};
-use crate::net::call::{CallAnswer, Candidate, JoinRequest, not_ready, refused};
 use crate::node::Origin;
+use ferrolite_transport::net::call::{CallAnswer, Candidate, JoinRequest, not_ready, refused};
 use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, Member, Membership, MembershipError, NodeId, Suffrage};
 use std::io;

@@ -2,7 +2,7 @@
 
 use super::super::testing::settings;
 use super::*;
-use crate::net::call::NodeInfo;
+use ferrolite_transport::net::call::NodeInfo;
 use raft::{Incarnation, LogId, NodeId, Term};
 
 const OLD: ClusterId = ClusterId(1);

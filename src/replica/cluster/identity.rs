@@ -14,8 +14,8 @@
 //! does not stand in for a file that was deleted.
 
 use crate::node::epoch::{Cause, Epoch};
-use crate::sys::files::if_found;
-use crate::sys::{durable, random};
+use ferrolite_base::sys::files::if_found;
+use ferrolite_base::sys::{durable, random};
 use raft::{ClusterId, Incarnation, Membership, NodeId};
 use std::io;
 use std::path::{Path, PathBuf};

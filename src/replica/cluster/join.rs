@@ -5,7 +5,7 @@ use super::ClusterSettings;
 use super::ask::RequestError;
 use super::disco::list;
 use super::step::{Context, Step, sleep};
-use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest};
+use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind, JoinRequest};
 use raft::{ClusterId, Incarnation};
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ impl Joiner {
         log::info!(
             target: TARGET,
             "failed to join cluster at {}, sleeping {} before retry",
-            list(&self.targets), crate::text::duration::format(self.interval)
+            list(&self.targets), ferrolite_base::text::duration::format(self.interval)
         );
         sleep(self.interval).then(cx, move |cx, ()| match cx.is_cancelled {
             true => Step::Done(Err(JoinError::Cancelled)),

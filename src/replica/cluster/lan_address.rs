@@ -3,11 +3,11 @@
 
 use super::{identity, peers_json};
 use crate::cluster::disco::lan;
-use crate::config::address::{is_unspecified, split_host_port};
-use crate::config::{Config, DiscoMode};
 use crate::node::{Node, inventory};
-use crate::sys::cancel::Cancel;
-use crate::sys::random;
+use ferrolite_base::config::address::{is_unspecified, split_host_port};
+use ferrolite_base::config::{Config, DiscoMode};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::random;
 use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};

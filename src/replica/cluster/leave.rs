@@ -5,7 +5,7 @@ use super::ask::RequestError;
 use super::readmit::Removals;
 use super::step::{CallResult, Context, Step, pause, transfer};
 use super::survivors::voters;
-use crate::net::call::{Call, CallAnswer};
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::Member;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -85,7 +85,7 @@ pub(crate) use survivors::{Epochs, survey};
 #[doc(hidden)]
 pub use crate::released::cluster::place;
 
-use crate::config::{ClusterConfig, Config};
+use ferrolite_base::config::{ClusterConfig, Config};
 use raft::NodeId;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -13,11 +13,11 @@
 
 use super::step::{Context, Step, ask_all, read_entry};
 use super::watch::{Suspects, own_history};
-use crate::db::checksums;
-use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, NodeInfo};
-use crate::net::handshake::{clone_text, printable};
 use crate::node::epoch::{Epoch, Mark, parse_cluster};
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_sql::db::checksums;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, NodeInfo};
+use ferrolite_transport::net::handshake::{clone_text, printable};
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

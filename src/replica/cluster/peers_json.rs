@@ -4,11 +4,11 @@
 //!
 //! The error texts are those that operators of this API know.
 
-use crate::config::address::split_host_port;
-use crate::sys::durable;
-use crate::sys::files::if_found;
-use crate::text::file::read_text;
-use crate::text::json_config::{Case, SettingsError, from_value};
+use ferrolite_base::config::address::split_host_port;
+use ferrolite_base::sys::durable;
+use ferrolite_base::sys::files::if_found;
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::json_config::{Case, SettingsError, from_value};
 use raft::{Incarnation, Member, Membership, NodeId, Suffrage};
 use serde::Deserialize;
 use serde_json::Value;

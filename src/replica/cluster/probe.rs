@@ -6,8 +6,8 @@
 //! node responds: for a node, the request would look like an attack.
 
 use super::ask::Ask;
-use crate::config::address::split_host_port;
-use crate::net::call::Call;
+use ferrolite_base::config::address::split_host_port;
+use ferrolite_transport::net::call::Call;
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ fn serves_http(address: &str) -> bool {
 mod tests {
     use super::super::testing::{FakePeers, Nowhere};
     use super::*;
-    use crate::net::call::NodeInfo;
+    use ferrolite_transport::net::call::NodeInfo;
     use std::net::TcpListener;
 
     /// Accepts one connection and writes `response`.
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn only_http_is_found() {
-        let closed = format!("127.0.0.1:{}", crate::client::testing::dead_port());
+        let closed = format!("127.0.0.1:{}", ferrolite_transport::client::testing::dead_port());
         let (other, http) = (
             listener(b"\x01\x02\x03\x04\x05\x06\x07"),
             listener(b"HTTP/1.0 404 Not Found\r\n\r\n"),

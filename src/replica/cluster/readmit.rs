@@ -17,8 +17,10 @@
 use super::changes::{Changed, as_leader, failed, remove_member};
 use super::reaped::ReapedList;
 use super::step::{Context, Step};
-use crate::net::call::{Call, CallAnswer, FailureKind, JoinRequest, Readmission, refused};
 use crate::node::handle::AdminError;
+use ferrolite_transport::net::call::{
+    Call, CallAnswer, FailureKind, JoinRequest, Readmission, refused,
+};
 use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, Member, NodeId};
 use std::collections::VecDeque;

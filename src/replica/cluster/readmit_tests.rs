@@ -4,7 +4,7 @@
 use super::super::NodeControl as _;
 use super::super::testing::{FakeNode, FakePeers, Process, TempDir, cluster_among};
 use super::*;
-use crate::net::call::{CallFailure, NodeInfo};
+use ferrolite_transport::net::call::{CallFailure, NodeInfo};
 use raft::{Index, LogId, Term};
 
 const ADDRESS: &str = "127.0.0.1:2";

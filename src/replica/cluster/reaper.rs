@@ -9,7 +9,7 @@ use super::reaped::ReapedList;
 use super::step::{Context, Step, sleep};
 use crate::node::PeerContact;
 use crate::node::handle::AdminError;
-use crate::telemetry::vars;
+use ferrolite_base::telemetry::vars;
 use parking_lot::Mutex;
 use raft::NodeId;
 use std::collections::BTreeMap;
@@ -194,7 +194,7 @@ fn remove_if_silent(
 mod tests {
     use super::super::testing::{FakeNode, TempDir, cluster_of};
     use super::*;
-    use crate::net::call::{CallAnswer, JoinRequest};
+    use ferrolite_transport::net::call::{CallAnswer, JoinRequest};
     use raft::{Incarnation, LogId};
 
     fn contact(id: &str, voter: bool, last_contact_ms: u64) -> PeerContact {

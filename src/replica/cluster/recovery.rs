@@ -12,12 +12,12 @@ use super::survivors::{
     Epochs, NO_DATA, Survey, SurvivorStanding, await_survivors, survey, voters,
 };
 use super::{claimed, identity};
-use crate::db::changes::ForkPoint;
 use crate::node::Store;
 use crate::node::epoch::{Cause, Epoch};
 use crate::node::inventory::Inventory;
 use crate::node::quarantine::Quarantine;
-use crate::telemetry::vars;
+use ferrolite_base::telemetry::vars;
+use ferrolite_sql::db::changes::ForkPoint;
 use raft::{ClusterId, LogId, Member};
 
 /// The mark of a recovered node begins with this text if another node's log is longer.

@@ -18,8 +18,8 @@ use crate::node::damage::repair::other_voters;
 use crate::node::epoch::Epoch;
 use crate::node::inventory::Inventory;
 use crate::node::{OpenError, Origin};
-use crate::telemetry::alarms::Alarm;
-use crate::telemetry::metrics;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::metrics;
 use raft::{ClusterId, Member, NodeId, Suffrage};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -291,7 +291,7 @@ pub fn cancel(data_dir: &Path) -> Result<(), StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::call::NodeInfo;
+    use ferrolite_transport::net::call::NodeInfo;
     use serde_json::json;
 
     /// `ancestors` is `None` for a cluster that was neither recovered nor restored.

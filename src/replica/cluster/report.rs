@@ -4,7 +4,7 @@
 use super::Cluster;
 use super::control::NodeControl;
 use crate::cluster::disco::registry::REPORT_INTERVAL;
-use crate::sys::cancel::Cancel;
+use ferrolite_base::sys::cancel::Cancel;
 use std::time::{Duration, Instant};
 
 const TARGET: &str = "disco";

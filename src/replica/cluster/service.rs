@@ -6,7 +6,7 @@ use super::jobs::Jobs;
 use super::neighbours::on_history;
 use super::reaped;
 use super::step::{Context, Step};
-use crate::net::call::{Call, CallAnswer, refused};
+use ferrolite_transport::net::call::{Call, CallAnswer, refused};
 use raft::NodeId;
 use std::time::Duration;
 

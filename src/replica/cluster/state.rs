@@ -3,9 +3,9 @@
 
 use super::ClusterSettings;
 use super::control::NodeControl;
-use crate::net::call::CallAnswer;
 use crate::node::NodeHandle;
 use crate::node::epoch::Mark;
+use ferrolite_transport::net::call::CallAnswer;
 use raft::Index;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};

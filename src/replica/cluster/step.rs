@@ -6,10 +6,10 @@
 
 use super::disco::discovery::{DiscoveryError, Registration};
 use super::state::ClusterState;
-use crate::net::CallError;
-use crate::net::call::{Call, CallAnswer};
 use crate::node::epoch::Mark;
 use crate::node::handle::AdminError;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::{Change, Index, NodeId};
 use std::io;
 use std::ops::Deref;

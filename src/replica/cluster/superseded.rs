@@ -7,7 +7,7 @@ use super::histories::Own;
 use super::neighbours::Neighbour;
 use super::open::StoreError;
 use crate::node::epoch::{Epoch, parse_cluster};
-use crate::sys::durable;
+use ferrolite_base::sys::durable;
 use raft::ClusterId;
 use serde_json::{Value, json};
 use std::io;

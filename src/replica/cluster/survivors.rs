@@ -331,7 +331,7 @@ pub(super) fn voters(members: &[Member]) -> impl Iterator<Item = &Member> {
 mod tests {
     use super::super::testing::{FakePeers, TempDir, cluster_among};
     use super::*;
-    use crate::net::call::NodeInfo;
+    use ferrolite_transport::net::call::NodeInfo;
     use raft::{Incarnation, Index, Term};
     use std::sync::Arc;
 

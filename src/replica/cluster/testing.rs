@@ -9,14 +9,14 @@ use super::state::ClusterState;
 use super::step::{Context, Step};
 use super::tasks::Tasks;
 use super::{Ask, Asked, ClusterSettings, CurrentMembership, Formation, NodeControl};
-use crate::config::Config;
-use crate::net::CallError;
-use crate::net::call::{
-    Call, CallAnswer, CallFailure, FailureKind, JoinRequest, LeaderHint, NodeInfo,
-};
 use crate::node::Origin;
 use crate::node::PeerContact;
 use crate::node::handle::{AdminError, ChangeDone, TransferDone};
+use ferrolite_base::config::Config;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{
+    Call, CallAnswer, CallFailure, FailureKind, JoinRequest, LeaderHint, NodeInfo,
+};
 use parking_lot::Mutex;
 use raft::{
     Change, ClusterId, Incarnation, Index, LogId, Member, Membership, NodeId, Suffrage, Term,

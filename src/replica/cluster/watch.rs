@@ -13,7 +13,7 @@ use super::step::{Context, Step, look_up, read_entry};
 use super::superseded::Superseded;
 use crate::node::NodeHandle;
 use crate::node::epoch::Epoch;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::alarms::Alarm;
 use parking_lot::Mutex;
 use raft::{Index, Member, Suffrage};
 use std::collections::BTreeSet;

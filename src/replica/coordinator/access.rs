@@ -5,11 +5,11 @@
 //! not rely on that: it derives the permission from the call alone.
 
 use super::Error;
-use crate::auth::Operation;
-use crate::command::{Action, Command, DecodeError, Step};
-use crate::db::session::kind;
-use crate::net::CallError;
-use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
+use ferrolite_base::auth::Operation;
+use ferrolite_base::command::{Action, Command, DecodeError, Step};
+use ferrolite_sql::db::session::kind;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
 
 /// The operation that a call needs a permission for. `None`: it needs none, because nodes trust
 /// each other with it (snapshots and hashes of the database), or because everybody may know the
@@ -105,7 +105,7 @@ pub(super) fn of_steps(steps: &[Step]) -> Operation {
 
 /// Counts a request that the leader is asked for, or one that it did not do.
 pub(super) fn count_remote(operation: Operation, failed: bool) {
-    use crate::telemetry::vars::proxy;
+    use ferrolite_base::telemetry::vars::proxy;
     let (asked, lost) = match operation {
         Operation::Execute => (&proxy::REMOTE_EXECUTIONS, &proxy::REMOTE_EXECUTIONS_FAILED),
         Operation::Query => (&proxy::REMOTE_QUERIES, &proxy::REMOTE_QUERIES_FAILED),
@@ -140,8 +140,8 @@ pub(super) fn error_of(response: Result<CallAnswer, CallError>, operation: Opera
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{LoadChunk, LoadCommit, Request, RequestId};
-    use crate::net::call::{Candidate, JoinRequest, ReadLevel, ReadPurpose};
+    use ferrolite_base::command::{LoadChunk, LoadCommit, Request, RequestId};
+    use ferrolite_transport::net::call::{Candidate, JoinRequest, ReadLevel, ReadPurpose};
     use raft::{ClusterId, Incarnation, Index, Member, Membership, NodeId, Suffrage};
 
     fn needed(call: &Call) -> Option<Operation> {

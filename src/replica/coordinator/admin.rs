@@ -3,13 +3,13 @@
 use super::access::error_of;
 use super::leader::Route;
 use super::{Coordinator, Done, Error};
-use crate::auth::{Credentials, Operation};
-use crate::net::CallError;
-use crate::net::call::{Call, CallAnswer};
 use crate::node::NodeHandle;
-use crate::sys::oneshot;
-use crate::telemetry::vars;
 use crossbeam_channel::RecvTimeoutError;
+use ferrolite_base::auth::{Credentials, Operation};
+use ferrolite_base::sys::oneshot;
+use ferrolite_base::telemetry::vars;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -4,13 +4,13 @@
 //! traffic.
 
 use super::{Coordinator, Service};
-use crate::command::FeatureLevel;
-use crate::command::time::{PLAUSIBLE_FROM_US, SMOOTHED_US};
-use crate::net::NetHandle;
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
-use crate::telemetry::alarms::Alarm;
-use crate::text::duration;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::command::time::{PLAUSIBLE_FROM_US, SMOOTHED_US};
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::text::duration;
+use ferrolite_transport::net::NetHandle;
 use parking_lot::Mutex;
 use raft::{Member, NodeId, Suffrage};
 use rustix::time::{ClockId, clock_gettime};

@@ -16,9 +16,9 @@
 //! the first eight values; by those counts a statement is hot after three conflicts and starves
 //! after nine.
 
-use crate::command::Statement;
-use crate::db::slow::without_values;
-use crate::db::tokens::{Token, Tokens, pieces};
+use ferrolite_base::command::Statement;
+use ferrolite_sql::db::slow::without_values;
+use ferrolite_sql::db::tokens::{Token, Tokens, pieces};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::cell::LazyCell;
@@ -139,7 +139,7 @@ impl Keys {
     }
 
     fn of(statement: &Statement, context: u64) -> Keys {
-        use crate::command::Value::{Blob, Integer, Null, Real, Text};
+        use ferrolite_base::command::Value::{Blob, Integer, Null, Real, Text};
         let (shape, literals) = split_literals(&statement.sql);
         let parameters = statement.parameters.iter().map(|parameter| match &parameter.value {
             Null => 0,

@@ -3,9 +3,9 @@
 
 use super::Coordinator;
 use super::leader::Route;
-use crate::command::FeatureLevel;
-use crate::net::call::Call;
 use crate::node::NodeHandle;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_transport::net::call::Call;
 use raft::Index;
 use std::time::Duration;
 

@@ -10,17 +10,17 @@ use super::activity::CancelTarget;
 use super::leader::Route;
 use super::{Coordinator, Error, RequestOptions};
 use crate::activity::Kind;
-use crate::auth::Callers;
-use crate::command::{
+use crossbeam_channel::RecvTimeoutError;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::{
     Action, BatchResult, Code, Column, Command, FeatureLevel, Outcome, Repeat, Request, ResultSink,
     SessionState, SinkFull, Statement, StatementResult, StepResult, ValueRef,
 };
-use crate::db::TEXT_READ_CANCELLED;
-use crate::net::AnswerSender;
-use crate::net::call::{Call, CallAnswer, ReadCall, not_ready};
-use crate::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Permit};
-use crate::sys::{cancel, clock, oneshot, random};
-use crossbeam_channel::RecvTimeoutError;
+use ferrolite_base::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Permit};
+use ferrolite_base::sys::{cancel, clock, oneshot, random};
+use ferrolite_sql::db::TEXT_READ_CANCELLED;
+use ferrolite_transport::net::AnswerSender;
+use ferrolite_transport::net::call::{Call, CallAnswer, ReadCall, not_ready};
 use raft::Index;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Why a whole request was not served. SQL errors are not here: they are results.
 
-use crate::auth::Operation;
-use crate::command::request_id::TEXT_EXPIRED;
 use crate::node::NodeError;
+use ferrolite_base::auth::Operation;
+use ferrolite_base::command::request_id::TEXT_EXPIRED;
 
 /// `http/errors.rs` maps them to status codes. Clients compare the text that `Display` gives.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,7 +2,7 @@
 
 use super::Coordinator;
 use super::activity::RESPONSE_TIME;
-use crate::net::call::{Call, CallAnswer};
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -5,12 +5,14 @@
 
 use super::leader::Route;
 use super::{Coordinator, Error, ReportStatus};
-use crate::command::FeatureLevel;
-use crate::db::SnapshotHeader;
-use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, not_ready, refused};
-use crate::net::{NetHandle, SnapshotSource};
 use crate::node::NodeHandle;
 use crate::node::free_space::SpaceReport;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_sql::db::SnapshotHeader;
+use ferrolite_transport::net::call::{
+    Call, CallAnswer, CallFailure, FailureKind, not_ready, refused,
+};
+use ferrolite_transport::net::{NetHandle, SnapshotSource};
 use raft::{Membership, NodeId, Suffrage};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};

@@ -9,9 +9,9 @@
 
 use super::replica::LocalReplica;
 use super::{Error, access};
-use crate::auth::{AccessControl, Callers, Operation};
-use crate::command::{Action, Command, FeatureLevel, Grants, Sender, codec};
-use crate::db::Restriction;
+use ferrolite_base::auth::{AccessControl, Callers, Operation};
+use ferrolite_base::command::{Action, Command, FeatureLevel, Grants, Sender, codec};
+use ferrolite_sql::db::Restriction;
 use std::sync::{Arc, OnceLock};
 
 pub struct Permissions {

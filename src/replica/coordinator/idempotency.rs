@@ -1,9 +1,9 @@
 //! The part `idempotency` of `/status`, and its alarm: how long the keys of clients are kept.
 
 use super::Service;
-use crate::command::FeatureLevel;
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
+use ferrolite_base::command::FeatureLevel;
 use serde_json::{Value, json};
 
 /// Reads the wall clock, because the time of the last entry stands still while nobody writes.

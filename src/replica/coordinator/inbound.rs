@@ -10,17 +10,17 @@ use super::machine::read::check_ready;
 use super::{Coordinator, Error, ReportStatus, access, activity, backup, decision_requests};
 use super::{backup_now, delegated_read, fleet, free_space, log_fetch, peer_users, readiness};
 use crate::activity::{Client, Kind};
-use crate::auth::{AccessControl, Callers, Operation};
-use crate::command::{FeatureLevel, codec};
-use crate::db::extensions;
-use crate::net::call::{
+use crate::node::verify::Stamp;
+use crate::node::{NodeError, NodeHandle, snapshot_in, suspect, verify};
+use ferrolite_base::auth::{AccessControl, Callers, Operation};
+use ferrolite_base::command::{FeatureLevel, codec};
+use ferrolite_base::telemetry::vars;
+use ferrolite_sql::db::extensions;
+use ferrolite_transport::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
     ReadLevel, UNAUTHORIZED, WriteCall, WriteLockStep, not_ready, refused,
 };
-use crate::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
-use crate::node::verify::Stamp;
-use crate::node::{NodeError, NodeHandle, snapshot_in, suspect, verify};
-use crate::telemetry::vars;
+use ferrolite_transport::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
 use raft::{Envelope, Incarnation, Index, LogId, NodeId, Suffrage, Term};
 use std::sync::Arc;
 use std::time::Duration;

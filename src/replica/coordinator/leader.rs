@@ -7,9 +7,9 @@
 use super::machine::Destination;
 use super::pending::Pending;
 use super::{Coordinator, Done, Error, ReportStatus};
-use crate::net::call::{Call, CallAnswer, CallWithCredentials};
-use crate::net::{CallError, Calls, Continuation};
 use crate::node::NodeHandle;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials};
+use ferrolite_transport::net::{CallError, Calls, Continuation};
 use std::sync::Arc;
 use std::time::Duration;
 

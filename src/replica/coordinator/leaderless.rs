@@ -4,8 +4,8 @@
 //! missing for longer than an election takes, and again when the reason changes.
 
 use super::{Coordinator, ReportStatus};
-use crate::net::PeerLink;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_transport::net::PeerLink;
 use raft::{Member, Suffrage};
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The links to the other members, for `/status`, `/metrics` and the alarms.
 
 use super::status::Service;
-use crate::net::NetHandle;
 use crate::node::NodeHandle;
+use ferrolite_transport::net::NetHandle;
 use serde_json::{Map, Value, json};
 
 pub(super) struct Links {

@@ -5,14 +5,16 @@
 use super::leader::Route;
 use super::machine::read::check_ready;
 use super::{Coordinator, Done, Error, RequestOptions, Written, free_space};
-use crate::auth::{Callers, Operation};
-use crate::command::{Action, Extensions, FeatureLevel};
-use crate::db::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
-use crate::db::{self, extensions};
 use crate::node::NodeHandle;
-use crate::sys::admission::{LOADS, Permit};
-use crate::sys::{oneshot, random};
-use crate::telemetry::vars;
+use ferrolite_base::auth::{Callers, Operation};
+use ferrolite_base::command::{Action, Extensions, FeatureLevel};
+use ferrolite_base::sys::admission::{LOADS, Permit};
+use ferrolite_base::sys::{oneshot, random};
+use ferrolite_base::telemetry::vars;
+use ferrolite_sql::db::load::{
+    ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text,
+};
+use ferrolite_sql::db::{self, extensions};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Notices that this node's transactions keep queueing for the write lock, and names the flag that
 //! would let them overlap. Any thread.
 
-use crate::sys::clock;
-use crate::telemetry::alarms::{Alarm, AlarmRegistry};
+use ferrolite_base::sys::clock;
+use ferrolite_base::telemetry::alarms::{Alarm, AlarmRegistry};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 

@@ -2,9 +2,9 @@
 //! makes and reads them. Both ends block.
 
 use super::{Coordinator, Error};
-use crate::auth::Callers;
-use crate::net::Feed;
 use crate::node::NodeHandle;
+use ferrolite_base::auth::Callers;
+use ferrolite_transport::net::Feed;
 use raft::NodeId;
 use std::io;
 use std::time::Duration;

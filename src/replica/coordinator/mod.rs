@@ -58,19 +58,19 @@ pub mod upgrade;
 pub mod verify;
 pub mod write;
 
-pub use crate::db::load::upload::LoadSource;
-pub use crate::db::load::{
-    ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, file_bytes_max, has_magic,
-    is_database, is_dump, is_joined_database, is_joined_text, is_packed, unpacked_start,
-};
-pub use crate::db::split::statements as split_statements;
-pub use crate::db::syntax::SyntaxChecker;
-pub use crate::net::call::ReadPurpose;
 pub use admin::{AdminDone, AdminOptions, ServeAdmin};
 pub use backup::{
     BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
 };
 pub use error::Error;
+pub use ferrolite_sql::db::load::upload::LoadSource;
+pub use ferrolite_sql::db::load::{
+    ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, file_bytes_max, has_magic,
+    is_database, is_dump, is_joined_database, is_joined_text, is_packed, unpacked_start,
+};
+pub use ferrolite_sql::db::split::statements as split_statements;
+pub use ferrolite_sql::db::syntax::SyntaxChecker;
+pub use ferrolite_transport::net::call::ReadPurpose;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
 pub use peers::ReportNodes;
 pub use read::{PermitDone, ReadPermit, ServeReads};
@@ -81,13 +81,13 @@ pub use status::{ReportStatus, Service, StoreStatus};
 pub use verify::{ServeChecks, VerifyDone};
 pub use write::{ServeWrites, WriteDone, Written};
 
-use crate::command::Statement;
-use crate::db;
-use crate::net::call::{Call, CallAnswer};
-use crate::net::{Claimant, NetHandle};
 use crate::node::NodeHandle;
 use crate::node::verify::VerifierHandle;
-use crate::telemetry::alarms::{Alarm, AlarmRegistry};
+use ferrolite_base::command::Statement;
+use ferrolite_base::telemetry::alarms::{Alarm, AlarmRegistry};
+use ferrolite_sql::db;
+use ferrolite_transport::net::call::{Call, CallAnswer};
+use ferrolite_transport::net::{Claimant, NetHandle};
 use parking_lot::Mutex;
 use raft::{ClusterId, LogId, Term};
 use replica::LocalReplica;

@@ -5,8 +5,8 @@ use super::delegated_read::Workers;
 use super::fleet::ListFleet;
 use super::log_fetch::LogServer;
 use super::relay::RelayReceiver;
-use crate::net::{Calls, NetHandle};
 use crate::node::verify::VerifierHandle;
+use ferrolite_transport::net::{Calls, NetHandle};
 use std::sync::{Arc, OnceLock};
 
 #[derive(Default)]

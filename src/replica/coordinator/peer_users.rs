@@ -1,9 +1,11 @@
 //! The users in whose name another node calls: their rate limit, and their audit lines. Runs on the
 //! thread of the connection.
 
-use crate::auth::{AccessControl, Callers, Credentials, Operation, Origin, Verdict};
-use crate::net::call::{Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind};
-use crate::net::{AnswerSender, calling_address};
+use ferrolite_base::auth::{AccessControl, Callers, Credentials, Operation, Origin, Verdict};
+use ferrolite_transport::net::call::{
+    Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind,
+};
+use ferrolite_transport::net::{AnswerSender, calling_address};
 
 fn origin() -> Option<Origin> {
     calling_address().map(Origin::of_node)

@@ -6,10 +6,10 @@
 use super::leader::Route;
 use super::readiness::{LeaderProbe, probe_applied};
 use super::{Coordinator, Done, Error, ReportStatus};
-use crate::net::CallError;
-use crate::net::call::{Call, CallAnswer, NodeInfo};
-use crate::sys::oneshot;
-use crate::telemetry::vars;
+use ferrolite_base::sys::oneshot;
+use ferrolite_base::telemetry::vars;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{Call, CallAnswer, NodeInfo};
 use parking_lot::Mutex;
 use raft::{Incarnation, Index, Member, NodeId, Suffrage};
 use std::sync::Arc;

@@ -40,7 +40,7 @@ impl<T: 'static> Pending<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::oneshot;
+    use ferrolite_base::sys::oneshot;
 
     #[test]
     fn the_first_result_counts_and_leaves_no_job() {

@@ -9,18 +9,18 @@ use super::leader::{Leader, Route};
 use super::machine::read::{Read, Step, check_fresh, check_not_lost, leader_level};
 use super::{Coordinator, CoordinatorSettings, Done, Error, ReadPurpose, RequestOptions, Written};
 use crate::activity::Kind;
-use crate::auth::Callers;
-use crate::command::{
-    Action, Code, FeatureLevel, Request, Reservation, ResultSink, SqlError, Statement, StepResult,
-};
-use crate::db::ReadError;
-use crate::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use crate::node::NodeHandle;
 use crate::node::epoch::is_of_later_epoch;
 use crate::node::shared::SharedState;
 use crate::node::verify::Stamp;
-use crate::sys::{clock, oneshot};
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::{
+    Action, Code, FeatureLevel, Request, Reservation, ResultSink, SqlError, Statement, StepResult,
+};
+use ferrolite_base::sys::{clock, oneshot};
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_sql::db::ReadError;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use raft::Index;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -7,10 +7,10 @@
 use super::leader::Route;
 use super::machine::read::check_ready;
 use super::{Coordinator, Done, Error, ReportStatus};
-use crate::net::CallError;
-use crate::net::call::{Call, CallAnswer, FailureKind};
 use crate::node::NodeHandle;
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
 use parking_lot::Mutex;
 use raft::Index;
 use std::sync::Arc;

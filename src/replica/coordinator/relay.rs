@@ -3,10 +3,10 @@
 
 use super::Coordinator;
 use super::pending::Pending;
-use crate::auth::Credentials;
-use crate::net::call::{Call, CallAnswer, FailureKind};
-use crate::net::limits::CALL_TIMEOUT_MAX;
-use crate::net::{AnswerSender, CallError, NetHandle};
+use ferrolite_base::auth::Credentials;
+use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
+use ferrolite_transport::net::limits::CALL_TIMEOUT_MAX;
+use ferrolite_transport::net::{AnswerSender, CallError, NetHandle};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 use super::pending::Pending;
 use super::timer::TimerHandle;
 use super::{Done, Error, ReadPermit};
-use crate::command::FeatureLevel;
 use crate::node::NodeHandle;
+use ferrolite_base::command::FeatureLevel;
 use parking_lot::Mutex;
 use raft::{ClusterId, Index, LogId, Term};
 use std::sync::atomic::{AtomicBool, Ordering};

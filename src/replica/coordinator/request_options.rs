@@ -1,7 +1,7 @@
 //! The options of a client's request.
 
-use crate::auth::Callers;
-use crate::net::call::ReadPurpose;
+use ferrolite_base::auth::Callers;
+use ferrolite_transport::net::call::ReadPurpose;
 use std::time::Duration;
 
 /// Read consistency (spec: `level`).

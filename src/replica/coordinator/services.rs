@@ -1,7 +1,7 @@
 //! What a node does beside its main work, for `/status` and the alarms. Any thread.
 
 use super::Service;
-use crate::telemetry::alarms::{ActiveAlarm, Alarm};
+use ferrolite_base::telemetry::alarms::{ActiveAlarm, Alarm};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;

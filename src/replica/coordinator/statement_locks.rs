@@ -7,8 +7,8 @@
 use super::machine::lock_table::{LockTable, Pass};
 use super::replica::LocalReplica;
 use super::timer::TimerHandle;
-use crate::net::call::StatementLockStep;
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
+use ferrolite_transport::net::call::StatementLockStep;
 use parking_lot::Mutex;
 use raft::{Index, Term};
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! What a node knows about itself, as plain data for `/status`, `/nodes` and `/readyz`.
 
 use super::{Coordinator, Error, alarms, leaderless, space};
-use crate::command::Extensions;
-use crate::db::DbStatus;
 use crate::node::space::DiskState;
 pub use crate::node::{PeerContact, RaftStatus};
-use crate::telemetry::alarms::ActiveAlarm;
-use crate::tls::NodeTls;
+use ferrolite_base::command::Extensions;
+use ferrolite_base::telemetry::alarms::ActiveAlarm;
+use ferrolite_base::tls::NodeTls;
+use ferrolite_sql::db::DbStatus;
 use raft::{Index, Member};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -175,7 +175,7 @@ impl ReportStatus for Coordinator {
         let alarms = ("alarms", alarms::status(self.raised()));
         let names = || self.replica.opened().and_then(|node| node.readers().names().ok());
         let conflicts =
-            self.contention.conflicts.list_without_values(crate::sys::clock::now(), names);
+            self.contention.conflicts.list_without_values(ferrolite_base::sys::clock::now(), names);
         let conflicts = Some(conflicts).filter(|list| !list.is_empty());
         let others = [alarms].into_iter().chain(conflicts.map(|list| ("conflicts", list.into())));
         self.services.statuses().into_iter().chain(others).collect()

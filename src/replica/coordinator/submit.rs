@@ -6,10 +6,10 @@ use super::machine::write::{Step, Write};
 use super::write::WriteDone;
 use super::{Coordinator, Error, activity};
 use crate::activity::{Activity, Client};
-use crate::auth::Callers;
-use crate::command::{Action, FeatureLevel, RequestId};
-use crate::net::call::{Call, WriteCall};
-use crate::sys::{clock, random};
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::{Action, FeatureLevel, RequestId};
+use ferrolite_base::sys::{clock, random};
+use ferrolite_transport::net::call::{Call, WriteCall};
 use std::sync::Arc;
 use std::time::Duration;
 

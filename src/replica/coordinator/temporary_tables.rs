@@ -5,12 +5,12 @@
 //! at once, and such a request is turned into them.
 
 use super::Error;
-use crate::command::{
+use ferrolite_base::command::{
     Action, Batch, Column, Condition, SessionState, Statement, StatementResult, Step, StepResult,
 };
-use crate::db::session::kind::Kind;
-use crate::db::split;
-use crate::db::tokens::{self, Token, Tokens};
+use ferrolite_sql::db::session::kind::Kind;
+use ferrolite_sql::db::split;
+use ferrolite_sql::db::tokens::{self, Token, Tokens};
 use std::ops::Range;
 
 const TEXT_NOT_RUN: &str = "not run: an error has rolled back more than its own statement";

@@ -4,7 +4,7 @@
 //! Adding a job never blocks, because the raft thread does it too: the lock on the jobs is held
 //! only for moments.
 
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
 use std::io;

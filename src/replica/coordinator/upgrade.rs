@@ -1,10 +1,10 @@
 //! The part `upgrade` of `/status`, and its alarms: the feature level and each member's build.
 
 use super::Service;
-use crate::command::FeatureLevel;
-use crate::net::{NetHandle, Profile};
 use crate::node::NodeHandle;
 use crate::node::upgrade::Roster;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_transport::net::{NetHandle, Profile};
 use serde_json::{Map, Value, json};
 use std::sync::atomic::Ordering;
 

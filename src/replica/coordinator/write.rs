@@ -9,10 +9,12 @@ use super::{
     temporary_tables,
 };
 use crate::activity::Activity;
-use crate::auth::{AccessControl, Callers};
-use crate::command::request_id::KeyError;
-use crate::command::{Action, FeatureLevel, Request, RequestId, SessionState, StatementResult};
 use crate::node::handle::ApplyDone;
+use ferrolite_base::auth::{AccessControl, Callers};
+use ferrolite_base::command::request_id::KeyError;
+use ferrolite_base::command::{
+    Action, FeatureLevel, Request, RequestId, SessionState, StatementResult,
+};
 use raft::Index;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use super::NodeHandle;
 use super::local_snapshot::Permit;
 use super::pins::Pin;
-use crate::db::backup::{Backup, BackupOptions, Format};
-use crate::db::{LogicalHash, LongRead};
+use ferrolite_sql::db::backup::{Backup, BackupOptions, Format};
+use ferrolite_sql::db::{LogicalHash, LongRead};
 use std::io::{self, Write};
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 
 use super::handle::NodeHandle;
 use super::log_read::LogReadError;
-use crate::command::{Decision, codec};
+use ferrolite_base::command::{Decision, codec};
 use raft::{Index, LogRange};
 
 impl NodeHandle {

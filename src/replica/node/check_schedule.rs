@@ -1,7 +1,7 @@
 //! When a periodic check was last made. A file keeps that time, so that a device which is switched
 //! off every night still gets its daily checks.
 
-use crate::sys::{clock, durable};
+use ferrolite_base::sys::{clock, durable};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn the_interval_goes_on_across_restarts_and_a_doubtful_time_is_due() {
-        let (scratch, hour) = (crate::sys::testing::Scratch::new(), Duration::from_secs(3600));
+        let (scratch, hour) =
+            (ferrolite_base::sys::testing::Scratch::new(), Duration::from_secs(3600));
         let open = || CheckSchedule::open(scratch.dir(), "last");
         assert!(!open().is_due(hour) && scratch.dir().join("last").exists());
         let ago = |minutes: i64| (clock::wall_us() - minutes * 60_000_000).to_string();

@@ -3,7 +3,7 @@
 //! The time follows the leader's clock when that jumps forward, or back by more than 5 s. After a
 //! smaller step back, or with a date before 2025, it stays at the time of the last write.
 
-use crate::command::{FeatureLevel, time};
+use ferrolite_base::command::{FeatureLevel, time};
 
 /// Belongs to the consensus machine.
 pub struct EntryClock {

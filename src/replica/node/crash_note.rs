@@ -111,7 +111,7 @@ impl CrashNote {
             .create(true)
             .truncate(false)
             .open(&path)
-            .map_err(crate::sys::access::naming(&path))?;
+            .map_err(ferrolite_base::sys::access::naming(&path))?;
         // A process that stops in order has applied everything committed. But an old version may
         // not have written this file.
         let unknown = if last > applied { last } else { Index(0) };
@@ -313,7 +313,7 @@ fn boot() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::testing::Scratch;
+    use ferrolite_base::sys::testing::Scratch;
 
     fn id(index: u64) -> LogId {
         LogId { term: Term(1), index: Index(index) }

@@ -3,9 +3,9 @@
 use super::diverged_database::Repair;
 use super::quarantine::Quarantine;
 use super::space::Disk;
-use crate::db::transfer::swap::dir_of;
-use crate::db::transfer::writer::{INCOMING_FILE, discard};
-use crate::db::{Fatal, Incoming, Item, Writer, WriterOptions};
+use ferrolite_sql::db::transfer::swap::dir_of;
+use ferrolite_sql::db::transfer::writer::{INCOMING_FILE, discard};
+use ferrolite_sql::db::{Fatal, Incoming, Item, Writer, WriterOptions};
 use raft::{ClusterId, LogId};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
@@ -160,8 +160,8 @@ impl DerefMut for Database {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Action, Command, LoadChunk, LoadCommit};
-    use crate::db::sqlite::{Access, Connection};
+    use ferrolite_base::command::{Action, Command, LoadChunk, LoadCommit};
+    use ferrolite_sql::db::sqlite::{Access, Connection};
     use raft::{Index, Term};
 
     /// What an operator recovers by hand may end with a load.

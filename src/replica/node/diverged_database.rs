@@ -11,8 +11,8 @@
 
 use super::open::DATABASE_FILE;
 use super::space::Disk;
-use crate::db::transfer::swap::{filled_wal, step, sync_dir};
-use crate::text::size::friendly;
+use ferrolite_base::text::size::friendly;
+use ferrolite_sql::db::transfer::swap::{filled_wal, step, sync_dir};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;

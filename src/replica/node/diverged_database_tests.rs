@@ -1,13 +1,13 @@
 //! A database in quarantine is replaced: with a crash at every step, and on a disk without space.
 
 use super::*;
-use crate::db::sqlite::{Access, Connection};
-use crate::db::testing::{Node, open_with};
-use crate::db::transfer::testing::{copied, left_at_steps};
-use crate::db::{Incoming, WriterOptions};
 use crate::node::database::Database;
 use crate::node::quarantine::Quarantine;
-use crate::sys::testing::Scratch;
+use ferrolite_base::sys::testing::Scratch;
+use ferrolite_sql::db::sqlite::{Access, Connection};
+use ferrolite_sql::db::testing::{Node, open_with};
+use ferrolite_sql::db::transfer::testing::{copied, left_at_steps};
+use ferrolite_sql::db::{Incoming, WriterOptions};
 use raft::ClusterId;
 
 const WHY: &str = "it differs at index 7";

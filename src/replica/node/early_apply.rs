@@ -5,8 +5,8 @@
 //! before SQLite's COMMIT until the WAL thread itself tells it of the sync. Until then nobody sees
 //! the entry or gets a response, and a crash leaves nothing of it in the database.
 
-use crate::sys::busy_poll::Polling;
-use crate::sys::clock;
+use ferrolite_base::sys::busy_poll::Polling;
+use ferrolite_base::sys::clock;
 use parking_lot::{Condvar, Mutex};
 use std::time::Instant;
 

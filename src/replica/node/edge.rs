@@ -11,16 +11,16 @@ use super::inbox::inbox;
 use super::open::{DATABASE_FILE, NodeOptions, open_readers, shared_state};
 use super::spawn::{spawn_critical, stop_process};
 use super::verify::spawn_hash;
-use crate::command::{Action, Decision, Extensions, FeatureLevel};
-use crate::db::applying::Applying;
-use crate::db::digest::Mark;
-use crate::db::transfer::swap;
-use crate::db::transfer::writer::INCOMING_FILE;
-use crate::db::{
+use ferrolite_base::command::{Action, Decision, Extensions, FeatureLevel};
+use ferrolite_base::sys::clock;
+use ferrolite_sql::db::applying::Applying;
+use ferrolite_sql::db::digest::Mark;
+use ferrolite_sql::db::transfer::swap;
+use ferrolite_sql::db::transfer::writer::INCOMING_FILE;
+use ferrolite_sql::db::{
     Fatal, Incoming, Item, SnapshotReader, SpaceShortage, Supervised, Writer, WriterOptions,
 };
-use crate::db::{checksums, extensions};
-use crate::sys::clock;
+use ferrolite_sql::db::{checksums, extensions};
 use raft::{ClusterId, Entry, LogId};
 use std::io;
 use std::path::Path;

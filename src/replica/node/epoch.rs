@@ -16,9 +16,9 @@
 //! backups within ten seconds of the start; if the recovered log has another, uncommitted entry at
 //! that index; or if a quorum runs on old copies of its directories.
 
-use crate::command::time::PLAUSIBLE_FROM_US;
-use crate::db::changes::INDEX_END;
-use crate::sys::durable;
+use ferrolite_base::command::time::PLAUSIBLE_FROM_US;
+use ferrolite_base::sys::durable;
+use ferrolite_sql::db::changes::INDEX_END;
 use raft::{ClusterId, Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -13,10 +13,10 @@
 //! gets a snapshot from the leader; if it is alone, it stops and names the files.
 
 use super::NodeHandle;
-use crate::command::{Action, Extensions};
-use crate::db::{InForce, extensions};
-use crate::net::NetHandle;
-use crate::net::call::{Call, CallAnswer};
+use ferrolite_base::command::{Action, Extensions};
+use ferrolite_sql::db::{InForce, extensions};
+use ferrolite_transport::net::NetHandle;
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

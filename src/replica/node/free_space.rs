@@ -5,7 +5,7 @@
 
 use super::NodeHandle;
 use super::shared::SharedState;
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ const ADVANTAGE_BYTES_MIN: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceReport {
-    /// See [`DiskSpace::bytes`](crate::db::DiskSpace::bytes).
+    /// See [`DiskSpace::bytes`](ferrolite_sql::db::DiskSpace::bytes).
     pub bytes: u64,
     /// The same for its log, which may have a disk of its own.
     pub log_bytes: u64,

@@ -5,7 +5,7 @@
 
 use super::shared::SharedState;
 use super::state::NodeState;
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
 use parking_lot::Mutex;
 use raft::LogId;
 use std::collections::VecDeque;

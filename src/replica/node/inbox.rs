@@ -4,10 +4,10 @@
 //! cores, with every request crossing four threads, that took a fifth of the machine. Here the
 //! receiver parks its thread, and a sender wakes it.
 
-use crate::sys::busy_poll::Polling;
 use crossbeam_channel::{
     Receiver, SendError, SendTimeoutError, Sender, TryRecvError, TrySendError, bounded,
 };
+use ferrolite_base::sys::busy_poll::Polling;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};

@@ -3,8 +3,8 @@
 use super::epoch::{Descent, Epoch};
 use super::open::{DATABASE_FILE, Lock};
 use super::recover::{OpenError, Unapplied};
-use crate::db::{Writer, WriterOptions};
-use crate::sys::random;
+use ferrolite_base::sys::random;
+use ferrolite_sql::db::{Writer, WriterOptions};
 use raft::wal::{RecoveredLog, Wal, WalOptions};
 use raft::{ClusterId, Index, LogId, Member};
 use std::path::Path;

@@ -2,9 +2,9 @@
 
 use super::NodeHandle;
 use super::pins::Pin;
-use crate::db::backup::MayGoOn;
-use crate::db::{Fatal, LongRead, SnapshotReader};
-use crate::sys::machine::threads::hurry;
+use ferrolite_base::sys::machine::threads::hurry;
+use ferrolite_sql::db::backup::MayGoOn;
+use ferrolite_sql::db::{Fatal, LongRead, SnapshotReader};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

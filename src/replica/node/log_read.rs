@@ -5,7 +5,7 @@
 use super::NodeHandle;
 use super::epoch::Mark;
 use super::raft_thread::RaftInput;
-use crate::sys::oneshot;
+use ferrolite_base::sys::oneshot;
 use raft::{Entry, Index, LogId, LogRange};
 use std::sync::atomic::Ordering;
 

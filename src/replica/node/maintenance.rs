@@ -5,12 +5,12 @@
 use super::applier_thread::now_us;
 use super::change_list::for_receiver;
 use super::{NodeError, NodeHandle};
-use crate::command::{Action, FeatureLevel, KeepChanges};
-use crate::db::TEXT_NO_SPACE;
-use crate::db::changes::{self, Delivery};
-use crate::telemetry::alarms::Alarm;
-use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
+use ferrolite_base::command::{Action, FeatureLevel, KeepChanges};
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::vars;
+use ferrolite_sql::db::TEXT_NO_SPACE;
+use ferrolite_sql::db::changes::{self, Delivery};
 use raft::Index;
 use std::io;
 use std::sync::atomic::Ordering;

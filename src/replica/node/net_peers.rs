@@ -7,9 +7,9 @@ use super::raft_peers::PeerNetwork;
 use super::raft_thread::RaftInput;
 use super::snapshot_space::TEXT_NO_SPACE;
 use super::state::NodeState;
-use crate::db::delta::{self, HASH_BYTES, Needed};
-use crate::db::{Fatal, SnapshotHeader, SnapshotReader};
-use crate::net::{LinkFigures, NetError, NetHandle, SnapshotSender};
+use ferrolite_sql::db::delta::{self, HASH_BYTES, Needed};
+use ferrolite_sql::db::{Fatal, SnapshotHeader, SnapshotReader};
+use ferrolite_transport::net::{LinkFigures, NetError, NetHandle, SnapshotSender};
 use raft::{Contact, Envelope, LogId, NodeId};
 use std::io;
 use std::ops::Range;
@@ -91,7 +91,7 @@ struct Transfer {
 
 impl Transfer {
     fn run(self) {
-        crate::sys::machine::threads::work_in_background();
+        ferrolite_base::sys::machine::threads::work_in_background();
         // The panic hook has printed a panic already. The raft thread must hear of the end, or it
         // would never send this peer another snapshot.
         let sent = catch_unwind(AssertUnwindSafe(|| self.send()));

@@ -24,12 +24,12 @@ use super::suspect;
 use super::upgrade::UpgradeState;
 use super::validator::Group;
 use super::wal_thread::{WAL_INBOX_MAX, WalThread};
-use crate::config::{RaftTiming, SnapshotConfig};
-use crate::db::{ReaderOptions, Readers, Writer};
-use crate::net::{NetHandle, NetIdentity};
-use crate::sys::access::naming;
-use crate::sys::random;
 use crossbeam_channel::Receiver;
+use ferrolite_base::config::{RaftTiming, SnapshotConfig};
+use ferrolite_base::sys::access::naming;
+use ferrolite_base::sys::random;
+use ferrolite_sql::db::{ReaderOptions, Readers, Writer};
+use ferrolite_transport::net::{NetHandle, NetIdentity};
 use parking_lot::Mutex;
 use raft::disk::FsDisk;
 use raft::{
@@ -108,9 +108,9 @@ impl Node {
         create_durably(data_dir).map_err(naming(data_dir))?;
         let disk = Arc::new(FsDisk::open(&data_dir.join(WAL_DIR))?);
         // Do this only with the lock: another process may use these files.
-        crate::db::transfer::swap::finish_interrupted(&data_dir.join(DATABASE_FILE))?;
-        crate::db::backup::discard(data_dir)?;
-        crate::db::load::discard(data_dir)?;
+        ferrolite_sql::db::transfer::swap::finish_interrupted(&data_dir.join(DATABASE_FILE))?;
+        ferrolite_sql::db::backup::discard(data_dir)?;
+        ferrolite_sql::db::load::discard(data_dir)?;
         super::retire::finish(data_dir)?;
         super::diverged_database::discard_interrupted(data_dir).map_err(naming(data_dir))?;
         Ok(Lock { disk })
@@ -321,9 +321,12 @@ pub(super) fn open_readers(
             ..ReaderOptions::default()
         },
     ));
-    let memory_bytes = crate::sys::budget::get().transaction_bytes;
-    let spill =
-        crate::db::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
+    let memory_bytes = ferrolite_base::sys::budget::get().transaction_bytes;
+    let spill = ferrolite_sql::db::spill::Spill::new(
+        memory_bytes,
+        &options.data_dir,
+        options.disk_free_min,
+    );
     readers.overlays().use_spill(spill);
     if let Some(room) = space.room() {
         readers.use_disk_space(Arc::clone(room));

@@ -7,7 +7,7 @@
 //! hash.
 
 use super::spawn::{stop_for_full_disk, stop_process};
-use crate::sys::durable;
+use ferrolite_base::sys::durable;
 use parking_lot::Mutex;
 use raft::Index;
 use std::io;

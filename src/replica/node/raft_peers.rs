@@ -4,7 +4,7 @@
 pub use crate::released::node::raft_peers::*;
 
 use super::consensus::Links;
-use crate::net::LinkFigures;
+use ferrolite_transport::net::LinkFigures;
 use raft::{Contact, Envelope, NodeId};
 use std::io;
 use std::time::Duration;

@@ -11,12 +11,12 @@ use super::epoch::{Cause, Epoch, Mark};
 use super::inventory::{self, Inventory};
 use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::space::Disk;
-use crate::command::{Command, FeatureLevel, codec};
-use crate::db::Supervised;
-use crate::db::applying::Applying;
-use crate::db::changes::{ForkPoint, Wanted};
-use crate::db::{Fatal, Item, Writer, WriterOptions, checksums};
-use crate::sys::random;
+use ferrolite_base::command::{Command, FeatureLevel, codec};
+use ferrolite_base::sys::random;
+use ferrolite_sql::db::Supervised;
+use ferrolite_sql::db::applying::Applying;
+use ferrolite_sql::db::changes::{ForkPoint, Wanted};
+use ferrolite_sql::db::{Fatal, Item, Writer, WriterOptions, checksums};
 use raft::wal::{Batch, Wal, WalError, WalOptions};
 use raft::{
     ClusterId, Entry, EntryKind, Incarnation, Index, LogId, Member, Membership, NodeId,
@@ -280,7 +280,7 @@ impl Store {
         self.writer.check_writable()?;
         let indexes = self.found.first.index.next()..=self.found.last.index;
         each_entry(&mut self.wal, indexes, |_| Ok(()))?;
-        Ok(crate::db::check_pages(self.writer.file())?)
+        Ok(ferrolite_sql::db::check_pages(self.writer.file())?)
     }
 
     pub(crate) fn inventory(&mut self) -> Result<Inventory, OpenError> {

@@ -2,9 +2,9 @@
 
 use super::super::Node;
 use super::*;
-use crate::command::{Action, Request, Statement};
-use crate::config::{RaftTiming, SnapshotConfig};
-use crate::sys::testing::Scratch;
+use ferrolite_base::command::{Action, Request, Statement};
+use ferrolite_base::config::{RaftTiming, SnapshotConfig};
+use ferrolite_base::sys::testing::Scratch;
 use raft::disk::{DiskFile, SimDisk};
 use raft::{Entry, Suffrage, Term};
 use std::path::Path;

@@ -7,7 +7,7 @@
 
 use super::NodeHandle;
 use super::verify::{Peers, PendingCall};
-use crate::net::call::{Call, CallAnswer, FailureKind};
+use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
 use parking_lot::Mutex;
 use raft::Index;
 use std::time::{Duration, Instant};

@@ -6,8 +6,8 @@
 
 use super::NodeHandle;
 use super::verify::{Peers, PendingCall};
-use crate::net::call::Call;
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
+use ferrolite_transport::net::call::Call;
 use parking_lot::Mutex;
 use raft::Index;
 use std::sync::atomic::{AtomicU64, Ordering};

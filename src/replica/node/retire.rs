@@ -5,8 +5,8 @@
 use super::open::{DATABASE_FILE, WAL_DIR};
 use super::quarantine::HASH_FILE;
 use super::{crash_note, diverged_database, epoch, quarantine};
-use crate::sys::durable;
-use crate::sys::files::{if_found, remove_if_there};
+use ferrolite_base::sys::durable;
+use ferrolite_base::sys::files::{if_found, remove_if_there};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown, symlink};
@@ -166,7 +166,7 @@ fn move_files(source: &Path, target: &Path, more: &[&str], data_dir: &Path) -> i
 mod tests {
     use super::*;
     use crate::node::Node;
-    use crate::sys::testing::Scratch;
+    use ferrolite_base::sys::testing::Scratch;
 
     #[test]
     fn a_start_moves_the_files_that_a_crash_has_left_behind() {

@@ -2,8 +2,8 @@
 //! Thread `slow`.
 
 use super::NodeHandle;
-use crate::db::slow::{self, SlowSql};
 use crossbeam_channel::Receiver;
+use ferrolite_sql::db::slow::{self, SlowSql};
 use std::io;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};

@@ -9,11 +9,11 @@ use super::consensus::ReceivedSnapshot;
 use super::open::DATABASE_FILE;
 use super::pins::Lent;
 use super::snapshot_space::{Confirm, make_room};
-use crate::db::delta::{self, HASH_BYTES, Needed};
-use crate::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
-use crate::net::SnapshotSource;
-use crate::sys::oneshot;
 use crossbeam_channel::RecvTimeoutError;
+use ferrolite_base::sys::oneshot;
+use ferrolite_sql::db::delta::{self, HASH_BYTES, Needed};
+use ferrolite_sql::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
+use ferrolite_transport::net::SnapshotSource;
 use parking_lot::Mutex;
 use raft::{Membership, NodeId, SnapshotMeta};
 use std::io::{self, BufRead, Cursor, Read};
@@ -58,7 +58,7 @@ pub(crate) fn receive_confirming(
     confirm: Confirm<'_>,
 ) -> Result<Vec<u8>, String> {
     // This thread ends with the connection.
-    crate::sys::machine::threads::work_in_background();
+    ferrolite_base::sys::machine::threads::work_in_background();
     let Some(_one) = RECEIVING.try_lock_for(KEEP_ALIVE_INTERVAL) else {
         return Err("another snapshot is being received".to_owned());
     };

@@ -22,10 +22,10 @@
 
 use super::free_space::SpaceReport;
 use super::open::{DATABASE_FILE, WAL_DIR};
-use crate::db::{DiskSpace, FileSpace, Readers};
-use crate::sys::machine::{disk, unnamed};
-use crate::text::size::friendly;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use ferrolite_base::sys::machine::{disk, unnamed};
+use ferrolite_base::text::size::friendly;
+use ferrolite_sql::db::{DiskSpace, FileSpace, Readers};
 use parking_lot::Mutex;
 use raft::{Index, NodeId};
 use rustix::fs::{FallocateFlags, fallocate};

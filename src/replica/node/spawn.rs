@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::{Builder, JoinHandle};
 
 /// Only the applier needs so much.
-pub(crate) const STACK_BYTES: usize = crate::db::limits::APPLIER_STACK_BYTES;
+pub(crate) const STACK_BYTES: usize = ferrolite_sql::db::limits::APPLIER_STACK_BYTES;
 
 /// Starts a thread whose panic aborts the process. The panic hook has already printed where and
 /// why.
@@ -60,7 +60,10 @@ fn stop(what: &str, why: &dyn std::fmt::Display, waits: bool) -> ! {
 /// The same where the entry that is being applied may be the reason.
 pub fn end_process(what: &str, why: &dyn std::fmt::Display) -> ! {
     #[cfg(test)]
-    assert!(crate::sys::clock::simulated::get().is_none(), "a simulated node ends: {what}: {why}");
+    assert!(
+        ferrolite_base::sys::clock::simulated::get().is_none(),
+        "a simulated node ends: {what}: {why}"
+    );
     log::error!(target: "ferrolite", "fatal: {what}: {why}");
     log::logger().flush();
     std::process::exit(1)

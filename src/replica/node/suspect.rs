@@ -35,10 +35,10 @@
 use super::crash_note::Suspect;
 use super::handle::NodeHandle;
 use super::spawn::stop_process;
-use crate::command::Action;
-use crate::db;
-use crate::net::NetHandle;
-use crate::net::call::{Call, CallAnswer, Fate};
+use ferrolite_base::command::Action;
+use ferrolite_sql::db;
+use ferrolite_transport::net::NetHandle;
+use ferrolite_transport::net::call::{Call, CallAnswer, Fate};
 use raft::{Index, Suffrage};
 use std::io;
 use std::thread::Builder;

@@ -1,7 +1,7 @@
 //! Old names in `cluster`, and the blocking form of some of its state machines.
 
 use crate::cluster::{Cluster, Epochs, FormError, Formation, SurvivorStanding, step_down, survey};
-use crate::net::call::{CallAnswer, JoinRequest};
+use ferrolite_transport::net::call::{CallAnswer, JoinRequest};
 use raft::{ClusterId, LogId, Member, NodeId};
 use std::time::Instant;
 

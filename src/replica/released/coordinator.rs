@@ -2,7 +2,7 @@
 
 use crate::coordinator::{Coordinator, Service};
 use crate::node::NodeHandle;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::alarms::Alarm;
 use std::sync::Arc;
 
 pub use options::{Level, ReadOptions};
@@ -11,7 +11,7 @@ pub mod options {
     pub use crate::coordinator::request_options::{
         Consistency as Level, RequestOptions as ReadOptions,
     };
-    pub use crate::net::call::ReadPurpose;
+    pub use ferrolite_transport::net::call::ReadPurpose;
 }
 
 impl Coordinator {

@@ -1,6 +1,5 @@
 //! Released names of `node`.
 
-use crate::db::{HashSource, Readers};
 use crate::node::NodeHandle;
 use crate::node::applier_thread::{ApplierInput, ApplierThread, CompactionPolicy, now_us};
 use crate::node::clock::EntryClock;
@@ -16,6 +15,7 @@ use crate::node::shared::SharedState;
 use crate::node::space::{DiskState, Space};
 use crate::node::state::NodeState;
 use crate::node::wal_thread::WalThread;
+use ferrolite_sql::db::{HashSource, Readers};
 use parking_lot::Mutex;
 use raft::{Index, NodeId, Replica};
 use std::sync::{Arc, Weak};
@@ -123,7 +123,7 @@ impl WalThread {
 
 impl EntryClock {
     pub fn next_time_us(&mut self) -> i64 {
-        self.next_time_at(crate::command::FeatureLevel::NEWEST, now_us())
+        self.next_time_at(ferrolite_base::command::FeatureLevel::NEWEST, now_us())
     }
 }
 
@@ -195,7 +195,7 @@ pub mod replay {
     use crate::node::applier_thread::ApplierInput;
     use crate::node::handle::NodeError;
     use crate::node::outbox::Outbox;
-    use crate::sys::clock;
+    use ferrolite_base::sys::clock;
     use raft::{Entry, Index, LogRange};
 
     #[derive(Default)]

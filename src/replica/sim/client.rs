@@ -4,13 +4,13 @@
 use super::process::Process;
 use super::secs;
 use super::world::{Pid, World};
-use crate::command::{Request, SessionState, Statement, Step, StepResult, Value};
 use crate::coordinator::{
     Answer, Consistency, Error, Progress, ReadPermit, RequestOptions, ServeReads, ServeWrites,
     Written,
 };
 use crate::node::NodeHandle;
-use crate::sys::clock;
+use ferrolite_base::command::{Request, SessionState, Statement, Step, StepResult, Value};
+use ferrolite_base::sys::clock;
 use parking_lot::Mutex;
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 //! each, by the property that it breaks.
 
 use super::campaign::{self, Kind, SEEDS};
-use crate::command::FeatureLevel;
-use crate::sys::mutant::CHOSEN;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::sys::mutant::CHOSEN;
 
 /// Only the runs of one kind are tried, to save time.
 fn is_found(mutant: &'static str, kind: Kind, property: &str) {

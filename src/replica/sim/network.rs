@@ -4,12 +4,12 @@
 use super::process::Post;
 use super::world::World;
 use super::{secs, us};
-use crate::net::call::{Call, CallAnswer, CallWithCredentials};
-use crate::net::{AnswerSender, CallError, Calls, Continuation, Service};
 use crate::node::NodeHandle;
 use crate::node::raft_peers::PeerNetwork;
 use crate::node::upgrade::Roster;
 use crate::node::verify::Peers;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials};
+use ferrolite_transport::net::{AnswerSender, CallError, Calls, Continuation, Service};
 use raft::{Contact, Envelope, Message, NodeId, wire};
 use std::collections::BTreeMap;
 use std::io;

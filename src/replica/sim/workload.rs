@@ -5,8 +5,8 @@ use super::client::{Gone, Reply, Rows, Stream, integers, options};
 use super::history::{Item, Operation, Outcome};
 use super::world::World;
 use super::{ms, secs};
-use crate::command::{Code, StatementResult, StepResult};
 use crate::coordinator::{Consistency, Error, RequestOptions, Written};
+use ferrolite_base::command::{Code, StatementResult, StepResult};
 use std::collections::VecDeque;
 use std::time::Duration;
 

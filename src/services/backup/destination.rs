@@ -7,8 +7,8 @@ use crate::backup::schedule::retry;
 use crate::backup::storage::{
     Deferred, Error, ErrorKind, Location, MountGuard, Storage, TRANSFER_TIME_MAX,
 };
-use crate::db::Fatal;
-use crate::sys::cancel::Cancel;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_sql::db::Fatal;
 use std::fmt;
 use std::io::{self, Read};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Remembers that a cluster has started empty although it had `-auto-restore`. The backup that it
 //! could not restore may be the only one, so no member of this cluster overwrites it.
 
-use crate::node::epoch::{self, Cause, Epoch};
-use crate::sys::durable;
+use ferrolite_base::sys::durable;
+use ferrolite_replica::node::epoch::{self, Cause, Epoch};
 use std::io;
 use std::path::Path;
 

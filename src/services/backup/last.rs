@@ -3,10 +3,10 @@
 
 use super::error::BackupError;
 use super::task;
-use crate::coordinator::Coordinator;
-use crate::node::NodeHandle;
-use crate::sys::cancel::Cancel;
 use crossbeam_channel::select;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_replica::coordinator::Coordinator;
+use ferrolite_replica::node::NodeHandle;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

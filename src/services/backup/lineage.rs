@@ -9,7 +9,7 @@
 //! that backup, or if unrelated clusters have data. Among files without metadata, such as rqlite's,
 //! it takes the one that `METADATA.json` names, or else the latest.
 
-use crate::node::epoch::{self, Cause, Descent, Epoch};
+use ferrolite_replica::node::epoch::{self, Cause, Descent, Epoch};
 use raft::{ClusterId, Index};
 use std::collections::BTreeMap;
 use std::io;

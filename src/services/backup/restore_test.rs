@@ -2,9 +2,9 @@
 
 use super::destination::{RestoreError, fatal};
 use super::storage::Error;
-use crate::db::load::{LoadSource, Upload};
-use crate::db::{Fatal, HashSource, LogicalHash, check_integrity};
-use crate::sys::machine::writeback::free;
+use ferrolite_base::sys::machine::writeback::free;
+use ferrolite_sql::db::load::{LoadSource, Upload};
+use ferrolite_sql::db::{Fatal, HashSource, LogicalHash, check_integrity};
 use raft::Index;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -140,8 +140,8 @@ mod tests {
     use super::*;
     use crate::backup::continuous::testing::{Scratch, storage};
     use crate::backup::storage::Metadata;
-    use crate::db::sqlite::{Access, Connection};
     use crate::released::backup::periodic::trial::try_out as run;
+    use ferrolite_sql::db::sqlite::{Access, Connection};
     use flate2::Compression;
     use flate2::write::GzEncoder;
     use std::io::Write;

@@ -1,7 +1,7 @@
 //! Who makes the next backup of either kind, and when. Restarts, new leaders and wrong clocks may
 //! bring it forward, but never put it off.
 
-use crate::node::NodeHandle;
+use ferrolite_replica::node::NodeHandle;
 use raft::Term;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};

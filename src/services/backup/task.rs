@@ -1,9 +1,9 @@
 //! Work on a thread of its own, whose result arrives in a channel. The caller may stop waiting,
 //! which it must be able to, because a file server can hold a thread for ever.
 
-use crate::sys::cancel::Cancel;
-use crate::sys::machine::threads::work_in_background;
 use crossbeam_channel::{Receiver, bounded, select_biased};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::machine::threads::work_in_background;
 use std::io;
 use std::thread::Builder;
 

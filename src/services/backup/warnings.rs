@@ -3,11 +3,11 @@
 use super::encryption::Keys;
 use super::periodic::settings::{BASE_INTERVAL, Keep, Retention, parse_keys};
 use super::storage::{Kind, Location};
-use crate::text::duration::format;
-use crate::text::expand::{expand, expand_env};
-use crate::text::file::read_text;
-use crate::text::json_config::{Object, Time, get};
-use crate::text::lint::repeated;
+use ferrolite_base::text::duration::format;
+use ferrolite_base::text::expand::{expand, expand_env};
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::json_config::{Object, Time, get};
+use ferrolite_base::text::lint::repeated;
 use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Temporary directories for copies of a database. Any thread.
 
-use crate::sys::machine::writeback::free;
-use crate::sys::random;
+use ferrolite_base::sys::machine::writeback::free;
+use ferrolite_base::sys::random;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{DirBuilder, File};
 use std::io;

@@ -1,8 +1,8 @@
 //! The last changes in memory, and who waits for the next ones.
 
 use super::{Basis, Wake};
-use crate::command::change::Change;
-use crate::db::changes::{Cursor, ListedChange};
+use ferrolite_base::command::change::Change;
+use ferrolite_sql::db::changes::{Cursor, ListedChange};
 use raft::Index;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -123,7 +123,7 @@ fn bytes_of(record: &ListedChange) -> usize {
                 .into_iter()
                 .flatten()
                 .flat_map(|state| &state.values)
-                .map(crate::command::Value::bytes)
+                .map(ferrolite_base::command::Value::bytes)
                 .sum(),
             Change::Schema(text) | Change::Unlisted(text) => text.len(),
             Change::Replaced => 0,

@@ -16,12 +16,12 @@ mod visible;
 
 pub use visible::is_visible;
 
-use crate::command::Request;
-use crate::db::changes::{self, ChangesFound, Cursor, ListedChange};
-use crate::db::tables::TableSet;
-use crate::node::{NodeHandle, epoch};
 use cache::ChangeCache;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use ferrolite_base::command::Request;
+use ferrolite_replica::node::{NodeHandle, epoch};
+use ferrolite_sql::db::changes::{self, ChangesFound, Cursor, ListedChange};
+use ferrolite_sql::db::tables::TableSet;
 use parking_lot::{Mutex, MutexGuard};
 use raft::Index;
 use std::io;

@@ -1,8 +1,8 @@
 //! Which changes a client sees who has grants on tables. Pure; any thread.
 
-use crate::command::change::Change;
-use crate::command::{Grants, Right};
-use crate::db::tokens::{self, Leading, Token, Tokens};
+use ferrolite_base::command::change::Change;
+use ferrolite_base::command::{Grants, Right};
+use ferrolite_sql::db::tokens::{self, Leading, Token, Tokens};
 
 pub fn is_visible(change: &Change, grants: &Grants) -> bool {
     let may_read = |table: &str| grants.allow(table, Right::Read);

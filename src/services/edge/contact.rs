@@ -3,9 +3,9 @@
 //! That a member hears the leader does not say how much it lacks, so it asks the leader for its
 //! index. One response serves all followers.
 
-use crate::coordinator::{Coordinator, ReportNodes};
-use crate::node::NodeHandle;
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
+use ferrolite_replica::coordinator::{Coordinator, ReportNodes};
+use ferrolite_replica::node::NodeHandle;
 use parking_lot::Mutex;
 use raft::Index;
 use std::sync::{Arc, Weak};

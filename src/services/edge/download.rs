@@ -5,11 +5,11 @@
 //! and any interrupted transfer goes on from what is there.
 
 use super::pages::FRAME_BYTES_MAX;
-use crate::db::delta;
-use crate::db::transfer::writer::INCOMING_FILE;
-use crate::db::{Incoming, SnapshotHeader, SnapshotReader, SnapshotWriter};
-use crate::node::open::DATABASE_FILE;
-use crate::node::space::Disk;
+use ferrolite_replica::node::open::DATABASE_FILE;
+use ferrolite_replica::node::space::Disk;
+use ferrolite_sql::db::delta;
+use ferrolite_sql::db::transfer::writer::INCOMING_FILE;
+use ferrolite_sql::db::{Incoming, SnapshotHeader, SnapshotReader, SnapshotWriter};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

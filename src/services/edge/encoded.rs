@@ -5,11 +5,11 @@
 
 use super::segment_cache::kept_bytes_max;
 use crate::backup::continuous::{self, SegmentName};
-use crate::db::skipped_max;
-use crate::db::transfer::swap::dir_of;
-use crate::node::NodeHandle;
-use crate::node::epoch::Mark;
-use crate::sys::machine::disk;
+use ferrolite_base::sys::machine::disk;
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_replica::node::epoch::Mark;
+use ferrolite_sql::db::skipped_max;
+use ferrolite_sql::db::transfer::swap::dir_of;
 use raft::Index;
 use std::fs::File;
 use std::io::{self, Write};

@@ -3,8 +3,8 @@
 //! A frame is: kind u8, length u32, payload (integers little-endian). A reader skips the kinds that
 //! it does not know, and JSON keys too.
 
-use crate::command::{Extensions, FeatureLevel};
-use crate::node::epoch::{EntryHash, Epoch, parse_cluster};
+use ferrolite_base::command::{Extensions, FeatureLevel};
+use ferrolite_replica::node::epoch::{EntryHash, Epoch, parse_cluster};
 use raft::bytes::Reader;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};

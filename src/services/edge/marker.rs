@@ -1,9 +1,9 @@
 //! The file that says that a data directory is an edge replica's, and whom it follows.
 
 use super::rivals::OwnHistory;
-use crate::node::epoch::{EntryHash, Epoch, Mark, parse_cluster};
-use crate::node::open::{DATABASE_FILE, WAL_DIR};
-use crate::sys::{durable, random};
+use ferrolite_base::sys::{durable, random};
+use ferrolite_replica::node::epoch::{EntryHash, Epoch, Mark, parse_cluster};
+use ferrolite_replica::node::open::{DATABASE_FILE, WAL_DIR};
 use raft::{ClusterId, Index, LogId};
 use serde_json::{Value, json};
 use std::fs::File;

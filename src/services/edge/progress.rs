@@ -1,7 +1,7 @@
 //! What an edge replica shows of itself. The thread `follow` writes it, and any thread reads it.
 
-use crate::coordinator::{EdgeView, Service};
-use crate::node::NodeHandle;
+use ferrolite_replica::coordinator::{EdgeView, Service};
+use ferrolite_replica::node::NodeHandle;
 use parking_lot::Mutex;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};

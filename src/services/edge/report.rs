@@ -1,8 +1,8 @@
 //! What an edge replica says of itself and of those that follow it. Nothing in it is trusted, so
 //! all of it has a limit. No IO.
 
-use crate::node::epoch::Mark;
-use crate::text::percent;
+use ferrolite_base::text::percent;
+use ferrolite_replica::node::epoch::Mark;
 use raft::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

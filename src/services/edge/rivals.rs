@@ -13,7 +13,7 @@
 
 use super::frame::Description;
 use super::log_stream::pace;
-use crate::node::epoch::{Epoch, is_of_later_epoch};
+use ferrolite_replica::node::epoch::{Epoch, is_of_later_epoch};
 use parking_lot::Mutex;
 use raft::{ClusterId, Index};
 use std::collections::HashMap;
@@ -227,8 +227,8 @@ impl Rivals {
 mod tests {
     use super::Verdict::*;
     use super::*;
-    use crate::command::FeatureLevel;
-    use crate::node::epoch::Cause;
+    use ferrolite_base::command::FeatureLevel;
+    use ferrolite_replica::node::epoch::Cause;
 
     /// The indexes of cluster N begin at N millions.
     fn history(id: u128, cause: Cause, ancestors: &[u128]) -> Description {

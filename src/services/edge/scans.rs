@@ -3,7 +3,7 @@
 //! One pass runs at a time, and no thread waits for it. A follower that is refused instead connects
 //! anew, and the TLS handshakes of a returning fleet cost more than its snapshots.
 
-use crate::sys::{budget, clock};
+use ferrolite_base::sys::{budget, clock};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ impl Drop for ScanPermit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::clock::simulated::{self, Time};
+    use ferrolite_base::sys::clock::simulated::{self, Time};
 
     #[test]
     fn followers_are_served_in_order_unless_too_many_wait_or_they_wait_too_long() {

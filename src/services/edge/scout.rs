@@ -6,7 +6,7 @@ use super::frame::{self, Description};
 use super::progress::Progress;
 use super::rivals::{Rivals, Verdict};
 use super::upstream::Upstream;
-use crate::sys::{clock, random};
+use ferrolite_base::sys::{clock, random};
 use raft::ClusterId;
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,9 +6,9 @@
 use super::Source;
 use super::encoded::Encoded;
 use crate::changes::Wake;
-use crate::node::NodeHandle;
-use crate::node::epoch::Mark;
-use crate::sys::{budget, oneshot};
+use ferrolite_base::sys::{budget, oneshot};
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_replica::node::epoch::Mark;
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::{HashMap, VecDeque};

@@ -5,11 +5,11 @@ use super::fleet::Fleet;
 use super::scans::Scans;
 use super::segment_cache::SegmentCache;
 use crate::changes::Wake;
-use crate::coordinator::{Coordinator, Service};
-use crate::db::delta::HASH_BYTES;
-use crate::node::NodeHandle;
-use crate::node::open::DATABASE_FILE;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_replica::coordinator::{Coordinator, Service};
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_replica::node::open::DATABASE_FILE;
+use ferrolite_sql::db::delta::HASH_BYTES;
 use parking_lot::Mutex;
 use raft::ClusterId;
 use serde_json::Value;
@@ -37,7 +37,9 @@ pub enum Step {
 impl Step {
     /// For a response that has found the source busy. The random part spreads those that wait.
     pub(super) fn later() -> Step {
-        Step::Wait(Duration::from_millis(50 + crate::sys::random::u64().unwrap_or(0) % 200))
+        Step::Wait(Duration::from_millis(
+            50 + ferrolite_base::sys::random::u64().unwrap_or(0) % 200,
+        ))
     }
 }
 

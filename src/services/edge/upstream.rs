@@ -1,10 +1,10 @@
 //! The requests of an edge replica to its sources. Runs on the thread `follow`.
 
 use super::log_stream::pace;
-use crate::client::{self, Answer, Client, ClientSettings, ErrorKind, TlsSettings};
-use crate::config::Follow;
-use crate::sys::cancel::Cancel;
-use crate::text::file::read_text;
+use ferrolite_base::config::Follow;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::text::file::read_text;
+use ferrolite_transport::client::{self, Answer, Client, ClientSettings, ErrorKind, TlsSettings};
 use std::time::Duration;
 
 const CREDENTIALS_VARIABLE: &str = "FERROLITE_FOLLOW_CREDENTIALS";

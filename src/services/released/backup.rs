@@ -28,7 +28,7 @@ pub(crate) mod continuous {
     use crate::backup::destination::{Destination, RestoreError};
     use crate::backup::error::BackupError;
     use crate::backup::storage::Storage;
-    use crate::sys::cancel::Cancel;
+    use ferrolite_base::sys::cancel::Cancel;
     use std::sync::Arc;
 
     pub use crate::backup::continuous::fingerprint::Fingerprint as Rules;
@@ -96,7 +96,7 @@ pub(crate) mod periodic {
     pub mod trial {
         use crate::backup::restore_test::{self, Restored};
         use crate::backup::storage::{Error, Storage};
-        use crate::db::LogicalHash;
+        use ferrolite_sql::db::LogicalHash;
         use std::path::Path;
         use std::time::Duration;
 
@@ -129,7 +129,7 @@ pub(crate) mod periodic_objects {
     use super::{BackupListing, Keep};
     use crate::backup::periodic::objects::{Id, content, delete_expired};
     use crate::backup::storage::{self, Entry, Error, ErrorKind, Storage};
-    use crate::db::LogicalHash;
+    use ferrolite_sql::db::LogicalHash;
     use std::time::{Duration, SystemTime};
 
     pub const ASK_TIME_MAX: Duration = storage::ASK_TIME_MAX;

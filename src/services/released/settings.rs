@@ -2,7 +2,7 @@
 
 use crate::backup::periodic::settings::{self, Keep, Retention};
 use crate::backup::storage::Location;
-use crate::text::json_config::{SettingsError, Time, get};
+use ferrolite_base::text::json_config::{SettingsError, Time, get};
 use serde_json::{Map, Value};
 use std::path::Path;
 use std::time::Duration;

@@ -12,8 +12,8 @@
 
 use super::slow::beginning;
 use super::sqlite::disk_space;
-use crate::command::{Decision, Ending, RequestId, StatementId};
-use crate::sys::clock;
+use ferrolite_base::command::{Decision, Ending, RequestId, StatementId};
+use ferrolite_base::sys::clock;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use raft::{Index, LogId};
 use std::ops::RangeInclusive;

@@ -3,7 +3,7 @@
 use super::applying::{Applying, Cancellation};
 use super::tests::{Node, execute, request, request_of, show, transaction};
 use super::{Item, Supervised, hash};
-use crate::command::{
+use ferrolite_base::command::{
     Action, Batch, Command, Decision, Ending, FeatureLevel, Request, Settings, Statement,
     StatementId, Step,
 };

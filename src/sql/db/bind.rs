@@ -3,8 +3,8 @@
 //!
 //! Any thread.
 
-use crate::command::Parameter;
 use crate::db::sqlite::{PreparedStatement, SqliteError};
+use ferrolite_base::command::Parameter;
 
 /// Distributes the values of one SQL string to its statements, in order.
 pub struct Binder<'a> {
@@ -112,8 +112,8 @@ fn bind_name(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Value;
     use crate::db::sqlite::{Access, Connection, Step};
+    use ferrolite_base::command::Value;
     use std::path::Path;
 
     fn positional(value: i64) -> Parameter {

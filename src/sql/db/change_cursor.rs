@@ -1,6 +1,6 @@
 //! Positions in the list of changes.
 
-use crate::command::change::Change;
+use ferrolite_base::command::change::Change;
 use raft::Index;
 
 /// A position in the list: behind this change. Changes are numbered from 0 within their entry.

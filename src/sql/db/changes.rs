@@ -1,8 +1,6 @@
 //! Reads the list of changes (`apply::changes`) for clients that follow them, and starts a new
 //! history of it. Any thread.
 
-use crate::command::KeepChanges;
-use crate::command::change::{Changes, ChunkHead};
 use crate::db::own_table::changes::{
     Chunks, ROW_CHUNK_BEHIND, Setting, index_of, row_of, unreadable,
 };
@@ -11,6 +9,8 @@ use crate::db::own_table::record;
 use crate::db::read::pool::ReadError;
 use crate::db::sqlite::{Connection, SqliteError};
 use crate::db::{Fatal, Readers, Writer, table_info};
+use ferrolite_base::command::KeepChanges;
+use ferrolite_base::command::change::{Changes, ChunkHead};
 use raft::{Index, LogId};
 
 pub use super::change_cursor::{Cursor, ListedChange};

@@ -4,9 +4,9 @@ use super::changes::{ChangesFound, Cursor, ListedChange, find};
 use super::quote::identifier;
 use super::sqlite::{Access, Connection};
 use super::tests::{Node, execute, request_of, show, transaction};
-use crate::command::change::{Change, RowChange, RowState};
-use crate::command::{Action, Command, KeepChanges, Request, Value};
 use crate::db::Item;
+use ferrolite_base::command::change::{Change, RowChange, RowState};
+use ferrolite_base::command::{Action, Command, KeepChanges, Request, Value};
 use raft::{Index, LogId, Term};
 use std::path::Path;
 

@@ -4,7 +4,7 @@ use super::sqlite::wal::Wal;
 use super::sqlite::{Access, Connection, HAS_SYNCED};
 use super::tests::{Node, request_of};
 use super::{ReaderOptions, Readers};
-use crate::command::StatementResult;
+use ferrolite_base::command::StatementResult;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};

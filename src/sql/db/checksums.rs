@@ -2,13 +2,13 @@
 //! `sqlite::checksums` keeps and verifies them: a damaged page fails its read with
 //! `SQLITE_IOERR_DATA`.
 
-use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::checksums::side_file::{self, Table, UNKNOWN};
 use crate::db::sqlite::checksums::wal_file::{self, WalFile};
 use crate::db::sqlite::checksums::{LAST_DAMAGED, PageChecksums, Paths, sum_of};
 use crate::db::sqlite::pages::PageReader;
 use crate::db::sqlite::{Access, Connection, SqliteError, Step, checking_vfs, code};
+use ferrolite_base::command::ValueRef;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, Read};

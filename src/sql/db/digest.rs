@@ -5,8 +5,8 @@
 //! covers the written values (`sqlite::written`). Rows that nobody writes need the content hash
 //! (`hash`).
 
-use crate::command::FeatureLevel;
 use crate::db::sqlite::Written;
+use ferrolite_base::command::FeatureLevel;
 use raft::Index;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Checks the free disk space before something large begins: a node must stop if a write finds the
 //! disk full.
 
-use crate::sys::machine::disk;
+use ferrolite_base::sys::machine::disk;
 use std::io;
 use std::path::Path;
 

@@ -4,10 +4,10 @@
 //! between batches on the applier's. Run it inside a transaction if others write meanwhile. Memory:
 //! one row (hash) or the whole dump (text).
 
-use crate::command::ValueRef;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, SqliteError, Step};
+use ferrolite_base::command::ValueRef;
 use std::fmt::Write;
 
 /// A 128-bit hash of everything that [`logical_dump`] would write. For comparing replicas, not

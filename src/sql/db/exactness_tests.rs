@@ -7,10 +7,10 @@ use super::session::validation::Validation;
 use super::sqlite::{Access, Connection};
 use super::tests::{Node, execute, request, show, transaction};
 use super::{Item, LogicalHash, ReaderOptions, Readers, hash};
-use crate::command::{
+use ferrolite_base::command::{
     Action, Command, Commit, FeatureLevel, RequestId, SessionState, Settings, Statement,
 };
-use crate::sys::mutant::CHOSEN;
+use ferrolite_base::sys::mutant::CHOSEN;
 use raft::{Index, LogId, Term};
 use std::sync::Arc;
 

@@ -56,11 +56,13 @@ impl sqlite::Connection {
             rows.clear();
             while statement.step()? == sqlite::Step::Row {
                 let value = |at| match statement.column(at) {
-                    crate::command::ValueRef::Null => "null".to_owned(),
-                    crate::command::ValueRef::Integer(i) => i.to_string(),
-                    crate::command::ValueRef::Real(r) => r.to_string(),
-                    crate::command::ValueRef::Text(t) => String::from_utf8_lossy(t).into_owned(),
-                    crate::command::ValueRef::Blob(b) => format!("{b:?}"),
+                    ferrolite_base::command::ValueRef::Null => "null".to_owned(),
+                    ferrolite_base::command::ValueRef::Integer(i) => i.to_string(),
+                    ferrolite_base::command::ValueRef::Real(r) => r.to_string(),
+                    ferrolite_base::command::ValueRef::Text(t) => {
+                        String::from_utf8_lossy(t).into_owned()
+                    }
+                    ferrolite_base::command::ValueRef::Blob(b) => format!("{b:?}"),
                 };
                 rows.push((0..statement.column_count()).map(value).collect::<Vec<_>>().join(","));
             }

@@ -3,8 +3,10 @@
 
 use super::tests::{Node, execute, request, show};
 use super::{Item, Restriction};
-use crate::command::{Action, Command, FeatureLevel, Grants, Outcome, RequestId, Sender, Settings};
 use crate::db::{ReaderOptions, Readers};
+use ferrolite_base::command::{
+    Action, Command, FeatureLevel, Grants, Outcome, RequestId, Sender, Settings,
+};
 use raft::{Index, LogId, Term};
 
 const SCHEMA: &str = "

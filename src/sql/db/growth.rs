@@ -6,7 +6,7 @@
 
 use super::split;
 use super::tokens::verb;
-use crate::command::{Action, Statement};
+use ferrolite_base::command::{Action, Statement};
 
 /// The verbs of statements that need space.
 const GROWING: [&str; 8] =
@@ -65,7 +65,7 @@ fn grows(statement: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Request;
+    use ferrolite_base::command::Request;
 
     #[test]
     fn reads_and_deletes_do_not_grow() {

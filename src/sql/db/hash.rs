@@ -10,7 +10,6 @@
 //! cover what may differ: the positions of rows in the file, free pages, and what a node writes for
 //! itself in our own table (the membership, the mark of an installed snapshot).
 
-use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
 use crate::db::limits::COLUMNS_MAX;
 use crate::db::own_table::record::ROWS_OF_THIS_NODE;
@@ -19,7 +18,8 @@ use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
 use crate::db::table_info::{self, Column};
 use crate::db::{own_table, snapshot};
-use crate::sys::machine::threads::is_hurried;
+use ferrolite_base::command::ValueRef;
+use ferrolite_base::sys::machine::threads::is_hurried;
 use raft::LogId;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,11 +1,11 @@
 //! The logical hash ignores what may differ between nodes, and detects every other difference.
 
 use super::*;
-use crate::command::{Action, Command, RequestId};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, Scratch, execute, open_with, request, transaction};
 use crate::db::transfer::reader::SnapshotReader;
 use crate::db::transfer::writer::SnapshotWriter;
+use ferrolite_base::command::{Action, Command, RequestId};
 use raft::{ClusterId, Index, LogId, Term};
 use std::sync::atomic::AtomicBool;
 

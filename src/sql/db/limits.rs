@@ -37,7 +37,7 @@ pub const WORKER_STACK_BYTES: usize =
 
 /// Most bytes of rows that one log entry may return; they are held in memory until the client has
 /// them.
-pub const ENTRY_RESULT_BYTES_MAX: usize = crate::command::outcome::VALUES_BYTES_MAX;
+pub const ENTRY_RESULT_BYTES_MAX: usize = ferrolite_base::command::outcome::VALUES_BYTES_MAX;
 
 /// Sets every limit. `attached` is 1 only where VACUUM has to run, which attaches its scratch file.
 pub fn set_all(connection: &Connection, attached: i32) {

@@ -68,7 +68,6 @@ pub mod version;
 mod wal_damage;
 mod writer;
 
-pub use crate::command::Outcome;
 #[doc(hidden)]
 pub use crate::released::*;
 pub use apply::assigned_rowids::AssignedRowids;
@@ -78,6 +77,7 @@ pub use apply::large::TEXT_NO_SPACE;
 pub(crate) use apply::statement::{TEXT_MEMORY, TEXT_TOO_LARGE};
 pub use apply::supervision::Supervised;
 pub use fatal::Fatal;
+pub use ferrolite_base::command::Outcome;
 pub use growth::{begins_with_vacuum, may_grow, statements_may_grow};
 pub use hash::{HashSource, LogicalHash};
 pub use own_table::extensions::InForce;

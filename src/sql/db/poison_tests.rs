@@ -3,11 +3,11 @@
 //! it prevents.
 
 use super::*;
-use crate::command::{Column, KeepChanges, ResultSink, SinkFull, ValueRef};
 use crate::db::limits::{APPLIER_STACK_BYTES, WORKER_STACK_BYTES};
 use crate::db::policy::{authorizer, shadow};
 use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::sqlite::code;
+use ferrolite_base::command::{Column, KeepChanges, ResultSink, SinkFull, ValueRef};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Quotes names and values for SQL.
 
-use crate::command::ValueRef;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError};
+use ferrolite_base::command::ValueRef;
 use std::io::{self, Write};
 
 /// A text as a string literal.

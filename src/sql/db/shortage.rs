@@ -2,11 +2,11 @@
 //! back, gives back all the space that it can, and says how much it needs. Nothing is lost, because
 //! the log still has the entry.
 
-use crate::command::{Action, StatementId};
 use crate::db::apply::item::Item;
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::disk_space::Shortfall;
 use crate::db::writer::Writer;
+use ferrolite_base::command::{Action, StatementId};
 use raft::Index;
 use std::fmt;
 

@@ -9,7 +9,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table::extensions::InForce;
 use crate::db::own_table::record::{self, Record};
 use crate::db::sqlite::{Access, Connection, checking_vfs};
-use crate::sys::machine::threads::give_way;
+use ferrolite_base::sys::machine::threads::give_way;
 use raft::Index;
 use std::path::Path;
 

@@ -1,9 +1,9 @@
 //! What `/status` shows of the database (`store.sqlite3`).
 
-use crate::command::ValueRef;
 use crate::db::read::pool::{ReadError, Readers};
 use crate::db::sqlite::{Connection, SqliteError, Step};
 use crate::db::transfer::swap::with_suffix;
+use ferrolite_base::command::ValueRef;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;

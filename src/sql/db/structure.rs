@@ -4,7 +4,7 @@
 use crate::db::backup::MayGoOn;
 use crate::db::fatal::Fatal;
 use crate::db::snapshot;
-use crate::sys::machine::threads::give_way;
+use ferrolite_base::sys::machine::threads::give_way;
 use std::cell::RefCell;
 use std::path::Path;
 

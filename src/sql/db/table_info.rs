@@ -6,7 +6,7 @@
 
 use super::quote::literal;
 use super::sqlite::{Connection, PreparedStatement, SqliteError};
-use crate::command::ValueRef;
+use ferrolite_base::command::ValueRef;
 
 /// A column of a table.
 pub struct Column {

@@ -2,9 +2,9 @@
 
 use super::tests::{Node, execute, request_of, transaction};
 use super::{ReaderOptions, Readers};
-use crate::command::{Action, FeatureLevel, Settings, StatementResult};
 use crate::db::tables::TableSet;
 use crate::rng::Rng;
+use ferrolite_base::command::{Action, FeatureLevel, Settings, StatementResult};
 use std::sync::Arc;
 
 struct Watched {

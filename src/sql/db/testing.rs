@@ -1,8 +1,8 @@
 //! A database for tests, to which they apply entries without a log.
 
 use super::{Item, Outcome, Writer, WriterOptions, dump};
-use crate::command::{Action, Command, Request, Statement, StatementResult, Value};
-use crate::sys::testing::Scratch;
+use ferrolite_base::command::{Action, Command, Request, Statement, StatementResult, Value};
+use ferrolite_base::sys::testing::Scratch;
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 

@@ -4,8 +4,8 @@ use super::apply::rowids;
 use super::policy::authorizer;
 pub use super::testing::*;
 use super::*;
-use crate::command::{Action, Command, Parameter, Request, Statement, Value};
-pub use crate::sys::testing::Scratch;
+use ferrolite_base::command::{Action, Command, Parameter, Request, Statement, Value};
+pub use ferrolite_base::sys::testing::Scratch;
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 
@@ -687,7 +687,7 @@ fn deferred_foreign_keys_are_checked_at_the_end_of_the_transaction() {
 
 #[test]
 fn an_unreadable_entry_is_fatal_and_undoes_its_batch() {
-    use crate::sys::clock::simulated::{self, Time};
+    use ferrolite_base::sys::clock::simulated::{self, Time};
     use std::time::{Duration, Instant};
 
     let mut node = Node::new();

@@ -401,7 +401,7 @@ fn a_crash_at_any_point_does_not_change_data_or_results() {
     let id = |index| LogId { term: Term(1), index: Index(index) };
     let command = |index| {
         let request =
-            Some(crate::command::RequestId::from_client(b"k", Index(0), &action).unwrap());
+            Some(ferrolite_base::command::RequestId::from_client(b"k", Index(0), &action).unwrap());
         let command = Command {
             unix_time_us: 1_700_000_000_000_002,
             seed: 14,

@@ -3,7 +3,6 @@
 //! The applier thread owns it. Before there are threads, the code that opens the database does. It
 //! must never be interrupted, and no other connection of any process may write to its file.
 
-use crate::command::{Command, Outcome, Settings};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
 use crate::db::apply::client_keys::KeyRetention;
@@ -21,6 +20,7 @@ use crate::db::read::pool::Readers;
 use crate::db::shortage::SpaceShortage;
 use crate::db::sqlite::{self, Access, Connection, disk_space};
 use crate::db::{build, limits, status};
+use ferrolite_base::command::{Command, Outcome, Settings};
 use raft::{ClusterId, Index, LogId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

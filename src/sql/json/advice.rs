@@ -3,14 +3,14 @@
 //! The texts come from SQLite, or are part of an entry's outcome, which never changes. So the
 //! advice is added when the response is written. It is only for people: nothing depends on it.
 
-use crate::command::value::VALUE_BYTES;
 use crate::db::limits::{
     COLUMNS_MAX, COMPOUND_SELECT_MAX, ENTRY_RESULT_BYTES_MAX, LIKE_PATTERN_BYTES_MAX,
     SQL_BYTES_MAX, TRIGGER_DEPTH_MAX, VALUE_BYTES_MAX, VARIABLES_MAX,
 };
 use crate::db::sqlite::memory::STATEMENT_BYTES_MAX;
 use crate::db::{TEXT_MEMORY, TEXT_READ_MEMORY, TEXT_TOO_LARGE};
-use crate::sys::budget;
+use ferrolite_base::command::value::VALUE_BYTES;
+use ferrolite_base::sys::budget;
 use std::borrow::Cow;
 
 /// The error, followed by its limit if that is one of Ferrolite's own.

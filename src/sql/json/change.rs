@@ -2,9 +2,9 @@
 
 use super::value::ObjectWriter;
 use super::{blob, number, text, write_literal};
-use crate::command::ValueRef;
-use crate::command::change::{Change, ChangedTable, RowChange, RowState};
 use crate::db::changes::ListedChange;
+use ferrolite_base::command::ValueRef;
+use ferrolite_base::command::change::{Change, ChangedTable, RowChange, RowState};
 
 /// How the values of a changed row are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,9 +119,9 @@ fn write_value(out: &mut Vec<u8>, value: ValueRef<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Value;
-    use crate::command::change::ChangedColumn;
     use crate::db::changes::Cursor;
+    use ferrolite_base::command::Value;
+    use ferrolite_base::command::change::ChangedColumn;
     use raft::Index;
     use std::sync::Arc;
 

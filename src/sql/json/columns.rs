@@ -1,7 +1,7 @@
 //! The columns of a result: their names and types as JSON, and how their values are shown. This is
 //! computed once for each result, and not for each row.
 
-use crate::command::{Column, ValueRef};
+use ferrolite_base::command::{Column, ValueRef};
 use std::ops::Range;
 
 /// How the declared type of a column changes the way in which its values are shown.

@@ -3,7 +3,7 @@
 //! as it is.
 
 use super::{number, text};
-use crate::command::ValueRef;
+use ferrolite_base::command::ValueRef;
 
 /// Appends a value; NULL is the JSON value `null`.
 pub fn write_literal(out: &mut Vec<u8>, value: ValueRef<'_>) {

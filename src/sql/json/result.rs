@@ -11,8 +11,8 @@ use super::indent::Indenter;
 use super::literal::write_literal;
 use super::value::{write_array, write_items};
 use super::{advice, blob, number, text, time};
-use crate::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
-use crate::sys::admission::{self, PERMIT_WAIT_MAX, Permit, RESULT_STEP_BYTES};
+use ferrolite_base::command::{Column, ResultSink, SinkFull, StatementResult, ValueRef};
+use ferrolite_base::sys::admission::{self, PERMIT_WAIT_MAX, Permit, RESULT_STEP_BYTES};
 
 /// Most bytes of a response by default. The statement that exceeds the limit gets an error instead
 /// of its rows, so that one large SELECT cannot use up the memory of a small machine.

@@ -1,7 +1,7 @@
 //! Tests of the JSON responses.
 
 use super::*;
-use crate::command::{Value, ValueRef as V};
+use ferrolite_base::command::{Value, ValueRef as V};
 
 const ASSOCIATIVE: EncodeOptions = EncodeOptions { associative: true, ..PLAIN };
 const TIMED: EncodeOptions = EncodeOptions { timings: true, ..PLAIN };

@@ -4,7 +4,7 @@
 //! have SQLite's forms, with or without an offset. For other values the functions write nothing and
 //! return `false`; the caller then writes the value unchanged.
 
-use crate::text::time::civil_date;
+use ferrolite_base::text::time::civil_date;
 use jiff::civil::Date;
 
 /// Integers with a larger absolute value are milliseconds.

@@ -49,8 +49,9 @@ impl Answer {
         for secret in &self.secrets {
             excerpt = excerpt.replace(secret, "...");
         }
-        let words: Vec<&str> =
-            excerpt.split(|c: char| c.is_whitespace() || crate::text::is_control(c)).collect();
+        let words: Vec<&str> = excerpt
+            .split(|c: char| c.is_whitespace() || ferrolite_base::text::is_control(c))
+            .collect();
         let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
         let text = format!("{}: HTTP status {}: {}", self.endpoint, self.status, words.join(" "));
         let text = text.trim_end_matches([':', ' ']);

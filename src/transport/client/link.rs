@@ -2,8 +2,8 @@
 //! soon after the client is cancelled.
 
 use super::error::{Error, ErrorKind};
-use crate::sys::cancel::Cancel;
-use crate::tls::{Connector as Tls, Session};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::tls::{Connector as Tls, Session};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with, sockopt};

@@ -38,15 +38,15 @@ pub mod testing;
 mod tests;
 mod url;
 
-pub use crate::tls::ClientSettings as TlsSettings;
 pub use answer::Answer;
 pub use error::{Error, ErrorKind};
+pub use ferrolite_base::tls::ClientSettings as TlsSettings;
 pub use proxy::Proxies;
 pub use request::{Request, basic};
 pub use url::{Target, host_and_port, redirected};
 
-use crate::sys::cancel::Cancel;
 use connect::{Connector, NoResolver};
+use ferrolite_base::sys::cancel::Cancel;
 use std::time::Duration;
 use ureq::Agent;
 

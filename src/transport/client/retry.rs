@@ -1,6 +1,6 @@
 //! When a failed request is sent again. Pure functions.
 
-use crate::text::time::parse_http;
+use ferrolite_base::text::time::parse_http;
 use std::time::Duration;
 
 /// The pause after the first failure. It doubles each time.

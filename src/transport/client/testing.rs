@@ -1,6 +1,6 @@
 //! A small HTTP server for tests. It responds as the test tells it, also nonsense or nothing.
 
-use crate::tls::{HttpsServer, Session};
+use ferrolite_base::tls::{HttpsServer, Session};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};

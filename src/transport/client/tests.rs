@@ -2,8 +2,8 @@
 
 use super::testing::{Reply, Server, dead_port, reply, start_proxy};
 use super::*;
-use crate::tls::testing::Pki;
-use crate::tls::{ClientCheck, HttpsServer};
+use ferrolite_base::tls::testing::Pki;
+use ferrolite_base::tls::{ClientCheck, HttpsServer};
 use std::io::{self, Read};
 use std::net::TcpListener;
 use std::time::Instant;

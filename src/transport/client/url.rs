@@ -1,7 +1,7 @@
 //! Takes a URL apart: what is sent, what may be shown, and what is secret.
 
 use super::error::{Error, ErrorKind};
-use crate::text::percent;
+use ferrolite_base::text::percent;
 use ureq::http::Uri;
 
 /// A URL without its credentials.

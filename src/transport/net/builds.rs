@@ -6,7 +6,7 @@
 
 use super::error::Refusal;
 use super::handshake::{Hello, Welcome, printable};
-use crate::command::{FeatureLevel, Settings};
+use ferrolite_base::command::{FeatureLevel, Settings};
 use parking_lot::Mutex;
 use raft::{ClusterId, NodeId};
 use serde_json::{Value, json};

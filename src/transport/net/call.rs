@@ -4,8 +4,8 @@
 //! Every call gets exactly one response. A node never passes a call on: if it does not lead, it
 //! responds with the leader. So a request needs at most one hop.
 
-use crate::auth::{Callers, Operation};
-use crate::command::Extensions;
+use ferrolite_base::auth::{Callers, Operation};
+use ferrolite_base::command::Extensions;
 use raft::{ClusterId, Incarnation, Index, LogId, Membership, NodeId, Term};
 use std::time::Duration;
 

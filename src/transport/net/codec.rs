@@ -58,8 +58,8 @@ use super::call::{
     LeaderHint, NodeInfo, ReadCall, ReadLevel, ReadPurpose, Readmission, StatementLockStep,
     WriteCall, WriteLockStep,
 };
-use crate::auth::{Callers, Credentials};
-use crate::command::Extensions;
+use ferrolite_base::auth::{Callers, Credentials};
+use ferrolite_base::command::Extensions;
 use raft::bytes::{self, Malformed};
 use raft::config::NODE_ID_BYTES_MAX;
 use raft::{ClusterId, Incarnation, Index, LogId, Membership, NodeId, Term};

@@ -2,8 +2,8 @@
 //! and false lengths allocate nothing.
 
 use super::*;
-use crate::auth::CREDENTIAL_BYTES_MAX;
-use crate::command::Extension;
+use ferrolite_base::auth::CREDENTIAL_BYTES_MAX;
+use ferrolite_base::command::Extension;
 use raft::{Member, Suffrage};
 
 fn membership() -> Membership {

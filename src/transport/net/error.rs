@@ -1,7 +1,7 @@
 //! Why an incoming connection was refused or has ended. The texts are lines of the log.
 
 use super::handshake::HelloError;
-use crate::command::FeatureLevel;
+use ferrolite_base::command::FeatureLevel;
 use std::io;
 
 /// An error of the framing, of a decoder or of the socket, or a reason in words.

@@ -16,9 +16,9 @@ use super::service::{CallError, NetError, NetIdentity, NetOptions, PeerLink, Ser
 use super::shared::NetState;
 use super::snapshot_out::{self, SnapshotSender};
 use super::traffic::LinkFigures;
-use crate::auth::Callers;
-use crate::sys::oneshot;
-use crate::tls::NodeTls;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::sys::oneshot;
+use ferrolite_base::tls::NodeTls;
 use raft::{Envelope, NodeId};
 use std::collections::HashMap;
 use std::io::{self, PipeWriter};
@@ -272,7 +272,7 @@ impl NetHandle {
     }
 
     #[doc(hidden)]
-    pub fn alarms(&self) -> &crate::telemetry::alarms::AlarmRegistry {
+    pub fn alarms(&self) -> &ferrolite_base::telemetry::alarms::AlarmRegistry {
         &self.shared.problems.alarms
     }
 

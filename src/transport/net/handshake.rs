@@ -249,7 +249,7 @@ impl Welcome {
 pub fn printable(text: &str) -> String {
     text.chars()
         .take(REFUSAL_CHARS_MAX)
-        .map(|c| if crate::text::is_control(c) { '?' } else { c })
+        .map(|c| if ferrolite_base::text::is_control(c) { '?' } else { c })
         .collect()
 }
 

@@ -29,7 +29,7 @@ use super::shared::NetState;
 use super::snapshot_in;
 use super::stream::{Stream, accept};
 use super::traffic::tag_time;
-use crate::telemetry::vars;
+use ferrolite_base::telemetry::vars;
 use parking_lot::Mutex;
 use raft::{ClusterId, Incarnation, NodeId};
 use rustix::event::{PollFd, PollFlags, poll};

@@ -25,7 +25,7 @@ use super::renewal::RENEW_TAG;
 use super::service::{CallError, PeerLink};
 use super::shared::NetState;
 use super::stream::Stream;
-use crate::telemetry::vars::cluster;
+use ferrolite_base::telemetry::vars::cluster;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::{HashMap, VecDeque};
 use std::io;

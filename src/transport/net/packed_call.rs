@@ -36,9 +36,9 @@ pub(super) fn unpack(payload: &[u8]) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Credentials;
     use crate::net::call::{Call, WriteCall};
     use crate::net::codec::encode_call;
+    use ferrolite_base::auth::Credentials;
 
     #[test]
     fn the_size_does_not_tell_whether_the_command_contains_the_password() {

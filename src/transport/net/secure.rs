@@ -7,7 +7,7 @@
 use super::frame::MAGIC;
 use super::limits::{IO_TICK, REFUSAL_LINGER_MAX};
 use super::stream::wait;
-use crate::tls::{NodeTls, Session};
+use ferrolite_base::tls::{NodeTls, Session};
 use parking_lot::Mutex;
 use rustix::event::PollFlags;
 use rustix::io::Errno;

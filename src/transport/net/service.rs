@@ -3,8 +3,8 @@
 
 use super::call::{CallAnswer, CallFailure, CallWithCredentials, FailureKind, UNAUTHORIZED};
 use super::responses::ResponseQueue;
-use crate::auth::Callers;
-use crate::tls::NodeTls;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::tls::NodeTls;
 use raft::{ClusterId, Envelope, Incarnation, NodeId};
 use std::io;
 use std::sync::Arc;

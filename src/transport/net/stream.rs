@@ -13,8 +13,8 @@ use super::limits::{
 };
 use super::secure::{Secure, Unsecured};
 use super::traffic::PeerTraffic;
-use crate::config::address::split_host_port;
-use crate::tls::NodeTls;
+use ferrolite_base::config::address::split_host_port;
+use ferrolite_base::tls::NodeTls;
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;

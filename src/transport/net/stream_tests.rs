@@ -2,8 +2,8 @@
 //! nodes.
 
 use super::*;
-use crate::tls::testing::Pki;
-use crate::tls::{ClientCheck, ClusterKey, NodeCertificates};
+use ferrolite_base::tls::testing::Pki;
+use ferrolite_base::tls::{ClientCheck, ClusterKey, NodeCertificates};
 use std::net::TcpListener;
 
 const SOON: Duration = Duration::from_secs(20);

@@ -13,7 +13,7 @@ use super::shared::{EngineShared, WorkerJob};
 use super::slots::{LATE, NEVER, Phase};
 use super::socket::Socket;
 use super::worker::Worker;
-use crate::sys::descriptors;
+use ferrolite_base::sys::descriptors;
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with};

@@ -6,7 +6,7 @@ use super::admission;
 use super::budget::{ByteBudget, Charge, ScratchFiles};
 use super::config::{BODY_MEMORY_BYTES_MAX, DISK_CHECK_BYTES, SCRATCH_BYTES_MAX};
 use super::head::Refusal;
-use crate::sys::descriptors::Descriptors;
+use ferrolite_base::sys::descriptors::Descriptors;
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;

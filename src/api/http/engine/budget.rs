@@ -1,9 +1,9 @@
 //! Limits the memory and the scratch files of all connections together, and creates scratch files.
 
 use super::config::DISK_FREE_BYTES_MIN;
-use crate::sys::budget::{return_common, take_common};
-use crate::sys::descriptors::{self, Descriptors};
-use crate::sys::machine::disk;
+use ferrolite_base::sys::budget::{return_common, take_common};
+use ferrolite_base::sys::descriptors::{self, Descriptors};
+use ferrolite_base::sys::machine::disk;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;

@@ -56,7 +56,7 @@ pub const REFUSALS_MAX: usize = 32;
 /// A response of up to this many bytes is copied behind its head, so that one call writes both.
 pub const ANSWER_COPY_BYTES_MAX: usize = 16 * 1024;
 /// Bytes of a worker's stack. SQLite and the JSON code run on it.
-pub const WORKER_STACK_BYTES: usize = crate::db::limits::WORKER_STACK_BYTES;
+pub const WORKER_STACK_BYTES: usize = ferrolite_sql::db::limits::WORKER_STACK_BYTES;
 /// File descriptors that clients' connections leave free at least, for the rest of the process.
 pub const DESCRIPTORS_RESERVED: usize = 48;
 

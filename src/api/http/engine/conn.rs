@@ -22,7 +22,7 @@ use super::spare;
 use super::websocket::OpenWebSocket;
 use super::worker::Worker;
 use super::{StreamFn, budget::Charge};
-use crate::sys::descriptors::{self, Descriptors, Exhausted};
+use ferrolite_base::sys::descriptors::{self, Descriptors, Exhausted};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 

@@ -88,9 +88,9 @@ pub use server::Engine as OwnEngine;
 pub use tiny::Engine;
 pub(crate) use websocket::{Subprotocol, SubprotocolState, SubprotocolUsage, WebSocketHandle};
 
-pub(super) use crate::text::percent;
+pub(super) use ferrolite_base::text::percent;
 
-use crate::tls::Session;
+use ferrolite_base::tls::Session;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::net::{SocketAddr, TcpStream};

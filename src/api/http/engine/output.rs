@@ -4,7 +4,7 @@
 use super::budget::{Charge, ScratchFiles};
 use super::shared::EngineShared;
 use super::socket::Socket;
-use crate::sys::descriptors::Descriptors;
+use ferrolite_base::sys::descriptors::Descriptors;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;

@@ -186,7 +186,7 @@ impl PoolWatch {
         let blocked = pool.workers.lock().iter().filter(|stat| stat.is_blocked(poll)).count();
         let free = alive.saturating_sub(blocked);
         if blocked >= pool.max {
-            crate::sys::admission::note_overload();
+            ferrolite_base::sys::admission::note_overload();
         }
         if free > pool.base {
             let since = *self.surplus_since_ms.get_or_insert(now_ms);

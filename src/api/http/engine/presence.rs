@@ -7,7 +7,7 @@
 
 use super::shared::EngineShared;
 use super::slots::{BROKEN, CUT, ConnToken, HANGUP};
-use crate::sys::{admission, cancel};
+use ferrolite_base::sys::{admission, cancel};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

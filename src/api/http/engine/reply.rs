@@ -2,8 +2,8 @@
 
 use super::config::{HEAD_BYTES_MAX, HEADERS_MAX, SCRATCH_BYTES_MAX, TRAILER_BYTES_MAX};
 use super::{Response, ResponseBody};
-use crate::sys::descriptors::{self, Exhausted};
-use crate::text::time::imf_fixdate;
+use ferrolite_base::sys::descriptors::{self, Exhausted};
+use ferrolite_base::text::time::imf_fixdate;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Tells nginx whether it may hold a response back until its buffer is full.

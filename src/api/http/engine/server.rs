@@ -6,7 +6,7 @@ use super::config::{CounterValues, EngineConfig};
 use super::executor::Executor;
 use super::shared::{EngineShared, WorkerJob};
 use super::slots::{CUT, Phase, STOP, WRITABLE};
-use crate::sys::descriptors;
+use ferrolite_base::sys::descriptors;
 use rustix::net::sockopt;
 use std::io;
 use std::net::{SocketAddr, TcpListener};

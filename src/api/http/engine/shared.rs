@@ -19,7 +19,7 @@ use super::responder::Completion;
 use super::slots::{ConnToken, EVICT, NEVER, Phase, RESUME, Slots};
 use super::spare::Spare;
 use super::{Handler, IsUrgent};
-use crate::sys::budget;
+use ferrolite_base::sys::budget;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;

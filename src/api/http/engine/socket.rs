@@ -2,7 +2,7 @@
 //! like a plain one: the same deadlines and limits apply.
 
 use super::Encrypt;
-use crate::tls::Session;
+use ferrolite_base::tls::Session;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::{AsFd, BorrowedFd};
 use rustix::io::Errno;

@@ -13,7 +13,7 @@ use super::reply::DateCache;
 use super::shared::{EngineShared, JOBS, WorkerJob};
 use super::slots::{BROKEN, COMPLETED, ConnToken, HANGUP, READABLE, RESUME, Slot, WRITABLE};
 use super::socket::Socket;
-use crate::sys::busy_poll::Polling;
+use ferrolite_base::sys::busy_poll::Polling;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::io;

@@ -5,14 +5,14 @@
 
 use super::idempotency_key;
 use super::nodes::finish;
-use crate::auth::{Callers, Origin};
-use crate::coordinator::Coordinator;
-use crate::coordinator::activity::{CancelTarget, RESPONSE_TIME, Verdict};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
 use crate::http::router::ACTIVITY_ID;
 use crate::http::{errors, params};
+use ferrolite_base::auth::{Callers, Origin};
+use ferrolite_replica::coordinator::Coordinator;
+use ferrolite_replica::coordinator::activity::{CancelTarget, RESPONSE_TIME, Verdict};
 use serde_json::Value;
 use std::time::Duration;
 

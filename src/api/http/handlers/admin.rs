@@ -20,7 +20,7 @@ pub fn snapshot(call: ApiCall, reply: ApiReply) {
 pub fn reap(call: ApiCall, reply: ApiReply) {
     let response = match call.api.backend.store_status() {
         Some(_) => reply::json("{\"snapshots_reaped\":0,\"wals_checkpointed\":0}\n"),
-        None => reply::text_error(500, crate::coordinator::Error::StoreNotOpen),
+        None => reply::text_error(500, ferrolite_replica::coordinator::Error::StoreNotOpen),
     };
     reply.send(response);
 }

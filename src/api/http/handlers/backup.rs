@@ -4,13 +4,13 @@
 //! broken, so that the client reports an incomplete response. The error is also logged, because the
 //! client may be a script whose output nobody reads.
 
-use crate::coordinator::{BackupRequest, BackupStart, BackupStream, Error};
-use crate::db::backup::{BackupOptions, Format};
 use crate::http::engine::{Response, ResponseBody};
 use crate::http::front::ApiCall;
 use crate::http::params::{Flag, Params};
 use crate::http::reply::{self, ApiReply};
 use crate::http::{errors, headers};
+use ferrolite_replica::coordinator::{BackupRequest, BackupStart, BackupStream, Error};
+use ferrolite_sql::db::backup::{BackupOptions, Format};
 use std::io::{self, Write};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {

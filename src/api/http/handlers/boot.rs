@@ -1,10 +1,12 @@
 //! `POST /boot`: replaces the database of a cluster of one node with the backup in the body.
 
 use super::{cannot_read_body, foreign_dump, source, start};
-use crate::coordinator::{ADVICE_JOINED, Error, has_magic, is_dump, is_joined_database};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
+use ferrolite_replica::coordinator::{
+    ADVICE_JOINED, Error, has_magic, is_dump, is_joined_database,
+};
 
 /// A body with fewer bytes is refused without reading it.
 const BODY_BYTES_MIN: u64 = 32;

@@ -6,20 +6,20 @@
 //! that names it later, in `since` or `Last-Event-ID`, gets exactly what follows.
 
 use super::to_request;
-use crate::auth::{Credentials, Origin, Permission, Verdict};
-use crate::changes::{Basis, Follower, Next, is_foreign, is_visible};
-use crate::command::{Grants, Request, Statement};
-use crate::coordinator::peers::NodeReport;
-use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
-use crate::db::changes::{Cursor, INDEX_END};
 use crate::http::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
 use crate::http::front::{Api, ApiCall};
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
 use crate::http::{headers, results};
-use crate::json::{Values, write_change};
-use crate::node::change_list;
-use crate::sys::oneshot;
+use ferrolite_base::auth::{Credentials, Origin, Permission, Verdict};
+use ferrolite_base::command::{Grants, Request, Statement};
+use ferrolite_base::sys::oneshot;
+use ferrolite_replica::coordinator::peers::NodeReport;
+use ferrolite_replica::coordinator::{Consistency, ReadPurpose, RequestOptions};
+use ferrolite_replica::node::change_list;
+use ferrolite_services::changes::{Basis, Follower, Next, is_foreign, is_visible};
+use ferrolite_sql::db::changes::{Cursor, INDEX_END};
+use ferrolite_sql::json::{Values, write_change};
 use raft::Index;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -3,8 +3,8 @@
 use crate::http::front::ApiCall;
 use crate::http::headers;
 use crate::http::reply::{self, ApiReply};
-use crate::json::to_json;
-use crate::telemetry::vars;
+use ferrolite_base::telemetry::vars;
+use ferrolite_sql::json::to_json;
 use serde_json::Value;
 
 pub fn vars(call: ApiCall, reply: ApiReply) {

@@ -1,15 +1,15 @@
 //! The routes that edge replicas ask (`/db/edge/`), and `GET /edges`, which lists them.
 
-use crate::changes::Wake;
-use crate::coordinator::Coordinator;
-use crate::edge::{Frames, LOG_PATH, Report, ScanPermit, Source, Step, Unavailable};
 use crate::http::engine::{Bell, Body, Feed, FeedStep, Response, ResponseBody};
 use crate::http::front::ApiCall;
 use crate::http::headers;
 use crate::http::params::{self, Flag};
 use crate::http::reply::{self, ApiReply};
-use crate::json as encoding;
-use crate::telemetry::metrics::text::Text;
+use ferrolite_base::telemetry::metrics::text::Text;
+use ferrolite_replica::coordinator::Coordinator;
+use ferrolite_services::changes::Wake;
+use ferrolite_services::edge::{Frames, LOG_PATH, Report, ScanPermit, Source, Step, Unavailable};
+use ferrolite_sql::json as encoding;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::io::{BufReader, Seek};

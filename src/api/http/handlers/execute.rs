@@ -2,15 +2,15 @@
 //! batches.
 
 use super::{json_or_plain_statements, json_statements, to_request};
-use crate::coordinator::{Error, ReadPurpose};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
 use crate::http::statements::BodyError;
 use crate::http::{errors, results, statements};
-use crate::json::{ResponseTail, empty_response};
-use crate::telemetry::vars;
+use ferrolite_base::telemetry::vars;
+use ferrolite_replica::coordinator::{Error, ReadPurpose};
+use ferrolite_sql::json::{ResponseTail, empty_response};
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     if call.params.has(Flag::Queue) {
@@ -75,7 +75,7 @@ fn queue(mut call: ApiCall, reply: ApiReply) {
 fn queued_statements(
     call: &mut ApiCall,
     wait: bool,
-) -> Result<Vec<crate::command::Statement>, Response> {
+) -> Result<Vec<ferrolite_base::command::Statement>, Response> {
     if !wait {
         return json_statements(call);
     }

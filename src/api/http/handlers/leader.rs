@@ -2,13 +2,13 @@
 
 use super::nodes::{finish, write};
 use super::{SMALL_BODY_BYTES_MAX, admin_options};
-use crate::coordinator::Error;
-use crate::coordinator::peers::NodeReport;
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
 use crate::http::{errors, headers};
+use ferrolite_replica::coordinator::Error;
+use ferrolite_replica::coordinator::peers::NodeReport;
 use serde_json::Value;
 
 pub fn handle(call: ApiCall, reply: ApiReply) {

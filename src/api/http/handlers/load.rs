@@ -2,17 +2,17 @@
 //! the body. The first bytes show which of them it is.
 
 use super::{body, cannot_read_body, foreign_dump, source, start, write_options};
-use crate::command::{Request, Statement};
-use crate::coordinator::{
-    ADVICE_JOINED, Coordinator, Error, LoadRequest, LoadSource, LoadStart, Written, is_database,
-    is_joined_text, is_packed,
-};
 use crate::http::engine::{Body, Response};
 use crate::http::errors;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
 use crate::http::results;
-use crate::text::script;
+use ferrolite_base::command::{Request, Statement};
+use ferrolite_base::text::script;
+use ferrolite_replica::coordinator::{
+    ADVICE_JOINED, Coordinator, Error, LoadRequest, LoadSource, LoadStart, Written, is_database,
+    is_joined_text, is_packed,
+};
 
 /// Longer SQL goes through the log in parts. Shorter SQL is one entry, and waits for no other load.
 const ENTRY_SQL_BYTES_MAX: u64 = 4 * 1024 * 1024;

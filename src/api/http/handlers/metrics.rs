@@ -3,18 +3,18 @@
 //! Every name begins with `ferrolite_`, except those of the process, which are the same for all
 //! programs. Labels have few values. `docs/metrics.md` is generated from the help texts.
 
-use crate::config::build_info;
-use crate::coordinator::StoreStatus;
-use crate::coordinator::status::PeerContact;
 use crate::http::front::{Api, ApiCall};
 use crate::http::reply::{self, ApiReply};
 use crate::http::router::{ENDPOINTS, SESSION_ENDPOINTS};
-use crate::sys::machine::process;
-use crate::sys::{admission, budget, descriptors};
-use crate::telemetry::alarms;
-use crate::telemetry::metrics::text::{CONTENT_TYPE, Text};
-use crate::telemetry::metrics::{self, Histogram};
-use crate::telemetry::vars;
+use ferrolite_base::config::build_info;
+use ferrolite_base::sys::machine::process;
+use ferrolite_base::sys::{admission, budget, descriptors};
+use ferrolite_base::telemetry::alarms;
+use ferrolite_base::telemetry::metrics::text::{CONTENT_TYPE, Text};
+use ferrolite_base::telemetry::metrics::{self, Histogram};
+use ferrolite_base::telemetry::vars;
+use ferrolite_replica::coordinator::StoreStatus;
+use ferrolite_replica::coordinator::status::PeerContact;
 use raft::{Member, Suffrage};
 use serde_json::Value;
 use std::sync::atomic::Ordering;

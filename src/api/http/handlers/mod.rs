@@ -34,13 +34,13 @@ use super::params::Flag;
 use super::reply;
 use super::statements::{self, BodyError};
 use super::streams;
-use crate::command::{Request, Statement, request_id};
-use crate::coordinator::{
+use ferrolite_base::command::{Request, Statement, request_id};
+use ferrolite_base::sys::{admission, budget};
+use ferrolite_base::text::script;
+use ferrolite_import::tabular::dump_refusal;
+use ferrolite_replica::coordinator::{
     AdminOptions, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions, unpacked_start,
 };
-use crate::sys::{admission, budget};
-use crate::tabular::dump_refusal;
-use crate::text::script;
 use std::io::{self, Seek};
 use std::os::unix::fs::FileExt;
 

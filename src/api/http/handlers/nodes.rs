@@ -1,15 +1,15 @@
 //! `GET /nodes`: the nodes of the cluster, and whether they can be reached. All nodes are asked at
 //! the same time, and no worker waits for them.
 
-use crate::coordinator::Error;
-use crate::coordinator::peers::NodeReport;
 use crate::http::engine::Response;
 use crate::http::errors;
 use crate::http::front::ApiCall;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
-use crate::json::{self, ObjectWriter};
-use crate::text::duration;
+use ferrolite_base::text::duration;
+use ferrolite_replica::coordinator::Error;
+use ferrolite_replica::coordinator::peers::NodeReport;
+use ferrolite_sql::json::{self, ObjectWriter};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {
     let backend = call.api.backend.clone();

@@ -1,13 +1,13 @@
 //! `GET` and `POST /db/query`: reads at the chosen consistency level, on a read-only connection.
 
 use super::{json_or_plain_statements, read_options, to_request};
-use crate::command::{Request, Statement};
-use crate::coordinator::{ReadPurpose, RequestOptions};
 use crate::http::front::ApiCall;
 use crate::http::params::Flag;
 use crate::http::reply::ApiReply;
 use crate::http::{exact, results};
-use crate::telemetry::vars;
+use ferrolite_base::command::{Request, Statement};
+use ferrolite_base::telemetry::vars;
+use ferrolite_replica::coordinator::{ReadPurpose, RequestOptions};
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = if call.request.method == "GET" {

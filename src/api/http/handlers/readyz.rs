@@ -4,16 +4,18 @@
 //! Each check calls the next one when it has its result. Only the check of the database needs a
 //! worker, and not for long: while all others are busy, one spare worker responds to all probes.
 
-use crate::auth::{Origin, Permission, Verdict};
-use crate::command::{Code, Column, Request, ResultSink, SinkFull, SqlError, Statement, ValueRef};
-use crate::coordinator::readiness::READ_WAIT_DEFAULT;
-use crate::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::headers;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
-use crate::telemetry::alarms::ActiveAlarm;
+use ferrolite_base::auth::{Origin, Permission, Verdict};
+use ferrolite_base::command::{
+    Code, Column, Request, ResultSink, SinkFull, SqlError, Statement, ValueRef,
+};
+use ferrolite_base::telemetry::alarms::ActiveAlarm;
+use ferrolite_replica::coordinator::readiness::READ_WAIT_DEFAULT;
+use ferrolite_replica::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
 use raft::Index;
 use std::time::Duration;
 

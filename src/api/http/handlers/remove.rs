@@ -1,11 +1,11 @@
 //! `DELETE /remove`: removes a node from the cluster.
 
 use super::{SMALL_BODY_BYTES_MAX, admin_options};
-use crate::coordinator::Error;
 use crate::http::engine::Response;
 use crate::http::front::ApiCall;
 use crate::http::reply::{self, ApiReply};
 use crate::http::{errors, headers};
+use ferrolite_replica::coordinator::Error;
 use serde_json::Value;
 
 pub fn handle(mut call: ApiCall, mut reply: ApiReply) {

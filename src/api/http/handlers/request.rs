@@ -2,11 +2,11 @@
 //! a query. Otherwise all of it goes through the log.
 
 use super::{json_statements, query, to_request};
-use crate::coordinator::{Consistency, ReadPurpose};
 use crate::http::front::ApiCall;
 use crate::http::reply::ApiReply;
 use crate::http::{errors, results};
-use crate::telemetry::vars;
+use ferrolite_base::telemetry::vars;
+use ferrolite_replica::coordinator::{Consistency, ReadPurpose};
 
 pub fn handle(mut call: ApiCall, reply: ApiReply) {
     let statements = match json_statements(&mut call) {

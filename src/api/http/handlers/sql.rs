@@ -6,12 +6,12 @@
 
 use super::json_statements;
 use super::nodes::finish;
-use crate::coordinator::{SyntaxChecker, split_statements};
 use crate::http::front::ApiCall;
 use crate::http::params::Flag;
 use crate::http::reply::{self, ApiReply};
 use crate::http::rewrite::{self, Replacements};
-use crate::json::{ObjectWriter, write_array};
+use ferrolite_replica::coordinator::{SyntaxChecker, split_statements};
+use ferrolite_sql::json::{ObjectWriter, write_array};
 use std::hash::{BuildHasher, RandomState};
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -5,19 +5,19 @@
 //! runtime, this server reports the most similar facts about its own process.
 
 use super::{interfaces, store_status};
-use crate::config::build_info;
-use crate::coordinator::status::ExtensionsStatus;
 use crate::http::front::{Api, ApiCall};
 use crate::http::params::Flag;
 use crate::http::program;
 use crate::http::reply::{self, ApiReply};
-use crate::json::to_json;
-use crate::sys::machine::process;
-use crate::sys::{admission, budget, descriptors};
-use crate::telemetry::vars;
-use crate::text::duration;
-use crate::text::time::{Digits, rfc3339_local};
-use crate::tls::NodeTls;
+use ferrolite_base::config::build_info;
+use ferrolite_base::sys::machine::process;
+use ferrolite_base::sys::{admission, budget, descriptors};
+use ferrolite_base::telemetry::vars;
+use ferrolite_base::text::duration;
+use ferrolite_base::text::time::{Digits, rfc3339_local};
+use ferrolite_base::tls::NodeTls;
+use ferrolite_replica::coordinator::status::ExtensionsStatus;
+use ferrolite_sql::json::to_json;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, SystemTime};
 

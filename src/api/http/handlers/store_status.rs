@@ -3,13 +3,13 @@
 //! Some names are for parts of rqlite that this server does not have. Their values mean "nothing to
 //! report" for scripts.
 
-use crate::command::Extension;
-use crate::coordinator::StoreStatus;
-use crate::coordinator::status::RaftStatus;
-use crate::db::DbStatus;
 use crate::http::front::Api;
-use crate::text::time::{Digits, ZERO, rfc3339_local};
-use crate::text::{duration, size};
+use ferrolite_base::command::Extension;
+use ferrolite_base::text::time::{Digits, ZERO, rfc3339_local};
+use ferrolite_base::text::{duration, size};
+use ferrolite_replica::coordinator::StoreStatus;
+use ferrolite_replica::coordinator::status::RaftStatus;
+use ferrolite_sql::db::DbStatus;
 use raft::{Member, Suffrage};
 use serde_json::{Map, Value, json};
 use std::time::{Duration, UNIX_EPOCH};

@@ -21,15 +21,17 @@ use super::params::{self, Params};
 use super::reply::{self, ApiReply};
 use super::router::{self, Route};
 use super::{handlers, statements};
-use crate::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
-use crate::command::request_id::split_at_lifetime;
-use crate::command::{FeatureLevel, SessionState};
-use crate::config::ServerConfig;
-use crate::coordinator::relay::{NodeTag, node_tag};
-use crate::coordinator::{Answer, Coordinator, Progress, RequestOptions, ServeWrites, Session};
-use crate::net::AnswerSender;
-use crate::sys::admission::Permit;
-use crate::sys::budget;
+use ferrolite_base::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
+use ferrolite_base::command::request_id::split_at_lifetime;
+use ferrolite_base::command::{FeatureLevel, SessionState};
+use ferrolite_base::config::ServerConfig;
+use ferrolite_base::sys::admission::Permit;
+use ferrolite_base::sys::budget;
+use ferrolite_replica::coordinator::relay::{NodeTag, node_tag};
+use ferrolite_replica::coordinator::{
+    Answer, Coordinator, Progress, RequestOptions, ServeWrites, Session,
+};
+use ferrolite_transport::net::AnswerSender;
 use registry::Registry;
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
@@ -240,7 +242,7 @@ impl StreamRequest {
     }
 
     /// The body as statements of our own API. It may be empty.
-    fn statements(&self) -> Result<Vec<crate::command::Statement>, statements::BodyError> {
+    fn statements(&self) -> Result<Vec<ferrolite_base::command::Statement>, statements::BodyError> {
         match statements::parse_statements(&self.body) {
             Err(statements::BodyError::NoStatements) => Ok(Vec::new()),
             Err(_) if self.body.trim_ascii().is_empty() => Ok(Vec::new()),

@@ -2,9 +2,9 @@
 
 use super::hrana::SqlStore;
 use super::ticket::{Kind, StreamId, Ticket};
-use crate::auth::Credentials;
-use crate::coordinator::Session;
-use crate::coordinator::timer::TimerHandle;
+use ferrolite_base::auth::Credentials;
+use ferrolite_replica::coordinator::Session;
+use ferrolite_replica::coordinator::timer::TimerHandle;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -18,11 +18,11 @@
 
 use super::ticket::{StreamId, Ticket};
 use super::{ReplyTo, StreamRequest, Streams};
-use crate::auth::Credentials;
 use crate::http::engine::{Response, ResponseBody};
 use crate::http::params::Params;
 use crate::http::{headers, reply};
-use crate::net::{AnswerSender, CallAnswer, CallError};
+use ferrolite_base::auth::Credentials;
+use ferrolite_transport::net::{AnswerSender, CallAnswer, CallError};
 use std::sync::Arc;
 use std::time::Duration;
 

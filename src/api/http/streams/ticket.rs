@@ -11,11 +11,11 @@
 //! every node can read a ticket: it only refuses damaged ones and those of another user. Whoever
 //! makes up a ticket gets at most a new session with his own permissions.
 
-use crate::auth::Credentials;
-use crate::command::SessionState;
-use crate::coordinator::relay::NodeTag;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ferrolite_base::auth::Credentials;
+use ferrolite_base::command::SessionState;
+use ferrolite_replica::coordinator::relay::NodeTag;
 use raft::Index;
 
 pub(super) type StreamId = [u8; 16];

@@ -9,21 +9,21 @@ use super::registry::{Lease, Refusal, Stream};
 use super::relay::RelayError;
 use super::ticket::{Kind, Ticket};
 use super::{ReplyTo, StreamRequest, Streams, relay, when_done, without_own_part};
-use crate::command::request_id::commit_key;
-use crate::command::{
-    Code, Condition, FeatureLevel, SessionState, SqlError, Statement, StatementResult, Step,
-    StepResult,
-};
-use crate::coordinator::{Answer, RequestOptions, Session, split_statements};
-use crate::db::policy::pragma;
-use crate::db::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::http::engine::Response;
 use crate::http::params::{self, Flag};
 use crate::http::{headers, reply, router, statements};
-use crate::json::{self, EncodeOptions, ResponseTail, ResultEncoder};
-use crate::net::CallError;
-use crate::sys::random;
-use crate::text::script;
+use ferrolite_base::command::request_id::commit_key;
+use ferrolite_base::command::{
+    Code, Condition, FeatureLevel, SessionState, SqlError, Statement, StatementResult, Step,
+    StepResult,
+};
+use ferrolite_base::sys::random;
+use ferrolite_base::text::script;
+use ferrolite_replica::coordinator::{Answer, RequestOptions, Session, split_statements};
+use ferrolite_sql::db::policy::pragma;
+use ferrolite_sql::db::policy::settings::{PragmaSetting, PragmaSettings};
+use ferrolite_sql::json::{self, EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_transport::net::CallError;
 use std::sync::Arc;
 use std::time::Instant;
 

@@ -1,9 +1,9 @@
 //! What the database has before a dump is imported.
 
-use crate::db::quote::{identifier, literal};
 use crate::tabular::layout::TableColumn;
 use crate::tabular::message::Message;
 use crate::tabular::target::Database;
+use ferrolite_sql::db::quote::{identifier, literal};
 use std::collections::HashMap;
 
 pub struct Existing {

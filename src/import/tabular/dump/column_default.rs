@@ -5,8 +5,8 @@ use super::lexer::Kind;
 use super::reader::{Field, Literal};
 use super::tokens::{Token, Words};
 use super::value::Type;
-use crate::command::Value;
-use crate::db::quote;
+use ferrolite_base::command::Value;
+use ferrolite_sql::db::quote;
 
 /// A random UUID of version 4, in SQL that stock SQLite runs too.
 const UUID: &str = "(lower(printf('%s-%s-4%.3s-%X%.3s-%s', hex(randomblob(4)), hex(randomblob(2)), \

@@ -5,10 +5,10 @@ use super::engine::Engine;
 use super::reader::{Field, Literal};
 use super::time::{is_readable_time, zoned};
 use super::value::{Type, boolean, is_uuid, number};
-use crate::command::Value;
 use crate::tabular::affinity::Affinity;
 use crate::tabular::message::Occurrences;
 use crate::tabular::number::significant_digits;
+use ferrolite_base::command::Value;
 
 /// The values of one column that a report can name.
 const NAMED_VALUES_MAX: usize = 100;

@@ -5,9 +5,9 @@ use super::destination::{Destination, Target, free_name};
 use super::engine::Engine;
 use super::schema::{ForeignKey, Index, Table};
 use super::tokens::Name;
-use crate::db::quote::{identifier, literal};
 use crate::tabular::layout;
 use crate::tabular::message::Message;
+use ferrolite_sql::db::quote::{identifier, literal};
 use std::collections::HashSet;
 
 pub struct Creator<'a> {

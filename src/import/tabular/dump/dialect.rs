@@ -7,7 +7,7 @@
 
 use super::shape::{has, has_any, shape};
 use super::statements::{IsCommand, Statements};
-use crate::db::syntax::SyntaxChecker;
+use ferrolite_sql::db::syntax::SyntaxChecker;
 use std::collections::HashSet;
 use std::io::{self, BufRead};
 

@@ -8,10 +8,10 @@
 use super::dialect::{Dialect, Findings};
 use super::sql_or_table::{has_cr_lines, is_sql};
 use super::statements::IsCommand;
-use crate::db::load::{is_encrypted, is_packed};
 use crate::tabular::read::UNPACKED_BYTES_MAX;
-use crate::text::file::utf16;
-use crate::text::script::after_comments;
+use ferrolite_base::text::file::utf16;
+use ferrolite_base::text::script::after_comments;
+use ferrolite_sql::db::load::{is_encrypted, is_packed};
 use flate2::read::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader, Read};
 

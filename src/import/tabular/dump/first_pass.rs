@@ -4,8 +4,8 @@ use super::ddl::Definitions;
 use super::engine::Engine;
 use super::reader::{Head, Item, Literal, OnConflict, Reader};
 use super::schema::Route;
-use crate::db::load::ADVICE_JOINED;
 use crate::tabular::message::Message;
+use ferrolite_sql::db::load::ADVICE_JOINED;
 
 /// The values of a whole dump that a report can name.
 const NAMED_VALUES_MAX: usize = 10_000;

@@ -5,11 +5,11 @@ use super::engine::Engine;
 use super::plan::DumpPlan;
 use super::reader::{Head, Item, Literal, OnConflict, Reader, Row};
 use super::value::Type;
-use crate::command::Value;
-use crate::db::quote::literal;
 use crate::tabular::batches::Insert;
 use crate::tabular::message::{Message, TEXT_CHANGED, counted};
 use crate::tabular::target::Database;
+use ferrolite_base::command::Value;
+use ferrolite_sql::db::quote::literal;
 use std::sync::Arc;
 
 /// How rows of one shape are written.

@@ -54,9 +54,9 @@ use super::options::{Format, Named, Options};
 use super::read::{self, Choice, Content, Input, Text};
 use super::row_size::{self, LargeRows};
 use super::target::{Database, run_all};
-use crate::text::file::utf16;
 use encoding_rs::{Encoding, UTF_8};
 use engine::{Recognised, TEXT_ARCHIVE, recognise, unsupported};
+use ferrolite_base::text::file::utf16;
 use reader::Reader;
 use std::io::{self, Read};
 

@@ -2,8 +2,8 @@
 //! skipped.
 
 use super::Dump;
-use crate::command::Value;
 use crate::tabular::{Database, Input, Message, Options, Spelling, Sql, Target, WriteResult};
+use ferrolite_base::command::Value;
 
 /// An empty database that keeps the values that it gets.
 struct Memory(Vec<String>);

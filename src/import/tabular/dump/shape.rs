@@ -2,7 +2,7 @@
 //!
 //! Patterns have `|` between them. `^` is the start of a statement, and `?` a name.
 
-use crate::db::tokens::{Token, pieces};
+use ferrolite_sql::db::tokens::{Token, pieces};
 
 pub const OPENING_BYTES_MAX: usize = 4096;
 

@@ -6,9 +6,9 @@
 
 use super::shape::{OPENING_BYTES_MAX, has, has_any, is_word, shape, start};
 use super::statements::{NEXT, Statements};
-use crate::db::syntax::SyntaxChecker;
-use crate::db::tokens::{Tokens, pieces};
-use crate::text::script::{self, after_comments};
+use ferrolite_base::text::script::{self, after_comments};
+use ferrolite_sql::db::syntax::SyntaxChecker;
+use ferrolite_sql::db::tokens::{Tokens, pieces};
 
 /// So many lines show whether a text is a table, and so many statements whether it is SQL.
 const SAMPLE: usize = 20;

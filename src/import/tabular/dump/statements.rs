@@ -1,8 +1,8 @@
 //! Splits a script into statements as SQLite does, in constant memory.
 
 use super::shape::{has, has_any, shape, start};
-use crate::db::syntax::SyntaxChecker;
-use crate::db::tokens::pieces;
+use ferrolite_sql::db::syntax::SyntaxChecker;
+use ferrolite_sql::db::tokens::pieces;
 use std::io::{self, BufRead};
 
 /// Only so much of each statement is examined.

@@ -9,8 +9,8 @@ use super::lexer::{Kind, without_padding};
 use super::reader::{Field, Literal};
 use super::time::{in_iso, in_utc, zoned};
 use super::tokens::Words;
-use crate::command::Value;
 use crate::tabular::escape::unescape;
+use ferrolite_base::command::Value;
 use std::borrow::Cow;
 
 /// The integer types that number new rows.

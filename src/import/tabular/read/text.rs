@@ -2,9 +2,9 @@
 
 use super::input::Content;
 use crate::tabular::message::Message;
-use crate::text::file::{is_utf32, utf16};
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, WINDOWS_1252};
+use ferrolite_base::text::file::{is_utf32, utf16};
 use std::collections::HashSet;
 use std::io::{self, BufRead, BufReader, Read};
 

@@ -4,12 +4,12 @@
 use super::DiscoveryError;
 use super::registry::{Entry, Key, REQUEST_TIME_MAX};
 use super::settings::{Settings, Tls, TlsKeys};
-use crate::client::{Client, ClientSettings, Request};
-use crate::text::file::read_text;
-use crate::text::json_config::{SettingsError, Text};
-use crate::text::percent::encode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::json_config::{SettingsError, Text};
+use ferrolite_base::text::percent::encode;
+use ferrolite_transport::client::{Client, ClientSettings, Request};
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::PathBuf;
@@ -72,7 +72,7 @@ impl Consul {
         let (scheme, address) = match address.split_once("://") {
             Some(parts @ ("http" | "https", _)) => parts,
             Some(_) => {
-                let address = crate::text::url::without_secrets(&address);
+                let address = ferrolite_base::text::url::without_secrets(&address);
                 let reason = format!("{address} is not supported: use host:port");
                 return Err(bad(SettingsError::Invalid(reason)));
             }

@@ -1,7 +1,7 @@
 //! The interface of every discovery mode, and the result of registering with a key-value service.
 
 use super::registry::Registry;
-use crate::sys::cancel::Cancel;
+use ferrolite_base::sys::cancel::Cancel;
 use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;

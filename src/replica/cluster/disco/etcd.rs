@@ -3,12 +3,12 @@
 
 use super::registry::{Entry, Key, REQUEST_TIME_MAX};
 use super::settings::{Settings, TlsKeys};
-use crate::client::{self, Client, ClientSettings, ErrorKind};
-use crate::text::duration;
-use crate::text::json_config::{SettingsError, Text};
-use crate::text::url::without_secrets;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ferrolite_base::text::duration;
+use ferrolite_base::text::json_config::{SettingsError, Text};
+use ferrolite_base::text::url::without_secrets;
+use ferrolite_transport::client::{self, Client, ClientSettings, ErrorKind};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -7,9 +7,9 @@
 
 use super::dns::last_contact;
 use super::{Discovery, list};
-use crate::config::address::split_host_port;
-use crate::sys::cancel::Cancel;
-use crate::sys::random;
+use ferrolite_base::config::address::split_host_port;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::random;
 use mdns_sd::{Receiver, ServiceDaemon, ServiceEvent, ServiceInfo};
 use parking_lot::Mutex;
 use serde_json::{Value, json};

@@ -2,8 +2,8 @@
 //! block that thread for minutes; whoever has asked waits only until its time limit, or until the
 //! process stops.
 
-use crate::sys::cancel::Cancel;
 use crossbeam_channel::{Sender, bounded, select};
+use ferrolite_base::sys::cancel::Cancel;
 use std::io;
 use std::time::Duration;
 

@@ -23,11 +23,11 @@ pub(crate) use discovery::DiscoveryError;
 #[doc(hidden)]
 pub use crate::released::cluster::disco::*;
 
-use crate::config::{Config, DiscoConfig, DiscoMode, NodeProtection};
-use crate::sys::cancel::Cancel;
-use crate::sys::reload::Reloader;
-use crate::text::json_config::SettingsError;
-use crate::tls::{ClusterKey, ClusterKeys};
+use ferrolite_base::config::{Config, DiscoConfig, DiscoMode, NodeProtection};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::reload::Reloader;
+use ferrolite_base::text::json_config::SettingsError;
+use ferrolite_base::tls::{ClusterKey, ClusterKeys};
 use registry::Registry;
 use settings::Settings;
 use std::path::Path;

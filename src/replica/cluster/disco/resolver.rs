@@ -2,8 +2,8 @@
 //! domains and time limits are those of `/etc/resolv.conf`, which is read anew each time.
 
 use super::DiscoveryError;
-use crate::sys::files::if_found;
-use crate::sys::random;
+use ferrolite_base::sys::files::if_found;
+use ferrolite_base::sys::random;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, TYPE};
 use std::io::{self, Read, Write};

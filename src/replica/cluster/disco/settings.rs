@@ -1,15 +1,15 @@
 //! Reads `-disco-config`: JSON text, or the path of a file that holds it. Variables of the
 //! environment are put in first.
 
-use crate::client::TlsSettings;
-use crate::config::DiscoConfig;
-use crate::config::address::split_host_port;
-use crate::text::expand::{expand_env, require_values};
-use crate::text::file::read_text;
-use crate::text::json_config::{Case, SettingsError, Text, from_value, parse_object};
-use crate::tls::CertificateFiles;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ferrolite_base::config::DiscoConfig;
+use ferrolite_base::config::address::split_host_port;
+use ferrolite_base::text::expand::{expand_env, require_values};
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::json_config::{Case, SettingsError, Text, from_value, parse_object};
+use ferrolite_base::tls::CertificateFiles;
+use ferrolite_transport::client::TlsSettings;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -139,8 +139,8 @@ fn read_file(path: &Path) -> Result<Vec<u8>, SettingsError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::DiscoMode;
-    use crate::text::json_config::get;
+    use ferrolite_base::config::DiscoMode;
+    use ferrolite_base::text::json_config::get;
 
     impl Settings {
         fn get(&self, key: &str) -> Option<&Value> {

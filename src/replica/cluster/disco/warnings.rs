@@ -1,10 +1,10 @@
 //! What `-disco-config` accepts, but probably does not say what was meant.
 
 use super::settings;
-use crate::config::{DiscoConfig, DiscoMode};
-use crate::text::expand::expand;
-use crate::text::file::read_text;
-use crate::text::lint::{is_comment, is_padded, repeated_keys};
+use ferrolite_base::config::{DiscoConfig, DiscoMode};
+use ferrolite_base::text::expand::expand;
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::lint::{is_comment, is_padded, repeated_keys};
 use serde_json::{Map, Value};
 use std::cell::RefCell;
 

@@ -10,15 +10,15 @@
 
 use super::{APPLYING, ActivityRequest, applying_id, ask_node, id_prefix, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};
-use crate::auth::Callers;
-use crate::command::{FeatureLevel, StatementId};
 use crate::coordinator::leader::Route;
 use crate::coordinator::replica::LocalReplica;
 use crate::coordinator::{Coordinator, Error};
-use crate::db::applying::{Cancellation, Running, Scope};
 use crate::node::NodeHandle;
-use crate::sys::{clock, oneshot};
 use crossbeam_channel::bounded;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::{FeatureLevel, StatementId};
+use ferrolite_base::sys::{clock, oneshot};
+use ferrolite_sql::db::applying::{Cancellation, Running, Scope};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -5,10 +5,10 @@
 
 use super::{ActivityRequest, NoReport, applying_id, ask_node, id_prefix, refs_of};
 use crate::activity::{Kind, Listed, WriteRef, append_sql};
-use crate::auth::Callers;
 use crate::coordinator::{Coordinator, Done};
 use crate::node::NodeHandle;
-use crate::sys::clock;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::sys::clock;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

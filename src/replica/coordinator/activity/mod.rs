@@ -11,12 +11,14 @@ pub use cancel::{CancelTarget, Verdict};
 
 use super::{Coordinator, RequestOptions, relay};
 use crate::activity::{Activity, Client, Kind, WriteRef};
-use crate::auth::{AccessControl, Callers, Credentials, Operation};
-use crate::command::Action;
-use crate::db::applying::Running;
-use crate::net::call::{Call, CallAnswer, CallFailure, FailureKind, not_ready, refused};
-use crate::net::{AnswerSender, CallError};
 use crate::node::NodeHandle;
+use ferrolite_base::auth::{AccessControl, Callers, Credentials, Operation};
+use ferrolite_base::command::Action;
+use ferrolite_sql::db::applying::Running;
+use ferrolite_transport::net::call::{
+    Call, CallAnswer, CallFailure, FailureKind, not_ready, refused,
+};
+use ferrolite_transport::net::{AnswerSender, CallError};
 use serde_json::{Value, json};
 use std::time::Duration;
 

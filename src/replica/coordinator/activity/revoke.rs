@@ -2,8 +2,8 @@
 
 use super::{cancel, refs_of};
 use crate::activity::{Kind, Target};
-use crate::auth::Operation;
 use crate::coordinator::Coordinator;
+use ferrolite_base::auth::Operation;
 use std::time::Duration;
 
 /// What is younger will probably end by itself, and is not worth a check.

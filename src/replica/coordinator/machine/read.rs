@@ -8,12 +8,12 @@
 use super::{Destination, ElectionWait, retry_at};
 use crate::coordinator::{Consistency, ReadPurpose, RequestOptions};
 use crate::coordinator::{Error, ReadPermit, access};
-use crate::net::CallError;
-use crate::net::call::{CallAnswer, FailureKind, ReadLevel};
 use crate::node::NodeError;
 use crate::node::shared::SharedState;
 use crate::node::verify::Stamp;
-use crate::sys::mutant::mutant;
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{CallAnswer, FailureKind, ReadLevel};
 use raft::{Index, Term};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

@@ -7,15 +7,15 @@
 //! the deadline, the client learns that the outcome is unknown.
 
 use super::{Destination, ElectionWait, retry_at};
-use crate::command::{Action, Command, Outcome, Repeat, RequestId, codec};
 use crate::coordinator::{Error, Written, access};
-use crate::db::TEXT_NO_SPACE;
-use crate::net::CallError;
-use crate::net::call::{CallAnswer, FailureKind};
 use crate::node::NodeError;
 use crate::node::handle::AppliedEntry;
-use crate::sys::mutant::mutant;
-use crate::telemetry::vars;
+use ferrolite_base::command::{Action, Command, Outcome, Repeat, RequestId, codec};
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_base::telemetry::vars;
+use ferrolite_sql::db::TEXT_NO_SPACE;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{CallAnswer, FailureKind};
 use raft::{Index, LogId};
 use std::time::{Duration, Instant};
 

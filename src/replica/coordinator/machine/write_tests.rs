@@ -1,8 +1,8 @@
 //! When a write is sent again, under which id, and what its client gets in the end.
 
 use super::*;
-use crate::command::Request;
-use crate::command::request_id::{MARK_SHORT, MARK_SHORT_AND_LATE};
+use ferrolite_base::command::Request;
+use ferrolite_base::command::request_id::{MARK_SHORT, MARK_SHORT_AND_LATE};
 use raft::Term;
 
 const SECOND: Duration = Duration::from_secs(1);

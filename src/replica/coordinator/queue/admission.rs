@@ -5,9 +5,9 @@
 
 use super::thread::QueueInput;
 use super::{QueueDone, Queued};
-use crate::auth::Credentials;
 use crate::coordinator::{Coordinator, Error};
 use crossbeam_channel::{Sender, TrySendError};
+use ferrolite_base::auth::Credentials;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

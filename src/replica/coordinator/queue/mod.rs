@@ -12,17 +12,17 @@ mod admission;
 mod thread;
 mod waiter;
 
-use crate::auth::{Credentials, Operation};
-use crate::command::{Parameter, Statement, Value};
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::CROWDED_WAIT_MAX;
 use crate::node::spawn::spawn_critical;
-use crate::sys::admission::{Capacity, Reserved};
-use crate::sys::budget;
-use crate::telemetry::vars;
 use admission::{Admission, Arrival};
 use crossbeam_channel::{Sender, bounded};
+use ferrolite_base::auth::{Credentials, Operation};
+use ferrolite_base::command::{Parameter, Statement, Value};
+use ferrolite_base::sys::admission::{Capacity, Reserved};
+use ferrolite_base::sys::budget;
+use ferrolite_base::telemetry::vars;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -187,7 +187,7 @@ impl QueueHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Action, Command, Request};
+    use ferrolite_base::command::{Action, Command, Request};
 
     /// Otherwise requests could make a batch that no log entry can hold, and all would fail.
     #[test]

@@ -2,13 +2,13 @@
 
 use super::admission::Admission;
 use super::{QueueOptions, Queued, Waiter};
-use crate::auth::{Callers, Operation};
-use crate::command::{Request, StatementResult};
 use crate::coordinator::{Coordinator, Error, RequestOptions, ServeWrites, Written};
-use crate::db::TEXT_NO_SPACE;
-use crate::telemetry::alarms::Alarm;
-use crate::telemetry::vars;
 use crossbeam_channel::{Receiver, Sender, bounded, never, select};
+use ferrolite_base::auth::{Callers, Operation};
+use ferrolite_base::command::{Request, StatementResult};
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::vars;
+use ferrolite_sql::db::TEXT_NO_SPACE;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -361,10 +361,10 @@ fn count_failure(error: &Error) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Credentials;
     use crate::coordinator::CoordinatorSettings;
     use crate::coordinator::timer::Timer;
-    use crate::sys::admission::Capacity;
+    use ferrolite_base::auth::Credentials;
+    use ferrolite_base::sys::admission::Capacity;
     use std::path::PathBuf;
 
     fn batch(callers: impl IntoIterator<Item = String>) -> Vec<Queued> {

@@ -5,8 +5,6 @@
 //! From feature level 6 on, a silent transaction keeps the write lock until somebody waits. One
 //! that yields reserves the rowids of its new rows as it does so, ahead of all who wait.
 
-use crate::auth::{Callers, Operation};
-use crate::command::{Action, FeatureLevel, RequestId, Reservation, RowidRange};
 use crate::coordinator::access::error_of;
 use crate::coordinator::leader::Route;
 use crate::coordinator::machine::lease::{Lease, RENEW_INTERVAL};
@@ -15,10 +13,14 @@ use crate::coordinator::statement_locks::Passed;
 use crate::coordinator::submit::Submission;
 use crate::coordinator::timer::TimerKey;
 use crate::coordinator::{Coordinator, Done, Error};
-use crate::net::call::{ANY_LOCK_HOLDER, Call, CallAnswer, StatementLockStep, WriteLockStep};
 use crate::node::verify::Stamp;
-use crate::sys::mutant::mutant;
-use crate::sys::{admission, clock};
+use ferrolite_base::auth::{Callers, Operation};
+use ferrolite_base::command::{Action, FeatureLevel, RequestId, Reservation, RowidRange};
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_base::sys::{admission, clock};
+use ferrolite_transport::net::call::{
+    ANY_LOCK_HOLDER, Call, CallAnswer, StatementLockStep, WriteLockStep,
+};
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::BTreeMap;

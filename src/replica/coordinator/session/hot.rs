@@ -9,13 +9,13 @@
 //! has 64 locks. So does one that has only read, if a checkpoint waits for its snapshot.
 
 use super::claim::{Claim, Locks};
-use crate::auth::Callers;
-use crate::command::Statement;
 use crate::coordinator::Coordinator;
 use crate::coordinator::conflicts::{Attempt, ConflictStats, Keys};
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::timer::{TimerHandle, TimerKey};
-use crate::sys::clock;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::Statement;
+use ferrolite_base::sys::clock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

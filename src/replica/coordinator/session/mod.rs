@@ -22,11 +22,11 @@ pub use progress::{Answer, Progress, Ready, Waiting};
 pub(super) use rowids::SingleInserts;
 
 use super::{Coordinator, RequestOptions};
-use crate::auth::AccessControl;
-use crate::command::outcome::VALUES_BYTES_MAX;
-use crate::command::{Condition, FeatureLevel, SessionState, SqlError, Statement, Step};
-use crate::db::session::spool::Spool;
-use crate::db::split;
+use ferrolite_base::auth::AccessControl;
+use ferrolite_base::command::outcome::VALUES_BYTES_MAX;
+use ferrolite_base::command::{Condition, FeatureLevel, SessionState, SqlError, Statement, Step};
+use ferrolite_sql::db::session::spool::Spool;
+use ferrolite_sql::db::split;
 use job::Job;
 use raft::Index;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! Applies `-transaction-mode`, or a user's own mode, to the statement that opens a transaction.
 
 use super::Session;
-use crate::auth::Callers;
-use crate::command::FeatureLevel;
-use crate::config::TransactionMode;
-use crate::db::session::kind::{Control, Mode};
-use crate::db::tokens::Tokens;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::config::TransactionMode;
+use ferrolite_sql::db::session::kind::{Control, Mode};
+use ferrolite_sql::db::tokens::Tokens;
 
 impl Session {
     /// The mode of the transaction that `sql` opens. `opener` is its BEGIN or SAVEPOINT.
@@ -43,8 +43,8 @@ fn resolve(setting: TransactionMode, level: FeatureLevel, written: Mode, sql: &s
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::db::session::kind::Kind;
     use Mode::{Concurrent, Deferred, Immediate};
+    use ferrolite_sql::db::session::kind::Kind;
 
     #[test]
     fn the_setting_decides_what_the_statement_leaves_open() {

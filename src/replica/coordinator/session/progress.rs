@@ -2,8 +2,8 @@
 
 use super::Session;
 use super::job::{Event, Job};
-use crate::command::{Description, SqlError, StepResult};
-use crate::sys::oneshot;
+use ferrolite_base::command::{Description, SqlError, StepResult};
+use ferrolite_base::sys::oneshot;
 use parking_lot::Mutex;
 use std::sync::Arc;
 

@@ -18,26 +18,26 @@ use super::claim::{Claim, Locks};
 use super::hot::{HotLocks, WantedLock};
 use super::rowids::Rowids;
 use crate::activity::Activity;
-use crate::auth::Callers;
-use crate::command::{
-    Action, Batch, Code, Commit, CommitStep, FeatureLevel, Observed, SessionState, SqlError,
-    Statement, Step, StepResult, StepRows,
-};
 use crate::coordinator::Coordinator;
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::timer::TimerHandle;
-use crate::db;
-use crate::db::session::kind::{Kind, Mode};
-use crate::db::session::overlays::{Base, OpenOverlay, Start, cancelled, timed_out};
-use crate::db::session::rowids_in_order;
-use crate::db::session::statement::conflict;
-use crate::db::session::steps::KeptSteps;
-use crate::db::tokens::{self, Leading};
 use crate::node::NodeHandle;
 use crate::node::applier_thread::now_us;
-use crate::sys::mutant::mutant;
-use crate::sys::{cancel, clock, random};
-use crate::telemetry::metrics::{self, Ending, OpenTransaction};
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::{
+    Action, Batch, Code, Commit, CommitStep, FeatureLevel, Observed, SessionState, SqlError,
+    Statement, Step, StepResult, StepRows,
+};
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_base::sys::{cancel, clock, random};
+use ferrolite_base::telemetry::metrics::{self, Ending, OpenTransaction};
+use ferrolite_sql::db;
+use ferrolite_sql::db::session::kind::{Kind, Mode};
+use ferrolite_sql::db::session::overlays::{Base, OpenOverlay, Start, cancelled, timed_out};
+use ferrolite_sql::db::session::rowids_in_order;
+use ferrolite_sql::db::session::statement::conflict;
+use ferrolite_sql::db::session::steps::KeptSteps;
+use ferrolite_sql::db::tokens::{self, Leading};
 use raft::Index;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};

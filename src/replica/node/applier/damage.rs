@@ -10,12 +10,12 @@
 
 use super::schedule::Batch;
 use super::{Applier, Effect};
-use crate::command::{Outcome, Repeat};
-use crate::db::{Fatal, Item};
 use crate::node::consensus::RaftInput;
 use crate::node::crash_note::blame_machine;
 use crate::node::damage::UNARCHIVED_SKIPS_MAX;
 use crate::node::handle::{AppliedEntry, NodeError};
+use ferrolite_base::command::{Outcome, Repeat};
+use ferrolite_sql::db::{Fatal, Item};
 use raft::{LogId, Membership};
 
 impl Applier {

@@ -5,10 +5,10 @@
 //! Otherwise a checkpoint moves the damage into the database file, where it costs only its page.
 
 use super::{Applier, publish::READERS_GRACE};
-use crate::db::Fatal;
-use crate::db::transfer::swap::dir_of;
 use crate::node::space;
-use crate::sys::durable;
+use ferrolite_base::sys::durable;
+use ferrolite_sql::db::Fatal;
+use ferrolite_sql::db::transfer::swap::dir_of;
 use raft::Index;
 use std::sync::atomic::Ordering;
 

@@ -1,12 +1,12 @@
 //! What the owner of the writing connection shows to the other threads, and how it replaces the
 //! database under them. Members and edge replicas share it.
 
-use crate::db::transfer::swap;
-use crate::db::{Fatal, HashSource, Incoming, Readers, Writer};
 use crate::node::database::Database;
 use crate::node::pins::Pin;
 use crate::node::shared::SharedState;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_sql::db::transfer::swap;
+use ferrolite_sql::db::{Fatal, HashSource, Incoming, Readers, Writer};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

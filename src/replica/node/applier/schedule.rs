@@ -2,11 +2,11 @@
 //! them, and when the database is made durable. A state machine without clock, thread or database.
 
 use super::{ApplierInput, Committed};
-use crate::command::Action;
-use crate::db::Item;
 use crate::node::consensus::ReceivedSnapshot;
 use crate::node::disk_state::DiskState;
 use crate::node::handle::{ApplyDone, SnapshotDone};
+use ferrolite_base::command::Action;
+use ferrolite_sql::db::Item;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! The order and the size of the applier's tasks.
 
 use super::*;
-use crate::command::{Command, LoadCommit};
+use ferrolite_base::command::{Command, LoadCommit};
 use raft::{Entry, EntryKind, Term};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,14 +2,14 @@
 //! waits until there is more or the leader refuses the entry. The log goes on meanwhile.
 
 use super::{Applier, Effect};
-use crate::command::{Outcome, StatementId};
-use crate::db::applying::{REMINDER_INTERVAL, SpaceRequest};
-use crate::db::{Fatal, SpaceShortage, TEXT_NO_SPACE};
 use crate::node::crash_note::blame_machine;
 use crate::node::handle::{ApplyDone, NodeError};
 use crate::node::snapshot_space::SpaceTask;
-use crate::sys::mutant::mutant;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::command::{Outcome, StatementId};
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_sql::db::applying::{REMINDER_INTERVAL, SpaceRequest};
+use ferrolite_sql::db::{Fatal, SpaceShortage, TEXT_NO_SPACE};
 use raft::Index;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

@@ -15,10 +15,10 @@
 
 use super::proposals::{Held, Unproposed};
 use super::{Consensus, Effect, Effects};
-use crate::command::{Action, Command, Commit, Rejection, RequestId, codec};
-use crate::db::session::validation::Verdict;
 use crate::node::handle::{AppliedEntry, ApplyDone, NodeError};
-use crate::sys::mutant::mutant;
+use ferrolite_base::command::{Action, Command, Commit, Rejection, RequestId, codec};
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_sql::db::session::validation::Verdict;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -8,9 +8,9 @@
 //! without room hands over if a quorum has more, and refuses it otherwise.
 
 use super::Consensus;
-use crate::command::{Action, Command, Decision, Ending, StatementId, codec};
-use crate::db::applying::{SpaceRequest, UndecidedStatement};
-use crate::sys::mutant::mutant;
+use ferrolite_base::command::{Action, Command, Decision, Ending, StatementId, codec};
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_sql::db::applying::{SpaceRequest, UndecidedStatement};
 use raft::{Append, Entry, Index, NodeId};
 use std::time::{Duration, Instant};
 

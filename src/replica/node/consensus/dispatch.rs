@@ -1,9 +1,9 @@
 //! Hands entries to the log and, when they are committed, to the applier.
 
 use super::{Consensus, Effect};
-use crate::command::codec;
 use crate::node::applier::{ApplierInput, Committed};
 use crate::node::wal_thread::WalInput;
+use ferrolite_base::command::codec;
 use raft::{Append, Entry, EntryKind, LogRange, Standing, Suffrage};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

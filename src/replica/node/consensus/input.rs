@@ -1,12 +1,12 @@
 //! The inputs of the consensus machine.
 
-use crate::command::Rejection;
-use crate::db::Incoming;
-use crate::net::LinkFigures;
 use crate::node::handle::{
     AdminError, ApplyDone, ChangeDone, NodeError, ReadDone, SnapshotDone, TransferDone,
 };
 use crate::node::log_read::LogReadDone;
+use ferrolite_base::command::Rejection;
+use ferrolite_sql::db::Incoming;
+use ferrolite_transport::net::LinkFigures;
 use raft::{
     Change, Entry, Envelope, Incarnation, Index, LogId, LogRange, NodeId, SnapshotMeta, Term,
 };

@@ -2,7 +2,7 @@
 
 use super::Effects;
 use crate::node::handle::{ApplyDone, NodeError};
-use crate::telemetry::metrics;
+use ferrolite_base::telemetry::metrics;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::time::Instant;

@@ -12,11 +12,11 @@
 //! proposed as would fit at their largest, and the others wait until the disk is measured again.
 
 use super::{Consensus, Effects};
-use crate::command::{Action, Command, Tag, codec};
-use crate::db::changes::Delivery;
-use crate::db::may_grow;
 use crate::node::handle::{ApplyDone, CROWDED_BYTES, NodeError};
-use crate::telemetry::metrics;
+use ferrolite_base::command::{Action, Command, Tag, codec};
+use ferrolite_base::telemetry::metrics;
+use ferrolite_sql::db::changes::Delivery;
+use ferrolite_sql::db::may_grow;
 use raft::{Index, ProposeError};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;

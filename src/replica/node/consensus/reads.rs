@@ -3,7 +3,7 @@
 
 use super::{Consensus, Effects};
 use crate::node::handle::{NodeError, ReadDone};
-use crate::sys::mutant::mutant;
+use ferrolite_base::sys::mutant::mutant;
 use raft::{Index, ReadError, ReadToken};
 use std::collections::VecDeque;
 

@@ -7,8 +7,8 @@
 //! given out larger ids. What is left after a run is a gap.
 
 use super::Consensus;
-use crate::command::{Action, Command, FeatureLevel, Reservation, RowidRange, codec};
 use crate::node::handle::{AppliedEntry, ApplyDone};
+use ferrolite_base::command::{Action, Command, FeatureLevel, Reservation, RowidRange, codec};
 use parking_lot::Mutex;
 use raft::{LogId, Term};
 use std::collections::BTreeMap;

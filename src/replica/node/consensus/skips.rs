@@ -6,8 +6,8 @@
 //! it is applied). All nodes have the same log, so all of them do the same.
 
 use super::decisions::Decisions;
-use crate::command::codec;
 use crate::node::crash_note::Suspect;
+use ferrolite_base::command::codec;
 use raft::{Append, Entry, Index, LogId};
 
 /// The entry `at` says that `entry` must fail.

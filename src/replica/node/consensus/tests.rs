@@ -2,13 +2,13 @@
 //! the validator.
 
 use super::*;
-use crate::command::{
-    Action, Code, Command, Commit, CommitStep, FeatureLevel, Request, Settings, SqlError, Statement,
-};
-use crate::net::LinkFigures;
 use crate::node::applier::Committed;
 use crate::node::handle::AppliedEntry;
 use crossbeam_channel::{Receiver, bounded};
+use ferrolite_base::command::{
+    Action, Code, Command, Commit, CommitStep, FeatureLevel, Request, Settings, SqlError, Statement,
+};
+use ferrolite_transport::net::LinkFigures;
 use raft::{Config, Incarnation, Member, Membership, RecoveredState};
 
 struct NoLinks;
@@ -164,7 +164,7 @@ fn commit(seed: u64, base: Index, is_resent: bool) -> Action {
     Action::Commit(Commit { seed, base, is_resent, steps: vec![step], ..Commit::default() })
 }
 
-fn conflict() -> Result<(), crate::command::Rejection> {
+fn conflict() -> Result<(), ferrolite_base::command::Rejection> {
     Err(SqlError::new(Code::BUSY, "conflict").into())
 }
 
@@ -229,7 +229,7 @@ fn a_migration_gives_way_to_no_write_until_it_renews_as_any_other_holder() {
         bench.round([RaftInput::HoldWriteLock(7)]);
         bench.wait(2000);
     }
-    bench.round([RaftInput::EndTurn(crate::net::call::ANY_LOCK_HOLDER)]);
+    bench.round([RaftInput::EndTurn(ferrolite_transport::net::call::ANY_LOCK_HOLDER)]);
     assert!(bench.logged.is_empty() && bench.wakes_at > bench.now);
     bench.round([RaftInput::RenewTurn(7)]);
     assert_eq!(bench.logged.len(), 1);

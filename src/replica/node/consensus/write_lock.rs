@@ -10,10 +10,10 @@
 //! would wait just as long for its validation, and it could never commit beside them.
 
 use super::Consensus;
-use crate::command::{Command, FeatureLevel, codec};
-use crate::net::call::ANY_LOCK_HOLDER;
 use crate::node::handle::{NodeError, ReadDone};
-use crate::sys::mutant::mutant;
+use ferrolite_base::command::{Command, FeatureLevel, codec};
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_transport::net::call::ANY_LOCK_HOLDER;
 use raft::Index;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;

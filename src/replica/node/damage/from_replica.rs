@@ -4,9 +4,9 @@
 //! where its log ends, so the replica has applied every write, and Raft has nothing to learn.
 
 use super::repair::{ASK_TIMEOUT, ATTEMPT_INTERVAL, CONTACT_MS_MAX};
-use crate::net::NetHandle;
-use crate::net::call::{Call, CallAnswer};
 use crate::node::{NodeHandle, snapshot_in, verify};
+use ferrolite_transport::net::NetHandle;
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::Member;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

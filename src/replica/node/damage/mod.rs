@@ -15,8 +15,8 @@ pub(crate) mod repair;
 pub(super) mod scrub;
 
 use super::shared::SharedState;
-use crate::db::checksums;
-use crate::telemetry::metrics;
+use ferrolite_base::telemetry::metrics;
+use ferrolite_sql::db::checksums;
 use parking_lot::Mutex;
 use raft::Suffrage;
 use std::collections::BTreeMap;

@@ -6,13 +6,13 @@
 //! checksums keep its responses right.
 
 use super::from_replica::FromReplica;
-use crate::command::Action;
-use crate::db::transfer::swap::dir_of;
-use crate::net::NetHandle;
-use crate::net::call::{Call, CallAnswer};
 use crate::node::NodeHandle;
 use crate::node::consensus::RaftInput;
-use crate::sys::durable;
+use ferrolite_base::command::Action;
+use ferrolite_base::sys::durable;
+use ferrolite_sql::db::transfer::swap::dir_of;
+use ferrolite_transport::net::NetHandle;
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::{NodeId, Suffrage};
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -5,12 +5,12 @@
 //! Pages without a checksum get one here. An integrity check must not have failed before: then the
 //! checksums stay incomplete, so that the next start finds the damage again.
 
-use crate::db::transfer::swap::dir_of;
-use crate::db::{check_structure, checksums};
 use crate::node::NodeHandle;
 use crate::node::check_schedule::CheckSchedule;
-use crate::sys::machine::threads::work_in_background;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::sys::machine::threads::work_in_background;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_sql::db::transfer::swap::dir_of;
+use ferrolite_sql::db::{check_structure, checksums};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::park_timeout;

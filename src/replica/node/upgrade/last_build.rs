@@ -1,9 +1,9 @@
 //! The file `last-build`: what has last run on this data directory. It is read before anything
 //! else is opened, so that a build that is too old changes nothing.
 
-use crate::command::FeatureLevel;
-use crate::db::hash;
-use crate::sys::durable;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::sys::durable;
+use ferrolite_sql::db::hash;
 use raft::Index;
 use serde_json::{Value, json};
 use std::io;

@@ -35,10 +35,10 @@ pub(crate) use transition::Transition;
 
 use super::quarantine::Quarantine;
 use super::{NodeHandle, Store, verify};
-use crate::command::{Action, FeatureLevel, Settings};
-use crate::config::ServerConfig;
-use crate::db::build;
-use crate::net::{NetHandle, Profile};
+use ferrolite_base::command::{Action, FeatureLevel, Settings};
+use ferrolite_base::config::ServerConfig;
+use ferrolite_sql::db::build;
+use ferrolite_transport::net::{NetHandle, Profile};
 use last_build::LastBuild;
 use parking_lot::{Condvar, Mutex};
 use raft::{Index, NodeId};

@@ -1,9 +1,9 @@
 //! The members with their builds, and the settings that follow from them. Pure functions, apart
 //! from [`Roster::read`].
 
-use crate::command::{FeatureLevel, Settings};
-use crate::net::{NetHandle, Profile};
 use crate::node::NodeHandle;
+use ferrolite_base::command::{FeatureLevel, Settings};
+use ferrolite_transport::net::{NetHandle, Profile};
 use raft::{Member, Suffrage};
 use std::fmt::Display;
 

@@ -3,10 +3,10 @@
 
 use super::Roster;
 use super::roster::RosterEntry;
-use crate::command::FeatureLevel;
 use crate::node::quarantine::Hash;
 use crate::node::verify::{Report, majority};
-use crate::sys::clock;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::sys::clock;
 use raft::{Index, Term};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};

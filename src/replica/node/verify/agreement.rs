@@ -9,14 +9,14 @@
 //! for a result above 8 MiB: such a read waits for `linearizable_timeout`, and then fails. Writes
 //! that were not acknowledged when the read began are not verified.
 
-use crate::command::FeatureLevel;
-use crate::db::digest::{Digest, Mark};
-use crate::net::call::CallAnswer;
-use crate::net::codec::{decode_answer, encode_answer};
 use crate::node::NodeHandle;
 use crate::node::shared::SharedState;
-use crate::sys::clock;
-use crate::sys::mutant::mutant;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::sys::clock;
+use ferrolite_base::sys::mutant::mutant;
+use ferrolite_sql::db::digest::{Digest, Mark};
+use ferrolite_transport::net::call::CallAnswer;
+use ferrolite_transport::net::codec::{decode_answer, encode_answer};
 use parking_lot::Mutex;
 use raft::Index;
 use std::time::Instant;

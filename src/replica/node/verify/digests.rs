@@ -2,7 +2,7 @@
 //! they are compared, so each keeps the digests after its last entries, and after a few older ones
 //! that all replicas choose alike.
 
-use crate::db::digest::{Digest, Mark};
+use ferrolite_sql::db::digest::{Digest, Mark};
 use parking_lot::Mutex;
 use raft::{Index, LogId, LogRange, Term};
 use std::collections::VecDeque;

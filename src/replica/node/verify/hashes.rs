@@ -1,11 +1,11 @@
 //! This replica's content hashes, and what a verdict means for it. The thread `hash` computes them
 //! while the applier goes on, so a verdict may come before the hash that it judges.
 
-use crate::db::{Fatal, HashSource};
 use crate::node::pins::Pin;
 use crate::node::quarantine::Hash;
 use crate::node::shared::SharedState;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_sql::db::{Fatal, HashSource};
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::{BTreeMap, VecDeque};
@@ -104,7 +104,7 @@ pub(crate) fn spawn_hash(source: HashSource, pin: Pin, state: Arc<SharedState>) 
     let index = source.applied().index;
     let owner = Arc::clone(&state);
     let work = move || {
-        crate::sys::machine::threads::work_in_background();
+        ferrolite_base::sys::machine::threads::work_in_background();
         let hash = state.compute_hash(source, pin);
         state.finish_hash(index, hash);
     };

@@ -42,11 +42,11 @@ pub(super) use watch::is_known_to_differ;
 
 use super::upgrade::Roster;
 use super::{NodeError, NodeHandle};
-use crate::command::Action;
-use crate::net::call::{Call, CallAnswer, refused};
-use crate::net::{CallError, Calls, NetHandle};
-use crate::sys::{clock, oneshot};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
+use ferrolite_base::command::Action;
+use ferrolite_base::sys::{clock, oneshot};
+use ferrolite_transport::net::call::{Call, CallAnswer, refused};
+use ferrolite_transport::net::{CallError, Calls, NetHandle};
 use raft::LogId;
 use std::io;
 use std::thread::{Builder, JoinHandle};

@@ -1,7 +1,7 @@
 //! Whose copy this replica is. A snapshot repeats the faults of its sender, so it shares the
 //! sender's vote until a verdict has confirmed its content.
 
-use crate::sys::durable;
+use ferrolite_base::sys::durable;
 use parking_lot::Mutex;
 use raft::NodeId;
 use std::path::{Path, PathBuf};

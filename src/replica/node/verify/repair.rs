@@ -7,11 +7,11 @@
 
 use super::checker::Context;
 use super::{NO_VOTE, PendingCall};
-use crate::command::{Action, FeatureLevel};
-use crate::net::call::{Call, CallAnswer};
 use crate::node::consensus::RaftInput;
 use crate::node::quarantine::Hash;
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::command::{Action, FeatureLevel};
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use parking_lot::Mutex;
 use raft::{Index, NodeId, Suffrage};
 use std::time::{Duration, Instant};

@@ -6,10 +6,10 @@
 //! tables, the schema, and changes by other programs until a write copies them.
 
 use super::{Peers, PendingCall};
-use crate::db::digest::{Digest, Mark};
-use crate::net::call::{Call, CallAnswer};
 use crate::node::NodeHandle;
 use crate::node::shared::SharedState;
+use ferrolite_sql::db::digest::{Digest, Mark};
+use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::{Index, Member, Suffrage, Term};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

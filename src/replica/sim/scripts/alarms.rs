@@ -7,7 +7,7 @@ use crate::sim::client::options;
 use crate::sim::host::Host;
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
-use crate::telemetry::alarms::{Alarm, TABLE};
+use ferrolite_base::telemetry::alarms::{Alarm, TABLE};
 use parking_lot::Mutex;
 use raft::{Envelope, Index, LogId, Message, Term};
 use std::sync::Arc;
@@ -117,7 +117,7 @@ fn alarms_about_events_end_after_their_time() {
         let (row, state) = (alarm.row(), world.node(at).unwrap().shared());
         world.show_clock(at);
         match alarm {
-            Deviation => state.result_mismatch.note(Index(1), crate::sys::clock::now()),
+            Deviation => state.result_mismatch.note(Index(1), ferrolite_base::sys::clock::now()),
             _ => assert!(state.alarms.raise(alarm, "", "it has happened")),
         }
         for (time, is_on) in [(row.lasts.unwrap() - secs(1), true), (secs(1), false)] {

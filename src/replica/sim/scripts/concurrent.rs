@@ -1,11 +1,11 @@
 //! Concurrent transactions: rowids from a sequence, early conflicts, and starvation.
 
 use super::kit::{cluster, is_conflict};
-use crate::command::FeatureLevel;
 use crate::coordinator::Consistency;
 use crate::sim::client::{Stream, integers, options};
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
+use ferrolite_base::command::FeatureLevel;
 
 const BEGIN: &str = "BEGIN CONCURRENT";
 const INSERT: &str = "INSERT INTO t VALUES(0)";

@@ -2,15 +2,15 @@
 //! leader is lost meanwhile. Until the repair, no read that asks the leader sees the difference.
 
 use super::kit::cluster;
-use crate::command::{Action, Code, FeatureLevel};
 use crate::coordinator::{Consistency, Error};
-use crate::db::sqlite::{Access, Connection};
 use crate::node::open::DATABASE_FILE;
 use crate::sim::client::{integers, options};
 use crate::sim::files::Image;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
-use crate::sys::mutant::CHOSEN;
+use ferrolite_base::command::{Action, Code, FeatureLevel};
+use ferrolite_base::sys::mutant::CHOSEN;
+use ferrolite_sql::db::sqlite::{Access, Connection};
 use raft::Index;
 use std::sync::atomic::Ordering;
 

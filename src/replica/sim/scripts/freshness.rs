@@ -1,12 +1,12 @@
 //! A read is never staler than it asked for: `freshness`, `freshness_strict` and `min_index`.
 
 use super::kit::{cluster, within};
-use crate::config::SnapshotConfig;
 use crate::coordinator::{Consistency, Error, RequestOptions};
 use crate::node::space::DiskState;
 use crate::sim::client::integers;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
+use ferrolite_base::config::SnapshotConfig;
 
 const INSERT: &str = "INSERT INTO t VALUES(1)";
 const STALE: Result<i64, Error> = Err(Error::StaleRead);

@@ -1,7 +1,6 @@
 //! Two histories of one database meet.
 
 use super::membership::{assert_rows, joined};
-use crate::command::Action;
 use crate::coordinator::Consistency;
 use crate::node::diverged_database;
 use crate::node::epoch::{Cause, Epoch};
@@ -9,7 +8,8 @@ use crate::node::open::WAL_DIR;
 use crate::sim::client::options;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
-use crate::telemetry::alarms::Alarm;
+use ferrolite_base::command::Action;
+use ferrolite_base::telemetry::alarms::Alarm;
 use raft::{ClusterId, NodeId};
 use std::sync::atomic::Ordering;
 

@@ -1,11 +1,11 @@
 //! The locks of hot statements: they prevent conflicts, and delay only those who would conflict.
 
 use super::kit::{Client, cluster, is_conflict, run_clients};
-use crate::command::{FeatureLevel, StepResult};
 use crate::coordinator::{Consistency, RequestOptions};
 use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
+use ferrolite_base::command::{FeatureLevel, StepResult};
 use std::time::Duration;
 
 const BEGIN: &str = "BEGIN CONCURRENT";

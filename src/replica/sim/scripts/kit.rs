@@ -1,9 +1,9 @@
 //! What several scripts share: a cluster with a table, and clients that run transactions.
 
-use crate::command::{Code, SqlError, StatementResult, StepResult};
 use crate::coordinator::{Consistency, Error, RequestOptions, Written};
 use crate::sim::client::{Reply, Stream, integers, options};
 use crate::sim::world::{Setup, World};
+use ferrolite_base::command::{Code, SqlError, StatementResult, StepResult};
 use std::collections::VecDeque;
 use std::time::Duration;
 

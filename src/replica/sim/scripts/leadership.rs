@@ -4,7 +4,7 @@ use crate::coordinator::Consistency;
 use crate::sim::client::options;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
-use crate::sys::mutant::CHOSEN;
+use ferrolite_base::sys::mutant::CHOSEN;
 
 /// Three voters with the table `t`, and their leader.
 fn three() -> (World, usize) {

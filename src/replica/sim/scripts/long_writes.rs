@@ -1,14 +1,14 @@
 //! Writes that hold the applier for long, and the leader's decisions about them.
 
 use super::kit::{cluster, within};
-use crate::command::{Code, StatementId, StatementResult};
-use crate::config::SnapshotConfig;
 use crate::coordinator::{Consistency, Error, RequestOptions, Written};
 use crate::sim::client::{Reply, options};
 use crate::sim::workload::is_cancelled;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
-use crate::sys::mutant::CHOSEN;
+use ferrolite_base::command::{Code, StatementId, StatementResult};
+use ferrolite_base::config::SnapshotConfig;
+use ferrolite_base::sys::mutant::CHOSEN;
 use raft::Index;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Nodes that form a cluster, join it, leave it and come back.
 
 use crate::coordinator::Consistency;
-use crate::net::call::CallAnswer;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
+use ferrolite_transport::net::call::CallAnswer;
 
 /// Three voters with one row in the table `t`. `n0` has founded the cluster alone, and the others
 /// have joined it there. All have these flags.

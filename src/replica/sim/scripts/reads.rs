@@ -1,11 +1,11 @@
 //! What a read waits for, and what it does not.
 
 use super::kit::{cluster, within};
-use crate::config::RaftTiming;
 use crate::coordinator::{Consistency, Error, RequestOptions};
 use crate::sim::client::{integers, options};
 use crate::sim::world::Setup;
 use crate::sim::{ms, secs};
+use ferrolite_base::config::RaftTiming;
 
 const COUNT: &str = "SELECT count(*) FROM t";
 

@@ -2,9 +2,9 @@
 
 use super::membership::{assert_rows, joined};
 use crate::coordinator::ReportStatus;
-use crate::net::call::CallAnswer;
 use crate::sim::secs;
 use crate::sim::world::{Setup, World};
+use ferrolite_transport::net::call::CallAnswer;
 
 const FLAGS: [&str; 2] = ["-raft-reap-node-timeout=10s", "-raft-reap-read-only-node-timeout=10s"];
 

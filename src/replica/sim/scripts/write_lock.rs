@@ -1,12 +1,12 @@
 //! `BEGIN IMMEDIATE` keeps its write lock, and the writes that wait for it succeed.
 
 use super::kit::{Client, cluster, is_conflict, run_clients, within};
-use crate::command::FeatureLevel;
-use crate::config::WriteLockTimes;
 use crate::coordinator::Consistency;
 use crate::sim::client::{Stream, options};
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::config::WriteLockTimes;
 use std::time::Duration;
 
 const INSERT: [&str; 1] = ["INSERT INTO t VALUES(0)"];

@@ -12,7 +12,7 @@ use crate::backup::audit::Finding;
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::lineage;
 use crate::backup::storage::{Entry, Error};
-use crate::node::NodeHandle;
+use ferrolite_replica::node::NodeHandle;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most rounds ask for two objects only. All are listed so often that a round costs this many.

@@ -17,14 +17,14 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::files::read_chunks;
 use crate::backup::restore_test::{Failure, Restored};
 use crate::backup::work_dir::WorkDir;
-use crate::db::{Incoming, LogicalHash, SnapshotHeader, SnapshotWriter, hash};
-use crate::node::local_snapshot::LocalSnapshot;
-use crate::sys::machine::disk;
-use crate::sys::machine::threads::give_way;
-use crate::sys::machine::unnamed::{UnnamedFile, margin_bytes};
-use crate::sys::machine::writeback::free;
-use crate::sys::random;
-use crate::text::size::friendly;
+use ferrolite_base::sys::machine::disk;
+use ferrolite_base::sys::machine::threads::give_way;
+use ferrolite_base::sys::machine::unnamed::{UnnamedFile, margin_bytes};
+use ferrolite_base::sys::machine::writeback::free;
+use ferrolite_base::sys::random;
+use ferrolite_base::text::size::friendly;
+use ferrolite_replica::node::local_snapshot::LocalSnapshot;
+use ferrolite_sql::db::{Incoming, LogicalHash, SnapshotHeader, SnapshotWriter, hash};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -50,7 +50,7 @@ pub const NEWER_FORMAT: &str = "its format is not known: a newer version has wri
 pub struct Description {
     pub fingerprint: Fingerprint,
     pub meta: SnapshotHeader,
-    /// Of all pages, see [`crate::db::SnapshotReader::checksum`].
+    /// Of all pages, see [`ferrolite_sql::db::SnapshotReader::checksum`].
     pub checksum: [u8; 32],
     /// Of the database at that entry, and not of the base backup. Nodes compare their databases by
     /// it.

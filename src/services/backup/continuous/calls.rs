@@ -7,7 +7,7 @@ use crate::backup::destination::LIST_TIME_MAX;
 use crate::backup::storage::{
     ASK_TIME_MAX, Entry, Error, ErrorKind, Metadata, Storage, TRANSFER_TIME_MAX,
 };
-use crate::telemetry::vars::archive as counters;
+use ferrolite_base::telemetry::vars::archive as counters;
 use std::sync::Arc;
 use std::time::Instant;
 

@@ -2,8 +2,8 @@
 //! base backup, the verdicts of divergence checks in the log, and the result digests of segments.
 
 use super::fingerprint::Fingerprint;
-use crate::db::digest::{Digest, Mark};
-use crate::db::{Fatal, HashSource, LogicalHash, Writer, build};
+use ferrolite_sql::db::digest::{Digest, Mark};
+use ferrolite_sql::db::{Fatal, HashSource, LogicalHash, Writer, build};
 use raft::{Index, LogId};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;

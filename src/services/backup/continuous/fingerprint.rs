@@ -4,8 +4,8 @@
 //! A node remembers in a small file which fingerprint it has used for which entries. So entries
 //! that an earlier build has applied are marked as such, although this build archives them.
 
-use crate::db::build;
-use crate::sys::durable;
+use ferrolite_base::sys::durable;
+use ferrolite_sql::db::build;
 use raft::Index;
 use serde_json::{Value, json};
 use std::fmt;

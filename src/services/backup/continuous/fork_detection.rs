@@ -7,7 +7,7 @@ use super::name::{BaseName, SegmentName, is_fork_notice};
 use crate::backup::destination::Destination;
 use crate::backup::history::{self, Mark};
 use crate::backup::storage::Error;
-use crate::node::NodeHandle;
+use ferrolite_replica::node::NodeHandle;
 use std::collections::BTreeSet;
 
 /// A known fork is examined anew every so many rounds, or when one of its histories has gone.

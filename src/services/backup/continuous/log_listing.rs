@@ -8,8 +8,8 @@ use super::restore::{RestoreOptions, find_with};
 use super::segment::{OBJECT_BYTES_MAX, Stored, time_after};
 use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError::{self, Failed};
-use crate::command::{Action, Command, Statement};
-use crate::text::size::friendly;
+use ferrolite_base::command::{Action, Command, Statement};
+use ferrolite_base::text::size::friendly;
 use raft::{ClusterId, EntryKind, Index};
 use std::ops::{ControlFlow, RangeInclusive};
 

@@ -11,7 +11,7 @@ use crate::backup::error::BackupError;
 use crate::backup::history::set_aside_prefix;
 use crate::backup::periodic::forks::Fork as PeriodicFork;
 use crate::backup::storage::{ASK_TIME_MAX, Error, Metadata, Storage, TRANSFER_TIME_MAX};
-use crate::config::command_line::say;
+use ferrolite_base::config::command_line::say;
 use raft::ClusterId;
 
 pub fn set_aside(options: &RestoreOptions, id: &str) -> Result<(), BackupError> {

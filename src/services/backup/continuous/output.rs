@@ -4,7 +4,7 @@
 use super::periodic_backups::{PeriodicBackups, Verdict};
 use super::table::{self, Damage, Part};
 use crate::backup::error::BackupError;
-use crate::config::command_line::say;
+use ferrolite_base::config::command_line::say;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::fmt::Display;

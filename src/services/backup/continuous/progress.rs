@@ -1,7 +1,7 @@
 //! The progress that the commands show while they work.
 
-use crate::text::escape_controls;
-use crate::text::size::friendly;
+use ferrolite_base::text::escape_controls;
+use ferrolite_base::text::size::friendly;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};

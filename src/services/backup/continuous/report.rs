@@ -3,8 +3,8 @@
 use crate::backup::age::unix_us;
 use crate::backup::report;
 use crate::backup::restore_test::RestoreTest;
-use crate::coordinator::Service;
-use crate::text::time::utc_us;
+use ferrolite_base::text::time::utc_us;
+use ferrolite_replica::coordinator::Service;
 use raft::Index;
 use serde_json::{Value, json};
 use std::time::Duration;

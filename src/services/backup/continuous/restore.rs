@@ -11,11 +11,11 @@ use crate::backup::periodic::settings::read_keys;
 use crate::backup::storage::Location;
 use crate::backup::warnings;
 use crate::backup::work_dir::{self, WorkDir};
-use crate::config::ExtensionsConfig;
-use crate::config::command_line::say;
-use crate::db::extensions;
-use crate::db::sqlite::keep_temporary_files_in;
-use crate::sys::cancel::Cancel;
+use ferrolite_base::config::ExtensionsConfig;
+use ferrolite_base::config::command_line::say;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_sql::db::extensions;
+use ferrolite_sql::db::sqlite::keep_temporary_files_in;
 use std::path::{Path, PathBuf};
 
 /// Which state is to be restored, and what that needs.

@@ -5,7 +5,7 @@ use crate::backup::periodic::settings::{
     BASE_INTERVAL, CONTINUOUS_KEYS, Keep, Retention, parse_keys, read_file, refuse_unknown,
 };
 use crate::backup::storage::Location;
-use crate::text::json_config::{SettingsError, Time, from_object, get};
+use ferrolite_base::text::json_config::{SettingsError, Time, from_object, get};
 use serde::Deserialize;
 use std::path::Path;
 use std::time::Duration;

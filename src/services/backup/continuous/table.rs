@@ -2,9 +2,9 @@
 
 use super::catalog::{Backups, Point, Range};
 use super::fingerprint::Fingerprint;
-use crate::text::columns::aligned;
-use crate::text::size::friendly;
-use crate::text::time;
+use ferrolite_base::text::columns::aligned;
+use ferrolite_base::text::size::friendly;
+use ferrolite_base::text::time;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

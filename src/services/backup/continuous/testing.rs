@@ -1,13 +1,13 @@
 //! Helpers of the tests.
 
 use crate::backup::storage::{Location, Storage};
-use crate::command::{Action, Command, Request, Statement};
-use crate::sys::cancel::Cancel;
+use ferrolite_base::command::{Action, Command, Request, Statement};
+use ferrolite_base::sys::cancel::Cancel;
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use std::path::Path;
 use std::sync::Arc;
 
-pub use crate::sys::testing::Scratch;
+pub use ferrolite_base::sys::testing::Scratch;
 
 /// The storage in a directory.
 pub fn storage(dir: &Path) -> Arc<dyn Storage> {

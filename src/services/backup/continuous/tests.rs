@@ -15,13 +15,13 @@ use super::testing::{Scratch, command, entry, id, storage};
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::encryption::tests::keys;
 use crate::backup::storage::{Metadata, Storage};
-use crate::command::{Action, LoadChunk, LoadCommit};
-use crate::db::sqlite::{Access, Connection};
-use crate::db::{Item, Writer, WriterOptions, hash};
-use crate::node::database::Database;
-use crate::node::local_snapshot::LocalSnapshot;
 use crate::rng::{self, Rng};
-use crate::sys::cancel::Cancel;
+use ferrolite_base::command::{Action, LoadChunk, LoadCommit};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_replica::node::database::Database;
+use ferrolite_replica::node::local_snapshot::LocalSnapshot;
+use ferrolite_sql::db::sqlite::{Access, Connection};
+use ferrolite_sql::db::{Item, Writer, WriterOptions, hash};
 use raft::{ClusterId, Entry, EntryKind, Index, LogId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Replica {
     }
 
     fn skip(&mut self, entry: Entry) {
-        let command = crate::command::Command::decode(&entry.payload).ok();
+        let command = ferrolite_base::command::Command::decode(&entry.payload).ok();
         self.database.skip(entry.id, command.as_ref()).expect("the machine works");
         self.note(entry);
     }
@@ -553,7 +553,8 @@ fn a_failure_of_the_local_disk_is_no_verdict_on_a_base() {
     let destination = destination(scratch.dir());
     let base = send_base(&destination, &replica);
     let test = || base::test_restore(&destination, &base, dir.dir(), Pace::Background).map(drop);
-    let steps = crate::db::transfer::testing::left_at_steps(|| assert_eq!(test(), Ok(()))).len();
+    let steps =
+        ferrolite_sql::db::transfer::testing::left_at_steps(|| assert_eq!(test(), Ok(()))).len();
     assert!(steps >= 3, "{steps}");
     for failing in 0..steps {
         let mut step = 0;
@@ -563,7 +564,7 @@ fn a_failure_of_the_local_disk_is_no_verdict_on_a_base() {
             }
             step += 1;
         };
-        let tested = crate::db::transfer::testing::with_steps(lose_the_disk, test);
+        let tested = ferrolite_sql::db::transfer::testing::with_steps(lose_the_disk, test);
         assert!(matches!(tested, Err(RestoreError::Failed(_))), "step {failing}: {tested:?}");
     }
 }

@@ -13,7 +13,7 @@ use super::segment;
 use super::table::Damage;
 use crate::backup::destination::{Destination, RestoreError};
 use crate::backup::error::BackupError::{self, Failed};
-use crate::text::size::friendly;
+use ferrolite_base::text::size::friendly;
 
 /// Checks every object, and then restores the newest state into a temporary directory.
 pub fn verify(options: &RestoreOptions, output: &Output) -> Result<(), BackupError> {

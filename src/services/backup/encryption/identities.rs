@@ -1,9 +1,9 @@
 //! The private keys that decrypt backups. No error quotes the content of their file.
 
 use super::KeyError;
-use crate::text::file::read_text;
-use crate::text::json_config::SettingsError;
 use age::IdentityFile;
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::json_config::SettingsError;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::history::Forked;
 use crate::backup::lineage::{self, AMBIGUOUS, Replaced, Timeline};
 use crate::backup::storage::{ASK_TIME_MAX, Entry, Error, Metadata, Storage};
-use crate::text::time::utc_us;
+use ferrolite_base::text::time::utc_us;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,8 +1,8 @@
 //! Carries bytes from a thread that writes to one that reads, with little memory. The reader learns
 //! whether the writer has come to its end.
 
-use crate::sys::machine::threads::give_way;
 use crossbeam_channel::{Receiver, SendTimeoutError, Sender, bounded};
+use ferrolite_base::sys::machine::threads::give_way;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 

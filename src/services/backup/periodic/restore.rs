@@ -7,7 +7,6 @@
 //! After a crash, the next start begins again, unless the load was applied.
 
 use super::settings::{IfMissing, RestoreSettings, read_keys};
-use crate::auth::Callers;
 use crate::backup::empty_start;
 use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError::{self, Failed};
@@ -18,17 +17,18 @@ use crate::backup::restore_test::Fetched;
 use crate::backup::schedule::retry;
 use crate::backup::storage::{Location, Storage};
 use crate::backup::task;
-use crate::coordinator::{
+use ferrolite_base::auth::Callers;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::durable;
+use ferrolite_base::sys::oneshot;
+use ferrolite_base::telemetry::vars;
+use ferrolite_base::text::duration;
+use ferrolite_replica::coordinator::{
     Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic, is_dump,
 };
-use crate::db::load;
-use crate::node::epoch::{Cause, Epoch, Forks};
-use crate::node::{NodeHandle, Store};
-use crate::sys::cancel::Cancel;
-use crate::sys::durable;
-use crate::sys::oneshot;
-use crate::telemetry::vars;
-use crate::text::duration;
+use ferrolite_replica::node::epoch::{Cause, Epoch, Forks};
+use ferrolite_replica::node::{NodeHandle, Store};
+use ferrolite_sql::db::load;
 use raft::ClusterId;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

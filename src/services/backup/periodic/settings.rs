@@ -4,10 +4,10 @@
 use crate::backup::encryption::Keys;
 use crate::backup::error::{BackupError, Context};
 use crate::backup::storage::{Location, MountGuard};
-use crate::text::expand::expand_strictly;
-use crate::text::file::read_text;
-use crate::text::json_config::{Case, Object, SettingsError, Time};
-use crate::text::json_config::{from_object, from_value, parse_object};
+use ferrolite_base::text::expand::expand_strictly;
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::json_config::{Case, Object, SettingsError, Time};
+use ferrolite_base::text::json_config::{from_object, from_value, parse_object};
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::{Path, PathBuf};

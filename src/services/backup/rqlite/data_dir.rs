@@ -13,10 +13,10 @@ use crate::backup::error::Context;
 use crate::backup::files::read_chunks;
 use crate::backup::journals;
 use crate::backup::wal_file::{End, WalFile};
-use crate::db::sqlite::overlay::JOURNAL_BYTES;
-use crate::db::transfer::swap::with_suffix;
-use crate::sys::files::if_found;
-use crate::text::time;
+use ferrolite_base::sys::files::if_found;
+use ferrolite_base::text::time;
+use ferrolite_sql::db::sqlite::overlay::JOURNAL_BYTES;
+use ferrolite_sql::db::transfer::swap::with_suffix;
 use flate2::read::GzDecoder;
 use rustix::fs::FlockOperation;
 use std::cmp::Reverse;
@@ -105,7 +105,7 @@ impl DataDir {
         let unread = format!("{} cannot be read", dir.display());
         std::fs::read_dir(dir).context(&unread)?;
         let is_known = [LOG, DATABASE].iter().chain(&STORES).any(|name| dir.join(name).exists());
-        if dir.join(crate::node::open::WAL_DIR).exists() || !is_known {
+        if dir.join(ferrolite_replica::node::open::WAL_DIR).exists() || !is_known {
             return Err(Failed(format!(
                 "{} is not the data directory of an rqlite node: it would have {LOG} and {DATABASE}",
                 dir.display()
@@ -316,8 +316,8 @@ fn check_sum(path: &Path, sum: u32) -> Result<(), BackupError> {
     let dir = path.parent().unwrap_or(Path::new("."));
     let sidecar = format!("{name}.crc32");
     let unread = format!("{sidecar} cannot be read");
-    let text =
-        crate::sys::durable::read_checksummed(dir, &sidecar, SIDECAR_BYTES_MAX).context(&unread)?;
+    let text = ferrolite_base::sys::durable::read_checksummed(dir, &sidecar, SIDECAR_BYTES_MAX)
+        .context(&unread)?;
     let Some(text) = text else { return Ok(()) };
     let value: serde_json::Value = serde_json::from_str(&text).context(&unread)?;
     if value["disabled"] == true || value["type"] != "castagnoli" {

@@ -6,15 +6,15 @@
 //! crash in between loses nothing: the next start loads the file again, and nobody has written
 //! meanwhile.
 
-use crate::auth::Callers;
 use crate::backup::task;
-use crate::config::Config;
-use crate::coordinator::{Coordinator, LoadSource, ServeLoads};
-use crate::node::NodeHandle;
-use crate::node::crash_note::blame_machine;
-use crate::sys::cancel::Cancel;
-use crate::sys::durable;
-use crate::sys::files::if_found;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::config::Config;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::durable;
+use ferrolite_base::sys::files::if_found;
+use ferrolite_replica::coordinator::{Coordinator, LoadSource, ServeLoads};
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_replica::node::crash_note::blame_machine;
 use std::fs::File;
 use std::io;
 use std::path::Path;

@@ -2,8 +2,8 @@
 //! fails the backups until it is back, and not the node. So does a directory that has vanished.
 
 use super::{Entry, Error, Head, Location, Metadata, MountGuard, Storage};
-use crate::sys::cancel::Cancel;
-use crate::telemetry::vars;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::telemetry::vars;
 use std::io::Read;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

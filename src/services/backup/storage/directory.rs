@@ -9,11 +9,11 @@
 
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
 use crate::backup::files::read_chunks;
-use crate::sys::cancel::Cancel;
-use crate::sys::files::{if_found, remove_if_there};
-use crate::sys::machine::threads::give_way;
-use crate::sys::machine::writeback::{PORTION_BYTES, Writeback, next_portion};
-use crate::sys::random;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::files::{if_found, remove_if_there};
+use ferrolite_base::sys::machine::threads::give_way;
+use ferrolite_base::sys::machine::writeback::{PORTION_BYTES, Writeback, next_portion};
+use ferrolite_base::sys::random;
 use serde_json::{Value, json};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -498,7 +498,7 @@ mod tests {
 
     #[test]
     fn an_object_keeps_its_metadata_if_the_upload_ends_between_the_two_renames() {
-        let scratch = crate::sys::testing::Scratch::new();
+        let scratch = ferrolite_base::sys::testing::Scratch::new();
         let (dir, limit) = (scratch.dir(), Duration::from_secs(60));
         let storage = Directory::new(dir.to_owned(), Cancel::default());
         let metadata = Metadata::from([("index".to_owned(), "7".to_owned())]);

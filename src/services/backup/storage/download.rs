@@ -2,7 +2,7 @@
 
 use super::web::Retries;
 use super::{Error, ErrorKind};
-use crate::client::Answer;
+use ferrolite_transport::client::Answer;
 use std::io::{self, Read};
 
 /// The body of an object. `request` asks for the object again, with the value of a `Range` header.

@@ -2,8 +2,8 @@
 //! "200 OK" to everything.
 
 use super::{Error, ErrorKind, Location, Metadata, Storage};
-use crate::client::testing::{Server, reply};
-use crate::sys::cancel::Cancel;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_transport::client::testing::{Server, reply};
 use serde_json::{Value, json};
 use std::fmt::Debug;
 use std::sync::Arc;

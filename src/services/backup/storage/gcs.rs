@@ -8,13 +8,13 @@ use super::web::{
     self, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, left, now_s,
 };
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
-use crate::client::{Answer, Client};
-use crate::sys::cancel::Cancel;
-use crate::text::file::read_text;
-use crate::text::time::parse_utc;
-use crate::tls::digest;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::time::parse_utc;
+use ferrolite_base::tls::digest;
+use ferrolite_transport::client::{Answer, Client};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -485,7 +485,7 @@ fn assertion(key: &Key, now: i64) -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::testing::{Server, reply};
+    use ferrolite_transport::client::testing::{Server, reply};
 
     #[test]
     fn lists_and_metadata_are_read() {

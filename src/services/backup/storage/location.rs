@@ -5,11 +5,13 @@ use super::directory::Directory;
 use super::gcs::{Gcs, GcsSettings};
 use super::s3::{self, S3, S3Settings};
 use super::{Error, ErrorKind, Storage};
-use crate::sys::cancel::Cancel;
-use crate::text::expand::expand_strictly;
-use crate::text::file::read_text;
-use crate::text::json_config::{Case, Object, SettingsError, Text, from_value, parse_object};
-use crate::text::percent;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::text::expand::expand_strictly;
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::json_config::{
+    Case, Object, SettingsError, Text, from_value, parse_object,
+};
+use ferrolite_base::text::percent;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

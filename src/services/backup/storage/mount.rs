@@ -3,7 +3,7 @@
 
 use super::{Error, ErrorKind};
 use crate::backup::files::holds_only;
-use crate::sys::durable;
+use ferrolite_base::sys::durable;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -1,11 +1,11 @@
 //! What the storages that are reached over HTTP share.
 
 use super::{Error, ErrorKind};
-use crate::client::{self, Answer, Client, ClientSettings, Proxies, TlsSettings};
-use crate::sys::cancel::Cancel;
-use crate::sys::random;
-use crate::text::percent;
-use crate::text::time::parse_http;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::sys::random;
+use ferrolite_base::text::percent;
+use ferrolite_base::text::time::parse_http;
+use ferrolite_transport::client::{self, Answer, Client, ClientSettings, Proxies, TlsSettings};
 use std::io::Read;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

@@ -4,10 +4,10 @@
 
 use super::schema;
 use super::settings::CdcSettings;
-use crate::command::change::Change;
-use crate::db::Readers;
-use crate::db::changes::ListedChange;
-use crate::json::{ObjectWriter, Values, write_array, write_event};
+use ferrolite_base::command::change::Change;
+use ferrolite_sql::db::Readers;
+use ferrolite_sql::db::changes::ListedChange;
+use ferrolite_sql::json::{ObjectWriter, Values, write_array, write_event};
 use raft::Index;
 use regex_lite::{Regex, RegexBuilder};
 use std::collections::BTreeSet;

@@ -11,16 +11,16 @@ use super::message::{self, Group};
 use super::settings::{CdcSettings, Endpoint};
 use super::webhook::{DeliveryError, Post};
 use crate::changes::{Follower, Hub, Next};
-use crate::client::{Client, ClientSettings};
-use crate::command::Action;
-use crate::coordinator::{Coordinator, Service};
-use crate::db::changes::{self, Cursor, Delivery};
-use crate::node::applier_thread::now_us;
-use crate::node::{NodeHandle, change_list};
-use crate::sys::cancel::Cancel;
-use crate::telemetry::alarms::Alarm;
-use crate::telemetry::vars::cdc_service as vars;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use ferrolite_base::command::Action;
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::telemetry::vars::cdc_service as vars;
+use ferrolite_replica::coordinator::{Coordinator, Service};
+use ferrolite_replica::node::applier_thread::now_us;
+use ferrolite_replica::node::{NodeHandle, change_list};
+use ferrolite_sql::db::changes::{self, Cursor, Delivery};
+use ferrolite_transport::client::{Client, ClientSettings};
 use parking_lot::Mutex;
 use raft::{Index, Term};
 use serde_json::{Value, json};
@@ -100,7 +100,7 @@ impl Cdc {
     fn sink(&self) -> String {
         match &self.settings.endpoint {
             Endpoint::Stdout => "stdout".to_owned(),
-            Endpoint::Http { url, .. } => crate::text::url::without_secrets(url),
+            Endpoint::Http { url, .. } => ferrolite_base::text::url::without_secrets(url),
         }
     }
 }

@@ -1,9 +1,11 @@
 //! Reads `-cdc-config`: the word `stdout`, a URL, or a JSON file with rqlite's keys.
 
-use crate::client::TlsSettings;
-use crate::text::file::read_text;
-use crate::text::json_config::{Object, SettingsError, Text, Time, from_object, parse_object};
-use crate::tls::CertificateFiles;
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::json_config::{
+    Object, SettingsError, Text, Time, from_object, parse_object,
+};
+use ferrolite_base::tls::CertificateFiles;
+use ferrolite_transport::client::TlsSettings;
 use regex_lite::Regex;
 use serde::Deserialize;
 use serde_json::Value;

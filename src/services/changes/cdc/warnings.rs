@@ -1,8 +1,8 @@
 //! What the file of `-cdc-config` accepts, but probably does not say what was meant.
 
 use super::settings::CdcSettings;
-use crate::text::file::read_text;
-use crate::text::lint::{is_padded, repeated_keys};
+use ferrolite_base::text::file::read_text;
+use ferrolite_base::text::lint::{is_padded, repeated_keys};
 use serde_json::{Map, Value};
 
 const TIMES: [&str; 5] = [

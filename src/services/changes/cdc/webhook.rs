@@ -2,7 +2,7 @@
 //!
 //! Redirects with 307 or 308 are followed on the same host, but not from HTTPS to HTTP.
 
-use crate::client::{Answer, Client, Error, ErrorKind, redirected};
+use ferrolite_transport::client::{Answer, Client, Error, ErrorKind, redirected};
 use std::io;
 use std::time::Duration;
 

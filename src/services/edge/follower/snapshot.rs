@@ -1,9 +1,6 @@
 //! How the thread `follow` takes a snapshot, which may be of another history.
 
 use super::{Following, PAUSE_MIN, SOURCE_AGE_MAX, broken, invalid};
-use crate::client::Answer;
-use crate::command::FeatureLevel;
-use crate::db::{Incoming, SnapshotHeader};
 use crate::edge::SNAPSHOT_PATH;
 use crate::edge::download::Download;
 use crate::edge::frame::{self, Description};
@@ -11,9 +8,12 @@ use crate::edge::log_stream::pace;
 use crate::edge::report::{FOLLOWING, SNAPSHOT};
 use crate::edge::rivals::Verdict;
 use crate::edge::upstream::{FollowError, Upstream};
-use crate::node::edge;
-use crate::node::epoch::{self, Epoch};
-use crate::sys::{clock, durable, random};
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::sys::{clock, durable, random};
+use ferrolite_replica::node::edge;
+use ferrolite_replica::node::epoch::{self, Epoch};
+use ferrolite_sql::db::{Incoming, SnapshotHeader};
+use ferrolite_transport::client::Answer;
 use raft::ClusterId;
 use std::ops::Range;
 use std::time::{Duration, Instant};

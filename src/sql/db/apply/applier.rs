@@ -3,7 +3,6 @@
 //! Only the functions here begin and end transactions and savepoints. So all observers learn of
 //! each of them (see `observer`).
 
-use crate::command::{Command, KeepChanges, Outcome};
 use crate::db::apply::changes::Changes as ChangeList;
 use crate::db::apply::checkpoints::{Checkpoints, WAL_BYTES_KEPT};
 use crate::db::apply::counters::{Counters, Saved};
@@ -35,7 +34,8 @@ use crate::db::policy::settings::{FLAGS, PragmaSettings};
 use crate::db::policy::{change_counts, clock, functions, random, work};
 use crate::db::sqlite::page_cache::PageCache;
 use crate::db::sqlite::{Connection, PreparedStatement};
-use crate::sys::budget;
+use ferrolite_base::command::{Command, KeepChanges, Outcome};
+use ferrolite_base::sys::budget;
 use raft::{ClusterId, Index, LogId};
 
 /// The page cache up to feature level 3, in KiB, and at all levels the memory of a sort. The cache

@@ -3,7 +3,7 @@
 //! that may lose the write lock, to keep its rowids.
 
 use super::reserved_rowids::append;
-use crate::command::RowidRange;
+use ferrolite_base::command::RowidRange;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

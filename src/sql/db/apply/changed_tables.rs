@@ -3,11 +3,6 @@
 //!
 //! Applier thread only, between statements.
 
-use crate::command::change::{
-    Change, ChangedColumn, ChangedTable, Changes, EncodeRow, RowState, encode_row, encode_schema,
-    encode_table,
-};
-use crate::command::{DecodeError, Value};
 use crate::db::fatal::Fatal;
 use crate::db::limits::COLUMNS_MAX;
 use crate::db::own_table;
@@ -16,6 +11,11 @@ use crate::db::policy::captured_rows::Captured;
 use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, Step};
 use crate::db::table_info;
+use ferrolite_base::command::change::{
+    Change, ChangedColumn, ChangedTable, Changes, EncodeRow, RowState, encode_row, encode_schema,
+    encode_table,
+};
+use ferrolite_base::command::{DecodeError, Value};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 

@@ -20,8 +20,6 @@
 //! both cases the list names the table, and its readers must read it again. Our own SQL must never
 //! fail because of what a client writes: without a list, the same entry would succeed.
 
-use crate::command::change::{ChunkHead, encode_replaced, encode_schema, split_record};
-use crate::command::{KeepChanges, time};
 use crate::db::apply::changed_tables::{self, ChangedTables};
 use crate::db::apply::entry_changes::{DOING, EntryChanges, Listed, damaged, failed};
 use crate::db::apply::observer::{EntryEnd, EntryStart, Observer};
@@ -36,6 +34,8 @@ use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::policy::captured_rows::{self, on_row};
 use crate::db::sqlite::{Cached, Connection, PreparedStatement};
 use crate::db::{own_table, table_info};
+use ferrolite_base::command::change::{ChunkHead, encode_replaced, encode_schema, split_record};
+use ferrolite_base::command::{KeepChanges, time};
 use raft::Index;
 use std::collections::BTreeSet;
 

@@ -26,7 +26,7 @@ use crate::db::read::slow_reads::SHORT_READ_TIME;
 use crate::db::sqlite::disk_space::{DiskSpace, Metered};
 use crate::db::sqlite::wal::{Wal, WalPosition};
 use crate::db::sqlite::{Connection, SqliteError};
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

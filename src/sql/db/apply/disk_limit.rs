@@ -151,8 +151,8 @@ fn measure_growth(connection: &Connection) -> Result<u64, Fatal> {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::{Action, FeatureLevel, Request, Settings};
     use crate::db::tests::{Node, request_of, show};
+    use ferrolite_base::command::{Action, FeatureLevel, Request, Settings};
 
     const MIB: usize = 1024 * 1024;
 

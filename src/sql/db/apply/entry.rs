@@ -1,6 +1,5 @@
 //! Applies one entry: inside the transaction of its group, or alone in transactions of its own.
 
-use crate::command::{Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, time};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::item::Item;
 use crate::db::apply::load_parts::TEXT_GIVEN_UP;
@@ -18,6 +17,9 @@ use crate::db::own_table::settings;
 use crate::db::policy;
 use crate::db::policy::grants::Restriction;
 use crate::db::session::kind::{self, Determinism};
+use ferrolite_base::command::{
+    Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, time,
+};
 use raft::LogId;
 
 const TEXT_IS_ALONE: &str = "an entry that is alone needs nothing more";

@@ -1,12 +1,14 @@
 //! What the entry that runs has changed so far, until it is written: see `changes`. Applier thread
 //! only.
 
-use crate::command::DecodeError;
-use crate::command::change::{Change, Changes, ChunkHead, Record, encode_unlisted, split_record};
 use crate::db::apply::observer::UndoableList;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::changes::{CHUNK_BYTES, Chunks, row_behind, row_of};
 use crate::db::sqlite::{Connection, SqliteError};
+use ferrolite_base::command::DecodeError;
+use ferrolite_base::command::change::{
+    Change, Changes, ChunkHead, Record, encode_unlisted, split_record,
+};
 use raft::Index;
 use std::sync::Arc;
 

@@ -1,13 +1,13 @@
 //! Applies a batch of entries in as few groups as possible. A group has one transaction.
 
-use crate::command::{Outcome, Repeat, StatementResult};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::disk_limit;
 use crate::db::apply::entry::Entry;
 use crate::db::apply::item::Item;
 use crate::db::apply::{large, supervision};
 use crate::db::fatal::{self, Fatal};
-use crate::sys::clock;
+use ferrolite_base::command::{Outcome, Repeat, StatementResult};
+use ferrolite_base::sys::clock;
 use raft::LogId;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! What a log entry holds for the state machine.
 
-use crate::command::{Action, Command, DecodeError, Tag, codec};
 use crate::db::fatal::Fatal;
+use ferrolite_base::command::{Action, Command, DecodeError, Tag, codec};
 use raft::{Entry, EntryKind, LogId};
 use std::borrow::Cow;
 use std::sync::Arc;

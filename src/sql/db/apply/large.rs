@@ -14,8 +14,6 @@
 //! ([`LargeTransaction::point_bytes`]), and may be refused once the entry has added 10 MiB to the
 //! database.
 
-use crate::command::{Action, Code, Command, Commit, LoadScript, Outcome, Repeat, SqlError};
-use crate::command::{StatementId, Tag};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::result::Applied;
 use crate::db::apply::supervision;
@@ -23,7 +21,11 @@ use crate::db::applying::{Refusals, SpaceRequest};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::sqlite::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES};
-use crate::sys::mutant::mutant;
+use ferrolite_base::command::{
+    Action, Code, Command, Commit, LoadScript, Outcome, Repeat, SqlError,
+};
+use ferrolite_base::command::{StatementId, Tag};
+use ferrolite_base::sys::mutant::mutant;
 use raft::{Index, LogId};
 use std::cell::Cell;
 use std::ops::Range;

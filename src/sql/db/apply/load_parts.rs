@@ -8,13 +8,13 @@
 //! u64, entry time of the last part i64, integers little-endian). Part number `n` is the row
 //! [`ROW_PART_FIRST`] `+ n`.
 
-use crate::command::{LoadChunk, LoadCommit};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::own_table::changes::ROW_CHUNK_BEHIND;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use ferrolite_base::command::{LoadChunk, LoadCommit};
 use raft::bytes::Reader;
 
 const ROW_LOAD: i64 = 6;

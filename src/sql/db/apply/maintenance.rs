@@ -1,12 +1,12 @@
 //! VACUUM and `PRAGMA optimize`, as entries of their own or as clients' statements.
 
-use crate::command::Outcome;
 use crate::db::apply::applier::Applier;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::{large, supervision};
 use crate::db::fatal::{Fatal, refusal};
 use crate::db::own_table::catalogue;
 use crate::db::tables::TableSet;
+use ferrolite_base::command::Outcome;
 
 /// Runs `PRAGMA optimize` on all tables, not only on those that this connection happened to
 /// use. Gives SQLite's message if the content is the reason for a failure (for example a value

@@ -4,10 +4,10 @@
 //! is an [`Observer`], and `applier` tells all of them about each event. Observers do not use each
 //! other. A new one needs an `impl Observer` and a field in `observers`.
 
-use crate::command::{Command, FeatureLevel, Outcome, RequestId};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::record::EntryProgress;
 use crate::db::sqlite::Connection;
+use ferrolite_base::command::{Command, FeatureLevel, Outcome, RequestId};
 use raft::{Index, LogId};
 
 /// An entry whose statements are about to run.

@@ -15,7 +15,6 @@
 //! outcome), 3 with an error and its text, 4 the same for a read. From feature level 5 on, a row
 //! begins with [`CarriedState`]: its two numbers, and one byte for each of its flags.
 
-use crate::command::{Outcome, StatementResult};
 use crate::db::apply::observer::{EntryStart, Observer};
 use crate::db::apply::request_ids::OUTCOME_BYTES_MAX;
 use crate::db::apply::result::{PendingRows, Rows, StatementEnd};
@@ -24,6 +23,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use ferrolite_base::command::{Outcome, StatementResult};
 use raft::Index;
 use raft::bytes::Reader;
 

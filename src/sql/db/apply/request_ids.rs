@@ -29,8 +29,6 @@
 //! little-endian). One more row, [`ROW_TRIMMED`], tells up to which index ids of either kind were
 //! removed.
 
-use crate::command::request_id::TEXT_EXPIRED;
-use crate::command::{Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time};
 use crate::db::apply::client_keys::{self, ClientKeys, KeyRetention, Store};
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
@@ -39,6 +37,8 @@ use crate::db::own_table::changes::ROW_CHUNK_FIRST;
 use crate::db::own_table::record::{ROW_TRIMMED, TRIMMED_BYTES};
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use ferrolite_base::command::request_id::TEXT_EXPIRED;
+use ferrolite_base::command::{Commit, FeatureLevel, Outcome, Repeat, RequestId, ValueRef, time};
 use raft::bytes::Reader;
 use raft::{Index, LogId, Term};
 use std::collections::hash_map::{Entry, RandomState};

@@ -1,13 +1,13 @@
 //! Request ids must work with everything that can happen between a request and its repeat: batches,
 //! rollbacks, crashes, time.
 
-use crate::command::{Action, Command, Repeat, Request, RequestId};
 use crate::db::apply::request_ids::{
     CLIENT_IDS_KEPT_US, CLIENT_IDS_MAX, OUTCOME_BYTES_MAX, SERVER_IDS_KEPT_ENTRIES,
     SERVER_IDS_KEPT_US,
 };
 use crate::db::tests::{Node, execute, request, request_of, show, transaction};
 use crate::db::*;
+use ferrolite_base::command::{Action, Command, Repeat, Request, RequestId};
 use raft::{Index, LogId, Term};
 
 const TIME_US: i64 = 1_700_000_000_000_000;
@@ -255,9 +255,9 @@ fn a_crash_between_statements_loses_no_result() {
     for with_large in [false, true] {
         let mut wanted = request_of(&statements);
         wanted.statements[8].parameters = (1..=3)
-            .map(|n| crate::command::Parameter {
+            .map(|n| ferrolite_base::command::Parameter {
                 name: None,
-                value: crate::command::Value::Integer(n),
+                value: ferrolite_base::command::Value::Integer(n),
             })
             .collect();
         if !with_large {

@@ -5,7 +5,7 @@
 //! inserts more rows in the validation than it did at first. Two transactions that copy a whole
 //! table into the same empty one conflict too, because SQLite keeps the rowids in such a copy.
 
-use crate::command::{CommitStep, RowidRange};
+use ferrolite_base::command::{CommitStep, RowidRange};
 
 /// Larger rowids come from no sequence, so that a mark never fills a table.
 pub(super) const ROWID_MAX: i64 = 1 << 62;

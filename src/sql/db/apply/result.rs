@@ -1,6 +1,6 @@
 //! The results of statements, of strings of SQL and of entries.
 
-use crate::command::{Column, Outcome, StatementResult, Value};
+use ferrolite_base::command::{Column, Outcome, StatementResult, Value};
 
 /// The rows of a statement that has columns.
 #[derive(Clone, Default)]

@@ -3,8 +3,8 @@
 //! A released level never changes, because old logs and backups are replayed by it. The logs that
 //! released programs have recorded in `tests/fixtures/releases/` guard that.
 
-use crate::command::FeatureLevel;
-use crate::sys::mutant::mutant;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_base::sys::mutant::mutant;
 
 /// The rules of one level. A connection is opened anew when the level rises.
 #[derive(Clone, Copy, Debug)]

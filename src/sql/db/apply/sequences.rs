@@ -5,7 +5,6 @@
 //! The write that has asked for them takes them from its [`RowidPool`]. Every other insert gets a
 //! rowid above both the mark and the largest rowid. A table without a mark behaves as in SQLite.
 
-use crate::command::{Outcome, Reservation, ValueRef};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::assigned_rowids::{are_recorded, record};
 use crate::db::apply::observer::Observer;
@@ -15,6 +14,7 @@ use crate::db::own_table::{self, rowid_marks::Marks};
 use crate::db::quote::identifier;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use crate::db::table_info;
+use ferrolite_base::command::{Outcome, Reservation, ValueRef};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

@@ -3,12 +3,12 @@
 //!
 //! Runs on the applier thread. Nothing depends on it.
 
-use crate::command::{Action, Command, Commit, Repeat, StatementResult};
 use crate::db::Outcome;
 use crate::db::apply::observer::{EntryEnd, Observer};
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::Connection;
-use crate::telemetry::vars::db as vars;
+use ferrolite_base::command::{Action, Command, Commit, Repeat, StatementResult};
+use ferrolite_base::telemetry::vars::db as vars;
 
 /// The numbers of the entries in the open transaction. They are counted only when it is committed,
 /// since it may be rolled back and run again.

@@ -20,7 +20,7 @@ use crate::db::apply::{large, supervision};
 use crate::db::fatal::Fatal;
 use crate::db::policy::work;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
-use crate::sys::cancel;
+use ferrolite_base::sys::cancel;
 use std::cell::Cell;
 use std::sync::OnceLock;
 

@@ -7,12 +7,12 @@
 //! A statement may be cancelled only if every replica waits for the decision about it. So where
 //! counts can differ between replicas, a statement is long well before it is cancellable.
 
-use crate::command::{Action, Command, Ending, StatementId};
 use crate::db::apply::rules::Rules;
 use crate::db::apply::step_budget::STEPS_PER_PORTION;
 use crate::db::applying::{Applying, Refusals, Scope, SpaceRequest, SupervisionRules, long_steps};
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::disk_space;
+use ferrolite_base::command::{Action, Command, Ending, StatementId};
 use raft::LogId;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

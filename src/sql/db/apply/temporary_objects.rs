@@ -5,9 +5,9 @@
 //! that hides one of `main`, which the next statement would get instead, and a trigger on a table
 //! of `main`, which would stop firing.
 
-use crate::command::{Code, SessionState, SqlError};
 use crate::db::apply::applier::Applier;
 use crate::db::fatal::Fatal;
+use ferrolite_base::command::{Code, SessionState, SqlError};
 
 pub(super) const TEXT_UNUSED: &str = "temporary tables, indexes, triggers and views are not allowed \
     in the last statement of a request, because they end with it";

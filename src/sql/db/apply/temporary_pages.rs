@@ -4,12 +4,12 @@
 //! copies the pages that it has changed in SQLite's temporary database into the reserved table. The
 //! commit that ends the entry removes them, with the rows of `partial_results`.
 
-use crate::command::ValueRef;
 use crate::db::apply::applier::Applier;
 use crate::db::apply::partial_results::ROW_LOWEST;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
 use crate::db::policy::authorizer::RESERVED_TABLE;
+use ferrolite_base::command::ValueRef;
 
 /// The row of a page is this plus its number.
 const ROW_ZERO: i64 = 2 * ROW_LOWEST;

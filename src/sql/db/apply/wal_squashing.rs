@@ -12,7 +12,7 @@ use crate::db::fatal::Fatal;
 use crate::db::read::pool::Readers;
 use crate::db::sqlite::wal::{Squashed, Wal, WalPosition};
 use crate::db::sqlite::{Connection, SqliteError};
-use crate::sys::clock;
+use ferrolite_base::sys::clock;
 use std::time::{Duration, Instant};
 
 /// Commits are squashed when they have this many bytes.

@@ -3,13 +3,13 @@
 //! statements that still fail.
 
 use super::{Backup, BackupOptions, Format};
-use crate::command::{Action, Request, Statement, ValueRef};
 use crate::db::dump;
 use crate::db::load::tests::{Node, entries_if_fit};
 use crate::db::policy::shadow;
 use crate::db::sqlite::{Access, Connection, Step};
 use crate::db::tests::{execute, show};
 use crate::rng::Rng;
+use ferrolite_base::command::{Action, Request, Statement, ValueRef};
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;

@@ -6,7 +6,6 @@
 //! faster, but it could easily go wrong.
 
 use super::{BUFFER_BYTES, MayGoOn};
-use crate::command::{Extensions, ValueRef};
 use crate::db::extensions::add_for_reads;
 use crate::db::fatal::Fatal;
 use crate::db::hash::{self, LogicalHash};
@@ -16,7 +15,8 @@ use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::quote::literal;
 use crate::db::sqlite::overlay::{JOURNAL_BYTES, Overlay};
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
-use crate::sys::random;
+use ferrolite_base::command::{Extensions, ValueRef};
+use ferrolite_base::sys::random;
 use std::io::{self, Write};
 use std::path::Path;
 

@@ -2,11 +2,11 @@
 //! must end early.
 
 use super::*;
-use crate::command::{Action, Request, Statement};
 use crate::db::dump::logical_dump;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, Scratch, show};
+use ferrolite_base::command::{Action, Request, Statement};
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};

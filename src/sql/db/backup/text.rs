@@ -14,12 +14,12 @@
 
 use super::rows::{Fault, Rows};
 use super::{MayGoOn, view_dependencies};
-use crate::command::ValueRef;
 use crate::db::own_table;
 use crate::db::policy::authorizer::{RESERVED_TABLE, belongs_to_sqlite};
 use crate::db::policy::shadow::Names;
 use crate::db::quote::literal;
 use crate::db::sqlite::{self, Connection, PreparedStatement, SqliteError, Step};
+use ferrolite_base::command::ValueRef;
 use std::io::{self, Write};
 
 /// Writes the text. `only` names the tables; if it is empty, all tables are written.

@@ -23,7 +23,7 @@ pub fn discard(dir: &Path) -> io::Result<()> {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(FILE_PREFIX) {
             std::fs::remove_file(entry.path())
-                .map_err(crate::sys::access::naming(&entry.path()))?;
+                .map_err(ferrolite_base::sys::access::naming(&entry.path()))?;
         }
     }
     Ok(())

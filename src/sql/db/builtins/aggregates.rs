@@ -1,9 +1,9 @@
 //! The aggregate and window functions `bit_and`, `bit_or`, `bit_xor` and `any_value`.
 
-use crate::command::{Value, ValueRef};
 use crate::db::policy::work;
 use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Aggregate, Arguments, SqliteError};
+use ferrolite_base::command::{Value, ValueRef};
 
 const STEPS_PER_INTEGER: usize = 4;
 const COPIED_BYTES_PER_STEP: usize = 64;

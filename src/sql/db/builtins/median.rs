@@ -1,9 +1,9 @@
 //! The aggregate and window function `median`.
 
-use crate::command::ValueRef;
 use crate::db::policy::work;
 use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Aggregate, Arguments, SqliteError};
+use ferrolite_base::command::ValueRef;
 
 /// The share of one value in the work of sorting.
 const STEPS_PER_VALUE: usize = 2;

@@ -19,12 +19,12 @@ mod variance;
 mod vector;
 pub(super) mod vector_index;
 
-use crate::command::Extensions;
 use crate::db::policy::{self, work};
 use crate::db::sqlite::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
-use crate::sys::random;
-use crate::tls::digest;
 use aggregates::{AND, AnyValue, Bits, OR, XOR};
+use ferrolite_base::command::Extensions;
+use ferrolite_base::sys::random;
+use ferrolite_base::tls::digest;
 use std::ffi::CStr;
 use variance::Variance;
 

@@ -4,13 +4,13 @@ mod second_set;
 
 use super::vector::{Component, cosine, euclidean};
 use super::{SECOND_AGGREGATES, SECOND_SCALARS};
-use crate::command::{Action, FeatureLevel, Request, SessionState, Settings, Statement};
 use crate::db::policy::callable::BUILT_IN;
 use crate::db::policy::random::Random;
 use crate::db::session::overlays::{OpenOverlay, Start};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, execute, request, request_of, show};
 use crate::db::{ReaderOptions, Readers, extensions};
+use ferrolite_base::command::{Action, FeatureLevel, Request, SessionState, Settings, Statement};
 use std::path::Path;
 use std::sync::Arc;
 

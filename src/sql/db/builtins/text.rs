@@ -2,10 +2,10 @@
 //!
 //! The hashes are not OpenSSL's, because the configuration of a machine may forbid some of those.
 
-use crate::command::ValueRef;
 use crate::db::policy::work;
 use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Arguments, SqliteError};
+use ferrolite_base::command::ValueRef;
 use sha2::Digest;
 
 const BYTES_PER_STEP: usize = 4;

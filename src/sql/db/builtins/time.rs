@@ -7,10 +7,10 @@
 //! A text that is no date or time gives NULL. A date moves by whole days, and a time of day wraps
 //! at midnight. A skipped or repeated time has the offset from before the change.
 
-use crate::command::ValueRef;
 use crate::db::policy::work;
 use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Arguments, SqliteError};
+use ferrolite_base::command::ValueRef;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};

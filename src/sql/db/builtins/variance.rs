@@ -3,9 +3,9 @@
 //! They keep two sums, so their memory is constant. The sums have twice the precision of a float:
 //! the result is their difference, and a value that leaves a window is subtracted from them.
 
-use crate::command::ValueRef;
 use crate::db::policy::work;
 use crate::db::sqlite::{Aggregate, Arguments, SqliteError};
+use ferrolite_base::command::ValueRef;
 
 const STEPS_PER_VALUE: usize = 4;
 /// No sum of squares can overflow below this.

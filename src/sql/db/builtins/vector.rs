@@ -7,10 +7,10 @@
 //! From 16 dimensions on, their last digits may differ from libSQL's. `'[1 2]'` is an error, where
 //! libSQL reads 12.
 
-use crate::command::ValueRef;
 use crate::db::policy::work;
 use crate::db::sqlite::memory::MemoryCharge;
 use crate::db::sqlite::{Arguments, SqliteError, format_real};
+use ferrolite_base::command::ValueRef;
 use std::borrow::Cow;
 use std::rc::Rc;
 

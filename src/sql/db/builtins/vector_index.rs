@@ -8,8 +8,6 @@
 //! last. The options that tune libSQL's approximate search are accepted and have no effect.
 
 use super::vector::{self, DIMENSIONS_MAX};
-use crate::command::Right;
-use crate::command::ValueRef;
 use crate::db::policy::grants;
 use crate::db::policy::work;
 use crate::db::quote::{identifier, literal};
@@ -18,6 +16,8 @@ use crate::db::sqlite::{
 };
 use crate::db::table_info;
 use crate::db::tokens::{self, Token, Tokens};
+use ferrolite_base::command::Right;
+use ferrolite_base::command::ValueRef;
 
 const MARKER: &str = "libsql_vector_idx";
 

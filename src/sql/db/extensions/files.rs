@@ -4,9 +4,9 @@
 //! plain names: nothing can be written outside of the one directory. Runs on the main thread at the
 //! start.
 
-use crate::command::Extension;
-use crate::sys::durable;
-use crate::sys::files::if_found;
+use ferrolite_base::command::Extension;
+use ferrolite_base::sys::durable;
+use ferrolite_base::sys::files::if_found;
 use flate2::bufread::DeflateDecoder;
 use flate2::read::GzDecoder;
 use rawzip::{CompressionMethod, ZipArchive};

@@ -2,10 +2,10 @@
 //! (`-extensions-path`).
 //!
 //! Which extensions the nodes use is part of the replicated state. An entry of the log changes it
-//! ([`crate::command::Action::UseExtensions`]), so all nodes apply the same entries with the same
-//! libraries, also when they apply them later. The leader writes that entry when all members offer
-//! the same files (`node::extensions`). Until then the nodes go on with the files before, of which
-//! each keeps a copy.
+//! ([`ferrolite_base::command::Action::UseExtensions`]), so all nodes apply the same entries with
+//! the same libraries, also when they apply them later. The leader writes that entry when all
+//! members offer the same files (`node::extensions`). Until then the nodes go on with the files
+//! before, of which each keeps a copy.
 //!
 //! `files` finds the libraries that the flag names. `loaded` and `linker` bring them into the
 //! process. This file adds them to connections. Any thread.
@@ -25,10 +25,10 @@ mod files;
 mod linker;
 mod loaded;
 
-use crate::command::{Extension, Extensions};
-use crate::config::ExtensionsConfig;
 use crate::db::builtins;
 use crate::db::sqlite::{Connection, Function, Library, Message, SqliteError, replaced_collations};
+use ferrolite_base::command::{Extension, Extensions};
+use ferrolite_base::config::ExtensionsConfig;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

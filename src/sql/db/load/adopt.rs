@@ -4,12 +4,12 @@
 use super::assemble::{FILE, remove};
 use super::error::LoadError;
 use super::{LoadSource, Upload, dump_file};
-use crate::command::{Action, Command};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::transfer::swap::{dir_of, settle};
 use crate::db::transfer::writer::Incoming;
 use crate::db::{Writer, extensions, own_table};
-use crate::sys::clock;
+use ferrolite_base::command::{Action, Command};
+use ferrolite_base::sys::clock;
 use raft::{LogId, Term};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -44,7 +44,7 @@ impl Writer {
         // The log does not have this entry.
         own_table::record::write_installed(&connection, id)?;
         // A load carries them over only from feature level 6 on.
-        if self.settings().level < crate::command::FeatureLevel::SIXTH {
+        if self.settings().level < ferrolite_base::command::FeatureLevel::SIXTH {
             own_table::lost_indexes::add(&connection, &self.lost_indexes()?)?;
         }
         connection.checkpoint_truncate()?;

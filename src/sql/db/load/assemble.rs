@@ -2,7 +2,6 @@
 //!
 //! Applier thread only. The old database is only read, so after a crash all of it is repeated.
 
-use crate::command::{Action, Command, FeatureLevel, LoadCommit, Outcome, time};
 use crate::db::apply::load_parts;
 use crate::db::apply::request_ids;
 use crate::db::digest::Digest;
@@ -12,6 +11,7 @@ use crate::db::sqlite::{self, Access, Connection};
 use crate::db::transfer::swap::{dir_of, remove_database, settle, step};
 use crate::db::transfer::writer::Incoming;
 use crate::db::{Item, Writer, own_table};
+use ferrolite_base::command::{Action, Command, FeatureLevel, LoadCommit, Outcome, time};
 use raft::LogId;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -34,7 +34,7 @@ pub fn discard(dir: &Path) -> io::Result<()> {
 
 pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
     let path = dir.join(name);
-    remove_database(&path).map_err(crate::sys::access::naming(&path))
+    remove_database(&path).map_err(ferrolite_base::sys::access::naming(&path))
 }
 
 impl Writer {

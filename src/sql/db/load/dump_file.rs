@@ -3,11 +3,13 @@
 
 use super::error::{LoadError, invalid};
 use super::{LoadSource, START_BYTES, Sections, Staging};
-use crate::command::{Action, Command, Extensions, FeatureLevel, Settings, StatementResult};
 use crate::db::transfer::swap::remove_database;
 use crate::db::{Fatal, Item, Writer, WriterOptions};
-use crate::sys::machine::writeback::free;
-use crate::sys::{clock, random};
+use ferrolite_base::command::{
+    Action, Command, Extensions, FeatureLevel, Settings, StatementResult,
+};
+use ferrolite_base::sys::machine::writeback::free;
+use ferrolite_base::sys::{clock, random};
 use raft::{ClusterId, LogId, Term};
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -7,13 +7,13 @@
 //! Runs on the thread that checks the file.
 
 use super::error::{LoadError, invalid};
-use crate::command::Extensions;
 use crate::db::builtins;
 use crate::db::extensions;
 use crate::db::limits;
 use crate::db::policy::authorizer::{
     self, Authority, AuthorityGuard, RESERVED_TABLE, belongs_to_sqlite, is_reserved,
 };
+use ferrolite_base::command::Extensions;
 
 use crate::db::policy::functions;
 use crate::db::policy::shadow::{self, Names};

@@ -1,12 +1,12 @@
 //! SQL loads at feature level 4, as one entry and in parts: their errors, and crashes within them.
 
 use super::{LoadSource, Sections, Staging};
-use crate::command::{
-    Action, Command, Extensions, FeatureLevel, KeepChanges, LOAD_CHUNK_BYTES, RequestId, Settings,
-};
 use crate::db::apply::load_parts::{ROW_PART_FIRST, TEXT_GIVEN_UP};
 use crate::db::tests::{Node, Scratch, request_of, show};
 use crate::db::{Item, hash};
+use ferrolite_base::command::{
+    Action, Command, Extensions, FeatureLevel, KeepChanges, LOAD_CHUNK_BYTES, RequestId, Settings,
+};
 use raft::{Index, LogId, Term};
 
 fn node() -> Node {

@@ -2,13 +2,13 @@
 //! grows only with the longest statement. Runs on a thread that may block.
 
 use super::LoadSource;
-use crate::command::ScriptPart;
 use crate::db::limits::SQL_BYTES_MAX;
 use crate::db::split;
 use crate::db::tokens::{self, Token};
-use crate::text::file::{not_utf8, utf16};
-use crate::text::script::{has_cr_lines, normalize_cr_lines};
 use encoding_rs::{Decoder, DecoderResult, UTF_8};
+use ferrolite_base::command::ScriptPart;
+use ferrolite_base::text::file::{not_utf8, utf16};
+use ferrolite_base::text::script::{has_cr_lines, normalize_cr_lines};
 use std::io;
 
 const READ_BYTES: usize = 64 * 1024;

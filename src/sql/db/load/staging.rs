@@ -1,6 +1,6 @@
 //! Makes the entries of a load: one for each part, and the last one, which names them all.
 
-use crate::command::{Action, LoadChunk, LoadCommit, LoadScript};
+use ferrolite_base::command::{Action, LoadChunk, LoadCommit, LoadScript};
 
 /// The parts of a load so far.
 pub struct Staging {

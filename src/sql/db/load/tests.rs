@@ -2,16 +2,16 @@
 //! refused, and what a crash leaves.
 
 use super::*;
-use crate::command::change::Change;
-use crate::command::{
-    Action, Command, FeatureLevel, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Outcome,
-    Repeat, Request, RequestId, Settings, Statement, StatementResult,
-};
 use crate::db::apply::load_parts::{LOAD_KEPT_US, ROW_PART_FIRST, TEXT_DAMAGED, TEXT_GIVEN_UP};
 use crate::db::changes::{self, ChangesFound, Cursor};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Scratch, execute, open_with, show};
 use crate::db::{Item, SnapshotReader, SnapshotWriter, Writer, WriterOptions, dump, hash};
+use ferrolite_base::command::change::Change;
+use ferrolite_base::command::{
+    Action, Command, FeatureLevel, KeepChanges, LOAD_CHUNK_BYTES, LoadChunk, LoadCommit, Outcome,
+    Repeat, Request, RequestId, Settings, Statement, StatementResult,
+};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;
 

@@ -3,8 +3,8 @@
 
 use super::upload::SPACE_FACTOR;
 use super::{LoadSource, START_BYTES};
-use crate::sys::machine::disk;
-use crate::sys::machine::unnamed::UnnamedFile;
+use ferrolite_base::sys::machine::disk;
+use ferrolite_base::sys::machine::unnamed::UnnamedFile;
 use flate2::read::MultiGzDecoder;
 use std::io::{self, Cursor, Read, Seek};
 use std::path::Path;

@@ -8,7 +8,6 @@
 use super::curl_damage::{ADVICE, is_joined_database};
 use super::error::{LoadError, invalid};
 use super::schema;
-use crate::command::{Extensions, LOAD_CHUNK_BYTES};
 use crate::db::builtins::vector_index;
 use crate::db::disk::SpaceError;
 use crate::db::hash::{self, LogicalHash};
@@ -18,6 +17,7 @@ use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::overlay::{JOURNAL_BYTES, Overlay};
 use crate::db::sqlite::{Connection, SqliteError, code};
 use crate::db::{backup, disk, extensions, limits};
+use ferrolite_base::command::{Extensions, LOAD_CHUNK_BYTES};
 use raft::ClusterId;
 use std::cell::Cell;
 use std::fs::File;

@@ -1,12 +1,13 @@
 //! The rows of the reserved table that hold changes: where they are, and how they are read.
 //!
-//! `apply::changes` writes them. Each row is a chunk (see [`crate::command::change`]). Its rowid
-//! tells the entry and the position of the chunk within it. Any thread, on a connection of its own.
+//! `apply::changes` writes them. Each row is a chunk (see [`ferrolite_base::command::change`]). Its
+//! rowid tells the entry and the position of the chunk within it. Any thread, on a connection of
+//! its own.
 
-use crate::command::ValueRef;
 use crate::db::limits::VALUE_BYTES_MAX;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
+use ferrolite_base::command::ValueRef;
 use raft::Index;
 
 /// The row that says which changes are kept.

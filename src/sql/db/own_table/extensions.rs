@@ -3,11 +3,11 @@
 //!
 //! Row 9: index of the entry u64, then [`Extensions`]. Any thread, on a connection of its own.
 
-use crate::command::Extensions;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::Connection;
+use ferrolite_base::command::Extensions;
 use raft::Index;
 
 const ROW_EXTENSIONS: i64 = 9;

@@ -13,10 +13,10 @@ pub mod settings;
 #[cfg(test)]
 mod tests;
 
-use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use ferrolite_base::command::ValueRef;
 
 /// Prepares one statement.
 pub fn prepare(connection: &Connection, sql: &str) -> Result<PreparedStatement, Fatal> {

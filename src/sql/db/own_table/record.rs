@@ -21,13 +21,13 @@
 //! - 20: see `own_table::lost_indexes`.
 //! - 256 to 511: see `own_table::rowid_marks`.
 
-use crate::command::{FeatureLevel, ValueRef};
 use crate::db::digest::Digest;
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::policy::settings::PragmaSettings;
 use crate::db::sqlite::{Connection, PreparedStatement};
+use ferrolite_base::command::{FeatureLevel, ValueRef};
 use raft::{ClusterId, Index, LogId, Term};
 
 /// Format 1 had only rows 1 and 2. A program that knows only these would ignore request ids, so it

@@ -7,11 +7,11 @@
 //! `sqlite_sequence` is deleted. A table keeps its mark when it is renamed, and loses it when it is
 //! dropped or a database file is loaded.
 
-use crate::command::DecodeError;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
+use ferrolite_base::command::DecodeError;
 use std::collections::BTreeMap;
 
 const ROW_FIRST: i64 = 256;

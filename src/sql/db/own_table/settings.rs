@@ -1,9 +1,9 @@
 //! Row 10 of the reserved table: the [`Settings`] of the cluster. It is missing at level 1.
 
-use crate::command::{FeatureLevel, Settings};
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::sqlite::Connection;
+use ferrolite_base::command::{FeatureLevel, Settings};
 
 const ROW_SETTINGS: i64 = 10;
 

@@ -1,8 +1,8 @@
 //! Clients' writes that read the catalogue find the same in it as in stock SQLite.
 
-use crate::command::{Action, Request};
 use crate::db::sqlite::{Access, Connection};
 use crate::db::tests::{Node, Scratch, request, show, transaction};
+use ferrolite_base::command::{Action, Request};
 
 /// All rows of a table, in the order in which SQLite returns them.
 fn rows(connection: &Connection, table: &str) -> Vec<String> {

@@ -1,10 +1,10 @@
 //! The rows that the running statement of a client changes. A hook of the applier's connection
 //! notes them here, and `apply::changes` takes them when the statement has ended.
 
-use crate::command::change::{EncodeRow, encode_row};
 use crate::db::policy::authorizer::{self, Authority};
 use crate::db::policy::shadow;
 use crate::db::sqlite::RowAccess;
+use ferrolite_base::command::change::{EncodeRow, encode_row};
 use std::cell::RefCell;
 
 thread_local! {

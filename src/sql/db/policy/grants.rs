@@ -16,12 +16,12 @@
 //! - `EXPLAIN` needs the rights of its statement, and `PRAGMA integrity_check` and the like need
 //!   `read` on `*`.
 
-use crate::command::{Code, Grants, Right, SqlError};
 use crate::db::policy::pragma::{self, Rule};
 use crate::db::policy::settings::PragmaSetting;
 use crate::db::policy::{authorizer, callable};
 use crate::db::sqlite::{Connection, Object, PreparedStatement, SqliteError, Use, code};
 use crate::db::tokens::{self, Leading};
+use ferrolite_base::command::{Code, Grants, Right, SqlError};
 use std::cell::RefCell;
 use std::marker::PhantomData;
 use std::num::NonZeroU64;

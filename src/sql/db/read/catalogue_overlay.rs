@@ -6,12 +6,12 @@
 //! a database without that table. Few statements need this. All others run on the reader's own
 //! connection and cost nothing more.
 
-use crate::command::ValueRef;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::read::policy::without_client_policy;
 use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::sqlite::overlay::Overlay;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
+use ferrolite_base::command::ValueRef;
 
 /// The most that the overlay's page cache may use, in KiB: the connection below caches the pages as
 /// well.

@@ -10,9 +10,6 @@
 //! few connections do most of the work and profit from their page caches and prepared statements,
 //! and the others can be closed.
 
-use crate::command::{
-    Description, Extensions, Request, ResultSink, SqlError, Statement, StepResult,
-};
 use crate::db::policy::pragma::is_disallowed_pragma;
 use crate::db::read::reader::{ConnectionOptions, Reader};
 use crate::db::read::slow_reads::SlowReads;
@@ -20,9 +17,12 @@ use crate::db::session::overlays::Overlays;
 use crate::db::sqlite::disk_space::DiskSpace;
 use crate::db::sqlite::{Connection, Interrupter, SqliteError, read_files};
 use crate::db::tables::{TableClock, TableSet};
-use crate::sys::descriptors::{self, Descriptors};
-use crate::sys::{budget, clock};
-use crate::telemetry::vars::db as vars;
+use ferrolite_base::command::{
+    Description, Extensions, Request, ResultSink, SqlError, Statement, StepResult,
+};
+use ferrolite_base::sys::descriptors::{self, Descriptors};
+use ferrolite_base::sys::{budget, clock};
+use ferrolite_base::telemetry::vars::db as vars;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -94,7 +94,7 @@ pub enum ReadError {
 
 impl From<ReadError> for SqlError {
     fn from(error: ReadError) -> SqlError {
-        SqlError::new(crate::command::Code::UNAVAILABLE, error.to_string())
+        SqlError::new(ferrolite_base::command::Code::UNAVAILABLE, error.to_string())
     }
 }
 
@@ -793,8 +793,8 @@ impl Drop for Lease<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Action, StatementResult, Value};
     use crate::db::tests::{Node, request_of};
+    use ferrolite_base::command::{Action, StatementResult, Value};
 
     fn plan(readers: &Readers, sql: &str) -> String {
         let mut results: Vec<StatementResult> = Vec::new();

@@ -5,10 +5,6 @@
 //! lends it. It must never leave a transaction, a running statement or a changed setting behind,
 //! and never judge SQL by its text.
 
-use crate::command::{
-    self, Code, Column, Description, Extensions, Request, ResultSink, SqlError, StepResult,
-    ValueRef,
-};
 use crate::db::bind::{BindError, Binder};
 use crate::db::extensions;
 use crate::db::limits;
@@ -26,10 +22,14 @@ use crate::db::sqlite::{
 };
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Leading};
-use crate::sys::admission::{LARGE_READS, PERMIT_WAIT_MAX, Permit};
-use crate::sys::cancel;
-use crate::sys::descriptors::Exhausted;
-use crate::telemetry::vars::db as vars;
+use ferrolite_base::command::{
+    self, Code, Column, Description, Extensions, Request, ResultSink, SqlError, StepResult,
+    ValueRef,
+};
+use ferrolite_base::sys::admission::{LARGE_READS, PERMIT_WAIT_MAX, Permit};
+use ferrolite_base::sys::cancel;
+use ferrolite_base::sys::descriptors::Exhausted;
+use ferrolite_base::telemetry::vars::db as vars;
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! A read is known by the shape of its SQL, and is slow if its last run was. It waits at most a few
 //! times as long as that run took. Any thread; other reads take no lock here.
 
-use crate::sys::clock::{self, thread_cpu_time};
+use ferrolite_base::sys::clock::{self, thread_cpu_time};
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};

@@ -1,11 +1,11 @@
 //! Collects what a reader returns for a step of a session.
 
-use crate::command::{
-    Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, ValueRef,
-};
 use crate::db::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::db::session::spool;
-use crate::sys::admission::{self, LARGE_RESULT_BYTES};
+use ferrolite_base::command::{
+    Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, ValueRef,
+};
+use ferrolite_base::sys::admission::{self, LARGE_RESULT_BYTES};
 
 pub struct StepSink {
     pub result: StepResult,

@@ -2,10 +2,10 @@
 //!
 //! The applier uses it too, so what it says is part of feature level 3.
 
-use crate::command::{SessionState, Step};
 use crate::db::policy::pragma::{self, Rule};
 use crate::db::policy::settings::{FLAGS, PragmaSetting, PragmaSettings};
 use crate::db::tokens::{self, Token, Tokens, statement_tokens, verb};
+use ferrolite_base::command::{SessionState, Step};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {

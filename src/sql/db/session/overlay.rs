@@ -4,7 +4,6 @@
 //! the same code and the same policy as when their transaction is applied. One thread at a time.
 
 use super::kind;
-use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, time};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::rowids::FullTables;
 use crate::db::apply::session::{SessionRun, Stepped};
@@ -18,6 +17,9 @@ use crate::db::sqlite::checksums;
 use crate::db::sqlite::overlay::Overlay;
 use crate::db::sqlite::pages::PageReader;
 use crate::db::sqlite::{Interrupter, PreparedStatement, SqliteError, Step};
+use ferrolite_base::command::{
+    Code, Description, SessionState, SqlError, Statement, StepResult, time,
+};
 use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;

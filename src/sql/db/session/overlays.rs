@@ -10,18 +10,18 @@ pub use super::overlay::Start;
 use super::spool;
 use super::statement::{digest, digest_of_data, has_digest};
 use super::steps::entry_bytes;
-use crate::command::{
-    Code, CommitStep, Description, FeatureLevel, SessionState, SqlError, Statement, StepResult,
-};
 use crate::db::fatal::Fatal;
 use crate::db::policy::grants::is_refusal;
 use crate::db::read::pool::{LongRead, Readers};
 use crate::db::spill::{Account, Spill};
 use crate::db::sqlite::Interrupter;
 use crate::db::tokens::Tokens;
-use crate::sys::machine::memory;
-use crate::sys::{budget, clock};
-use crate::telemetry::metrics::OpenTransaction;
+use ferrolite_base::command::{
+    Code, CommitStep, Description, FeatureLevel, SessionState, SqlError, Statement, StepResult,
+};
+use ferrolite_base::sys::machine::memory;
+use ferrolite_base::sys::{budget, clock};
+use ferrolite_base::telemetry::metrics::OpenTransaction;
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::VecDeque;

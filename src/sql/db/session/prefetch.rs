@@ -6,14 +6,14 @@
 //! thread exists while the pages are in memory anyway.
 
 use super::overlays::{OpenOverlay, SPARE_TIME, Start};
-use crate::command::{Action, Command, SessionState, Statement};
 use crate::db::read::pool::Readers;
 use crate::db::sqlite::memory::WRITE_BYTES_MAX;
 use crate::db::tokens::{self, Leading};
 use crate::db::{Item, slow};
-use crate::sys::clock;
-use crate::sys::machine::threads::disk_read_bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use ferrolite_base::command::{Action, Command, SessionState, Statement};
+use ferrolite_base::sys::clock;
+use ferrolite_base::sys::machine::threads::disk_read_bytes;
 use parking_lot::Mutex;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
@@ -174,9 +174,9 @@ fn try_entry(readers: &Arc<Readers>, overlay: &mut Option<OpenOverlay>, payload:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{FeatureLevel, Settings};
     use crate::db::ReaderOptions;
     use crate::db::tests::{Node, execute};
+    use ferrolite_base::command::{FeatureLevel, Settings};
     use raft::Term;
 
     fn node() -> (Node, Arc<Readers>) {

@@ -4,9 +4,9 @@
 //! transaction, the result of a read that exceeds the limit of a result is the hash of its rows.
 //! The validation computes the same without a file.
 
-use crate::command::{Code, SqlError, StepResult, VALUE_BYTES, Value, rows};
 use crate::db::read::pool::Readers;
 use crate::db::spill::{Spill, SpillError, SpillFile};
+use ferrolite_base::command::{Code, SqlError, StepResult, VALUE_BYTES, Value, rows};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;

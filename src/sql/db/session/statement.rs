@@ -1,13 +1,13 @@
 //! What is done with the statement of a step in the same way wherever it runs. Any thread.
 
 use super::kind::{self, Control, Determinism};
-use crate::command::{
-    Code, Column, Description, Observed, Parameter, SqlError, StepResult, StepRows,
-};
 use crate::db::bind::{BindError, Binder};
 use crate::db::split;
 use crate::db::sqlite::{PreparedStatement, SqliteError};
 use crate::db::tokens::{self, Token, Tokens};
+use ferrolite_base::command::{
+    Code, Column, Description, Observed, Parameter, SqlError, StepResult, StepRows,
+};
 
 impl From<SqliteError> for SqlError {
     fn from(error: SqliteError) -> SqlError {

@@ -3,8 +3,8 @@
 //! The last few are kept as they are. Earlier ones are encoded, and spill as changed pages do.
 
 use super::overlays::rolled_back;
-use crate::command::{Action, Command, Commit, CommitStep, SqlError, Statement};
 use crate::db::spill::{Charge, Spill, SpillError, SpillFile};
+use ferrolite_base::command::{Action, Command, Commit, CommitStep, SqlError, Statement};
 use std::sync::Arc;
 
 const RECENT_BYTES_MAX: usize = 16 * 1024;

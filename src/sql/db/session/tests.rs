@@ -8,16 +8,16 @@ mod spilling;
 
 use super::overlays::{OpenOverlay, Start};
 use super::statement::{bind, digest};
-use crate::command::change::Change;
-use crate::command::{
-    Action, Batch, BatchResult, Code, Command, Condition, KeepChanges, Observed, Outcome,
-    Parameter, RequestId, SessionState, Statement, StatementResult, Step, StepResult, Value,
-};
 use crate::db::changes::{ChangesFound, Cursor, find};
 use crate::db::policy::random::Random;
 use crate::db::sqlite::{self, Access, Connection};
 use crate::db::tests::{Node, Scratch};
 use crate::db::{Item, ReaderOptions, Readers, hash};
+use ferrolite_base::command::change::Change;
+use ferrolite_base::command::{
+    Action, Batch, BatchResult, Code, Command, Condition, KeepChanges, Observed, Outcome,
+    Parameter, RequestId, SessionState, Statement, StatementResult, Step, StepResult, Value,
+};
 use raft::{Index, LogId, Term};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -217,7 +217,7 @@ fn ask_sqlite(connection: &Connection, sql: &str) -> String {
                 (0..statement.column_count()).map(|n| statement.column(n).to_owned()).collect(),
             );
         }
-        Ok(crate::command::StepRows { rows, ..Default::default() })
+        Ok(ferrolite_base::command::StepRows { rows, ..Default::default() })
     };
     show(&ask().map_err(|error: sqlite::SqliteError| error.into()))
 }

@@ -9,9 +9,9 @@
 
 use super::overlays::{OpenOverlay, Start};
 use super::statement::conflict;
-use crate::command::{Code, Commit, Rejection, SqlError, Statement};
 use crate::db::read::pool::Readers;
-use crate::sys::cancel;
+use ferrolite_base::command::{Code, Commit, Rejection, SqlError, Statement};
+use ferrolite_base::sys::cancel;
 use std::sync::Arc;
 
 /// A winner gets the hash of the rows that it has written here. That they differ from those of its

@@ -4,13 +4,13 @@ use super::RowidPool;
 use super::kind::Kind;
 use super::overlays::{OpenOverlay, Start};
 use super::validation::Validation;
-use crate::command::{
-    Action, Batch, Code, Command, Commit, CommitStep, FeatureLevel, Observed, Outcome, RequestId,
-    Reservation, SessionState, Settings, Statement, StatementResult, Step, StepResult,
-};
 use crate::db::policy::random::Random;
 use crate::db::tests::Node;
 use crate::db::{Item, ReaderOptions, Readers, hash};
+use ferrolite_base::command::{
+    Action, Batch, Code, Command, Commit, CommitStep, FeatureLevel, Observed, Outcome, RequestId,
+    Reservation, SessionState, Settings, Statement, StatementResult, Step, StepResult,
+};
 use raft::{Index, LogId, Term};
 use std::sync::Arc;
 
@@ -303,7 +303,8 @@ fn an_entry_holds_no_reads_and_its_writes_keep_their_random_numbers() {
     let logged: Vec<_> = entry.steps.iter().map(|step| step.statement.sql.as_str()).collect();
     assert_eq!(logged, ["BEGIN", "SAVEPOINT s", insert, "COMMIT"]);
     assert_eq!(verdict(&leader.node.one(Action::Commit(entry))), Ok(()));
-    let stored = crate::command::Value::Integer(leader.node.integer("SELECT what FROM log"));
+    let stored =
+        ferrolite_base::command::Value::Integer(leader.node.integer("SELECT what FROM log"));
     assert_eq!(results[5].as_ref().unwrap().rows, [[stored]]);
 }
 

@@ -4,7 +4,7 @@
 //! a crash leaves nothing. It is sparse, and exists only while an extent is in use.
 
 use super::SpillError;
-use crate::sys::machine::disk::{free_bytes, unnamed_file};
+use ferrolite_base::sys::machine::disk::{free_bytes, unnamed_file};
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::File;

@@ -15,10 +15,10 @@ mod tests;
 pub(crate) use account::{Account, Charge};
 pub(crate) use file::{SpillFile, pieces};
 
-use crate::command::{Code, SqlError};
-use crate::sys::budget;
-use crate::text::size::friendly;
 use extents::Extents;
+use ferrolite_base::command::{Code, SqlError};
+use ferrolite_base::sys::budget;
+use ferrolite_base::text::size::friendly;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

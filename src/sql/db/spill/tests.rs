@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::db::policy::random::Random;
-use crate::sys::testing::Scratch;
+use ferrolite_base::sys::testing::Scratch;
 use std::os::unix::fs::MetadataExt;
 
 const KIB: usize = 1024;

@@ -4,7 +4,7 @@
 use super::error::checked;
 use super::statement::{bytes_of, value_of};
 use super::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
-use crate::command::ValueRef;
+use ferrolite_base::command::ValueRef;
 use rusqlite::ffi;
 use std::any::Any;
 use std::ffi::{CStr, c_char, c_int, c_void};

@@ -8,7 +8,7 @@
 use super::error::checked;
 use super::statement::value_of;
 use super::{Connection, PreparedStatement, SqliteError};
-use crate::command::ValueRef;
+use ferrolite_base::command::ValueRef;
 use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_void};

@@ -44,7 +44,7 @@ in_rust! {
 #[cfg(test)]
 mod tests {
     use super::super::{Access, Connection, Step};
-    use crate::command::ValueRef;
+    use ferrolite_base::command::ValueRef;
     use std::path::Path;
 
     fn connection() -> Connection {

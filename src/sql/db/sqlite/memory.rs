@@ -6,7 +6,7 @@
 //! end it again at each start.
 
 use super::SqliteError;
-use crate::sys::budget;
+use ferrolite_base::sys::budget;
 use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -224,7 +224,7 @@ impl Drop for Budget {
         let account = ACCOUNT.take();
         // First, so that the next read does not add to memory that the system has not got back.
         if IS_LARGE.get() {
-            crate::sys::machine::memory::release();
+            ferrolite_base::sys::machine::memory::release();
         }
         if let Some(Account { kind: Kind::SmallRead(taken @ 1..), .. }) = account {
             budget::return_common(&SMALL_READS_USED, taken);
@@ -311,7 +311,7 @@ unsafe extern "C" fn realloc(old: *mut c_void, bytes: c_int) -> *mut c_void {
     let new = unsafe { inner().xRealloc.expect("checked at installation")(old, bytes) };
     // Not for a block that grows in small steps: there are too many of them.
     if new != old && before.min(growth) >= LARGE_GROWTH_BYTES {
-        crate::sys::machine::memory::release();
+        ferrolite_base::sys::machine::memory::release();
     }
     record_refusal(new)
 }

@@ -110,7 +110,7 @@ unsafe extern "C" {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::testing::Scratch;
+    use ferrolite_base::sys::testing::Scratch;
 
     #[test]
     fn pages_are_those_of_the_snapshot_even_if_the_schema_cannot_be_parsed() {

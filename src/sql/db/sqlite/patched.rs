@@ -152,7 +152,7 @@ impl PreparedStatement {
 mod tests {
     use super::super::Step;
     use super::*;
-    use crate::command::ValueRef;
+    use ferrolite_base::command::ValueRef;
 
     #[test]
     fn a_statement_is_compiled_again_only_for_values_that_can_change_its_plan() {

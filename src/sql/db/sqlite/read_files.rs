@@ -2,7 +2,7 @@
 //! statement can open one for each of its sorts and subqueries.
 
 use super::memory;
-use crate::sys::descriptors::{self, Descriptors};
+use ferrolite_base::sys::descriptors::{self, Descriptors};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
 

@@ -1,7 +1,7 @@
 //! A prepared statement: bind values, step, read columns.
 
 use super::{SqliteError, hooks};
-use crate::command::ValueRef;
+use ferrolite_base::command::ValueRef;
 use rusqlite::ffi;
 use std::ffi::{CStr, c_char, c_int};
 use std::ptr::NonNull;

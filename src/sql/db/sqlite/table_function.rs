@@ -5,7 +5,7 @@
 use super::error::checked;
 use super::statement::value_of;
 use super::{Arguments, Connection, PreparedStatement, SqliteError, Step, page_cache};
-use crate::command::ValueRef;
+use ferrolite_base::command::ValueRef;
 use rusqlite::ffi;
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::{mem, ptr, slice};

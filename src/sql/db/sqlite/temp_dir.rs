@@ -4,7 +4,7 @@
 //! read-only or tiny, as in a container, but the data directory is always writable.
 
 use super::disk_space::REFUSABLE_BYTES;
-use crate::sys::machine::disk::{free_bytes, unnamed_file};
+use ferrolite_base::sys::machine::disk::{free_bytes, unnamed_file};
 use rusqlite::ffi;
 use std::ffi::CString;
 use std::os::unix::ffi::OsStringExt;

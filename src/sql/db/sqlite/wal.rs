@@ -12,7 +12,7 @@ use super::error::checked;
 use super::vfs::written;
 use super::wal_index::{Header, Index, checksum};
 use super::{Connection, SqliteError};
-use crate::sys::machine::writeback::PORTION_BYTES;
+use ferrolite_base::sys::machine::writeback::PORTION_BYTES;
 use rusqlite::ffi;
 use std::ffi::c_int;
 use std::marker::PhantomData;

@@ -12,7 +12,7 @@
 
 use super::checksums::appends::GATHERED_BYTES;
 use super::journal_window::Window;
-use crate::sys::machine::writeback::{PORTION_BYTES, begin, rest};
+use ferrolite_base::sys::machine::writeback::{PORTION_BYTES, begin, rest};
 use rusqlite::ffi;
 use std::cell::Cell;
 use std::ffi::{CStr, c_int};
@@ -171,7 +171,7 @@ fn hand_over(descriptor: c_int, offset: i64, bytes: i64) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::db::sqlite::{Access, Connection, register_clock_vfs, vfs_name};
-    use crate::sys::testing::Scratch;
+    use ferrolite_base::sys::testing::Scratch;
 
     #[test]
     fn written_bytes_are_counted_until_a_portion_is_full() {

@@ -95,7 +95,7 @@ fn checksum(content: &[u8], meta: &SnapshotHeader) -> [u8; 32] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::testing::Scratch;
+    use ferrolite_base::sys::testing::Scratch;
     use raft::{ClusterId, Index, LogId, Term};
 
     fn meta(copy_id: u128) -> SnapshotHeader {

@@ -4,13 +4,13 @@
 //! the database. While a snapshot exists, SQLite cannot reset the WAL. It must be dropped before
 //! the database file is replaced.
 
-use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
 use crate::db::hash::{self, LogicalHash, Pace};
 use crate::db::own_table::{self, record};
 use crate::db::snapshot;
 use crate::db::sqlite::{Connection, PreparedStatement, Step};
-use crate::sys::random;
+use ferrolite_base::command::ValueRef;
+use ferrolite_base::sys::random;
 use raft::bytes::Reader;
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::Path;

@@ -14,7 +14,7 @@ use crate::db::fatal::Fatal;
 use crate::db::sqlite::checksums::wal_file::HEADER_BYTES;
 use crate::db::transfer::writer::Incoming;
 use crate::db::writer::{Writer, WriterOptions};
-use crate::sys::files::remove_if_there;
+use ferrolite_base::sys::files::remove_if_there;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use super::reader::{READ_BYTES_MAX, SnapshotReader};
 use super::writer::{Incoming, SnapshotWriter};
 use crate::db::testing::Node;
-use crate::sys::testing::Scratch;
+use ferrolite_base::sys::testing::Scratch;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt;

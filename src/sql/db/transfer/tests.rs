@@ -1,13 +1,13 @@
 //! Snapshots of a database: taken while writes continue, interrupted, damaged, and put in place
 //! with a crash at every step.
 
-use crate::command::{Action, Command, Request, ResultSink, StatementResult};
 use crate::db::tests::{Node, Scratch, execute, open_with, request_of};
 use crate::db::transfer::reader::{PIECE_BYTES, SnapshotHeader, SnapshotReader};
 use crate::db::transfer::swap;
 use crate::db::transfer::testing::*;
 use crate::db::transfer::writer::{INCOMING_FILE, SnapshotWriter, discard};
 use crate::db::*;
+use ferrolite_base::command::{Action, Command, Request, ResultSink, StatementResult};
 use raft::{ClusterId, Index, LogId, Term};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -358,7 +358,7 @@ fn a_snapshot_contains_the_request_ids() {
     let mut node = Node::new();
     node.execute(&["CREATE TABLE t(x)"]);
     let action = execute(&["INSERT INTO t VALUES(1)"]);
-    let request = crate::command::RequestId::from_client(b"k", Index(0), &action).ok();
+    let request = ferrolite_base::command::RequestId::from_client(b"k", Index(0), &action).ok();
     let command = Command { unix_time_us: 1, seed: 9, action, request };
     let at = |index| LogId { term: Term(1), index: Index(index) };
     node.writer.apply_batch(&[(at(2), Item::Command(command.clone()))]).unwrap();
@@ -366,7 +366,7 @@ fn a_snapshot_contains_the_request_ids() {
     let incoming = copied(&node, dir.dir());
     let mut writer = open_with(&dir.file(), false).replace_with(incoming, &options()).unwrap();
     let outcome = writer.apply_batch(&[(at(3), Item::Command(command))]).unwrap().remove(0);
-    assert_eq!(outcome.repeat, crate::command::Repeat::Of(at(2)));
+    assert_eq!(outcome.repeat, ferrolite_base::command::Repeat::Of(at(2)));
     let barrier = Command { unix_time_us: 1, seed: 9, action: Action::Barrier, request: None };
     writer.apply_batch(&[(at(4), Item::Command(barrier))]).unwrap();
     assert_eq!(

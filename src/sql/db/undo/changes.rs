@@ -6,10 +6,10 @@ use super::schema::{Object, Reference, Schema, Storage};
 use super::script::Script;
 use super::staging::{DELETED, INSERTED, Staged, UPDATED};
 use super::{Aside, NAMED_MAX, Options, UndoError, list};
-use crate::command::ValueRef;
 use crate::db::quote::{Literals, identifier, literal};
 use crate::db::sqlite::Connection;
 use crate::db::tokens::{self, Tokens};
+use ferrolite_base::command::ValueRef;
 use std::collections::BTreeSet;
 
 pub(super) fn aside_name(table: &str, options: &Options) -> String {

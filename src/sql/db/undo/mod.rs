@@ -19,11 +19,11 @@ mod schema;
 mod script;
 mod staging;
 
-use crate::command::Extensions;
 use crate::db::quote::{identifier, literal};
 use crate::db::sqlite::{Access, Connection, SqliteError};
 use crate::db::{AssignedRowids, extensions, limits};
 use conflicts::Later;
+use ferrolite_base::command::Extensions;
 use plan::Plan;
 use schema::Schema;
 use script::Script;

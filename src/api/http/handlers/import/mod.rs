@@ -6,19 +6,19 @@ mod report;
 mod target;
 
 use super::read_options;
-use crate::coordinator::{ADVICE_JOINED, ReadPurpose, RequestOptions};
 use crate::http::engine::{Body, Response, ResponseBody};
 use crate::http::front::ApiCall;
 use crate::http::params::{self, Flag};
 use crate::http::reply::{self, ApiReply};
 use crate::http::{errors, headers};
-use crate::json as encoding;
-use crate::sys::admission::IMPORTS;
-use crate::sys::cancel::is_work_unwanted;
-use crate::tabular::{
+use ferrolite_base::sys::admission::IMPORTS;
+use ferrolite_base::sys::cancel::is_work_unwanted;
+use ferrolite_base::text::quote;
+use ferrolite_import::tabular::{
     self, Dump, Input, Message, Options, Outcome, Plan, TableColumn, TableReader,
 };
-use crate::text::quote;
+use ferrolite_replica::coordinator::{ADVICE_JOINED, ReadPurpose, RequestOptions};
+use ferrolite_sql::json as encoding;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};

@@ -1,9 +1,9 @@
 //! The response to an import. It grows with each step, so that an error comes with all that is
 //! known.
 
-use crate::command;
-use crate::json::write_literal;
-use crate::tabular::{DumpPlan, Message, Outcome, Plan, Spelling, TableReader};
+use ferrolite_base::command;
+use ferrolite_import::tabular::{DumpPlan, Message, Outcome, Plan, Spelling, TableReader};
+use ferrolite_sql::json::write_literal;
 use serde_json::{Value, json};
 
 fn message(message: &Message) -> Value {

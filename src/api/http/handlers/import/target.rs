@@ -1,10 +1,12 @@
 //! Writes the batches of an import through the coordinator, and waits for each.
 
-use crate::command::{Parameter, Request, Statement, StatementResult, Value};
-use crate::coordinator::{Backend, Error, ReadPermit, RequestOptions};
-use crate::sys::admission::{LARGE_BODIES, Permit};
-use crate::sys::{budget, oneshot};
-use crate::tabular::{Database, Message, Sql, TableColumn, Target, WriteError, WriteResult};
+use ferrolite_base::command::{Parameter, Request, Statement, StatementResult, Value};
+use ferrolite_base::sys::admission::{LARGE_BODIES, Permit};
+use ferrolite_base::sys::{budget, oneshot};
+use ferrolite_import::tabular::{
+    Database, Message, Sql, TableColumn, Target, WriteError, WriteResult,
+};
+use ferrolite_replica::coordinator::{Backend, Error, ReadPermit, RequestOptions};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

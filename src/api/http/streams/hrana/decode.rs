@@ -5,10 +5,10 @@
 //! pair and repeated members, and its tagged enums cannot read numbers of arbitrary precision.
 
 use super::Shape;
-use crate::command::{Condition, Parameter, Statement, Step, Value};
 use crate::http::scan::{Malformed, Scanner};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use ferrolite_base::command::{Condition, Parameter, Statement, Step, Value};
 use std::borrow::Cow;
 
 /// Most requests and steps in one body or message.

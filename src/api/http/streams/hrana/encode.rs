@@ -6,13 +6,13 @@
 //! one log entry have equal shares of it.
 
 use super::Shape;
-use crate::auth::Credentials;
-use crate::command::{Code, Column, Description, SqlError, StepResult, StepRows, Value};
-use crate::coordinator::Answer;
 use crate::http::engine::{Response, ResponseBody};
 use crate::http::{headers, reply};
-use crate::json::{with_limit, write_array, write_f64, write_i64, write_string, write_u64};
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use ferrolite_base::auth::Credentials;
+use ferrolite_base::command::{Code, Column, Description, SqlError, StepResult, StepRows, Value};
+use ferrolite_replica::coordinator::Answer;
+use ferrolite_sql::json::{with_limit, write_array, write_f64, write_i64, write_string, write_u64};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -369,7 +369,7 @@ pub(super) fn write_real(out: &mut Vec<u8>, real: f64) {
 
 /// Without padding: Go's driver reads a padded blob as NULL.
 pub(super) fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
-    crate::json::write_encoded(out, bytes, &STANDARD_NO_PAD);
+    ferrolite_sql::json::write_encoded(out, bytes, &STANDARD_NO_PAD);
 }
 
 fn write_value(out: &mut Vec<u8>, value: &Value) {

@@ -15,8 +15,8 @@ mod texts;
 pub(super) use encode::HranaError;
 pub(super) use texts::SqlStore;
 
-use crate::command::{SessionState, Step};
-use crate::coordinator::{Progress, RequestOptions, Session};
+use ferrolite_base::command::{SessionState, Step};
+use ferrolite_replica::coordinator::{Progress, RequestOptions, Session};
 
 /// libSQL's drivers count on foreign keys being enforced, whatever `-fk` says.
 fn first_state() -> SessionState {
@@ -65,7 +65,7 @@ impl Task {
 pub fn fuzz_hrana(bytes: &[u8]) {
     super::relay::fuzz(bytes);
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let _ = super::ticket::Ticket::decode(text, &crate::auth::Credentials::anonymous());
+    let _ = super::ticket::Ticket::decode(text, &ferrolite_base::auth::Credentials::anonymous());
     let budget = crate::http::engine::ByteBudget::new(1 << 20);
     let mut texts = SqlStore::new(&budget);
     let mut is_taken = decode::message(text).is_ok();

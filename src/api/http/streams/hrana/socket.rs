@@ -6,8 +6,6 @@
 use super::decode::{self, Message, Request, SqlRequest, Unreadable};
 use super::encode::{Encoder, boolean};
 use super::{HranaError, Shape, SqlStore, Task, first_state};
-use crate::auth::{Credentials, Origin, Verdict};
-use crate::coordinator::{Answer, Progress, RequestOptions, Session};
 use crate::http::engine::{
     self, Charge, Closing, Subprotocol, SubprotocolState, SubprotocolUsage, WebSocketHandle,
 };
@@ -16,8 +14,10 @@ use crate::http::reply::{self, ApiReply};
 use crate::http::revocation::{Admission, Needs};
 use crate::http::streams::{Streams, admission};
 use crate::http::{basic, sites};
-use crate::json::write_i64;
-use crate::sys::budget::is_common_scarce;
+use ferrolite_base::auth::{Credentials, Origin, Verdict};
+use ferrolite_base::sys::budget::is_common_scarce;
+use ferrolite_replica::coordinator::{Answer, Progress, RequestOptions, Session};
+use ferrolite_sql::json::write_i64;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -533,7 +533,7 @@ impl Cursor {
         if !charge.set(lines.len() as u64) {
             let text = "the batch has run, but this node has no capacity for the rows of another \
                  cursor (-memory-budget)";
-            return Err(HranaError::new(crate::command::Code::TOO_LARGE.name(), text));
+            return Err(HranaError::new(ferrolite_base::command::Code::TOO_LARGE.name(), text));
         }
         Ok(Cursor { lines, fetched: 0, _charge: charge })
     }

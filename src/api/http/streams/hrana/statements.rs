@@ -8,9 +8,9 @@
 
 use super::decode::{Batch, Read, Reader, blob, fault, needed};
 use super::encode::{Encoder, HranaError, write_base64, write_real};
-use crate::command::{Condition, Parameter, Statement, Step, StepResult, StepRows, Value};
-use crate::db::session::nesting::leaves_transaction_open;
-use crate::json::{write_array, write_i64, write_string};
+use ferrolite_base::command::{Condition, Parameter, Statement, Step, StepResult, StepRows, Value};
+use ferrolite_sql::db::session::nesting::leaves_transaction_open;
+use ferrolite_sql::json::{write_array, write_i64, write_string};
 use std::time::Duration;
 
 impl Reader<'_> {

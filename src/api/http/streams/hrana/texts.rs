@@ -2,8 +2,8 @@
 
 use super::decode::{Batch, Sql, SqlRequest};
 use super::{HranaError, Shape, Task};
-use crate::coordinator::script_steps;
 use crate::http::engine::{ByteBudget, Charge};
+use ferrolite_replica::coordinator::script_steps;
 use std::collections::HashMap;
 use std::sync::Arc;
 

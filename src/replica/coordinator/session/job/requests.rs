@@ -1,16 +1,16 @@
 //! What a job asks of the cluster, and what it makes of the responses.
 
 use super::{Event, Job, Need, done, ending_of};
-use crate::auth::Operation;
-use crate::command::{
-    self, Action, Batch, BatchResult, Code, Request, RequestId, SessionState, SqlError,
-    StatementResult, Step, StepResult,
-};
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::session::progress::Mailbox;
 use crate::coordinator::{Consistency, Error, ReadPermit, RequestOptions, ServeReads, Written};
-use crate::sys::clock;
-use crate::telemetry::metrics::Ending;
+use ferrolite_base::auth::Operation;
+use ferrolite_base::command::{
+    self, Action, Batch, BatchResult, Code, Request, RequestId, SessionState, SqlError,
+    StatementResult, Step, StepResult,
+};
+use ferrolite_base::sys::clock;
+use ferrolite_base::telemetry::metrics::Ending;
 use raft::Index;
 use std::sync::Arc;
 

@@ -2,19 +2,19 @@
 
 use super::{Job, Need, done};
 use crate::activity::Kind as ActivityKind;
-use crate::auth::Operation;
-use crate::command::outcome::VALUES_BYTES_MAX;
-use crate::command::{self, Code, Description, Grants, SqlError, StepRows};
 use crate::coordinator::delegated_read::Delegation;
 use crate::coordinator::session::hot::WantedLock;
 use crate::coordinator::session::transaction::{self, Transaction};
 use crate::coordinator::session::{Answer, Session, Stage};
 use crate::coordinator::{Error, access};
-use crate::db::Restriction;
-use crate::db::session::kind::{Control, Kind, depends_on_pragmas};
-use crate::db::session::overlays::rolled_back;
-use crate::db::session::statement::no_transaction;
-use crate::telemetry::metrics::Ending;
+use ferrolite_base::auth::Operation;
+use ferrolite_base::command::outcome::VALUES_BYTES_MAX;
+use ferrolite_base::command::{self, Code, Description, Grants, SqlError, StepRows};
+use ferrolite_base::telemetry::metrics::Ending;
+use ferrolite_sql::db::Restriction;
+use ferrolite_sql::db::session::kind::{Control, Kind, depends_on_pragmas};
+use ferrolite_sql::db::session::overlays::rolled_back;
+use ferrolite_sql::db::session::statement::no_transaction;
 use raft::Index;
 use std::sync::Arc;
 
@@ -225,7 +225,7 @@ impl Job {
                 Err(Stop::Needs(Need::Entry { end: at + 1 }))
             }
             Kind::Vacuum => {
-                crate::db::session::statement::check_single(&statement.sql)?;
+                ferrolite_sql::db::session::statement::check_single(&statement.sql)?;
                 Err(Stop::Needs(Need::Vacuum))
             }
             Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))) => {

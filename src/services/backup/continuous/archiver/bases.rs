@@ -15,9 +15,9 @@ use crate::backup::lineage::Origin;
 use crate::backup::restore_test::RestoreTest;
 use crate::backup::schedule::{Wait, backoff};
 use crate::backup::task;
-use crate::node::applier_thread::now_us;
-use crate::telemetry::vars::archive as counters;
 use crossbeam_channel::{Receiver, TryRecvError};
+use ferrolite_base::telemetry::vars::archive as counters;
+use ferrolite_replica::node::applier_thread::now_us;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 

@@ -14,8 +14,8 @@ use crate::backup::continuous::{fork_detection, forks};
 use crate::backup::destination::Destination;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
-use crate::node::NodeHandle;
-use crate::node::applier_thread::now_us;
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_replica::node::applier_thread::now_us;
 use raft::LogId;
 use std::time::Duration;
 

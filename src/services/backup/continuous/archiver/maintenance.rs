@@ -15,8 +15,8 @@ use crate::backup::destination::RestoreError;
 use crate::backup::error::BackupError;
 use crate::backup::storage::{Error, Kind};
 use crate::backup::{history, task};
-use crate::telemetry::vars::archive as counters;
 use crossbeam_channel::{Receiver, TryRecvError};
+use ferrolite_base::telemetry::vars::archive as counters;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -10,9 +10,9 @@ use crate::backup::continuous::segment::{self, Builder, Head, Segment, time_afte
 use crate::backup::encryption::Keys;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
-use crate::coordinator::Coordinator;
-use crate::node::NodeHandle;
-use crate::node::log_read::LogReadError;
+use ferrolite_replica::coordinator::Coordinator;
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_replica::node::log_read::LogReadError;
 use raft::{Index, LogId, LogRange};
 use serde_json::{Value, json};
 use std::sync::Arc;

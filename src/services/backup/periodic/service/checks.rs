@@ -9,7 +9,7 @@ use crate::backup::periodic::{fetch, objects};
 use crate::backup::restore_test::{Failure, RestoreTest, Restored};
 use crate::backup::storage::{ASK_TIME_MAX, Error, ErrorKind, TRANSFER_TIME_MAX};
 use crate::backup::{empty_start, lineage};
-use crate::telemetry::vars;
+use ferrolite_base::telemetry::vars;
 use raft::Index;
 use std::sync::Once;
 use std::time::SystemTime;

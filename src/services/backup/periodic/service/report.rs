@@ -2,9 +2,9 @@
 
 use crate::backup::report;
 use crate::backup::restore_test::RestoreTest;
-use crate::coordinator::Service;
-use crate::text::duration;
-use crate::text::time::{Digits, ZERO, rfc3339_local};
+use ferrolite_base::text::duration;
+use ferrolite_base::text::time::{Digits, ZERO, rfc3339_local};
+use ferrolite_replica::coordinator::Service;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
 

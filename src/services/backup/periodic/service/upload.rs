@@ -15,11 +15,11 @@ use crate::backup::storage::{
     ASK_TIME_MAX, DESCRIPTION, Kind, Metadata, TRANSFER_TIME_MAX, metadata_path,
 };
 use crate::backup::{history, task};
-use crate::coordinator::LeaderBackup;
-use crate::db::backup::{BackupOptions, Format};
-use crate::node::NodeHandle;
-use crate::telemetry::{metrics, vars};
-use crate::text::{duration, size};
+use ferrolite_base::telemetry::{metrics, vars};
+use ferrolite_base::text::{duration, size};
+use ferrolite_replica::coordinator::LeaderBackup;
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_sql::db::backup::{BackupOptions, Format};
 use serde_json::{Value, json};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};

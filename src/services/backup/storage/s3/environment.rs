@@ -2,7 +2,7 @@
 //! `~/.aws/credentials`. The files are read at each use, because keys in them are rotated.
 
 use super::super::Error;
-use crate::text::file::read_text;
+use ferrolite_base::text::file::read_text;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -3,8 +3,8 @@
 use super::super::web::{end_of, now_s, service_time_s};
 use super::super::{Error, web};
 use super::xml;
-use crate::client::Answer;
-use crate::text::time::parse_us;
+use ferrolite_base::text::time::parse_us;
+use ferrolite_transport::client::Answer;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

@@ -20,14 +20,14 @@ use super::web::{
     self, CLEANUP_TIME_MAX, Clients, PART_BYTES, clock_error_s, encode, end_of, now_s,
 };
 use super::{Entry, Error, ErrorKind, Head, Metadata, Storage, check_name};
-use crate::client::{Answer, Client};
-use crate::sys::cancel::Cancel;
-use crate::text::time::parse_utc;
-use crate::tls::digest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use credentials::CredentialsProvider;
 use environment::{Environment, amazon};
+use ferrolite_base::sys::cancel::Cancel;
+use ferrolite_base::text::time::parse_utc;
+use ferrolite_base::tls::digest;
+use ferrolite_transport::client::{Answer, Client};
 use parking_lot::Mutex;
 use refusal::ErrorResponse;
 use sign::{Unsigned, split_url};

@@ -2,7 +2,7 @@
 
 use super::super::{ErrorKind, web};
 use super::xml::element;
-use crate::client::Answer;
+use ferrolite_transport::client::Answer;
 use std::fmt;
 
 /// Codes of failures that pass, whatever status they come with.

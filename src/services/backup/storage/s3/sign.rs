@@ -2,8 +2,8 @@
 
 use super::super::Error;
 use super::keys::Keys;
-use crate::text::time::compact_utc;
-use crate::tls::digest::{hmac_sha256, sha256};
+use ferrolite_base::text::time::compact_utc;
+use ferrolite_base::tls::digest::{hmac_sha256, sha256};
 
 /// A request. The path is percent-encoded; so are names and values in the query.
 pub struct Unsigned<'a> {

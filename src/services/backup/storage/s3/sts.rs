@@ -6,7 +6,7 @@ use super::environment::Section;
 use super::keys::Keys;
 use super::refusal::ErrorResponse;
 use super::sign::{self, Unsigned, split_url};
-use crate::client::Answer;
+use ferrolite_transport::client::Answer;
 use std::time::Instant;
 
 /// What entitles this node to a role.

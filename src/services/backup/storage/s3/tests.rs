@@ -2,7 +2,7 @@
 //! is never read, and `default_address` leads nowhere in tests.
 
 use super::*;
-use crate::client::testing::{Reply, Seen, Server, reply};
+use ferrolite_transport::client::testing::{Reply, Seen, Server, reply};
 use std::path::PathBuf;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -127,8 +127,8 @@ struct SharedFile(PathBuf);
 
 impl SharedFile {
     fn new(text: &str) -> SharedFile {
-        let path =
-            std::env::temp_dir().join(format!("aws-{:x}", crate::sys::random::u64().unwrap()));
+        let path = std::env::temp_dir()
+            .join(format!("aws-{:x}", ferrolite_base::sys::random::u64().unwrap()));
         std::fs::write(&path, text).expect("a file");
         SharedFile(path)
     }

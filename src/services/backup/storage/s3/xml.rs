@@ -2,7 +2,7 @@
 //! in themselves. A search is shorter than a parser's events, and it also finds the error code in a
 //! body that was cut off.
 
-use crate::text::percent;
+use ferrolite_base::text::percent;
 
 /// The text of the first element with this name.
 pub fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {

@@ -14,11 +14,11 @@
 //! little-endian).
 
 use super::unreadable;
-use crate::command::ValueRef;
 use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
+use ferrolite_base::command::ValueRef;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 

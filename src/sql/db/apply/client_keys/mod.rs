@@ -8,8 +8,8 @@
 //! - Behind those, one record for each key, numbered in log order: 16 bytes of the
 //!   key's BLAKE3 hash, fingerprint u64, index u64, term u64, entry time i64, and the outcome until
 //!   the end, which is empty if it is not kept. The digest stands for the key, so that a long key
-//!   costs no more than a short one. From feature level 5 on, [`OWNER_FOLLOWS`] and a u64 that stands
-//!   for the key's user may precede the outcome.
+//!   costs no more than a short one. From feature level 5 on, [`OWNER_FOLLOWS`] and a u64 that
+//!   stands for the key's user may precede the outcome.
 
 mod index;
 mod retention;
@@ -18,7 +18,6 @@ mod tests;
 
 pub use retention::KeyRetention;
 
-use crate::command::{Outcome, Repeat, RequestId, ValueRef};
 use crate::db::apply::observer::EntryEnd;
 use crate::db::apply::request_ids::{
     CLIENT_IDS_KEPT_US, OUTCOME_BYTES_MAX, OUTCOMES_BYTES_MAX, SHORT_LIVED_IDS_KEPT_US,
@@ -28,6 +27,7 @@ use crate::db::fatal::Fatal;
 use crate::db::own_table;
 use crate::db::policy::authorizer::RESERVED_TABLE;
 use crate::db::sqlite::{Connection, PreparedStatement, SqliteError, Step};
+use ferrolite_base::command::{Outcome, Repeat, RequestId, ValueRef};
 use index::{HashIndex, STEP_KEYS, Sweep};
 use raft::bytes::Reader;
 use raft::{Index, LogId, Term};

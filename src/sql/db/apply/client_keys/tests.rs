@@ -1,10 +1,10 @@
 //! The keys of clients at feature level 4, through the writer.
 
 use super::*;
-use crate::command::{Action, Command, FeatureLevel, Repeat, Settings};
 use crate::db::apply::request_ids::{CLIENT_IDS_MAX, SERVER_IDS_KEPT_ENTRIES};
 use crate::db::tests::{Node, execute, request};
 use crate::db::{Item, hash};
+use ferrolite_base::command::{Action, Command, FeatureLevel, Repeat, Settings};
 use std::time::Duration;
 
 const TIME_US: i64 = 1_800_000_000_000_000;
@@ -251,7 +251,7 @@ fn keys_with_the_same_hash_are_told_apart() {
 
 #[test]
 fn short_lived_keys_displace_no_others_and_a_late_repeat_is_not_applied() {
-    use crate::command::request_id::{MARK_SHORT, MARK_SHORT_AND_LATE};
+    use ferrolite_base::command::request_id::{MARK_SHORT, MARK_SHORT_AND_LATE};
     let marked = |key: u64, mark: &[u8], time_us, action| {
         let key = [format!("{key:036}").as_bytes(), mark].concat();
         let request = Some(RequestId::from_client(&key, Index(0), &action).unwrap());

@@ -4,7 +4,6 @@
 //! restart in between changes no result.
 
 use super::RequestRun;
-use crate::command::{Outcome, StatementResult};
 use crate::db::apply::disk_limit::{self, Bytes};
 use crate::db::apply::partial_results::{self, CarriedState, PartialString, Resumed};
 use crate::db::apply::result::{PendingRows, Rows, StatementEnd};
@@ -13,6 +12,7 @@ use crate::db::apply::{counters, temporary_pages};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::catalogue;
 use crate::db::own_table::record::EntryProgress;
+use ferrolite_base::command::{Outcome, StatementResult};
 
 impl RequestRun<'_> {
     /// Begins a transaction for the client. Foreign keys are deferred in it if the client has asked

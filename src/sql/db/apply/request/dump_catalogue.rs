@@ -220,9 +220,9 @@ fn check(connection: &Connection, name: &str, sql: &str) -> Result<(), SqliteErr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Action, Command, Request, Statement};
     use crate::db::tests::{Node, show};
     use crate::db::{Item, hash};
+    use ferrolite_base::command::{Action, Command, Request, Statement};
     use raft::{Index, LogId, Term};
 
     #[test]

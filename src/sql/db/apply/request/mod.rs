@@ -14,7 +14,6 @@ mod stretch;
 mod strings;
 pub(crate) mod transactions;
 
-use crate::command::{Action, Command, Outcome, Repeat, Request};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::partial_results::{PartialString, Position};
 use crate::db::apply::result::{Applied, PendingRows, Rows};
@@ -24,6 +23,7 @@ use crate::db::fatal::Fatal;
 use crate::db::policy::functions::NO_ROWID;
 use crate::db::policy::settings::PragmaSettings;
 use crate::db::tokens;
+use ferrolite_base::command::{Action, Command, Outcome, Repeat, Request};
 use raft::LogId;
 use script_errors::ScriptRun;
 use transactions::{ClientState, ClientTransaction};

@@ -3,11 +3,11 @@
 //! The error is stored for repeats, so it must be the same on a node that has crashed in between.
 
 use super::RequestRun;
-use crate::command::{Outcome, StatementResult};
 use crate::db::apply::partial_results;
 use crate::db::fatal::Fatal;
 use crate::db::split;
 use crate::db::tokens::{self, Token, Tokens};
+use ferrolite_base::command::{Outcome, StatementResult};
 
 pub const TEXT_ROLLED_BACK: &str = "the dump ends with ROLLBACK";
 /// What `.dump` writes after its ROLLBACK if it could not read everything.

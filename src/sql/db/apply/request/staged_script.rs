@@ -5,9 +5,6 @@
 //! a string.
 
 use super::RequestRun;
-use crate::command::{
-    Command, LoadScript, Outcome, Repeat, Request, ScriptPart, Statement, StatementResult,
-};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::load_parts::{self, TEXT_DAMAGED};
 use crate::db::apply::partial_results::{Lost, PartialString};
@@ -15,6 +12,9 @@ use crate::db::apply::result::{Applied, End};
 use crate::db::apply::statement::BudgetUsage;
 use crate::db::fatal::Fatal;
 use crate::db::sqlite::Connection;
+use ferrolite_base::command::{
+    Command, LoadScript, Outcome, Repeat, Request, ScriptPart, Statement, StatementResult,
+};
 use raft::LogId;
 use std::time::Instant;
 

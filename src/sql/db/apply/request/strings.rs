@@ -3,7 +3,6 @@
 use super::RequestRun;
 use super::script_errors::TEXT_ROLLED_BACK;
 use super::transactions::{ClientTransaction, TEXT_AFTER_REFUSAL, TEXT_SKIPPED};
-use crate::command::{self, Outcome, StatementResult};
 use crate::db::apply::partial_results::Position;
 use crate::db::apply::result::{End, PendingRows, Rows, StatementEnd};
 use crate::db::apply::statement::Compiled;
@@ -14,6 +13,7 @@ use crate::db::policy::facts::Control;
 use crate::db::slow;
 use crate::db::sqlite::Script;
 use crate::db::tokens::{self, Leading};
+use ferrolite_base::command::{self, Outcome, StatementResult};
 use std::time::Instant;
 
 impl RequestRun<'_> {

@@ -12,8 +12,8 @@
 //! The results of everything that was undone say so.
 
 use super::RequestRun;
-use crate::command::{Outcome, StatementResult};
 use crate::db::apply::applier::SavepointStep;
+use ferrolite_base::command::{Outcome, StatementResult};
 
 use crate::db::apply::result::{PendingRows, StatementEnd};
 use crate::db::apply::schema::may_gather_statistics;

@@ -9,7 +9,6 @@
 //! and the table has rowids. No trigger or foreign key action runs, and nothing changes if a row
 //! breaks a constraint.
 
-use crate::command::Code;
 use crate::db::apply::statement::{Core, TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
 use crate::db::fatal::Fatal;
 use crate::db::own_table::{self, catalogue};
@@ -21,6 +20,7 @@ use crate::db::sqlite::{Message, Script, SqliteError, code};
 use crate::db::table_info;
 use crate::db::tables::TableSet;
 use crate::db::tokens::{self, Token, Tokens};
+use ferrolite_base::command::Code;
 use std::ops::Range;
 
 /// The parts of the statement.

@@ -2,14 +2,14 @@
 //! level 3, which commits only if its steps give the results that its client has observed.
 
 use super::{SessionRun, Stepped, begin_entry, whole_batch};
-use crate::command::{
-    Batch, BatchResult, Code, Observed, Outcome, SqlError, StatementResult, StepResult, StepRows,
-};
 use crate::db::apply::applier::Applier;
 use crate::db::fatal::Fatal;
 use crate::db::policy;
 use crate::db::session::statement::{conflict, matches_observed};
-use crate::sys::mutant::mutant;
+use ferrolite_base::command::{
+    Batch, BatchResult, Code, Observed, Outcome, SqlError, StatementResult, StepResult, StepRows,
+};
+use ferrolite_base::sys::mutant::mutant;
 use raft::Index;
 
 const TEXT_NOT_COMMITTED: &str =

@@ -5,7 +5,6 @@
 //! its last run, it commits, but its client is not told so (from level 6 on).
 
 use super::{SessionRun, Stepped, begin_entry};
-use crate::command::{Code, Commit, SqlError};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::reserved_rowids::RowidPool;
 use crate::db::apply::result::Applied;
@@ -14,6 +13,7 @@ use crate::db::fatal::Fatal;
 use crate::db::policy;
 use crate::db::session::statement::{conflict, has_digest};
 use crate::db::writer::Writer;
+use ferrolite_base::command::{Code, Commit, SqlError};
 use parking_lot::Mutex;
 use raft::Index;
 

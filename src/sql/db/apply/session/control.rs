@@ -1,13 +1,13 @@
 //! BEGIN, COMMIT, ROLLBACK and savepoints of a session. All are savepoints in our transaction.
 
 use super::{SessionRun, Stepped, done, drop_table, failed};
-use crate::command::Code;
 use crate::db::apply::applier::{Applier, SavepointStep};
 use crate::db::apply::statement::TEXT_FOREIGN_KEY;
 use crate::db::apply::temporary_objects::{Ending, refuse_leftovers};
 use crate::db::fatal::Fatal;
 use crate::db::session::kind::Control;
 use crate::db::session::statement;
+use ferrolite_base::command::Code;
 
 /// Each savepoint may keep a copy of every page that is changed.
 const SAVEPOINTS_MAX: usize = 256;

@@ -16,13 +16,13 @@
 //! had a deferred violation of its own at that moment.
 
 use super::violations::{ExistingViolations, Reference, has_column, has_table, references_to};
-use crate::command::Code;
 use crate::db::apply::applier::Applier;
 use crate::db::apply::statement::{Core, TEXT_FOREIGN_KEY};
 use crate::db::quote::identifier;
 use crate::db::sqlite::SqliteError;
 use crate::db::table_info::{self};
 use crate::db::tokens::{Token, Tokens};
+use ferrolite_base::command::Code;
 
 /// What drizzle-kit and Alembic call the copy that will replace a table.
 fn copy_names(table: &str) -> [String; 2] {

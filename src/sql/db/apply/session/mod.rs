@@ -20,7 +20,6 @@ mod drop_table;
 mod violations;
 mod whole_batch;
 
-use crate::command::{Code, Description, SessionState, SqlError, Statement, StepResult, StepRows};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::counters;
 use crate::db::apply::disk_limit::TEXT_DISK_LIMIT;
@@ -33,6 +32,9 @@ use crate::db::apply::statement::{
 };
 use crate::db::apply::step_budget::{STEPS_PER_PORTION, SessionGuard};
 use crate::db::fatal::Fatal;
+use ferrolite_base::command::{
+    Code, Description, SessionState, SqlError, Statement, StepResult, StepRows,
+};
 
 use crate::db::policy::facts::StatementFacts;
 use crate::db::policy::settings::{PragmaSetting, PragmaSettings};

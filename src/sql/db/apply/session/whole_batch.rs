@@ -6,12 +6,12 @@
 //! the rest as another batch.
 
 use super::{SessionRun, Stepped};
-use crate::command::{Batch, BatchResult, Code, SqlError, Step, StepResult, StepRows};
 use crate::db::apply::applier::Applier;
 use crate::db::apply::temporary_objects::{self, Ending, refuse_leftovers};
 use crate::db::fatal::Fatal;
 use crate::db::session::kind::{Control, Kind};
 use crate::db::session::overlays::rolled_back;
+use ferrolite_base::command::{Batch, BatchResult, Code, SqlError, Step, StepResult, StepRows};
 
 /// Without a limit the work would be quadratic, and other writes wait for it.
 const REPEATS_MAX: usize = 8;

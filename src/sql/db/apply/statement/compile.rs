@@ -1,7 +1,6 @@
 //! Compiles a client's statement under the authorizer, or takes it from the cache.
 
 use super::{Compiled, Core};
-use crate::command::Grants;
 use crate::db::apply::result::StatementEnd;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::fatal::{ErrorCause, Fatal, error_cause};
@@ -11,6 +10,7 @@ use crate::db::session::kind::{self, Determinism};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code};
 use crate::db::tokens::{self, Leading};
+use ferrolite_base::command::Grants;
 
 impl Core<'_> {
     /// Call it before a client's statement is compiled. False: the entry must be alone for that.

@@ -2,7 +2,6 @@
 //! has done. It decides nothing and undoes nothing.
 
 use super::{Compiled, Core, Scope, added_column, new_trigger};
-use crate::command::{Column, Ending, VALUE_BYTES, ValueRef};
 use crate::db::apply::changes::RowsOutcome;
 use crate::db::apply::result::Rows;
 use crate::db::apply::schema::StatementInfo;
@@ -22,6 +21,7 @@ use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
 use crate::db::tables::TableSet;
 use crate::db::tokens::Leading;
+use ferrolite_base::command::{Column, Ending, VALUE_BYTES, ValueRef};
 
 /// An estimate for reading the schema again, which takes no steps of the statement.
 pub(super) fn schema_steps() -> u64 {

@@ -3,7 +3,6 @@
 
 use super::execute::Stepped;
 use super::{Compiled, Core, Route, TEXT_FOREIGN_KEY, TEXT_TOO_LARGE, is_fatal_to_group};
-use crate::command::Ending;
 use crate::db::apply::result::StatementEnd;
 use crate::db::apply::schema::StatementInfo;
 use crate::db::apply::{maintenance, rowids};
@@ -11,6 +10,7 @@ use crate::db::fatal::Fatal;
 use crate::db::policy::shadow;
 use crate::db::sqlite::{Connection, SqliteError, code};
 use crate::db::{table_info, tokens};
+use ferrolite_base::command::Ending;
 
 const TEXT_SAME_NAMES: &str = "too many columns of the same name: give them names";
 

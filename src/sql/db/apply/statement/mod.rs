@@ -35,7 +35,6 @@ mod tests;
 
 pub(crate) use scope::{BudgetUsage, Policy, Route, Scope};
 
-use crate::command::Ending;
 use crate::db::apply::applier::Applier;
 use crate::db::apply::counters::Saved;
 use crate::db::apply::result::{Rows, StatementEnd};
@@ -48,8 +47,9 @@ use crate::db::sqlite::{Aftermath, Cached, SqliteError, code};
 use crate::db::tokens::Leading;
 use crate::db::{digest, extensions};
 use execute::{Executed, Stepped, schema_steps};
+use ferrolite_base::command::Ending;
 
-pub const TEXT_FOREIGN_KEY: &str = crate::command::outcome::TEXT_FOREIGN_KEY;
+pub const TEXT_FOREIGN_KEY: &str = ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;
 pub const TEXT_WRITE_TIMEOUT: &str = "execute timeout";
 pub(crate) const TEXT_MEMORY: &str = "the statement needs too much memory";
 pub const TEXT_TOO_LARGE: &str = "the result is larger than 16777216 bytes";

@@ -2,12 +2,12 @@
 //! so that it can be cancelled.
 
 use super::{Core, TEXT_WRITE_TIMEOUT};
-use crate::command::Ending;
 use crate::db::apply::supervision;
 use crate::db::fatal::Fatal;
 use crate::db::policy::authorizer::{Authority, AuthorityGuard};
 use crate::db::sqlite::memory::Budget;
 use crate::db::sqlite::{PreparedStatement, Script, SqliteError, Step, code};
+use ferrolite_base::command::Ending;
 
 impl Core<'_> {
     /// Shows the parts that `work` runs as the one statement `sql`. The entry must be alone. The

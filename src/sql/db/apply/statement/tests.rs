@@ -1,14 +1,14 @@
 //! The right results for statements that went wrong up to feature level 4. Each log is applied
 //! entry by entry, in one batch, and with restarts.
 
-use crate::command::change::Change;
-use crate::command::{
-    Action, Command, Commit, CommitStep, FeatureLevel, KeepChanges, Observed, Request, RequestId,
-    Settings, Statement,
-};
 use crate::db::changes::{ChangesFound, Cursor, find};
 use crate::db::tests::{Node, execute, request, request_of, show, transaction};
 use crate::db::{Item, hash};
+use ferrolite_base::command::change::Change;
+use ferrolite_base::command::{
+    Action, Command, Commit, CommitStep, FeatureLevel, KeepChanges, Observed, Request, RequestId,
+    Settings, Statement,
+};
 use raft::{Index, LogId, Term};
 
 const PRICES: [&str; 2] = [

@@ -1,9 +1,9 @@
 //! The functions of feature level 6. `tests/outside/python` compares them with Django's.
 
 use super::{ask, assert_errors, assert_results, at_level};
-use crate::command::{Action, FeatureLevel, Request};
 use crate::db::tests::{Node, execute, request_of, show};
 use crate::rng::Rng;
+use ferrolite_base::command::{Action, FeatureLevel, Request};
 
 fn node(statements: &[&str]) -> Node {
     let mut node = super::node(statements);

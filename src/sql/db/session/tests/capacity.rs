@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::db::spill::Spill;
-use crate::sys::budget::Shares;
+use ferrolite_base::sys::budget::Shares;
 
 const MIB: u64 = 1 << 20;
 

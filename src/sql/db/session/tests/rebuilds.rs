@@ -2,7 +2,7 @@
 
 use super::results::at_level;
 use super::*;
-use crate::command::FeatureLevel;
+use ferrolite_base::command::FeatureLevel;
 
 const COPY: [&str; 2] = [
     "CREATE TABLE other(id INTEGER PRIMARY KEY, up REFERENCES p ON DELETE CASCADE)",

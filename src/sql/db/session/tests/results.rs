@@ -1,7 +1,7 @@
 //! Counters, temporary objects and reused overlays, mostly as feature level 4 has them.
 
 use super::*;
-use crate::command::{FeatureLevel, Settings};
+use ferrolite_base::command::{FeatureLevel, Settings};
 
 pub(super) fn at_level(level: FeatureLevel, schema: &[&str]) -> Db {
     let mut db = Db::new(schema);

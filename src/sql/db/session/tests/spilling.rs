@@ -1,10 +1,10 @@
 //! Transactions beyond the memory budget spill, and do the same as any other.
 
 use super::*;
-use crate::command::{Commit, CommitStep, FeatureLevel, Settings};
 use crate::db::session::steps::KeptSteps;
 use crate::db::session::validation::Validation;
 use crate::db::spill::Spill;
+use ferrolite_base::command::{Commit, CommitStep, FeatureLevel, Settings};
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;

@@ -15,9 +15,9 @@
 //! `SIGBUS`.
 
 use super::arena::{Arena, CHUNK_BYTES, Editor, Pins};
-use crate::sys::admission::reserved_bytes;
-use crate::sys::budget::{self, PAGE_CACHE_USED};
-use crate::sys::machine::process::resident_bytes;
+use ferrolite_base::sys::admission::reserved_bytes;
+use ferrolite_base::sys::budget::{self, PAGE_CACHE_USED};
+use ferrolite_base::sys::machine::process::resident_bytes;
 use parking_lot::Once;
 use std::ops::Range;
 use std::ptr::NonNull;

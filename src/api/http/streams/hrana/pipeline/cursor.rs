@@ -1,10 +1,10 @@
 //! Sends the lines of a large cursor as fast as its client takes them.
 
-use crate::command::{StepResult, StepRows};
-use crate::db::session::spool::Spool;
 use crate::http::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
 use crate::http::reply;
 use crate::http::streams::hrana::encode::{Encoder, HranaError};
+use ferrolite_base::command::{StepResult, StepRows};
+use ferrolite_sql::db::session::spool::Spool;
 use std::time::Duration;
 
 pub(super) struct Cursor {

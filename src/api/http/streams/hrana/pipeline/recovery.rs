@@ -1,17 +1,17 @@
 //! How a client goes on with a baton that no longer gives its stream.
 
 use super::{Action, Pipeline, actions, refused};
-use crate::command::request_id::commit_key;
-use crate::command::{Description, Step};
-use crate::coordinator::Answer;
-use crate::db::session::kind::{self, Control};
-use crate::db::tokens::Tokens;
 use crate::http::engine::Response;
 use crate::http::streams::hrana::decode::{Request, SqlRequest};
 use crate::http::streams::hrana::{HranaError, Shape, Task, first_state};
 use crate::http::streams::registry::Refusal;
 use crate::http::streams::ticket::{Kind, Ticket};
 use crate::http::streams::{ReplyTo, without_own_part};
+use ferrolite_base::command::request_id::commit_key;
+use ferrolite_base::command::{Description, Step};
+use ferrolite_replica::coordinator::Answer;
+use ferrolite_sql::db::session::kind::{self, Control};
+use ferrolite_sql::db::tokens::Tokens;
 
 impl Pipeline {
     /// Whether the requests are a lone COMMIT with a key, of a transaction that may have been open.
