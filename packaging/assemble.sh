@@ -26,7 +26,7 @@ fill_prefix() {
     install -Dm644 -t "$prefix/lib/systemd/system" packaging/systemd/ferrolite.service
     install -Dm644 packaging/systemd/ferrolite.sysusers "$prefix/lib/sysusers.d/ferrolite.conf"
     install -Dm644 -t "$doc" README.md CHANGELOG.md LICENSE packaging/systemd/ferrolite.conf
-    install -m644 src/api/http/licenses.txt "$doc/THIRD-PARTY-NOTICES"
+    install -m644 src/api/licenses.txt "$doc/THIRD-PARTY-NOTICES"
     cp -r --no-preserve=mode docs "$doc"
     share man/man1/ferrolite.1 help -man
     share bash-completion/completions/ferrolite completions bash

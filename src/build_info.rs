@@ -1,7 +1,7 @@
 //! Facts about this binary, for `-version`, the first lines of the log and `/status`. All of them
 //! are fixed at build time, so that the same source gives the same binary.
 
-use ferrolite_api::http::program::Program;
+use ferrolite_api::program::Program;
 pub use ferrolite_base::config::build_info::{COMPILER, VERSION, arch, os};
 
 /// The Git commit, from `FERROLITE_COMMIT` at build time.

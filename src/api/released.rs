@@ -1,7 +1,7 @@
 //! Released names in `http`.
 
 pub(crate) mod engine_config {
-    use crate::http::engine::config;
+    use crate::engine::config;
 
     pub const DISK_LOOK_BYTES: u64 = config::DISK_CHECK_BYTES;
     pub const TURN_READS_MAX: u32 = config::SLICE_READS_MAX;

@@ -14,7 +14,6 @@ use ferrolite_replica::node::epoch::Cause;
 use ferrolite_replica::node::inventory::{self, Inventory};
 use ferrolite_replica::node::open::DATABASE_FILE;
 use ferrolite_replica::node::retire::{self, Aside};
-use ferrolite_sql::db;
 use raft::{Incarnation, Index, Member, NodeId, Suffrage};
 use std::path::{Path, PathBuf};
 
@@ -106,8 +105,8 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
 
 /// Reads every page. Empty if none is damaged.
 fn damage(database: &Path) -> Result<String> {
-    let pages = db::checksums::scan_closed(database)?;
-    Ok(db::checksums::report(database, &pages).map_or_else(String::new, |found| {
+    let pages = ferrolite_sql::checksums::scan_closed(database)?;
+    Ok(ferrolite_sql::checksums::report(database, &pages).map_or_else(String::new, |found| {
         format!(
             "{:12}{found}\n\nThis database is damaged, and no other node can copy it. If another \
              node is intact, recover that one instead.\n",
@@ -167,7 +166,7 @@ fn list_aside(dir: &Path) -> String {
                     (write_text(held.last_write.index), time_text(held.last_time_us));
                 format!("last write {write}{time}, cluster {}", held.cluster)
             }
-            _ => match db::last_write(&path.join(DATABASE_FILE)) {
+            _ => match ferrolite_sql::last_write(&path.join(DATABASE_FILE)) {
                 Ok((index, time_us)) => {
                     format!("last write {}{}, no usable log", write_text(index), time_text(time_us))
                 }

@@ -1,5 +1,5 @@
 //! The released items of `ferrolite-import`.
 
 pub mod tabular {
-    pub use ferrolite_import::tabular::fuzz_file;
+    pub use ferrolite_import::fuzz_file;
 }

@@ -1,40 +1,40 @@
 //! The released items of `ferrolite-sql`.
 
 pub mod db {
-    pub use ferrolite_sql::db::{
+    pub use ferrolite_sql::{
         AppliedState, DbStatus, Fatal, HashSource, InForce, Incoming, Item, LogicalHash, LongRead,
         Outcome, ReadError, ReaderOptions, Readers, Writer, WriterOptions, check_integrity,
         is_disallowed_pragma, may_grow, pace, statements_may_grow,
     };
     #[doc(hidden)]
-    pub use ferrolite_sql::db::{CopyMeta, CopySource, CopyTarget, FileRoom};
+    pub use ferrolite_sql::{CopyMeta, CopySource, CopyTarget, FileRoom};
     pub mod backup {
-        pub use ferrolite_sql::db::backup::{Backup, BackupOptions, Format, MayGoOn, discard};
+        pub use ferrolite_sql::backup::{Backup, BackupOptions, Format, MayGoOn, discard};
     }
     pub mod build {
-        pub use ferrolite_sql::db::build::{
+        pub use ferrolite_sql::build_check::{
             check, compile_options, fingerprint, fingerprint_of_program,
         };
     }
     pub mod changes {
-        pub use ferrolite_sql::db::changes::{ChangesFound, Kept, kept, read};
+        pub use ferrolite_sql::changes::{ChangesFound, Kept, kept, read};
         #[doc(hidden)]
-        pub use ferrolite_sql::db::changes::{Place, PlacedChange};
+        pub use ferrolite_sql::changes::{Place, PlacedChange};
     }
     pub mod dump {
-        pub use ferrolite_sql::db::dump::{logical_dump, logical_hash};
+        pub use ferrolite_sql::dump::{logical_dump, logical_hash};
     }
     pub mod extensions {
-        pub use ferrolite_sql::db::extensions::{
+        pub use ferrolite_sql::extensions::{
             add_for_reads, add_for_writes, explain, forget_old, lack, missing, offer, offered,
             provide,
         };
     }
     pub mod hash {
-        pub use ferrolite_sql::db::hash::{HashSource, LogicalHash, Pace, of_connection};
+        pub use ferrolite_sql::hash::{HashSource, LogicalHash, Pace, of_connection};
     }
     pub mod limits {
-        pub use ferrolite_sql::db::limits::{
+        pub use ferrolite_sql::limits::{
             COLUMNS_MAX, COMPOUND_SELECT_MAX, ENTRY_RESULT_BYTES_MAX, EXPR_DEPTH_MAX,
             FUNCTION_ARGS_MAX, LIKE_PATTERN_BYTES_MAX, SQL_BYTES_MAX, TRIGGER_DEPTH_MAX,
             VALUE_BYTES_MAX, VARIABLES_MAX, VDBE_OPS_MAX, set_all,
@@ -42,23 +42,23 @@ pub mod db {
     }
     pub mod load {
         #[doc(hidden)]
-        pub use ferrolite_sql::db::load::Source;
-        pub use ferrolite_sql::db::load::{
+        pub use ferrolite_sql::load::Source;
+        pub use ferrolite_sql::load::{
             ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, Upload, discard,
             has_magic, is_database, is_joined_database, is_joined_text, unpacked_start,
             unpacked_stream,
         };
     }
     pub mod slow {
-        pub use ferrolite_sql::db::slow::{
+        pub use ferrolite_sql::slow::{
             SlowSql, beginning, stop, take_left_out, watch, without_values,
         };
     }
     pub mod split {
-        pub use ferrolite_sql::db::split::{first, statements};
+        pub use ferrolite_sql::split::{first, statements};
     }
     pub mod sqlite {
-        pub use ferrolite_sql::db::sqlite::{
+        pub use ferrolite_sql::sqlite::{
             Access, Arguments, AuthRequest, Cached, Connection, Function, Interrupter, Library,
             Limit, PreparedStatement, RowAccess, ScalarFunction, Script, SqliteError,
             StatementCache, Step, Verdict, Volatility, bytes_written, disk_failed,
@@ -66,7 +66,7 @@ pub mod db {
             replaced_collations, temporary_files_fill_disk, vfs_name,
         };
         pub mod code {
-            pub use ferrolite_sql::db::sqlite::code::{
+            pub use ferrolite_sql::sqlite::code::{
                 SQLITE_ABORT, SQLITE_ALTER_TABLE, SQLITE_ANALYZE, SQLITE_ATTACH, SQLITE_AUTH,
                 SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_CONSTRAINT, SQLITE_CORRUPT,
                 SQLITE_CREATE_INDEX, SQLITE_CREATE_TABLE, SQLITE_CREATE_TEMP_INDEX,
@@ -83,30 +83,30 @@ pub mod db {
             };
         }
         pub mod memory {
-            pub use ferrolite_sql::db::sqlite::memory::{
+            pub use ferrolite_sql::sqlite::memory::{
                 Budget, STATEMENT_BYTES_MAX, forget_refusal, install, is_budget_exceeded,
                 is_refused,
             };
         }
         pub mod overlay {
-            pub use ferrolite_sql::db::sqlite::overlay::{
+            pub use ferrolite_sql::sqlite::overlay::{
                 JOURNAL_BYTES, JOURNAL_DELETE, Overlay, ReadPage,
             };
         }
     }
     pub mod syntax {
-        pub use ferrolite_sql::db::syntax::{SyntaxChecker, SyntaxError};
+        pub use ferrolite_sql::syntax::{SyntaxChecker, SyntaxError};
     }
     pub mod tables {
-        pub use ferrolite_sql::db::tables::{TableClock, TableSet};
+        pub use ferrolite_sql::tables::{TableClock, TableSet};
     }
     pub mod tokens {
-        pub use ferrolite_sql::db::tokens::{
+        pub use ferrolite_sql::tokens::{
             Leading, Token, Tokens, ends_what_it_begins, has_effect, last_name, leading, mentions,
         };
     }
     pub mod version {
-        pub use ferrolite_sql::db::version::sqlite_version;
+        pub use ferrolite_sql::version::sqlite_version;
     }
 }
 

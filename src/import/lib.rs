@@ -7,12 +7,67 @@
 //! [`tabular`] describes the passes over a file. The shell and the HTTP API each give it a target
 //! that runs the statements.
 //!
+//! A file is streamed twice. The first pass sees every value and makes a `Plan`, so an unreadable
+//! or ambiguous file stores nothing. The second pass writes ordinary INSERTs to a `Target`.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `options`, `message` | what the user decides, and what is reported |
+//! | `read` | turns the bytes of any format into `record`s |
+//! | `sample`, `dialect`, `header`, `layout` | find the separator, the quotes and the header in the first records |
+//! | `number`, `date`, `literal`, `escape` | the spellings of values |
+//! | `first_pass`, `column_stats` | the first pass: which records are rows, and what each column holds |
+//! | `affinity`, `infer`, `column`, `row_size`, `plan` | the decisions |
+//! | `load`, `batches`, `target` | the second pass |
+//! | `dump` | the dumps of PostgreSQL and MySQL, which have many tables |
+//!
 //! # Invariants
 //!
 //! - It knows no node and no socket, so a file gives the same rows by either route.
 //! - What it cannot import is reported, never dropped in silence.
 
+mod affinity;
+mod batches;
+mod column;
+mod column_stats;
+mod date;
+mod dialect;
+mod dump;
+mod escape;
+mod first_pass;
+mod fuzz;
+#[cfg(test)]
+mod guess_tests;
+mod header;
+mod infer;
+mod layout;
+mod literal;
+mod load;
+mod message;
+mod number;
+mod options;
+mod plan;
+#[cfg(test)]
+mod property_tests;
+mod read;
+mod record;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
-pub mod tabular;
+mod row_size;
+mod sample;
+mod target;
+#[cfg(test)]
+mod tests;
+
+pub use batches::Outcome;
+pub use dump::{Dump, DumpPlan, refusal as dump_refusal, script_refusal};
+pub use fuzz::fuzz_file;
+pub use layout::TableColumn;
+pub use literal::is_blob;
+pub use load::load;
+pub use message::{Message, Spelling};
+pub use options::Options;
+pub use plan::Plan;
+pub use read::{Input, TableReader};
+pub use target::{Database, Sql, Target, WriteError, WriteResult};

@@ -1,8 +1,8 @@
 //! `Front` as released: it needs no description of the program.
 
 use crate::build_info::PROGRAM;
-use ferrolite_api::http::engine::{Handler, HeadView, HttpRequest, Responder, Response};
-use ferrolite_api::http::front::{self, Api};
+use ferrolite_api::engine::{Handler, HeadView, HttpRequest, Responder, Response};
+use ferrolite_api::front::{self, Api};
 
 /// The HTTP API, as the handler of the engine.
 pub struct Front(front::Front);

@@ -4,10 +4,10 @@
 use super::startup::READ_TIMEOUT_NONE;
 use crate::build_info;
 use anyhow::{Context, Result};
-use ferrolite_api::http::Streams;
-use ferrolite_api::http::engine::{Engine, EngineConfig};
-use ferrolite_api::http::front::{Api, Front, is_urgent};
-use ferrolite_api::http::https::Https;
+use ferrolite_api::Streams;
+use ferrolite_api::engine::{Engine, EngineConfig};
+use ferrolite_api::front::{Api, Front, is_urgent};
+use ferrolite_api::https::Https;
 use ferrolite_base::auth::AccessControl;
 use ferrolite_base::config::{Config, Launch, ServerConfig};
 use ferrolite_base::sys::reload::Reloader;
@@ -95,7 +95,7 @@ impl HttpApi {
             .context("failed to start HTTP server")?;
         engine.prioritize(is_urgent);
         streams.attach(engine.executor());
-        ferrolite_api::http::revocation::start(access, coordinator, engine.executor())
+        ferrolite_api::revocation::start(access, coordinator, engine.executor())
             .context("failed to start the thread for removed users")?;
         log::info!(target: "http", "service listening on {}", config.http.addr);
         let coordinator = Arc::clone(coordinator);

@@ -13,7 +13,7 @@ use ferrolite_replica::node::open::Lock;
 use ferrolite_replica::node::slow_log::SlowLog;
 use ferrolite_replica::node::{Node, NodeHandle, NodeOptions};
 use ferrolite_services::edge::{self, Follower, Source, Upstream};
-use ferrolite_sql::db::extensions;
+use ferrolite_sql::extensions;
 use parking_lot::Mutex;
 use std::sync::Arc;
 

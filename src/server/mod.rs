@@ -9,17 +9,17 @@
 //! | name | module |
 //! |---|---|
 //! | `main`, `signals`, `stop` | `server` |
-//! | `http-N` | `http::engine` |
-//! | `http-accept` | `http::engine::acceptor` |
-//! | `http-spare` | `http::engine::spare` |
+//! | `http-N` | `api::engine` |
+//! | `http-accept` | `api::engine::acceptor` |
+//! | `http-spare` | `api::engine::spare` |
 //! | `raft` | `node::raft_thread` |
 //! | `wal` | `node::wal_thread` |
 //! | `applier` | `node::applier_thread` |
-//! | `checkpoint` | `db::apply::checkpointer` |
-//! | `prefetch` | `db::session::prefetch` |
+//! | `checkpoint` | `sql::apply::checkpointer` |
+//! | `prefetch` | `sql::session::prefetch` |
 //! | `validate` | `node::validator` |
 //! | `disk` | `coordinator::space` |
-//! | `tabular` | `tabular::batches` |
+//! | `tabular` | `import::batches` |
 //! | `slow` | `node::slow_log` |
 //! | `otlp` | `otlp` |
 //! | `maintenance` | `node::maintenance` |
@@ -36,7 +36,7 @@
 //! | `changes` | `changes` |
 //! | `cdc` | `changes::cdc::service` |
 //! | `reload` | `sys::reload` |
-//! | `revoke` | `http::revocation` |
+//! | `revoke` | `api::revocation` |
 //! | `snapshot-<peer>` | `node::net_peers` |
 //! | `extensions` | `node::extensions` |
 //! | `upgrade` | `node::upgrade` |
@@ -79,7 +79,7 @@ use crate::server::optional::Optional;
 use crate::server::start::{Background, Core, start};
 use anyhow::{Context, Error, Result, anyhow, bail};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
-use ferrolite_api::http::https::Https;
+use ferrolite_api::https::Https;
 use ferrolite_base::auth::{
     AccessControl, CredentialFile, Credentials, OwnUser, Permission, Verdict,
 };
@@ -98,8 +98,8 @@ use ferrolite_replica::node::crash_note::blame_machine;
 use ferrolite_replica::node::space::{self, Disk};
 use ferrolite_services::backup::last;
 use ferrolite_services::changes::cdc::Cdc;
-use ferrolite_sql::db::limits;
 use ferrolite_sql::json::DEFAULT_RESULT_BYTES_MAX;
+use ferrolite_sql::limits;
 use ferrolite_transport::client::TlsSettings;
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};

@@ -8,7 +8,7 @@ use super::startup::Startup;
 use super::{Event, Events, Server, directory, listen, otlp_tls, read_cdc, warnings};
 use crate::build_info;
 use anyhow::{Context, Error, Result, bail};
-use ferrolite_api::http::https::Https;
+use ferrolite_api::https::Https;
 use ferrolite_base::auth::{AccessControl, OwnUser};
 use ferrolite_base::config::{CDC_OFF, Config, Launch, OtlpConfig, ServerConfig};
 use ferrolite_base::sys::reload::Reloader;
@@ -30,7 +30,7 @@ use ferrolite_services::backup::last::LastBackup;
 use ferrolite_services::backup::periodic::{Backups, Plan, Restore};
 use ferrolite_services::changes::cdc::{Cdc, Sending};
 use ferrolite_services::edge::Source;
-use ferrolite_sql::db::{build, extensions};
+use ferrolite_sql::{build_check, extensions};
 use ferrolite_transport::net::{Net, NetOptions};
 use ferrolite_transport::otlp::{Otlp, OtlpSettings};
 use std::sync::Arc;
@@ -203,7 +203,7 @@ fn start_net(
     let options = NetOptions {
         connect_timeout: config.cluster.connect_timeout,
         compress_snapshots: config.cluster.compress_snapshots,
-        fingerprint: build::fingerprint_for_peers(),
+        fingerprint: build_check::fingerprint_for_peers(),
         advertised: config.raft.adv_addr.clone(),
         node_id: config.node_id.clone(),
         tls,

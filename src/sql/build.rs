@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// These options are part of the replicated state machine; `db/build.rs` checks them at start.
+/// These options are part of the replicated state machine; `build_check.rs` checks them at start.
 /// `UPDATE ... LIMIT` is missing because the amalgamation's parser is generated without it.
 const SQLITE_OPTIONS: &[&str] = &[
     "-DSQLITE_CORE",
@@ -46,7 +46,7 @@ const EXACT_ARITHMETIC: &[&str] = &["-fno-fast-math", "-ffp-contract=off", "-fno
 /// and the linker takes nothing from the other.
 fn main() {
     for file in ["additions.c", "resets.c", "seeks.c", "written.c"] {
-        println!("cargo:rerun-if-changed=db/sqlite/{file}");
+        println!("cargo:rerun-if-changed=sqlite/{file}");
     }
     println!("cargo:rerun-if-env-changed=FERROLITE_SQLITE_DIR");
     let directory = std::env::var("FERROLITE_SQLITE_DIR")
@@ -71,11 +71,11 @@ fn main() {
     compile.args(usual.get_args().filter(|flag| !changes_results(flag)));
     let patched = out.join("sqlite3.c");
     compile.args(SQLITE_OPTIONS).args(EXACT_ARITHMETIC).arg("-include").arg(&patched);
-    compile.args(["-c", "db/sqlite/additions.c"]);
+    compile.args(["-c", "sqlite/additions.c"]);
 
     let text = std::fs::read_to_string(&source).expect("the source of SQLite is readable");
     check_connection_fields(&text);
-    let patch = diffy::Patch::from_str(include_str!("db/sqlite/sqlite3.patch"))
+    let patch = diffy::Patch::from_str(include_str!("sqlite/sqlite3.patch"))
         .expect("sqlite3.patch is a unified diff");
     let text = diffy::apply(&text, &patch).expect("sqlite3.patch fits this SQLite");
     std::fs::write(&patched, text).expect("OUT_DIR is writable");
@@ -87,7 +87,7 @@ fn main() {
 
 /// Whatever a connection remembers can make replicas differ, so somebody must review each field.
 fn check_connection_fields(source: &str) {
-    let reviewed = include_str!("db/sqlite/connection_fields.txt").lines();
+    let reviewed = include_str!("sqlite/connection_fields.txt").lines();
     let reviewed: Vec<_> =
         reviewed.filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace).collect();
     let (_, body) = source.split_once("\nstruct sqlite3 {").expect("SQLite has this struct");
@@ -102,7 +102,7 @@ fn check_connection_fields(source: &str) {
             .rsplit(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
         let name = words.find(|word| !word.is_empty()).filter(|name| *name != "endif");
         if let Some(name) = name.filter(|name| !reviewed.contains(name)) {
-            panic!("struct sqlite3 has the new field {name}: see db/sqlite/connection_fields.txt");
+            panic!("struct sqlite3 has the new field {name}: see sqlite/connection_fields.txt");
         }
     }
 }

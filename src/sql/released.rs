@@ -1,19 +1,19 @@
 //! Released names of `db`, and released forms of its functions.
 
-use crate::db::load::Upload;
-use crate::db::{ReadError, Readers};
+use crate::load::Upload;
+use crate::{ReadError, Readers};
 use std::path::Path;
 
-pub use crate::db::status::FileSpace as FileRoom;
-pub use crate::db::transfer::reader::{SnapshotHeader as CopyMeta, SnapshotReader as CopySource};
-pub use crate::db::transfer::writer::SnapshotWriter as CopyTarget;
+pub use crate::status::FileSpace as FileRoom;
+pub use crate::transfer::reader::{SnapshotHeader as CopyMeta, SnapshotReader as CopySource};
+pub use crate::transfer::writer::SnapshotWriter as CopyTarget;
 
 pub(crate) mod changes {
-    pub use crate::db::change_cursor::{Cursor as Place, ListedChange as PlacedChange};
+    pub use crate::change_cursor::{Cursor as Place, ListedChange as PlacedChange};
 }
 
 pub(crate) mod load {
-    pub use crate::db::load::upload::LoadSource as Source;
+    pub use crate::load::upload::LoadSource as Source;
 }
 
 #[doc(hidden)]

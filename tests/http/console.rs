@@ -17,7 +17,7 @@ fn each_module_is_served_unchanged_and_named_by_the_page() {
     let page = client.get("/console/").unwrap();
     let html = page.text();
     assert_eq!(page.header("cache-control"), Some("no-cache"));
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/http/console/js");
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/console/js");
     for source in sources.read_dir().unwrap().map(Result::unwrap) {
         let path = format!("{}/{}", directory(&html), source.file_name().to_string_lossy());
         let preload = format!("<link rel=\"modulepreload\" href=\"{path}\" />");

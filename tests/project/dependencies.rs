@@ -71,7 +71,7 @@ fn every_dependency_has_an_allowed_licence() {
 /// Licences ask that a program which contains the code names its authors.
 #[test]
 fn every_package_in_the_program_is_named_under_licenses() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/http/licenses.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/licenses.txt");
     let text = std::fs::read_to_string(path).expect("the file is part of the project");
     let is_part = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
     let named: BTreeSet<&str> = text.split(|c| !is_part(c)).collect();
@@ -80,7 +80,7 @@ fn every_package_in_the_program_is_named_under_licenses() {
         .map(|(name, _)| name)
         .filter(|name| !name.starts_with("ferrolite") && !named.contains(name.as_str()))
         .collect();
-    assert!(missing.is_empty(), "src/api/http/licenses.txt lacks {missing:?}");
+    assert!(missing.is_empty(), "src/api/licenses.txt lacks {missing:?}");
 }
 
 #[test]

@@ -401,7 +401,7 @@ fn crates() -> impl Iterator<Item = PathBuf> {
     inner.filter(|dir| dir.join("lib.rs").exists()).chain([root().join("src")])
 }
 
-/// Whether `node::wal_thread` or `db::load::Upload` is in `src/`. Paths of libraries pass.
+/// Whether `node::wal_thread` or `sql::load::Upload` is in `src/`. Paths of libraries pass.
 fn is_in_the_code(name: &str) -> bool {
     crates().all(|dir| fits_crate(dir, name))
 }
@@ -426,7 +426,7 @@ fn fits_crate(mut module: PathBuf, name: &str) -> bool {
 
 #[test]
 fn the_modules_and_source_files_that_pages_name_exist() {
-    assert!(is_in_the_code("db::load") && !is_in_the_code("cluster::desk"));
+    assert!(is_in_the_code("sql::load") && !is_in_the_code("cluster::desk"));
     let mut missing = Vec::new();
     for (page, text) in pages() {
         for name in text.split('`').filter(|name| !name.contains([' ', '\n', '*'])) {

@@ -223,7 +223,7 @@ fn metrics(scraped: &str) -> BTreeMap<&str, Metric<'_>> {
 fn the_metrics_page_is_current() {
     // Some metrics exist only on a leader, on a follower, or while the feature level is held.
     let group = Group::start("metrics-page", 2, &["-feature-level-max=1"]);
-    let source = read("src/api/http/handlers/metrics.rs");
+    let source = read("src/api/handlers/metrics.rs");
     let is_name = |word: &&str| word.starts_with("ferrolite_") || word.starts_with("process_");
     let names: Vec<&str> = source.split('"').filter(is_name).collect();
     let scrape = |at| group.node(at).client().get("/metrics").expect("an answer").text();

@@ -88,12 +88,12 @@ const BANNED_IN_MACHINES: &[(&str, &str)] = &[
 
 /// Words that only these parts of the server may name, so that the library can be replaced.
 const CONFINED: &[(&str, &[&str], &str)] = &[
-    ("httparse", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
-    ("tungstenite", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
-    ("epoll", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
-    ("polling::", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
+    ("httparse", &["src/api/engine"], "go through the interface of src/api/engine"),
+    ("tungstenite", &["src/api/engine"], "go through the interface of src/api/engine"),
+    ("epoll", &["src/api/engine"], "go through the interface of src/api/engine"),
+    ("polling::", &["src/api/engine"], "go through the interface of src/api/engine"),
     ("ureq::", &["src/transport/client"], "go through the interface of src/transport/client"),
-    ("tiny_http", &["src/api/http/engine"], "go through the interface of src/api/http/engine"),
+    ("tiny_http", &["src/api/engine"], "go through the interface of src/api/engine"),
     (
         "simple_dns",
         &["src/replica/cluster/disco"],
@@ -110,10 +110,10 @@ const CONFINED: &[(&str, &[&str], &str)] = &[
 ];
 
 /// The modules of a crate, from the lowest to the highest. A module may name only those before it.
-/// The compiler keeps the order between crates.
+/// `*` stands for all that are not listed. The compiler keeps the order between crates.
 const LAYERS: &[(&str, &[&str])] = &[
     ("src/base", &["sys", "text", "telemetry", "tls", "config", "command", "auth"]),
-    ("src/sql", &["db", "json"]),
+    ("src/sql", &["*", "json"]),
     ("src/transport", &["net", "client", "otlp"]),
     ("src/replica", &["activity", "node", "coordinator", "cluster"]),
     ("src/services", &["backup", "changes", "edge"]),
@@ -392,7 +392,14 @@ fn no_module_uses_a_module_of_a_higher_layer() {
     let (sources, mut breaches) = (sources(&["src"]), Vec::new());
     for (dir, layers) in LAYERS {
         for (at, module) in layers.iter().enumerate() {
-            for source in files_of(&sources, &format!("{dir}/{module}")) {
+            let is_listed = |path| layers.iter().any(|it| lives_in(path, &format!("{dir}/{it}")));
+            let files = match *module {
+                "*" => {
+                    files_of(&sources, dir).into_iter().filter(|it| !is_listed(&it.path)).collect()
+                }
+                _ => files_of(&sources, &format!("{dir}/{module}")),
+            };
+            for source in files {
                 for (number, named) in modules_named(&source.code()) {
                     if layers[at + 1..].contains(&named) {
                         breaches.push(format!(
@@ -577,9 +584,9 @@ fn words_are_matched_as_words() {
     ] {
         assert_eq!(names(line, word), expected, "{line}");
     }
-    assert!(lives_in("src/sql/db/mod.rs", "src/sql/db") && lives_in("src/sql/db.rs", "src/sql/db"));
-    assert!(!lives_in("src/dbx/mod.rs", "src/sql/db"));
-    assert!(is_test_file("raft/src/wal/tests.rs") && is_test_file("src/api/http/tests/a.rs"));
+    assert!(lives_in("src/sql/mod.rs", "src/sql") && lives_in("src/sql.rs", "src/sql"));
+    assert!(!lives_in("src/sqlx/mod.rs", "src/sql"));
+    assert!(is_test_file("raft/src/wal/tests.rs") && is_test_file("src/api/tests/a.rs"));
     assert!(!is_test_file("src/latests.rs"));
 }
 

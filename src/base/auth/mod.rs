@@ -6,7 +6,7 @@
 //! (decides), `names` (audit lines), `recheck`. All threads share it. When the file changes, all
 //! users are replaced at once.
 //!
-//! Access is checked in two places: `http::front` checks a client's request, and
+//! Access is checked in two places: `api::front` checks a client's request, and
 //! `coordinator::inbound` checks what another node forwards. No password may reach the log, so that
 //! every type that holds one hides it in `Debug`.
 

@@ -123,7 +123,7 @@ pub struct SessionState {
     pub last_insert_rowid: i64,
     #[doc(hidden)]
     pub changes: i64,
-    /// The encoded `db::policy::settings::PragmaSettings`.
+    /// The encoded `sql::policy::settings::PragmaSettings`.
     #[doc(hidden)]
     pub pragmas: [u8; 4],
     /// `PRAGMA defer_foreign_keys` is on, until the next transaction ends.

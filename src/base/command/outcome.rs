@@ -68,7 +68,7 @@ const COLUMN_BYTES_MIN: usize = 8;
 const VALUE_BYTES_MIN: usize = 1;
 
 /// Most bytes of memory that the values of one outcome may take. The applier enforces the same
-/// limit (`db::limits`).
+/// limit (`sql::limits`).
 pub const VALUES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The `request_error` of a transaction that a deferred foreign key has rolled back. Outcomes and
 /// the API carry no code for it, so this text is part of their formats.

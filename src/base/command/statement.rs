@@ -70,8 +70,8 @@ pub enum Action {
     /// Runs `PRAGMA optimize` with this mask. Every node must run it at the same index, because new
     /// statistics change query plans.
     Optimize { mask: u32 },
-    /// Computes the hash of the database's content at this index (`db::hash`). Changes nothing, but
-    /// it ends the applier's batch, so that later entries are not in the hash.
+    /// Computes the hash of the database's content at this index (`sql::hash`). Changes nothing,
+    /// but it ends the applier's batch, so that later entries are not in the hash.
     Hash,
     /// The hash at `index` that the majority of the nodes has. Changes nothing.
     Verdict { index: Index, hash: [u8; 32] },
@@ -81,7 +81,7 @@ pub enum Action {
     /// `/db/load` with SQL. It is executed like `Execute`, but BEGIN, COMMIT and ROLLBACK work, and
     /// `PRAGMA foreign_keys` is valid until the end. Returns the numbers of a write, never rows.
     Script(Request),
-    /// Stores a part of a database file or of SQL that is being loaded (`db::load`). The database
+    /// Stores a part of a database file or of SQL that is being loaded (`sql::load`). The database
     /// itself does not change.
     LoadChunk(LoadChunk),
     /// Replaces the database with the file whose parts were stored.
@@ -101,7 +101,7 @@ pub enum Action {
     /// An interactive transaction that the leader has decided to commit. Its outcome is like that
     /// of a batch, with the result of the COMMIT alone.
     Commit(Commit),
-    /// Says whether a long statement of an earlier entry commits (`db::applying`). Changes nothing
+    /// Says whether a long statement of an earlier entry commits (`sql::applying`). Changes nothing
     /// itself.
     Decide(super::Decision),
     /// Like `Script`, for SQL whose parts were stored.
@@ -123,7 +123,7 @@ impl Action {
     }
 }
 
-/// How much is kept of the list of changes. See `db::apply::changes`.
+/// How much is kept of the list of changes. See `sql::apply::changes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeepChanges {
     /// 0: nothing is kept.

@@ -1,8 +1,9 @@
 //! Admission of large work. A large request, read or response first reserves the most memory that
 //! it can need, from the large share of the memory budget. If that is not free, it waits.
 //!
-//! Any thread. Limits that must be the same on all nodes are in `db/limits.rs`, those of sockets in
-//! `http/engine/config.rs`. This module knows nothing of what it admits: it only counts.
+//! Any thread. Limits that must be the same on all nodes are in `src/sql/limits.rs`, those of
+//! sockets in `src/api/engine/config.rs`. This module knows nothing of what it admits: it only
+//! counts.
 //!
 //! Two requests and two responses over 1 MiB, and one large read, may run at once; with a large
 //! budget up to 16, 16 and 8. Others wait up to 15 s. Requests of open transactions skip the

@@ -1,7 +1,7 @@
 //! Random numbers from the operating system, for unique names and for seeds.
 //!
 //! SQL functions such as `random()` do not use them: every node must compute the same value, so
-//! that their numbers come from a seed in the log entry (`db::policy::random`).
+//! that their numbers come from a seed in the log entry (`sql::policy::random`).
 
 use std::io;
 

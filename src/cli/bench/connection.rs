@@ -3,7 +3,7 @@
 use super::response::{Response, ResponseReader};
 use super::server::Server;
 use super::stream::Stream;
-use ferrolite_api::http::engine::Poller;
+use ferrolite_api::engine::Poller;
 use std::fmt::Display;
 use std::io;
 use std::time::Instant;

@@ -1,6 +1,6 @@
 //! Finds the end of an HTTP response that arrives in pieces, and what it reports. Pure.
 
-use ferrolite_api::http::engine::{Chunked, Piece};
+use ferrolite_api::engine::{Chunked, Piece};
 use memchr::memmem;
 use std::io;
 

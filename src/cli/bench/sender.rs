@@ -5,7 +5,7 @@ use super::connection::{Connection, Job, Outcome};
 use super::load::{Load, Tally};
 use super::workload::{READ, WRITE};
 use anyhow::{Result, bail};
-use ferrolite_api::http::engine::Poller;
+use ferrolite_api::engine::Poller;
 use ferrolite_base::sys::clock::thread_cpu_time;
 use parking_lot::Mutex;
 use rustix::thread::set_current_timer_slack;

@@ -1,7 +1,7 @@
 //! Cuts what is typed, pasted or read from a file into statements and dot commands.
 
-use ferrolite_sql::db::split;
-use ferrolite_sql::db::tokens::Tokens;
+use ferrolite_sql::split;
+use ferrolite_sql::tokens::Tokens;
 
 /// Something to do.
 #[derive(Clone, Debug, PartialEq, Eq)]

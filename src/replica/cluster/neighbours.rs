@@ -15,7 +15,7 @@ use super::step::{Context, Step, ask_all, read_entry};
 use super::watch::{Suspects, own_history};
 use crate::node::epoch::{Epoch, Mark, parse_cluster};
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::db::checksums;
+use ferrolite_sql::checksums;
 use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, NodeInfo};
 use ferrolite_transport::net::handshake::{clone_text, printable};
 use raft::{ClusterId, Index, Member, NodeId, Suffrage};

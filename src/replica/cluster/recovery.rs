@@ -17,7 +17,7 @@ use crate::node::epoch::{Cause, Epoch};
 use crate::node::inventory::Inventory;
 use crate::node::quarantine::Quarantine;
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::db::changes::ForkPoint;
+use ferrolite_sql::changes::ForkPoint;
 use raft::{ClusterId, LogId, Member};
 
 /// The mark of a recovered node begins with this text if another node's log is longer.

@@ -7,7 +7,7 @@
 use super::Error;
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::{Action, Command, DecodeError, Step};
-use ferrolite_sql::db::session::kind;
+use ferrolite_sql::session::kind;
 use ferrolite_transport::net::CallError;
 use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
 

@@ -17,8 +17,8 @@
 //! after nine.
 
 use ferrolite_base::command::Statement;
-use ferrolite_sql::db::slow::without_values;
-use ferrolite_sql::db::tokens::{Token, Tokens, pieces};
+use ferrolite_sql::slow::without_values;
+use ferrolite_sql::tokens::{Token, Tokens, pieces};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::cell::LazyCell;

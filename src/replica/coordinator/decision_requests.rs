@@ -1,5 +1,5 @@
 //! Gets a decision for a statement that is long on this replica but was not on the leader
-//! (`db::applying`). Another release of SQLite may take more steps, for example.
+//! (`sql::applying`). Another release of SQLite may take more steps, for example.
 
 use super::Coordinator;
 use super::leader::Route;

@@ -18,7 +18,7 @@ use ferrolite_base::command::{
 };
 use ferrolite_base::sys::admission::{LARGE_RESULT_BYTES, LARGE_RESULTS, Permit};
 use ferrolite_base::sys::{cancel, clock, oneshot, random};
-use ferrolite_sql::db::TEXT_READ_CANCELLED;
+use ferrolite_sql::TEXT_READ_CANCELLED;
 use ferrolite_transport::net::AnswerSender;
 use ferrolite_transport::net::call::{Call, CallAnswer, ReadCall, not_ready};
 use raft::Index;

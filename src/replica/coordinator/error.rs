@@ -4,7 +4,7 @@ use crate::node::NodeError;
 use ferrolite_base::auth::Operation;
 use ferrolite_base::command::request_id::TEXT_EXPIRED;
 
-/// `http/errors.rs` maps them to status codes. Clients compare the text that `Display` gives.
+/// `src/api/errors.rs` maps them to status codes. Clients compare the text that `Display` gives.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No leader is known.

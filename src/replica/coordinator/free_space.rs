@@ -8,7 +8,7 @@ use super::{Coordinator, Error, ReportStatus};
 use crate::node::NodeHandle;
 use crate::node::free_space::SpaceReport;
 use ferrolite_base::command::FeatureLevel;
-use ferrolite_sql::db::SnapshotHeader;
+use ferrolite_sql::SnapshotHeader;
 use ferrolite_transport::net::call::{
     Call, CallAnswer, CallFailure, FailureKind, not_ready, refused,
 };

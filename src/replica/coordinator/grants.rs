@@ -11,7 +11,7 @@ use super::replica::LocalReplica;
 use super::{Error, access};
 use ferrolite_base::auth::{AccessControl, Callers, Operation};
 use ferrolite_base::command::{Action, Command, FeatureLevel, Grants, Sender, codec};
-use ferrolite_sql::db::Restriction;
+use ferrolite_sql::Restriction;
 use std::sync::{Arc, OnceLock};
 
 pub struct Permissions {

@@ -15,7 +15,7 @@ use crate::node::{NodeError, NodeHandle, snapshot_in, suspect, verify};
 use ferrolite_base::auth::{AccessControl, Callers, Operation};
 use ferrolite_base::command::{FeatureLevel, codec};
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::db::extensions;
+use ferrolite_sql::extensions;
 use ferrolite_transport::net::call::{
     Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
     ReadLevel, UNAUTHORIZED, WriteCall, WriteLockStep, not_ready, refused,

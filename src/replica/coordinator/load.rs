@@ -11,10 +11,8 @@ use ferrolite_base::command::{Action, Extensions, FeatureLevel};
 use ferrolite_base::sys::admission::{LOADS, Permit};
 use ferrolite_base::sys::{oneshot, random};
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::db::load::{
-    ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text,
-};
-use ferrolite_sql::db::{self, extensions};
+use ferrolite_sql::extensions;
+use ferrolite_sql::load::{ADVICE_JOINED, LoadSource, Sections, Staging, Upload, is_joined_text};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -237,7 +235,7 @@ fn begin_load(wait_max: Duration) -> Result<(Permit, Staging), Error> {
 fn check_script(source: &LoadSource) -> Result<(), Error> {
     let mut sections = Sections::new(source);
     while let Some(section) = sections.next_section().map_err(no_sql)? {
-        if db::is_disallowed_pragma(&section.sql) {
+        if ferrolite_sql::is_disallowed_pragma(&section.sql) {
             return Err(Error::DisallowedPragma);
         }
         if section.lines_before == 0 && is_joined_text(&section.sql) {

@@ -63,13 +63,13 @@ pub use backup::{
     BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
 };
 pub use error::Error;
-pub use ferrolite_sql::db::load::upload::LoadSource;
-pub use ferrolite_sql::db::load::{
+pub use ferrolite_sql::load::upload::LoadSource;
+pub use ferrolite_sql::load::{
     ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, file_bytes_max, has_magic,
     is_database, is_dump, is_joined_database, is_joined_text, is_packed, unpacked_start,
 };
-pub use ferrolite_sql::db::split::statements as split_statements;
-pub use ferrolite_sql::db::syntax::SyntaxChecker;
+pub use ferrolite_sql::split::statements as split_statements;
+pub use ferrolite_sql::syntax::SyntaxChecker;
 pub use ferrolite_transport::net::call::ReadPurpose;
 pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
 pub use peers::ReportNodes;
@@ -85,7 +85,6 @@ use crate::node::NodeHandle;
 use crate::node::verify::VerifierHandle;
 use ferrolite_base::command::Statement;
 use ferrolite_base::telemetry::alarms::{Alarm, AlarmRegistry};
-use ferrolite_sql::db;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use ferrolite_transport::net::{Claimant, NetHandle};
 use parking_lot::Mutex;
@@ -324,7 +323,7 @@ impl Coordinator {
     /// Refuses statements that are never allowed. Call it before the leader is searched
     /// for.
     fn check_statements(statements: &[Statement]) -> Result<(), Error> {
-        match statements.iter().any(|s| db::is_disallowed_pragma(&s.sql)) {
+        match statements.iter().any(|s| ferrolite_sql::is_disallowed_pragma(&s.sql)) {
             true => Err(Error::DisallowedPragma),
             false => Ok(()),
         }
@@ -341,7 +340,7 @@ impl Coordinator {
         }
         Self::check_statements(statements)?;
         let refusal = self.replica.opened().and_then(|node| node.shared().space.refusal());
-        match refusal.filter(|_| db::statements_may_grow(statements)) {
+        match refusal.filter(|_| ferrolite_sql::statements_may_grow(statements)) {
             Some(why) => Err(Error::NoSpace(why)),
             None => Ok(()),
         }

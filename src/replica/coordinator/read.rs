@@ -19,7 +19,7 @@ use ferrolite_base::command::{
 };
 use ferrolite_base::sys::{clock, oneshot};
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::db::ReadError;
+use ferrolite_sql::ReadError;
 use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
 use raft::Index;
 use std::sync::Arc;

@@ -21,7 +21,7 @@ use crossbeam_channel::{Receiver, Sender, bounded, select};
 use ferrolite_base::command::{Action, KeepChanges};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::text::size::friendly;
-use ferrolite_sql::db::changes;
+use ferrolite_sql::changes;
 use ferrolite_transport::net::NetHandle;
 use ferrolite_transport::net::call::Call;
 use raft::{NodeId, Suffrage};

@@ -6,7 +6,7 @@ pub use crate::node::{PeerContact, RaftStatus};
 use ferrolite_base::command::Extensions;
 use ferrolite_base::telemetry::alarms::ActiveAlarm;
 use ferrolite_base::tls::NodeTls;
-use ferrolite_sql::db::DbStatus;
+use ferrolite_sql::DbStatus;
 use raft::{Index, Member};
 use serde_json::Value;
 use std::path::{Path, PathBuf};

@@ -8,9 +8,9 @@ use super::Error;
 use ferrolite_base::command::{
     Action, Batch, Column, Condition, SessionState, Statement, StatementResult, Step, StepResult,
 };
-use ferrolite_sql::db::session::kind::Kind;
-use ferrolite_sql::db::split;
-use ferrolite_sql::db::tokens::{self, Token, Tokens};
+use ferrolite_sql::session::kind::Kind;
+use ferrolite_sql::split;
+use ferrolite_sql::tokens::{self, Token, Tokens};
 use std::ops::Range;
 
 const TEXT_NOT_RUN: &str = "not run: an error has rolled back more than its own statement";

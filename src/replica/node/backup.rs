@@ -3,8 +3,8 @@
 use super::NodeHandle;
 use super::local_snapshot::Permit;
 use super::pins::Pin;
-use ferrolite_sql::db::backup::{Backup, BackupOptions, Format};
-use ferrolite_sql::db::{LogicalHash, LongRead};
+use ferrolite_sql::backup::{Backup, BackupOptions, Format};
+use ferrolite_sql::{LogicalHash, LongRead};
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub struct OwnBackup {
 impl NodeHandle {
     /// Takes the snapshot.
     ///
-    /// A backup is treated like any long read (see `db::apply::checkpoints`): it must end when the
+    /// A backup is treated like any long read (see `sql::apply::checkpoints`): it must end when the
     /// WAL has grown too large meanwhile. Before that, it leaves out its pauses. It also ends when
     /// the node stops or gets another database.
     ///

@@ -1,4 +1,4 @@
-//! Finds the statements that were cancelled in a part of the log (`db::applying`).
+//! Finds the statements that were cancelled in a part of the log (`sql::applying`).
 
 use super::handle::NodeHandle;
 use super::log_read::LogReadError;

@@ -10,7 +10,7 @@ use super::recover::{OpenError, Store};
 use ferrolite_base::command::KeepChanges;
 use ferrolite_base::config::{CDC_OFF, ChangesConfig, Config};
 use ferrolite_base::sys::random;
-use ferrolite_sql::db::changes::{Delivery, ForkPoint, Wanted};
+use ferrolite_sql::changes::{Delivery, ForkPoint, Wanted};
 use parking_lot::Mutex;
 use raft::wal::Batch;
 use raft::{HardState, LogId, Term};

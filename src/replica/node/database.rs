@@ -3,9 +3,9 @@
 use super::diverged_database::Repair;
 use super::quarantine::Quarantine;
 use super::space::Disk;
-use ferrolite_sql::db::transfer::swap::dir_of;
-use ferrolite_sql::db::transfer::writer::{INCOMING_FILE, discard};
-use ferrolite_sql::db::{Fatal, Incoming, Item, Writer, WriterOptions};
+use ferrolite_sql::transfer::swap::dir_of;
+use ferrolite_sql::transfer::writer::{INCOMING_FILE, discard};
+use ferrolite_sql::{Fatal, Incoming, Item, Writer, WriterOptions};
 use raft::{ClusterId, LogId};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
@@ -161,7 +161,7 @@ impl DerefMut for Database {
 mod tests {
     use super::*;
     use ferrolite_base::command::{Action, Command, LoadChunk, LoadCommit};
-    use ferrolite_sql::db::sqlite::{Access, Connection};
+    use ferrolite_sql::sqlite::{Access, Connection};
     use raft::{Index, Term};
 
     /// What an operator recovers by hand may end with a load.

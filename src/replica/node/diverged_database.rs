@@ -12,7 +12,7 @@
 use super::open::DATABASE_FILE;
 use super::space::Disk;
 use ferrolite_base::text::size::friendly;
-use ferrolite_sql::db::transfer::swap::{filled_wal, step, sync_dir};
+use ferrolite_sql::transfer::swap::{filled_wal, step, sync_dir};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;

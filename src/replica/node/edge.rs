@@ -13,14 +13,14 @@ use super::spawn::{spawn_critical, stop_process};
 use super::verify::spawn_hash;
 use ferrolite_base::command::{Action, Decision, Extensions, FeatureLevel};
 use ferrolite_base::sys::clock;
-use ferrolite_sql::db::applying::Applying;
-use ferrolite_sql::db::digest::Mark;
-use ferrolite_sql::db::transfer::swap;
-use ferrolite_sql::db::transfer::writer::INCOMING_FILE;
-use ferrolite_sql::db::{
+use ferrolite_sql::applying::Applying;
+use ferrolite_sql::digest::Mark;
+use ferrolite_sql::transfer::swap;
+use ferrolite_sql::transfer::writer::INCOMING_FILE;
+use ferrolite_sql::{
     Fatal, Incoming, Item, SnapshotReader, SpaceShortage, Supervised, Writer, WriterOptions,
 };
-use ferrolite_sql::db::{checksums, extensions};
+use ferrolite_sql::{checksums, extensions};
 use raft::{ClusterId, Entry, LogId};
 use std::io;
 use std::path::Path;

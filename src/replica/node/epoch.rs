@@ -18,7 +18,7 @@
 
 use ferrolite_base::command::time::PLAUSIBLE_FROM_US;
 use ferrolite_base::sys::durable;
-use ferrolite_sql::db::changes::INDEX_END;
+use ferrolite_sql::changes::INDEX_END;
 use raft::{ClusterId, Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

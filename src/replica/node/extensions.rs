@@ -1,4 +1,4 @@
-//! Here the nodes agree on the extensions of SQLite that they use (`db::extensions`).
+//! Here the nodes agree on the extensions of SQLite that they use (`sql::extensions`).
 //!
 //! Each node offers the files that its flags name. While they are not those in force, the thread
 //! `extensions` asks all members what they offer. If all offer the same, the leader proposes it,
@@ -14,7 +14,7 @@
 
 use super::NodeHandle;
 use ferrolite_base::command::{Action, Extensions};
-use ferrolite_sql::db::{InForce, extensions};
+use ferrolite_sql::{InForce, extensions};
 use ferrolite_transport::net::NetHandle;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use std::io;

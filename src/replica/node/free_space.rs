@@ -18,7 +18,7 @@ const ADVANTAGE_BYTES_MIN: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceReport {
-    /// See [`DiskSpace::bytes`](ferrolite_sql::db::DiskSpace::bytes).
+    /// See [`DiskSpace::bytes`](ferrolite_sql::DiskSpace::bytes).
     pub bytes: u64,
     /// The same for its log, which may have a disk of its own.
     pub log_bytes: u64,

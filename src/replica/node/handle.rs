@@ -7,7 +7,7 @@ use super::shared::SharedState;
 use crossbeam_channel::{Receiver, SendTimeoutError};
 use ferrolite_base::command::{Action, Command, FeatureLevel, Repeat, RequestId, Tag, codec};
 use ferrolite_base::sys::{clock, oneshot};
-use ferrolite_sql::db::{self, Outcome, Readers};
+use ferrolite_sql::{Outcome, Readers};
 use raft::{Change, Envelope, Incarnation, Index, LogId, Member, NodeId, Term};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -135,7 +135,7 @@ impl NodeHandle {
         label: u64,
         done: ApplyDone,
     ) {
-        if let Some(why) = self.state.space.refusal().filter(|_| db::may_grow(&action)) {
+        if let Some(why) = self.state.space.refusal().filter(|_| ferrolite_sql::may_grow(&action)) {
             return done(Err(NodeError::NoSpace(why)));
         }
         // The raft thread stamps it when its position in the log is known.
@@ -151,7 +151,7 @@ impl NodeHandle {
     pub fn propose_encoded(&self, payload: Vec<u8>, done: ApplyDone) {
         if let Some(why) = self.state.space.refusal()
             && let Ok(Command { action, request, .. }) = Command::decode(&payload)
-            && db::may_grow(&action)
+            && ferrolite_sql::may_grow(&action)
         {
             return self.refuse_unless_repeated(request, why, done);
         }
@@ -427,5 +427,6 @@ impl NodeHandle {
 /// Few commands have the word near their beginning, and only those are decoded.
 fn begins_with_vacuum(payload: &[u8]) -> bool {
     payload.windows(6).take(1024).any(|word| word.eq_ignore_ascii_case(b"vacuum"))
-        && Command::decode(payload).is_ok_and(|command| db::begins_with_vacuum(&command.action))
+        && Command::decode(payload)
+            .is_ok_and(|command| ferrolite_sql::begins_with_vacuum(&command.action))
 }

@@ -4,7 +4,7 @@ use super::epoch::{Descent, Epoch};
 use super::open::{DATABASE_FILE, Lock};
 use super::recover::{OpenError, Unapplied};
 use ferrolite_base::sys::random;
-use ferrolite_sql::db::{Writer, WriterOptions};
+use ferrolite_sql::{Writer, WriterOptions};
 use raft::wal::{RecoveredLog, Wal, WalOptions};
 use raft::{ClusterId, Index, LogId, Member};
 use std::path::Path;

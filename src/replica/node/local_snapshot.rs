@@ -3,8 +3,8 @@
 use super::NodeHandle;
 use super::pins::Pin;
 use ferrolite_base::sys::machine::threads::hurry;
-use ferrolite_sql::db::backup::MayGoOn;
-use ferrolite_sql::db::{Fatal, LongRead, SnapshotReader};
+use ferrolite_sql::backup::MayGoOn;
+use ferrolite_sql::{Fatal, LongRead, SnapshotReader};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

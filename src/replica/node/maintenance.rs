@@ -9,8 +9,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounde
 use ferrolite_base::command::{Action, FeatureLevel, KeepChanges};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::db::TEXT_NO_SPACE;
-use ferrolite_sql::db::changes::{self, Delivery};
+use ferrolite_sql::TEXT_NO_SPACE;
+use ferrolite_sql::changes::{self, Delivery};
 use raft::Index;
 use std::io;
 use std::sync::atomic::Ordering;

@@ -28,7 +28,7 @@ use crossbeam_channel::Receiver;
 use ferrolite_base::config::{RaftTiming, SnapshotConfig};
 use ferrolite_base::sys::access::naming;
 use ferrolite_base::sys::random;
-use ferrolite_sql::db::{ReaderOptions, Readers, Writer};
+use ferrolite_sql::{ReaderOptions, Readers, Writer};
 use ferrolite_transport::net::{NetHandle, NetIdentity};
 use parking_lot::Mutex;
 use raft::disk::FsDisk;
@@ -108,9 +108,9 @@ impl Node {
         create_durably(data_dir).map_err(naming(data_dir))?;
         let disk = Arc::new(FsDisk::open(&data_dir.join(WAL_DIR))?);
         // Do this only with the lock: another process may use these files.
-        ferrolite_sql::db::transfer::swap::finish_interrupted(&data_dir.join(DATABASE_FILE))?;
-        ferrolite_sql::db::backup::discard(data_dir)?;
-        ferrolite_sql::db::load::discard(data_dir)?;
+        ferrolite_sql::transfer::swap::finish_interrupted(&data_dir.join(DATABASE_FILE))?;
+        ferrolite_sql::backup::discard(data_dir)?;
+        ferrolite_sql::load::discard(data_dir)?;
         super::retire::finish(data_dir)?;
         super::diverged_database::discard_interrupted(data_dir).map_err(naming(data_dir))?;
         Ok(Lock { disk })
@@ -322,11 +322,8 @@ pub(super) fn open_readers(
         },
     ));
     let memory_bytes = ferrolite_base::sys::budget::get().transaction_bytes;
-    let spill = ferrolite_sql::db::spill::Spill::new(
-        memory_bytes,
-        &options.data_dir,
-        options.disk_free_min,
-    );
+    let spill =
+        ferrolite_sql::spill::Spill::new(memory_bytes, &options.data_dir, options.disk_free_min);
     readers.overlays().use_spill(spill);
     if let Some(room) = space.room() {
         readers.use_disk_space(Arc::clone(room));

@@ -1,7 +1,7 @@
 //! Counts the snapshots of the database that are held for long, for transfers, backups and hashes.
 //! All of them must end before the database is replaced.
 
-use ferrolite_sql::db::SnapshotReader;
+use ferrolite_sql::SnapshotReader;
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

@@ -13,10 +13,10 @@ use super::open::{DATABASE_FILE, Lock, NodeOptions, Origin, WAL_DIR};
 use super::space::Disk;
 use ferrolite_base::command::{Command, FeatureLevel, codec};
 use ferrolite_base::sys::random;
-use ferrolite_sql::db::Supervised;
-use ferrolite_sql::db::applying::Applying;
-use ferrolite_sql::db::changes::{ForkPoint, Wanted};
-use ferrolite_sql::db::{Fatal, Item, Writer, WriterOptions, checksums};
+use ferrolite_sql::Supervised;
+use ferrolite_sql::applying::Applying;
+use ferrolite_sql::changes::{ForkPoint, Wanted};
+use ferrolite_sql::{Fatal, Item, Writer, WriterOptions, checksums};
 use raft::wal::{Batch, Wal, WalError, WalOptions};
 use raft::{
     ClusterId, Entry, EntryKind, Incarnation, Index, LogId, Member, Membership, NodeId,
@@ -280,7 +280,7 @@ impl Store {
         self.writer.check_writable()?;
         let indexes = self.found.first.index.next()..=self.found.last.index;
         each_entry(&mut self.wal, indexes, |_| Ok(()))?;
-        Ok(ferrolite_sql::db::check_pages(self.writer.file())?)
+        Ok(ferrolite_sql::check_pages(self.writer.file())?)
     }
 
     pub(crate) fn inventory(&mut self) -> Result<Inventory, OpenError> {

@@ -1,5 +1,5 @@
 //! The alarm for a write of a transaction that had another result on this replica than its client
-//! has observed (`db::apply::session::commit`). The applier raises it, and any thread may read it.
+//! has observed (`sql::apply::session::commit`). The applier raises it, and any thread may read it.
 //!
 //! Each such deviation is followed by a divergence check. A follower gets one by asking the leader
 //! for its hash at that entry, which no check has covered yet.

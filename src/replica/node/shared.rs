@@ -17,8 +17,8 @@ use super::verify::{Agreement, Digests, Hashes, LastRepair, LeaderHistory, Origi
 use crate::activity::Registry;
 use ferrolite_base::config::{TransactionMode, WriteLockTimes};
 use ferrolite_base::telemetry::alarms::AlarmRegistry;
-use ferrolite_sql::db::KeyRetention;
-use ferrolite_sql::db::applying::Applying;
+use ferrolite_sql::KeyRetention;
+use ferrolite_sql::applying::Applying;
 use parking_lot::Mutex;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;

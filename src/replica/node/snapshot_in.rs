@@ -2,7 +2,7 @@
 //! and offers it to the raft thread. Runs on the thread of that connection, which may block.
 //!
 //! Pages that the own database or an interrupted snapshot already has are not sent
-//! (`db::transfer::delta`).
+//! (`sql::transfer::delta`).
 
 use super::NodeHandle;
 use super::consensus::ReceivedSnapshot;
@@ -11,8 +11,8 @@ use super::pins::Lent;
 use super::snapshot_space::{Confirm, make_room};
 use crossbeam_channel::RecvTimeoutError;
 use ferrolite_base::sys::oneshot;
-use ferrolite_sql::db::delta::{self, HASH_BYTES, Needed};
-use ferrolite_sql::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
+use ferrolite_sql::delta::{self, HASH_BYTES, Needed};
+use ferrolite_sql::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use ferrolite_transport::net::SnapshotSource;
 use parking_lot::Mutex;
 use raft::{Membership, NodeId, SnapshotMeta};

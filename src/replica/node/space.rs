@@ -13,7 +13,7 @@
 //!
 //! Pages that deletes have freed inside the database count as free, because new rows take them. So
 //! a cluster that is full of its own data goes on after a delete. So does what the `-wal` file and
-//! the open transaction will give back (`db::DiskSpace`). A log on a disk of its own has these
+//! the open transaction will give back (`sql::DiskSpace`). A log on a disk of its own has these
 //! levels too, and the worse one counts.
 //!
 //! An applier without room rolls back and waits (`applier::stall`). If the log finds the disk full,
@@ -25,7 +25,7 @@ use super::open::{DATABASE_FILE, WAL_DIR};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::sys::machine::{disk, unnamed};
 use ferrolite_base::text::size::friendly;
-use ferrolite_sql::db::{DiskSpace, FileSpace, Readers};
+use ferrolite_sql::{DiskSpace, FileSpace, Readers};
 use parking_lot::Mutex;
 use raft::{Index, NodeId};
 use rustix::fs::{FallocateFlags, fallocate};

@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::{Builder, JoinHandle};
 
 /// Only the applier needs so much.
-pub(crate) const STACK_BYTES: usize = ferrolite_sql::db::limits::APPLIER_STACK_BYTES;
+pub(crate) const STACK_BYTES: usize = ferrolite_sql::limits::APPLIER_STACK_BYTES;
 
 /// Starts a thread whose panic aborts the process. The panic hook has already printed where and
 /// why.

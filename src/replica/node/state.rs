@@ -10,7 +10,7 @@ use super::space::Space;
 use super::status::{PeerContact, RaftStatus};
 use ferrolite_base::sys::admission::Capacity;
 use ferrolite_base::sys::clock;
-use ferrolite_sql::db::InForce;
+use ferrolite_sql::InForce;
 use parking_lot::{Condvar, Mutex};
 use raft::{ClusterId, Index, LogId, Member};
 use std::sync::Arc;

@@ -36,7 +36,6 @@ use super::crash_note::Suspect;
 use super::handle::NodeHandle;
 use super::spawn::stop_process;
 use ferrolite_base::command::Action;
-use ferrolite_sql::db;
 use ferrolite_transport::net::NetHandle;
 use ferrolite_transport::net::call::{Call, CallAnswer, Fate};
 use raft::{Index, Suffrage};
@@ -160,7 +159,7 @@ fn propose(node: &NodeHandle, suspect: Suspect) {
 /// Ends the process if the file is damaged. In a cluster of one node, no other node can tell
 /// whether the entry or the disk is the cause.
 fn check_file(node: &NodeHandle) {
-    if let Err(fatal) = db::check_integrity(node.readers().path()) {
+    if let Err(fatal) = ferrolite_sql::check_integrity(node.readers().path()) {
         stop_process("the database cannot be maintained", &format!("{fatal}; {}", fatal.advice()));
     }
 }

@@ -15,7 +15,7 @@ use crate::node::shared::SharedState;
 use crate::node::space::{DiskState, Space};
 use crate::node::state::NodeState;
 use crate::node::wal_thread::WalThread;
-use ferrolite_sql::db::{HashSource, Readers};
+use ferrolite_sql::{HashSource, Readers};
 use parking_lot::Mutex;
 use raft::{Index, NodeId, Replica};
 use std::sync::{Arc, Weak};

@@ -7,7 +7,7 @@ use super::world::World;
 use super::{ms, secs, us};
 use crate::node::{NodeOptions, crash_note};
 use ferrolite_base::sys::clock::simulated::{self, Time};
-use ferrolite_sql::db::sqlite::HAS_SYNCED;
+use ferrolite_sql::sqlite::HAS_SYNCED;
 use raft::disk::SimDisk;
 use raft::{Incarnation, Member, NodeId, Suffrage};
 use std::ffi::OsStr;

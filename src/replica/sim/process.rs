@@ -16,7 +16,7 @@ use ferrolite_base::auth::AccessControl;
 use ferrolite_base::command::Statement;
 use ferrolite_base::config::WriteLockTimes;
 use ferrolite_base::sys::clock::{self, simulated};
-use ferrolite_sql::db::applying::{Applying, Next, REMINDER_INTERVAL};
+use ferrolite_sql::applying::{Applying, Next, REMINDER_INTERVAL};
 use parking_lot::Mutex;
 use raft::{Contact, Incarnation, RecoveredState};
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use super::world::World;
 use crate::node::consensus::ReceivedSnapshot;
 use crate::node::open::DATABASE_FILE;
 use crate::node::raft_thread::RaftInput;
-use ferrolite_sql::db::{SnapshotHeader, SnapshotReader, SnapshotWriter};
+use ferrolite_sql::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use raft::{Membership, NodeId, SnapshotMeta};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,7 +60,7 @@ impl World {
         target.write(bytes).unwrap();
         let incoming = target.finish(checksum).unwrap();
         // That sync was not of the node's database.
-        ferrolite_sql::db::sqlite::HAS_SYNCED.set(false);
+        ferrolite_sql::sqlite::HAS_SYNCED.set(false);
         let membership = Membership::decode(&meta.membership).unwrap();
         let meta = SnapshotMeta {
             last: meta.applied,
@@ -74,7 +74,7 @@ impl World {
                 if taken.is_ok() {
                     world.snapshots += 1;
                     // The exchange syncs the files without SQLite.
-                    ferrolite_sql::db::sqlite::HAS_SYNCED.set(true);
+                    ferrolite_sql::sqlite::HAS_SYNCED.set(true);
                 }
                 world.transmit((at, from), Lane::Snapshot, 0, |_| end(taken));
             });

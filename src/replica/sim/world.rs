@@ -10,7 +10,7 @@ use crate::rng::Rng;
 use ferrolite_base::command::{Action, FeatureLevel, Settings, StepResult};
 use ferrolite_base::config::{RaftTiming, SnapshotConfig, WriteLockTimes};
 use ferrolite_base::sys::{clock, random};
-use ferrolite_sql::db::HashSource;
+use ferrolite_sql::HashSource;
 use raft::{Index, Suffrage};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -8,7 +8,7 @@ use crate::backup::storage::{
     Deferred, Error, ErrorKind, Location, MountGuard, Storage, TRANSFER_TIME_MAX,
 };
 use ferrolite_base::sys::cancel::Cancel;
-use ferrolite_sql::db::Fatal;
+use ferrolite_sql::Fatal;
 use std::fmt;
 use std::io::{self, Read};
 use std::sync::Arc;

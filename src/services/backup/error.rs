@@ -3,7 +3,7 @@
 use super::encryption::KeyError;
 use super::history::Forked;
 use super::storage;
-use ferrolite_sql::db::Fatal;
+use ferrolite_sql::Fatal;
 use std::{fmt, io};
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;

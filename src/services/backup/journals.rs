@@ -10,9 +10,9 @@ use super::storage::{Storage, TRANSFER_TIME_MAX};
 use super::wal_file::{End, WalFile};
 use super::work_dir::WorkDir;
 use ferrolite_base::sys::files::if_found;
-use ferrolite_sql::db::load::unpacked_stream;
-use ferrolite_sql::db::sqlite::{Access, Connection};
-use ferrolite_sql::db::transfer::swap::{NEXT_SUFFIX, filled_wal, is_interrupted, with_suffix};
+use ferrolite_sql::load::unpacked_stream;
+use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sql::transfer::swap::{NEXT_SUFFIX, filled_wal, is_interrupted, with_suffix};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
@@ -123,7 +123,7 @@ impl Merged {
         Ok(self)
     }
 
-    /// A node overwrites the end of its WAL (`db::apply::wal_squashing`), and what it leaves there
+    /// A node overwrites the end of its WAL (`sql::apply::wal_squashing`), and what it leaves there
     /// looks like damage. Only the index can tell the two apart.
     fn apply(&self, wal: &File, index: &File) -> Result<Option<String>, BackupError> {
         let found = WalFile::read(wal).advise(". Move it away to continue without its commits")?;

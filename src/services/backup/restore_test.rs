@@ -3,8 +3,8 @@
 use super::destination::{RestoreError, fatal};
 use super::storage::Error;
 use ferrolite_base::sys::machine::writeback::free;
-use ferrolite_sql::db::load::{LoadSource, Upload};
-use ferrolite_sql::db::{Fatal, HashSource, LogicalHash, check_integrity};
+use ferrolite_sql::load::{LoadSource, Upload};
+use ferrolite_sql::{Fatal, HashSource, LogicalHash, check_integrity};
 use raft::Index;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -141,7 +141,7 @@ mod tests {
     use crate::backup::continuous::testing::{Scratch, storage};
     use crate::backup::storage::Metadata;
     use crate::released::backup::periodic::trial::try_out as run;
-    use ferrolite_sql::db::sqlite::{Access, Connection};
+    use ferrolite_sql::sqlite::{Access, Connection};
     use flate2::Compression;
     use flate2::write::GzEncoder;
     use std::io::Write;

@@ -195,7 +195,7 @@ fn fill(reader: &mut impl Read, out: &mut [u8]) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ferrolite_sql::db::sqlite::{Access, Connection};
+    use ferrolite_sql::sqlite::{Access, Connection};
     use std::fs::OpenOptions;
     use std::path::PathBuf;
 

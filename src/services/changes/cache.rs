@@ -2,7 +2,7 @@
 
 use super::{Basis, Wake};
 use ferrolite_base::command::change::Change;
-use ferrolite_sql::db::changes::{Cursor, ListedChange};
+use ferrolite_sql::changes::{Cursor, ListedChange};
 use raft::Index;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Hands the changes of the database to those who follow them: clients of `GET /db/changes`.
 //!
-//! `db::changes` reads the list that the log entries leave. Reading it for each of thousands of
+//! `sql::changes` reads the list that the log entries leave. Reading it for each of thousands of
 //! followers would take too long. So the thread `changes` reads new changes once and keeps the last
 //! ones in memory ([`Hub`]). Who is further behind reads the database itself. A slow follower costs
 //! nobody else anything: it only asks later.
@@ -20,8 +20,8 @@ use cache::ChangeCache;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::command::Request;
 use ferrolite_replica::node::{NodeHandle, epoch};
-use ferrolite_sql::db::changes::{self, ChangesFound, Cursor, ListedChange};
-use ferrolite_sql::db::tables::TableSet;
+use ferrolite_sql::changes::{self, ChangesFound, Cursor, ListedChange};
+use ferrolite_sql::tables::TableSet;
 use parking_lot::{Mutex, MutexGuard};
 use raft::Index;
 use std::io;

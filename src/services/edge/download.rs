@@ -7,9 +7,9 @@
 use super::pages::FRAME_BYTES_MAX;
 use ferrolite_replica::node::open::DATABASE_FILE;
 use ferrolite_replica::node::space::Disk;
-use ferrolite_sql::db::delta;
-use ferrolite_sql::db::transfer::writer::INCOMING_FILE;
-use ferrolite_sql::db::{Incoming, SnapshotHeader, SnapshotReader, SnapshotWriter};
+use ferrolite_sql::delta;
+use ferrolite_sql::transfer::writer::INCOMING_FILE;
+use ferrolite_sql::{Incoming, SnapshotHeader, SnapshotReader, SnapshotWriter};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

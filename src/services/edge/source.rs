@@ -9,7 +9,7 @@ use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_replica::coordinator::{Coordinator, Service};
 use ferrolite_replica::node::NodeHandle;
 use ferrolite_replica::node::open::DATABASE_FILE;
-use ferrolite_sql::db::delta::HASH_BYTES;
+use ferrolite_sql::delta::HASH_BYTES;
 use parking_lot::Mutex;
 use raft::ClusterId;
 use serde_json::Value;

@@ -96,7 +96,7 @@ pub(crate) mod periodic {
     pub mod trial {
         use crate::backup::restore_test::{self, Restored};
         use crate::backup::storage::{Error, Storage};
-        use ferrolite_sql::db::LogicalHash;
+        use ferrolite_sql::LogicalHash;
         use std::path::Path;
         use std::time::Duration;
 
@@ -129,7 +129,7 @@ pub(crate) mod periodic_objects {
     use super::{BackupListing, Keep};
     use crate::backup::periodic::objects::{Id, content, delete_expired};
     use crate::backup::storage::{self, Entry, Error, ErrorKind, Storage};
-    use ferrolite_sql::db::LogicalHash;
+    use ferrolite_sql::LogicalHash;
     use std::time::{Duration, SystemTime};
 
     pub const ASK_TIME_MAX: Duration = storage::ASK_TIME_MAX;

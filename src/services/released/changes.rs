@@ -2,7 +2,7 @@
 
 impl crate::changes::Follower {
     #[doc(hidden)]
-    pub fn place(&self) -> ferrolite_sql::db::changes::Cursor {
+    pub fn place(&self) -> ferrolite_sql::changes::Cursor {
         self.cursor()
     }
 }

@@ -3,12 +3,12 @@
 //! The texts come from SQLite, or are part of an entry's outcome, which never changes. So the
 //! advice is added when the response is written. It is only for people: nothing depends on it.
 
-use crate::db::limits::{
+use crate::limits::{
     COLUMNS_MAX, COMPOUND_SELECT_MAX, ENTRY_RESULT_BYTES_MAX, LIKE_PATTERN_BYTES_MAX,
     SQL_BYTES_MAX, TRIGGER_DEPTH_MAX, VALUE_BYTES_MAX, VARIABLES_MAX,
 };
-use crate::db::sqlite::memory::STATEMENT_BYTES_MAX;
-use crate::db::{TEXT_MEMORY, TEXT_READ_MEMORY, TEXT_TOO_LARGE};
+use crate::sqlite::memory::STATEMENT_BYTES_MAX;
+use crate::{TEXT_MEMORY, TEXT_READ_MEMORY, TEXT_TOO_LARGE};
 use ferrolite_base::command::value::VALUE_BYTES;
 use ferrolite_base::sys::budget;
 use std::borrow::Cow;

@@ -2,7 +2,7 @@
 
 use super::value::ObjectWriter;
 use super::{blob, number, text, write_literal};
-use crate::db::changes::ListedChange;
+use crate::changes::ListedChange;
 use ferrolite_base::command::ValueRef;
 use ferrolite_base::command::change::{Change, ChangedTable, RowChange, RowState};
 
@@ -119,7 +119,7 @@ fn write_value(out: &mut Vec<u8>, value: ValueRef<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::db::changes::Cursor;
+    use crate::changes::Cursor;
     use ferrolite_base::command::Value;
     use ferrolite_base::command::change::ChangedColumn;
     use raft::Index;

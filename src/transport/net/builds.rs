@@ -22,7 +22,7 @@ pub(super) const LEVEL_BITS: u32 = (FeatureLevel::NEWEST.0 as u32) << LEVEL_SHIF
 pub struct Profile {
     pub version: String,
     pub commit: String,
-    /// See `db::build::engine`.
+    /// See `sql::build_check::engine`.
     pub engine: String,
     pub level_newest: FeatureLevel,
     /// The newest level that `-feature-level-max` allows.

@@ -80,7 +80,7 @@ pub enum Call {
     ShortOfSpace,
     /// Asks which extensions of SQLite the node was started with.
     Extensions,
-    /// A client's request for a stream or a transaction that the node holds (`http::streams`).
+    /// A client's request for a stream or a transaction that the node holds (`api::streams`).
     Stream(Vec<u8>),
     /// About the write lock of an interactive transaction. For the leader, from feature level 3 on.
     /// With the id 0, `End` ends the write lock of any transaction if writes wait for it.
@@ -96,7 +96,7 @@ pub enum Call {
     /// response, a `Stream`; see `coordinator::activity`.
     Activity(String),
     /// Runs a read for a follower. For the leader, from feature level 4 on. The response is a
-    /// `Stream` with an encoded `db::Outcome`.
+    /// `Stream` with an encoded `sql::Outcome`.
     Read(ReadCall),
 }
 
@@ -186,7 +186,7 @@ pub enum CallAnswer {
     Readmissible {
         running: Duration,
     },
-    /// The entry was applied. `outcome` is an encoded `db::Outcome`.
+    /// The entry was applied. `outcome` is an encoded `sql::Outcome`.
     Written {
         id: LogId,
         outcome: Vec<u8>,

@@ -57,13 +57,13 @@ impl Filter {
 
     /// Whether a line may be shown, before its text is known.
     pub fn enables(&self, metadata: &Metadata) -> bool {
-        let (target, level) = (path(metadata.target()), metadata.level());
+        let (target, level) = (&*path(metadata.target()), metadata.level());
         is_fatal(target, level)
             || self.0.enabled(&Metadata::builder().target(target).level(level).build())
     }
 
     pub fn shows(&self, record: &Record) -> bool {
-        let (target, level) = (path(record.target()), record.level());
+        let (target, level) = (&*path(record.target()), record.level());
         if target == AUDIT || is_fatal(target, level) {
             return self.enables(record.metadata());
         }
@@ -125,6 +125,8 @@ mod tests {
             (Debug, "warn", "store", Warn),
             (Debug, "raft=off", "raft", Off),
             (Warn, "http=debug", "ferrolite::http::engine", Debug),
+            (Warn, "http=debug", "ferrolite_api::engine::respond", Debug),
+            (Warn, "http::engine::respond=off", "ferrolite_api::engine::respond", Off),
             (Warn, "http=debug", "store", Info),
             (Warn, "http=debug", "raft", Warn),
             (Warn, "another_program=trace", "store", Info),

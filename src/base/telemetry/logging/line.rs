@@ -64,7 +64,7 @@ impl Style {
         // With a fixed number of digits, the times sort as texts.
         let mut line = format!(r#"{{"time":"{:.6}""#, at.unwrap_or_default());
         add_member(&mut line, "level", event.level.as_str());
-        add_member(&mut line, "component", self.component(event.target));
+        add_member(&mut line, "component", &self.component(event.target));
         add_member(&mut line, "message", event.message);
         if let Some(backtrace) = event.backtrace {
             add_member(&mut line, "backtrace", backtrace);
@@ -72,10 +72,10 @@ impl Style {
         line + "}"
     }
 
-    fn component(self, target: &str) -> &str {
+    fn component(self, target: &str) -> String {
         match path(target).split("::").next().unwrap_or(target) {
-            PROCESS if !self.is_rqlited => "ferrolite",
-            component => component,
+            PROCESS if !self.is_rqlited => "ferrolite".to_owned(),
+            component => component.to_owned(),
         }
     }
 }
@@ -133,7 +133,9 @@ mod tests {
             (TEXT, "rqlited", "ferrolite"),
             (RQLITED, "ferrolite", "rqlited"),
             (TEXT, "ferrolite::http::engine", "http"),
-            (TEXT, "ferrolite_api::http::engine", "http"),
+            (TEXT, "ferrolite_api::engine", "http"),
+            (TEXT, "ferrolite_sql::backup", "db"),
+            (TEXT, "ferrolite_replica::node::space", "node"),
             (TEXT, "snapshot-store", "snapshot-store"),
             (TEXT, "ferrolite_bench", "ferrolite_bench"),
         ] {

@@ -15,6 +15,7 @@ mod queue;
 mod rate_limit;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::borrow::Cow;
 use std::fmt;
 use std::io::{self, Write};
 use std::panic::PanicHookInfo;
@@ -179,12 +180,15 @@ fn run_with_timeout(limit: Duration, act: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// A target without the name of our crate. Its first part is the component.
-fn path(target: &str) -> &str {
-    match target.strip_prefix("ferrolite") {
-        Some("") => PROCESS,
-        Some(rest) => rest.split_once("::").map_or(target, |(_, module)| module),
-        None => target,
+/// A target as labels and `RUST_LOG` name it. Its first part is the component.
+fn path(target: &str) -> Cow<'_, str> {
+    match target.split_once("::") {
+        None if target == "ferrolite" => PROCESS.into(),
+        // Each of these crates is one component. In the others, each top module is one.
+        Some(("ferrolite_api", module)) => format!("http::{module}").into(),
+        Some(("ferrolite_sql", module)) => format!("db::{module}").into(),
+        Some((name, module)) if name.starts_with("ferrolite") => module.into(),
+        _ => target.into(),
     }
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ferrolite_base::text::file::{not_utf8, utf16};
 use ferrolite_base::text::quote;
 use ferrolite_base::text::script::{decode, has_cr_lines};
-use ferrolite_import::tabular::{dump_refusal, script_refusal};
+use ferrolite_import::{dump_refusal, script_refusal};
 use ferrolite_replica::coordinator::{is_dump, is_packed};
 use ferrolite_services::backup::journals::{self, Merged};
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use super::{finish, finish_dry_run, located, progress};
 use crate::cli::shell::session::Session;
 use anyhow::{Result, anyhow};
-use ferrolite_import::tabular::{Dump, DumpPlan};
+use ferrolite_import::{Dump, DumpPlan};
 use std::time::Instant;
 
 /// `only` names the one table to import.

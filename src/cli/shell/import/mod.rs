@@ -1,5 +1,5 @@
-//! `.import`: the command line and the reports of [`tabular`]. The file is read here, and `target`
-//! sends it as ordinary statements, which every server understands.
+//! `.import`: the command line and the reports of [`ferrolite_import`]. The file is read here, and
+//! `target` sends it as ordinary statements, which every server understands.
 
 mod dump;
 mod target;
@@ -9,8 +9,8 @@ use super::session::Session;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ferrolite_base::command::Value;
 use ferrolite_base::sys::machine::disk::unnamed_file;
-use ferrolite_import::tabular::{
-    self, Dump, Input, Message, Options, Outcome, Plan, Spelling, TableColumn, TableReader,
+use ferrolite_import::{
+    Dump, Input, Message, Options, Outcome, Plan, Spelling, TableColumn, TableReader,
 };
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::fs::File;
@@ -176,7 +176,7 @@ pub fn run(session: &mut Session, arguments: &[String]) -> Result<()> {
     session.schema_is_old |= plan.is_new;
     let mut bar = progress(session, "writing");
     let mut target = target::WithPragmas(&mut session.nodes, &session.pragmas);
-    let outcome = tabular::load(&mut reader, &plan, &mut target, &mut bar);
+    let outcome = ferrolite_import::load(&mut reader, &plan, &mut target, &mut bar);
     drop(bar);
     let summary = summary(&plan, &USUAL);
     finish(

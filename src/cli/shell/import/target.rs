@@ -5,7 +5,7 @@ use crate::cli::shell::nodes::{Call, Nodes, Unauthorized};
 use crate::cli::shell::pragmas::Pragmas;
 use crate::cli::shell::results::{self, Done, Failure, Results};
 use ferrolite_base::command::Value;
-use ferrolite_import::tabular::{Database, Message, Sql, Target, WriteError, WriteResult};
+use ferrolite_import::{Database, Message, Sql, Target, WriteError, WriteResult};
 use std::io;
 
 impl Target for Nodes {

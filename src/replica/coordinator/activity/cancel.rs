@@ -18,7 +18,7 @@ use crossbeam_channel::bounded;
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::{FeatureLevel, StatementId};
 use ferrolite_base::sys::{clock, oneshot};
-use ferrolite_sql::db::applying::{Cancellation, Running, Scope};
+use ferrolite_sql::applying::{Cancellation, Running, Scope};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use crate::activity::{Activity, Client, Kind, WriteRef};
 use crate::node::NodeHandle;
 use ferrolite_base::auth::{AccessControl, Callers, Credentials, Operation};
 use ferrolite_base::command::Action;
-use ferrolite_sql::db::applying::Running;
+use ferrolite_sql::applying::Running;
 use ferrolite_transport::net::call::{
     Call, CallAnswer, CallFailure, FailureKind, not_ready, refused,
 };

@@ -13,7 +13,7 @@ use crate::node::handle::AppliedEntry;
 use ferrolite_base::command::{Action, Command, Outcome, Repeat, RequestId, codec};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::db::TEXT_NO_SPACE;
+use ferrolite_sql::TEXT_NO_SPACE;
 use ferrolite_transport::net::CallError;
 use ferrolite_transport::net::call::{CallAnswer, FailureKind};
 use raft::{Index, LogId};

@@ -8,7 +8,7 @@ use ferrolite_base::auth::{Callers, Operation};
 use ferrolite_base::command::{Request, StatementResult};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars;
-use ferrolite_sql::db::TEXT_NO_SPACE;
+use ferrolite_sql::TEXT_NO_SPACE;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};

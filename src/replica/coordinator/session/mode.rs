@@ -4,8 +4,8 @@ use super::Session;
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::TransactionMode;
-use ferrolite_sql::db::session::kind::{Control, Mode};
-use ferrolite_sql::db::tokens::Tokens;
+use ferrolite_sql::session::kind::{Control, Mode};
+use ferrolite_sql::tokens::Tokens;
 
 impl Session {
     /// The mode of the transaction that `sql` opens. `opener` is its BEGIN or SAVEPOINT.
@@ -44,7 +44,7 @@ fn resolve(setting: TransactionMode, level: FeatureLevel, written: Mode, sql: &s
 mod tests {
     use super::*;
     use Mode::{Concurrent, Deferred, Immediate};
-    use ferrolite_sql::db::session::kind::Kind;
+    use ferrolite_sql::session::kind::Kind;
 
     #[test]
     fn the_setting_decides_what_the_statement_leaves_open() {

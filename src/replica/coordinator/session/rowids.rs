@@ -6,7 +6,7 @@
 //! A write first runs to count the rowids that it needs, unless it keeps needing exactly one.
 
 use ferrolite_base::command::{Reservation, RowidRange, StatementResult};
-use ferrolite_sql::db::session::RowidPool;
+use ferrolite_sql::session::RowidPool;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 

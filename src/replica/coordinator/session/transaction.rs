@@ -31,13 +31,12 @@ use ferrolite_base::command::{
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::sys::{cancel, clock, random};
 use ferrolite_base::telemetry::metrics::{self, Ending, OpenTransaction};
-use ferrolite_sql::db;
-use ferrolite_sql::db::session::kind::{Kind, Mode};
-use ferrolite_sql::db::session::overlays::{Base, OpenOverlay, Start, cancelled, timed_out};
-use ferrolite_sql::db::session::rowids_in_order;
-use ferrolite_sql::db::session::statement::conflict;
-use ferrolite_sql::db::session::steps::KeptSteps;
-use ferrolite_sql::db::tokens::{self, Leading};
+use ferrolite_sql::session::kind::{Kind, Mode};
+use ferrolite_sql::session::overlays::{Base, OpenOverlay, Start, cancelled, timed_out};
+use ferrolite_sql::session::rowids_in_order;
+use ferrolite_sql::session::statement::conflict;
+use ferrolite_sql::session::steps::KeptSteps;
+use ferrolite_sql::tokens::{self, Leading};
 use raft::Index;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -392,7 +391,7 @@ impl Transaction {
         self.needs_validation = overlay.is_autocommit && !overlay.is_like_applier();
         self.work += clock::since(began);
         // A refused statement has not run, and must not run under the grants of a later time.
-        if !result.as_ref().is_err_and(db::is_refusal) {
+        if !result.as_ref().is_err_and(ferrolite_sql::is_refusal) {
             self.steps.push(step, overlay.spill())?;
         }
         Ok(Some(result))

@@ -15,7 +15,7 @@ use crate::node::crash_note::blame_machine;
 use crate::node::damage::UNARCHIVED_SKIPS_MAX;
 use crate::node::handle::{AppliedEntry, NodeError};
 use ferrolite_base::command::{Outcome, Repeat};
-use ferrolite_sql::db::{Fatal, Item};
+use ferrolite_sql::{Fatal, Item};
 use raft::{LogId, Membership};
 
 impl Applier {

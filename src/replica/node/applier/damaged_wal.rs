@@ -7,8 +7,8 @@
 use super::{Applier, publish::READERS_GRACE};
 use crate::node::space;
 use ferrolite_base::sys::durable;
-use ferrolite_sql::db::Fatal;
-use ferrolite_sql::db::transfer::swap::dir_of;
+use ferrolite_sql::Fatal;
+use ferrolite_sql::transfer::swap::dir_of;
 use raft::Index;
 use std::sync::atomic::Ordering;
 

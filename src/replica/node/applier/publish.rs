@@ -5,8 +5,8 @@ use crate::node::database::Database;
 use crate::node::pins::Pin;
 use crate::node::shared::SharedState;
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::db::transfer::swap;
-use ferrolite_sql::db::{Fatal, HashSource, Incoming, Readers, Writer};
+use ferrolite_sql::transfer::swap;
+use ferrolite_sql::{Fatal, HashSource, Incoming, Readers, Writer};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

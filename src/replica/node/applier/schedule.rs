@@ -6,7 +6,7 @@ use crate::node::consensus::ReceivedSnapshot;
 use crate::node::disk_state::DiskState;
 use crate::node::handle::{ApplyDone, SnapshotDone};
 use ferrolite_base::command::Action;
-use ferrolite_sql::db::Item;
+use ferrolite_sql::Item;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -18,7 +18,7 @@ use super::{Consensus, Effect, Effects};
 use crate::node::handle::{AppliedEntry, ApplyDone, NodeError};
 use ferrolite_base::command::{Action, Command, Commit, Rejection, RequestId, codec};
 use ferrolite_base::sys::mutant::mutant;
-use ferrolite_sql::db::session::validation::Verdict;
+use ferrolite_sql::session::validation::Verdict;
 use raft::{Index, LogId};
 use std::collections::VecDeque;
 use std::sync::Arc;

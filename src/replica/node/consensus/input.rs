@@ -5,7 +5,7 @@ use crate::node::handle::{
 };
 use crate::node::log_read::LogReadDone;
 use ferrolite_base::command::Rejection;
-use ferrolite_sql::db::Incoming;
+use ferrolite_sql::Incoming;
 use ferrolite_transport::net::LinkFigures;
 use raft::{
     Change, Entry, Envelope, Incarnation, Index, LogId, LogRange, NodeId, SnapshotMeta, Term,

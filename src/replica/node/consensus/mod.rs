@@ -43,7 +43,7 @@ use super::shared::SharedState;
 use super::wal_thread::WalInput;
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::db::applying::Next;
+use ferrolite_sql::applying::Next;
 use raft::{Index, LogId, NodeId, Replica, RoleChange, RoleKind, Suffrage};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

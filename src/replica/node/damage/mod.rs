@@ -16,7 +16,7 @@ pub(super) mod scrub;
 
 use super::shared::SharedState;
 use ferrolite_base::telemetry::metrics;
-use ferrolite_sql::db::checksums;
+use ferrolite_sql::checksums;
 use parking_lot::Mutex;
 use raft::Suffrage;
 use std::collections::BTreeMap;

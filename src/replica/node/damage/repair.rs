@@ -10,7 +10,7 @@ use crate::node::NodeHandle;
 use crate::node::consensus::RaftInput;
 use ferrolite_base::command::Action;
 use ferrolite_base::sys::durable;
-use ferrolite_sql::db::transfer::swap::dir_of;
+use ferrolite_sql::transfer::swap::dir_of;
 use ferrolite_transport::net::NetHandle;
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::{NodeId, Suffrage};

@@ -3,7 +3,7 @@
 
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::durable;
-use ferrolite_sql::db::hash;
+use ferrolite_sql::hash;
 use raft::Index;
 use serde_json::{Value, json};
 use std::io;
@@ -18,7 +18,7 @@ const FORMAT: u64 = 1;
 pub(crate) struct LastBuild {
     pub version: String,
     pub level: FeatureLevel,
-    /// See `db::build::engine`.
+    /// See `sql::build_check::engine`.
     pub engine: String,
     /// Another engine has applied the log up to here; 0: none has.
     pub engine_after: Index,

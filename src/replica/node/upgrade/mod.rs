@@ -37,7 +37,7 @@ use super::quarantine::Quarantine;
 use super::{NodeHandle, Store, verify};
 use ferrolite_base::command::{Action, FeatureLevel, Settings};
 use ferrolite_base::config::ServerConfig;
-use ferrolite_sql::db::build;
+use ferrolite_sql::build_check;
 use ferrolite_transport::net::{NetHandle, Profile};
 use last_build::LastBuild;
 use parking_lot::{Condvar, Mutex};
@@ -132,11 +132,11 @@ impl Upgrade {
         commit: &str,
     ) -> io::Result<Upgrade> {
         let dir = store.options.data_dir.clone();
-        let engine = build::engine().map_err(io::Error::other)?;
+        let engine = build_check::engine().map_err(io::Error::other)?;
         let on_disk = LastBuild::read(&dir);
         let engine_after = match &on_disk {
             Some(last) if last.engine == engine => last.engine_after,
-            None if engine == build::first_engine() => Index(0),
+            None if engine == build_check::first_engine() => Index(0),
             _ => store.writer.applied().id.index,
         };
         let hashed = Quarantine::open(&dir)?.kept_hash()?.map_or(Index(0), |(index, _)| index);

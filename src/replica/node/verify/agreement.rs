@@ -14,7 +14,7 @@ use crate::node::shared::SharedState;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::clock;
 use ferrolite_base::sys::mutant::mutant;
-use ferrolite_sql::db::digest::{Digest, Mark};
+use ferrolite_sql::digest::{Digest, Mark};
 use ferrolite_transport::net::call::CallAnswer;
 use ferrolite_transport::net::codec::{decode_answer, encode_answer};
 use parking_lot::Mutex;

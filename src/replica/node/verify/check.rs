@@ -13,7 +13,7 @@ use crate::node::upgrade::Roster;
 use crossbeam_channel::{Receiver, TryRecvError};
 use ferrolite_base::command::{Action, FeatureLevel};
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::db::digest::Mark;
+use ferrolite_sql::digest::Mark;
 use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
 use raft::{Index, Member, Suffrage, Term};
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use crate::node::upgrade::{Roster, Transition};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::clock;
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::db::transfer::swap::dir_of;
+use ferrolite_sql::transfer::swap::dir_of;
 use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
 use raft::{Index, Member, Term};
 use std::sync::atomic::Ordering;

@@ -1,8 +1,8 @@
-//! The recent result digests of this replica (`db::digest`). Replicas are at different entries when
-//! they are compared, so each keeps the digests after its last entries, and after a few older ones
-//! that all replicas choose alike.
+//! The recent result digests of this replica (`sql::digest`). Replicas are at different entries
+//! when they are compared, so each keeps the digests after its last entries, and after a few older
+//! ones that all replicas choose alike.
 
-use ferrolite_sql::db::digest::{Digest, Mark};
+use ferrolite_sql::digest::{Digest, Mark};
 use parking_lot::Mutex;
 use raft::{Index, LogId, LogRange, Term};
 use std::collections::VecDeque;

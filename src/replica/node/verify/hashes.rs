@@ -5,7 +5,7 @@ use crate::node::pins::Pin;
 use crate::node::quarantine::Hash;
 use crate::node::shared::SharedState;
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::db::{Fatal, HashSource};
+use ferrolite_sql::{Fatal, HashSource};
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::{BTreeMap, VecDeque};

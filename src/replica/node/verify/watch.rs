@@ -8,7 +8,7 @@
 use super::{Peers, PendingCall};
 use crate::node::NodeHandle;
 use crate::node::shared::SharedState;
-use ferrolite_sql::db::digest::{Digest, Mark};
+use ferrolite_sql::digest::{Digest, Mark};
 use ferrolite_transport::net::call::{Call, CallAnswer};
 use raft::{Index, Member, Suffrage, Term};
 use serde_json::{Value, json};

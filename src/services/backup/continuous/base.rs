@@ -24,7 +24,7 @@ use ferrolite_base::sys::machine::writeback::free;
 use ferrolite_base::sys::random;
 use ferrolite_base::text::size::friendly;
 use ferrolite_replica::node::local_snapshot::LocalSnapshot;
-use ferrolite_sql::db::{Incoming, LogicalHash, SnapshotHeader, SnapshotWriter, hash};
+use ferrolite_sql::{Incoming, LogicalHash, SnapshotHeader, SnapshotWriter, hash};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -50,7 +50,7 @@ pub const NEWER_FORMAT: &str = "its format is not known: a newer version has wri
 pub struct Description {
     pub fingerprint: Fingerprint,
     pub meta: SnapshotHeader,
-    /// Of all pages, see [`ferrolite_sql::db::SnapshotReader::checksum`].
+    /// Of all pages, see [`ferrolite_sql::SnapshotReader::checksum`].
     pub checksum: [u8; 32],
     /// Of the database at that entry, and not of the base backup. Nodes compare their databases by
     /// it.

@@ -2,8 +2,8 @@
 //! base backup, the verdicts of divergence checks in the log, and the result digests of segments.
 
 use super::fingerprint::Fingerprint;
-use ferrolite_sql::db::digest::{Digest, Mark};
-use ferrolite_sql::db::{Fatal, HashSource, LogicalHash, Writer, build};
+use ferrolite_sql::digest::{Digest, Mark};
+use ferrolite_sql::{Fatal, HashSource, LogicalHash, Writer, build_check};
 use raft::{Index, LogId};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -36,7 +36,7 @@ pub(crate) struct Checks {
 /// The engine of this fingerprint, unless it is the one of this build.
 pub(super) fn foreign_engine(fingerprint: &Fingerprint) -> Option<&str> {
     let engine = fingerprint.build.splitn(3, ' ').last()?;
-    (!build::engine().is_ok_and(|own| own == engine)).then_some(engine)
+    (!build_check::engine().is_ok_and(|own| own == engine)).then_some(engine)
 }
 
 impl Checks {

@@ -13,7 +13,7 @@ use ferrolite_base::sys::random;
 use ferrolite_replica::node::database::Database;
 use ferrolite_replica::node::epoch::{Cause, Epoch, Forks};
 use ferrolite_replica::node::open::{DATABASE_FILE, WAL_DIR, create_durably};
-use ferrolite_sql::db::{Writer, WriterOptions};
+use ferrolite_sql::{Writer, WriterOptions};
 use raft::disk::FsDisk;
 use raft::wal::{Batch, Wal, WalOptions};
 use raft::{ClusterId, HardState, LogId};

@@ -5,7 +5,7 @@
 //! that an earlier build has applied are marked as such, although this build archives them.
 
 use ferrolite_base::sys::durable;
-use ferrolite_sql::db::build;
+use ferrolite_sql::build_check;
 use raft::Index;
 use serde_json::{Value, json};
 use std::fmt;
@@ -23,7 +23,7 @@ const KEPT_MAX: usize = 16;
 /// The build and the settings that decide the result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// See [`build::fingerprint_of_program`].
+    /// See [`build_check::fingerprint_of_program`].
     pub build: String,
     /// Foreign keys are enforced (`-fk`).
     pub foreign_keys: bool,
@@ -39,7 +39,7 @@ impl Fingerprint {
     /// # Errors
     /// SQLite cannot tell its options.
     pub fn now(foreign_keys: bool) -> Result<Fingerprint, String> {
-        Ok(Fingerprint { build: build::fingerprint_of_program()?, foreign_keys })
+        Ok(Fingerprint { build: build_check::fingerprint_of_program()?, foreign_keys })
     }
 
     pub fn digest(&self) -> FingerprintDigest {

@@ -15,7 +15,7 @@ use crate::backup::error::Context;
 use ferrolite_base::text::size::friendly;
 use ferrolite_base::text::time;
 use ferrolite_replica::node::database::Database;
-use ferrolite_sql::db::LogicalHash;
+use ferrolite_sql::LogicalHash;
 use raft::{ClusterId, LogId};
 use std::collections::BTreeMap;
 use std::io;

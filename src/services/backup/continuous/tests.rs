@@ -20,8 +20,8 @@ use ferrolite_base::command::{Action, LoadChunk, LoadCommit};
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_replica::node::database::Database;
 use ferrolite_replica::node::local_snapshot::LocalSnapshot;
-use ferrolite_sql::db::sqlite::{Access, Connection};
-use ferrolite_sql::db::{Item, Writer, WriterOptions, hash};
+use ferrolite_sql::sqlite::{Access, Connection};
+use ferrolite_sql::{Item, Writer, WriterOptions, hash};
 use raft::{ClusterId, Entry, EntryKind, Index, LogId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -554,7 +554,7 @@ fn a_failure_of_the_local_disk_is_no_verdict_on_a_base() {
     let base = send_base(&destination, &replica);
     let test = || base::test_restore(&destination, &base, dir.dir(), Pace::Background).map(drop);
     let steps =
-        ferrolite_sql::db::transfer::testing::left_at_steps(|| assert_eq!(test(), Ok(()))).len();
+        ferrolite_sql::transfer::testing::left_at_steps(|| assert_eq!(test(), Ok(()))).len();
     assert!(steps >= 3, "{steps}");
     for failing in 0..steps {
         let mut step = 0;
@@ -564,7 +564,7 @@ fn a_failure_of_the_local_disk_is_no_verdict_on_a_base() {
             }
             step += 1;
         };
-        let tested = ferrolite_sql::db::transfer::testing::with_steps(lose_the_disk, test);
+        let tested = ferrolite_sql::transfer::testing::with_steps(lose_the_disk, test);
         assert!(matches!(tested, Err(RestoreError::Failed(_))), "step {failing}: {tested:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Restores the three states that `db::undo` needs, for `ferrolite undo`. No node runs in this
+//! Restores the three states that `sql::undo` needs, for `ferrolite undo`. No node runs in this
 //! process.
 
 use super::catalog::{BadObjects, Moment};
@@ -11,9 +11,9 @@ use crate::backup::error::BackupError::{self, Failed};
 use crate::backup::error::Context;
 use ferrolite_base::sys::machine::disk::unnamed_file;
 use ferrolite_base::text::time;
-use ferrolite_sql::db::AssignedRowids;
-use ferrolite_sql::db::sqlite::keep_temporary_files_in;
-use ferrolite_sql::db::undo::{self, Options, State};
+use ferrolite_sql::AssignedRowids;
+use ferrolite_sql::sqlite::keep_temporary_files_in;
+use ferrolite_sql::undo::{self, Options, State};
 use raft::Index;
 use std::collections::BTreeMap;
 use std::fs::{self, File};

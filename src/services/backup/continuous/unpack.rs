@@ -8,7 +8,7 @@ use crate::backup::schedule::retry;
 use crate::backup::storage::{Error, ErrorKind};
 use ferrolite_base::sys::machine::disk;
 use ferrolite_base::text::size::friendly;
-use ferrolite_sql::db::load::{adopted_file, has_magic};
+use ferrolite_sql::load::{adopted_file, has_magic};
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;

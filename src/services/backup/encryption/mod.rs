@@ -13,7 +13,7 @@ pub(crate) mod tests;
 use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, Encryptor};
 use ferrolite_base::text::json_config::{Case, Object, SettingsError, Text, from_value};
-use ferrolite_sql::db::load::{AGE_ARMOR, AGE_MAGIC};
+use ferrolite_sql::load::{AGE_ARMOR, AGE_MAGIC};
 use identities::Identities;
 use serde::Deserialize;
 use std::io::{self, BufReader, Cursor, Read, Write};

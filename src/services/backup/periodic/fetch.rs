@@ -5,7 +5,7 @@ use crate::backup::files::read_chunks;
 use crate::backup::restore_test::Fetched;
 use crate::backup::storage::{Error, ErrorKind, Storage};
 use ferrolite_base::sys::machine::unnamed::UnnamedFile;
-use ferrolite_sql::db::load::unpacked_stream;
+use ferrolite_sql::load::unpacked_stream;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::Duration;

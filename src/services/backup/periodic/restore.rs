@@ -28,7 +28,7 @@ use ferrolite_replica::coordinator::{
 };
 use ferrolite_replica::node::epoch::{Cause, Epoch, Forks};
 use ferrolite_replica::node::{NodeHandle, Store};
-use ferrolite_sql::db::load;
+use ferrolite_sql::load;
 use raft::ClusterId;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

@@ -11,10 +11,10 @@ use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::machine::disk;
 use ferrolite_base::text::size::friendly;
 use ferrolite_replica::node::open::create_durably;
-use ferrolite_sql::db::extensions;
-use ferrolite_sql::db::load::{LoadSource, Upload};
-use ferrolite_sql::db::sqlite::overlay::JOURNAL_BYTES;
-use ferrolite_sql::db::sqlite::{Access, Connection};
+use ferrolite_sql::extensions;
+use ferrolite_sql::load::{LoadSource, Upload};
+use ferrolite_sql::sqlite::overlay::JOURNAL_BYTES;
+use ferrolite_sql::sqlite::{Access, Connection};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -272,7 +272,7 @@ fn lacks_extension(text: &str) -> bool {
 }
 
 /// Tables and rows, for people.
-fn count(path: &Path) -> Result<String, ferrolite_sql::db::sqlite::SqliteError> {
+fn count(path: &Path) -> Result<String, ferrolite_sql::sqlite::SqliteError> {
     let connection = Connection::open(path, Access::ReadOnly, None)?;
     let tables = connection.query_texts(
         "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'",

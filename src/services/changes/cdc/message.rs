@@ -5,8 +5,8 @@
 use super::schema;
 use super::settings::CdcSettings;
 use ferrolite_base::command::change::Change;
-use ferrolite_sql::db::Readers;
-use ferrolite_sql::db::changes::ListedChange;
+use ferrolite_sql::Readers;
+use ferrolite_sql::changes::ListedChange;
 use ferrolite_sql::json::{ObjectWriter, Values, write_array, write_event};
 use raft::Index;
 use regex_lite::{Regex, RegexBuilder};

@@ -1,8 +1,8 @@
 //! The tables whose rows a change of the schema affects. Messages have no events for DDL, so the
 //! receiver is told to read these tables again.
 
-use ferrolite_sql::db::tokens::{Token, Tokens};
-use ferrolite_sql::db::{Readers, changes};
+use ferrolite_sql::tokens::{Token, Tokens};
+use ferrolite_sql::{Readers, changes};
 
 /// A table, and what has happened to it. `None`: any table.
 pub type Notice = (Option<String>, &'static str);

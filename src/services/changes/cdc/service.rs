@@ -19,7 +19,7 @@ use ferrolite_base::telemetry::vars::cdc_service as vars;
 use ferrolite_replica::coordinator::{Coordinator, Service};
 use ferrolite_replica::node::applier_thread::now_us;
 use ferrolite_replica::node::{NodeHandle, change_list};
-use ferrolite_sql::db::changes::{self, Cursor, Delivery};
+use ferrolite_sql::changes::{self, Cursor, Delivery};
 use ferrolite_transport::client::{Client, ClientSettings};
 use parking_lot::Mutex;
 use raft::{Index, Term};

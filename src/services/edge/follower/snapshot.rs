@@ -12,7 +12,7 @@ use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::{clock, durable, random};
 use ferrolite_replica::node::edge;
 use ferrolite_replica::node::epoch::{self, Epoch};
-use ferrolite_sql::db::{Incoming, SnapshotHeader};
+use ferrolite_sql::{Incoming, SnapshotHeader};
 use ferrolite_transport::client::Answer;
 use raft::ClusterId;
 use std::ops::Range;

@@ -15,7 +15,7 @@ use ferrolite_base::command::{Code, Condition, SqlError, Step, StepResult, StepR
 use ferrolite_base::config::TransactionMode;
 use ferrolite_base::sys::clock;
 use ferrolite_base::telemetry::metrics::Ending;
-use ferrolite_sql::db::session::kind::{Kind, Mode};
+use ferrolite_sql::session::kind::{Kind, Mode};
 use raft::Index;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

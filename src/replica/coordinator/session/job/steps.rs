@@ -11,10 +11,10 @@ use ferrolite_base::auth::Operation;
 use ferrolite_base::command::outcome::VALUES_BYTES_MAX;
 use ferrolite_base::command::{self, Code, Description, Grants, SqlError, StepRows};
 use ferrolite_base::telemetry::metrics::Ending;
-use ferrolite_sql::db::Restriction;
-use ferrolite_sql::db::session::kind::{Control, Kind, depends_on_pragmas};
-use ferrolite_sql::db::session::overlays::rolled_back;
-use ferrolite_sql::db::session::statement::no_transaction;
+use ferrolite_sql::Restriction;
+use ferrolite_sql::session::kind::{Control, Kind, depends_on_pragmas};
+use ferrolite_sql::session::overlays::rolled_back;
+use ferrolite_sql::session::statement::no_transaction;
 use raft::Index;
 use std::sync::Arc;
 
@@ -225,7 +225,7 @@ impl Job {
                 Err(Stop::Needs(Need::Entry { end: at + 1 }))
             }
             Kind::Vacuum => {
-                ferrolite_sql::db::session::statement::check_single(&statement.sql)?;
+                ferrolite_sql::session::statement::check_single(&statement.sql)?;
                 Err(Stop::Needs(Need::Vacuum))
             }
             Kind::Control(control @ (Control::Begin(_) | Control::Savepoint(_))) => {

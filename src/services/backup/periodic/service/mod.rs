@@ -32,7 +32,7 @@ use ferrolite_base::telemetry::vars;
 use ferrolite_base::text::duration;
 use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_sql::db::LogicalHash;
+use ferrolite_sql::LogicalHash;
 use fork_detection::ForkDetector;
 use raft::Term;
 use report::{Report, State};

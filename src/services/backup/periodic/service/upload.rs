@@ -19,7 +19,7 @@ use ferrolite_base::telemetry::{metrics, vars};
 use ferrolite_base::text::{duration, size};
 use ferrolite_replica::coordinator::LeaderBackup;
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_sql::db::backup::{BackupOptions, Format};
+use ferrolite_sql::backup::{BackupOptions, Format};
 use serde_json::{Value, json};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};

@@ -1,0 +1,378 @@
+//! Checks each request and calls the handler of its endpoint.
+//!
+//! The order of the checks is part of the API, because it decides which error a client gets:
+//! `OPTIONS`, the query string, the path, the site, the permissions, the name of the node, the
+//! method. Nothing here reads a body.
+
+use crate::audit;
+use crate::basic;
+use crate::dry_run;
+use crate::engine::config::SCRATCH_BYTES_MAX;
+use crate::engine::{Body, Handler, HeadView, Headers, HttpRequest, Responder, Response};
+use crate::errors;
+use crate::handlers::edge;
+use crate::handlers::{activity, load, metrics, readyz};
+use crate::headers::{self, CommonHeaders};
+use crate::https::Https;
+use crate::params::{self, Flag, Params};
+use crate::program::{self, Program};
+use crate::reply::{self, ApiReply};
+use crate::revocation::{Admission, Needs};
+use crate::router::{self, OnEdge, Route};
+use crate::sites;
+use crate::streams::{self, Streams};
+use ferrolite_base::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
+use ferrolite_base::config::{Config, Launch, build_info};
+use ferrolite_base::sys::admission::Permit;
+use ferrolite_base::sys::reload::Reloader;
+use ferrolite_base::telemetry::vars;
+use ferrolite_base::text::file::to_utf8;
+use ferrolite_replica::cluster::disco::Discovery;
+use ferrolite_replica::coordinator::queue::QueueWrites;
+use ferrolite_replica::coordinator::{Backend, Consistency, file_bytes_max};
+use ferrolite_services::changes::Hub;
+use ferrolite_services::edge::{SNAPSHOT_PATH, Source};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A body of up to this many bytes is read even if the request is refused, so that the connection
+/// stays open.
+const BODY_READ_ANYWAY_BYTES: u64 = 64 * 1024;
+/// How often a request that is held during a restart checks whether it can go on.
+const HOLD_POLL: Duration = Duration::from_millis(20);
+
+/// What all handlers share.
+pub struct Api {
+    pub backend: Arc<dyn Backend>,
+    pub queue: Arc<dyn QueueWrites>,
+    pub config: Arc<Config>,
+    pub launch: Launch,
+    pub access: Arc<AccessControl>,
+    /// The changes of the database.
+    pub changes: Arc<Hub>,
+    /// How this node discovers others.
+    pub source: Arc<dyn Discovery>,
+    pub reloader: Reloader,
+    /// `None`: the API speaks plain HTTP.
+    pub https: Option<Arc<Https>>,
+}
+
+/// A request that passed all checks, for its handler.
+pub struct ApiCall {
+    pub api: Arc<Api>,
+    pub request: HttpRequest,
+    pub params: Params,
+    /// The client. This node has checked its permissions; the leader checks them again.
+    pub caller: Credentials,
+    pub started: Instant,
+    /// Only a few requests with a large body are handled at the same time. This is the permission
+    /// for one of them, until the response is made.
+    pub turn: Option<Permit>,
+}
+
+impl ApiCall {
+    /// Takes the body and returns it in memory, as UTF-8 without a byte order mark if it is text.
+    ///
+    /// # Errors
+    /// The body is in a scratch file that cannot be read.
+    pub fn take_body(&mut self) -> io::Result<Vec<u8>> {
+        std::mem::replace(&mut self.request.body, Body::Memory(Vec::new()))
+            .into_bytes()
+            .map(to_utf8)
+    }
+
+    /// Seconds since the request arrived, if the client wants timings.
+    pub fn time(&self) -> Option<f64> {
+        self.params.has(Flag::Timings).then(|| self.started.elapsed().as_secs_f64())
+    }
+}
+
+/// The HTTP API, as the handler of the engine.
+pub struct Front {
+    api: Arc<Api>,
+    common: Arc<CommonHeaders>,
+    /// What needs a real coordinator.
+    services: Option<Arc<Services>>,
+}
+
+struct Services {
+    streams: Arc<Streams>,
+    source: Arc<Source>,
+}
+
+/// The result of the checks for a request that passed them.
+struct Admitted {
+    route: &'static Route,
+    params: Params,
+    caller: Credentials,
+}
+
+/// The response to a request that did not pass the checks.
+struct Refused {
+    /// `None` if the request was refused before its endpoint was known.
+    route: Option<&'static Route>,
+    response: Response,
+}
+
+impl Front {
+    pub fn new(api: Api, program: &'static Program) -> Front {
+        program::set(program);
+        let common = Arc::new(CommonHeaders {
+            version: build_info::VERSION.to_owned(),
+            allow_origin: api.config.http.allow_origin.clone(),
+            authenticates: api.access.is_on(),
+        });
+        Front { api: Arc::new(api), common, services: None }
+    }
+
+    /// The same front with transactions, Hrana and edge replicas.
+    #[doc(hidden)]
+    pub fn with_streams(self, streams: Arc<Streams>, source: Arc<Source>) -> Front {
+        Front { services: Some(Arc::new(Services { streams, source })), ..self }
+    }
+
+    /// Runs the checks. It changes nothing, because it may be called twice for a request.
+    fn admit(&self, head: &HeadView<'_>) -> Result<Admitted, Refused> {
+        self.check(head).map_err(|Refused { route, response }| {
+            match params::decode_path(head.path).and_then(|path| router::find_for(head, &path)) {
+                Some(asked) => Refused { route, response: streams::readable(asked, response) },
+                None => Refused { route, response },
+            }
+        })
+    }
+
+    fn check(&self, head: &HeadView<'_>) -> Result<Admitted, Refused> {
+        let without_route = |response| Refused { route: None, response };
+        if head.method == "OPTIONS" {
+            return Err(without_route(reply::empty(200)));
+        }
+        let params = Params::parse(head.query)
+            .map_err(|error| without_route(reply::text_error(400, error)))?;
+        let Some(path) = params::decode_path(head.path) else {
+            return Err(without_route(reply::text_error(400, "invalid path")));
+        };
+        let Some(route) = router::find_for(head, &path) else {
+            return Err(without_route(reply::empty(404)));
+        };
+        let (http, access) = (&self.api.config.http, &self.api.access);
+        if let Some(reason) = sites::refusal(http, head.method, head.headers) {
+            return Err(without_route(reply::text_error(403, reason)));
+        }
+        let caller = basic::caller(head.headers);
+        let origin = Origin::new(head.peer.ip());
+        let verdict = match route.has_sessions() {
+            true => streams::admission(access, &caller, origin),
+            false if route.is_activity() => match route.cancels_own(head.method) {
+                true => streams::admission(access, &caller, origin),
+                false => access.check_activity(&caller, Some(origin)),
+            },
+            false if route.is_for_edges() => access.check_replicate(&caller, Some(origin)),
+            false => access.check(&caller, Some(origin), route.permissions),
+        };
+        let shows_user = || {
+            route.permissions == [Permission::Changes]
+                || head.headers.get("idempotency-key").is_some()
+        };
+        let verdict = match verdict {
+            Verdict::Permitted if access.is_on() && shows_user() => {
+                access.count_guess(&caller, origin)
+            }
+            verdict => verdict,
+        };
+        if verdict == Verdict::Refused {
+            access.audit_refusal(&caller, origin);
+        }
+        match verdict {
+            Verdict::Permitted => {}
+            Verdict::Refused if route.has_sessions() => {
+                return Err(Refused {
+                    route: Some(route),
+                    response: streams::unauthorized(&caller),
+                });
+            }
+            Verdict::Refused => return Err(Refused::by(route, 401)),
+            Verdict::Later(wait) => return Err(Refused::until(route, wait)),
+        }
+        // Many monitors call themselves browsers, and a page can do no harm at `/readyz`.
+        let is_for_monitors = route.permissions == [Permission::Ready];
+        if !is_for_monitors
+            && let Some(reason) = sites::host_refusal(http, head.headers)
+            && !access.knows(&caller, origin)
+        {
+            // With users, the browser asks for a password.
+            let status = if access.is_on() { 401 } else { 403 };
+            return Err(without_route(reply::text_error(status, reason)));
+        }
+        if !route.allows(head.method) {
+            return Err(Refused::by(route, 405));
+        }
+        Ok(Admitted { route, params, caller })
+    }
+
+    /// Counts a request to an endpoint. To be called once for each request.
+    fn count(&self, route: &Route, is_permitted: bool) {
+        if let Some(hits) = route.hits {
+            hits.add(1);
+        }
+        let is_guarded = || {
+            !route.permissions.is_empty()
+                || route.has_sessions()
+                || route.is_activity()
+                || route.is_for_edges()
+        };
+        if self.api.access.is_on() && is_guarded() {
+            let counter = if is_permitted { &vars::http::AUTH_OK } else { &vars::http::AUTH_FAIL };
+            counter.add(1);
+        }
+    }
+
+    fn refuse(&self, refused: Refused) -> Response {
+        if let Some(route) = refused.route {
+            self.count(route, !matches!(refused.response.status, 401 | 429));
+        }
+        refused.response
+    }
+}
+
+fn dispatch(services: &Arc<Services>, route: &'static Route, mut call: ApiCall, reply: ApiReply) {
+    let (streams, coordinator) = (&services.streams, &services.streams.coordinator);
+    if let Some(refusal) = coordinator.replica.edge_refusal(call.params.has(Flag::Redirect)) {
+        match route.on_edge() {
+            OnEdge::Served => {}
+            OnEdge::RefusedAsWrite => return reply.send(errors::data_endpoint(&call, &refusal)),
+            OnEdge::RefusedAsAdmin => {
+                return reply.send(errors::admin_endpoint(&call, &refusal, ""));
+            }
+        }
+        let is_chosen = params::pairs(&call.request.query).any(|(name, _)| name == "level");
+        if !is_chosen || call.params.level == Consistency::Auto {
+            call.params.level = Consistency::None;
+        }
+    }
+    let (needs_leader, waited) = (call.params.level != Consistency::None, call.started.elapsed());
+    if coordinator.should_hold(needs_leader, waited)
+        && !route.is_for_monitoring()
+        && waited < call.params.timeout
+    {
+        let services = Arc::clone(services);
+        coordinator.timer().after(HOLD_POLL, move || {
+            reply.resume(move |reply| dispatch(&services, route, call, reply));
+        });
+    } else if Streams::takes(route, &call) {
+        streams.handle(route, call, reply);
+    } else if route.is_for_edges() {
+        edge::serve(&services.source, route.path, call, reply);
+    } else if route.is_activity() {
+        activity::handle(coordinator, call, reply);
+    } else {
+        // These need more of the coordinator than `Backend` offers.
+        match route.path {
+            router::READYZ => readyz::check(call, reply, Some(coordinator)),
+            router::METRICS => metrics::report(call, reply, coordinator.restart.is_draining()),
+            router::EDGES => edge::list(coordinator, &call, reply),
+            router::LOAD_PATH => load::serve(call, reply, Some(coordinator)),
+            _ => (route.handle)(call, reply),
+        }
+    }
+}
+
+/// Whether requests in progress may be waiting for this one: see `Engine::prioritize`.
+pub fn is_urgent(path: &str, headers: &Headers, start: &[u8]) -> bool {
+    streams::continues(path, &basic::caller(headers), start)
+}
+
+impl Refused {
+    /// A response without a body, but with the content type of the endpoint.
+    fn by(route: &'static Route, status: u16) -> Refused {
+        let response = reply::empty(status);
+        let response = match route.content_type {
+            Some(content_type) => reply::with(response, headers::CONTENT_TYPE, content_type),
+            None => response,
+        };
+        Refused { route: Some(route), response }
+    }
+
+    /// The response to a client that has guessed too many passwords.
+    fn until(route: &'static Route, wait: Duration) -> Refused {
+        let seconds = wait.as_secs_f64().ceil();
+        let text = format!("too many passwords to check, try again in {seconds} s");
+        let response = reply::text_error(429, text);
+        let response = reply::with(response, headers::RETRY_AFTER, seconds.to_string());
+        Refused { route: Some(route), response }
+    }
+}
+
+impl Handler for Front {
+    fn body_bytes_max(&self, path: &str, others_max: u64) -> u64 {
+        // A file stays in its scratch file, and only a part of it is in memory at a time.
+        others_max.max(match params::decode_path(path) {
+            Some(path) if router::takes_database(&path) => {
+                file_bytes_max(&self.api.config.data_dir)
+            }
+            Some(path) if path == router::IMPORT => SCRATCH_BYTES_MAX,
+            Some(path) if path == SNAPSHOT_PATH => {
+                self.services.as_ref().map_or(0, |it| it.source.hashes_bytes_max())
+            }
+            _ => 0,
+        })
+    }
+
+    fn handle(&self, request: HttpRequest, responder: Responder) {
+        let started = Instant::now();
+        let access = &self.api.access;
+        let version = access.version();
+        let HttpRequest { method, path, query, headers, .. } = &request;
+        let admitted = self.admit(&HeadView {
+            method,
+            path,
+            query,
+            headers,
+            body_bytes: Some(request.body.len()),
+            peer: request.peer,
+        });
+        let route = match &admitted {
+            Ok(admitted) => Some(admitted.route),
+            Err(refused) => refused.route,
+        };
+        let endpoint = route.map_or(&router::OTHER, |route| route.endpoint);
+        if access.is_on()
+            && let Ok(Admitted { route, params, caller }) = &admitted
+            && let Some(needs) = Needs::of(route, params)
+        {
+            responder.guard(Admission::new(access, version, caller, needs));
+        }
+        let mut reply = ApiReply::new(responder, self.common.clone(), endpoint, started);
+        match admitted {
+            Err(refused) => reply.send(self.refuse(refused)),
+            Ok(Admitted { route, params, caller }) => {
+                self.count(route, true);
+                if let Some(event) = audit::event(route, method) {
+                    let origin = Origin::new(request.peer.ip());
+                    reply.audit = audit::Pending::of(access.audit(event, &caller, origin));
+                }
+                let api = self.api.clone();
+                let mut call = ApiCall { api, request, params, caller, started, turn: None };
+                if let Some(refusal) = dry_run::refusal(route, &mut call) {
+                    return reply.send(refusal);
+                }
+                match &self.services {
+                    Some(services) => dispatch(services, route, call, reply),
+                    None => (route.handle)(call, reply),
+                }
+            }
+        }
+    }
+
+    /// Refuses a large body before it is read. So a client without permissions cannot fill the disk
+    /// of this node.
+    fn refuse_early(&self, head: &HeadView<'_>) -> Option<Response> {
+        let is_large = head.body_bytes.is_none_or(|bytes| bytes > BODY_READ_ANYWAY_BYTES);
+        if !self.api.access.is_on() || !is_large {
+            return None;
+        }
+        let mut response = self.refuse(self.admit(head).err()?);
+        self.common.add_to(&mut response);
+        Some(response)
+    }
+}

@@ -1,0 +1,415 @@
+//! `GET /db/changes`: sends the changes of the database as they happen, for as long as the client
+//! listens. With `q`, it sends the response to that query whenever the response changes.
+//!
+//! The format is that of server-sent events, which `curl` shows and browsers understand. The id of
+//! an event names the position of the change in the log, which is the same on every node. A client
+//! that names it later, in `since` or `Last-Event-ID`, gets exactly what follows.
+
+use super::to_request;
+use crate::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
+use crate::front::{Api, ApiCall};
+use crate::params::Flag;
+use crate::reply::{self, ApiReply};
+use crate::{headers, results};
+use ferrolite_base::auth::{Credentials, Origin, Permission, Verdict};
+use ferrolite_base::command::{Grants, Request, Statement};
+use ferrolite_base::sys::oneshot;
+use ferrolite_replica::coordinator::peers::NodeReport;
+use ferrolite_replica::coordinator::{Consistency, ReadPurpose, RequestOptions};
+use ferrolite_replica::node::change_list;
+use ferrolite_services::changes::{Basis, Follower, Next, is_foreign, is_visible};
+use ferrolite_sql::changes::{Cursor, INDEX_END};
+use ferrolite_sql::json::{Values, write_change};
+use raft::Index;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A client that hears nothing for so long gets a sign of life. It also tells the client up to
+/// which entry it has seen everything.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+/// When this node cannot read its database, it tries again after this time.
+const RETRY_TIME: Duration = Duration::from_millis(100);
+/// Shorter pauses are left out, because the engine's clock is coarse.
+const REST_MIN: Duration = Duration::from_millis(40);
+/// The shortest time between two results of the same query, unless the client wants another.
+const INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
+const INTERVAL_MIN: Duration = Duration::from_millis(50);
+
+const ERROR_KEY: &[u8] = b"\"error\":";
+
+const TEXT_OFF: &str = "no changes are kept: start the nodes with -changes-size 256MB";
+const TEXT_REFUSED: &str = "the users of this node have changed: you are no longer authorized";
+const TEXT_BEHIND: &str =
+    "this node is far behind that id and cannot reach the leader: try again, or try another node";
+const TEXT_COMING: &str = "the change stream is starting: try again in a moment";
+
+pub fn handle(call: ApiCall, reply: ApiReply) {
+    let last = call.request.headers.get("last-event-id");
+    let since = last.or(call.params.since.as_deref());
+    let cursor = match since.map(parse_cursor) {
+        Some(None) => {
+            let text = "since must be the id of an event, or the index of an entry";
+            return reply.send(reply::text_error(400, text));
+        }
+        cursor => cursor.flatten(),
+    };
+    let Some(follower) = call.api.changes.follow(cursor) else {
+        return reply.send(reply::text_error(503, "store not open"));
+    };
+    let mut rights = Rights::of(&call);
+    if rights.check() != Verdict::Permitted {
+        return reply.send(reply::empty(401));
+    }
+    if let Some(sql) = call.params.q.clone() {
+        return reply.send(stream(LiveQuery::of(call, follower, sql), rights));
+    }
+    let (api, timeout) = (Arc::clone(&call.api), call.params.timeout);
+    let response = match Changes::of(call, follower, cursor.is_none()) {
+        Ok(feed) => stream(feed, rights),
+        Err(refusal) => return reply.send(refusal),
+    };
+    let Some(cursor) = cursor.filter(|cursor| api.changes.ends_long_before(*cursor)) else {
+        return reply.send(response);
+    };
+    // The id is from another cluster, or this node still waits for a snapshot. The leader can tell.
+    let hub = Arc::clone(&api.changes);
+    let judge = move |leader: Result<NodeReport, _>| {
+        let end = leader.ok().map(|leader| leader.commit_index);
+        reply.send(match end.or(hub.end_on_edge().map(|end| end.0)).unwrap_or(0) {
+            0 => reply::text_error(503, TEXT_BEHIND),
+            end if is_foreign(cursor, Index(end)) => reply::text_error(410, foreign(cursor, end)),
+            _ => response,
+        });
+    };
+    api.backend.leader_report(timeout, Box::new(judge));
+}
+
+fn stream(feed: impl Source, rights: Rights) -> Response {
+    let feed = ResponseBody::Feed(Box::new(Guarded { feed, rights }));
+    let response = Response { body: feed, ..reply::empty(200) };
+    let response = reply::with(response, headers::CONTENT_TYPE, headers::EVENTS);
+    reply::unbuffered(reply::with(response, headers::CACHE_CONTROL, "no-store"))
+}
+
+/// Reads `INDEX-NUMBER`: behind that change, or `INDEX`: behind all changes of that entry.
+fn parse_cursor(text: &str) -> Option<Cursor> {
+    let (index, number) = match text.split_once('-') {
+        Some((index, number)) => (index, number.parse().ok()?),
+        None => (text, u32::MAX),
+    };
+    Some(Cursor { index: Index(index.parse().ok().filter(|index| *index < INDEX_END)?), number })
+}
+
+fn write_cursor(out: &mut Vec<u8>, cursor: Cursor) {
+    let text = match cursor.number {
+        u32::MAX => format!("id: {}\n", cursor.index),
+        number => format!("id: {}-{number}\n", cursor.index),
+    };
+    out.extend_from_slice(text.as_bytes());
+}
+
+fn gone(after: Index) -> String {
+    format!(
+        "the changes up to entry {after} are no longer kept: read the tables again, then follow with since={after} or later"
+    )
+}
+
+fn foreign(cursor: Cursor, end: u64) -> String {
+    format!(
+        "entry {} is not part of this cluster's history: read the tables again, then follow with since={end} or later",
+        cursor.index
+    )
+}
+
+/// Tells the client why there is nothing more.
+fn end(out: &mut Vec<u8>, text: &str) -> FeedStep {
+    out.extend_from_slice(format!("event: end\ndata: {text}\n\n").as_bytes());
+    FeedStep::End
+}
+
+/// Whether a client may follow, as long as it listens.
+struct Rights {
+    api: Arc<Api>,
+    caller: Credentials,
+    origin: Origin,
+    needed: &'static [Permission],
+    /// The version of the users that permit it.
+    version: Option<u64>,
+    /// `None`: the client sees the changes of all tables.
+    grants: Option<Arc<Grants>>,
+}
+
+impl Rights {
+    fn of(call: &ApiCall) -> Rights {
+        let needed: &[Permission] = match call.params.q {
+            Some(_) => &[Permission::Changes, Permission::Query],
+            None => &[Permission::Changes],
+        };
+        let (api, caller) = (Arc::clone(&call.api), call.caller.clone());
+        let origin = Origin::new(call.request.peer.ip());
+        Rights { api, caller, origin, needed, version: None, grants: None }
+    }
+
+    /// Costs nothing until the users change.
+    fn check(&mut self) -> Verdict {
+        let access = &self.api.access;
+        let version = Some(access.version());
+        if self.version == version {
+            return Verdict::Permitted;
+        }
+        // In this order: a user who is removed in between has no grants, but is refused.
+        self.grants = access.grants_on_changes(&self.caller);
+        let verdict = access.check(&self.caller, Some(self.origin), self.needed);
+        if verdict == Verdict::Permitted {
+            self.version = version;
+        }
+        verdict
+    }
+}
+
+/// A [`Feed`] that learns what its client may read.
+trait Source: Send + 'static {
+    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell, grants: Option<&Grants>) -> FeedStep;
+}
+
+/// Ends when its client may no longer follow.
+struct Guarded<S> {
+    feed: S,
+    rights: Rights,
+}
+
+impl<S: Source> Feed for Guarded<S> {
+    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell) -> FeedStep {
+        match self.rights.check() {
+            Verdict::Permitted => self.feed.next(out, bell, self.rights.grants.as_deref()),
+            Verdict::Refused => end(out, TEXT_REFUSED),
+            Verdict::Later(wait) => FeedStep::Wait(wait),
+        }
+    }
+}
+
+/// The changes of some or all tables.
+struct Changes {
+    follower: Follower,
+    /// Empty: all.
+    tables: Vec<String>,
+    values: Values,
+    /// The client wants what comes from now on, and has got nothing yet.
+    is_new: bool,
+    /// The list of changes is about to begin.
+    is_list_coming: bool,
+    /// When the client has last heard something. `None`: never.
+    heard: Option<Instant>,
+    /// The client has got an id. With it, it can go on at another node and miss nothing.
+    knows_cursor: bool,
+}
+
+impl Changes {
+    /// Polls the list once, so that a client learns with the status that it cannot follow.
+    fn of(call: ApiCall, mut follower: Follower, is_new: bool) -> Result<Changes, Response> {
+        let cursor = follower.cursor();
+        // The leader begins the list when it has the flag and everything else runs.
+        let is_list_coming = change_list::wanted(&call.api.config).is_some();
+        match follower.next(Box::new(|| {})) {
+            Next::Off if is_list_coming && is_new => {}
+            Next::Off if is_list_coming => return Err(reply::text_error(503, TEXT_COMING)),
+            Next::Gone(_) if is_new => {}
+            Next::Off => return Err(reply::text_error(404, TEXT_OFF)),
+            Next::Gone(after) => return Err(reply::text_error(410, gone(after))),
+            Next::NotReady => return Err(reply::text_error(503, "store not open")),
+            Next::Changes(_) | Next::Nothing => {}
+        }
+        follower.go_back_to(cursor);
+        let values = match (call.params.row_ids_only, call.params.has(Flag::Exact)) {
+            (true, _) => Values::None,
+            (false, true) => Values::Exact,
+            (false, false) => Values::Json,
+        };
+        let (tables, heard, knows_cursor) = (call.params.tables.clone(), None, false);
+        Ok(Changes { follower, tables, values, is_new, is_list_coming, heard, knows_cursor })
+    }
+
+    fn wants(&self, table: Option<&str>) -> bool {
+        table.is_none_or(|table| {
+            self.tables.is_empty()
+                || self.tables.iter().any(|wanted| wanted.eq_ignore_ascii_case(table))
+        })
+    }
+}
+
+impl Source for Changes {
+    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell, grants: Option<&Grants>) -> FeedStep {
+        let now = Instant::now();
+        if self.heard.is_none() {
+            // The client sees at once that it is connected.
+            out.extend_from_slice(b": connected\n\n");
+            self.heard = Some(now);
+            return FeedStep::Piece;
+        }
+        let bell = bell.clone();
+        let next = self.follower.next(Box::new(move || bell.ring()));
+        if let Some(applied) = self.follower.is_abandoned() {
+            return end(out, &foreign(self.follower.cursor(), applied.0));
+        }
+        match next {
+            Next::Changes(changes) => {
+                self.is_new = false;
+                for listed in &changes {
+                    let is_visible = grants.is_none_or(|it| is_visible(&listed.change, it));
+                    if is_visible && self.wants(listed.change.table()) {
+                        write_cursor(out, listed.place);
+                        out.extend_from_slice(b"data: ");
+                        write_change(out, listed, self.values);
+                        out.extend_from_slice(b"\n\n");
+                        (self.heard, self.knows_cursor) = (Some(now), true);
+                    }
+                }
+                match self.follower.rest_after(changes.len()) {
+                    rest if rest < REST_MIN => FeedStep::Piece,
+                    rest => FeedStep::Wait(rest),
+                }
+            }
+            Next::Nothing => {
+                // It gets an id now, so it must hear of any gap after that.
+                self.is_new = false;
+                let silent = self.heard.map_or(HEARTBEAT, |heard| now.duration_since(heard));
+                if silent >= HEARTBEAT || !self.knows_cursor {
+                    write_cursor(out, self.follower.cursor());
+                    out.push(b'\n');
+                    (self.heard, self.knows_cursor) = (Some(now), true);
+                    return FeedStep::Wait(HEARTBEAT);
+                }
+                FeedStep::Wait(HEARTBEAT - silent)
+            }
+            Next::NotReady => FeedStep::Wait(RETRY_TIME),
+            Next::Gone(after) if self.is_new => {
+                self.follower.go_back_to(Cursor::behind(after));
+                FeedStep::Piece
+            }
+            Next::Off if self.is_new && self.is_list_coming => FeedStep::Wait(RETRY_TIME),
+            Next::Off => end(out, TEXT_OFF),
+            Next::Gone(after) => end(out, &gone(after)),
+        }
+    }
+}
+
+/// The result of a query, whenever it changes. The query runs again only after a write to a table
+/// that it reads.
+struct LiveQuery {
+    call: ApiCall,
+    follower: Follower,
+    request: Request,
+    options: RequestOptions,
+    interval: Duration,
+    /// Of the last result.
+    basis: Option<Basis>,
+    last_run_at: Instant,
+    heard: Instant,
+    /// Of the last result that the client got.
+    hash: Option<blake3::Hash>,
+}
+
+impl LiveQuery {
+    fn of(call: ApiCall, follower: Follower, sql: String) -> LiveQuery {
+        let request = to_request(&call, vec![Statement { sql, parameters: Vec::new() }]);
+        // Every node responds from its own replica.
+        let purpose = ReadPurpose::default();
+        let options =
+            RequestOptions { level: Consistency::None, ..super::read_options(&call, purpose) };
+        let interval = call.params.interval.unwrap_or(INTERVAL_DEFAULT).max(INTERVAL_MIN);
+        let now = Instant::now();
+        LiveQuery {
+            call,
+            follower,
+            request,
+            options,
+            interval,
+            basis: None,
+            last_run_at: now,
+            heard: now,
+            hash: None,
+        }
+    }
+
+    /// Runs the query on this node's replica.
+    fn run_query(&self) -> Response {
+        let (done, permit_rx) = oneshot::channel();
+        self.call.api.backend.permit_read(&self.options, done);
+        match permit_rx.try_recv() {
+            Ok(permit) => results::read(&self.call, permit, &self.request, &self.options),
+            Err(_) => reply::text_error(503, "this node cannot answer now"),
+        }
+    }
+}
+
+impl Source for LiveQuery {
+    /// Its query is judged like any read.
+    fn next(&mut self, out: &mut Vec<u8>, bell: &Bell, _: Option<&Grants>) -> FeedStep {
+        let now = Instant::now();
+        let hub = &self.call.api.changes;
+        if let Some(basis) = self.basis.filter(|basis| !hub.is_outdated(basis)) {
+            let silent = now.duration_since(self.heard);
+            if silent >= HEARTBEAT {
+                out.extend_from_slice(b":\n\n");
+                self.heard = now;
+            }
+            let bell = bell.clone();
+            self.follower.when_outdated(basis, Box::new(move || bell.ring()));
+            return FeedStep::Wait(HEARTBEAT.saturating_sub(silent).max(RETRY_TIME));
+        }
+        let since = now.duration_since(self.last_run_at);
+        if self.basis.is_some() && since < self.interval {
+            return FeedStep::Wait(self.interval - since);
+        }
+        // In this order: a write in between then only costs one more result.
+        let changed = hub.changed();
+        let Some(basis) = hub.basis(&self.request) else { return FeedStep::Wait(RETRY_TIME) };
+        let response = self.run_query();
+        let ResponseBody::Bytes(body) = response.body else { return FeedStep::Wait(RETRY_TIME) };
+        if response.status != 200 {
+            return FeedStep::Wait(RETRY_TIME);
+        }
+        // An error may have another reason than the content. So may a column of this name, which
+        // does no harm.
+        let has_failed = body.windows(ERROR_KEY.len()).any(|part| part == ERROR_KEY);
+        self.basis = Some(if has_failed { basis.on_all_tables() } else { basis });
+        self.last_run_at = now;
+        let hash = blake3::hash(&body);
+        if self.hash != Some(hash) {
+            (self.hash, self.heard) = (Some(hash), now);
+            write_cursor(out, Cursor::behind(changed));
+            // With `pretty` there are several lines.
+            for line in body.split(|byte| *byte == b'\n') {
+                out.extend_from_slice(b"data: ");
+                out.extend_from_slice(line);
+                out.push(b'\n');
+            }
+            out.push(b'\n');
+        }
+        FeedStep::Piece
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_id_of_an_event_leads_back_to_its_cursor() {
+        for (text, cursor) in [
+            ("12-3", Cursor { index: Index(12), number: 3 }),
+            ("12", Cursor::behind(Index(12))),
+            ("0", Cursor::behind(Index(0))),
+        ] {
+            assert_eq!(parse_cursor(text), Some(cursor));
+            let mut out = Vec::new();
+            write_cursor(&mut out, cursor);
+            assert_eq!(String::from_utf8(out).expect("ASCII"), format!("id: {text}\n"));
+        }
+        for text in
+            ["", "-", "1-", "-1", "x", "1-2-3", "9999999999999999999", "99999999999999999999"]
+        {
+            assert_eq!(parse_cursor(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! `POST /db/execute`: writes. With the parameter `queue`, they are collected and written in
+//! batches.
+
+use super::{json_or_plain_statements, json_statements, to_request};
+use crate::engine::Response;
+use crate::front::ApiCall;
+use crate::params::Flag;
+use crate::reply::{self, ApiReply};
+use crate::statements::BodyError;
+use crate::{errors, results, statements};
+use ferrolite_base::telemetry::vars;
+use ferrolite_replica::coordinator::{Error, ReadPurpose};
+use ferrolite_sql::json::{ResponseTail, empty_response};
+
+pub fn handle(mut call: ApiCall, reply: ApiReply) {
+    if call.params.has(Flag::Queue) {
+        return queue(call, reply);
+    }
+    let statements = match json_or_plain_statements(&mut call) {
+        Ok(statements) => statements,
+        Err(response) => return reply.send(response),
+    };
+    vars::http::EXECUTE_STMTS_RX.add(statements.len() as u64);
+    let request = to_request(&call, statements);
+    if call.api.access.may_only_read(&call.caller) {
+        return super::query::read(call, reply, request, ReadPurpose::Request);
+    }
+    let options = match super::write_options(&call) {
+        Ok(options) => options,
+        Err(response) => return reply.send(response),
+    };
+    let backend = call.api.backend.clone();
+    let done = match results::admit_write(&call, &request, &["returning"]) {
+        Ok(slot) => results::when_written(call, reply, slot),
+        Err(response) => return reply.send(response),
+    };
+    backend.execute(request, &options, done);
+}
+
+/// Adds a write to the queue. It is acknowledged when it is in the queue, which is only in memory.
+/// With the parameter `wait`, it is acknowledged when its batch is written.
+fn queue(mut call: ApiCall, reply: ApiReply) {
+    vars::http::QUEUED_EXECUTIONS.add(1);
+    if call.request.headers.get("idempotency-key").is_some() {
+        // A queued write has no outcome that a repetition could be given.
+        let text = "Idempotency-Key cannot be used with queue: leave out one of them";
+        return reply.send(reply::text_error(400, text));
+    }
+    if call.api.access.may_only_read(&call.caller) {
+        return reply
+            .send(reply::text_error(401, "permission denied: the user's roles allow no write"));
+    }
+    let queue = call.api.queue.clone();
+    if !call.params.has(Flag::NoLeader) && call.api.backend.leader().is_none() {
+        vars::http::QUEUED_EXECUTIONS_NO_LEADER.add(1);
+        return reply.send(errors::data_endpoint(&call, &Error::LeaderNotFound));
+    }
+    let wait = call.params.has(Flag::Wait);
+    let statements = match queued_statements(&mut call, wait) {
+        Ok(statements) => statements,
+        Err(response) => return reply.send(response),
+    };
+    vars::http::QUEUED_EXECUTIONS_NUM_STMTS_RX.add(statements.len() as u64);
+    if wait {
+        vars::http::QUEUED_EXECUTIONS_WAIT.add(1);
+    }
+    let (statements, timeout) = (to_request(&call, statements).statements, call.params.timeout);
+    let caller = call.caller.clone();
+    let done = Box::new(move |outcome| reply.send_with(move || queued(&call, outcome)));
+    queue.enqueue(caller, statements, wait, timeout, done);
+}
+
+/// Reads the statements of a queued write. An empty list is valid only with `wait`: the client then
+/// waits for all writes that are in the queue already.
+fn queued_statements(
+    call: &mut ApiCall,
+    wait: bool,
+) -> Result<Vec<ferrolite_base::command::Statement>, Response> {
+    if !wait {
+        return json_statements(call);
+    }
+    let body = super::body(call)?;
+    match statements::parse_statements(&body) {
+        Err(BodyError::NoStatements) => Ok(Vec::new()),
+        parsed => parsed.map_err(super::bad_body),
+    }
+}
+
+fn queued(call: &ApiCall, outcome: Result<u64, Error>) -> Response {
+    match outcome {
+        Ok(sequence_number) => {
+            let sequence_number = i64::try_from(sequence_number).unwrap_or(i64::MAX);
+            let tail = ResponseTail {
+                time: call.time(),
+                sequence_number: Some(sequence_number),
+                ..ResponseTail::default()
+            };
+            reply::json(empty_response(&tail, call.params.has(Flag::Pretty)))
+        }
+        Err(error) => {
+            if error == Error::QueueWaitTimeout {
+                vars::http::QUEUED_EXECUTIONS_WAIT_TIMEOUT.add(1);
+            }
+            errors::data_endpoint(call, &error)
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Writes the batches of an import through the coordinator, and waits for each.
+
+use ferrolite_base::command::{Parameter, Request, Statement, StatementResult, Value};
+use ferrolite_base::sys::admission::{LARGE_BODIES, Permit};
+use ferrolite_base::sys::{budget, oneshot};
+use ferrolite_import::{Database, Message, Sql, TableColumn, Target, WriteError, WriteResult};
+use ferrolite_replica::coordinator::{Backend, Error, ReadPermit, RequestOptions};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const LEADER_POLL: Duration = Duration::from_millis(50);
+/// The memory for a batch that is joined with others: its values, its statements, its log entry,
+/// and the same again for the next request.
+const BATCH_MEMORY_BYTES: usize = 12 << 20;
+/// A write has a log entry, and a large one also another with the leader's decision.
+const OWN_ENTRIES_MAX: u64 = 2;
+
+pub struct Cluster {
+    backend: Arc<dyn Backend>,
+    options: RequestOptions,
+    /// The HTTP status, if the cluster has failed and not the file.
+    pub failure_status: Option<u16>,
+    /// Only then is it faster to join batches.
+    pub has_indexes: bool,
+    /// The log index of the last write, and whether nobody else has written since the one before.
+    last_index: u64,
+    is_alone: bool,
+    memory: Option<Permit>,
+}
+
+impl Cluster {
+    pub fn new(backend: Arc<dyn Backend>, options: RequestOptions) -> Cluster {
+        Cluster {
+            backend,
+            options,
+            failure_status: None,
+            has_indexes: false,
+            last_index: 0,
+            is_alone: false,
+            memory: None,
+        }
+    }
+
+    /// The columns of a table; none if it does not exist.
+    pub fn columns(&self, permit: &ReadPermit, table: &str) -> Result<Vec<TableColumn>, Error> {
+        let values = &[Value::Text(table.into())];
+        let rows = self.read(permit, Sql { text: TableColumn::QUERY.to_owned(), values })?;
+        Ok(rows.into_iter().filter_map(TableColumn::from_row).collect())
+    }
+
+    pub fn is_indexed(&self, permit: &ReadPermit, table: &str) -> bool {
+        let text = "SELECT name FROM pragma_index_list(?) LIMIT 1".to_owned();
+        let values = &[Value::Text(table.into())];
+        self.read(permit, Sql { text, values }).is_ok_and(|rows| !rows.is_empty())
+    }
+
+    /// The texts of each row.
+    fn read(&self, permit: &ReadPermit, sql: Sql) -> Result<Vec<Vec<String>>, Error> {
+        let mut results: Vec<StatementResult> = Vec::new();
+        self.backend.read(permit, &Self::encode(vec![sql]), &self.options, &mut results)?;
+        let text =
+            |value| if let Value::Text(text) = value { String::from_utf8(text).ok() } else { None };
+        match results.pop() {
+            Some(StatementResult::Rows { rows, .. }) => {
+                Ok(rows.into_iter().map(|row| row.into_iter().filter_map(text).collect()).collect())
+            }
+            Some(StatementResult::Error { text, .. }) => Err(Error::Request(text)),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// A write that is under way outlasts an election, but a new one fails at once.
+    fn wait_for_leader(&self) {
+        let began = Instant::now();
+        while self.backend.leader().is_none() && began.elapsed() < self.options.timeout {
+            std::thread::sleep(LEADER_POLL);
+        }
+    }
+
+    fn failed(&mut self, error: &Error) -> WriteError {
+        let failure = WriteError::of_text(error.to_string());
+        let (status, may_have_run) = match error {
+            Error::Unauthorized(_) => (401, false),
+            Error::NoSpace(_) => (507, false),
+            Error::LeaderNotFound | Error::NotLeader | Error::EnqueueTimeout => (503, false),
+            _ if failure.may_have_run => (503, true),
+            _ => (400, false),
+        };
+        self.failure_status = Some(status);
+        WriteError { may_have_run, ..failure }
+    }
+}
+
+impl Database for Cluster {
+    fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message> {
+        self.wait_for_leader();
+        let (done, permit_rx) = oneshot::channel();
+        self.backend.permit_read(&self.options, done);
+        let permit = permit_rx.recv().unwrap_or_else(|_| Err(stopping()));
+        let sql = Sql { text: sql.to_owned(), values: &[] };
+        let rows = permit.and_then(|permit| self.read(&permit, sql));
+        rows.map_err(|error| Message::new(self.failed(&error).text))
+    }
+}
+
+fn stopping() -> Error {
+    Error::Request("the node is stopping".to_owned())
+}
+
+impl Target for Cluster {
+    type Request = Request;
+
+    fn encode(statements: Vec<Sql>) -> Request {
+        let parameter = |value: &Value| Parameter { name: None, value: value.clone() };
+        let statement = |sql: Sql| Statement {
+            sql: sql.text,
+            parameters: sql.values.iter().map(parameter).collect(),
+        };
+        Request {
+            statements: statements.into_iter().map(statement).collect(),
+            ..Request::default()
+        }
+    }
+
+    fn write(&mut self, request: Request, transaction: bool) -> WriteResult {
+        self.wait_for_leader();
+        let (done, done_rx) = oneshot::channel();
+        self.backend.execute(Request { transaction, ..request }, &self.options, done);
+        let written = done_rx.recv().unwrap_or_else(|_| Err(stopping()));
+        let count = |result| match result {
+            StatementResult::Write { rows_affected, .. } => Ok(i64::unsigned_abs(rows_affected)),
+            StatementResult::Rows { .. } | StatementResult::Batch(_) => Ok(0),
+            StatementResult::Error { text, .. } => Err(Message::new(text)),
+        };
+        let written = written.map_err(|error| self.failed(&error))?;
+        // Single batches may succeed where joined ones have failed.
+        self.failure_status = None;
+        let before = std::mem::replace(&mut self.last_index, written.raft_index.0);
+        self.is_alone = self.last_index <= before + OWN_ENTRIES_MAX;
+        Ok(written.results.into_iter().map(count).collect())
+    }
+
+    fn batches_allowed(&mut self, wanted: usize) -> usize {
+        // Whoever waits for memory gets it first.
+        self.memory = None;
+        let batches = wanted.min(budget::get().large_bytes / 2 / BATCH_MEMORY_BYTES);
+        if self.has_indexes && self.is_alone && batches > 1 {
+            self.memory = LARGE_BODIES.reserve(batches * BATCH_MEMORY_BYTES, Duration::ZERO);
+        }
+        if self.memory.is_some() { batches } else { 1 }
+    }
+}

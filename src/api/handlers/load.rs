@@ -1,0 +1,136 @@
+//! `POST /db/load`: executes the SQL in the body, or replaces the database with the SQLite file in
+//! the body. The first bytes show which of them it is.
+
+use super::{body, cannot_read_body, foreign_dump, source, start, write_options};
+use crate::engine::{Body, Response};
+use crate::errors;
+use crate::front::ApiCall;
+use crate::reply::{self, ApiReply};
+use crate::results;
+use ferrolite_base::command::{Request, Statement};
+use ferrolite_base::text::script;
+use ferrolite_replica::coordinator::{
+    ADVICE_JOINED, Coordinator, Error, LoadRequest, LoadSource, LoadStart, Written, is_database,
+    is_joined_text, is_packed,
+};
+
+/// Longer SQL goes through the log in parts. Shorter SQL is one entry, and waits for no other load.
+const ENTRY_SQL_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+pub fn handle(call: ApiCall, reply: ApiReply) {
+    serve(call, reply, None);
+}
+
+/// Without a `coordinator`, SQL must fit into one log entry.
+pub(crate) fn serve(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
+    match start(&call.request.body).map(|start| is_database(&start)) {
+        Ok(true) => {
+            let source = source(&mut call);
+            load_file(call, source, reply);
+        }
+        Ok(false) => load_sql(call, reply, coordinator),
+        Err(error) => reply.send(cannot_read_body(&error)),
+    }
+}
+
+fn load_file(call: ApiCall, source: LoadSource, reply: ApiReply) {
+    let options = match write_options(&call) {
+        Ok(options) => options,
+        Err(response) => return reply.send(response),
+    };
+    let request = LoadRequest {
+        source,
+        redirect: options.redirect,
+        callers: options.callers,
+        timeout: options.timeout,
+        idempotency_key: options.idempotency_key,
+        is_first: false,
+    };
+    let backend = call.api.backend.clone();
+    let done = Box::new(move |start: Result<LoadStart, _>| {
+        // This runs on a worker, because it reads the whole file and writes each part into the log.
+        reply.send_with(move || match start.and_then(|start| start()) {
+            Ok(written) => results::written(&call, Ok(written)),
+            Err(Error::UnfitDatabase(text)) => {
+                reply::text_error(500, format_args!("error swapping databases: {text}"))
+            }
+            Err(error) => errors::admin_endpoint(&call, &error, ""),
+        });
+    });
+    backend.load_file(request, done);
+}
+
+fn load_sql(mut call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
+    if let Some(refusal) = foreign_dump(&call.request.body) {
+        return reply.send(refusal);
+    }
+    if call.request.body.start(2).is_ok_and(|start| is_packed(&start)) {
+        call.request.body = match source(&mut call).unpacked(&call.api.config.data_dir) {
+            Ok(LoadSource::Memory(bytes)) => Body::Memory(bytes),
+            Ok(LoadSource::File { file, bytes }) => Body::File { file, bytes },
+            Err(why) => {
+                let text = format!("the body is neither a SQLite database nor SQL: {why}");
+                return reply.send(errors::data_endpoint(&call, &Error::Request(text)));
+            }
+        };
+    }
+    let entry_bytes_max = ENTRY_SQL_BYTES_MAX.min(call.api.config.http.body_bytes_max);
+    let is_long = call.request.body.len() > entry_bytes_max;
+    let Some(coordinator) = coordinator.filter(|it| is_long && it.stages_scripts()) else {
+        return load_text(call, reply);
+    };
+    let options = match write_options(&call) {
+        Ok(options) => options,
+        Err(response) => return reply.send(response),
+    };
+    let source = source(&mut call);
+    let done = Box::new(move |start: Result<LoadStart, _>| {
+        // As for a file, this runs on a worker.
+        reply.send_with(move || text_loaded(&call, start.and_then(|start| start())));
+    });
+    coordinator.load_script(source, options, done);
+}
+
+fn load_text(mut call: ApiCall, reply: ApiReply) {
+    let bytes_max = call.api.config.http.body_bytes_max;
+    if call.request.body.len() > bytes_max {
+        let text = format_args!(
+            "SQL of more than {bytes_max} bytes (-http-max-body-size): below feature level 4, send it in parts, or as a database file"
+        );
+        return reply.send(reply::text_error(413, text));
+    }
+    let sql = match body(&mut call).map(script::decode) {
+        Ok(Ok(sql)) => sql,
+        Ok(Err(why)) => {
+            let error = Error::Request(format!(
+                "the body is neither a SQLite database nor SQL in UTF-8: {why}"
+            ));
+            return reply.send(errors::data_endpoint(&call, &error));
+        }
+        Err(response) => return reply.send(response),
+    };
+    if is_joined_text(&sql) {
+        let text = format_args!(
+            "the SQL has lost the ends of its lines, and was not run: {ADVICE_JOINED}"
+        );
+        return reply.send(reply::text_error(400, text));
+    }
+    let options = match write_options(&call) {
+        Ok(options) => options,
+        Err(response) => return reply.send(response),
+    };
+    let statements =
+        if sql.is_empty() { Vec::new() } else { vec![Statement { sql, parameters: Vec::new() }] };
+    let request = Request { statements, ..Request::default() };
+    let backend = call.api.backend.clone();
+    let done = Box::new(move |outcome| reply.send_with(move || text_loaded(&call, outcome)));
+    backend.load_text(request, &options, done);
+}
+
+fn text_loaded(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
+    match outcome {
+        // The redirects of this endpoint have no content type, unlike those of `results`.
+        Err(error @ Error::Redirect { .. }) => errors::admin_endpoint(call, &error, ""),
+        outcome => results::written(call, outcome),
+    }
+}

@@ -1,0 +1,208 @@
+//! The handlers of the endpoints, one file for each, and the functions that they share. Handlers
+//! run on workers. They do not wait there for the log, but pass a function that is called later.
+
+pub(crate) mod activity;
+pub mod admin;
+pub mod backup;
+pub mod backups;
+pub mod boot;
+pub mod changes;
+pub mod console;
+pub mod debug;
+pub(crate) mod edge;
+pub mod execute;
+pub(crate) mod import;
+mod interfaces;
+pub mod leader;
+pub mod licenses;
+pub mod load;
+pub mod metrics;
+pub mod nodes;
+pub(crate) mod openapi;
+pub mod query;
+pub mod readyz;
+pub mod remove;
+pub mod request;
+pub mod sql;
+pub mod status;
+mod store_status;
+pub mod verify;
+
+use crate::engine::{BODY_START_BYTES, Body, Response};
+use crate::front::ApiCall;
+use crate::params::Flag;
+use crate::reply;
+use crate::statements::{self, BodyError};
+use crate::streams;
+use ferrolite_base::command::{Request, Statement, request_id};
+use ferrolite_base::sys::{admission, budget};
+use ferrolite_base::text::script;
+use ferrolite_import::dump_refusal;
+use ferrolite_replica::coordinator::{
+    AdminOptions, LoadSource, PACKED_START_BYTES, ReadPurpose, RequestOptions, unpacked_start,
+};
+use std::io::{self, Seek};
+use std::os::unix::fs::FileExt;
+
+/// Most bytes of a body that is one small JSON object.
+const SMALL_BODY_BYTES_MAX: u64 = 64 * 1024;
+
+/// Most bytes of an `Idempotency-Key`.
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 200;
+/// From this age on, a short-lived key may expire before its repetition reaches the log.
+const SHORT_KEY_LATE_SECONDS: f64 = 180.0;
+
+/// Reads the body as a JSON list of statements. The error is the response for the client.
+fn json_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Response> {
+    let body = body(call)?;
+    statements::parse_statements(&body).map_err(bad_body)
+}
+
+/// The same. But if the content type is `text/plain`, the body is one string of SQL.
+fn json_or_plain_statements(call: &mut ApiCall) -> Result<Vec<Statement>, Response> {
+    let content_type = call.request.headers.get("content-type").unwrap_or_default();
+    if !content_type.starts_with("text/plain") {
+        return json_statements(call);
+    }
+    let mut body = body(call)?;
+    script::normalize_line_ends(&mut body);
+    statements::plain_statement(body).map(|statement| vec![statement]).map_err(bad_body)
+}
+
+/// Takes the body. If it is large, this waits until the memory for it is free.
+pub(crate) fn body(call: &mut ApiCall) -> Result<Vec<u8>, Response> {
+    let bytes = call.request.body.len();
+    if bytes > admission::LARGE_BODY_BYTES {
+        let bytes_max = budget::get().body_bytes_max;
+        if bytes > bytes_max {
+            let text = format_args!(
+                "a body may have {bytes_max} bytes, a third of -memory-budget: send several \
+                 requests, or raise that flag or -http-max-body-size"
+            );
+            return Err(reply::text_error(413, text));
+        }
+        let items = items_max(&call.request.body).map_err(|error| cannot_read_body(&error))?;
+        let memory = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let memory =
+            memory.saturating_mul(budget::BODY_COPIES).saturating_add(items * budget::ITEM_BYTES);
+        let start = call.request.body.start(BODY_START_BYTES).unwrap_or_default();
+        let gate = match streams::continues(&call.request.path, &call.caller, &start) {
+            true => &admission::TRANSACTION_BODIES,
+            false => &admission::LARGE_BODIES,
+        };
+        call.turn = gate.reserve(memory, admission::PERMIT_WAIT_MAX);
+        if call.turn.is_none() {
+            let text =
+                "busy with other large requests (-memory-budget): try again, or send smaller ones";
+            return Err(reply::text_error(503, text));
+        }
+    }
+    call.take_body().map_err(|error| cannot_read_body(&error))
+}
+
+/// Most statements and parameters that a body can have: there is a separator between any two.
+fn items_max(body: &Body) -> io::Result<usize> {
+    let separators = |bytes: &[u8]| memchr::memchr2_iter(b',', b';', bytes).count();
+    let mut items = 1;
+    match body {
+        Body::Memory(bytes) => items += separators(bytes),
+        Body::File { file, bytes } => {
+            let mut buffer = vec![0; 64 * 1024];
+            for at in (0..*bytes).step_by(buffer.len()) {
+                let length = (bytes - at).min(buffer.len() as u64) as usize;
+                file.read_exact_at(&mut buffer[..length], at)?;
+                items += separators(&buffer[..length]);
+            }
+        }
+    }
+    Ok(items.min(statements::ITEMS_MAX))
+}
+
+fn cannot_read_body(error: &io::Error) -> Response {
+    reply::text_error(500, format_args!("cannot read the request body: {error}"))
+}
+
+/// The first bytes of a body that may be a database, also a compressed one.
+fn start(body: &Body) -> io::Result<Vec<u8>> {
+    body.start(PACKED_START_BYTES).map(unpacked_start)
+}
+
+/// Why the body must not be loaded, if it is the dump of another database.
+fn foreign_dump(body: &Body) -> Option<Response> {
+    let refusal = match body {
+        Body::Memory(bytes) => dump_refusal(bytes.as_slice()),
+        Body::File { file, .. } => {
+            let mut file: &std::fs::File = file;
+            file.rewind().ok().and_then(|()| dump_refusal(file))
+        }
+    };
+    refusal.map(|text| reply::text_error(400, text))
+}
+
+/// Takes the body without reading it into memory.
+fn source(call: &mut ApiCall) -> LoadSource {
+    match std::mem::replace(&mut call.request.body, Body::Memory(Vec::new())) {
+        Body::Memory(bytes) => LoadSource::Memory(bytes),
+        Body::File { file, bytes } => LoadSource::File { file, bytes },
+    }
+}
+
+fn bad_body(error: BodyError) -> Response {
+    reply::text_error(400, error)
+}
+
+/// The options of a read: the parameters, the user, and the purpose.
+fn read_options(call: &ApiCall, purpose: ReadPurpose) -> RequestOptions {
+    RequestOptions { callers: call.caller.clone().into(), purpose, ..call.params.read_options() }
+}
+
+/// The options of a write: the parameters, the user, and the `Idempotency-Key`.
+fn write_options(call: &ApiCall) -> Result<RequestOptions, Response> {
+    let idempotency_key = idempotency_key(call)?;
+    Ok(RequestOptions { idempotency_key, ..read_options(call, ReadPurpose::default()) })
+}
+
+pub(crate) fn idempotency_key(call: &ApiCall) -> Result<Option<Box<[u8]>>, Response> {
+    let Some(key) = call.request.headers.get("idempotency-key") else { return Ok(None) };
+    if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
+        let text = format_args!(
+            "Idempotency-Key must have between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
+        );
+        return Err(reply::text_error(400, text));
+    }
+    Ok(Some([key.as_bytes(), lifetime_mark(call)?].concat().into()))
+}
+
+/// What `Idempotency-Key-Lifetime` and `Idempotency-Key-Age` add to a key.
+fn lifetime_mark(call: &ApiCall) -> Result<&'static [u8], Response> {
+    let header = |name| call.request.headers.get(name);
+    let Some(lifetime) = header("idempotency-key-lifetime") else { return Ok(b"") };
+    if !lifetime.eq_ignore_ascii_case("short") {
+        return Err(reply::text_error(400, "Idempotency-Key-Lifetime must be short, or left out"));
+    }
+    match header("idempotency-key-age").map_or(Ok(0.0), str::parse::<f64>) {
+        Ok(0.0..SHORT_KEY_LATE_SECONDS) => Ok(request_id::MARK_SHORT),
+        Ok(SHORT_KEY_LATE_SECONDS..) => Ok(request_id::MARK_SHORT_AND_LATE),
+        _ => Err(reply::text_error(400, "Idempotency-Key-Age must be a number of seconds")),
+    }
+}
+
+/// The options of a request that only the leader can handle.
+fn admin_options(call: &ApiCall) -> AdminOptions {
+    AdminOptions {
+        timeout: call.params.timeout,
+        redirect: call.params.has(Flag::Redirect),
+        caller: call.caller.clone(),
+    }
+}
+
+/// The request for the node. Empty statements are removed, because they have no result.
+fn to_request(call: &ApiCall, mut statements: Vec<Statement>) -> Request {
+    statements.retain(|statement| !statement.sql.is_empty());
+    Request {
+        statements,
+        transaction: call.params.has(Flag::Transaction),
+        qualify_columns: call.params.has(Flag::QualifyColumns),
+        ..Request::default()
+    }
+}

@@ -1,0 +1,221 @@
+//! `GET /readyz`: tells a load balancer whether this node can handle requests. The response is
+//! plain text with one line for each check, up to the first one that fails.
+//!
+//! Each check calls the next one when it has its result. Only the check of the database needs a
+//! worker, and not for long: while all others are busy, one spare worker responds to all probes.
+
+use crate::engine::Response;
+use crate::front::ApiCall;
+use crate::headers;
+use crate::params::Flag;
+use crate::reply::{self, ApiReply};
+use ferrolite_base::auth::{Origin, Permission, Verdict};
+use ferrolite_base::command::{
+    Code, Column, Request, ResultSink, SinkFull, SqlError, Statement, ValueRef,
+};
+use ferrolite_base::telemetry::alarms::ActiveAlarm;
+use ferrolite_replica::coordinator::readiness::READ_WAIT_DEFAULT;
+use ferrolite_replica::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
+use raft::Index;
+use std::time::Duration;
+
+/// A follower that spends this long on one write is busy, and the probe need not wait for the end.
+const BUSY_TIME: Duration = Duration::from_secs(1);
+/// How long the probe waits for a connection to the database.
+const CONNECTION_WAIT: Duration = Duration::from_millis(200);
+
+/// A request and the lines of the checks so far.
+struct ReadyCheck {
+    call: ApiCall,
+    reply: ApiReply,
+    lines: Vec<String>,
+}
+
+pub fn handle(call: ApiCall, reply: ApiReply) {
+    check(call, reply, None);
+}
+
+pub(crate) fn check(call: ApiCall, reply: ApiReply, coordinator: Option<&Coordinator>) {
+    let mut check = ReadyCheck { call, reply, lines: Vec::new() };
+    check.pass("node ok");
+    if check.call.params.has(Flag::NoLeader) {
+        return check.reply.send(probe_response(200, check.lines));
+    }
+    if check.call.params.has(Flag::Alarms) {
+        return check.alarms(coordinator);
+    }
+    if coordinator.is_some_and(|it| it.restart.is_draining()) {
+        return check.fail("node is stopping".to_owned());
+    }
+    let (backend, timeout) = (check.call.api.backend.clone(), check.call.params.timeout);
+    if check.call.params.has(Flag::Sync)
+        && coordinator.is_some_and(|it| it.replica.is_stale_edge(timeout))
+    {
+        return check
+            .fail("sync this edge replica has not been up to date within the timeout".into());
+    }
+    backend.leader_commit(timeout, Box::new(move |commit| check.on_leader_response(commit)));
+}
+
+impl ReadyCheck {
+    fn pass(&mut self, what: &str) {
+        self.lines.push(format!("[+]{what}"));
+    }
+
+    /// Responds with what an operator must look at. A load balancer should not ask for this: the
+    /// node can serve nevertheless.
+    ///
+    /// Details name users, files and hosts. So they need the permission that shows them in
+    /// `/status`, while `ready` is often given to everybody.
+    fn alarms(mut self, coordinator: Option<&Coordinator>) {
+        let ApiCall { api, caller, request, .. } = &self.call;
+        let origin = Some(Origin::new(request.peer.ip()));
+        let may_see = || api.access.check(caller, origin, &[Permission::Status]);
+        let alarms = match coordinator.filter(|_| may_see() != Verdict::Permitted) {
+            Some(coordinator) => {
+                coordinator.raised().iter().map(ActiveAlarm::line_without_detail).collect()
+            }
+            None => api.backend.alarms(),
+        };
+        if alarms.is_empty() {
+            self.pass("no alarms");
+            return self.reply.send(probe_response(200, self.lines));
+        }
+        self.lines.extend(alarms.iter().map(|alarm| format!("[-]{}", alarm.replace('\n', " "))));
+        self.reply.send(probe_response(503, self.lines));
+    }
+
+    fn fail(mut self, what: String) {
+        self.lines.push(format!("[+]{what}"));
+        self.reply.send(probe_response(503, self.lines));
+    }
+
+    fn on_leader_response(mut self, commit: Result<Index, Error>) {
+        let commit = match commit {
+            Ok(commit) => commit,
+            Err(Error::LeaderNotFound) => return self.fail("leader does not exist".to_owned()),
+            Err(error) => return self.fail(format!("leader not contactable: {error}")),
+        };
+        self.pass("leader ok");
+        let backend = self.call.api.backend.clone();
+        if !backend.is_ready() {
+            return self.fail("store not ready".to_owned());
+        }
+        let timeout = self.call.params.timeout;
+        if !self.call.params.has(Flag::Sync) {
+            return self.wait_like_a_read(commit, timeout.min(READ_WAIT_DEFAULT), BUSY_TIME);
+        }
+        self.pass("store ok");
+        backend.wait_synced(commit, timeout, Box::new(move |synced| self.synced(synced)));
+    }
+
+    /// Waits for `first`, and then for the rest of `time_left`.
+    fn wait_like_a_read(mut self, index: Index, time_left: Duration, first: Duration) {
+        let (backend, wait) = (self.call.api.backend.clone(), first.min(time_left));
+        let waited = move |applied| match applied {
+            Ok(()) => {
+                self.pass("store ok");
+                self.read();
+            }
+            Err(Error::FsmTimeout { .. }) if wait < time_left => {
+                self.wait_like_a_read(index, time_left - wait, time_left)
+            }
+            Err(error) => self.fail(format!("store not ready: {error}")),
+        };
+        backend.wait_synced(index, wait, Box::new(waited));
+    }
+
+    fn synced(mut self, synced: Result<(), Error>) {
+        match synced {
+            Ok(()) => {
+                self.pass("sync ok");
+                self.read();
+            }
+            Err(Error::FsmTimeout { .. }) => {
+                self.fail("sync timeout waiting for commit index".to_owned())
+            }
+            Err(error) => self.fail(format!("sync {error}")),
+        }
+    }
+
+    fn read(self) {
+        let ReadyCheck { call, reply, lines } = self;
+        let options = RequestOptions { level: Consistency::None, ..RequestOptions::default() };
+        let backend = call.api.backend.clone();
+        let done =
+            Box::new(move |permit| reply.send_with(move || check_database(&call, permit, lines)));
+        backend.permit_read(&options, done);
+    }
+}
+
+fn check_database(
+    call: &ApiCall,
+    permit: Result<ReadPermit, Error>,
+    mut lines: Vec<String>,
+) -> Response {
+    let statement = Statement { sql: "SELECT 1".to_owned(), parameters: Vec::new() };
+    let request = Request { statements: vec![statement], ..Request::default() };
+    let options = RequestOptions {
+        level: Consistency::None,
+        db_timeout: CONNECTION_WAIT,
+        ..RequestOptions::default()
+    };
+    let mut result = ProbeResult(None);
+    let read =
+        permit.and_then(|permit| call.api.backend.read(&permit, &request, &options, &mut result));
+    let problem = match (read, result.0) {
+        (Ok(()), Some(Ok(()))) => return ready(call, lines),
+        // Other reads have all connections, or a load holds them for a moment.
+        (Err(Error::DeadlineExceeded), _) if call.api.backend.is_ready() => {
+            return ready(call, lines);
+        }
+        // The same deadline has passed after the probe got its connection.
+        (Ok(()), Some(Err(error)))
+            if error.code == Code::INTERRUPT && call.api.backend.is_ready() =>
+        {
+            return ready(call, lines);
+        }
+        (Ok(()), Some(Err(error))) => error.message,
+        (Ok(()), None) => "no rows".to_owned(),
+        (Err(error), _) => error.to_string(),
+    };
+    lines.push(format!("[+]db not ok: ({problem}, [])"));
+    probe_response(503, lines)
+}
+
+/// How the read has ended. Unlike a `StatementResult`, it keeps the code of an error.
+struct ProbeResult(Option<Result<(), SqlError>>);
+
+impl ResultSink for ProbeResult {
+    fn begin_rows(&mut self, _columns: &[Column]) {}
+
+    fn row(&mut self, _values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
+        Ok(())
+    }
+
+    fn end_rows(&mut self, _time: f64) {
+        self.0 = Some(Ok(()));
+    }
+
+    fn write(&mut self, _last_insert_id: i64, _rows_affected: i64, _time: f64) {}
+
+    fn error(&mut self, text: &str, _is_read: bool) {
+        self.failed_read(Code::ERROR, text);
+    }
+
+    fn failed_read(&mut self, code: Code, text: &str) {
+        self.0 = Some(Err(SqlError::new(code, text)));
+    }
+}
+
+fn ready(call: &ApiCall, mut lines: Vec<String>) -> Response {
+    lines.push("[+]db ok".to_owned());
+    // Still 200: the node serves reads, and the deletes that free space.
+    let shortage = call.api.backend.shortage();
+    lines.extend(shortage.map(|why| format!("[-]disk: {}", why.replace('\n', " "))));
+    probe_response(200, lines)
+}
+
+fn probe_response(status: u16, lines: Vec<String>) -> Response {
+    reply::body(status, headers::TEXT, lines.join("\n"))
+}

@@ -1,0 +1,121 @@
+//! Makes the responses of `/db/execute`, `/db/query` and `/db/request`. Runs on workers, because it
+//! may block and take some time.
+
+use crate::engine::Response;
+use crate::errors;
+use crate::exact;
+use crate::front::ApiCall;
+use crate::headers;
+use crate::params::Flag;
+use crate::reply::{self, ApiReply};
+use crate::returned_rows::{RETURNED_ROWS, Slot};
+use ferrolite_base::command::{Request, StatementResult};
+use ferrolite_base::sys::budget;
+use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
+use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_sql::tokens::mentions;
+
+const TEXT_ROWS_DROPPED: &str = "the statement has run, but its rows were dropped: too many writes \
+                                 return large results at once (-memory-budget)";
+
+/// If the SQL has one of `keywords`, it may return rows, and this waits while those of other writes
+/// pile up. The error is the response.
+pub(crate) fn admit_write(
+    call: &ApiCall,
+    request: &Request,
+    keywords: &[&str],
+) -> Result<Option<Slot>, Response> {
+    if !request.statements.iter().any(|it| keywords.iter().any(|word| mentions(&it.sql, word))) {
+        return Ok(None);
+    }
+    // The other workers encode the rows.
+    let waiters_max = call.api.config.http.workers_max / 2;
+    let text = "busy with the large results of other writes (-memory-budget): try again";
+    let slot = RETURNED_ROWS.enter(waiters_max, budget::get().large_bytes / 2);
+    slot.map(Some).ok_or_else(|| reply::text_error(503, text))
+}
+
+/// Responds to a request when it has gone through the log. The function never blocks.
+pub(crate) fn when_written(call: ApiCall, reply: ApiReply, mut slot: Option<Slot>) -> WriteDone {
+    Box::new(move |mut outcome| {
+        if let (Some(slot), Ok(Written { results, .. })) = (&mut slot, &mut outcome)
+            && !slot.count(
+                results.iter().map(StatementResult::row_bytes).sum(),
+                budget::get().work_bytes(),
+            )
+        {
+            for result in results.iter_mut().filter(|result| result.row_bytes() > 0) {
+                *result =
+                    StatementResult::Error { text: TEXT_ROWS_DROPPED.to_owned(), is_read: false };
+            }
+        }
+        reply.send_with(move || {
+            let _slot = slot;
+            written(&call, outcome)
+        });
+    })
+}
+
+/// The response to a request that was written into the log.
+pub fn written(call: &ApiCall, outcome: Result<Written, Error>) -> Response {
+    match outcome {
+        Ok(written) if call.params.has(Flag::Exact) => exact::written(call, &written),
+        Ok(written) => {
+            let mut encoder = encoder(call);
+            for result in &written.results {
+                encoder.push(result);
+            }
+            success(call, encoder, written.raft_index.0, written.served_by.as_deref())
+        }
+        Err(error) => errors::data_endpoint(call, &error),
+    }
+}
+
+/// Reads this node's database and returns the response. Blocks up to the time limit of the read.
+pub fn read(
+    call: &ApiCall,
+    permit: Result<ReadPermit, Error>,
+    request: &Request,
+    options: &RequestOptions,
+) -> Response {
+    let mut encoder = encoder(call);
+    let read = permit.and_then(|permit| {
+        call.api.backend.read(&permit, request, options, &mut encoder)?;
+        Ok(permit)
+    });
+    match read {
+        Ok(permit) => {
+            let raft_index = permit.raft_index.map_or(0, |index| index.0);
+            success(call, encoder, raft_index, permit.served_by.as_deref())
+        }
+        Err(error) => errors::data_endpoint(call, &error),
+    }
+}
+
+fn encoder(call: &ApiCall) -> ResultEncoder {
+    let params = &call.params;
+    ResultEncoder::for_client(EncodeOptions {
+        associative: params.has(Flag::Associative),
+        timings: params.has(Flag::Timings),
+        blob_array: params.has(Flag::BlobArray),
+        exact: params.has(Flag::Exact),
+        pretty: params.has(Flag::Pretty),
+        bytes_max: usize::try_from(call.api.config.db.result_bytes_max).unwrap_or(usize::MAX),
+    })
+}
+
+/// `served_by` is the leader, if it was asked.
+fn success(
+    call: &ApiCall,
+    mut encoder: ResultEncoder,
+    raft_index: u64,
+    served_by: Option<&str>,
+) -> Response {
+    let raft_index = if call.params.has(Flag::RaftIndex) { raft_index } else { 0 };
+    let tail = ResponseTail { time: call.time(), raft_index, ..ResponseTail::default() };
+    let served_by = served_by.unwrap_or(&call.api.config.http.adv_addr);
+    let limit = encoder.take_limit();
+    let mut response = reply::json(encoder.finish(&tail));
+    response.headers.extend(limit.map(|limit| (headers::REASON, limit)));
+    reply::with(response, headers::SERVED_BY, served_by)
+}

@@ -1,0 +1,123 @@
+//! Ends what a user has open after a reload or an expiry has taken the right to it away. The thread
+//! `revoke` checks once a second, from the first change of the users on.
+//!
+//! - A read is cancelled. So is a long write, if that is possible and its client is not anonymous.
+//! - A transaction is rolled back. If only `execute` is lost, one without a lock goes on, but
+//!   cannot commit writes.
+//! - A WebSocket is closed with code 1008, unless the user may still read or write.
+//! - A change stream gets `event: end`, an upload gets 401, and any other response is cut off.
+//! - A load that is being replicated in parts stops, unless its client is anonymous.
+//!
+//! A user who keeps a grant on some table counts as one who may read and write.
+
+use crate::engine::{Authorization, Executor};
+use crate::params::Params;
+use crate::router::Route;
+use ferrolite_base::auth::{AccessControl, Credentials, Permission, Verdict};
+use ferrolite_base::telemetry::audit;
+use ferrolite_replica::coordinator::Coordinator;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the thread, if there are users. It ends with the engine.
+///
+/// # Errors
+/// The system has no more threads.
+pub fn start(
+    access: Arc<AccessControl>,
+    coordinator: &Arc<Coordinator>,
+    engine: Executor,
+) -> io::Result<()> {
+    if !access.is_on() {
+        return Ok(());
+    }
+    let (coordinator, mut seen) = (Arc::downgrade(coordinator), 0);
+    let run = move || {
+        while let Some(coordinator) = coordinator.upgrade().filter(|_| !engine.has_stopped()) {
+            audit::report_omitted();
+            let version = access.version();
+            // Not only after a change: what was let in just before it may begin later.
+            if version > 0 {
+                coordinator.cancel_revoked();
+                engine.check_authorizations(std::mem::replace(&mut seen, version) != version);
+            }
+            drop(coordinator);
+            std::thread::sleep(INTERVAL);
+        }
+    };
+    std::thread::Builder::new().name("revoke".into()).spawn(run).map(drop)
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Needs {
+    All(&'static [Permission]),
+    /// To read or to write.
+    Session,
+    Replicate,
+}
+
+impl Needs {
+    /// `None`: nothing, or the request ends within seconds anyway.
+    pub fn of(route: &Route, params: &Params) -> Option<Needs> {
+        match route.permissions {
+            [] if route.is_for_edges() => Some(Needs::Replicate),
+            [] => route.has_sessions().then_some(Needs::Session),
+            [Permission::Changes] if params.q.is_some() => {
+                Some(Needs::All(&[Permission::Changes, Permission::Query]))
+            }
+            permissions => Some(Needs::All(permissions)),
+        }
+    }
+}
+
+/// What a client was let in for.
+pub(crate) struct Admission {
+    access: Arc<AccessControl>,
+    caller: Credentials,
+    needs: Needs,
+    /// Of the users that last permitted it.
+    version: AtomicU64,
+    is_revoked: AtomicBool,
+}
+
+impl Admission {
+    /// `version` must have been read before the caller was checked.
+    pub fn new(
+        access: &Arc<AccessControl>,
+        version: u64,
+        caller: &Credentials,
+        needs: Needs,
+    ) -> Arc<Admission> {
+        let (access, caller) = (Arc::clone(access), caller.clone());
+        let (version, is_revoked) = (version.into(), false.into());
+        Arc::new(Admission { access, caller, needs, version, is_revoked })
+    }
+
+    /// What [`Authorization::is_valid`] has found. It never blocks.
+    pub fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::Acquire)
+    }
+}
+
+impl Authorization for Admission {
+    fn is_valid(&self) -> bool {
+        let version = self.access.version();
+        if !self.is_revoked() && self.version.swap(version, Ordering::Relaxed) != version {
+            // Without an origin, or a removed user could stay by running into the rate limit.
+            let has = |needed| self.access.check(&self.caller, None, needed) == Verdict::Permitted;
+            let is_permitted = match self.needs {
+                Needs::All(needed) => has(needed),
+                Needs::Session => has(&[Permission::Query]) || has(&[Permission::Execute]),
+                Needs::Replicate => {
+                    self.access.check_replicate(&self.caller, None) == Verdict::Permitted
+                }
+            };
+            self.is_revoked.store(!is_permitted, Ordering::Release);
+        }
+        !self.is_revoked()
+    }
+}

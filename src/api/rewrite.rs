@@ -1,0 +1,256 @@
+//! Replaces calls of random and of time in a statement by values. `/db/sql` shows the result,
+//! because clients of rqlite's API expect it.
+//!
+//! The result is never executed and never logged. This server does not need to rewrite SQL: a log
+//! entry has a time and a seed, so that all nodes compute the same values for the original
+//! statement. The text is split into tokens by SQLite's rules, so that strings, names and comments
+//! do not change. Pure functions.
+
+use ferrolite_sql::tokens::{Token as Kind, pieces};
+
+/// Most bytes of a `randomblob` that is replaced.
+const BLOB_BYTES_MAX: usize = 4096;
+
+/// The functions of time, with the positions of the arguments that may be the word `now`.
+const TIME_FUNCTIONS: [(&str, &[usize]); 7] = [
+    ("date", &[0]),
+    ("time", &[0]),
+    ("datetime", &[0]),
+    ("julianday", &[0]),
+    ("unixepoch", &[0]),
+    ("strftime", &[1]),
+    ("timediff", &[0, 1]),
+];
+
+/// The values that replace the calls. With `None`, the calls stay.
+pub struct Replacements<'a> {
+    /// Returns 64 random bits for each call.
+    pub random: Option<&'a mut dyn FnMut() -> u64>,
+    /// The current time as a Julian day number.
+    pub julian_day: Option<f64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Token<'a> {
+    /// `None`: white space or a comment.
+    kind: Option<Kind<'a>>,
+    text: &'a str,
+}
+
+impl Token<'_> {
+    // The text of a quoted token includes its quotes, so it equals no word and no mark.
+    fn is(&self, word_or_mark: &str) -> bool {
+        self.text.eq_ignore_ascii_case(word_or_mark)
+    }
+
+    /// `'now'`, `"now"` or `now`.
+    fn is_now(&self) -> bool {
+        matches!(self.kind, Some(Kind::Word(it) | Kind::Quoted(it)) if it.eq_ignore_ascii_case("now"))
+    }
+}
+
+/// An open parenthesis, or a whole statement.
+#[derive(Default)]
+struct Scope {
+    /// The current tokens are the terms of an ORDER BY.
+    is_order_by: bool,
+    /// In the call of a function of time: the arguments that may be the word `now`.
+    now_arguments: &'static [usize],
+    /// Position of the current argument.
+    argument: usize,
+    /// The next token is the first one of an argument.
+    starts_argument: bool,
+}
+
+/// Returns `sql` with its calls replaced. Definitions (`CREATE`) do not change. The terms of an
+/// `ORDER BY` keep their calls of random, because a number there would mean a column.
+pub fn render(sql: &str, mut values: Replacements<'_>) -> String {
+    let all = tokens(sql);
+    let significant: Vec<usize> = (0..all.len()).filter(|&at| all[at].kind.is_some()).collect();
+    let token = |n: usize| significant.get(n).map(|&at| all[at]);
+    // The replacement of each significant token, if it has one. If a call is replaced, its further
+    // tokens become empty.
+    let mut replaced: Vec<Option<String>> = vec![None; significant.len()];
+    let mut levels = vec![Scope::default()];
+    let mut is_first = true;
+    let mut n = 0;
+    while let Some(current) = token(n) {
+        let next = |distance: usize| token(n + distance);
+        if is_first && current.is("create") {
+            break;
+        }
+        is_first = current.is(";");
+        let level = levels.last_mut().expect("the outermost level stays");
+        let starts_argument = std::mem::take(&mut level.starts_argument);
+        if is_first {
+            levels = vec![Scope::default()];
+        } else if current.is("(") {
+            let is_order_by = level.is_order_by;
+            let now_arguments = n.checked_sub(1).and_then(token).map_or(&[][..], now_arguments);
+            levels.push(Scope { is_order_by, now_arguments, argument: 0, starts_argument: true });
+        } else if current.is(")") {
+            // A parenthesis too many must not remove the outermost level.
+            if levels.len() > 1 {
+                levels.pop();
+            }
+        } else if current.is(",") {
+            level.argument += 1;
+            level.starts_argument = true;
+        } else if current.is("order") && next(1).is_some_and(|token| token.is("by")) {
+            level.is_order_by = true;
+        } else if current.is("limit") {
+            level.is_order_by = false;
+        } else if matches!(current.kind, Some(Kind::Word(_)))
+            && next(1).is_some_and(|token| token.is("("))
+        {
+            if let Some(random) = values.random.as_mut().filter(|_| !level.is_order_by)
+                && let Some((literal, length)) = random_literal(current.text, &next, random)
+            {
+                replaced[n] = Some(literal);
+                replaced[n + 1..n + length].fill(Some(String::new()));
+                n += length;
+                continue;
+            }
+        } else if let Some(julian_day) = values.julian_day
+            && starts_argument
+            && level.now_arguments.contains(&level.argument)
+            && current.is_now()
+            && next(1).is_some_and(|token| token.is(",") || token.is(")"))
+        {
+            replaced[n] = Some(format!("{julian_day:.6}"));
+        }
+        n += 1;
+    }
+    assemble(&all, &significant, &replaced)
+}
+
+fn assemble(all: &[Token<'_>], significant: &[usize], replaced: &[Option<String>]) -> String {
+    let mut out = String::new();
+    let mut from = 0;
+    for (&at, replacement) in significant.iter().zip(replaced) {
+        let Some(replacement) = replacement else { continue };
+        all[from..at].iter().for_each(|token| out.push_str(token.text));
+        out.push_str(replacement);
+        from = at + 1;
+    }
+    all[from..].iter().for_each(|token| out.push_str(token.text));
+    out
+}
+
+/// The value for a call of `random` or `randomblob`, and the number of tokens of the call.
+fn random_literal<'a>(
+    name: &str,
+    next: &dyn Fn(usize) -> Option<Token<'a>>,
+    random: &mut dyn FnMut() -> u64,
+) -> Option<(String, usize)> {
+    if name.eq_ignore_ascii_case("random") && next(2)?.is(")") {
+        return Some(((random() >> 1).to_string(), 3));
+    }
+    if name.eq_ignore_ascii_case("randomblob") && next(3)?.is(")") {
+        let length: usize =
+            next(2)?.text.parse().ok().filter(|length| *length <= BLOB_BYTES_MAX)?;
+        let bytes: Vec<u8> = (0..length.max(1)).map(|_| random() as u8).collect();
+        return Some((format!("x'{}'", hex::encode_upper(bytes)), 4));
+    }
+    None
+}
+
+/// The arguments that may be the word `now` in a call of the function `name`.
+fn now_arguments(name: Token<'_>) -> &'static [usize] {
+    TIME_FUNCTIONS
+        .iter()
+        .find(|(function, _)| name.is(function))
+        .map_or(&[], |(_, arguments)| *arguments)
+}
+
+/// Splits SQL into tokens. Together they are the whole text.
+fn tokens(sql: &str) -> Vec<Token<'_>> {
+    pieces(sql).map(|(kind, text)| Token { kind, text }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rendered(sql: &str) -> String {
+        let mut number = 0xAB00u64;
+        let mut random = || {
+            number += 2;
+            number
+        };
+        render(sql, Replacements { random: Some(&mut random), julian_day: Some(2_440_422.5) })
+    }
+
+    #[test]
+    fn calls_of_random_and_time_are_replaced() {
+        for (sql, expected) in [
+            ("INSERT INTO foo(v) VALUES(RANDOM())", "INSERT INTO foo(v) VALUES(21889)"),
+            ("VALUES(random ( ), random/*c*/())", "VALUES(21889  , 21890/*c*/)"),
+            ("VALUES(RANDOMBLOB(3))", "VALUES(x'020406')"),
+            ("VALUES(randomblob(0))", "VALUES(x'02')"),
+            ("VALUES(time('now'))", "VALUES(time(2440422.500000))"),
+            (
+                "VALUES(strftime('%Y', 'now', 'utc'))",
+                "VALUES(strftime('%Y', 2440422.500000, 'utc'))",
+            ),
+            (
+                "VALUES(DATE(\"NOW\", '+1 day'), unixepoch(now))",
+                "VALUES(DATE(2440422.500000, '+1 day'), unixepoch(2440422.500000))",
+            ),
+            ("VALUES(timediff('now', 'now'))", "VALUES(timediff(2440422.500000, 2440422.500000))"),
+            ("VALUES(abs(random()))", "VALUES(abs(21889))"),
+        ] {
+            assert_eq!(rendered(sql), expected);
+        }
+    }
+
+    #[test]
+    fn everything_else_is_unchanged() {
+        for sql in [
+            "SELECT a FROM foo ORDER BY random()",
+            "SELECT a FROM foo ORDER BY abs(random()), b",
+            "CREATE TABLE t(a DEFAULT (random()))",
+            "SELECT 'random()', \"random()\", [random()], `random()` -- random()",
+            "SELECT /* random() */ random, randomblob(?), randomblob(-1), randomblob(9999999)",
+            "SELECT datetime(), strftime('%s'), strftime('now', a), date('now' || x), date(f('now'))",
+            "SELECT now, 'now', CURRENT_TIMESTAMP, my_random(), é(random",
+            "SELECT 'open",
+            "SELECT /* open",
+            "",
+        ] {
+            assert_eq!(rendered(sql), sql);
+        }
+        assert_eq!(
+            rendered("SELECT (SELECT a FROM t ORDER BY random() LIMIT random()), random()"),
+            "SELECT (SELECT a FROM t ORDER BY random() LIMIT 21889), 21890"
+        );
+        assert_eq!(
+            rendered("SELECT 1 ORDER BY random(); SELECT random()"),
+            "SELECT 1 ORDER BY random(); SELECT 21889"
+        );
+    }
+
+    #[test]
+    fn without_values_nothing_is_replaced() {
+        let sql = "VALUES(random(), date('now'))";
+        assert_eq!(render(sql, Replacements { random: None, julian_day: None }), sql);
+    }
+
+    #[test]
+    fn the_tokens_together_are_the_whole_text() {
+        for sql in [
+            "SELECT é, 'a''b' FROM [x y] -- end\n;",
+            "x'ab' X'",
+            "'",
+            "''",
+            "/*",
+            "--",
+            "/",
+            "é'ü",
+            "1.5e3+.5",
+        ] {
+            let text: String = tokens(sql).iter().map(|token| token.text).collect();
+            assert_eq!(text, sql);
+        }
+    }
+}

@@ -1,0 +1,323 @@
+//! The table of the API's paths.
+
+use crate::engine::HeadView;
+use crate::front::ApiCall;
+use crate::handlers::edge;
+use crate::handlers::{
+    activity, admin, backup, backups, boot, changes, console, debug, execute, import, leader,
+    licenses, load, metrics, nodes, openapi, query, readyz, remove, request, sql, status, verify,
+};
+use crate::headers::{JSON, TEXT};
+use crate::reply::ApiReply;
+use crate::streams;
+use ferrolite_base::auth::Permission;
+use ferrolite_base::telemetry::metrics::Endpoint;
+use ferrolite_base::telemetry::vars::{self, Counter};
+use ferrolite_services::edge::{LOG_PATH, SNAPSHOT_PATH};
+
+/// How the path of a request is compared with that of a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Match {
+    Exact,
+    /// The path of the request only has to begin with it.
+    Prefix,
+}
+
+/// What an edge replica does with a route. A refusal has the form of the route's other errors.
+pub(crate) enum OnEdge {
+    Served,
+    RefusedAsWrite,
+    RefusedAsAdmin,
+}
+
+/// One line of the table.
+pub struct Route {
+    pub path: &'static str,
+    pub kind: Match,
+    /// Empty means every method.
+    pub methods: &'static [&'static str],
+    /// The client needs all of them. Empty means that everybody may use the endpoint.
+    pub permissions: &'static [Permission],
+    /// The content type of the response if permission or method are refused.
+    pub content_type: Option<&'static str>,
+    /// Counts all requests, including refused ones.
+    pub hits: Option<&'static Counter>,
+    /// Measures the responses.
+    pub endpoint: &'static Endpoint,
+    pub handle: fn(ApiCall, ApiReply),
+}
+
+/// What `/metrics` tells apart. The endpoints of operators and unknown paths are one.
+pub static ENDPOINTS: [&Endpoint; 6] = [&EXECUTE, &QUERY, &REQUEST, &BACKUP, &LOAD, &OTHER];
+/// The same for the routes with sessions.
+pub(crate) static SESSION_ENDPOINTS: [&Endpoint; 2] = [&TRANSACTION, &HRANA];
+static TRANSACTION: Endpoint = Endpoint::new("transaction");
+static HRANA: Endpoint = Endpoint::new("hrana");
+static EXECUTE: Endpoint = Endpoint::new("execute");
+static QUERY: Endpoint = Endpoint::new("query");
+static REQUEST: Endpoint = Endpoint::new("request");
+static BACKUP: Endpoint = Endpoint::new("backup");
+static LOAD: Endpoint = Endpoint::new("load");
+pub static OTHER: Endpoint = Endpoint::new("other");
+/// `/metrics` leaves it out: a probe that gets status 503 has its response, and is no server error.
+static PROBE: Endpoint = Endpoint::new("probe");
+
+impl Route {
+    pub fn allows(&self, method: &str) -> bool {
+        self.methods.is_empty() || self.methods.contains(&method)
+    }
+
+    /// Whether `streams` serves it. The client needs the permission to read or to write, and the
+    /// session checks each statement.
+    pub(crate) fn has_sessions(&self) -> bool {
+        SESSION_ENDPOINTS.iter().any(|endpoint| std::ptr::eq(*endpoint, self.endpoint))
+    }
+
+    /// Whether its clients are libSQL's drivers.
+    pub(crate) fn is_hrana(&self) -> bool {
+        std::ptr::eq(&HRANA, self.endpoint)
+    }
+
+    /// Whether it lists or cancels activities. That needs the permission `activity`.
+    pub(crate) fn is_activity(&self) -> bool {
+        self.permissions.is_empty() && self.path.starts_with(ACTIVITY)
+    }
+
+    /// Whether edge replicas ask it. That needs the permission `replicate`.
+    pub(crate) fn is_for_edges(&self) -> bool {
+        self.permissions.is_empty() && self.path.starts_with("/db/edge/")
+    }
+
+    /// An edge replica refuses the routes that always need the leader.
+    pub(crate) fn on_edge(&self) -> OnEdge {
+        let needs_leader = |it: &Permission| matches!(it, Load | Remove | Snapshot | LeaderOps);
+        if self.permissions == [Execute] {
+            OnEdge::RefusedAsWrite
+        } else if [IMPORT, BACKUPS].contains(&self.path)
+            || self.permissions.iter().any(needs_leader)
+        {
+            OnEdge::RefusedAsAdmin
+        } else {
+            OnEdge::Served
+        }
+    }
+
+    /// Whether it only reports on the node.
+    pub(crate) fn is_for_monitoring(&self) -> bool {
+        matches!(self.permissions, [Ready | Status])
+    }
+
+    /// Whether a request can only cancel another one of the same client.
+    pub(crate) fn cancels_own(&self, method: &str) -> bool {
+        self.path == ACTIVITY && method == "DELETE"
+    }
+
+    fn matches(&self, path: &str) -> bool {
+        match self.kind {
+            Match::Exact => path == self.path,
+            Match::Prefix => path.starts_with(self.path),
+        }
+    }
+}
+
+/// The first route that matches a decoded path.
+pub fn find(path: &str) -> Option<&'static Route> {
+    ROUTES.iter().find(|route| route.matches(path))
+}
+
+/// The same for a request with this head. Only `/` has a route that depends on it.
+pub(crate) fn find_for(head: &HeadView<'_>, path: &str) -> Option<&'static Route> {
+    let has_statements = (head.method, path) == ("POST", "/") && head.body_bytes != Some(0);
+    if has_statements { Some(&STATEMENTS) } else { find(path) }
+}
+
+/// Whether the body of a request to this path may be a whole database.
+pub fn takes_database(path: &str) -> bool {
+    // Each request asks, so the table is not searched.
+    path == BOOT_PATH || path.starts_with(LOAD_PATH)
+}
+
+/// Its body is a file that is never in memory as a whole, like a database.
+pub(crate) const IMPORT: &str = "/db/import";
+pub(crate) const LOAD_PATH: &str = "/db/load";
+const BOOT_PATH: &str = "/boot";
+const BACKUPS: &str = "/backups";
+pub(crate) const READYZ: &str = "/readyz";
+pub(crate) const EDGES: &str = "/edges";
+pub(crate) const METRICS: &str = "/metrics";
+
+pub(crate) const TRANSACTIONS: &str = "/db/transactions";
+
+const ACTIVITY: &str = "/db/activity";
+pub(crate) const ACTIVITY_ID: &str = "/db/activity/";
+
+const GET: &[&str] = &["GET"];
+const POST: &[&str] = &["POST"];
+const GET_POST: &[&str] = &["GET", "POST"];
+const GET_HEAD: &[&str] = &["GET", "HEAD"];
+const DELETE: &[&str] = &["DELETE"];
+const GET_DELETE: &[&str] = &["GET", "DELETE"];
+const ANY: &[&str] = &[];
+
+/// A route without a content type and a counter.
+const fn route(
+    path: &'static str,
+    kind: Match,
+    methods: &'static [&'static str],
+    permissions: &'static [Permission],
+    handle: fn(ApiCall, ApiReply),
+) -> Route {
+    Route {
+        path,
+        kind,
+        methods,
+        permissions,
+        content_type: None,
+        hits: None,
+        endpoint: &OTHER,
+        handle,
+    }
+}
+
+impl Route {
+    const fn typed(self, content_type: &'static str) -> Route {
+        Route { content_type: Some(content_type), ..self }
+    }
+
+    const fn measured(self, endpoint: &'static Endpoint) -> Route {
+        Route { endpoint, ..self }
+    }
+
+    const fn counted(self, hits: &'static Counter) -> Route {
+        Route { hits: Some(hits), ..self }
+    }
+}
+
+use Match::{Exact, Prefix};
+use Permission::{
+    Backup, Changes, Execute, LeaderOps, Load, Query, Ready, Remove, Snapshot, Status, Ui,
+};
+
+static STATEMENTS: Route = route("/", Exact, POST, &[], streams::unavailable).measured(&HRANA);
+
+/// The first match is used, so that the order matters.
+#[rustfmt::skip]
+static ROUTES: &[Route] = &[
+    route("", Exact, ANY, &[], console::root),
+    route("/", Exact, ANY, &[], console::root),
+    route("/console", Exact, ANY, &[], console::without_slash),
+    route("/console", Prefix, GET_HEAD, &[Ui], console::handle).counted(&vars::http::UI),
+    route("/db/execute", Prefix, POST, &[Execute], execute::handle).typed(JSON).counted(&vars::http::EXECUTIONS).measured(&EXECUTE),
+    route("/db/query", Prefix, GET_POST, &[Query], query::handle).typed(JSON).counted(&vars::http::QUERIES).measured(&QUERY),
+    route("/db/request", Prefix, POST, &[Query, Execute], request::handle).typed(JSON).counted(&vars::http::REQUESTS).measured(&REQUEST),
+    route("/db/backup", Prefix, GET, &[Backup], backup::handle).counted(&vars::http::BACKUPS).measured(&BACKUP),
+    route("/db/changes", Exact, GET, &[Changes], changes::handle).typed(JSON),
+    route(LOAD_PATH, Prefix, POST, &[Load], load::handle).counted(&vars::http::LOADS).measured(&LOAD),
+    route(IMPORT, Exact, POST, &[Query, Execute], import::handle).typed(JSON).measured(&LOAD),
+    route("/db/sql", Prefix, GET_POST, &[Query], sql::handle).typed(JSON).counted(&vars::http::SQL_ANALYZE),
+    route(TRANSACTIONS, Prefix, POST, &[], streams::unavailable).typed(JSON).measured(&TRANSACTION),
+    route(ACTIVITY, Exact, GET_DELETE, &[], activity::unavailable).typed(JSON),
+    route(ACTIVITY_ID, Prefix, DELETE, &[], activity::unavailable).typed(JSON),
+    route(LOG_PATH, Exact, GET_POST, &[], edge::unavailable),
+    route(SNAPSHOT_PATH, Exact, GET_POST, &[], edge::unavailable),
+    route("/v2/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v3/pipeline", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v3/cursor", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v1/execute", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v1/batch", Exact, POST, &[], streams::unavailable).measured(&HRANA),
+    route("/v1", Exact, GET, &[], streams::version),
+    route("/v2", Exact, GET, &[], streams::version),
+    route("/v3", Exact, GET, &[], streams::version),
+    route("/version", Exact, GET, &[], streams::server_version),
+    route("/info", Exact, GET, &[], streams::replica_info),
+    route("/export/", Prefix, GET, &[], streams::refuse_replica),
+    route("/sync/", Prefix, GET_POST, &[], streams::refuse_replica),
+    route(BOOT_PATH, Exact, POST, &[Load], boot::handle).counted(&vars::http::BOOT),
+    route("/snapshot", Exact, POST, &[Snapshot], admin::snapshot).counted(&vars::http::USER_SNAPSHOTS),
+    route("/reap", Exact, POST, &[Snapshot], admin::reap).counted(&vars::http::USER_REAPS),
+    route("/verify", Exact, POST, &[Snapshot], verify::handle).typed(JSON),
+    route(BACKUPS, Exact, POST, &[Backup], backups::handle).typed(JSON),
+    route("/remove", Prefix, DELETE, &[Remove], remove::handle),
+    route("/status", Prefix, GET, &[Status], status::handle).typed(JSON).counted(&vars::http::NUM_STATUS),
+    route("/nodes", Prefix, GET, &[Status], nodes::handle).typed(JSON),
+    route(EDGES, Exact, GET, &[Status], edge::unavailable).typed(JSON),
+    route("/leader", Exact, GET_POST, &[LeaderOps], leader::handle).typed(JSON),
+    route(READYZ, Prefix, GET, &[Ready], readyz::handle).counted(&vars::http::NUM_READYZ).measured(&PROBE),
+    route("/licenses", Exact, GET, &[Status], licenses::handle).typed(TEXT),
+    route("/openapi.json", Exact, GET, &[Status], openapi::handle).typed(JSON),
+    route(METRICS, Exact, GET, &[Status], metrics::handle),
+    route("/debug/vars", Exact, ANY, &[Status], debug::vars).typed(JSON),
+    route("/debug/pprof", Prefix, ANY, &[Status], debug::pprof),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ferrolite_base::auth::Operation;
+    use serde_json::Value;
+
+    #[test]
+    fn the_routes_that_load_take_a_database() {
+        for path in ROUTES.iter().flat_map(|it| [it.path.to_owned(), format!("{}x", it.path)]) {
+            let loads = find(&path).is_some_and(|it| it.permissions.contains(&Permission::Load));
+            assert_eq!(takes_database(&path), loads, "{path}");
+        }
+    }
+
+    #[test]
+    fn the_openapi_file_has_exactly_the_routes_with_their_methods_and_permissions() {
+        let api: Value = serde_json::from_str(openapi::DOCUMENT).expect("it is JSON");
+        let mut described = Vec::new();
+        for (path, operations) in api["paths"].as_object().expect("it has paths") {
+            let route = find(path).unwrap_or_else(|| panic!("{path} has no route"));
+            for (method, operation) in operations.as_object().expect("a path has operations") {
+                let method = method.to_uppercase();
+                assert!(route.allows(&method), "{method} {path} has no route");
+                let names = operation["x-permissions"].as_array().expect("x-permissions is a list");
+                let needs_activity = route.is_activity() && !route.cancels_own(&method);
+                let (activity, names): (Vec<_>, Vec<_>) =
+                    names.iter().partition(|name| **name == ferrolite_base::auth::ACTIVITY);
+                assert_eq!(activity.len(), usize::from(needs_activity), "{method} {path}");
+                let (replicate, names): (Vec<&Value>, Vec<_>) =
+                    names.into_iter().partition(|name| **name == ferrolite_base::auth::REPLICATE);
+                assert_eq!(replicate.len(), usize::from(route.is_for_edges()), "{method} {path}");
+                let named = names.iter().map(|name| Permission::from_name(name.as_str()?));
+                let named: Option<Vec<_>> = named.collect();
+                assert_eq!(named.as_deref(), Some(route.permissions), "{method} {path}");
+                described.push((route, method));
+            }
+        }
+        // OpenAPI has no empty path, and HEAD goes without saying.
+        for route in ROUTES.iter().filter(|route| !route.path.is_empty()) {
+            let own = described.iter().filter(|(other, _)| std::ptr::eq(*other, route));
+            let methods: Vec<&str> = own.map(|(_, method)| method.as_str()).collect();
+            let is_described = |method: &&str| *method == "HEAD" || methods.contains(method);
+            assert!(
+                !methods.is_empty() && route.methods.iter().all(is_described),
+                "add {:?} {} to docs/openapi.json",
+                route.methods,
+                route.path
+            );
+        }
+    }
+
+    #[test]
+    fn the_leader_checks_the_same_permissions_as_the_node_that_the_client_asked() {
+        for (path, operation) in [
+            ("/db/execute", Operation::Execute),
+            ("/db/query", Operation::Query),
+            ("/db/request", Operation::Request),
+            ("/db/backup", Operation::Backup),
+            ("/db/load", Operation::Load),
+            ("/remove", Operation::RemoveNode),
+            ("/leader", Operation::StepDown),
+            ("/verify", Operation::Verify),
+        ] {
+            assert_eq!(
+                find(path).expect("a path of the API").permissions,
+                operation.permissions(),
+                "{path}"
+            );
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Hrana, the protocol of libSQL's drivers, with JSON.
+//!
+//! `decode` reads requests and `texts` puts stored SQL into them. `pipeline` (HTTP) and `socket`
+//! (WebSocket) hand them to sessions, and `encode` writes the results. `statements` has the forms
+//! of `POST /`, and `pragmas` replaces those that a node does not need.
+
+mod decode;
+mod encode;
+pub(super) mod pipeline;
+mod pragmas;
+pub(super) mod socket;
+mod statements;
+mod texts;
+
+pub(super) use encode::HranaError;
+pub(super) use texts::SqlStore;
+
+use ferrolite_base::command::{SessionState, Step};
+use ferrolite_replica::coordinator::{Progress, RequestOptions, Session};
+
+/// libSQL's drivers count on foreign keys being enforced, whatever `-fk` says.
+fn first_state() -> SessionState {
+    SessionState::new(Some(true))
+}
+
+/// The request that has asked for SQL. It decides the form of the response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shape {
+    Execute,
+    Batch,
+    Sequence,
+    Describe,
+    Cursor,
+    /// `POST /`, the API that libSQL's server had before Hrana.
+    Statements,
+}
+
+/// Work for a session.
+#[derive(Debug, PartialEq)]
+enum Task {
+    Run(Shape, Vec<Step>),
+    Describe(String),
+}
+
+impl Task {
+    fn start(mut self, session: Session, options: RequestOptions) -> (Shape, Progress) {
+        match &mut self {
+            Task::Run(_, steps) => {
+                steps.iter_mut().for_each(|it| pragmas::replace_needless(&mut it.statement.sql))
+            }
+            Task::Describe(sql) => pragmas::replace_needless(sql),
+        }
+        match self {
+            Task::Run(shape @ Shape::Sequence, steps) => {
+                (shape, session.run_script(steps, options))
+            }
+            Task::Run(shape, steps) => (shape, session.run(steps, options)),
+            Task::Describe(sql) => (Shape::Describe, session.describe(sql, options)),
+        }
+    }
+}
+
+/// For `fuzz/`: no decoder of this module or of `streams` panics, and none takes what is not JSON.
+#[doc(hidden)]
+pub fn fuzz_hrana(bytes: &[u8]) {
+    super::relay::fuzz(bytes);
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let _ = super::ticket::Ticket::decode(text, &ferrolite_base::auth::Credentials::anonymous());
+    let budget = crate::engine::ByteBudget::new(1 << 20);
+    let mut texts = SqlStore::new(&budget);
+    let mut is_taken = decode::message(text).is_ok();
+    for form in [None, Some(Shape::Execute), Some(Shape::Batch), Some(Shape::Statements)] {
+        let Ok(body) = decode::body(text, form) else { continue };
+        is_taken = true;
+        let _ = pipeline::actions(body.requests, &mut texts);
+    }
+    let mut scanner = crate::scan::Scanner::new(text);
+    assert!(!is_taken || scanner.skip().is_ok() && scanner.peek().is_none(), "not JSON");
+}

@@ -1,0 +1,74 @@
+//! Sends the lines of a large cursor as fast as its client takes them.
+
+use crate::engine::{Bell, Feed, FeedStep, Response, ResponseBody};
+use crate::reply;
+use crate::streams::hrana::encode::{Encoder, HranaError};
+use ferrolite_base::command::{StepResult, StepRows};
+use ferrolite_sql::session::spool::Spool;
+use std::time::Duration;
+
+pub(super) struct Cursor {
+    first_line: Vec<u8>,
+    steps: Vec<Option<StepResult>>,
+    durations: Vec<Duration>,
+    spool: Box<Spool>,
+    /// The step that is being sent, and how many of its rows in the spool are sent.
+    number: usize,
+    sent: u64,
+}
+
+impl Cursor {
+    pub fn new(
+        steps: Vec<Option<StepResult>>,
+        durations: Vec<Duration>,
+        spool: Box<Spool>,
+    ) -> Cursor {
+        Cursor { first_line: Vec::new(), steps, durations, spool, number: 0, sent: 0 }
+    }
+
+    /// Continues a response that has only the line with the baton.
+    pub fn behind(mut self, mut response: Response) -> Response {
+        if let ResponseBody::Bytes(first_line) = response.body {
+            self.first_line = first_line;
+        }
+        response.body = ResponseBody::Feed(Box::new(self));
+        reply::unbuffered(response)
+    }
+}
+
+impl Feed for Cursor {
+    fn next(&mut self, out: &mut Vec<u8>, _: &Bell) -> FeedStep {
+        out.append(&mut self.first_line);
+        let (mut encoder, number) = (Encoder { out, bytes_max: usize::MAX }, self.number);
+        let Some(step) = self.steps.get_mut(number) else { return FeedStep::End };
+        match (&*step, self.spool.count(number)) {
+            (Some(Ok(rows @ StepRows { columns, .. })), count @ 1..) => {
+                if self.sent == 0 {
+                    encoder.step_begin(number, columns);
+                }
+                let values = match self.spool.next_values() {
+                    Ok(values) => values,
+                    Err(error) => {
+                        encoder.put("{\"type\":\"error\",\"error\":");
+                        HranaError::from(error).write(encoder.out);
+                        encoder.put("}\n");
+                        return FeedStep::End;
+                    }
+                };
+                values.chunks(columns.len()).for_each(|row| encoder.row_line(row));
+                self.sent += (values.len() / columns.len()) as u64;
+                if self.sent < count {
+                    return FeedStep::Piece;
+                }
+                encoder.step_end(rows, count, self.durations[number]);
+            }
+            _ => encoder.cursor_step(number, step.take(), &self.durations),
+        }
+        (self.number, self.sent) = (number + 1, 0);
+        FeedStep::Piece
+    }
+
+    fn is_endless(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,380 @@
+//! Hrana over HTTP: `/v2/pipeline`, `/v3/pipeline`, `/v3/cursor`, `/v1/execute` and `/v1/batch`.
+//! `POST /` is served like the last two.
+
+mod cursor;
+mod recovery;
+
+use super::decode::{self, Request};
+use super::encode::{Encoder, JSON, write_optional};
+use super::{HranaError, Shape, SqlStore, Task, first_state};
+use crate::engine::Response;
+use crate::reply;
+use crate::streams::registry::{Lease, Refusal, Stream};
+use crate::streams::ticket::{Kind, Ticket};
+use crate::streams::{ReplyTo, StreamRequest, Streams, relay, when_done};
+use cursor::Cursor;
+use ferrolite_base::auth::Credentials;
+use ferrolite_base::command::request_id::commit_key;
+use ferrolite_base::command::{Code, FeatureLevel, StepRows};
+use ferrolite_base::sys::random;
+use ferrolite_replica::coordinator::{Answer, Progress, RequestOptions, Session};
+use ferrolite_transport::net::CallError;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TEXT: &str = "text/plain";
+
+/// What the path asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Pipeline,
+    Cursor,
+    /// Version 1: one request on a stream of its own.
+    Single(Shape),
+}
+
+impl Form {
+    /// The response around the results.
+    fn envelope(self, baton: Option<&str>, results: &[u8]) -> Response {
+        let mut body = Vec::with_capacity(results.len() + 160);
+        let (content_type, before, after) = match self {
+            Form::Single(Shape::Statements) => (JSON, "", ""),
+            Form::Single(_) => (JSON, "{\"result\":", "}"),
+            Form::Pipeline => (JSON, ",\"base_url\":null,\"results\":[", "]}"),
+            Form::Cursor => (TEXT, ",\"base_url\":null}\n", ""),
+        };
+        if !matches!(self, Form::Single(_)) {
+            body.extend_from_slice(b"{\"baton\":");
+            write_optional(&mut body, baton);
+        }
+        for part in [before.as_bytes(), results, after.as_bytes()] {
+            body.extend_from_slice(part);
+        }
+        reply::body(200, content_type, body)
+    }
+}
+
+/// A request whose stored SQL is resolved.
+pub(super) enum Action {
+    Task(Task),
+    /// The ROLLBACK of a transaction that is gone already.
+    Forget(Shape, usize),
+    GetAutocommit,
+    Close,
+    /// The type of the response of a request that is done.
+    Settled(Result<&'static str, HranaError>),
+}
+
+/// An HTTP request while its actions run.
+struct Pipeline {
+    streams: Arc<Streams>,
+    form: Form,
+    caller: Credentials,
+    options: RequestOptions,
+    /// The baton that came with the request.
+    ticket: Option<Ticket>,
+    lease: Option<Lease>,
+    texts: SqlStore,
+    actions: std::vec::IntoIter<Action>,
+    /// The number of tasks that have begun.
+    tasks: usize,
+    /// The results so far, with commas between them.
+    results: Vec<u8>,
+    /// The error of a request of version 1.
+    fault: Option<HranaError>,
+    /// The results of a cursor, if they are too large for `results`.
+    cursor: Option<Cursor>,
+}
+
+pub(in crate::streams) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: ReplyTo) {
+    let (form, single) = match asked.path.as_str() {
+        "/" => (Form::Single(Shape::Statements), Some(Shape::Statements)),
+        "/v1/execute" => (Form::Single(Shape::Execute), Some(Shape::Execute)),
+        "/v1/batch" => (Form::Single(Shape::Batch), Some(Shape::Batch)),
+        "/v3/cursor" => (Form::Cursor, Some(Shape::Cursor)),
+        _ => (Form::Pipeline, None),
+    };
+    let text = std::str::from_utf8(&asked.body).map_err(|_| decode::Unreadable::Json);
+    let decode::Body { baton, requests } = match text.and_then(|text| decode::body(text, single)) {
+        Ok(body) => body,
+        Err(error) => return reply_to.send(HranaError::protocol(error.to_string()).response(400)),
+    };
+    let ticket = match baton.map(|baton| Ticket::decode(&baton, &asked.caller)) {
+        None => None,
+        Some(Some(ticket)) if ticket.kind != Kind::Transaction => Some(ticket),
+        Some(_) => return reply_to.send(refused(Refusal::WrongPassword)),
+    };
+    let elsewhere = ticket
+        .filter(|ticket| {
+            ticket.kind == Kind::Held && streams.is_elsewhere(ticket.holder, &reply_to)
+        })
+        .map(|ticket| relay::Request::of(streams, &asked, ticket));
+    let pipeline = Pipeline {
+        streams: Arc::clone(streams),
+        form,
+        options: asked.options(),
+        caller: asked.caller,
+        ticket,
+        lease: None,
+        texts: SqlStore::new(&streams.texts),
+        actions: Vec::new().into_iter(),
+        tasks: 0,
+        results: Vec::with_capacity(512),
+        fault: None,
+        cursor: None,
+    };
+    drop(asked.body);
+    let Some(request) = elsewhere else { return pipeline.open(requests, reply_to) };
+    relay::forward(streams, request, reply_to, move |why, reply_to| match why {
+        relay::RelayError::Ended => pipeline.open(requests, reply_to),
+        _ if pipeline.may_repeat_commit(&requests) => pipeline.inquire(requests, reply_to),
+        relay::RelayError::Failed(CallError::NotSent(why)) => {
+            let text = format!("The stream has expired: its node cannot be reached ({why})");
+            pipeline.continue_lost(requests, text, reply_to);
+        }
+        relay::RelayError::Failed(CallError::Unknown(why)) => {
+            let text = format!("the node of this stream gave no answer: {why} (outcome unknown)");
+            reply_to.send(HranaError::new(Code::OUTCOME_UNKNOWN.name(), text).response(502));
+        }
+    });
+}
+
+/// Stores and resolves texts for all requests before any runs: that depends on no result.
+///
+/// # Errors
+/// The client has violated the protocol.
+pub(super) fn actions(
+    requests: Vec<Request>,
+    texts: &mut SqlStore,
+) -> Result<Vec<Action>, HranaError> {
+    let mut expanded = 0;
+    let action = |request| {
+        Ok(match request {
+            Request::SqlRequest(order) => Action::Task(texts.resolve(order, &mut expanded)?),
+            Request::StoreSql(id, sql) => {
+                let is_in_use = texts.has(id);
+                match texts.store(id, sql) {
+                    // The statements that follow would get the wrong text.
+                    Err(fault) if is_in_use => return Err(fault),
+                    stored => Action::Settled(stored.map(|()| "store_sql")),
+                }
+            }
+            Request::CloseSql(id) => {
+                texts.close(id);
+                Action::Settled(Ok("close_sql"))
+            }
+            Request::GetAutocommit => Action::GetAutocommit,
+            Request::Close => Action::Close,
+            _ => return Err(HranaError::protocol("this type of request needs a WebSocket")),
+        })
+    };
+    requests.into_iter().map(action).collect()
+}
+
+impl Pipeline {
+    /// Finds the stream on this node, and runs the requests.
+    fn open(mut self, requests: Vec<Request>, reply_to: ReplyTo) {
+        let registry = &self.streams.registry;
+        let session = match self.ticket {
+            None => Ok(self.streams.session(first_state())),
+            Some(ticket) if ticket.kind == Kind::Free => {
+                registry.spend(&ticket).map(|()| self.streams.session(ticket.state))
+            }
+            Some(ticket) => registry.claim(&ticket, &self.caller).map(|(stream, lease)| {
+                (self.texts, self.lease) = (stream.texts, Some(lease));
+                stream.session
+            }),
+        };
+        match session {
+            Ok(session) => match actions(requests, &mut self.texts) {
+                Ok(actions) => self.start(session, actions, reply_to),
+                Err(fault) => reply_to.send(fault.response(400)),
+            },
+            Err(Refusal::Gone | Refusal::Used) if self.may_repeat_commit(&requests) => {
+                self.inquire(requests, reply_to);
+            }
+            Err(Refusal::Gone) => {
+                let text = "The stream has expired due to inactivity, or its node has restarted";
+                self.continue_lost(requests, text.to_owned(), reply_to);
+            }
+            Err(Refusal::Used) => self.continue_used(requests, reply_to),
+            Err(refusal) => reply_to.send(refused(refusal)),
+        }
+    }
+
+    fn start(mut self, mut session: Session, actions: Vec<Action>, reply_to: ReplyTo) {
+        session.keep_alive();
+        if let Some(ticket) = self.ticket.filter(|ticket| ticket.has_own_verdict)
+            && let Some(key) = &mut self.options.idempotency_key
+            && recovery::only_commits(&actions)
+        {
+            *key = commit_key(key, &ticket.commit_name());
+        }
+        // A response travels between nodes in one piece.
+        if self.form == Form::Cursor && matches!(reply_to, ReplyTo::Client(..)) {
+            session.spool_rows();
+        }
+        self.actions = actions.into_iter();
+        self.advance(Some(session), reply_to);
+    }
+
+    /// Runs actions until one has to wait. Without a session, the stream is closed.
+    fn advance(mut self, mut stream: Option<Session>, reply_to: ReplyTo) {
+        while let Some(action) = self.actions.next() {
+            let Some(session) = stream.take() else {
+                self.record(|_| Err(HranaError::protocol("the stream is closed")));
+                continue;
+            };
+            let bytes_max = self.streams.result_bytes_max;
+            match action {
+                // A batch that writes is answered in full, so none begins above the limit.
+                Action::Task(Task::Run(Shape::Batch, _)) if self.results.len() > bytes_max => {
+                    let text = format!(
+                        "the batch has not run: the answer is already larger than {bytes_max} bytes \
+                         (-db-max-result-size)"
+                    );
+                    self.record(|_| Err(HranaError::new(Code::TOO_LARGE.name(), text)));
+                }
+                Action::Task(task) => {
+                    match task.start(session, self.next_options()) {
+                        (shape, Progress::Done(mut session, result)) => {
+                            self.record_run(shape, result, &mut session);
+                            stream = Some(session);
+                        }
+                        (shape, waits) => {
+                            return when_done(
+                                waits,
+                                reply_to,
+                                move |mut session, result, reply_to| {
+                                    self.record_run(shape, result, &mut session);
+                                    self.advance(Some(session), reply_to);
+                                },
+                            );
+                        }
+                    }
+                    continue;
+                }
+                Action::Close => {
+                    self.record_plain(Ok("close"));
+                    continue;
+                }
+                Action::Forget(shape, count) => {
+                    let results = vec![Some(Ok(StepRows::default())); count];
+                    let result = Answer::Steps { results, has_written: false };
+                    self.record_result(shape, result, &vec![Duration::ZERO; count]);
+                }
+                Action::GetAutocommit => self.record(|encoder| {
+                    encoder.autocommit(session.is_autocommit());
+                    Ok(())
+                }),
+                Action::Settled(settled) => self.record_plain(settled),
+            }
+            stream = Some(session);
+        }
+        reply_to.send(self.finish(stream));
+    }
+
+    /// Each request of a pipeline needs a key of its own, or the second would be taken for a
+    /// repetition of the first.
+    fn next_options(&mut self) -> RequestOptions {
+        self.tasks += 1;
+        match self.tasks {
+            1 => self.options.clone(),
+            number => self.options.of_part("request", number),
+        }
+    }
+
+    fn record_plain(&mut self, kind: Result<&str, HranaError>) {
+        self.record(|encoder| kind.map(|kind| encoder.plain(kind)));
+    }
+
+    fn record_run(&mut self, shape: Shape, result: Answer, session: &mut Session) {
+        let durations = session.take_durations();
+        match (session.take_spool(), result) {
+            (Some(spool), Answer::Steps { results, .. }) => {
+                self.cursor = Some(Cursor::new(results, durations, spool));
+            }
+            (_, result) => self.record_result(shape, result, &durations),
+        }
+    }
+
+    fn record_result(&mut self, shape: Shape, result: Answer, durations: &[Duration]) {
+        if self.form == Form::Pipeline {
+            return self.record(|encoder| encoder.response(shape, result, durations));
+        }
+        let bytes_max = self.streams.result_bytes_max;
+        self.fault =
+            Encoder { out: &mut self.results, bytes_max }.result(shape, result, durations).err();
+    }
+
+    /// Adds one result of a pipeline.
+    fn record(&mut self, write: impl FnOnce(&mut Encoder<'_>) -> Result<(), HranaError>) {
+        let mut encoder =
+            Encoder { out: &mut self.results, bytes_max: self.streams.result_bytes_max };
+        encoder.put(if encoder.out.is_empty() { "" } else { "," });
+        let start = encoder.out.len();
+        encoder.put("{\"type\":\"ok\",\"response\":");
+        if let Err(fault) = write(&mut encoder) {
+            encoder.out.truncate(start);
+            encoder.put("{\"type\":\"error\",\"error\":");
+            fault.write(encoder.out);
+        }
+        encoder.put("}");
+    }
+
+    fn finish(mut self, stream: Option<Session>) -> Response {
+        if let Some(fault) = &self.fault {
+            let is_later = [Code::BUSY, Code::UNAVAILABLE, Code::OUTCOME_UNKNOWN, Code::LIMIT]
+                .iter()
+                .any(|code| code.name() == fault.code);
+            return fault.response(if is_later { 503 } else { 400 });
+        }
+        let (form, results) = (self.form, std::mem::take(&mut self.results));
+        let stream = stream.filter(|_| !matches!(form, Form::Single(_)));
+        let cursor = self.cursor.take();
+        match (stream.map(|session| self.keep(session)).transpose(), cursor) {
+            (Ok(baton), None) => form.envelope(baton.as_deref(), &results),
+            (Ok(baton), Some(cursor)) => cursor.behind(form.envelope(baton.as_deref(), &results)),
+            (Err(fault), _) => fault.response(503),
+        }
+    }
+
+    /// Keeps the stream if it has something to lose, and returns the next baton.
+    fn keep(self, session: Session) -> Result<String, HranaError> {
+        // The requests have run, and some may have written.
+        let failed = |why: &str| {
+            let text = format!("{why}: the stream is closed and rolled back (outcome unknown)");
+            HranaError::new(Code::OUTCOME_UNKNOWN.name(), text)
+        };
+        let is_free = session.is_autocommit() && self.texts.is_empty();
+        // After a lost response, another node may go on with a free baton. So a stream that is
+        // held from now on needs an id of its own.
+        let last = self.ticket.filter(|last| is_free || last.kind == Kind::Held);
+        let next = last.and_then(|last| Some((last.id, last.sequence.checked_add(1)?)));
+        let (id, sequence, lease) = match next {
+            Some((id, sequence)) => (id, sequence, self.lease),
+            None => (random::bytes().map_err(|error| failed(&error.to_string()))?, 0, None),
+        };
+        let kind = if is_free { Kind::Free } else { Kind::Held };
+        let (holder, state) = (self.streams.own, session.state());
+        // Older nodes cannot read such a baton.
+        let has_own_verdict = !session.is_autocommit() && session.level() >= FeatureLevel::SIXTH;
+        let applied = has_own_verdict.then(|| self.streams.coordinator.replica.applied_index());
+        let began_after = applied.unwrap_or_default();
+        let ticket = Ticket { kind, holder, id, sequence, state, began_after, has_own_verdict };
+        if !is_free {
+            let stream = Stream { session, texts: self.texts };
+            let held = self.streams.registry.hold(&ticket, &self.caller, stream, lease);
+            held.map_err(|full| failed(&full.text()))?;
+        }
+        Ok(ticket.encode(&self.caller))
+    }
+}
+
+fn refused(refusal: Refusal) -> Response {
+    let text = match refusal {
+        Refusal::Used => "Received a baton that has already been used",
+        Refusal::WrongPassword | Refusal::Gone => "Received an invalid baton",
+    };
+    reply::body(400, TEXT, text)
+}

@@ -1,0 +1,149 @@
+//! The forms of `POST /`, the API that libSQL's server had before Hrana. DBeaver's JDBC driver uses
+//! it.
+//!
+//! ```text
+//! {"statements": ["SQL", {"q": "SQL", "params": [1, "a"]}, {"q": "SQL", "params": {"a": 1}}]}
+//! [{"results": {"columns": ["a"], "rows": [[1]]}}, {"error": "text"}, null]
+//! ```
+
+use super::decode::{Batch, Read, Reader, blob, fault, needed};
+use super::encode::{Encoder, HranaError, write_base64, write_real};
+use ferrolite_base::command::{Condition, Parameter, Statement, Step, StepResult, StepRows, Value};
+use ferrolite_sql::json::{write_array, write_i64, write_string};
+use ferrolite_sql::session::nesting::leaves_transaction_open;
+use std::time::Duration;
+
+impl Reader<'_> {
+    /// Steps of which each runs only if the one before has succeeded.
+    pub fn plain_statements(&mut self) -> Read<Batch> {
+        let statements = self.list("statements", Reader::plain_statement)?;
+        if leaves_transaction_open(statements.iter().map(|statement| &*statement.sql)) {
+            return Err(fault("a transaction must begin and end in one request: nothing has run"));
+        }
+        let step = |(statement, number): (Statement, u32)| Step {
+            condition: number.checked_sub(1).map(Condition::Ok),
+            statement,
+        };
+        Ok(Batch { steps: statements.into_iter().zip(0..).map(step).collect(), ..Batch::default() })
+    }
+
+    fn plain_statement(&mut self) -> Read<Statement> {
+        self.count_item()?;
+        let (mut sql, mut parameters) = (None, Vec::new());
+        if self.scanner.peek() == Some(b'{') {
+            self.object("a statement", |reader, key| {
+                match key {
+                    "q" => sql = Some(reader.string("q")?),
+                    "params" => parameters = reader.plain_parameters()?,
+                    _ => reader.scanner.skip()?,
+                }
+                Ok(())
+            })?;
+        } else {
+            sql = Some(self.string("a statement must be an object")?);
+        }
+        Ok(Statement { sql: needed(sql, "q")?.into_owned(), parameters })
+    }
+
+    fn plain_parameters(&mut self) -> Read<Vec<Parameter>> {
+        if self.scanner.peek() != Some(b'{') {
+            let parameter =
+                |reader: &mut Self| Ok(Parameter { name: None, value: reader.plain_value()? });
+            return self.list("params must be an object", parameter);
+        }
+        // `object` would skip a member that is null.
+        self.scanner.take(b'{')?;
+        let mut parameters = Vec::new();
+        while self.scanner.next_member(b'}', parameters.is_empty())? {
+            let name = Some(self.scanner.string()?.into_owned());
+            self.scanner.take(b':')?;
+            parameters.push(Parameter { name, value: self.plain_value()? });
+        }
+        Ok(parameters)
+    }
+
+    fn plain_value(&mut self) -> Read<Value> {
+        let (word, value) = match self.scanner.peek() {
+            Some(b'n') => ("null", Value::Null),
+            Some(b't') => ("true", Value::Integer(1)),
+            Some(b'f') => ("false", Value::Integer(0)),
+            Some(b'"') => return Ok(Value::Text(self.scanner.string()?.into_owned().into_bytes())),
+            Some(b'-' | b'0'..=b'9') => {
+                let digits = self.scanner.number()?;
+                let number = match digits.contains(['.', 'e', 'E']) {
+                    true => digits.parse().ok().map(Value::Real),
+                    false => digits.parse().ok().map(Value::Integer),
+                };
+                return number.ok_or_else(|| fault("an integer value must fit in 64 bits"));
+            }
+            _ => {
+                let mut base64 = None;
+                self.object("a value must be a number, a string or null", |reader, key| {
+                    match key {
+                        "base64" => base64 = Some(reader.string("base64")?),
+                        _ => reader.scanner.skip()?,
+                    }
+                    Ok(())
+                })?;
+                return blob(&needed(base64, "base64")?);
+            }
+        };
+        self.scanner.word(word)?;
+        Ok(value)
+    }
+}
+
+impl Encoder<'_> {
+    pub fn plain_results(&mut self, steps: Vec<Option<StepResult>>, durations: &[Duration]) {
+        self.put("[");
+        for (number, step) in steps.into_iter().enumerate() {
+            self.put(if number == 0 { "" } else { "," });
+            let start = self.out.len();
+            match step.map(|step| self.plain_rows(&step?, durations[number])) {
+                None => self.put("null"),
+                Some(Ok(())) => {}
+                Some(Err(fault)) => {
+                    self.out.truncate(start);
+                    self.put("{\"error\":");
+                    write_string(self.out, fault.message.as_bytes());
+                    self.put(",\"code\":");
+                    write_string(self.out, fault.code.as_bytes());
+                    self.put("}");
+                }
+            }
+        }
+        self.put("]");
+    }
+
+    fn plain_rows(&mut self, rows: &StepRows, duration: Duration) -> Result<(), HranaError> {
+        self.put("{\"results\":{\"columns\":");
+        write_array(self.out, &rows.columns, |out, it| write_string(out, it.name.as_bytes()));
+        if !rows.columns.is_empty() {
+            self.check_size()?;
+        }
+        self.put(",\"rows\":[");
+        for (at, row) in rows.rows.iter().enumerate() {
+            self.put(if at == 0 { "" } else { "," });
+            write_array(self.out, row, write_plain_value);
+            self.check_size()?;
+        }
+        self.put("]");
+        self.statistics(rows, rows.rows.len() as u64, duration);
+        self.put("}}");
+        Ok(())
+    }
+}
+
+fn write_plain_value(out: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::Integer(integer) => write_i64(out, *integer),
+        Value::Real(real) if !real.is_nan() => write_real(out, *real),
+        Value::Null | Value::Real(_) => out.extend_from_slice(b"null"),
+        Value::Text(text) => write_string(out, text),
+        Value::Blob(bytes) => {
+            out.extend_from_slice(b"{\"base64\":");
+            write_base64(out, bytes);
+            out.push(b'}');
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Requests that belong together: the streams of libSQL's protocol (`hrana`), and the transactions
+//! of `/db/transactions` (`transactions`). Each has a [`Session`], which runs the SQL and checks
+//! the permissions.
+//!
+//! Between two requests the client has a `ticket`, and the session waits in the `registry` of the
+//! node that began it. Other nodes send their requests there (`relay`).
+//!
+//! No worker waits for the log, for the write lock or for another node: see [`when_done`].
+
+mod hrana;
+mod registry;
+mod relay;
+mod ticket;
+mod transactions;
+
+pub use hrana::fuzz_hrana;
+
+use crate::engine::{ByteBudget, Executor, Response, is_upgrade};
+use crate::front::ApiCall;
+use crate::params::{self, Params};
+use crate::reply::{self, ApiReply};
+use crate::router::{self, Route};
+use crate::{handlers, statements};
+use ferrolite_base::auth::{AccessControl, Credentials, Origin, Permission, Verdict};
+use ferrolite_base::command::request_id::split_at_lifetime;
+use ferrolite_base::command::{FeatureLevel, SessionState};
+use ferrolite_base::config::ServerConfig;
+use ferrolite_base::sys::admission::Permit;
+use ferrolite_base::sys::budget;
+use ferrolite_replica::coordinator::relay::{NodeTag, node_tag};
+use ferrolite_replica::coordinator::{
+    Answer, Coordinator, Progress, RequestOptions, ServeWrites, Session,
+};
+use ferrolite_transport::net::AnswerSender;
+use registry::Registry;
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
+
+/// What all streams of a node share.
+pub struct Streams {
+    pub(crate) coordinator: Arc<Coordinator>,
+    access: Arc<AccessControl>,
+    own: NodeTag,
+    result_bytes_max: usize,
+    registry: Arc<Registry>,
+    /// The memory of all SQL texts that clients have stored.
+    texts: Arc<ByteBudget>,
+    /// The memory of all results that wait in cursors of WebSockets.
+    cursors: Arc<ByteBudget>,
+    /// The bytes of all requests on WebSockets that wait for their responses.
+    queued: Arc<ByteBudget>,
+    executor: OnceLock<Executor>,
+}
+
+/// A request, from a client or from the node that the client has reached.
+struct StreamRequest {
+    /// Decoded.
+    path: String,
+    query: String,
+    params: Params,
+    caller: Credentials,
+    key: Option<Box<[u8]>>,
+    body: Vec<u8>,
+}
+
+/// Where the response goes.
+enum ReplyTo {
+    /// With the permission for a large body.
+    Client(ApiReply, Option<Permit>),
+    Node(AnswerSender, Executor),
+}
+
+impl Streams {
+    pub fn new(
+        coordinator: Arc<Coordinator>,
+        access: Arc<AccessControl>,
+        config: &ServerConfig,
+    ) -> Arc<Streams> {
+        let common_bytes = budget::get().common_bytes;
+        Arc::new(Streams {
+            own: node_tag(&coordinator.meta().id),
+            registry: Registry::new(coordinator.timer().clone(), config.transaction_idle),
+            coordinator,
+            access,
+            result_bytes_max: usize::try_from(config.db.result_bytes_max).unwrap_or(usize::MAX),
+            texts: ByteBudget::common(common_bytes / 3),
+            cursors: ByteBudget::common(common_bytes / 3 * 2),
+            queued: ByteBudget::common(common_bytes),
+            executor: OnceLock::new(),
+        })
+    }
+
+    /// From now on, the requests that other nodes forward run on `executor`.
+    pub fn attach(self: &Arc<Self>, executor: Executor) {
+        let _ = self.executor.set(executor.clone());
+        self.coordinator.parts.workers.attach(Box::new(move |work| executor.run(work)));
+        let streams = Arc::downgrade(self);
+        self.coordinator.parts.relay.attach(Box::new(move |caller, request, reply| {
+            if let Some(streams) = streams.upgrade() {
+                relay::receive(streams, caller, request, reply);
+            }
+        }));
+    }
+
+    /// The HTTP streams that only this node can continue.
+    pub fn held(&self) -> HashSet<ticket::StreamId> {
+        self.registry.held()
+    }
+
+    /// Whether a request that has passed the checks of `front` is for [`Streams::handle`].
+    pub(crate) fn takes(route: &Route, call: &ApiCall) -> bool {
+        route.has_sessions()
+            || route.path == "/"
+                && call.request.method == "GET"
+                && is_upgrade(&call.request.headers)
+    }
+
+    pub(crate) fn handle(self: &Arc<Self>, route: &Route, mut call: ApiCall, reply: ApiReply) {
+        if !route.has_sessions() {
+            return hrana::socket::open(self, call, reply);
+        }
+        let path = params::decode_path(&call.request.path).unwrap_or_default().into_owned();
+        let content_type = call.request.headers.get("content-type").unwrap_or_default();
+        let is_script =
+            route.path == router::TRANSACTIONS && content_type.starts_with("text/plain");
+        let read = handlers::idempotency_key(&call).and_then(|key| {
+            let body = handlers::body(&mut call)?;
+            Ok((key, if is_script { transactions::of_script(body)? } else { body }))
+        });
+        let (key, body) = match read {
+            Ok(read) => read,
+            Err(response) => return reply.send(readable(route, response)),
+        };
+        // The request may go to a node that knows no lifetimes.
+        let has_lifetimes = || self.coordinator.replica.has_level(FeatureLevel::SIXTH);
+        let key =
+            key.map(|key| if has_lifetimes() { key } else { split_at_lifetime(&key)[0].into() });
+        let ApiCall { request, params, caller, turn: permit, .. } = call;
+        let asked = StreamRequest { path, query: request.query, params, caller, key, body };
+        self.serve(asked, ReplyTo::Client(reply, permit));
+    }
+
+    fn serve(self: &Arc<Self>, asked: StreamRequest, reply_to: ReplyTo) {
+        match asked.path.starts_with(router::TRANSACTIONS) {
+            true => transactions::serve(self, asked, reply_to),
+            false => hrana::pipeline::serve(self, asked, reply_to),
+        }
+    }
+
+    fn session(&self, state: SessionState) -> Session {
+        let session = self.coordinator.open_session(&self.access, state);
+        session.expect("a coordinator has sessions").with_response_limit(self.result_bytes_max)
+    }
+
+    /// Whether a request must go to `holder`. It is forwarded only once.
+    fn is_elsewhere(&self, holder: NodeTag, reply_to: &ReplyTo) -> bool {
+        holder != self.own && matches!(reply_to, ReplyTo::Client(..))
+    }
+}
+
+/// Whether a request has the ticket of a stream that may hold the write lock. `start` is the start
+/// of its body, where drivers put the baton.
+pub(crate) fn continues(path: &str, caller: &Credentials, start: &[u8]) -> bool {
+    let text = match path.strip_prefix(router::TRANSACTIONS) {
+        Some(rest) => rest.split('/').nth(1),
+        None if router::find(path).is_some_and(|route| route.is_hrana()) => {
+            let mut parts = start.split(|byte| *byte == b'"').skip_while(|part| *part != b"baton");
+            parts.nth(2).and_then(|baton| std::str::from_utf8(baton).ok())
+        }
+        None => None,
+    };
+    text.and_then(|text| ticket::Ticket::decode(text, caller))
+        .is_some_and(|ticket| ticket.kind != ticket::Kind::Free)
+}
+
+/// Whether a client may have a session: it may read, or write.
+pub(crate) fn admission(access: &AccessControl, caller: &Credentials, origin: Origin) -> Verdict {
+    let check = |needed: &[Permission]| access.check(caller, Some(origin), needed);
+    // Both come first, so that every password that a session will check counts as a guess.
+    match check(&[Permission::Query, Permission::Execute]) {
+        Verdict::Refused => match check(&[Permission::Query]) {
+            Verdict::Refused => check(&[Permission::Execute]),
+            verdict => verdict,
+        },
+        verdict => verdict,
+    }
+}
+
+/// The response to a client that [`admission`] has refused.
+pub(crate) fn unauthorized(caller: &Credentials) -> Response {
+    hrana::HranaError::unauthorized(caller).response(401)
+}
+
+/// A refusal in the form that the clients of `route` show to their users.
+pub(crate) fn readable(route: &Route, refusal: Response) -> Response {
+    if route.is_hrana() && refusal.status >= 400 {
+        hrana::HranaError::reword(refusal)
+    } else {
+        refusal
+    }
+}
+
+/// The key with which a COMMIT asks for its verdict: only the lifetime, because the client's own
+/// part may stand for another request.
+fn without_own_part(key: &[u8]) -> Box<[u8]> {
+    split_at_lifetime(key)[1].into()
+}
+
+/// The handler of the routes if the front has no [`Streams`].
+pub(crate) fn unavailable(_: ApiCall, reply: ApiReply) {
+    reply.send(reply::text_error(501, "transactions are not available on this server"));
+}
+
+/// `GET /v2` and the like.
+pub(crate) fn version(_: ApiCall, reply: ApiReply) {
+    reply.send(reply::body(200, "text/plain", "This is Hrana over HTTP, with JSON.\n"));
+}
+
+/// `GET /version`. DBeaver's driver sends no token, and expects a name, a number and a remark.
+pub(crate) fn server_version(_: ApiCall, reply: ApiReply) {
+    let version = concat!("ferrolite ", env!("CARGO_PKG_VERSION"), " (SQLite)");
+    reply.send(reply::body(200, "text/plain", version));
+}
+
+/// `GET /info`, the first request of an embedded replica. After an error here, some drivers change
+/// to gRPC, where they report every refusal as a timeout. So the next request is refused.
+pub(crate) fn replica_info(_: ApiCall, reply: ApiReply) {
+    reply.send(reply::json("{\"current_generation\":1}"));
+}
+
+/// The downloads and uploads of an embedded replica. Drivers would retry after a status of 5xx.
+pub(crate) fn refuse_replica(_: ApiCall, reply: ApiReply) {
+    let text = "Ferrolite does not support embedded replicas: remove syncUrl or sync_url, and \
+                connect to this URL directly";
+    reply.send(reply::body(404, "text/plain", text));
+}
+
+impl StreamRequest {
+    fn options(&self) -> RequestOptions {
+        let (callers, idempotency_key) = (self.caller.clone().into(), self.key.clone());
+        RequestOptions { callers, idempotency_key, ..self.params.read_options() }
+    }
+
+    /// The body as statements of our own API. It may be empty.
+    fn statements(&self) -> Result<Vec<ferrolite_base::command::Statement>, statements::BodyError> {
+        match statements::parse_statements(&self.body) {
+            Err(statements::BodyError::NoStatements) => Ok(Vec::new()),
+            Err(_) if self.body.trim_ascii().is_empty() => Ok(Vec::new()),
+            parsed => parsed,
+        }
+    }
+}
+
+impl ReplyTo {
+    fn send(self, response: Response) {
+        match self {
+            ReplyTo::Client(reply, _permit) => reply.send(response),
+            ReplyTo::Node(reply, _) => reply.send(relay::encode_response(response)),
+        }
+    }
+
+    /// Runs `work` on a worker. Any thread may call it.
+    fn resume(self, work: impl FnOnce(ReplyTo) + Send + 'static) {
+        match self {
+            ReplyTo::Client(reply, permit) => {
+                reply.resume(move |reply| work(ReplyTo::Client(reply, permit)))
+            }
+            ReplyTo::Node(reply, executor) => {
+                let same = executor.clone();
+                executor.run(Box::new(move || work(ReplyTo::Node(reply, same))));
+            }
+        }
+    }
+}
+
+/// Calls `then` on a worker when a session has its response. If the client's connection is closed
+/// before, the session is dropped, which rolls it back.
+fn when_done(
+    progress: Progress,
+    reply_to: ReplyTo,
+    then: impl FnOnce(Session, Answer, ReplyTo) + Send + 'static,
+) {
+    match progress {
+        Progress::Done(session, result) => then(session, result, reply_to),
+        Progress::Waits(waiting) => waiting.then(move |ready| {
+            reply_to.resume(move |reply_to| when_done(ready.resume(), reply_to, then))
+        }),
+    }
+}

@@ -1,0 +1,179 @@
+//! Forwards a request to the node that holds its stream, and brings the response back.
+//!
+//! ```text
+//! request  = path, "\n", query, "\n", idempotency key, "\n", body
+//! response = status, "\n", content type, "\n", body
+//! ```
+//!
+//! The line break before the lifetime of a key (feature level 6) travels as "\r".
+//!
+//! From feature level 5 on, the password stays here. The holder has it from the request that began
+//! the stream, and gets a proof that this request has the same one. If the stream has ended, the
+//! forwarding node goes on, because that may take the password.
+//!
+//! ```text
+//! request  = "@", stream id (16 bytes), proof (32 bytes), the request as above
+//! response = as above, or "@" and perhaps the sequence u32 of the last baton that was used
+//! ```
+
+use super::ticket::{StreamId, Ticket};
+use super::{ReplyTo, StreamRequest, Streams};
+use crate::engine::{Response, ResponseBody};
+use crate::params::Params;
+use crate::{headers, reply};
+use ferrolite_base::auth::Credentials;
+use ferrolite_transport::net::{AnswerSender, CallAnswer, CallError};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// No path and no status begins with it.
+const VOUCHED: u8 = b'@';
+
+/// Why the holder has not served a request.
+pub(super) enum RelayError {
+    /// It no longer has the stream. This node's registry now gives the same refusal.
+    Ended,
+    Failed(CallError),
+}
+
+/// A request on its way to another node.
+pub(super) struct Request {
+    ticket: Ticket,
+    caller: Credentials,
+    bytes: Vec<u8>,
+    timeout: Duration,
+}
+
+impl Request {
+    pub fn of(streams: &Streams, asked: &StreamRequest, ticket: Ticket) -> Request {
+        // The other node may wait for the write lock, and then for the log.
+        let timeout =
+            asked.params.timeout.saturating_mul(2).saturating_add(asked.params.db_timeout);
+        let (mut caller, mut bytes) = (asked.caller.clone(), encode(asked));
+        if !caller.password().is_empty() && streams.coordinator.replica.withholds_passwords() {
+            let proof = proof(&ticket.id, &caller);
+            bytes.splice(..0, [&[VOUCHED][..], &ticket.id, proof.as_bytes()].concat());
+            caller = caller.without_password();
+        }
+        Request { ticket, caller, bytes, timeout }
+    }
+}
+
+fn proof(id: &StreamId, caller: &Credentials) -> blake3::Hash {
+    let mut hasher = blake3::Hasher::new_derive_key("ferrolite stream: proof of the password");
+    hasher.update(id).update(caller.password().as_bytes()).finalize()
+}
+
+/// The id and the proof of a request that comes without its password, and their length.
+fn vouched(bytes: &[u8]) -> Option<(StreamId, blake3::Hash, usize)> {
+    let (id, rest) = bytes.strip_prefix(&[VOUCHED])?.split_first_chunk()?;
+    let (proof, rest) = rest.split_first_chunk()?;
+    Some((*id, blake3::Hash::from_bytes(*proof), bytes.len() - rest.len()))
+}
+
+/// Responds with what the holder says. Without a response from there, `failed` runs on a worker.
+pub(super) fn forward(
+    streams: &Streams,
+    request: Request,
+    reply_to: ReplyTo,
+    failed: impl FnOnce(RelayError, ReplyTo) + Send + 'static,
+) {
+    let (ticket, registry) = (request.ticket, Arc::clone(&streams.registry));
+    streams.coordinator.relay(
+        ticket.holder,
+        request.caller,
+        request.bytes,
+        request.timeout,
+        move |relayed| {
+            if let Ok([VOUCHED, spent @ ..]) = relayed.as_deref() {
+                if let Ok(sequence) = spent.try_into().map(u32::from_le_bytes) {
+                    // An error means that this node knows it already.
+                    let _ = registry.spend(&Ticket { sequence, ..ticket });
+                }
+                return reply_to.resume(move |reply_to| failed(RelayError::Ended, reply_to));
+            }
+            let unreadable = || CallError::Unknown("its response cannot be decoded".to_owned());
+            match relayed.and_then(|bytes| response(bytes).ok_or_else(unreadable)) {
+                Ok(response) => reply_to.resume(move |reply_to| reply_to.send(response)),
+                Err(error) => {
+                    reply_to.resume(move |reply_to| failed(RelayError::Failed(error), reply_to))
+                }
+            }
+        },
+    );
+}
+
+/// Serves the request of another node on a worker.
+pub(super) fn receive(
+    streams: Arc<Streams>,
+    mut caller: Credentials,
+    mut bytes: Vec<u8>,
+    to: AnswerSender,
+) {
+    if let Some((id, claimed, length)) = vouched(&bytes) {
+        bytes.drain(..length);
+        match streams.registry.user_of(&id) {
+            Ok(user) if user.username() == caller.username() && proof(&id, &user) == claimed => {
+                caller = user;
+            }
+            // Without the password, the caller is a stranger to the stream.
+            Ok(_) => {}
+            Err(spent) => {
+                let spent = spent.into_iter().flat_map(u32::to_le_bytes);
+                return to.send(CallAnswer::Stream([VOUCHED].into_iter().chain(spent).collect()));
+            }
+        }
+    }
+    let executor = streams.executor.get().cloned().unwrap_or_default();
+    ReplyTo::Node(to, executor).resume(move |reply_to| match decode(caller, bytes) {
+        Some(asked) => streams.serve(asked, reply_to),
+        None => reply_to.send(reply::text_error(400, "a forwarded request cannot be read")),
+    });
+}
+
+pub(super) fn encode_response(response: Response) -> CallAnswer {
+    let content_type = response.headers.iter().find(|(name, _)| *name == headers::CONTENT_TYPE);
+    let content_type = content_type.map_or(headers::TEXT, |(_, value)| value);
+    let mut bytes = format!("{}\n{content_type}\n", response.status).into_bytes();
+    if let ResponseBody::Bytes(body) = &response.body {
+        bytes.extend_from_slice(body);
+    }
+    CallAnswer::Stream(bytes)
+}
+
+fn encode(asked: &StreamRequest) -> Vec<u8> {
+    let key = asked.key.iter().flatten().map(|byte| if *byte == b'\n' { b'\r' } else { *byte });
+    [asked.path.as_bytes(), asked.query.as_bytes(), &Vec::from_iter(key), &asked.body].join(&b'\n')
+}
+
+fn decode(caller: Credentials, bytes: Vec<u8>) -> Option<StreamRequest> {
+    let ([path, query, key], body) = split(bytes)?;
+    let key = (!key.is_empty()).then(|| key.replace('\r', "\n").into_bytes().into());
+    Some(StreamRequest { path, params: Params::parse(&query).ok()?, query, caller, key, body })
+}
+
+fn response(bytes: Vec<u8>) -> Option<Response> {
+    let ([status, content_type], body) = split(bytes)?;
+    Some(reply::body(status.parse().ok()?, &content_type, body))
+}
+
+/// The first lines, and the rest.
+fn split<const N: usize>(mut bytes: Vec<u8>) -> Option<([String; N], Vec<u8>)> {
+    let mut lines = [const { String::new() }; N];
+    let mut start = 0;
+    for line in &mut lines {
+        let end = start + memchr::memchr(b'\n', &bytes[start..])?;
+        *line = String::from_utf8(bytes[start..end].to_vec()).ok()?;
+        start = end + 1;
+    }
+    bytes.drain(..start);
+    Some((lines, bytes))
+}
+
+/// What is read from another node is written again in the same way.
+pub(super) fn fuzz(bytes: &[u8]) {
+    if let Some(asked) = decode(Credentials::anonymous(), bytes.to_vec()) {
+        assert_eq!(encode(&asked), bytes);
+    }
+    let _ = (vouched(bytes), response(bytes.to_vec()));
+}

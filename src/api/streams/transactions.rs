@@ -1,0 +1,339 @@
+//! `POST /db/transactions`, `/db/transactions/ID`, `.../commit` and `.../rollback`: a transaction
+//! over several requests, with the statements and results of `/db/request`.
+//!
+//! These are paths of their own and not a parameter of `/db/execute`, which an older node would
+//! ignore: it would commit the statement at once.
+
+use super::hrana::SqlStore;
+use super::registry::{Lease, Refusal, Stream};
+use super::relay::RelayError;
+use super::ticket::{Kind, Ticket};
+use super::{ReplyTo, StreamRequest, Streams, relay, when_done, without_own_part};
+use crate::engine::Response;
+use crate::params::{self, Flag};
+use crate::{headers, reply, router, statements};
+use ferrolite_base::command::request_id::commit_key;
+use ferrolite_base::command::{
+    Code, Condition, FeatureLevel, SessionState, SqlError, Statement, StatementResult, Step,
+    StepResult,
+};
+use ferrolite_base::sys::random;
+use ferrolite_base::text::script;
+use ferrolite_replica::coordinator::{Answer, RequestOptions, Session, split_statements};
+use ferrolite_sql::json::{self, EncodeOptions, ResponseTail, ResultEncoder};
+use ferrolite_sql::policy::pragma;
+use ferrolite_sql::policy::settings::{PragmaSetting, PragmaSettings};
+use ferrolite_transport::net::CallError;
+use std::sync::Arc;
+use std::time::Instant;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Begin,
+    Work,
+    Commit,
+    Rollback,
+}
+
+/// A request for a transaction.
+struct Exchange {
+    streams: Arc<Streams>,
+    asked: StreamRequest,
+    verb: Verb,
+    ticket: Ticket,
+    started: Instant,
+}
+
+/// Makes a list of statements of a body with the type `text/plain`.
+pub(super) fn of_script(mut body: Vec<u8>) -> Result<Vec<u8>, Response> {
+    if body.trim_ascii().is_empty() {
+        return Ok(body);
+    }
+    script::normalize_line_ends(&mut body);
+    let script =
+        statements::plain_statement(body).map_err(|error| reply::text_error(400, error))?;
+    let mut list = Vec::new();
+    json::write_array(&mut list, split_statements(&script.sql), |out, sql| {
+        json::write_string(out, sql.as_bytes());
+    });
+    Ok(list)
+}
+
+pub(super) fn serve(streams: &Arc<Streams>, asked: StreamRequest, reply_to: ReplyTo) {
+    let (verb, ticket) = match target(streams, &asked) {
+        Ok(target) => target,
+        Err(response) => return reply_to.send(response),
+    };
+    let started = Instant::now();
+    let exchange = Exchange { streams: Arc::clone(streams), asked, verb, ticket, started };
+    let steps = match exchange.steps() {
+        Ok(steps) => steps,
+        Err(response) => return reply_to.send(response),
+    };
+    if verb == Verb::Begin {
+        let is_overridable = is_overridable(&exchange.asked.query);
+        let session = streams.session(ticket.state).using_transaction_mode(is_overridable);
+        return exchange.run(session, None, steps, reply_to);
+    }
+    if streams.is_elsewhere(ticket.holder, &reply_to) {
+        return exchange.forward(steps, reply_to);
+    }
+    continue_here(exchange, steps, reply_to);
+}
+
+fn continue_here(exchange: Exchange, steps: Vec<Step>, reply_to: ReplyTo) {
+    let Exchange { streams, ticket, verb, .. } = &exchange;
+    match streams.registry.claim(ticket, &exchange.asked.caller) {
+        Ok((stream, lease)) => exchange.run(stream.session, Some(lease), steps, reply_to),
+        Err(Refusal::Gone) if *verb == Verb::Commit => exchange.inquire(steps, reply_to),
+        Err(Refusal::Gone | Refusal::WrongPassword) => reply_to.send(not_open(streams)),
+        Err(Refusal::Used) => {
+            let text = "another request of this transaction is still running";
+            reply_to.send(failure(423, "TRANSACTION_IN_USE", text));
+        }
+    }
+}
+
+/// What the path asks for.
+fn target(streams: &Streams, asked: &StreamRequest) -> Result<(Verb, Ticket), Response> {
+    let rest = asked.path[router::TRANSACTIONS.len()..].trim_end_matches('/');
+    if rest.is_empty() {
+        let id = random::bytes().map_err(|error| reply::text_error(500, error))?;
+        let (kind, holder, state) = (Kind::Transaction, streams.own, initial_state(&asked.query)?);
+        let (began_after, has_own_verdict) = (streams.coordinator.replica.applied_index(), false);
+        let ticket = Ticket { kind, holder, id, sequence: 0, state, began_after, has_own_verdict };
+        return Ok((Verb::Begin, ticket));
+    }
+    let rest = rest.strip_prefix('/').ok_or_else(|| reply::empty(404))?;
+    let (id, verb) = match rest.split_once('/') {
+        None => (rest, Verb::Work),
+        Some((id, "commit")) => (id, Verb::Commit),
+        Some((id, "rollback")) => (id, Verb::Rollback),
+        Some(_) => return Err(reply::empty(404)),
+    };
+    let ticket =
+        Ticket::decode(id, &asked.caller).filter(|ticket| ticket.kind == Kind::Transaction);
+    let unknown = || failure(404, "TRANSACTION_UNKNOWN", "unknown transaction id");
+    Ok((verb, ticket.ok_or_else(unknown)?))
+}
+
+impl Exchange {
+    fn steps(&self) -> Result<Vec<Step>, Response> {
+        let mut statements = self.asked.statements().map_err(bad_request)?;
+        statements.retain(|statement| !statement.sql.is_empty());
+        let first = match self.verb {
+            Verb::Commit | Verb::Rollback if !statements.is_empty() => {
+                let text = "commit and rollback take no statements: send them before";
+                return Err(bad_request(text));
+            }
+            Verb::Begin => Some(begin(&self.asked.query)?),
+            Verb::Work => None,
+            Verb::Commit => Some("COMMIT"),
+            Verb::Rollback => Some("ROLLBACK"),
+        };
+        let first = first.map(|sql| Statement { sql: sql.to_owned(), parameters: Vec::new() });
+        // A statement can end the transaction. Those after it must not run on their own.
+        let guarded = statements.into_iter().map(|statement| Step {
+            condition: Some(Condition::Not(Box::new(Condition::IsAutocommit))),
+            statement,
+        });
+        Ok(first.map(Step::new).into_iter().chain(guarded).collect())
+    }
+
+    /// Every commit has a key, so that every commit can be repeated.
+    fn options(&self) -> RequestOptions {
+        let mut options = self.asked.options();
+        if self.ticket.has_own_verdict {
+            let of_client = options.idempotency_key.unwrap_or_default();
+            options.idempotency_key = Some(commit_key(&of_client, &self.ticket.id));
+        }
+        let key = || format!("transaction-{:032x}", u128::from_be_bytes(self.ticket.id));
+        options.idempotency_key.get_or_insert_with(|| key().into_bytes().into());
+        options
+    }
+
+    fn forward(self, steps: Vec<Step>, reply_to: ReplyTo) {
+        let streams = Arc::clone(&self.streams);
+        let request = relay::Request::of(&streams, &self.asked, self.ticket);
+        relay::forward(&streams, request, reply_to, move |why, reply_to| match why {
+            RelayError::Ended => continue_here(self, steps, reply_to),
+            _ if self.verb == Verb::Commit => self.inquire(steps, reply_to),
+            RelayError::Failed(CallError::NotSent(why)) => {
+                let text = format!("the node of this transaction cannot be reached: {why}");
+                reply_to.send(failure(503, Code::UNAVAILABLE.name(), &text));
+            }
+            RelayError::Failed(CallError::Unknown(why)) => {
+                let text =
+                    format!("the node of this transaction gave no answer: {why} (outcome unknown)");
+                reply_to.send(failure(502, Code::OUTCOME_UNKNOWN.name(), &text));
+            }
+        });
+    }
+
+    /// Without its transaction, a COMMIT asks the log what has become of its key.
+    fn inquire(mut self, steps: Vec<Step>, reply_to: ReplyTo) {
+        if self.ticket.has_own_verdict {
+            self.asked.key = self.asked.key.as_deref().map(without_own_part);
+        }
+        let session = self.streams.session(self.ticket.state).asking_since(self.ticket.began_after);
+        self.run(session, None, steps, reply_to);
+    }
+
+    fn run(self, session: Session, lease: Option<Lease>, steps: Vec<Step>, reply_to: ReplyTo) {
+        let progress = session.run(steps, self.options());
+        when_done(progress, reply_to, move |session, result, reply_to| {
+            let Answer::Steps { results, .. } = result else { unreachable!("steps were run") };
+            reply_to.send(self.finish(session, lease, results));
+        });
+    }
+
+    fn finish(
+        mut self,
+        session: Session,
+        lease: Option<Lease>,
+        results: Vec<Option<StepResult>>,
+    ) -> Response {
+        let mut results = results.into_iter();
+        if self.verb != Verb::Work
+            && let Some(Some(Err(error))) = results.next()
+        {
+            return failure(status(&error), error.code.name(), &error.message);
+        }
+        let raft_index = session.raft_index().filter(|_| self.asked.params.has(Flag::RaftIndex));
+        let is_open = !session.is_autocommit();
+        if is_open {
+            // Only now: a node that has just started learns the level while it serves the request.
+            self.ticket.has_own_verdict |=
+                self.verb == Verb::Begin && session.level() >= FeatureLevel::FIFTH;
+            let stream = Stream { session, texts: SqlStore::new(&self.streams.texts) };
+            let held = self.streams.registry.hold(&self.ticket, &self.asked.caller, stream, lease);
+            if let Err(full) = held {
+                return failure(503, Code::LIMIT.name(), &full.text());
+            }
+        }
+        self.results_response(results, raft_index.map_or(0, |index| index.0), is_open)
+    }
+
+    fn results_response(
+        &self,
+        results: impl ExactSizeIterator<Item = Option<StepResult>>,
+        raft_index: u64,
+        is_open: bool,
+    ) -> Response {
+        let params = &self.asked.params;
+        let time = params.has(Flag::Timings).then(|| self.started.elapsed().as_secs_f64());
+        let mut encoder = ResultEncoder::for_client(EncodeOptions {
+            associative: params.has(Flag::Associative),
+            // Only the request as a whole is timed.
+            timings: time.is_some() && results.len() == 1,
+            blob_array: params.has(Flag::BlobArray),
+            exact: params.has(Flag::Exact),
+            pretty: false,
+            bytes_max: self.streams.result_bytes_max,
+        });
+        for result in results {
+            encoder.push(&statement_result(result, time.unwrap_or_default()));
+        }
+        let mut body =
+            encoder.finish(&ResponseTail { time, raft_index, ..ResponseTail::default() });
+        if is_open {
+            body.pop();
+            body.extend_from_slice(b",\"transaction\":");
+            json::write_string(&mut body, self.ticket.encode(&self.asked.caller).as_bytes());
+            body.push(b'}');
+        }
+        reply::json(if params.has(Flag::Pretty) { json::indent(&body) } else { body })
+    }
+}
+
+/// The state after each `pragma=NAME:VALUE`.
+fn initial_state(query: &str) -> Result<SessionState, Response> {
+    let mut state = SessionState::native();
+    for given in query.split('&').filter_map(|pair| pair.strip_prefix("pragma=")) {
+        let text = params::decode_path(given).unwrap_or_default().to_ascii_lowercase();
+        let known = text
+            .split_once(':')
+            .and_then(|(name, value)| Some((PragmaSetting::named(name)?, value)));
+        let (setting, value) = known.ok_or_else(|| {
+            bad_request(format!("pragma must be a setting such as foreign_keys:on, not {given}"))
+        })?;
+        let value = pragma::value(setting, value);
+        match setting {
+            PragmaSetting::DeferForeignKeys => state.defers_foreign_keys = value != 0,
+            _ => {
+                state.pragmas = PragmaSettings::decode(state.pragmas).with(setting, value).encode()
+            }
+        }
+    }
+    Ok(state)
+}
+
+fn mode(query: &str) -> Option<&str> {
+    query.split('&').find_map(|pair| pair.strip_prefix("mode="))
+}
+
+/// Whether `-transaction-mode` applies. The shell asks for that beside a `mode`, which is all that
+/// an older node reads.
+fn is_overridable(query: &str) -> bool {
+    mode(query).is_none()
+        || query.split('&').any(|pair| pair.split('=').next() == Some("overridable"))
+}
+
+fn bad_request(why: impl ToString) -> Response {
+    failure(400, "BAD_REQUEST", &why.to_string())
+}
+
+fn begin(query: &str) -> Result<&'static str, Response> {
+    match mode(query) {
+        Some("concurrent") => Ok("BEGIN CONCURRENT"),
+        Some("deferred") => Ok("BEGIN DEFERRED"),
+        None | Some("immediate") => Ok("BEGIN IMMEDIATE"),
+        Some(other) => {
+            Err(bad_request(format!("mode must be concurrent, deferred or immediate, not {other}")))
+        }
+    }
+}
+
+fn statement_result(result: Option<StepResult>, time: f64) -> StatementResult {
+    match result {
+        Some(Ok(rows)) if rows.columns.is_empty() => StatementResult::Write {
+            last_insert_id: rows.last_insert_rowid.unwrap_or(0),
+            rows_affected: rows.rows_affected.unwrap_or(0).cast_signed(),
+            time,
+        },
+        Some(Ok(mut rows)) => {
+            rows.columns.iter_mut().for_each(|column| column.decl_type.make_ascii_lowercase());
+            StatementResult::Rows { columns: rows.columns, rows: rows.rows, time }
+        }
+        Some(Err(error)) => StatementResult::Error { text: error.message, is_read: false },
+        None => {
+            let text = "not run: the transaction has ended".to_owned();
+            StatementResult::Error { text, is_read: false }
+        }
+    }
+}
+
+/// The status if BEGIN, COMMIT or ROLLBACK fails.
+fn status(error: &SqlError) -> u16 {
+    match error.code {
+        Code::UNAUTHORIZED => 401,
+        Code::FORGOTTEN => 410,
+        Code::UNAVAILABLE | Code::OUTCOME_UNKNOWN | Code::LIMIT => 503,
+        _ => 409,
+    }
+}
+
+fn not_open(streams: &Streams) -> Response {
+    let text = format!(
+        "this transaction is not open: it has ended, was idle for {} s (-transaction-idle), or its node has restarted",
+        streams.registry.silence_max.as_secs_f64()
+    );
+    failure(404, "TRANSACTION_UNKNOWN", &text)
+}
+
+fn failure(status: u16, code: &str, text: &str) -> Response {
+    let mut body = b"{\"results\":[],\"error\":".to_vec();
+    json::write_string(&mut body, text.as_bytes());
+    body.extend_from_slice(format!(",\"code\":\"{code}\"}}").as_bytes());
+    reply::body(status, headers::JSON, body)
+}

@@ -1,0 +1,228 @@
+//! Writes the SQL that creates the missing tables of a dump, and that continues their ids.
+
+use super::ddl::Definitions;
+use super::destination::{Destination, Target, free_name};
+use super::engine::Engine;
+use super::schema::{ForeignKey, Index, Table};
+use super::tokens::Name;
+use crate::layout;
+use crate::message::Message;
+use ferrolite_sql::quote::{identifier, literal};
+use std::collections::HashSet;
+
+pub struct Creator<'a> {
+    pub engine: Engine,
+    pub found: &'a Definitions,
+    /// One for each table of the dump. `None`: it is not imported.
+    pub destinations: &'a [Option<Destination>],
+    /// The names of all tables and indexes, in lower case.
+    pub taken: HashSet<String>,
+    pub statements: Vec<String>,
+    pub closing: Vec<String>,
+    pub notes: Vec<Message>,
+    /// The sequences that the ids of a table continue.
+    pub continued: HashSet<Name>,
+}
+
+/// What these columns of the dump are in the database. `None`: one of them is left out.
+fn targets<'a, 'b>(
+    table: &Table,
+    destination: &'a Destination,
+    names: impl IntoIterator<Item = &'b String>,
+) -> Option<Vec<&'a Target>> {
+    names.into_iter().map(|name| destination.columns[table.position(name)?].as_ref()).collect()
+}
+
+/// What a counter was at a time. `earlier` has the time of each change and the value before it.
+fn value_at(time: u64, earlier: &[(u64, Option<i64>)], last: Option<i64>) -> Option<i64> {
+    earlier.iter().find(|(changed, _)| *changed > time).map_or(last, |(_, before)| *before)
+}
+
+fn listed(targets: &[&Target]) -> String {
+    targets.iter().map(|target| identifier(&target.name)).collect::<Vec<_>>().join(", ")
+}
+
+impl Creator<'_> {
+    pub fn add(&mut self, table: &Table, destination: &Destination) {
+        let id = match &destination.existing {
+            None => self.create(table, destination),
+            Some(existing) => {
+                let key = existing.primary_key.first().filter(|_| existing.has_autoincrement);
+                key.cloned()
+            }
+        };
+        let Some(id) = id else { return };
+        // A dump of data alone does not say whose a sequence is, but PostgreSQL's name for it does.
+        let usual = Name { bare: format!("{}_{id}_seq", table.name.bare), ..table.name.clone() };
+        let column = table.position(&id).map(|at| &table.columns[at]);
+        let sequence = column.and_then(|it| it.sequence.clone()).unwrap_or(usual);
+        let last_at = |time: u64| {
+            let last = self.found.sequences.get(&sequence).and_then(|(_, last)| *last);
+            let earlier = self.found.earlier_ids.get(&sequence).map_or(&[][..], Vec::as_slice);
+            let last = value_at(time, earlier, last).or(column.and_then(|it| it.last_id));
+            last.or(value_at(time, &table.earlier_ids, table.last_id)).filter(|last| *last > 0)
+        };
+        // Rows without an id are numbered from where the counter stands at the first of them.
+        let gaps = column.map_or(table.filled, |it| it.seen.gaps);
+        let (from, to) = gaps.unwrap_or((u64::MAX, u64::MAX));
+        let (first, middle, last) = (last_at(from), last_at(to), last_at(u64::MAX));
+        let name = literal(&destination.name);
+        let raise = |last: i64| {
+            format!(
+                "UPDATE sqlite_sequence SET seq = max(seq, {last}) WHERE name = {name}; \
+                 INSERT INTO sqlite_sequence(name, seq) SELECT {name}, {last} \
+                 WHERE {name} NOT IN (SELECT name FROM sqlite_sequence)"
+            )
+        };
+        self.statements.extend(first.map(|first| match destination.is_new() {
+            true => format!("INSERT INTO sqlite_sequence(name, seq) VALUES({name}, {first})"),
+            false => raise(first),
+        }));
+        self.closing.extend(last.filter(|_| last != first).map(raise));
+        let has_given = column.is_some_and(|it| it.seen.fields > it.seen.nulls.count);
+        let cause = match self.continued.insert(sequence) {
+            false => "another table uses the same sequence",
+            true if first != middle => "the script changes the counter between them",
+            true if has_given && self.engine == Engine::Postgres => "other rows have an id",
+            true => return,
+        };
+        if gaps.is_some() {
+            let text = format!(
+                "{}.{id}: rows without an id may get other ids than in {}, because {cause}. SQLite \
+                 continues from the highest id of the table",
+                destination.name,
+                self.engine.name()
+            );
+            self.notes.push(Message::at(table.line, text).changing());
+        }
+    }
+
+    fn leave_out(&mut self, line: u64, destination: &Destination, what: String) {
+        self.notes.push(Message::at(line, format!("left out of {}: {what}", destination.name)));
+    }
+
+    /// Gives the name of the column with `AUTOINCREMENT`, if there is one.
+    fn create(&mut self, table: &Table, destination: &Destination) -> Option<String> {
+        let key = targets(table, destination, &table.primary_key).unwrap_or_else(|| {
+            self.leave_out(table.line, destination, "the primary key, which lacks a column".into());
+            Vec::new()
+        });
+        let (mut items, mut id) = (Vec::new(), None);
+        for (column, target) in table.columns.iter().zip(&destination.columns) {
+            let Some(target) = target else { continue };
+            let is_key = key.iter().any(|part| part.name == target.name);
+            let is_rowid = is_key && key.len() == 1 && target.conversion.is_integer();
+            let mut item = format!("{} {}", identifier(&target.name), target.type_name);
+            item.truncate(item.trim_end().len());
+            // A column that was computed gets no value in new rows.
+            if column.is_required && !column.is_generated || is_key {
+                item += " NOT NULL";
+            }
+            if is_key && key.len() == 1 {
+                item += " PRIMARY KEY";
+            }
+            if column.is_serial && is_rowid {
+                item += " AUTOINCREMENT";
+                id = Some(column.name.clone());
+            } else if column.is_serial {
+                let what = format!(
+                    "the numbering of {}: SQLite numbers only an INTEGER PRIMARY KEY",
+                    target.name
+                );
+                self.leave_out(table.line, destination, what);
+            }
+            let default =
+                column.default.as_ref().and_then(|it| it.sql(self.engine, target.conversion));
+            items.push(default.map_or_else(|| item.clone(), |sql| format!("{item} DEFAULT {sql}")));
+        }
+        if key.len() > 1 {
+            items.push(format!("PRIMARY KEY ({})", listed(&key)));
+        }
+        for foreign in &table.foreign_keys {
+            match self.foreign_key(table, destination, foreign) {
+                Ok(item) => items.push(item),
+                Err(why) => {
+                    let (columns, parent) = (foreign.columns.join(", "), &foreign.parent);
+                    let what = format!("the foreign key ({columns}) to {parent}, because {why}");
+                    self.leave_out(foreign.line, destination, what);
+                }
+            }
+        }
+        let name = identifier(&destination.name);
+        self.statements.push(format!("CREATE TABLE {name}(\n  {}\n)", items.join(",\n  ")));
+        table.indexes.iter().for_each(|index| self.index(table, destination, index));
+        id
+    }
+
+    fn index(&mut self, table: &Table, destination: &Destination, index: &Index) {
+        let names = || index.columns.iter().map(|(name, _)| name);
+        let own = index.name.clone().unwrap_or_else(|| format!("{}_key", index.columns[0].0));
+        let Some(columns) = targets(table, destination, names()) else {
+            return self.leave_out(
+                index.line,
+                destination,
+                format!("the index {own}, which lacks a column"),
+            );
+        };
+        // In MySQL the name of an index belongs to its table, and is often that of a column.
+        let is_local = self.engine == Engine::Mysql || index.name.is_none();
+        let wanted = match is_local && !own.starts_with(&destination.name) {
+            true => format!("{}_{own}", destination.name),
+            false => own,
+        };
+        let terms = columns.iter().zip(&index.columns).map(|(target, (_, descends))| {
+            identifier(&target.name) + if *descends { " DESC" } else { "" }
+        });
+        self.statements.push(format!(
+            "CREATE {}INDEX {} ON {}({})",
+            if index.is_unique { "UNIQUE " } else { "" },
+            identifier(&free_name(&mut self.taken, &wanted)),
+            identifier(&destination.name),
+            terms.collect::<Vec<_>>().join(", ")
+        ));
+    }
+
+    fn foreign_key(
+        &self,
+        table: &Table,
+        destination: &Destination,
+        foreign: &ForeignKey,
+    ) -> Result<String, &'static str> {
+        let (no_parent, no_column) = ("that table is not imported", "it lacks a column");
+        let at = self.found.schema.resolve(&foreign.parent).ok_or(no_parent)?;
+        let parent = &self.found.schema.tables[at];
+        let other = self.destinations[at].as_ref().ok_or(no_parent)?;
+        let names = if foreign.parent_columns.is_empty() {
+            &parent.primary_key
+        } else {
+            &foreign.parent_columns
+        };
+        let own = targets(table, destination, &foreign.columns).ok_or(no_column)?;
+        let theirs = match &other.existing {
+            // A table without rows in the dump has no targets.
+            Some(existing) => {
+                let find = |name: &String| layout::find(&existing.columns, name);
+                names
+                    .iter()
+                    .map(|name| Some(identifier(&existing.columns[find(name)?].name)))
+                    .collect::<Option<Vec<_>>>()
+                    .map(|names| names.join(", "))
+            }
+            None => targets(parent, other, names).map(|targets| listed(&targets)),
+        };
+        let theirs =
+            theirs.filter(|_| names.len() == own.len() && !own.is_empty()).ok_or(no_column)?;
+        // MySQL allows any indexed columns. SQLite would refuse every write to the table.
+        let is_same = |key: Vec<&String>| {
+            key.len() == names.len()
+                && names.iter().all(|name| key.iter().any(|it| it.eq_ignore_ascii_case(name)))
+        };
+        let unique = parent.indexes.iter().filter(|index| index.is_unique);
+        let mut keys = unique.map(|index| index.columns.iter().map(|(name, _)| name).collect());
+        if !is_same(parent.primary_key.iter().collect()) && !keys.any(is_same) {
+            return Err("its columns there are not unique");
+        }
+        let (own, name) = (listed(&own), identifier(&other.name));
+        Ok(format!("FOREIGN KEY ({own}) REFERENCES {name}({theirs}){}", foreign.clauses))
+    }
+}

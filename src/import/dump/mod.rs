@@ -1,0 +1,243 @@
+//! Imports plain dumps and scripts for PostgreSQL and MySQL.
+//!
+//! None of their SQL is run. As for other files, a first pass sees every value and makes a plan,
+//! and a second pass writes ordinary INSERTs. No SQL parser from a library is used, because those
+//! hold a whole statement in memory and fail at the first one that they do not know.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `engine`, `sql_or_table`, `dialect`, `charset` | recognise a dump, its dialect and its encoding |
+//! | `statements`, `shape` | split SQL for that, and find patterns in it |
+//! | `lexer`, `tokens`, `reader`, `copy` | turn it into statements and rows |
+//! | `ddl`, `table_parser`, `column_default`, `schema` | find the tables in the statements |
+//! | `value`, `time`, `column_stats`, `first_pass` | the types, and what the first pass learns from the values |
+//! | `catalog`, `destination`, `create`, `plan` | the decisions |
+//! | `load` | the second pass |
+
+mod catalog;
+mod charset;
+mod column_default;
+mod column_stats;
+mod copy;
+mod create;
+mod ddl;
+mod destination;
+mod dialect;
+mod engine;
+mod first_pass;
+mod lexer;
+mod load;
+mod plan;
+mod reader;
+#[cfg(test)]
+mod row_tests;
+mod schema;
+#[cfg(test)]
+mod script_tests;
+mod shape;
+mod sql_or_table;
+mod statements;
+mod table_parser;
+#[cfg(test)]
+mod tests;
+mod time;
+mod tokens;
+mod value;
+
+pub use engine::{Engine, refusal, script_refusal};
+pub use plan::DumpPlan;
+
+use crate::batches::{Outcome, write_rows};
+use crate::first_pass::Progress;
+use crate::message::{Message, changes_first};
+use crate::options::{Format, Named, Options};
+use crate::read::{self, Choice, Content, Input, Text};
+use crate::row_size::{self, LargeRows};
+use crate::target::{Database, run_all};
+use encoding_rs::{Encoding, UTF_8};
+use engine::{Recognised, TEXT_ARCHIVE, recognise, unsupported};
+use ferrolite_base::text::file::utf16;
+use reader::Reader;
+use std::io::{self, Read};
+
+pub struct Dump {
+    engine: Engine,
+    input: Input,
+    content: Content,
+    options: Options,
+    /// PowerShell saves the output of a program so.
+    utf16: Option<&'static Encoding>,
+    notes: Vec<Message>,
+    /// Only its statements show that it is a dump.
+    is_guessed: bool,
+}
+
+fn or_table(error: Message) -> Message {
+    error.hint("format", "csv", "reads it as a table, if it is no SQL")
+}
+
+impl Dump {
+    /// `None`: the file is no SQL, or the options name another format. `name` is that of the file,
+    /// or empty.
+    pub fn open(input: &Input, name: &str, options: &Options) -> Result<Option<Dump>, Message> {
+        let named = match options.format {
+            Some(Format::Postgres) => Some(Engine::Postgres),
+            Some(Format::Mysql) => Some(Engine::Mysql),
+            Some(_) => return Ok(None),
+            None => None,
+        };
+        let mut choices = Vec::new();
+        let Some(mut content) = read::unpack(input, options, &mut choices)? else {
+            return Ok(None);
+        };
+        let mut notes: Vec<Message> = choices.iter().filter_map(Choice::note).collect();
+        let start = content.start()?;
+        let utf16 = utf16(&start);
+        let is_named_table = match &*read::ending(name, &choices) {
+            "csv" | "tsv" => true,
+            "sql" => false,
+            _ => sql_or_table::has_header(&utf16.unwrap_or(UTF_8).decode(&start).0),
+        };
+        let recognised = recognise(content.open()?, is_named_table)?;
+        let is_guessed = named.is_none() && recognised.as_ref().is_some_and(|it| it.1.is_some());
+        let engine = match (recognised.map(|it| it.0), named) {
+            (Some(Recognised::Archive), _) => return Err(Message::new(TEXT_ARCHIVE)),
+            (_, Some(engine)) => engine,
+            (Some(Recognised::Dump(engine) | Recognised::Portable(engine)), _) => engine,
+            (Some(Recognised::Standard), _) => {
+                let note = "the SQL does not show which database it is for, and is read as \
+                            PostgreSQL's";
+                let effect = "reads backslashes in strings as escapes";
+                notes.push(Message::new(note).hint("format", "mysql", effect));
+                Engine::Postgres
+            }
+            (Some(Recognised::Unsupported(name)), _) => {
+                return Err(or_table(Message::new(unsupported(name))));
+            }
+            (Some(Recognised::Sqlite), _) => return Err(read::sql_error()),
+            (None, _) => return Ok(None),
+        };
+        if let Some(encoding) =
+            options.encoding.filter(|it| utf16.is_none() && !charset::is_readable(it))
+        {
+            let name = encoding.name();
+            return Err(Message::new(format!("a dump in {name} cannot be read: make it in UTF-8")));
+        }
+        Ok(Some(Dump {
+            engine,
+            input: input.clone(),
+            content,
+            options: options.clone(),
+            utf16,
+            notes,
+            is_guessed,
+        }))
+    }
+
+    /// The value of the option `format`.
+    pub fn format(&self) -> &'static str {
+        match self.engine {
+            Engine::Postgres => Format::Postgres.name(),
+            Engine::Mysql => Format::Mysql.name(),
+        }
+    }
+
+    fn reader(&mut self) -> io::Result<Reader<'_>> {
+        match self.utf16 {
+            Some(encoding) => {
+                let text = Decoded(Text::new(&mut self.content, encoding)?, Vec::new());
+                Reader::new(Box::new(text), self.engine, Some(UTF_8))
+            }
+            None => Reader::new(self.content.open()?, self.engine, self.options.encoding),
+        }
+    }
+
+    /// Reads the whole dump. `only` names the one table to import.
+    pub fn plan(
+        &mut self,
+        only: Option<&str>,
+        database: &mut impl Database,
+        progress: &mut Progress,
+    ) -> Result<DumpPlan, Message> {
+        let (engine, input, mut notes) = (self.engine, self.input.clone(), self.notes.clone());
+        let is_guessed = self.is_guessed;
+        let mut reader = self.reader()?;
+        let explained = |error: Message| {
+            if is_guessed && error.line.is_some() { or_table(error) } else { error }
+        };
+        let found = first_pass::scan(engine, &mut reader, &mut || {
+            let (done, total) = input.progress();
+            progress(done, total)
+        })
+        .map_err(explained)?;
+        if reader.lacks_trailer() {
+            let text = "the dump lacks the comment that ends a complete one, so it may be cut off";
+            notes.push(Message::at(reader.line(), text).changing());
+        }
+        if reader.encoding() != UTF_8 {
+            notes.push(Message::new(format!("it is read as {}", reader.encoding().name())));
+        }
+        drop(reader);
+        let has_long_row = row_size::may_exceed(found.longest_row);
+        let mut plan =
+            DumpPlan::make(engine, found, &self.options, only, database).map_err(explained)?;
+        plan.notes.splice(..0, notes);
+        if has_long_row && plan.obstacle.is_none() {
+            let mut large = LargeRows::default();
+            load::read_rows(engine, &mut self.reader()?, &plan, false, |_, line, values| {
+                large.add(line, values);
+                true
+            })?;
+            plan.refused += large.count();
+            large.report(&self.options, &mut plan.notes, &mut plan.obstacle);
+        }
+        changes_first(&mut plan.notes);
+        Ok(plan)
+    }
+
+    /// Creates the missing tables, and writes the rows. `progress` counts rows.
+    pub fn load<D: Database>(
+        &mut self,
+        plan: &DumpPlan,
+        database: &mut D,
+        progress: &mut Progress,
+    ) -> Outcome {
+        let mut outcome = Outcome::default();
+        let (engine, keeps_going) = (self.engine, self.options.keeps_going);
+        let mut work = || {
+            plan.obstacle.clone().map_or(Ok(()), Err)?;
+            run_all(database, plan.statements.clone())?;
+            outcome.has_created = plan.tables().any(|(_, table)| table.is_new());
+            write_rows(database, &mut outcome, plan.rows, progress, |batcher| {
+                let reader = &mut self.reader()?;
+                load::read_rows(engine, reader, plan, keeps_going, |insert, line, values| {
+                    batcher.push(insert, line, values)
+                })
+            })
+        };
+        outcome.error = work().err();
+        if outcome.error.is_none() && !plan.closing.is_empty() {
+            outcome.error = run_all(database, plan.closing.clone()).err();
+        }
+        if outcome.error.is_none() {
+            outcome.notes = load::check_foreign_keys(plan, database);
+        }
+        outcome
+    }
+}
+
+/// A text as UTF-8, and the bytes of it that wait to be read.
+struct Decoded<'a>(Text<'a>, Vec<u8>);
+
+impl Read for Decoded<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Decoded(text, waiting) = self;
+        while waiting.is_empty() && (!text.rest().is_empty() || text.extend()?) {
+            waiting.extend_from_slice(text.rest().as_bytes());
+            text.advance(waiting.len());
+        }
+        let count = waiting.as_slice().read(buffer)?;
+        waiting.drain(..count);
+        Ok(count)
+    }
+}

@@ -1,0 +1,239 @@
+//! All decisions about a dump, made before anything is written.
+
+use super::catalog::Catalog;
+use super::create::Creator;
+use super::ddl::Definitions;
+use super::destination::{Destination, Matcher, Target, free_name};
+use super::engine::Engine;
+use super::reader::not_plain;
+use super::schema::{Column, Role, Schema, Table};
+use crate::message::{Message, shown};
+use crate::options::{Options, Type};
+use crate::target::Database;
+use std::collections::HashSet;
+
+/// The databases in which a MySQL server keeps its users and statistics.
+const OF_MYSQL: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
+const LISTED_TABLES_MAX: usize = 10;
+
+pub struct DumpPlan {
+    pub rows: u64,
+    /// They create the missing tables, and continue the ids of all tables.
+    pub statements: Vec<String>,
+    /// They raise the counters of ids that the dump changes behind the rows that they number.
+    pub(super) closing: Vec<String>,
+    pub notes: Vec<Message>,
+    /// Why the dump cannot be imported with these options.
+    pub obstacle: Option<Message>,
+    /// Rows that the database is known to refuse.
+    pub refused: u64,
+    pub(super) schema: Schema,
+    /// One for each table of the schema. `None`: it is not imported.
+    pub(super) destinations: Vec<Option<Destination>>,
+}
+
+impl DumpPlan {
+    /// `only` names the one table to import.
+    pub(super) fn make(
+        engine: Engine,
+        mut found: Definitions,
+        options: &Options,
+        only: Option<&str>,
+        database: &mut impl Database,
+    ) -> Result<DumpPlan, Message> {
+        let omissions = found.take_omissions();
+        let catalog = Catalog::read(database)?;
+        let names = names(&found.schema);
+        let mut matcher =
+            Matcher { engine, options, notes: Vec::new(), obstacle: None, refused: 0 };
+        let mut destinations = Vec::new();
+        for (table, name) in found.schema.tables.iter().zip(&names) {
+            let is_wanted = |name: &&String| {
+                only.is_none_or(|only| only.eq_ignore_ascii_case(name))
+                    && options.type_of(name) != Some(Type::Skip)
+            };
+            let name = name.as_ref().filter(is_wanted);
+            matcher
+                .notes
+                .extend(naming_note(&found.schema, table, name).filter(|_| only.is_none()));
+            let existing = name.map(|name| catalog.table(name, database)).transpose()?.flatten();
+            let destination = name.map(|name| matcher.destination(table, name.clone(), existing));
+            destination.as_ref().map_or(Ok(()), |it| check_faults(engine, table, it))?;
+            destinations
+                .push(destination.filter(|it| !it.is_new() || it.targets().next().is_some()));
+        }
+        let names: Vec<String> = names.into_iter().flatten().collect();
+        check_choices(&found.schema, &names, &destinations, options, only)?;
+
+        let mut creator = Creator {
+            engine,
+            found: &found,
+            destinations: &destinations,
+            taken: catalog.names().chain(names.iter().map(|it| it.to_ascii_lowercase())).collect(),
+            statements: Vec::new(),
+            closing: Vec::new(),
+            notes: matcher.notes,
+            continued: HashSet::new(),
+        };
+        for (table, destination) in imported(&found.schema, &destinations) {
+            creator.add(table, destination);
+        }
+        let Creator { statements, closing, mut notes, continued, .. } = creator;
+        if only.is_none() {
+            let unused = found.sequences.iter().filter(|(name, _)| !continued.contains(name));
+            let note = |(name, (line, _)): (_, &(u64, _))| {
+                Message::at(*line, format!("left out: the sequence {name}"))
+            };
+            notes.extend(unused.map(note).chain(omissions));
+        }
+        notes.sort_by_key(|note| note.line);
+        notes.extend(general_notes(&found, &destinations));
+        let rows = destinations.iter().flatten().map(|destination| destination.rows).sum();
+        let (obstacle, refused, schema) = (matcher.obstacle, matcher.refused, found.schema);
+        Ok(DumpPlan { rows, statements, closing, notes, obstacle, refused, schema, destinations })
+    }
+
+    /// The tables that are imported, each with its number in `Outcome::stored_in`.
+    pub fn tables(&self) -> impl Iterator<Item = (usize, &Destination)> {
+        let numbered = self.destinations.iter().enumerate();
+        numbered.filter_map(|(at, destination)| Some((at, destination.as_ref()?)))
+    }
+}
+
+fn imported<'a>(
+    schema: &'a Schema,
+    destinations: &'a [Option<Destination>],
+) -> impl Iterator<Item = (&'a Table, &'a Destination)> {
+    schema.tables.iter().zip(destinations).filter_map(|(table, it)| Some((table, it.as_ref()?)))
+}
+
+/// What the first pass could not read refuses the dump only if it is to be imported.
+fn check_faults(engine: Engine, table: &Table, destination: &Destination) -> Result<(), Message> {
+    let name = &destination.name;
+    if let Some(fault) = table.fault.clone() {
+        return Err(fault.type_hint(name, "skip", "leaves the table out"));
+    }
+    for (column, target) in table.columns.iter().zip(&destination.columns) {
+        if let Some(target) = target.as_ref().filter(|_| column.seen.expressions.any()) {
+            let own = if table.is_positional { &target.name } else { &column.name };
+            let error = not_plain(engine, column.seen.expressions.line);
+            return Err(error.type_hint(&format!("{name}.{own}"), "skip", "leaves the column out"));
+        }
+    }
+    Ok(())
+}
+
+/// What concerns so many columns that it is said once.
+fn general_notes(found: &Definitions, destinations: &[Option<Destination>]) -> Vec<Message> {
+    let mut notes = Vec::new();
+    let imported = || imported(&found.schema, destinations);
+    let has_limit =
+        |column: &Column| column.type_name.contains('(') || column.type_name.ends_with("unsigned");
+    if imported().any(|(table, it)| it.is_new() && table.columns.iter().any(has_limit)) {
+        notes.push(Message::new(
+            "left out: the limits of types, such as lengths and the values of an enum. SQLite \
+                 does not check them",
+        ));
+    }
+    if imported().any(|(_, it)| !it.is_new() && it.targets().any(Target::is_time)) {
+        notes.push(Message::new(
+            "times arrive as text, such as 2024-01-05 10:00:00.5+00:00. If the application \
+                 writes them in another form in SQLite, convert them, or comparisons go wrong",
+        ));
+    }
+    if found.ignores_case && imported().any(|(_, it)| it.is_new()) {
+        notes.push(Message::new(
+            "left out: collations. MySQL ignores case when it compares texts and checks \
+                 unique keys, and the new tables do not",
+        ));
+    }
+    notes
+}
+
+fn is_of_server(table: &Table) -> bool {
+    let namespace = &table.name.namespace;
+    namespace.schema.is_empty() && OF_MYSQL.contains(&namespace.database.as_str())
+}
+
+/// SQLite has one namespace. A table keeps its bare name if it is the first to want it, and those
+/// of PostgreSQL's schema `public` choose first.
+fn names(schema: &Schema) -> Vec<Option<String>> {
+    let is_imported = |table: &Table| {
+        let has_content = !table.columns.is_empty() || table.fault.is_some();
+        table.role == Role::Table && has_content && !is_of_server(table)
+    };
+    let mut order: Vec<usize> = (0..schema.tables.len()).collect();
+    order.retain(|at| is_imported(&schema.tables[*at]));
+    order.sort_by_key(|at| schema.tables[*at].name.namespace.schema != "public");
+    let (mut names, mut taken) = (vec![None; schema.tables.len()], HashSet::new());
+    order.retain(|at| {
+        let bare = &schema.tables[*at].name.bare;
+        let lower = bare.to_ascii_lowercase();
+        let is_free = !taken.contains(&lower) && !lower.starts_with("sqlite_");
+        names[*at] = is_free.then(|| free_name(&mut taken, bare));
+        !is_free
+    });
+    for at in order {
+        let qualified = schema.tables[at].name.to_string().replace('.', "_");
+        names[at] = Some(free_name(&mut taken, &qualified));
+    }
+    names
+}
+
+fn naming_note(schema: &Schema, table: &Table, name: Option<&String>) -> Option<Message> {
+    let own = &table.name;
+    let text = match (table.role, name) {
+        (Role::View, _) => return None,
+        (Role::PartitionOf(whole), _) => {
+            let whole = &schema.tables[whole].name;
+            format!("left out: the definition of {own}, whose rows go into {whole}")
+        }
+        (Role::Table, None) => format!("left out: the table {own}"),
+        (Role::Table, Some(name)) if *name == own.bare => return None,
+        (Role::Table, Some(name)) => {
+            let text = format!("{own} becomes {name}, because its name is taken");
+            return Some(Message::at(table.line, text).changing());
+        }
+    };
+    Some(Message::at(table.line, text))
+}
+
+/// A misspelled name would import something else than the user expects.
+fn check_choices(
+    schema: &Schema,
+    names: &[String],
+    destinations: &[Option<Destination>],
+    options: &Options,
+    only: Option<&str>,
+) -> Result<(), Message> {
+    if names.is_empty() {
+        return Err(Message::new("the dump has no tables and no rows"));
+    }
+    let has_table = |wanted: &str| names.iter().any(|name| name.eq_ignore_ascii_case(wanted));
+    if let Some(only) = only.filter(|only| !has_table(only)) {
+        let more = if names.len() > LISTED_TABLES_MAX { " and more" } else { "" };
+        let listed = names[..names.len().min(LISTED_TABLES_MAX)].join(", ");
+        return Err(Message::new(format!(
+            "the dump has no table {}, only {listed}{more}. Name no table to import them all",
+            shown(only)
+        )));
+    }
+    let has_column = |wanted: &str| {
+        imported(schema, destinations).any(|(table, destination)| {
+            let existing =
+                destination.existing.iter().flat_map(|it| &it.columns).map(|it| &it.name);
+            let mut columns = table.columns.iter().map(|column| &column.name).chain(existing);
+            columns
+                .any(|column| format!("{}.{column}", destination.name).eq_ignore_ascii_case(wanted))
+        })
+    };
+    let is_known =
+        |(name, kind): &&(String, Type)| *kind == Type::Skip && has_table(name) || has_column(name);
+    match options.types.iter().find(|choice| !is_known(choice)) {
+        Some((name, _)) => Err(Message::new(format!(
+            "a type is given for {}, but the dump has no such TABLE.COLUMN",
+            shown(name)
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,341 @@
+//! Reads the parts of a table's definition: columns, keys, indexes and foreign keys.
+
+use super::column_default::DefaultValue;
+use super::engine::Engine;
+use super::lexer::Kind;
+use super::schema::{Column, ForeignKey, Index, Table};
+use super::tokens::{Name, Namespace, Words};
+use super::value::{SERIALS, Type};
+use crate::message::Message;
+use std::collections::HashMap;
+
+/// The keywords that end the type or the default of a column.
+const OPTIONS: [&str; 34] = [
+    "not null",
+    "null",
+    "default",
+    "primary key",
+    "unique",
+    "references",
+    "check",
+    "constraint",
+    "collate",
+    "generated",
+    "as",
+    "auto_increment",
+    "on update",
+    "comment",
+    "character set",
+    "charset",
+    "invisible",
+    "srid",
+    "visible",
+    "key",
+    "serial default value",
+    "no inherit",
+    "deferrable",
+    "not deferrable",
+    "initially",
+    "enforced",
+    "not enforced",
+    "storage",
+    "compression",
+    "compressed",
+    "column_format",
+    "engine_attribute",
+    "secondary_engine_attribute",
+    "without system versioning",
+];
+const ACTIONS: [&str; 5] = ["cascade", "restrict", "no action", "set null", "set default"];
+
+/// What a statement is read with.
+pub struct Context<'a> {
+    pub engine: Engine,
+    pub line: u64,
+    pub namespace: &'a Namespace,
+    /// The domains and enums of PostgreSQL, by their bare names.
+    pub types: &'a HashMap<String, Type>,
+}
+
+/// The next token, and those behind it up to an option of the column.
+fn phrase<'a>(words: &mut Words<'a>) -> Words<'a> {
+    let all = words.0;
+    words.until(|rest| {
+        let last = all[..all.len() - rest.0.len()].last();
+        last.is_some_and(|last| !matches!(last.kind, Kind::Symbol(b'.' | b':')))
+            && OPTIONS.iter().any(|option| rest.starts(option))
+    })
+}
+
+/// The number before the first one that a sequence with these options hands out.
+pub fn before_start(mut options: Words) -> Option<i64> {
+    let has_start = options.seek("start with") || options.seek("start") || options.seek("minvalue");
+    if has_start { Some(options.integer()? - 1) } else { None }
+}
+
+/// Whether these options of a sequence count as SQLite's ids do.
+pub fn steps_by_one(mut options: Words) -> bool {
+    !(options.seek("increment by") || options.seek("increment")) || options.integer() == Some(1)
+}
+
+impl Context<'_> {
+    pub fn type_of(&self, mut words: Words) -> Type {
+        let declaration = phrase(&mut words);
+        let mut rest = declaration;
+        let own = rest.path().pop().filter(|_| rest.is_empty()).and_then(|it| self.types.get(&it));
+        own.copied().or_else(|| Type::declared(self.engine, declaration)).unwrap_or(Type::Unmatched)
+    }
+
+    /// Whether an item of `CREATE TABLE` is no column. PostgreSQL allows columns such as `key`.
+    pub fn is_constraint(&self, mut item: Words) -> bool {
+        let of_mysql = ["key", "index", "fulltext", "spatial", "vector key", "period for"];
+        let of_all = ["constraint", "primary key", "unique", "foreign key", "check", "not null"];
+        let mut exclusion = item;
+        exclusion.eat("exclude") && (exclusion.starts("using") || exclusion.symbol(b'('))
+            || item.eat_any(&of_all).is_some()
+            || self.engine == Engine::Mysql && item.eat_any(&of_mysql).is_some()
+    }
+
+    /// The keys that the definition of the column has are added to the table.
+    pub fn column(&self, table: &mut Table, mut words: Words) -> Option<Column> {
+        let name = words.identifier()?;
+        let (declared, declaration) = (self.type_of(words), phrase(&mut words));
+        let is_serial = SERIALS.iter().any(|it| declaration.starts(it));
+        let (declared, type_name) = (Some(declared), declaration.to_string());
+        let mut column = Column { name, declared, type_name, is_serial, ..Column::default() };
+        let unique = |name: &str| {
+            let columns = vec![(name.to_owned(), false)];
+            Index { line: self.line, name: None, is_unique: true, columns }
+        };
+        let is_unique_serial = is_serial || words.has("serial default value");
+        if is_unique_serial && self.engine == Engine::Mysql && !words.has("key") {
+            table.indexes.push(unique(&column.name));
+        }
+        if declaration.has("citext") || declaration.has("zerofill") {
+            let what = format_args!(
+                "the type {declaration} of {}: its values are plain ones",
+                column.name
+            );
+            table.leave_out(self.line, what);
+        }
+        while !words.is_empty() {
+            let (before, own) = (words, || vec![column.name.clone()]);
+            let is_carried = match words.eat_any(&OPTIONS) {
+                Some("not null") => {
+                    column.is_required = true;
+                    true
+                }
+                Some("default") => self.set_default(&mut column, phrase(&mut words)),
+                Some("primary key" | "key") => {
+                    table.primary_key = own();
+                    true
+                }
+                Some("unique") => {
+                    words.eat_any(&["key", "nulls distinct"]);
+                    table.indexes.push(unique(&column.name));
+                    true
+                }
+                Some("references") => {
+                    let is_kept = self.references(table, own(), &mut words).is_some();
+                    if is_kept && self.engine == Engine::Mysql {
+                        let text = format!(
+                            "{}.{} gets a foreign key, though MySQL before 9.0 ignores REFERENCES \
+                             in a column",
+                            table.name.bare, column.name
+                        );
+                        table.omissions.push(Message::at(self.line, text));
+                    }
+                    is_kept
+                }
+                Some("auto_increment" | "serial default value") => {
+                    column.is_serial = true;
+                    true
+                }
+                Some("generated" | "as") => self.set_generated(&mut column, before, &mut words),
+                Some("check" | "on update" | "comment") => phrase(&mut words).is_empty(),
+                // MySQL names the collation of most columns, so one note covers them all.
+                Some("collate") => !phrase(&mut words).is_empty() && self.engine == Engine::Mysql,
+                Some("character set" | "charset") => {
+                    if words.take().is_some_and(|it| it.text().eq_ignore_ascii_case("binary")) {
+                        column.declared = Some(Type::Bytes);
+                    }
+                    true
+                }
+                // The names of constraints and the way of storing change no value.
+                Some("constraint" | "srid" | "storage" | "compression" | "column_format") => {
+                    words.take().is_some()
+                }
+                Some("null" | "visible" | "invisible" | "no inherit" | "compressed") => true,
+                Some("not deferrable" | "enforced") => true,
+                Some("initially") => words.take().is_some_and(|it| it.is("immediate")),
+                Some("deferrable" | "not enforced" | "without system versioning") => false,
+                _ => {
+                    phrase(&mut words);
+                    false
+                }
+            };
+            if !is_carried {
+                let option = Words(&before.0[..before.0.len() - words.0.len()]);
+                table.leave_out(self.line, format_args!("{} {option}", column.name));
+            }
+        }
+        Some(column)
+    }
+
+    /// `false`: the default is not a simple one.
+    pub fn set_default(&self, column: &mut Column, expression: Words) -> bool {
+        column.default = DefaultValue::parse(expression);
+        if let Some(DefaultValue::Computed(sql @ "CURRENT_TIMESTAMP")) = &mut column.default {
+            match column.declared {
+                Some(Type::Date) => *sql = "CURRENT_DATE",
+                Some(Type::Time) => *sql = "CURRENT_TIME",
+                _ => {}
+            }
+        }
+        // In MySQL, LOCALTIME has a date.
+        if let Some(DefaultValue::Computed(sql @ "CURRENT_TIME")) = &mut column.default
+            && column.declared == Some(Type::Timestamp)
+        {
+            *sql = "CURRENT_TIMESTAMP";
+        }
+        if let Some(DefaultValue::Sequence(name)) = &column.default {
+            (column.is_serial, column.sequence) = (true, Name::in_string(name, self.namespace));
+        }
+        column.default.is_some()
+    }
+
+    /// `whole` begins with `GENERATED` or `AS`, and `words` goes behind the clause. `false`: the
+    /// column is computed, or an identity with another step than 1.
+    pub fn set_generated<'a>(
+        &self,
+        column: &mut Column,
+        whole: Words<'a>,
+        words: &mut Words<'a>,
+    ) -> bool {
+        *words = whole;
+        words.eat_any(&["generated always as", "generated by default as", "generated", "as"]);
+        let is_identity = words.eat("identity");
+        let mut group = words.group().unwrap_or(Words(&[]));
+        words.eat_any(&["stored", "virtual", "persistent"]);
+        column.last_id = before_start(group).filter(|_| is_identity);
+        (column.is_serial, column.is_generated) = (is_identity, !is_identity);
+        let is_plain = is_identity && steps_by_one(group);
+        if is_identity && group.seek("sequence name") {
+            column.sequence = group.name(self.namespace);
+        }
+        is_plain
+    }
+
+    pub fn constraint(&self, table: &mut Table, item: Words) {
+        if self.add_constraint(table, item).is_none() {
+            // The note has only the start of a long constraint.
+            let is_cut = item.has("not enforced") && item.to_string().ends_with("...");
+            let state = if is_cut { " NOT ENFORCED" } else { "" };
+            table.leave_out(self.line, format_args!("{item}{state}"));
+        }
+    }
+
+    fn add_constraint(&self, table: &mut Table, mut words: Words) -> Option<()> {
+        // MySQL allows the word without a name.
+        let has_name = words.eat("constraint") && !self.is_constraint(words);
+        let mut name = if has_name { words.identifier() } else { None };
+        let kinds = ["primary key", "foreign key", "not null", "unique key", "unique index"];
+        let kind = words.eat_any(&kinds).or_else(|| words.eat_any(&["unique", "key", "index"]))?;
+        if kind == "not null" {
+            let at = table.position(&words.identifier()?)?;
+            // Its rows may still have NULL.
+            if words.has("not valid") {
+                return None;
+            }
+            table.columns[at].is_required = true;
+            return Some(());
+        }
+        if !words.starts("using") && !words.starts("nulls") {
+            name = words.identifier().or(name);
+        }
+        if kind == "foreign key" {
+            let columns = words.columns()?;
+            if !words.eat("references") {
+                return None;
+            }
+            self.references(table, columns, &mut words)?;
+            if !words.is_empty() {
+                table.leave_out(self.line, format_args!("{words} in a foreign key"));
+            }
+            return Some(());
+        }
+        let index = self.index(table, name, kind != "key" && kind != "index", words)?;
+        match kind {
+            "primary key" => table.primary_key = index.columns.into_iter().map(|it| it.0).collect(),
+            _ => table.indexes.push(index),
+        }
+        Some(())
+    }
+
+    /// `words` begin with the method or the columns. `None`: the index is not a plain one.
+    pub fn index(
+        &self,
+        table: &mut Table,
+        name: Option<String>,
+        is_unique: bool,
+        mut words: Words,
+    ) -> Option<Index> {
+        let whole = words;
+        if words.eat("using") {
+            words.eat_any(&["btree", "hash"])?;
+        }
+        words.eat_any(&["nulls not distinct", "nulls distinct"]);
+        let (mut has_prefix, mut has_options) = (false, false);
+        let column = |mut item: Words| {
+            let name = item.identifier().filter(|name| table.position(name).is_some())?;
+            // MySQL can index the first characters of a column.
+            if let Some(length) = item.group() {
+                has_prefix = true;
+                if !matches!(length.0, [only] if only.kind == Kind::Number) {
+                    return None;
+                }
+            }
+            let order = item.eat_any(&["asc", "desc"]);
+            item.eat_any(&["nulls first", "nulls last"]);
+            has_options |= !item.is_empty();
+            Some((name, order == Some("desc") || item.has("desc")))
+        };
+        let columns: Vec<_> = words.group()?.list().map(column).collect::<Option<_>>()?;
+        if words.has("where") || whole.has("without overlaps") || columns.is_empty() {
+            return None;
+        }
+        let is_deferrable = words.has("deferrable") && !words.has("not deferrable")
+            || words.has("initially deferred");
+        let is_stricter = has_prefix || whole.has("nulls not distinct") || is_deferrable;
+        if is_unique && is_stricter || has_options || words.has("include") {
+            table.leave_out(self.line, format_args!("the options of the index {whole}"));
+        }
+        Some(Index { line: self.line, name, is_unique, columns })
+    }
+
+    /// Reads what follows `REFERENCES`. `None`: SQLite would not enforce the same.
+    fn references(&self, table: &mut Table, columns: Vec<String>, words: &mut Words) -> Option<()> {
+        let parent = words.name(self.namespace)?;
+        let (parent_columns, mut clauses) = (words.columns().unwrap_or_default(), String::new());
+        if words.eat("match") && !words.take()?.is("simple") && columns.len() > 1 {
+            table.leave_out(self.line, format_args!("MATCH in the foreign key to {}", parent.bare));
+        }
+        while let Some(event) = words.eat_any(&["on delete", "on update"]) {
+            let action = words.eat_any(&ACTIONS).filter(|_| words.group().is_none())?;
+            clauses += &format!(" {event} {action}").to_uppercase();
+        }
+        let states = ["initially deferred", "not enforced"];
+        let usual =
+            ["deferrable", "not deferrable", "initially immediate", "enforced", "not valid"];
+        while let Some(state) = words.eat_any(&states).or_else(|| words.eat_any(&usual)) {
+            match state {
+                "initially deferred" => clauses += " DEFERRABLE INITIALLY DEFERRED",
+                "not enforced" => return None,
+                _ => {}
+            }
+        }
+        let line = self.line;
+        table.foreign_keys.push(ForeignKey { line, columns, parent, parent_columns, clauses });
+        Some(())
+    }
+}

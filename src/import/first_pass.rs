@@ -1,0 +1,469 @@
+//! The first pass over a file: tells rows from empty lines and a footer, and collects the evidence
+//! of each column.
+
+use crate::column_stats::ColumnStats;
+use crate::layout::Layout;
+use crate::message::{Message, Occurrences, counted, shown};
+use crate::number::{self, Mark};
+use crate::options::{FOOTER_ROWS_MAX, Format, Options};
+use crate::read::TableReader;
+use crate::record::{Cell, Kind, RECORD_BYTES_MAX, Record, too_large};
+use crate::sample::{is_comment, is_typed};
+use std::collections::VecDeque;
+
+/// Of lines with the same fault, so many are named.
+pub const NAMED_LINES_MAX: usize = 10;
+const PROGRESS_RECORDS: u64 = 4096;
+/// A longer record is no footer, unless the user says so.
+const FOOTER_BYTES_MAX: usize = 16 * 1024;
+const TOTALS: [&str; 12] = [
+    "total",
+    "totals",
+    "grand total",
+    "sum",
+    "summe",
+    "gesamt",
+    "totale",
+    "totaal",
+    "suma",
+    "Итого",
+    "合計",
+    "合计",
+];
+
+/// The first words of remarks below a table.
+const REMARKS: [&str; 7] =
+    ["source:", "note:", "exported ", "generated ", "printed ", "created on", "created by"];
+
+/// Receives the work done and the total. An error ends the work.
+pub type Progress<'a> = dyn FnMut(u64, u64) -> Result<(), Message> + 'a;
+
+/// What a record is. Both passes must agree on it.
+#[derive(PartialEq)]
+pub enum Role {
+    Above,
+    StoredHeader,
+    Empty,
+    /// See [`Layout::is_filler`].
+    Filler,
+    Row,
+}
+
+/// A function that gives the role of one record after the other.
+pub fn roles(layout: &Layout, options: &Options, format: Format) -> impl FnMut(&Record) -> Role {
+    let mut count = 0_usize;
+    move |record| {
+        count = count.saturating_add(1);
+        if count <= layout.skip.saturating_add(layout.header) {
+            let is_stored = layout.stores_header && count > layout.skip;
+            return if is_stored { Role::StoredHeader } else { Role::Above };
+        }
+        // In a single column, an empty line is a NULL.
+        let is_row = !record.is_blank()
+            || format == Format::Json
+            || layout.has_one_column
+            || options.keeps_empty_rows && (record.len() > 1 || format == Format::Xlsx)
+            || has_quotes(record) && record.cells().any(|cell| cell.kind == Kind::Null);
+        match is_row {
+            false => Role::Empty,
+            true if drops_filler(options, format) && layout.is_filler(record) => Role::Filler,
+            true => Role::Row,
+        }
+    }
+}
+
+fn drops_filler(options: &Options, format: Format) -> bool {
+    format != Format::Json && !options.keeps_empty_rows
+}
+
+fn starts_with(text: &str, start: &str) -> bool {
+    text.as_bytes()
+        .get(..start.len())
+        .is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
+}
+
+fn has_quotes(record: &Record) -> bool {
+    record.cells().any(|cell| cell.kind == Kind::Quoted)
+}
+
+fn is_total(record: &Record) -> bool {
+    let label = record.label();
+    TOTALS.iter().any(|total| {
+        starts_with(label, total)
+            && matches!(label.as_bytes().get(total.len()), None | Some(b':' | b' '))
+    })
+}
+
+/// What may call for another pass over the file.
+pub struct Faults {
+    /// A field has a quote that no program with quoting would write, and that matters for others.
+    pub stray_quote_line: Option<u64>,
+    /// Not all such quotes are inch marks: the texts have quotations of their own.
+    pub has_quotations: bool,
+    /// Rows with another number of fields than the rest.
+    pub ragged: u64,
+    pub longest_row: usize,
+    /// Rows in which a field begins with a quote that does not enclose it.
+    pub strays: u64,
+    /// A field that was not read as quoted is spelled like `"a ""b"""`.
+    pub has_doubled_quotes: bool,
+    /// A field in quotes has a tab and a line end, so it may be parts of two rows.
+    pub has_joined_lines: bool,
+    pub has_bare_null: bool,
+}
+
+/// How the values of a column are written.
+#[derive(Clone, Default)]
+struct Quoting {
+    quoted: u64,
+    bare: u64,
+    /// A value begins with a quote that does not enclose it.
+    has_stray: bool,
+    /// A value in quotes has an escaped one.
+    has_escaped: bool,
+    has_doubled: bool,
+    has_joined: bool,
+}
+
+impl Quoting {
+    fn add(&mut self, cell: Cell) {
+        if cell.kind == Kind::Quoted {
+            self.quoted += 1;
+            self.has_escaped = self.has_escaped || cell.text.contains('"');
+            self.has_joined |= cell.text.contains('\n') && cell.text.contains('\t');
+        } else if cell.kind == Kind::Bare {
+            self.bare += 1;
+            self.has_stray |= cell.text.starts_with('"');
+            let inner = cell.text.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+            self.has_doubled |= inner.is_some_and(|it| it.contains("\"\""));
+        }
+    }
+
+    /// Whether a program has written the quotes, and they are not those of a few titles.
+    fn is_proven(&self) -> bool {
+        self.has_escaped || !self.has_stray && self.quoted >= (2 * self.bare).max(1)
+    }
+}
+
+pub struct FirstPass<'a> {
+    layout: &'a Layout,
+    options: &'a Options,
+    format: Format,
+    is_thorough: bool,
+    pub keys: Vec<String>,
+    pub columns: Vec<ColumnStats>,
+    pub rows: u64,
+    /// The latest rows, while they may turn out to be a footer.
+    pub footer: VecDeque<Record>,
+    /// Rows with values beyond the last column.
+    pub too_wide: Occurrences,
+    ragged: u64,
+    longest_row: usize,
+    /// The first field without quotes around it that has one.
+    bare_quote_line: Option<u64>,
+    /// The first of them whose quote begins a quotation.
+    quotation_line: Option<u64>,
+    quoting: Vec<Quoting>,
+    has_bare_null: bool,
+    /// Without a header, rows that have another number of fields than those before.
+    uneven: Occurrences,
+    stray_quotes: Occurrences,
+    subtotals: Occurrences,
+    /// The latest row, if it has no value in the first column.
+    unlabelled: Option<Record>,
+    pub notes: Vec<Message>,
+}
+
+impl<'a> FirstPass<'a> {
+    pub fn of(
+        reader: &mut TableReader,
+        layout: &'a Layout,
+        options: &'a Options,
+        is_new: bool,
+        progress: &mut Progress,
+    ) -> Result<FirstPass<'a>, Message> {
+        let (format, input) = (reader.format(), reader.input.clone());
+        let mut first_pass = FirstPass {
+            layout,
+            options,
+            format,
+            is_thorough: !is_new || !options.types.is_empty(),
+            keys: Vec::new(),
+            columns: Vec::new(),
+            rows: 0,
+            footer: VecDeque::new(),
+            too_wide: Occurrences::default(),
+            ragged: 0,
+            longest_row: 0,
+            bare_quote_line: None,
+            quotation_line: None,
+            quoting: Vec::new(),
+            has_bare_null: false,
+            uneven: Occurrences::default(),
+            stray_quotes: Occurrences::default(),
+            subtotals: Occurrences::default(),
+            unlabelled: None,
+            notes: Vec::new(),
+        };
+        let mut role_of = roles(layout, options, format);
+        let (mut count, mut empty, mut is_set_off) = (0_u64, Occurrences::default(), false);
+        let mut filler = Occurrences::default();
+        first_pass.keys = reader.read(&mut |record| {
+            count += 1;
+            if count.is_multiple_of(PROGRESS_RECORDS) {
+                let (done, all) = input.progress();
+                progress(done, all)?;
+            }
+            let role = role_of(record);
+            match role {
+                Role::Row => first_pass.offer(record, is_set_off)?,
+                Role::Filler => {
+                    filler.add(record.line, record.label());
+                    // Who counts the lines of a footer counts these too.
+                    match options.footer {
+                        Some(lines @ 1..) => first_pass.hold(record, lines)?,
+                        None if !first_pass.footer.is_empty() => {
+                            first_pass.hold(record, FOOTER_ROWS_MAX)?
+                        }
+                        _ => {}
+                    }
+                }
+                Role::StoredHeader => first_pass.rows += 1,
+                Role::Empty if record.len() > 1 => empty.add(record.line, ""),
+                Role::Empty | Role::Above => {}
+            }
+            is_set_off = role == Role::Empty;
+            Ok(true)
+        })?;
+        if options.footer.is_none() {
+            first_pass.check_footer();
+            first_pass.check_unlabelled();
+        }
+        first_pass.sum_up(&empty, &filler);
+        Ok(first_pass)
+    }
+
+    pub fn faults(&self) -> Faults {
+        let is_ambiguous = self.quoting.iter().any(|it| it.quoted > 0)
+            && !self.quoting.iter().any(Quoting::is_proven);
+        Faults {
+            stray_quote_line: self.quotation_line.or(self.bare_quote_line).filter(|_| is_ambiguous),
+            has_quotations: self.quotation_line.is_some(),
+            ragged: self.ragged + self.uneven.count,
+            longest_row: self.longest_row,
+            strays: self.stray_quotes.count,
+            has_doubled_quotes: self.quoting.iter().any(|it| it.has_doubled),
+            has_joined_lines: self.quoting.iter().any(|it| it.has_joined),
+            has_bare_null: self.has_bare_null,
+        }
+    }
+
+    /// Takes a row, or holds it back. `is_set_off`: an empty line is above it.
+    fn offer(&mut self, record: &Record, is_set_off: bool) -> Result<(), Message> {
+        let held =
+            self.options.footer.unwrap_or_else(|| match self.may_be_footer(record, is_set_off) {
+                true => FOOTER_ROWS_MAX,
+                false => 0,
+            });
+        self.hold(record, held)
+    }
+
+    /// Keeps the last `held` records back, this one among them.
+    fn hold(&mut self, record: &Record, held: usize) -> Result<(), Message> {
+        self.release(held.saturating_sub(1));
+        if held == 0 {
+            self.take(record);
+        } else if self.footer.iter().map(Record::bytes).sum::<usize>() > RECORD_BYTES_MAX {
+            return Err(too_large(record.line));
+        } else {
+            self.footer.push_back(record.clone());
+        }
+        Ok(())
+    }
+
+    /// Makes rows of all held records but the last ones.
+    fn release(&mut self, kept: usize) {
+        while self.footer.len() > kept
+            && let Some(record) = self.footer.pop_front()
+        {
+            if !(drops_filler(self.options, self.format) && self.layout.is_filler(&record)) {
+                self.take(&record);
+            }
+        }
+    }
+
+    fn may_be_footer(&self, record: &Record, is_set_off: bool) -> bool {
+        if self.format == Format::Json || self.rows == 0 || record.bytes() > FOOTER_BYTES_MAX {
+            return false;
+        }
+        let label = record.label();
+        if self.layout.has_one_column {
+            return label == "```"
+                || record.is_blank() && !has_quotes(record) && !self.options.keeps_empty_rows;
+        }
+        let is_separate = is_set_off || !self.footer.is_empty();
+        let is_remark = record.len() == 1
+            && self.format == Format::Csv
+            && (is_comment(record) || label.starts_with('(') && label.contains(" row"))
+            || REMARKS.iter().any(|start| starts_with(label, start))
+                && record.filled().count() == 1
+            || is_separate
+                && record.filled().count() == 1
+                && !is_typed(label)
+                && (label.contains(':') || label.split(' ').count() > 3);
+        let has_no_header = self.layout.width.is_none() && self.options.header.is_none();
+        (self.layout.names.is_some() || has_no_header) && (is_remark || is_total(record))
+    }
+
+    /// Whether the values of a column so far add up to so many `times` this number.
+    fn is_sum(&self, at: usize, text: &str, times: f64) -> bool {
+        let amount = number::split_unit(text).map_or(text.to_owned(), |(amount, _)| amount);
+        [Mark::Point, Mark::Comma].into_iter().any(|mark| {
+            let found = number::parse(&amount, mark).zip(self.columns.get(at));
+            found.is_some_and(|(number, column)| {
+                let sum = number.real * times;
+                sum != 0.0 && (sum - column.sum(mark)).abs() <= sum.abs() * 1e-9
+            })
+        })
+    }
+
+    /// A sum without a label may be a coincidence, so it stays.
+    fn check_unlabelled(&mut self) {
+        let Some(last) = self.unlabelled.take().filter(|_| self.rows > 2) else { return };
+        if let Some((_, sum)) = last.filled().find(|(at, text)| self.is_sum(*at, text, 2.0)) {
+            let text =
+                format!("the last row is imported, though {} is the sum of the others", shown(sum));
+            let lines = self.footer.len() + 1;
+            self.notes.push(Message::at(last.line, text).hint("footer", lines, "leaves it out"));
+        }
+    }
+
+    /// A row called "Total" is left out only if it has the sum of a column.
+    fn check_footer(&mut self) {
+        if let Some(at) = self.footer.iter().rposition(is_total) {
+            self.release(self.footer.len() - at);
+            let total = &self.footer[0];
+            if !total.filled().skip(1).any(|(at, text)| self.is_sum(at, text, 1.0)) {
+                let text = format!(
+                    "the row {} is imported: it is not the sum of the others",
+                    shown(total.label())
+                );
+                self.notes.push(Message::at(total.line, text).hint(
+                    "footer",
+                    self.footer.len(),
+                    "leaves it out",
+                ));
+                self.release(self.footer.len() - 1);
+            }
+        }
+        if let Some(first) = self.footer.front() {
+            let lines = counted(self.footer.len() as u64, "line");
+            let what = if first.is_blank() {
+                "empty end".to_owned()
+            } else {
+                format!("footer {}", shown(first.label()))
+            };
+            let text = format!("the {what} is left out ({lines} below the table)");
+            self.notes.push(Message::at(first.line, text).changing().hint(
+                "footer",
+                0,
+                "imports it",
+            ));
+        }
+    }
+
+    fn take(&mut self, record: &Record) {
+        self.rows += 1;
+        self.longest_row = self.longest_row.max(record.bytes());
+        let (found, line) = (record.len(), record.line);
+        self.quoting.resize(self.quoting.len().max(found), Quoting::default());
+        self.quoting.iter_mut().zip(record.cells()).for_each(|(column, cell)| column.add(cell));
+        self.has_bare_null |= record.has_bare_null && found > 1;
+        if self.bare_quote_line.is_none() && record.has_bare_quote() {
+            self.bare_quote_line = Some(line);
+        }
+        if self.quotation_line.is_none() && record.has_bare_quotation() {
+            self.quotation_line = Some(line);
+        }
+        let width = self.layout.width.unwrap_or(found);
+        if self.format == Format::Csv && self.rows > 1 && width != self.columns.len() {
+            self.uneven.add(line, record.label());
+        }
+        if self.columns.len() < width {
+            self.columns.resize_with(width, ColumnStats::default);
+        }
+        for (column, cell) in self.columns.iter_mut().zip(record.cells()) {
+            column.take(cell, line, self.options, self.is_thorough);
+        }
+        if self.format != Format::Json {
+            self.unlabelled = record.get(0).text.is_empty().then(|| record.clone());
+            if starts_with(record.label(), "subtotal") {
+                self.subtotals.add(line, record.label());
+            }
+        }
+        if record.has_stray_quote {
+            let stray = record.filled().find(|(_, text)| text.starts_with(['"', '\'']));
+            self.stray_quotes.add(line, stray.map_or("", |(_, text)| text));
+        }
+        let rest = match (width..found).map(|at| record.get(at)).find(|cell| !cell.is_blank()) {
+            Some(extra) => {
+                self.too_wide.add(line, extra.text);
+                "ignored"
+            }
+            None if found < width && self.format == Format::Csv => "NULL",
+            None => return,
+        };
+        self.ragged += 1;
+        if self.ragged <= NAMED_LINES_MAX as u64 {
+            let text = format!("expected {width} columns but found {found}: the rest is {rest}");
+            self.notes.push(Message::at(line, text).changing());
+        }
+    }
+
+    fn sum_up(&mut self, empty: &Occurrences, filler: &Occurrences) {
+        if self.ragged > NAMED_LINES_MAX as u64 {
+            let (many, few) = (self.too_wide.count, self.ragged - self.too_wide.count);
+            self.notes.push(
+                Message::new(format!("in all, {many} rows have too many fields and {few} too few"))
+                    .changing(),
+            );
+        }
+        if self.uneven.any() && self.layout.width.is_none() {
+            let text = "the rows differ in their number of fields: the shorter ones end with NULL";
+            self.notes.push(Message::at(self.uneven.line, text).changing());
+        }
+        if empty.any() {
+            let text = format!("{} left out", counted(empty.count, "empty row"));
+            self.notes.push(Message::at(empty.line, text).changing().hint(
+                "empty_rows",
+                "yes",
+                "imports such rows",
+            ));
+        }
+        if filler.any() {
+            let (sample, lines) = (shown(&filler.sample), counted(filler.count, "line"));
+            let text =
+                format!("{sample} is left out as a ruler, comment or repeated header ({lines})");
+            self.notes.push(Message::at(filler.line, text).changing().hint(
+                "empty_rows",
+                "yes",
+                "imports such lines",
+            ));
+        }
+        if self.subtotals.any() {
+            let Occurrences { count, line, sample } = &self.subtotals;
+            let (sample, rows) = (shown(sample), counted(*count, "row"));
+            let text = format!("{sample} is imported, so a sum may count values twice ({rows})");
+            self.notes.push(Message::at(*line, text));
+        }
+        let Occurrences { count, line, sample } = &self.stray_quotes;
+        if *count > 0 {
+            let (sample, rows) = (shown(sample), counted(*count, "row"));
+            let text = format!(
+                "the quotes in {sample} do not enclose the field, and stay in it ({rows}). Quotes \
+                 around a whole field are removed"
+            );
+            self.notes.push(Message::at(*line, text).hint("quote", "none", "keeps all quotes"));
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Tells a header from a first row, by comparing each of its cells with the column below.
+//!
+//! The first line is the header if it has a word above numbers or dates, years or dates above other
+//! numbers, or numbered columns. It is a row if it has a value like those below. Words above words
+//! are a header, with a note, unless they are in lower case above capitalised values.
+
+use crate::date::is_date;
+use crate::literal::is_missing;
+use crate::message::{Message, shown};
+use crate::number::{is_number, small_integer};
+use crate::record::{Cell, Kind, Record};
+use crate::sample::{Sample, is_comment, is_name, is_typed};
+
+/// A year is a value if most numbers below it are this close.
+const YEAR_DISTANCE_MAX: u64 = 150;
+/// So many hexadecimal digits are a hash or a UUID.
+const HASH_BYTES_MIN: usize = 16;
+
+/// What a value looks like. Unlike a type, it includes values that are stored as text.
+#[derive(Clone, Copy, PartialEq)]
+enum Class {
+    Number,
+    Date,
+    Boolean,
+    /// Mostly digits: a time, an amount, a telephone number, an identifier. The bits are its signs,
+    /// which tell the season `2019-20` from `12%`.
+    Code(u128),
+    /// An email address, a URL or JSON.
+    Structured,
+    Text,
+}
+
+impl Class {
+    fn of(text: &str) -> Class {
+        let digits = text.bytes().filter(u8::is_ascii_digit).count();
+        let is_hash = text.len() >= HASH_BYTES_MIN
+            && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+        let is_email =
+            text.split_once('@').is_some_and(|(_, host)| host.contains('.')) && !text.contains(' ');
+        let booleans = ["true", "false", "t", "f", "yes", "no"];
+        if digits == text.len() || is_number(text) {
+            Class::Number
+        } else if is_date(text) {
+            Class::Date
+        } else if booleans.iter().any(|word| word.eq_ignore_ascii_case(text)) {
+            Class::Boolean
+        } else if is_email || ["http://", "https://", "{\""].iter().any(|it| text.starts_with(it)) {
+            Class::Structured
+        } else if is_hash || digits > text.chars().filter(|c| c.is_alphabetic()).count() {
+            let signs = text.chars().filter(|c| !c.is_alphanumeric() && !"., ".contains(*c));
+            Class::Code(signs.fold(0, |bits, sign| bits | 1 << u32::from(sign).min(127)))
+        } else {
+            Class::Text
+        }
+    }
+}
+
+/// What one cell of the first record says about that record.
+#[derive(Clone, Copy, PartialEq)]
+enum Vote {
+    /// A word above values.
+    Name,
+    /// A value above values of another class, such as a date above numbers.
+    Label,
+    /// A year above numbers that are no years.
+    Year,
+    /// It is like the values below.
+    Value,
+    /// A word that the column has again, or a value above words.
+    Suspect,
+    Neutral,
+}
+
+fn is_present(text: &str) -> bool {
+    !text.is_empty() && !is_missing(text)
+}
+
+fn has_digit(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_digit())
+}
+
+/// The parts between the digits: `SKU-7` and `SKU-12` have the same.
+fn pattern(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| c.is_ascii_digit()).filter(|part| !part.is_empty())
+}
+
+fn vote(text: &str, column: usize, rows: &[&Record]) -> Vote {
+    let below = rows.iter().map(|row| row.get(column).text.trim());
+    let below: Vec<&str> = below.filter(|text| is_present(text)).collect();
+    let count = |test: &dyn Fn(&str) -> bool| below.iter().filter(|text| test(text)).count();
+    let is_usual = |test: &dyn Fn(&str) -> bool| 2 * count(test) > below.len();
+    let class = Class::of(text);
+    if let Some(year) = small_integer(text).filter(|_| is_name(text)) {
+        let is_near = |text: &str| {
+            small_integer(text).is_some_and(|other| other.abs_diff(year) <= YEAR_DISTANCE_MAX)
+        };
+        return if is_usual(&is_near) { Vote::Value } else { Vote::Year };
+    }
+    if below.is_empty() {
+        let is_word = matches!(class, Class::Text | Class::Boolean) || !has_digit(text);
+        return if is_word || !rows.is_empty() { Vote::Neutral } else { Vote::Value };
+    }
+    if has_digit(text) && is_usual(&|other| has_digit(other) && pattern(other).eq(pattern(text))) {
+        return Vote::Value;
+    }
+    let is_over_values = is_usual(&|other| Class::of(other) != Class::Text);
+    match class {
+        Class::Text if below.contains(&text) => Vote::Suspect,
+        Class::Text if !is_over_values => Vote::Neutral,
+        // Among identifiers, some have more letters than others.
+        Class::Text if has_digit(text) && count(&|it| Class::of(it) == Class::Text) > 0 => {
+            Vote::Neutral
+        }
+        Class::Text => Vote::Name,
+        _ if 2 * count(&|other| Class::of(other) == class) >= below.len() => Vote::Value,
+        Class::Boolean if is_over_values => Vote::Name,
+        Class::Boolean => Vote::Neutral,
+        _ if is_over_values => Vote::Label,
+        _ => Vote::Suspect,
+    }
+}
+
+/// Whether the numbers of a record count from 0 or 1, or are years in equal steps.
+fn is_series(record: &Record) -> bool {
+    let numbers = record.filled().filter(|(_, text)| is_typed(text));
+    let numbers: Option<Vec<i64>> = numbers.map(|(_, text)| small_integer(text)).collect();
+    match numbers.as_deref() {
+        // As pandas names two columns.
+        Some([0, 1]) => record.get(0).is_blank(),
+        Some([0, 1, ..] | [1, 2, ..] | [1500..=2100, ..]) => is_even(record),
+        _ => false,
+    }
+}
+
+/// Whether the numbers of a record rise in equal steps.
+fn is_even(record: &Record) -> bool {
+    let numbers: Vec<i64> = record.filled().filter_map(|(_, text)| small_integer(text)).collect();
+    numbers.len() > 2
+        && numbers.windows(3).all(|it| it[0] < it[1] && it[2] - it[1] == it[1] - it[0])
+}
+
+/// Whether the columns are numbered, as in `name,1,2,3`, or only the first record has quotes.
+fn has_numbers_as_names(record: &Record, rows: &[&Record]) -> bool {
+    let is_numbered = is_name(record.get(0).text.trim())
+        && is_series(record)
+        && 2 * rows.iter().filter(|row| is_even(row)).count() < rows.len();
+    let is_string = |cell: Cell| matches!(cell.kind, Kind::Quoted | Kind::String);
+    let is_bare_below =
+        |column| !rows.is_empty() && rows.iter().all(|row| !is_string(row.get(column)));
+    is_numbered
+        || record.cells().all(is_string)
+            && record.filled().any(|(column, text)| is_number(text) && is_bare_below(column))
+}
+
+/// The records below a position, without repetitions of the one there.
+fn rows_below(sample: &Sample, at: usize) -> Vec<&Record> {
+    let differs = |row: &&Record| !row.filled().skip(1).eq(sample.records[at].filled().skip(1));
+    let is_row = |row: &&Record| {
+        differs(row) || row.label().trim_start_matches('\u{feff}') != sample.records[at].label()
+    };
+    sample.from(at + 1).filter(is_row).collect()
+}
+
+fn votes<'a>(record: &'a Record, rows: &[&Record]) -> Vec<(Vote, &'a str)> {
+    let cells = record.filled().filter(|(_, text)| is_present(text));
+    cells.map(|(column, text)| (vote(text, column, rows), text)).collect()
+}
+
+/// Whether the record at `top` names the columns. Words above words are taken for names.
+pub fn is_header(sample: &Sample, top: usize, notes: &mut Vec<Message>) -> bool {
+    let (record, rows) = (&sample.records[top], rows_below(sample, top));
+    let votes = votes(record, &rows);
+    let count = |wanted| votes.iter().filter(|(vote, _)| *vote == wanted).count();
+    let (names, labels, years) = (count(Vote::Name), count(Vote::Label), count(Vote::Year));
+    // No program writes NULL for a name.
+    let nulls = record.cells().enumerate().filter(|(column, cell)| {
+        cell.kind == Kind::Null && record.is_explicit
+            || cell.text == "\\N"
+            || cell.text == "NULL" && rows.iter().any(|row| row.get(*column).text == "NULL")
+    });
+    let values = count(Vote::Value) + nulls.count();
+    // A word with digits may be a value with a typo. Any other settles the question.
+    let has_name = votes.iter().any(|(vote, text)| *vote == Vote::Name && !has_digit(text));
+    let is_row = values >= (names + labels).max(years).max(1)
+        || names + labels + years == 0 && record.filled().all(|(_, text)| is_typed(text));
+    if is_row && !has_name && !has_numbers_as_names(record, &rows) {
+        let text = "no header was found: the first line has no names, and becomes a row";
+        notes.push(Message::at(record.line, text).hint("header", 1, "takes it for the names"));
+        return false;
+    }
+    // One year may be an amount. Several hardly are.
+    let is_ambiguous = |vote: Vote| match vote {
+        Vote::Value => true,
+        Vote::Suspect | Vote::Label => names == 0,
+        Vote::Year => names == 0 && years == 1,
+        Vote::Name | Vote::Neutral => false,
+    };
+    if let Some((_, value)) = votes.iter().find(|(vote, _)| is_ambiguous(*vote)) {
+        let text =
+            format!("this line names the columns, though {} looks like a value", shown(value));
+        notes.push(Message::at(record.line, text).hint("header", 0, "makes it a row"));
+    } else if names + labels + years == 0 && !rows.is_empty() && !has_other_case(record, &rows) {
+        let text = "this line is taken for the header, which is a guess: it looks like the rows";
+        notes.push(Message::at(record.line, text).hint("header", 0, "makes it a row"));
+    }
+    true
+}
+
+/// Whether the record has no capital letter, and all values of some column begin with one.
+fn has_other_case(record: &Record, rows: &[&Record]) -> bool {
+    let is_capitalised = |column: usize| {
+        rows.iter().all(|row| row.get(column).text.trim_start().starts_with(char::is_uppercase))
+    };
+    record.cells().all(|cell| !cell.text.contains(char::is_uppercase))
+        && record.filled().any(|(column, _)| is_capitalised(column))
+}
+
+/// Where a table without a header starts: a first row with few values is no title.
+pub fn first_row(sample: &Sample, top: usize, is_padded: bool) -> usize {
+    let rows: Vec<&Record> = sample.from(top).collect();
+    let is_row = |record: &&Record| {
+        !(record.is_blank() || record.is_ruler() || is_comment(record))
+            && (!is_padded || record.len() == sample.records[top].len())
+            && votes(record, &rows).iter().all(|(vote, _)| *vote != Vote::Name)
+    };
+    top - sample.records[..top].iter().rev().take_while(is_row).count()
+}

@@ -1,0 +1,207 @@
+//! What the user decides. The shell and the endpoint use the same names and values.
+
+use crate::date::Order;
+use crate::number::Mark;
+use encoding_rs::Encoding;
+
+/// Rows of a footer are held in memory until the file ends.
+pub const FOOTER_ROWS_MAX: usize = 100;
+
+/// What is wrong with an option's value, as the rest of a sentence that starts with its name.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidValue(String);
+
+/// A decision with a fixed list of values.
+pub trait Named: Copy + PartialEq + 'static {
+    const NAMES: &[(&str, Self)];
+
+    fn name(self) -> &'static str {
+        Self::NAMES.iter().find(|(_, value)| *value == self).map_or("", |(name, _)| name)
+    }
+
+    fn named(text: &str) -> Result<Self, InvalidValue> {
+        let found = Self::NAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
+        found.map(|(_, value)| *value).ok_or_else(|| {
+            let names: Vec<&str> = Self::NAMES.iter().map(|(name, _)| *name).collect();
+            InvalidValue(format!("is one of {}, not {text:?}", names.join(", ")))
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Format {
+    Csv,
+    Json,
+    Xlsx,
+    Postgres,
+    Mysql,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Quote {
+    #[default]
+    Double,
+    /// Double quotes, with `\"` inside.
+    Backslash,
+    Single,
+    None,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Type {
+    Integer,
+    Real,
+    Text,
+    /// The column is left out.
+    Skip,
+}
+
+impl Named for Format {
+    const NAMES: &[(&str, Self)] = &[
+        ("csv", Self::Csv),
+        ("json", Self::Json),
+        ("xlsx", Self::Xlsx),
+        ("postgresql", Self::Postgres),
+        ("mysql", Self::Mysql),
+    ];
+}
+
+impl Named for Quote {
+    const NAMES: &[(&str, Self)] = &[
+        ("double", Self::Double),
+        ("backslash", Self::Backslash),
+        ("single", Self::Single),
+        ("none", Self::None),
+    ];
+}
+
+impl Named for Type {
+    const NAMES: &[(&str, Self)] = &[
+        ("INTEGER", Self::Integer),
+        ("REAL", Self::Real),
+        ("TEXT", Self::Text),
+        ("skip", Self::Skip),
+    ];
+}
+
+impl Named for Mark {
+    const NAMES: &[(&str, Self)] = &[("point", Self::Point), ("comma", Self::Comma)];
+}
+
+impl Named for Option<Order> {
+    const NAMES: &[(&str, Self)] = &[
+        ("dmy", Some(Order::Dmy)),
+        ("mdy", Some(Order::Mdy)),
+        ("ymd", Some(Order::Ymd)),
+        ("keep", None),
+    ];
+}
+
+impl Named for bool {
+    const NAMES: &[(&str, Self)] = &[("yes", true), ("no", false)];
+}
+
+/// `None` is the separator of a file with one column.
+impl Named for Option<u8> {
+    const NAMES: &[(&str, Self)] = &[
+        ("comma", Some(b',')),
+        ("semicolon", Some(b';')),
+        ("tab", Some(b'\t')),
+        ("pipe", Some(b'|')),
+        ("space", Some(b' ')),
+        ("none", None),
+    ];
+}
+
+/// Where a field is `None`, the file decides.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    pub format: Option<Format>,
+    pub member: Option<String>,
+    pub sheet: Option<String>,
+    pub key: Option<String>,
+    pub encoding: Option<&'static Encoding>,
+    pub separator: Option<Option<u8>>,
+    pub quote: Option<Quote>,
+    pub escapes: Option<bool>,
+    pub trim: Option<bool>,
+    /// Records above the header.
+    pub skip: Option<usize>,
+    /// Records of the header. The first one has the names.
+    pub header: Option<usize>,
+    pub footer: Option<usize>,
+    pub keeps_empty_rows: bool,
+    pub decimal: Option<Mark>,
+    pub dates: Option<Option<Order>>,
+    /// Texts that mean NULL. The empty one switches off `NA` and the like.
+    pub nulls: Vec<String>,
+    pub types: Vec<(String, Type)>,
+    /// A bad row does not end the import.
+    pub keeps_going: bool,
+    /// A file for an existing table is not expected to have a header.
+    pub like_sqlite3: bool,
+}
+
+impl Options {
+    /// Sets an option. `false`: there is none of this name.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<bool, InvalidValue> {
+        let invalid = |why: &str| InvalidValue(why.to_owned());
+        let count = || value.parse::<u32>().map(|n| n as usize).or(Err(invalid("needs a number")));
+        match (name, value) {
+            ("format", _) => self.format = Some(Named::named(value)?),
+            ("member", _) => self.member = Some(value.to_owned()),
+            ("sheet", _) => self.sheet = Some(value.to_owned()),
+            ("key", _) => self.key = Some(value.to_owned()),
+            ("encoding", _) => {
+                let found = Encoding::for_label_no_replacement(value.as_bytes());
+                let unknown = InvalidValue(format!("names an unknown encoding: {value}"));
+                self.encoding = Some(found.ok_or(unknown)?);
+            }
+            ("separator", "\\t") => self.separator = Some(Some(b'\t')),
+            ("separator", _) if value.len() == 1 && !value.contains(['\r', '\n']) => {
+                self.separator = Some(value.bytes().next());
+            }
+            ("separator", _) => {
+                let wrong = |names| InvalidValue(format!("is one ASCII character, or {names}"));
+                self.separator = Some(Named::named(value).map_err(wrong)?);
+            }
+            ("quote", _) => self.quote = Some(Named::named(value)?),
+            ("escapes", _) => self.escapes = Some(Named::named(value)?),
+            ("trim", _) => self.trim = Some(Named::named(value)?),
+            ("skip", _) => self.skip = Some(count()?),
+            ("header", _) => self.header = Some(count()?),
+            ("footer", _) if count()? > FOOTER_ROWS_MAX => {
+                return Err(InvalidValue(format!("is at most {FOOTER_ROWS_MAX}")));
+            }
+            ("footer", _) => self.footer = Some(count()?),
+            ("empty_rows", _) => self.keeps_empty_rows = Named::named(value)?,
+            ("decimal", ".") => self.decimal = Some(Mark::Point),
+            ("decimal", ",") => self.decimal = Some(Mark::Comma),
+            ("decimal", _) => self.decimal = Some(Named::named(value)?),
+            ("dates", _) => self.dates = Some(Named::named(value)?),
+            ("null", _) => self.nulls.push(value.to_owned()),
+            ("type", _) => {
+                let (column, kind) =
+                    value.rsplit_once(':').ok_or(invalid("is written COLUMN:TYPE"))?;
+                self.types.push((column.to_owned(), Named::named(kind)?));
+            }
+            ("keep_going", _) => self.keeps_going = Named::named(value)?,
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    pub fn type_of(&self, column: &str) -> Option<Type> {
+        let found = self.types.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(column));
+        found.map(|(_, kind)| *kind)
+    }
+
+    pub fn is_null(&self, text: &str) -> bool {
+        !text.is_empty() && self.nulls.iter().any(|null| null == text.trim())
+    }
+
+    pub fn has_default_nulls(&self) -> bool {
+        !self.nulls.iter().any(String::is_empty)
+    }
+}

@@ -1,0 +1,261 @@
+//! Finds the rows in JSON: one value after the other, an array, or an array under a key.
+
+use super::Choice;
+use super::json_tokens::Tokens;
+use super::text::Text;
+use crate::message::{Message, shown};
+use crate::record::{FIELDS_MAX, Record, Visit, too_large};
+use std::collections::HashMap;
+
+/// The key that stands for the object itself.
+pub const WHOLE: &str = ".";
+/// Bounds of the search for arrays.
+const PATH_KEYS_MAX: usize = 16;
+const ARRAYS_MAX: usize = 100;
+const KEY_BYTES_MAX: usize = 1024;
+
+/// Where the rows are.
+#[derive(Default)]
+pub struct Shape {
+    skipped_lines: u64,
+    /// The keys that lead to their array.
+    path: Vec<String>,
+    /// They are objects, and not arrays or single values.
+    pub has_keys: bool,
+    /// They are arrays with no array around them.
+    is_array_lines: bool,
+}
+
+/// An array of objects or arrays inside of an object.
+struct Array {
+    path: Vec<String>,
+    has_keys: bool,
+    items: usize,
+}
+
+/// Whether a text starts as JSON does, and not as a header such as `[id],[name]`.
+pub fn is_json(text: Text) -> bool {
+    let mut tokens = Tokens::new(text);
+    let mut starts = |open, next: &[u8]| {
+        tokens.take(open).unwrap_or(false)
+            && tokens.peek().ok().flatten().is_some_and(|byte| next.contains(&byte))
+    };
+    starts(b'{', b"\"'}") || starts(b'[', b"{[\"]-0123456789")
+}
+
+impl Shape {
+    pub fn of(
+        text: Text,
+        skip: usize,
+        key: Option<&str>,
+        notes: &mut Vec<Message>,
+    ) -> Result<(Shape, Option<Choice>), Message> {
+        let (mut tokens, mut shape) = (Tokens::new(text), Shape::default());
+        if tokens.peek()? != Some(b'[') {
+            shape.skipped_lines = skip as u64;
+            shape.skip_lines(&mut tokens)?;
+        }
+        let (mut arrays, mut depth) = (Vec::new(), 0);
+        if tokens.take(b'[')? {
+            shape.has_keys = tokens.peek()? == Some(b'{');
+            if !matches!(tokens.peek()?, Some(b'{' | b'[')) {
+                count_items(&mut tokens)?;
+                shape.is_array_lines = tokens.peek()?.is_some();
+            }
+        } else if tokens.peek()?.is_some() {
+            shape.has_keys = true;
+            depth = find_arrays(&mut tokens, key, &mut Vec::new(), &mut arrays)?;
+        }
+        let has_objects = arrays.iter().any(|array| array.has_keys);
+        if key.is_none() && !has_objects && depth > 1 && tokens.peek()?.is_none() {
+            let note = Message::new("the file is one object, and becomes one row with JSON in it");
+            notes.push(match arrays.iter().max_by_key(|array| array.items) {
+                Some(array) => note.hint("key", array.path.join("."), "makes rows of that array"),
+                None => note,
+            });
+        }
+        if key == Some(WHOLE) || key.is_none() && (!has_objects || tokens.peek()?.is_some()) {
+            return Ok((shape, None));
+        }
+        let names = arrays.iter().map(|array| array.path.join(".")).chain([WHOLE.to_owned()]);
+        let best = (0..arrays.len()).rev().max_by_key(|at| arrays[*at].items);
+        let choice = Choice::new("key", names.collect(), key, best)?;
+        if let Some(array) = arrays.into_iter().nth(choice.at) {
+            (shape.path, shape.has_keys) = (array.path, array.has_keys);
+        }
+        Ok((shape, Some(choice)))
+    }
+
+    fn skip_lines(&self, tokens: &mut Tokens) -> Result<(), Message> {
+        while tokens.peek()?.is_some() && tokens.line <= self.skipped_lines {
+            tokens.skip_line()?;
+        }
+        Ok(())
+    }
+
+    /// Gives the keys, in the order of the cells.
+    pub fn read(&self, text: Text, visit: &mut Visit) -> Result<Vec<String>, Message> {
+        let mut tokens = Tokens::new(text);
+        let mut rows = Rows { has_keys: self.has_keys, ..Rows::default() };
+        self.skip_lines(&mut tokens)?;
+        while let Some(first) = tokens.peek()? {
+            let wants_more = match self.path.is_empty() && (first != b'[' || self.is_array_lines) {
+                true => visit(rows.row(&mut tokens)?)?,
+                false => rows.array(&mut tokens, &self.path, visit)?,
+            };
+            if !wants_more {
+                break;
+            }
+            tokens.take(b',')?;
+        }
+        Ok(rows.names)
+    }
+}
+
+fn long_key(line: u64) -> Message {
+    Message::at(line, format!("a key exceeds the limit of {KEY_BYTES_MAX} bytes"))
+}
+
+fn count_items(tokens: &mut Tokens) -> Result<usize, Message> {
+    let mut count = 0;
+    while tokens.next_item(b']', &mut count)? {
+        tokens.skip_value()?;
+    }
+    Ok(count)
+}
+
+/// Gives the levels of arrays and objects, as far as it has read. Of too many arrays, it keeps
+/// the longest ones and the one that is `wanted`.
+fn find_arrays(
+    tokens: &mut Tokens,
+    wanted: Option<&str>,
+    path: &mut Vec<String>,
+    found: &mut Vec<Array>,
+) -> Result<usize, Message> {
+    let mut depth = 1;
+    if tokens.take(b'[')? {
+        let (first, items) = (tokens.peek()?, count_items(tokens)?);
+        if matches!(first, Some(b'{' | b'[')) {
+            if path.iter().any(|key| key.len() > KEY_BYTES_MAX) {
+                return Err(long_key(tokens.line));
+            }
+            found.push(Array { path: path.clone(), has_keys: first == Some(b'{'), items });
+        }
+        if found.len() > ARRAYS_MAX {
+            let rank = |it: &Array| (wanted.is_some_and(|key| key == it.path.join(".")), it.items);
+            let shortest = (0..found.len()).rev().min_by_key(|at| rank(&found[*at]));
+            found.remove(shortest.unwrap_or(0));
+        }
+    } else if path.len() < PATH_KEYS_MAX && tokens.take(b'{')? {
+        let (mut count, mut key) = (0, String::new());
+        while tokens.next_item(b'}', &mut count)? {
+            tokens.key(&mut key)?;
+            path.push(key.chars().take(KEY_BYTES_MAX + 1).collect());
+            depth = depth.max(1 + find_arrays(tokens, wanted, path, found)?);
+            path.pop();
+        }
+    } else {
+        tokens.skip_value()?;
+        depth = 0;
+    }
+    Ok(depth)
+}
+
+/// Makes records, in which each key has a fixed position.
+#[derive(Default)]
+struct Rows {
+    has_keys: bool,
+    names: Vec<String>,
+    positions: HashMap<String, usize>,
+    /// For each position, the number of the last row that had it.
+    seen: Vec<u64>,
+    number: u64,
+    record: Record,
+    key: String,
+    value: String,
+}
+
+impl Rows {
+    /// Visits the items of the array at `path`. `false`: no more are wanted.
+    fn array(
+        &mut self,
+        tokens: &mut Tokens,
+        path: &[String],
+        visit: &mut Visit,
+    ) -> Result<bool, Message> {
+        let (open, close, what) =
+            if path.is_empty() { (b'[', b']', "an array") } else { (b'{', b'}', "an object") };
+        if !tokens.take(open)? {
+            return Err(tokens.expected(what));
+        }
+        let (mut count, mut wants_more) = (0, true);
+        while wants_more && tokens.next_item(close, &mut count)? {
+            let [wanted, rest @ ..] = path else {
+                wants_more = visit(self.row(tokens)?)?;
+                continue;
+            };
+            tokens.key(&mut self.key)?;
+            match self.key == *wanted {
+                true => wants_more = self.array(tokens, rest, visit)?,
+                false => tokens.skip_value()?,
+            }
+        }
+        Ok(wants_more)
+    }
+
+    fn row(&mut self, tokens: &mut Tokens) -> Result<&Record, Message> {
+        self.record.reset(tokens.line);
+        self.number += 1;
+        let mut count = 0;
+        if self.has_keys {
+            if !tokens.take(b'{')? {
+                return Err(tokens.expected("an object"));
+            }
+            while tokens.next_item(b'}', &mut count)? {
+                tokens.key(&mut self.key)?;
+                let at = self.position(count - 1)?;
+                self.cell(tokens, at)?;
+            }
+        } else if tokens.take(b'[')? {
+            while tokens.next_item(b']', &mut count)? {
+                self.cell(tokens, count - 1)?;
+            }
+        } else {
+            self.cell(tokens, 0)?;
+        }
+        Ok(&self.record)
+    }
+
+    fn cell(&mut self, tokens: &mut Tokens, at: usize) -> Result<(), Message> {
+        let kind = tokens.value(&mut self.value)?;
+        self.record.put(at, kind, &self.value)
+    }
+
+    /// The position of the current key. `Name` is `name`, unless one object has both.
+    fn position(&mut self, usual: usize) -> Result<usize, Message> {
+        let (key, line) = (&self.key, self.record.line);
+        let known = match self.names.get(usual) == Some(key) {
+            true => Some(usual),
+            false => self.positions.get(key).copied().or_else(|| {
+                let at = self.names.iter().position(|name| name.eq_ignore_ascii_case(key));
+                at.filter(|at| self.seen[*at] != self.number)
+            }),
+        };
+        let at = known.unwrap_or(self.names.len());
+        if known.is_none() {
+            if key.len() > KEY_BYTES_MAX {
+                return Err(long_key(line));
+            }
+            if at == FIELDS_MAX {
+                return Err(too_large(line));
+            }
+            self.positions.insert(key.clone(), at);
+            self.names.push(key.clone());
+            self.seen.push(0);
+        }
+        if std::mem::replace(&mut self.seen[at], self.number) == self.number {
+            return Err(Message::at(line, format!("an object has the key {} twice", shown(key))));
+        }
+        Ok(at)
+    }
+}

@@ -1,0 +1,60 @@
+//! The database that an import writes to: a node's own cluster, or the server of the shell.
+
+use crate::message::Message;
+use ferrolite_base::command::Value;
+use ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;
+
+/// A statement with its parameters.
+pub struct Sql<'a> {
+    pub text: String,
+    pub values: &'a [Value],
+}
+
+/// A request has failed as a whole.
+pub struct WriteError {
+    pub text: String,
+    pub may_have_run: bool,
+}
+
+impl WriteError {
+    /// Classifies the error of a whole request, for which log entries and the API have no code.
+    /// Only a deferred foreign key has certainly stored nothing.
+    pub fn of_text(text: String) -> WriteError {
+        WriteError { may_have_run: text != TEXT_FOREIGN_KEY, text }
+    }
+}
+
+/// For each statement the number of changed rows, or its error.
+pub type WriteResult = Result<Vec<Result<u64, Message>>, WriteError>;
+
+/// The database that takes the rows.
+pub trait Target {
+    type Request: Send;
+
+    fn encode(statements: Vec<Sql>) -> Self::Request;
+
+    /// A transaction ends with its first error.
+    fn write(&mut self, request: Self::Request, is_transaction: bool) -> WriteResult;
+
+    /// How many batches may go into one request, until the next call. At most `wanted`.
+    fn batches_allowed(&mut self, _wanted: usize) -> usize {
+        1
+    }
+}
+
+/// A target that can be read too.
+pub trait Database: Target {
+    /// The rows of a query whose values are all texts.
+    fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Message>;
+}
+
+/// Runs statements without parameters in one transaction.
+pub fn run_all<T: Target>(target: &mut T, statements: Vec<String>) -> Result<(), Message> {
+    if statements.is_empty() {
+        return Ok(());
+    }
+    let statements = statements.into_iter().map(|text| Sql { text, values: &[] });
+    let results = target.write(T::encode(statements.collect()), true);
+    let results = results.map_err(|error| Message::new(error.text))?;
+    results.into_iter().try_for_each(|result| result.map(drop))
+}

@@ -1,0 +1,65 @@
+//! Runs one checkpoint on a thread and a connection of its own, while the applier goes on.
+
+use crate::fatal::Fatal;
+use crate::sqlite::{self, Access, Connection, SqliteError, code};
+use std::cell::RefCell;
+use std::path::Path;
+use std::thread::{Builder, JoinHandle};
+
+/// At most one checkpoint runs. Dropping the value waits for it.
+#[derive(Default)]
+pub struct Checkpointer(RefCell<Option<JoinHandle<Result<(), SqliteError>>>>);
+
+impl Checkpointer {
+    /// False: there is no thread for it. The one before must be finished.
+    pub fn start(&self, path: &Path) -> bool {
+        let (path, is_paced) = (path.to_owned(), sqlite::is_paced());
+        let work = move || {
+            sqlite::pace(is_paced);
+            // Without a connection nothing is moved, and the applier's own checkpoint does it.
+            let Ok(connection) = connect(&path) else { return Ok(()) };
+            connection.checkpoint_passive()?;
+            // Otherwise the applier's checkpoint of the last pages would wait for all of them.
+            connection.sync_database()
+        };
+        let thread = Builder::new().name("checkpoint".into()).spawn(work).ok();
+        let is_started = thread.is_some();
+        assert!(self.0.replace(thread).is_none(), "no failure may go unnoticed");
+        is_started
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.0.borrow().as_ref().is_some_and(|thread| !thread.is_finished())
+    }
+
+    /// No checkpoint runs, and the result of the last one was taken.
+    pub fn is_finished(&self) -> bool {
+        self.0.borrow().is_none()
+    }
+
+    /// Waits for the checkpoint. Call it before any other, which could hide a failed sync.
+    pub fn finish(&self) -> Result<(), Fatal> {
+        let Some(thread) = self.0.take() else { return Ok(()) };
+        match thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+            // The applier meets a full disk itself, and then waits for space.
+            Err(error) if error.primary() != code::SQLITE_FULL => {
+                Err(Fatal::sqlite("checkpointing", &error).of_other_thread())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Drop for Checkpointer {
+    fn drop(&mut self) {
+        self.0.take().map(JoinHandle::join);
+    }
+}
+
+fn connect(path: &Path) -> Result<Connection, SqliteError> {
+    let connection = Connection::open(path, Access::ReadWrite, Some(sqlite::vfs_name()))?;
+    connection.set_checkpoint_on_close(false)?;
+    // SQLite opens the WAL with the first read. Its default level of `synchronous` syncs here.
+    connection.query_integer("PRAGMA schema_version")?;
+    Ok(connection)
+}

@@ -1,0 +1,69 @@
+//! The numbers that `changes()`, `total_changes()` and `last_insert_rowid()` give to the statements
+//! of an entry. They must not show what happened before the entry, nor the effects of internal SQL.
+
+use crate::apply::observer::{EntryStart, Observer};
+use crate::fatal::Fatal;
+use crate::policy::change_counts;
+use crate::policy::functions::NO_ROWID;
+use crate::sqlite::Connection;
+
+pub struct Counters {
+    /// Up to feature level 4: some SQL may call `changes()`. Only then is it reset for each entry.
+    pub uses_changes: bool,
+}
+
+impl Counters {
+    pub fn open(connection: &Connection) -> Result<Counters, Fatal> {
+        let calls = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%changes%' LIMIT 1";
+        let found =
+            connection.query_integer(calls).map_err(|error| Fatal::sqlite("opening", &error))?;
+        Ok(Counters { uses_changes: found.is_some() })
+    }
+}
+
+impl Observer for Counters {
+    fn entry_began(
+        &mut self,
+        connection: &Connection,
+        entry: &EntryStart<'_>,
+    ) -> Result<(), Fatal> {
+        let progress = entry.progress;
+        let has_begun_before = progress.statements > 0;
+        connection.set_last_insert_rowid(if has_begun_before {
+            progress.last_insert_rowid
+        } else {
+            NO_ROWID
+        });
+        change_counts::set_total(connection.total_changes(), progress.total_changes);
+        Ok(())
+    }
+}
+
+/// What `total_changes()` gives to a client now.
+pub(super) fn total(connection: &Connection) -> i64 {
+    change_counts::total(connection.total_changes())
+}
+
+/// The counters at one moment.
+pub struct Saved {
+    /// What `total_changes()` gave to a client.
+    total_changes: i64,
+    pub last_insert_rowid: i64,
+    /// Last insert id and rows affected, as results show them.
+    pub shown: (i64, i64),
+}
+
+impl Saved {
+    pub fn new(connection: &Connection, shown: (i64, i64)) -> Saved {
+        Saved {
+            total_changes: total(connection),
+            last_insert_rowid: connection.last_insert_rowid(),
+            shown,
+        }
+    }
+
+    /// Rows changed since that moment do not count for `total_changes()`.
+    pub fn forget_changes(&self, connection: &Connection) {
+        change_counts::set_total(connection.total_changes(), self.total_changes);
+    }
+}

@@ -1,0 +1,406 @@
+//! Applies one entry: inside the transaction of its group, or alone in transactions of its own.
+
+use crate::apply::applier::Applier;
+use crate::apply::item::Item;
+use crate::apply::load_parts::TEXT_GIVEN_UP;
+use crate::apply::observer::{EntryEnd, EntryStart, Observer};
+use crate::apply::partial_results::Lost;
+use crate::apply::request::{RequestRun, staged_script};
+use crate::apply::result::Applied;
+use crate::apply::schema::may_fail_partly;
+use crate::apply::session::{batch, commit};
+use crate::apply::{counters, disk_limit, large, maintenance, sequences, supervision};
+use crate::fatal::Fatal;
+use crate::own_table::extensions::InForce;
+use crate::own_table::record::{self, EntryProgress};
+use crate::own_table::settings;
+use crate::policy;
+use crate::policy::grants::Restriction;
+use crate::session::kind::{self, Determinism};
+use ferrolite_base::command::{
+    Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, time,
+};
+use raft::LogId;
+
+const TEXT_IS_ALONE: &str = "an entry that is alone needs nothing more";
+const TEXT_SKIPPED: &str = "the request was not applied: it had ended the nodes that tried";
+
+/// The entry that follows the applied one.
+pub(crate) struct Entry<'a> {
+    pub db: &'a mut Applier,
+    pub id: LogId,
+}
+
+impl Entry<'_> {
+    /// Applies the entry inside the open transaction. `None`: it must be applied alone, and the
+    /// caller must roll back.
+    pub fn apply_in_group(&mut self, item: &Item) -> Result<Option<Outcome>, Fatal> {
+        debug_assert_eq!(
+            self.id.index,
+            self.db.record.applied.index.next(),
+            "entries apply in order"
+        );
+        debug_assert!(!self.db.connection.is_autocommit(), "the group has a transaction");
+        let (item, index) = (item.open(self.id)?, self.id.index);
+        let applied = match &*item {
+            Item::Noop => Applied::default(),
+            Item::Encoded(_) => unreachable!("it is decoded"),
+            Item::Membership(bytes) => {
+                self.db.with_foreign_keys_off(|db| {
+                    record::write_membership(&db.connection, index, bytes)
+                })?;
+                Applied::default()
+            }
+            Item::Command(command) => match self.db.outcome_of_repeat(command)? {
+                Some(repeat) => {
+                    self.note_time(command.unix_time_us);
+                    if let Action::LoadCommit(commit)
+                    | Action::LoadScript(LoadScript { parts: commit, .. }) = &command.action
+                    {
+                        self.db.with_foreign_keys_off(|db| {
+                            db.observers.load_parts.forget_load(commit.load)
+                        })?;
+                    }
+                    repeat.into()
+                }
+                None => match self.run_in_group(command)? {
+                    Some(applied) => applied,
+                    None => return Ok(None),
+                },
+            },
+        };
+        self.end(item.command(), &applied, Disposition::Applied(Lost::Nothing))?;
+        Ok(Some(applied.outcome))
+    }
+
+    fn run_in_group(&mut self, command: &Command) -> Result<Option<Applied>, Fatal> {
+        // A cluster that has only its settings has not been written to, and has no time yet.
+        if !matches!(command.action, Action::Configure(_)) {
+            self.start(command, false)?;
+        }
+        let _restriction = Restriction::to(command.grants());
+        let (db, id) = (&mut *self.db, self.id);
+        let applied = match &command.action {
+            _ if db.large.refuses_entry() => Some(large::refuse(db, command)?),
+            Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
+                RequestRun::new(db, id, command, request, false).run_in_group()?
+            }
+            Action::Batch(steps) => {
+                batch::apply(db, id.index, command.seed, steps, false)?.map(Applied::from)
+            }
+            Action::Commit(steps) => commit::apply(db, id.index, steps, false)?,
+            // It stands for a refused write, whose key is not known and must stay unused.
+            Action::Barrier if db.rules.asks_for_space && command.request.is_some() => {
+                return large::refuse(db, command).map(Some);
+            }
+            Action::Vacuum | Action::Optimize { .. } => None,
+            Action::LoadScript(script) if db.observers.load_parts.has(&script.parts) => None,
+            action => return Ok(Some(self.keep_records(action)?.into())),
+        };
+        if let Some(applied) = &applied {
+            self.note_change(Some(command), applied);
+        }
+        Ok(applied)
+    }
+
+    /// Applies an action that changes only our own table.
+    fn keep_records(&mut self, action: &Action) -> Result<Outcome, Fatal> {
+        let (db, index) = (&mut *self.db, self.id.index);
+        let error = |text| Outcome::error(text, Repeat::First);
+        match action {
+            Action::Reserve(reservation) => return sequences::reserve(db, reservation),
+            Action::LoadChunk(chunk) => {
+                let refused = db.with_foreign_keys_off(|db| {
+                    db.observers.load_parts.add(chunk, db.record.time_us)
+                })?;
+                return Ok(refused.map(error).unwrap_or_default());
+            }
+            Action::LoadCommit(commit) => {
+                return db
+                    .with_foreign_keys_off(|db| db.observers.load_parts.refuse(commit))
+                    .map(error);
+            }
+            Action::LoadScript(_) => return Ok(error(TEXT_GIVEN_UP)),
+            Action::ChangesSent(upto) => db.observers.changes.note_sent(*upto),
+            Action::KeepChanges(wanted) => db.keep_changes(index, *wanted)?,
+            // The writer opens its connection anew when one of these two is committed.
+            Action::Configure(wanted) if wanted.level >= db.record.level => {
+                db.record.level = wanted.level;
+                db.record.digest.begin_anew(index, wanted.level);
+                db.with_foreign_keys_off(|db| {
+                    db.record.add_digest_row(&db.connection)?;
+                    settings::write(&db.connection, *wanted)
+                })?;
+            }
+            Action::Hash => db.record.digest.begin_anew(index, db.record.level),
+            Action::UseExtensions(extensions) => {
+                let in_force = InForce { extensions: extensions.clone(), since: index };
+                db.with_foreign_keys_off(|db| in_force.write(&db.connection))?;
+            }
+            Action::Configure(_)
+            | Action::Barrier
+            | Action::Verdict { .. }
+            | Action::Skip { .. }
+            | Action::Decide(_) => {}
+            Action::Execute(_)
+            | Action::Request(_)
+            | Action::Script(_)
+            | Action::Batch(_)
+            | Action::Commit(_)
+            | Action::Vacuum
+            | Action::Optimize { .. } => unreachable!("it runs SQL"),
+        }
+        Ok(Outcome::default())
+    }
+
+    /// Records that the entry may have changed data. A commit counts only if it has taken effect,
+    /// because that is how the next one of its group knows.
+    fn note_change(&mut self, command: Option<&Command>, applied: &Applied) {
+        let is_commit = command.is_some_and(|it| matches!(it.action, Action::Commit(_)));
+        if !is_commit || applied.has_effects {
+            self.db.record.changed = self.id.index;
+        }
+    }
+
+    /// Every statement of the entry that has just run has failed and has changed nothing.
+    /// (`INSERT OR FAIL` can fail and still change something.)
+    /// Every node must say the same, also one that had lost results in a crash.
+    fn has_only_failed(
+        &self,
+        command: &Command,
+        applied: &Applied,
+        lost: Lost,
+    ) -> Result<bool, Fatal> {
+        let outcome = &applied.outcome;
+        if matches!(command.action, Action::LoadCommit(_)) {
+            // It was refused: a load that is not exchanges the database, and never gets here.
+            return Ok(true);
+        }
+        if matches!(command.action, Action::LoadScript(_)) && outcome.request_error.is_some() {
+            return Ok(true);
+        }
+        let has_failed = !outcome.results.is_empty() || lost == Lost::Errors;
+        if lost == Lost::Results
+            || !has_failed
+            || !outcome.results.iter().all(StatementResult::is_error)
+        {
+            return Ok(false);
+        }
+        if self.db.rules.knows_effects {
+            return Ok(!applied.has_effects);
+        }
+        let statements = command.action.request().into_iter().flat_map(|it| &it.statements);
+        let texts = statements.map(|statement| statement.sql.as_str());
+        Ok(counters::total(&self.db.connection) == 0
+            && !may_fail_partly(&self.db.connection, texts)?)
+    }
+
+    /// Makes the entry the applied one, inside the open transaction. `command` is what it holds.
+    fn end(
+        &mut self,
+        command: Option<&Command>,
+        applied: &Applied,
+        how: Disposition,
+    ) -> Result<(), Fatal> {
+        let (id, outcome) = (self.id, &applied.outcome);
+        let mut request = command.and_then(|command| command.request.as_ref());
+        // After a request that only failed, a client may correct what was wrong and send the same
+        // request again under the same key.
+        if let (Some(command), Disposition::Applied(lost)) = (command, how)
+            && request.is_some_and(|request| request.is_from_client())
+            && (applied.is_refused
+                || !applied.is_cancelled && self.has_only_failed(command, applied, lost)?)
+        {
+            request = None;
+        }
+        let entry = EntryEnd {
+            id,
+            level: self.db.record.level,
+            time_us: self.db.record.time_us,
+            command,
+            outcome,
+            request,
+            is_incomplete: matches!(how, Disposition::Applied(lost) if lost != Lost::Nothing)
+                || applied.has_local_result
+                || command.is_some_and(has_local_results),
+            is_skipped: how == Disposition::Skipped,
+        };
+        self.db.with_foreign_keys_off(|applier| {
+            applier.observers.entry_ended(&applier.connection, &entry)
+        })?;
+        self.db.record.applied = id;
+        self.db.note_digest();
+        Ok(())
+    }
+
+    /// Applies an entry in transactions of its own. No transaction is open before and after.
+    pub fn apply_alone(&mut self, item: &Item) -> Result<Outcome, Fatal> {
+        let id = self.id;
+        let item = item.open(id)?;
+        let Item::Command(command) = &*item else {
+            return Err(Fatal::new(format!(
+                "entry {id} holds no SQL, yet could not be applied in a transaction"
+            )));
+        };
+        // Only entries that are not repeats get here: a repeat gets its outcome inside its group.
+        if self.db.record.progress.statements == 0 && self.db.outcome_of_repeat(command)?.is_some()
+        {
+            return Err(Fatal::new(format!("entry {id} repeats another, yet was to be applied")));
+        }
+        if std::mem::take(&mut self.db.observers.schema.wants_reload)
+            || matches!(command.action, Action::Optimize { .. })
+        {
+            self.db.observers.schema.reload(&self.db.connection)?;
+        }
+        self.start(command, true)?;
+        let mut applied = self.run_alone(command)?;
+        let (lost, changed) = (self.db.observers.partial_results.lost(), self.db.record.changed);
+        if let Some(text) = self.commit_alone(command, &applied, lost)? {
+            // Virtual tables write some of their data only now, and that has failed.
+            self.db.record.changed = changed;
+            applied = Outcome::error(text, Repeat::First).into();
+            self.db.begin()?;
+            if let Some(text) = self.commit_alone(command, &applied, Lost::Nothing)? {
+                return Err(Fatal::new(format!("committing entry {id}: {text}")));
+            }
+        }
+        debug_assert!(self.db.connection.is_autocommit(), "the entry has committed");
+        debug_assert_eq!(self.db.record.applied, id, "its last commit has recorded it");
+        self.db.observers.partial_results.forget();
+        Ok(applied.outcome)
+    }
+
+    /// Leaves the last transaction of the entry open.
+    fn run_alone(&mut self, command: &Command) -> Result<Applied, Fatal> {
+        let _restriction = Restriction::to(command.grants());
+        let (db, id) = (&mut *self.db, self.id);
+        Ok(match &command.action {
+            _ if db.large.refuses_entry() => {
+                db.begin()?;
+                large::refuse(db, command)?
+            }
+            Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
+                RequestRun::new(db, id, command, request, true).run_alone()?
+            }
+            Action::LoadScript(script) => staged_script::run(db, id, command, script)?,
+            Action::Batch(steps) => {
+                batch::apply(db, id.index, command.seed, steps, true)?.expect(TEXT_IS_ALONE).into()
+            }
+            Action::Commit(steps) => {
+                commit::apply(db, id.index, steps, true)?.expect(TEXT_IS_ALONE)
+            }
+            Action::Vacuum => maintenance::apply_vacuum(db)?.into(),
+            Action::Optimize { mask } => maintenance::apply_optimize(db, *mask)?.into(),
+            _ => {
+                return Err(Fatal::new(format!(
+                    "entry {id} could not be applied in a transaction"
+                )));
+            }
+        })
+    }
+
+    /// Ends the open transaction as the last one of the entry. If it cannot be committed, rolls
+    /// back and gives SQLite's message.
+    fn commit_alone(
+        &mut self,
+        command: &Command,
+        applied: &Applied,
+        lost: Lost,
+    ) -> Result<Option<String>, Fatal> {
+        // Only an entry that is alone has these rows, so nobody may notice that they go.
+        let before = self.db.save_counters();
+        self.db.with_foreign_keys_off(|applier| applier.observers.partial_results.remove_rows())?;
+        self.db.restore_counters(&before);
+        self.note_change(Some(command), applied);
+        self.end(Some(command), applied, Disposition::Applied(lost))?;
+        self.db.record.progress = EntryProgress::default();
+        self.db.try_commit("committing an entry")
+    }
+
+    /// See [`Writer::skip`](crate::Writer::skip).
+    pub fn skip(&mut self, command: Option<&Command>) -> Result<Outcome, Fatal> {
+        let id = self.id;
+        self.db.check_follows(id)?;
+        self.db.begin()?;
+        let mut outcome = None;
+        if let Some(command) = command {
+            self.note_time(command.unix_time_us);
+            outcome = self.db.outcome_of_repeat(command)?;
+        }
+        let outcome = outcome.unwrap_or_else(|| Outcome::error(TEXT_SKIPPED, Repeat::First));
+        let kept = self.db.record.progress.statements;
+        let applied = Applied::from(outcome);
+        self.note_change(command, &applied);
+        self.db.with_foreign_keys_off(|applier| {
+            if kept > 0 {
+                applier.observers.partial_results.remove_all_rows()?;
+                if applier.rules.records_kept_statements {
+                    record::write_kept(&applier.connection, id.index, kept)?;
+                }
+            }
+            record::write_skipped(&applier.connection, id, applier.record.level)
+        })?;
+        self.end(command, &applied, Disposition::Skipped)?;
+        self.db.record.progress = EntryProgress::default();
+        self.db.commit("skipping an entry")?;
+        Ok(applied.outcome)
+    }
+
+    fn note_time(&mut self, unix_time_us: i64) {
+        self.db.record.time_us =
+            time::after_at(self.db.record.level, self.db.record.time_us, unix_time_us);
+        if self.db.record.created_us == 0 {
+            self.db.record.created_us = self.db.record.time_us;
+        }
+    }
+
+    /// Sets the clock and the state of the connection to what the entry may know.
+    fn start(&mut self, command: &Command, is_alone: bool) -> Result<(), Fatal> {
+        debug_assert_eq!(
+            self.db.rules.level, self.db.record.level,
+            "an entry runs by the rules of its level"
+        );
+        let (id, progress) = (self.id, self.db.record.progress);
+        let refusals = supervision::entry_begins(id, command, self.db.rules);
+        large::entry_begins(self.db, id, command, is_alone, refusals);
+        self.note_time(command.unix_time_us);
+        // A request that writes no row returns the numbers of the write before it, by any user.
+        if command.grants().is_some() && progress.statements == 0 {
+            (self.db.record.last_insert_id, self.db.record.rows_affected) = (0, 0);
+        }
+        // A session puts its own in force, and a reservation needs none.
+        if !matches!(command.action, Action::Batch(_) | Action::Commit(_) | Action::Reserve(_)) {
+            self.db.switch_settings(progress.settings)?;
+        }
+        policy::clock::freeze(self.db.record.time_us);
+        let time_us = self.db.record.time_us;
+        let entry = EntryStart { index: id.index, time_us, command, progress: &progress, is_alone };
+        self.db.observers.entry_began(&self.db.connection, &entry)?;
+        if is_alone {
+            disk_limit::entry_begins(&self.db.connection)?;
+        }
+        if !self.db.rules.knows_effects
+            && self.db.observers.counters.uses_changes
+            && !self.db.connection.is_autocommit()
+        {
+            self.db.reset_changes()?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether the outcome has results that differ between nodes. It must not be stored then.
+fn has_local_results(command: &Command) -> bool {
+    let Action::Batch(batch @ Batch { told: None, .. }) = &command.action else { return false };
+    command.request.is_some()
+        && batch.steps.iter().any(|step| kind::determinism(&step.statement.sql) != Determinism::All)
+}
+
+/// How an entry got its outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Disposition {
+    /// Perhaps without some results.
+    Applied(Lost),
+    /// It was not applied: the nodes have agreed on that, or the operator wants it.
+    Skipped,
+}

@@ -1,0 +1,194 @@
+//! Applies a batch of entries in as few groups as possible. A group has one transaction.
+
+use crate::apply::applier::Applier;
+use crate::apply::disk_limit;
+use crate::apply::entry::Entry;
+use crate::apply::item::Item;
+use crate::apply::{large, supervision};
+use crate::fatal::{self, Fatal};
+use ferrolite_base::command::{Outcome, Repeat, StatementResult};
+use ferrolite_base::sys::clock;
+use raft::LogId;
+use std::time::Duration;
+
+/// After this time a transaction takes no further entries. The outcomes do not depend on it. But a
+/// few short entries may write gigabytes. In one transaction they would make one huge WAL and one
+/// huge checkpoint, during which nothing else could use the disk.
+const TRANSACTION_TIME_MAX: Duration = Duration::from_millis(200);
+
+/// A batch ends when its outcomes hold this many bytes of rows. Each entry may return 16 MiB.
+const ROW_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+fn row_bytes(outcomes: &[Outcome]) -> usize {
+    outcomes.iter().flat_map(|outcome| &outcome.results).map(StatementResult::row_bytes).sum()
+}
+
+/// What the entry after a group of entries needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Next {
+    /// Transactions of its own.
+    Alone,
+    /// Nothing special.
+    More,
+}
+
+/// See [`Writer::apply_batch_when`](crate::Writer::apply_batch_when).
+/// Appends to `outcomes`.
+pub(crate) fn apply_batch(
+    db: &mut Applier,
+    entries: &[(LogId, Item)],
+    outcomes: &mut Vec<Outcome>,
+    await_durable: &dyn Fn(),
+) -> Result<(), Fatal> {
+    fatal::forget_failures();
+    let mut expected = db.record.applied.index;
+    for (id, _) in entries {
+        expected = expected.next();
+        db.check_follows_at(*id, expected)?;
+    }
+    let _metered = db.observers.checkpoints.meter(&db.connection);
+    let (outcomes_before, index_before) = (outcomes.len(), db.record.applied.index);
+    db.in_context(|db| Groups { db, outcomes, await_durable }.apply_all(entries))?;
+    debug_assert_eq!(
+        (outcomes.len() - outcomes_before) as u64,
+        db.record.applied.index.0 - index_before.0,
+        "each applied entry has one outcome"
+    );
+    Ok(())
+}
+
+struct Groups<'a> {
+    db: &'a mut Applier,
+    outcomes: &'a mut Vec<Outcome>,
+    /// Nothing is committed before it has returned.
+    await_durable: &'a dyn Fn(),
+}
+
+impl Groups<'_> {
+    fn apply_all(&mut self, mut rest: &[(LogId, Item)]) -> Result<(), Fatal> {
+        while let Some((first, _)) = rest.first() {
+            if !self.outcomes.is_empty()
+                && supervision::has_clients()
+                && row_bytes(self.outcomes) > ROW_BYTES_MAX
+            {
+                return Ok(());
+            }
+            let is_begun = self.db.record.progress.statements > 0;
+            let (together, next) = if is_begun || self.db.needs_alone == Some(*first) {
+                (0, Next::Alone)
+            } else if first.index <= self.db.singly_to {
+                self.apply_together(&rest[..1]).map(|(done, next)| match done {
+                    0 => (0, next),
+                    _ => (done, Next::More),
+                })?
+            } else {
+                self.apply_together(rest)?
+            };
+            debug_assert!(
+                together == 0 || self.db.connection.is_autocommit(),
+                "a group ends with its commit"
+            );
+            rest = &rest[together..];
+            if let (Next::Alone, [(id, item), after @ ..]) = (next, rest) {
+                // It may take minutes, and the clients of earlier entries must not wait for that.
+                if !self.outcomes.is_empty() && supervision::has_clients() {
+                    self.db.needs_alone = Some(*id);
+                    return Ok(());
+                }
+                (self.await_durable)();
+                let outcome = Entry { db: self.db, id: *id }
+                    .apply_alone(item)
+                    .map_err(|fatal| fatal.at_entry(id.index))?;
+                self.outcomes.push(outcome);
+                rest = after;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies entries in one transaction: up to the first that needs transactions of its own, or
+    /// until the transaction has taken long. Gives their number and what the next entry needs.
+    fn apply_together(&mut self, entries: &[(LogId, Item)]) -> Result<(usize, Next), Fatal> {
+        debug_assert_eq!(
+            self.db.record.progress.statements, 0,
+            "a half-applied entry goes on alone"
+        );
+        let began = clock::now();
+        let before = self.db.record.clone();
+        let mut next = Next::Alone;
+        let first = self.outcomes.len();
+        let mut upto = entries.len();
+        // An entry may turn out to need its own transaction. What it did must not remain, so
+        // everything is rolled back, and a second round applies the entries before it again. They
+        // have the same outcomes then.
+        for round in 0..2 {
+            self.db.begin()?;
+            let (mut done, mut rows) = (0, 0);
+            for (id, item) in &entries[..upto] {
+                let may_split = round == 0 && self.db.rules.asks_for_space;
+                self.db.large.join(*id, done == 0, may_split);
+                let outcome = Entry { db: self.db, id: *id }.apply_in_group(item);
+                let must_split = large::must_split();
+                large::group_ends();
+                let outcome = outcome.map_err(|fatal| fatal.at_entry(id.index))?;
+                if disk_limit::was_passed() || must_split {
+                    // The count includes the entries before it, so it is tried as the first.
+                    next = if done > 0 { Next::More } else { Next::Alone };
+                    break;
+                }
+                // The next entry must not inherit a count: replicas group entries differently.
+                let is_settled = !self.db.connection.counts_deferred_violations();
+                let Some(outcome) = outcome.filter(|_| is_settled) else { break };
+                if self.db.connection.is_autocommit() {
+                    return Err(Fatal::new(format!("entry {id} ended the transaction unnoticed")));
+                }
+                rows += row_bytes(std::slice::from_ref(&outcome));
+                self.outcomes.push(outcome);
+                done += 1;
+                if done < upto
+                    && (rows > ROW_BYTES_MAX
+                        || may_split && large::is_half_full()
+                        || clock::since(began) >= TRANSACTION_TIME_MAX)
+                {
+                    (upto, next) = (done, Next::More);
+                    break;
+                }
+            }
+            if done == upto {
+                break;
+            }
+            if round > 0 {
+                return Err(Fatal::new(format!(
+                    "entry {} had a different result the second time",
+                    entries[done].0
+                )));
+            }
+            self.db.roll_back()?;
+            self.db.record = before.clone();
+            self.outcomes.truncate(first);
+            upto = done;
+            if upto == 0 {
+                self.db.large.leave_group();
+                return Ok((0, Next::Alone));
+            }
+        }
+        if self.db.try_commit_when("committing entries", self.await_durable)?.is_none() {
+            return Ok((upto, next));
+        }
+        // The content of some client is the reason. To find out which one, the entries are applied
+        // one by one.
+        let mut tried = entries[..upto].iter().zip(&self.outcomes[first..]);
+        let suspect = tried
+            .position(|((_, item), outcome)| item.has_sql() && outcome.repeat == Repeat::First);
+        self.db.record = before;
+        self.outcomes.truncate(first);
+        match suspect {
+            Some(0) => {
+                self.db.large.leave_group();
+                Ok((0, Next::Alone))
+            }
+            Some(before_it) => self.apply_together(&entries[..before_it]),
+            None => Err(Fatal::new(format!("entries from {} cannot be committed", entries[0].0))),
+        }
+    }
+}

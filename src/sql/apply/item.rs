@@ -1,0 +1,96 @@
+//! What a log entry holds for the state machine.
+
+use crate::fatal::Fatal;
+use ferrolite_base::command::{Action, Command, DecodeError, Tag, codec};
+use raft::{Entry, EntryKind, LogId};
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// What a log entry holds for the state machine.
+#[derive(Clone, Debug)]
+pub enum Item {
+    Command(Command),
+    /// A command with SQL, still encoded. It is decoded for its application and dropped before the
+    /// next one, so that all of them reuse the same memory.
+    Encoded(Arc<[u8]>),
+    /// A leader's first entry; only moves the applied index.
+    Noop,
+    /// A membership configuration, opaque here; kept with the applied index.
+    Membership(Arc<[u8]>),
+}
+
+impl Item {
+    /// What an entry of the log holds.
+    ///
+    /// # Errors
+    /// This build does not understand the command. It must not be skipped: this replica of the
+    /// database would differ from the others for good. A command with SQL is checked only when it
+    /// is applied.
+    pub fn decode(entry: &Entry) -> Result<Item, DecodeError> {
+        Ok(match entry.kind {
+            EntryKind::Noop => Item::Noop,
+            EntryKind::Membership => Item::Membership(Arc::clone(&entry.payload)),
+            EntryKind::Command if codec::has_sql(&entry.payload) => {
+                Item::Encoded(Arc::clone(&entry.payload))
+            }
+            EntryKind::Command => Item::Command(Command::decode(&entry.payload)?),
+        })
+    }
+
+    /// The item with nothing left to decode.
+    pub fn open(&self, id: LogId) -> Result<Cow<'_, Item>, Fatal> {
+        let Item::Encoded(bytes) = self else { return Ok(Cow::Borrowed(self)) };
+        let command = Command::decode(bytes).map_err(|error| {
+            let advice = "start a version of this program that knows such entries: nothing of it was applied";
+            Fatal::new(format!("log entry {id} cannot be read: {error}")).with_advice(advice)
+        })?;
+        Ok(Cow::Owned(Item::Command(command)))
+    }
+
+    /// The command, if the item holds one and it is decoded.
+    pub fn command(&self) -> Option<&Command> {
+        match self {
+            Item::Command(command) => Some(command),
+            Item::Encoded(_) | Item::Noop | Item::Membership(_) => None,
+        }
+    }
+
+    /// The entry runs a client's statements.
+    pub fn has_sql(&self) -> bool {
+        match self {
+            Item::Command(command) => Tag::of(&command.action).has_sql(),
+            Item::Encoded(_) => true,
+            Item::Noop | Item::Membership(_) => false,
+        }
+    }
+
+    /// The entry may exchange the database for another one. It must be alone in its batch, and
+    /// [`Writer::take_load`](crate::Writer::take_load) must be called first.
+    pub fn may_exchange(&self) -> bool {
+        matches!(self, Item::Command(Command { action: Action::LoadCommit(_), .. }))
+    }
+
+    /// The entry changes which extensions of SQLite are used.
+    pub fn changes_extensions(&self) -> bool {
+        matches!(self, Item::Command(Command { action: Action::UseExtensions(_), .. }))
+    }
+
+    /// The entries after this one need a connection with other extensions or settings.
+    #[doc(hidden)]
+    pub fn reconnects(&self) -> bool {
+        self.changes_extensions()
+            || matches!(self, Item::Command(Command { action: Action::Configure(_), .. }))
+    }
+
+    /// The result of the entry may depend on extensions of SQLite.
+    pub fn needs_extensions(&self) -> bool {
+        let rebuilds = |action: &Action| matches!(action, Action::Vacuum | Action::Optimize { .. });
+        self.has_sql() || matches!(self, Item::Command(command) if rebuilds(&command.action))
+    }
+
+    /// The entry must be the last of its batch, because something is done with exactly the database
+    /// that it leaves.
+    pub fn ends_batch(&self) -> bool {
+        matches!(self, Item::Command(command) if command.action.ends_batch())
+    }
+}

@@ -1,0 +1,250 @@
+//! Lets the leader refuse a transaction for which the disks have no room, from feature level 6 on.
+//!
+//! A transaction that may have taken more than 4 MiB waits for the leader's decision before it
+//! commits (`applying`). The leader may refuse only one that holds a single entry and has
+//! certainly taken 10 MiB, because replicas group entries and count pages differently
+//! (`sqlite::disk_space`). So no replica has committed it. Each puts the entry down and applies it
+//! again.
+//!
+//! Then the whole entry fails without running. If a part of it is committed, or if it holds the
+//! queued writes of several clients, only the first statement of the transaction does, and with it
+//! the rest of its request.
+//!
+//! Many smaller transactions of one entry can fill a disk too. So some of them wait as well
+//! ([`LargeTransaction::point_bytes`]), and may be refused once the entry has added 10 MiB to the
+//! database.
+
+use crate::apply::applier::Applier;
+use crate::apply::result::Applied;
+use crate::apply::supervision;
+use crate::applying::{Refusals, SpaceRequest};
+use crate::fatal::Fatal;
+use crate::own_table;
+use crate::sqlite::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES};
+use ferrolite_base::command::{
+    Action, Code, Command, Commit, LoadScript, Outcome, Repeat, SqlError,
+};
+use ferrolite_base::command::{StatementId, Tag};
+use ferrolite_base::sys::mutant::mutant;
+use raft::{Index, LogId};
+use std::cell::Cell;
+use std::ops::Range;
+
+/// The error of a refused write. Outcomes have no code for it, so this text is part of their
+/// format.
+pub const TEXT_NO_SPACE: &str = "the disk has no room for the write, and it has changed nothing";
+
+/// The thresholds of an entry's later transactions. Part of feature level 6.
+const POINT_BYTES: Range<u64> = 64 << 10..2 << 20;
+
+thread_local! {
+    /// The running entry shares its transaction, and must leave it if that gets large.
+    static SPLITS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// What is known of the open transaction.
+#[derive(Default)]
+pub(crate) struct LargeTransaction {
+    /// Its last entry that can be refused.
+    subject: Option<Subject>,
+    /// The statements of that entry that are refused.
+    refused: Vec<u32>,
+    /// Its first statement that has run.
+    first: Option<u32>,
+    /// Its last entry, if it has several.
+    pub shared_to: Option<Index>,
+    /// The entry was large in its group, and is now alone. The leader may have refused it there.
+    was_large: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Subject {
+    id: LogId,
+    is_queued: bool,
+    is_alone: bool,
+    /// A part of it is committed.
+    is_begun: bool,
+    /// All of its transactions may commit.
+    is_decided: bool,
+}
+
+impl LargeTransaction {
+    /// The entry is the next in the transaction of a group. With `may_split`, it can still be taken
+    /// out again.
+    pub(super) fn join(&mut self, id: LogId, is_first: bool, may_split: bool) {
+        if is_first {
+            (self.subject, self.was_large) = (None, false);
+            disk_space::restart();
+            disk_space::set_undecided(false);
+        }
+        self.refused.clear();
+        self.shared_to = (!is_first).then_some(id.index);
+        SPLITS.set(!is_first && may_split);
+    }
+
+    /// The first entry of a group is rolled back, and will be applied alone.
+    pub(super) fn leave_group(&mut self) {
+        self.was_large = is_large();
+    }
+
+    pub(super) fn committed(&mut self, is_entry_open: bool) {
+        let subject = self.subject.filter(|_| is_entry_open);
+        self.subject = subject.map(|subject| Subject { is_begun: true, ..subject });
+        (self.first, self.shared_to, self.was_large) = (None, None, false);
+        disk_space::restart();
+        disk_space::set_undecided(self.subject.is_some_and(|it| !it.is_decided));
+    }
+
+    /// The statement of this number is about to run. True: it must fail instead.
+    pub(super) fn refuses_statement(&mut self, number: u64) -> bool {
+        let number = u32::try_from(number).unwrap_or(u32::MAX);
+        let is_refused = self.refused.contains(&number);
+        if !is_refused {
+            self.first.get_or_insert(number);
+        }
+        is_refused
+    }
+
+    pub(super) fn refuses_entry(&self) -> bool {
+        self.refused.contains(&0) && self.subject.is_some_and(|it| !it.is_queued && !it.is_begun)
+    }
+
+    /// What the leader would have to name to refuse the transaction.
+    pub fn refusal(&self) -> Option<StatementId> {
+        let subject = self.subject.filter(|_| self.shared_to.is_none() && !self.refuses_entry())?;
+        let number = match subject.is_queued || subject.is_begun {
+            true => self.first.filter(|_| subject.is_alone)?,
+            false => 0,
+        };
+        Some(StatementId { entry: subject.id.index, number })
+    }
+
+    /// A transaction that follows another of its entry waits if it is larger than this. As with
+    /// cancellation points, a running sum would be lost in a crash.
+    fn point_bytes(&self) -> Option<u64> {
+        let first = self.first.filter(|_| self.subject.is_some_and(|it| it.is_begun))?;
+        Some(POINT_BYTES.start + supervision::spread(first, POINT_BYTES.end - POINT_BYTES.start))
+    }
+
+    pub fn is_queued(&self) -> bool {
+        self.subject.is_some_and(|it| it.is_queued)
+    }
+
+    /// The entry, if it must be alone before a part of it can be refused.
+    pub fn needs_alone(&self) -> Option<LogId> {
+        self.subject.filter(|it| it.is_queued && !it.is_alone).map(|it| it.id)
+    }
+}
+
+fn is_large() -> bool {
+    disk_space::bytes_max() > LARGE_BYTES
+}
+
+/// Whether the running entry must be taken out of its group.
+pub(super) fn must_split() -> bool {
+    SPLITS.get() && is_large()
+}
+
+/// Whether a group should take no further entries, so that it seldom has to be split.
+pub(super) fn is_half_full() -> bool {
+    disk_space::bytes_max() > LARGE_BYTES / 2
+}
+
+/// Whatever this thread runs next shares no transaction.
+pub(super) fn group_ends() {
+    SPLITS.set(false);
+}
+
+pub(super) fn entry_begins(
+    db: &mut Applier,
+    id: LogId,
+    command: &Command,
+    is_alone: bool,
+    refusals: Refusals,
+) {
+    let tag = Tag::of(&command.action);
+    if !db.rules.asks_for_space || !(tag.has_sql() || tag == Tag::Vacuum) {
+        return;
+    }
+    let done = db.record.progress.statements;
+    let is_queued = command.action.request().is_some_and(|request| request.queued);
+    let is_decided = refusals.fits_to >= Some(statement(id, u64::MAX));
+    db.large.subject = Some(Subject { id, is_queued, is_alone, is_begun: done > 0, is_decided });
+    (db.large.refused, db.large.first) = (refusals.statements, None);
+    if is_alone {
+        db.large.shared_to = None;
+        disk_space::restart();
+    }
+    disk_space::set_undecided(
+        supervision::has_clients() && refusals.fits_to <= Some(statement(id, done)),
+    );
+}
+
+fn statement(id: LogId, number: u64) -> StatementId {
+    StatementId { entry: id.index, number: u32::try_from(number).unwrap_or(u32::MAX) }
+}
+
+/// The outcome of an entry that is refused as a whole. A transaction must be open.
+pub(super) fn refuse(db: &mut Applier, command: &Command) -> Result<Applied, Fatal> {
+    match &command.action {
+        Action::Commit(_) => {
+            return Ok(Commit::outcome(Err(SqlError::new(Code::FULL, TEXT_NO_SPACE))).into());
+        }
+        Action::LoadScript(LoadScript { parts, .. }) => {
+            db.unobserved(|db| db.observers.load_parts.forget_load(parts.load))?
+        }
+        _ => {}
+    }
+    Ok(Applied { is_refused: true, ..Outcome::error(TEXT_NO_SPACE, Repeat::First).into() })
+}
+
+/// Call it when nothing but the COMMIT is left. A large transaction first takes all the space that
+/// it needs, and then waits for the decision.
+pub(super) fn before_commit(db: &mut Applier) -> Result<(), Fatal> {
+    check_space()?;
+    let Some(Subject { id, .. }) = db.large.subject else { return Ok(()) };
+    let point = db.large.point_bytes().filter(|bytes| disk_space::bytes_max() > *bytes);
+    if !(db.large.was_large || is_large() || point.is_some()) || !supervision::has_clients() {
+        return Ok(());
+    }
+    db.connection.flush_cache().map_err(|error| Fatal::sqlite("writing a large write", &error))?;
+    let bytes = disk_space::allocate(own_table::number(&db.connection, "PRAGMA page_count")?);
+    // After so much growth, no replica can have applied the entry in a group.
+    if let Some(point) = point.filter(|_| supervision::growth(id, bytes) > REFUSABLE_BYTES) {
+        disk_space::refuse_above(point * REFUSABLE_BYTES / LARGE_BYTES);
+    }
+    check_space()?;
+    let next = match db.record.progress.statements {
+        0 => u64::MAX,
+        done => done,
+    };
+    await_decision(db, statement(id, next), disk_space::need().0)
+}
+
+/// VACUUM commits by itself, so it is decided beforehand. `next` is the number of the statement
+/// after it.
+pub(super) fn before_vacuum(db: &mut Applier, next: u64) -> Result<(), Fatal> {
+    let Some(Subject { id, .. }) = db.large.subject.filter(|_| supervision::has_clients()) else {
+        return Ok(());
+    };
+    let pages = |name| own_table::number::<u64>(&db.connection, name);
+    let used = pages("PRAGMA page_count")?.saturating_sub(pages("PRAGMA freelist_count")?);
+    let bytes = disk_space::announce_vacuum(used);
+    check_space()?;
+    if is_large() { await_decision(db, statement(id, next), bytes) } else { Ok(()) }
+}
+
+fn await_decision(db: &Applier, commit: StatementId, bytes: u64) -> Result<(), Fatal> {
+    let refusal = db.large.refusal().filter(|_| disk_space::need().1);
+    let case = SpaceRequest { commit, refusal, bytes, is_large: true, is_short: false };
+    if !mutant!("commit_without_waiting") && !supervision::await_fit(case) {
+        return Err(Fatal::undecided());
+    }
+    disk_space::set_undecided(false);
+    Ok(())
+}
+
+/// SQLite passes over some failed writes, and a virtual table may too.
+fn check_space() -> Result<(), Fatal> {
+    disk_space::shortfall().map_or(Ok(()), |_| Err(Fatal::undecided()))
+}

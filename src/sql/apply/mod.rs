@@ -1,0 +1,82 @@
+//! Applies log entries to the database. Applier thread only.
+//!
+//! Everything here must give the same results on every node, however entries are grouped. So it may
+//! depend on the entry and on the database, and on nothing else.
+//!
+//! # The flow
+//!
+//! 1. `group` applies many entries in one transaction.
+//! 2. `entry` applies one of them. First it tries inside the transaction of the group. Some entries
+//!    cannot run there: they change the schema, end the transaction, need none, or must be undone
+//!    in part. Such an entry is applied alone.
+//! 3. Two front ends walk through its SQL. `request` commits statement by statement if the entry is
+//!    alone. `session` runs all steps in one transaction, here and on overlays.
+//! 4. `statement` is the core that both share. It says what happens when a statement fails.
+//! 5. `applier` has the connection to SQLite. It begins and ends all transactions.
+//! 6. `rules` has what differs between feature levels.
+//!
+//! A module uses those that come later in this list, and not the earlier ones.
+//!
+//! # Which modules follow transactions
+//!
+//! `applier` tells every [`observer::Observer`] when an entry begins and ends, and when a
+//! transaction or a savepoint begins, ends or is rolled back:
+//!
+//! | module | keeps |
+//! |---|---|
+//! | `counters` | what `changes()`, `total_changes()` and `last_insert_rowid()` say |
+//! | `rowids` | the tables in which SQLite would choose random rowids, up to feature level 4 |
+//! | `sequences` | the high-water marks of reserved rowids |
+//! | `partial_results` | how far an entry has come that is applied alone |
+//! | `request_ids` | the requests that were applied, so that a repeat is not applied again; those of clients in `client_keys` |
+//! | `load_parts` | the parts of a database file or of SQL that is being loaded |
+//! | `restored_tables` | virtual tables of a script, until its COMMIT |
+//! | `statement_metrics` | the numbers for `/debug/vars` |
+//! | `schema` | prepared statements, names of virtual tables, planner statistics |
+//! | `changes` | what entries change, for clients that follow the changes |
+//! | `written_tables` | which tables were written, for queries that are watched |
+//! | `checkpoints` | the size of the WAL |
+//!
+//! Between transactions, `wal_squashing` keeps most of the WAL away from the disk.
+
+pub mod applier;
+pub mod assigned_rowids;
+mod changed_tables;
+pub mod changes;
+mod checkpointer;
+pub mod checkpoints;
+pub(crate) mod client_keys;
+mod counters;
+mod disk_limit;
+pub(crate) mod entry;
+mod entry_changes;
+pub(crate) mod group;
+pub mod item;
+pub(crate) mod large;
+pub mod load_parts;
+mod maintenance;
+mod observer;
+mod observers;
+mod partial_results;
+pub(crate) mod request;
+pub mod request_ids;
+pub(crate) mod reserved_rowids;
+mod restored_tables;
+mod result;
+pub mod rowids;
+mod rules;
+mod schema;
+mod sequences;
+pub mod session;
+pub mod statement;
+mod statement_metrics;
+mod step_budget;
+pub(crate) mod supervision;
+mod temporary_objects;
+mod temporary_pages;
+pub(crate) mod wal_frames;
+pub(crate) mod wal_squashing;
+mod written_tables;
+
+#[cfg(test)]
+mod request_ids_tests;

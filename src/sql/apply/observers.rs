@@ -1,0 +1,92 @@
+//! The list of all observers of the applying connection.
+
+use crate::apply::changes::Changes;
+use crate::apply::checkpoints::Checkpoints;
+use crate::apply::counters::Counters;
+use crate::apply::load_parts::LoadParts;
+use crate::apply::observer::{EntryEnd, EntryStart, Observer};
+use crate::apply::partial_results::PartialResults;
+use crate::apply::request_ids::RequestIds;
+use crate::apply::restored_tables::RestoredTables;
+use crate::apply::rowids::FullTables;
+use crate::apply::schema::SchemaMemory;
+use crate::apply::sequences::Sequences;
+use crate::apply::statement_metrics::StatementMetrics;
+use crate::apply::written_tables::WrittenTables;
+use crate::fatal::Fatal;
+use crate::sqlite::Connection;
+
+/// All observers. Code that changes what one of them knows uses its field.
+pub struct Observers {
+    pub counters: Counters,
+    pub full_tables: FullTables,
+    pub(crate) sequences: Sequences,
+    pub partial_results: PartialResults,
+    pub request_ids: RequestIds,
+    pub load_parts: LoadParts,
+    pub restored: RestoredTables,
+    pub metrics: StatementMetrics,
+    pub schema: SchemaMemory,
+    pub changes: Changes,
+    pub written: WrittenTables,
+    pub checkpoints: Checkpoints,
+}
+
+impl Observers {
+    /// All observers, in the order in which they get each event.
+    fn all(&mut self) -> [&mut dyn Observer; 12] {
+        [
+            &mut self.counters,
+            &mut self.full_tables,
+            &mut self.sequences,
+            &mut self.partial_results,
+            &mut self.request_ids,
+            &mut self.load_parts,
+            &mut self.restored,
+            &mut self.metrics,
+            &mut self.schema,
+            &mut self.changes,
+            &mut self.written,
+            &mut self.checkpoints,
+        ]
+    }
+}
+
+/// Tells all observers.
+impl Observer for Observers {
+    fn entry_began(
+        &mut self,
+        connection: &Connection,
+        entry: &EntryStart<'_>,
+    ) -> Result<(), Fatal> {
+        self.all().into_iter().try_for_each(|observer| observer.entry_began(connection, entry))
+    }
+
+    fn entry_ended(&mut self, connection: &Connection, entry: &EntryEnd<'_>) -> Result<(), Fatal> {
+        self.all().into_iter().try_for_each(|observer| observer.entry_ended(connection, entry))
+    }
+
+    fn committing(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        self.all().into_iter().try_for_each(|observer| observer.committing(connection))
+    }
+
+    fn committed(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        self.all().into_iter().try_for_each(|observer| observer.committed(connection))
+    }
+
+    fn rolled_back(&mut self, connection: &Connection) -> Result<(), Fatal> {
+        self.all().into_iter().try_for_each(|observer| observer.rolled_back(connection))
+    }
+
+    fn savepoint_set(&mut self) {
+        self.all().into_iter().for_each(|observer| observer.savepoint_set());
+    }
+
+    fn rolled_back_to(&mut self, connection: &Connection, number: usize) -> Result<(), Fatal> {
+        self.all().into_iter().try_for_each(|observer| observer.rolled_back_to(connection, number))
+    }
+
+    fn savepoint_released(&mut self, number: usize) {
+        self.all().into_iter().for_each(|observer| observer.savepoint_released(number));
+    }
+}

@@ -1,0 +1,201 @@
+//! The front end for requests and loads, which commit statement by statement.
+//!
+//! `strings` walks through their SQL, and knows what is no ordinary statement: `transactions`
+//! handles BEGIN, COMMIT and savepoints, `pragmas` the settings, and `dump_catalogue` what `.dump`
+//! writes into the catalogue. `commits` records how far the request has come. `staged_script` runs
+//! the SQL of a large load, and `script_errors` explains its errors.
+
+mod commits;
+mod dump_catalogue;
+mod pragmas;
+mod script_errors;
+pub(super) mod staged_script;
+mod stretch;
+mod strings;
+pub(crate) mod transactions;
+
+use crate::apply::applier::Applier;
+use crate::apply::partial_results::{PartialString, Position};
+use crate::apply::result::{Applied, PendingRows, Rows};
+use crate::apply::statement::{Core, Policy, Route, Scope, TEXT_FOREIGN_KEY};
+use crate::apply::temporary_objects;
+use crate::fatal::Fatal;
+use crate::policy::functions::NO_ROWID;
+use crate::policy::settings::PragmaSettings;
+use crate::tokens;
+use ferrolite_base::command::{Action, Command, Outcome, Repeat, Request};
+use raft::LogId;
+use script_errors::ScriptRun;
+use transactions::{ClientState, ClientTransaction};
+
+/// A request while its statements run.
+pub(super) struct RequestRun<'a> {
+    db: &'a mut Applier,
+    request: &'a Request,
+    scope: Scope,
+    string: StringRun,
+    client: ClientState,
+    script: ScriptRun,
+    /// The string that was only partly done before a crash, until it continues.
+    within: Option<PartialString>,
+    /// A write of the request is committed, or will be with the entry.
+    has_committed: bool,
+    /// The statements up to this number share a commit (`stretch`).
+    stretch_end: u64,
+    /// It runs only to find that number.
+    is_trial: bool,
+}
+
+/// The string that runs.
+#[derive(Default)]
+struct StringRun {
+    /// Its position in the request.
+    number: usize,
+    /// How many results there were before its own.
+    results_before: usize,
+    /// How far it has come, without and with the statement that runs.
+    start: Position,
+    position: Position,
+    /// The rows that it will return if no later statement has any.
+    rows: PendingRows,
+    /// They come from a transaction that no commit has followed.
+    has_unrecorded_rows: bool,
+}
+
+impl<'a> RequestRun<'a> {
+    /// `request` is that of the command.
+    pub fn new(
+        db: &'a mut Applier,
+        id: LogId,
+        command: &Command,
+        request: &'a Request,
+        is_alone: bool,
+    ) -> Self {
+        let route = match command.action {
+            Action::Script(_) => Route::Script,
+            Action::LoadScript(_) => Route::StagedScript,
+            _ => Route::Request,
+        };
+        // Temporary objects can end only between transactions, and such a queue has only one for
+        // the requests of all its clients.
+        let is_shared = request.queued && request.transaction;
+        let policy = Policy {
+            route,
+            returns_read_rows: matches!(command.action, Action::Request(_)),
+            discards_rows: route != Route::Request || request.queued,
+            qualifies_columns: request.qualify_columns,
+            allows_temporary: db.rules.has_temporary_in_requests && !is_shared,
+            steps_max: request.vm_steps_max,
+        };
+        db.observers.schema.keeps_temporary = is_alone;
+        let scope = Scope::new(policy, id.index.0, command.seed, is_alone);
+        RequestRun {
+            db,
+            request,
+            scope: Scope { last_insert_rowid: NO_ROWID, ..scope },
+            string: StringRun::default(),
+            client: ClientState::default(),
+            script: ScriptRun::default(),
+            within: None,
+            has_committed: false,
+            stretch_end: 0,
+            is_trial: false,
+        }
+    }
+
+    /// Runs the request inside the transaction of its group. `None`: it must be applied alone.
+    pub fn run_in_group(&mut self) -> Result<Option<Applied>, Fatal> {
+        if self.request.transaction {
+            self.db.set_savepoint()?;
+        }
+        let Some((mut outcome, has_failed)) = self.run_strings()? else { return Ok(None) };
+        self.has_committed = self.scope.has_effects;
+        if self.request.transaction {
+            if !self.may_commit(&mut outcome, has_failed)? {
+                self.db.roll_back_to_savepoint()?;
+            }
+            self.db.release_savepoint()?;
+        }
+        self.end(outcome).map(Some)
+    }
+
+    /// Runs the request in transactions of its own. It leaves the last one open.
+    pub fn run_alone(&mut self) -> Result<Applied, Fatal> {
+        if self.request.transaction {
+            self.db.begin()?;
+        }
+        let (mut outcome, has_failed) = self.run_strings()?.expect("checked in run_strings");
+        if !self.request.transaction {
+            self.db.begin()?;
+        } else if !self.may_commit(&mut outcome, has_failed)? {
+            self.db.roll_back()?;
+            self.db.begin()?;
+        }
+        self.end(outcome)
+    }
+
+    /// Decides about a request that is one transaction. A reason against it becomes its outcome.
+    fn may_commit(&mut self, outcome: &mut Outcome, has_failed: bool) -> Result<bool, Fatal> {
+        let refused = match has_failed {
+            true => None,
+            false if self.db.violates_foreign_keys() => Some(TEXT_FOREIGN_KEY.to_owned()),
+            false => temporary_objects::refuse_at_end_of_request(self.db)?,
+        };
+        let may_commit = !has_failed && refused.is_none();
+        if let Some(text) = refused {
+            *outcome = Outcome::error(text, Repeat::First);
+        }
+        self.has_committed = may_commit && self.scope.has_effects;
+        Ok(may_commit)
+    }
+
+    /// Undoes what the statements may leave in the connection.
+    fn end(&mut self, outcome: Outcome) -> Result<Applied, Fatal> {
+        if self.client.defers_foreign_keys {
+            self.db.defer_foreign_keys(false)?;
+        }
+        self.db.observers.schema.keeps_temporary = false;
+        self.db.switch_settings(PragmaSettings::default())?;
+        Ok(Applied {
+            outcome,
+            has_effects: self.has_committed,
+            has_local_result: self.scope.has_local_result,
+            is_cancelled: self.scope.used.is_cancelled()
+                && (self.db.rules.knows_effects || !self.is_staged()),
+            is_refused: false,
+        })
+    }
+
+    fn core(&mut self) -> Core<'_> {
+        let in_transaction = self.in_transaction();
+        Core { db: self.db, scope: &mut self.scope, in_transaction, ends_temporary: false }
+    }
+
+    /// The client has begun a transaction, with BEGIN or a savepoint.
+    fn has_begun(&self) -> bool {
+        matches!(self.client.transaction, ClientTransaction::Open(_))
+    }
+
+    /// The statement that runs is one of several that succeed or fail together.
+    fn in_transaction(&self) -> bool {
+        self.request.transaction || self.has_begun()
+    }
+
+    /// The result of a statement that neither reads nor writes.
+    fn no_columns(&self) -> Option<Rows> {
+        self.scope.policy.returns_read_rows.then(|| Rows { columns: Vec::new(), rows: Vec::new() })
+    }
+
+    fn is_staged(&self) -> bool {
+        self.scope.policy.route == Route::StagedScript
+    }
+
+    /// The statement that runs is the last of its client's request.
+    fn is_last(&self) -> bool {
+        !self.is_followed(tokens::has_statement)
+    }
+
+    fn ends_temporary(&self) -> bool {
+        self.db.observers.schema.has_temporary && self.is_last()
+    }
+}

@@ -1,0 +1,121 @@
+//! Follows the SQL of a load, so that its error can name the line and what was kept.
+//!
+//! The error is stored for repeats, so it must be the same on a node that has crashed in between.
+
+use super::RequestRun;
+use crate::apply::partial_results;
+use crate::fatal::Fatal;
+use crate::split;
+use crate::tokens::{self, Token, Tokens};
+use ferrolite_base::command::{Outcome, StatementResult};
+
+pub const TEXT_ROLLED_BACK: &str = "the dump ends with ROLLBACK";
+/// What `.dump` writes after its ROLLBACK if it could not read everything.
+const DUE_TO_ERRORS: &str = "-- due to errors";
+
+/// How far the script has come. Offsets are those in the section that runs.
+#[derive(Default)]
+pub struct ScriptRun {
+    /// A section with an effect of its own came before this one, or comes after it.
+    pub has_earlier: bool,
+    pub has_later: bool,
+    pub lines_before: u64,
+    /// The statement that runs. `None`: none has since the process began.
+    statement_at: Option<usize>,
+    /// The first statement that an error would undo. `None`: it is in an earlier section.
+    undone_at: Option<usize>,
+    undone_line: u64,
+    /// The statements before that one, and whether any has an effect.
+    kept: u64,
+    has_kept: bool,
+    /// Some of them in the same section are a ROLLBACK.
+    has_rollback: bool,
+}
+
+impl ScriptRun {
+    /// The section `sql` has ended.
+    pub fn leave(&mut self, sql: &str) {
+        if let Some(at) = self.undone_at.take() {
+            self.undone_line = self.line(sql, at);
+            self.has_kept = self.has_earlier || tokens::has_effect(&sql[..at]);
+            let is_rollback = |sql| Tokens::new(sql).next().is_some_and(|it| it.is("rollback"));
+            self.has_rollback = split::each(&sql[..at]).any(is_rollback);
+        }
+    }
+
+    /// The line of the first statement from `at` on, or else the last line.
+    fn line(&self, sql: &str, at: usize) -> u64 {
+        let is_blank = |token| matches!(token, None | Some(Token::Symbol(';')));
+        let blanks = tokens::pieces(&sql[at..]).take_while(|(token, _)| is_blank(*token));
+        let start = at + blanks.map(|(_, text)| text.len()).sum::<usize>();
+        let before = &sql.as_bytes()[..start.min(sql.trim_end().len())];
+        self.lines_before + memchr::memchr_iter(b'\n', before).count() as u64 + 1
+    }
+}
+
+impl RequestRun<'_> {
+    /// The next statement of the script begins at this offset.
+    pub fn note_script_position(&mut self, at: usize) {
+        self.script.statement_at = Some(at);
+        if !self.has_begun() {
+            (self.script.undone_at, self.script.kept) = (Some(at), self.scope.statements);
+        }
+    }
+
+    /// Whether a ROLLBACK before `rest` means that the script has failed.
+    pub fn gives_up(&self, rest: &str) -> bool {
+        rest.trim_start().starts_with(DUE_TO_ERRORS)
+            || !(self.script.has_later || tokens::has_effect(rest))
+    }
+
+    /// Adds to the error of a script where it is, and what remains. The error of a single line
+    /// stays SQLite's own text.
+    pub fn explain_script(&mut self, outcome: &mut Outcome) -> Result<(), Fatal> {
+        let request = self.request;
+        let ([string], [StatementResult::Error { text, .. }]) =
+            (&request.statements[..], &mut outcome.results[..])
+        else {
+            return Ok(());
+        };
+        let sql = &string.sql;
+        let is_long = self.is_staged() || sql.trim_end().contains('\n');
+        if !self.db.rules.explains_scripts || request.transaction || !is_long {
+            return Ok(());
+        }
+        if self.script.statement_at.is_none() {
+            // The failure was committed before a crash.
+            let end = partial_results::resume(&self.db.connection, self.db.rules)?
+                .within
+                .map_or(0, |it| it.position.bytes);
+            let last = sql.get(..end).and_then(|done| split::each(done).last());
+            self.note_script_position(
+                last.map_or(0, |it| it.as_ptr().addr() - sql.as_ptr().addr()),
+            );
+            self.script.kept = self.scope.statements.saturating_sub(1);
+        }
+        let script = &mut self.script;
+        // A NUL fails the text before its first statement.
+        let line = script.line(sql, sql.find('\0').or(script.statement_at).unwrap_or_default());
+        let is_in_transaction = script.undone_at != script.statement_at;
+        script.leave(sql);
+        let statements = match script.kept {
+            1 => "the statement".to_owned(),
+            count => format!("the {count} statements"),
+        };
+        let were = if script.kept == 1 { "was" } else { "were" };
+        let kept = match script.has_kept {
+            false => "nothing was kept".to_owned(),
+            true if is_in_transaction => format!(
+                "its transaction was rolled back, and {statements} before line {} {were} kept",
+                script.undone_line
+            ),
+            true => format!("{statements} before it {were} kept"),
+        };
+        let but = match script.has_kept && script.has_rollback {
+            true => ", except for what ROLLBACK has undone",
+            false => "",
+        };
+        *text = format!("{text} (line {line}; {kept}{but})");
+        Ok(())
+    }
+}

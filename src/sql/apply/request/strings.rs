@@ -1,0 +1,219 @@
+//! Walks through the SQL strings of an entry and decides, for each statement, how it must run.
+
+use super::RequestRun;
+use super::script_errors::TEXT_ROLLED_BACK;
+use super::transactions::{ClientTransaction, TEXT_AFTER_REFUSAL, TEXT_SKIPPED};
+use crate::apply::partial_results::Position;
+use crate::apply::result::{End, PendingRows, Rows, StatementEnd};
+use crate::apply::statement::Compiled;
+use crate::apply::temporary_objects::{TEXT_UNUSED, refuse_at_end_of_request};
+use crate::bind::{BindError, Binder};
+use crate::fatal::Fatal;
+use crate::policy::facts::Control;
+use crate::slow;
+use crate::sqlite::Script;
+use crate::tokens::{self, Leading};
+use ferrolite_base::command::{self, Outcome, StatementResult};
+use std::time::Instant;
+
+impl RequestRun<'_> {
+    /// Runs the request's strings in order: all of them, or up to the first error if they are one
+    /// transaction. Also tells whether it stopped at an error. `None`: the entry must be applied
+    /// alone.
+    pub fn run_strings(&mut self) -> Result<Option<(Outcome, bool)>, Fatal> {
+        let request = self.request;
+        let (done, mut outcome) = self.skip_done()?;
+        for (number, string) in request.statements.iter().enumerate().skip(done) {
+            (self.string.number, self.string.results_before) = (number, outcome.results.len());
+            // An empty string separates the requests of different clients: see `Request`.
+            if string.sql.is_empty() && self.end_request(&mut outcome)? && request.transaction {
+                return Ok(Some((outcome, true)));
+            }
+            match slow::watched(&string.sql, true, || self.run_string(string))? {
+                End::Nothing => self.db.observers.partial_results.string_ended(None),
+                End::Result(result) => {
+                    self.db.observers.partial_results.string_ended(Some(&result));
+                    outcome.results.push(result);
+                }
+                End::Failed(error) => {
+                    self.db.observers.partial_results.string_ended(Some(&error));
+                    outcome.results.push(error);
+                    if request.transaction {
+                        return Ok(Some((outcome, true)));
+                    }
+                }
+                End::NeedsAlone => {
+                    assert!(!self.scope.is_alone, "an entry that is alone needs nothing more");
+                    return Ok(None);
+                }
+            }
+            self.correct_results(&mut outcome);
+        }
+        let is_unfinished = self.end_request(&mut outcome)?;
+        if self.scope.policy.is_script() {
+            self.explain_script(&mut outcome)?;
+        }
+        Ok(Some((outcome, is_unfinished)))
+    }
+
+    /// Runs every statement of one string. The result is the rows of the last statement that has
+    /// any. If none has, it is the numbers after the last statement. The first error ends the
+    /// string.
+    pub fn run_string(&mut self, string: &command::Statement) -> Result<End, Fatal> {
+        if string.sql.is_empty() {
+            return Ok(End::Nothing);
+        }
+        if self.scope.policy.is_script() {
+            self.note_script_position(self.within.as_ref().map_or(0, |it| it.position.bytes));
+        }
+        if self.scope.was_refused {
+            return Ok(failed(TEXT_AFTER_REFUSAL.to_owned(), false));
+        }
+        let within = self.within.take();
+        if let Some(text) = self.scope.stop_reason().filter(|_| within.is_none()) {
+            return Ok(failed(text.to_owned(), false));
+        }
+        let started = Instant::now();
+        let mut binder = match Binder::new(&string.parameters) {
+            Ok(binder) => binder,
+            Err(error) => return Ok(failed(error.to_string(), false)),
+        };
+        let mut script = Script::new(&string.sql);
+        let mut any = false;
+        self.string.rows = PendingRows::None;
+        if let Some(within) = within {
+            if !script.resume(within.position.bytes) {
+                return Err(Fatal::new(format!(
+                    "entry {} stopped where no statement ends",
+                    self.scope.index
+                )));
+            }
+            binder.resume(within.position.parameters);
+            (any, self.string.rows) = (true, within.rows);
+        }
+        loop {
+            if self.scope.policy.is_script() {
+                let refused = self.take_catalogue(&mut script)?;
+                self.note_script_position(script.position());
+                if let Some(refused) = refused {
+                    return Ok(failed(refused, false));
+                }
+            }
+            self.string.start =
+                Position { bytes: script.position(), parameters: binder.consumed() };
+            if !self.core().reset_for(script.rest())? {
+                return Ok(End::NeedsAlone);
+            }
+            let mut compiled = match self.core().compile(&mut script) {
+                Ok(Some(compiled)) => compiled,
+                Ok(None) => break,
+                Err(error) => {
+                    let Some(text) = self.core().compile_error(error)? else {
+                        return Ok(End::NeedsAlone);
+                    };
+                    let protects = tokens::leading(script.rest()) == Leading::Protecting;
+                    if protects || self.has_begun() && self.db.connection.is_autocommit() {
+                        self.fail_transaction()?;
+                    }
+                    return Ok(failed(text, false));
+                }
+            };
+            any = true;
+            let ran = match binder.bind(&mut compiled.statement) {
+                Ok(()) => {
+                    self.string.position =
+                        Position { bytes: script.position(), parameters: binder.consumed() };
+                    self.run_statement(&mut compiled)?
+                }
+                Err(error) => self.bind_error(error, &compiled)?,
+            };
+            let may_give_up = self.scope.policy.is_script()
+                && compiled.meta.facts.control == Some(Control::Rollback)
+                && self.db.rules.explains_scripts;
+            self.core().keep(compiled);
+            match ran {
+                StatementEnd::Done(_) if may_give_up && self.gives_up(script.rest()) => {
+                    return Ok(failed(TEXT_ROLLED_BACK.to_owned(), false));
+                }
+                StatementEnd::Done(rows) => {
+                    self.string.has_unrecorded_rows |= rows.is_some() && self.in_transaction();
+                    self.string.rows = std::mem::take(&mut self.string.rows).then(rows)
+                }
+                StatementEnd::Failed { text, is_read, .. } => return Ok(failed(text, is_read)),
+                StatementEnd::NeedsAlone => return Ok(End::NeedsAlone),
+            }
+        }
+        let time = started.elapsed().as_secs_f64();
+        Ok(End::Result(match std::mem::take(&mut self.string.rows) {
+            PendingRows::Kept(Rows { columns, rows }) => {
+                StatementResult::Rows { columns, rows, time }
+            }
+            PendingRows::NotKept => {
+                self.db.observers.partial_results.note_lost_rows();
+                StatementResult::Rows { columns: Vec::new(), rows: Vec::new(), time }
+            }
+            PendingRows::None if any => StatementResult::Write {
+                last_insert_id: self.db.record.last_insert_id,
+                rows_affected: self.db.record.rows_affected,
+                time,
+            },
+            PendingRows::None => {
+                StatementResult::Write { last_insert_id: 0, rows_affected: 0, time }
+            }
+        }))
+    }
+
+    fn bind_error(&mut self, error: BindError, compiled: &Compiled) -> Result<StatementEnd, Fatal> {
+        self.core().pass_over();
+        Ok(match error {
+            BindError::Client(text) => {
+                StatementEnd::Failed { text, is_read: self.scope.policy.is_read(&compiled.meta) }
+            }
+            BindError::Sqlite(error) => StatementEnd::failed(&self.core().sql_error(error)?),
+        })
+    }
+
+    /// Runs one statement to its end, in the way that the entry and the statement need.
+    fn run_statement(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
+        if let Some(refused) = self.core().admit(compiled)? {
+            return Ok(refused);
+        }
+        let facts = &compiled.meta.facts;
+        let ran = match (facts.control, facts.setting) {
+            (Some(_), _) if !self.scope.is_alone => StatementEnd::NeedsAlone,
+            (Some(control), _) => self.control(control, compiled.statement.sql())?,
+            _ if matches!(self.client.transaction, ClientTransaction::Failed(_)) => {
+                StatementEnd::failed(TEXT_SKIPPED)
+            }
+            (None, Some((setting, value))) => self.run_setting(setting, value)?,
+            _ if facts.temporary && !self.db.observers.schema.has_temporary && self.is_last() => {
+                StatementEnd::failed(TEXT_UNUSED)
+            }
+            (None, None) => return self.run_in_core(compiled),
+        };
+        let StatementEnd::Done(_) = ran else { return Ok(ran) };
+        if !self.in_transaction()
+            && self.ends_temporary()
+            && let Some(text) = refuse_at_end_of_request(self.db)?
+        {
+            return Ok(StatementEnd::failed(&text));
+        }
+        Ok(StatementEnd::Done(self.no_columns()))
+    }
+
+    fn run_in_core(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
+        self.client.has_acted = true;
+        if self.scope.is_alone && !self.in_transaction() {
+            return self.run_in_stretch(compiled)?.map_or_else(|| self.run_committed(compiled), Ok);
+        }
+        let ran = self.core().run(compiled)?;
+        if self.scope.is_alone && self.db.connection.is_autocommit() {
+            self.fail_transaction()?;
+        }
+        Ok(if self.is_trial { self.extend_stretch(ran) } else { ran })
+    }
+}
+
+fn failed(text: String, is_read: bool) -> End {
+    End::Failed(StatementResult::Error { text, is_read })
+}

@@ -1,0 +1,256 @@
+//! Rowids that come from a sequence (feature level 4), so that concurrent transactions can insert
+//! into the same table.
+//!
+//! A [`Reservation`] hands out rowids, and raises the table's high-water mark to the last of them.
+//! The write that has asked for them takes them from its [`RowidPool`]. Every other insert gets a
+//! rowid above both the mark and the largest rowid. A table without a mark behaves as in SQLite.
+
+use crate::apply::applier::Applier;
+use crate::apply::assigned_rowids::{are_recorded, record};
+use crate::apply::observer::Observer;
+use crate::apply::reserved_rowids::{ROWID_MAX, RowidPool};
+use crate::fatal::{ErrorCause, Fatal, error_cause};
+use crate::own_table;
+use crate::own_table::rowid_marks::Marks;
+use crate::quote::identifier;
+use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
+use crate::table_info;
+use ferrolite_base::command::{Outcome, Reservation, ValueRef};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+const QUERIES_MAX: usize = 64;
+
+/// By table, the largest rowid of a row that was inserted or updated.
+pub(crate) type LargestRowids = BTreeMap<String, i64>;
+
+thread_local! {
+    static LARGEST: RefCell<Option<LargestRowids>> = const { RefCell::new(None) };
+}
+
+/// Runs `work`, and adds the rows that it writes to [`Applier::largest_rowids`].
+pub(super) fn noting_rowids<T>(db: &mut Applier, work: impl FnOnce(&mut Applier) -> T) -> T {
+    LARGEST.set(Some(std::mem::take(&mut db.largest_rowids)));
+    let result = work(db);
+    db.largest_rowids = LARGEST.take().unwrap_or_default();
+    result
+}
+
+/// The write hook from feature level 5 on.
+pub(super) fn note_rowid(table: &[u8], rowid: i64) {
+    LARGEST.with_borrow_mut(|all| {
+        if let Some(all) = all {
+            raise(all, str::from_utf8(table).unwrap_or(""), rowid);
+        }
+    });
+}
+
+pub(super) fn raise(all: &mut LargestRowids, table: &str, rowid: i64) {
+    match all.get_mut(table) {
+        Some(largest) => *largest = rowid.max(*largest),
+        None => _ = all.insert(table.to_owned(), rowid),
+    }
+}
+
+/// The allocator of rowids. It reads and prepares nothing before it has to.
+#[derive(Default)]
+pub(crate) struct Sequences {
+    marks: Option<Marks>,
+    /// The open transaction has changed a mark.
+    is_changed: bool,
+    /// Of the step that runs.
+    pub(super) supply: Option<RowidPool>,
+    read: Option<PreparedStatement>,
+    put: Option<PreparedStatement>,
+    /// By table, the query for the largest rowid that it has or has had.
+    queries: BTreeMap<String, PreparedStatement>,
+}
+
+/// The tables that have marks, by their rowids in the catalogue, which a RENAME keeps.
+pub(super) type MarkedTables = BTreeMap<i64, String>;
+
+fn failed(error: SqliteError) -> Fatal {
+    Fatal::sqlite("reserving rowids", &error)
+}
+
+fn tables(connection: &Connection) -> Result<BTreeMap<i64, String>, Fatal> {
+    let sql = "SELECT rowid, name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0";
+    let (mut rows, mut tables) = (own_table::prepare(connection, sql)?, BTreeMap::new());
+    while rows.step().map_err(failed)? == Step::Row {
+        let name = rows.column_text(1);
+        tables.insert(rows.column_integer(0).unwrap_or_default(), name);
+    }
+    Ok(tables)
+}
+
+/// `None`: no such table has rowids that SQL can name.
+fn prepare_largest(
+    connection: &Connection,
+    table: &str,
+) -> Result<Option<PreparedStatement>, Fatal> {
+    let tables = tables(connection)?;
+    let exists = |name: &str| tables.values().any(|it| it == name);
+    if !exists(table) {
+        return Ok(None);
+    }
+    let columns = table_info::columns(connection, table).map_err(failed)?;
+    let Some(rowid) = table_info::rowid_name(columns.iter().map(|it| it.name.as_str())) else {
+        return Ok(None);
+    };
+    let ever = match exists("sqlite_sequence") {
+        true => "SELECT max(CAST(seq AS INTEGER)) FROM main.sqlite_sequence WHERE name = ?1",
+        false => "SELECT 0 WHERE ?1",
+    };
+    let table = identifier(table);
+    match connection.prepare(&format!("SELECT (SELECT max({rowid}) FROM main.{table}), ({ever})")) {
+        Ok((query, _)) => Ok(query),
+        Err(error) if error_cause(&error) == ErrorCause::Statement => Ok(None),
+        Err(error) => Err(failed(error)),
+    }
+}
+
+impl Sequences {
+    fn marks(&mut self, connection: &Connection) -> Result<&mut Marks, Fatal> {
+        let marks = match (self.marks.take(), &mut self.read) {
+            (Some(marks), _) => marks,
+            (None, Some(read)) => Marks::read(read)?,
+            (None, read) => Marks::read(read.insert(Marks::prepare_read(connection)?))?,
+        };
+        Ok(self.marks.insert(marks))
+    }
+
+    fn set_mark(
+        &mut self,
+        connection: &Connection,
+        table: &str,
+        mark: Option<i64>,
+    ) -> Result<(), Fatal> {
+        let mut put = self.put.take().map_or_else(|| own_table::prepare_put(connection), Ok)?;
+        self.is_changed = true;
+        self.marks(connection)?.set(&mut put, table, mark)?;
+        self.put = Some(put);
+        Ok(())
+    }
+
+    /// The first rowid that was never handed out or used. `None`: the table has no sequence.
+    fn next_rowid(&mut self, connection: &Connection, table: &str) -> Result<Option<i64>, Fatal> {
+        let mark = self.marks(connection)?.get(table).unwrap_or(0);
+        if !self.queries.contains_key(table) {
+            let Some(query) = prepare_largest(connection, table)? else { return Ok(None) };
+            if self.queries.len() == QUERIES_MAX {
+                self.queries.pop_first();
+            }
+            self.queries.insert(table.to_owned(), query);
+        }
+        let query = self.queries.get_mut(table).expect("just made");
+        let stepped = query.bind(1, ValueRef::Text(table.as_bytes())).and_then(|()| query.step());
+        let largest = stepped.map(|_| [0, 1].map(|at| query.column_integer(at).unwrap_or(0)));
+        query.reset();
+        Ok(largest.map_err(failed)?.into_iter().fold(mark, i64::max).checked_add(1))
+    }
+
+    /// Call it before a client's statement that may write. If that changes the schema, give the
+    /// result to [`follow_marked_tables`] afterwards.
+    pub(super) fn prepare(
+        &mut self,
+        connection: &Connection,
+        is_ddl: bool,
+    ) -> Result<MarkedTables, Fatal> {
+        if is_ddl {
+            self.queries.clear();
+        } else if self.supply.is_some() {
+            return Ok(MarkedTables::new());
+        }
+        let marks = self.marks(connection)?;
+        if !is_ddl || marks.is_empty() {
+            return Ok(MarkedTables::new());
+        }
+        let mut tables = tables(connection)?;
+        tables.retain(|_, name| marks.get(name).is_some());
+        Ok(tables)
+    }
+
+    /// Runs `step`, in which a client's statement may insert rows.
+    pub(super) fn choosing_rowids<T>(
+        &mut self,
+        connection: &Connection,
+        step: impl FnOnce() -> T,
+    ) -> T {
+        match (&mut self.supply, &self.marks) {
+            (Some(supply), _) => connection.choosing_rowids(
+                &mut |table, natural| record(table, supply.take(table, natural)),
+                step,
+            ),
+            (None, Some(marks)) if !marks.is_empty() => {
+                let above = |mark: i64| mark.saturating_add(1);
+                let mut choose = |table: &str, natural: i64| {
+                    record(table, marks.get(table).map_or(natural, |mark| natural.max(above(mark))))
+                };
+                connection.choosing_rowids(&mut choose, step)
+            }
+            _ if are_recorded() => connection.choosing_rowids(&mut record, step),
+            _ => step(),
+        }
+    }
+
+    fn forget(&mut self) {
+        self.marks = None;
+        self.queries.clear();
+    }
+}
+
+impl Observer for Sequences {
+    fn committed(&mut self, _: &Connection) -> Result<(), Fatal> {
+        self.is_changed = false;
+        Ok(())
+    }
+
+    /// This is also how an overlay leaves its snapshot.
+    fn rolled_back(&mut self, _: &Connection) -> Result<(), Fatal> {
+        self.is_changed = false;
+        self.forget();
+        Ok(())
+    }
+
+    fn rolled_back_to(&mut self, _: &Connection, _: usize) -> Result<(), Fatal> {
+        if self.is_changed {
+            self.forget();
+        }
+        Ok(())
+    }
+}
+
+/// Applies the entry inside the open transaction.
+pub(super) fn reserve(db: &mut Applier, reservation: &Reservation) -> Result<Outcome, Fatal> {
+    db.with_foreign_keys_off(|Applier { observers, connection, .. }| {
+        let mut firsts = Vec::with_capacity(reservation.wanted.len());
+        for wanted in &reservation.wanted {
+            let next = observers.sequences.next_rowid(connection, &wanted.table)?;
+            let Some(first) = next.map(|next| next.max(wanted.first)).filter(|it| *it <= ROWID_MAX)
+            else {
+                return Ok(Reservation::outcome([]));
+            };
+            let last = first + i64::from(wanted.count) - 1;
+            observers.sequences.set_mark(connection, &wanted.table, Some(last))?;
+            firsts.push(first);
+        }
+        Ok(Reservation::outcome(firsts))
+    })
+}
+
+/// Marks follow a RENAME, and end with a DROP.
+pub(super) fn follow_marked_tables(db: &mut Applier, before: MarkedTables) -> Result<(), Fatal> {
+    if before.is_empty() {
+        return Ok(());
+    }
+    let now = tables(&db.connection)?;
+    for (rowid, old) in before.iter().filter(|(rowid, old)| now.get(rowid) != Some(old)) {
+        db.unobserved(|Applier { observers, connection, .. }| {
+            let sequences = &mut observers.sequences;
+            let mark = sequences.marks(connection)?.get(old);
+            sequences.set_mark(connection, old, None)?;
+            now.get(rowid).map_or(Ok(()), |new| sequences.set_mark(connection, new, mark))
+        })?;
+    }
+    Ok(())
+}

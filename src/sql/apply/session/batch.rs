@@ -1,0 +1,77 @@
+//! Applies a [`Batch`]: steps that were sent together, or an interactive transaction of feature
+//! level 3, which commits only if its steps give the results that its client has observed.
+
+use super::{SessionRun, Stepped, begin_entry, whole_batch};
+use crate::apply::applier::Applier;
+use crate::fatal::Fatal;
+use crate::policy;
+use crate::session::statement::{conflict, matches_observed};
+use ferrolite_base::command::{
+    Batch, BatchResult, Code, Observed, Outcome, SqlError, StatementResult, StepResult, StepRows,
+};
+use ferrolite_base::sys::mutant::mutant;
+use raft::Index;
+
+const TEXT_NOT_COMMITTED: &str =
+    "no transaction was committed with this idempotency key, and none will be";
+
+/// Applies the entry and leaves its transaction open. `None`: it must be applied alone, and the
+/// caller must roll back.
+pub(crate) fn apply(
+    db: &mut Applier,
+    index: Index,
+    seed: u64,
+    batch: &Batch,
+    is_alone: bool,
+) -> Result<Option<Outcome>, Fatal> {
+    begin_entry(db, batch.steps.iter().map(|step| &step.statement.sql), is_alone)?;
+    let new = |index, seed| SessionRun::new(batch.state, index, seed, batch.vm_steps_max, is_alone);
+    let result = match &batch.told {
+        Some(observed) => {
+            let mut session = new(0, observed.seed);
+            session.enter(db)?;
+            let result = session.validate(db, batch, observed)?;
+            session.leave(db)?;
+            result.map(|result| BatchResult { steps: vec![Some(result)], state: session.state })
+        }
+        None => whole_batch::run(db, batch, || new(index.0, seed))?,
+    };
+    let results = result.map(|result| vec![StatementResult::Batch(Box::new(result))]);
+    Ok(results.map(|results| Outcome { results, ..Outcome::default() }))
+}
+
+impl SessionRun {
+    /// Runs an interactive transaction again. Gives the result of its COMMIT.
+    fn validate(
+        &mut self,
+        db: &mut Applier,
+        batch: &Batch,
+        observed: &Observed,
+    ) -> Result<Option<StepResult>, Fatal> {
+        if batch.is_outcome_query() {
+            return Ok(Some(Err(SqlError::new(Code::ERROR, TEXT_NOT_COMMITTED))));
+        }
+        if db.rules.leader_decides && !mutant!("replica_decides_a_commit") {
+            // Its node had not heard of the new level yet, at which no replica decides.
+            return Ok(Some(Err(conflict())));
+        }
+        policy::clock::freeze(observed.time_us);
+        for (number, (step, digest)) in batch.steps.iter().zip(&observed.digests).enumerate() {
+            let is_last = number + 1 == batch.steps.len();
+            // An earlier COMMIT has failed for the client, and must not succeed now.
+            self.may_commit = is_last;
+            self.scope.used.result_bytes = 0;
+            match self.run_step(db, &step.statement)? {
+                Stepped::NeedsAlone => return Ok(None),
+                Stepped::Done(Ok(_)) if is_last && self.is_autocommit() => {
+                    return Ok(Some(Ok(StepRows::default())));
+                }
+                Stepped::Done(result)
+                    if matches_observed(&step.statement.sql, &result, *digest) => {}
+                Stepped::Done(_) | Stepped::Lost(_) => break,
+            }
+        }
+        let is_intact = self.undo_transaction(db)?;
+        Ok((is_intact || self.scope.is_alone).then(|| Err(conflict())))
+    }
+}

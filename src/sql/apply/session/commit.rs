@@ -1,0 +1,139 @@
+//! Applies a [`Commit`]. The leader has decided that the transaction commits, so no value in a
+//! result changes that here. A write whose result is not the one that the client has observed is
+//! noted as a deviation, which raises an alarm. If it fails where it had succeeded, or the reverse,
+//! the whole transaction is rolled back (from feature level 5 on). If it writes other rows than in
+//! its last run, it commits, but its client is not told so (from level 6 on).
+
+use super::{SessionRun, Stepped, begin_entry};
+use crate::apply::applier::Applier;
+use crate::apply::reserved_rowids::RowidPool;
+use crate::apply::result::Applied;
+use crate::apply::sequences::{self, LargestRowids};
+use crate::fatal::Fatal;
+use crate::policy;
+use crate::session::statement::{conflict, has_digest};
+use crate::writer::Writer;
+use ferrolite_base::command::{Code, Commit, SqlError};
+use parking_lot::Mutex;
+use raft::Index;
+
+const TEXT_DEVIATES: &str = "outcome unknown: the transaction is in the log, but not all of its \
+                             statements ended there as they had for this client. Read its data";
+const TEXT_OTHER_ROWS: &str = "outcome unknown: the transaction is committed, but it has written \
+                               other rows there than it had for this client. Read its data";
+
+/// How the steps of an entry compare with what the client has observed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Agreement {
+    Equal,
+    /// A step has another result.
+    OtherResult,
+    /// The steps have written other rows. The client must not rely on what it has read of them.
+    OtherRows,
+    /// A step that had succeeded fails, or the reverse. The client must not rely on its commit.
+    OtherEnd,
+}
+
+/// Applies the entry and leaves its transaction open. `None`: it must be applied alone, and the
+/// caller must roll back.
+pub(crate) fn apply(
+    db: &mut Applier,
+    index: Index,
+    commit: &Commit,
+    is_alone: bool,
+) -> Result<Option<Applied>, Fatal> {
+    begin_entry(db, commit.steps.iter().map(|step| &step.statement.sql), is_alone)?;
+    // A commit counts as a change only if it takes effect: see `note_change`.
+    let lacks_premise = commit.follows.is_some_and(|before| before != db.record.changed);
+    if commit.steps.is_empty() || lacks_premise {
+        return Ok(Some(Commit::outcome(Err(conflict())).into()));
+    }
+    // Its overlay has kept the limits. One that is reached here could only undo the verdict.
+    let steps_max = if db.rules.commits_whole { 0 } else { commit.vm_steps_max };
+    let mut session = SessionRun::new(commit.state, 0, commit.seed, steps_max, is_alone);
+    session.scope.used.bytes = session.scope.used.bytes.with_extra(u64::MAX);
+    session.enter(db)?;
+    let agreement = sequences::noting_rowids(db, |db| session.run_commit(db, commit))?;
+    session.leave(db)?;
+    let Some(agreement) = agreement else { return Ok(None) };
+    let agreement = match agreement {
+        Ok(agreement) => agreement,
+        Err(cancelled) => return Ok(Some(Commit::outcome(Err(cancelled)).into())),
+    };
+    if agreement != Agreement::Equal {
+        db.deviation = Some(index);
+    }
+    let outcome = Commit::outcome(match agreement {
+        Agreement::OtherEnd => Err(SqlError::new(Code::OUTCOME_UNKNOWN, TEXT_DEVIATES)),
+        Agreement::OtherRows => Err(SqlError::new(Code::OUTCOME_UNKNOWN, TEXT_OTHER_ROWS)),
+        Agreement::Equal | Agreement::OtherResult => Ok(()),
+    });
+    Ok(Some(Applied { has_effects: agreement != Agreement::OtherEnd, ..outcome.into() }))
+}
+
+impl SessionRun {
+    /// The inner error: the leader has cancelled a step.
+    fn run_commit(
+        &mut self,
+        db: &mut Applier,
+        commit: &Commit,
+    ) -> Result<Option<Result<Agreement, SqlError>>, Fatal> {
+        policy::clock::freeze(commit.time_us);
+        let mut agreement = Agreement::Equal;
+        for (at, step) in commit.steps.iter().enumerate() {
+            // An earlier COMMIT has failed for the client, and must not succeed now.
+            self.may_commit = at + 1 == commit.steps.len();
+            (self.scope.statements, self.scope.used.result_bytes) = (step.number.into(), 0);
+            (self.supply, self.state.ignores_rows) = (RowidPool::of(step), step.ignores_rows);
+            let stepped = self.run_step(db, &step.statement)?;
+            if self.supply.take().is_some_and(|supply| !supply.missing.is_empty()) {
+                agreement = agreement.max(Agreement::OtherResult);
+            }
+            agreement = agreement.max(match stepped {
+                Stepped::NeedsAlone => return Ok(None),
+                Stepped::Lost(error) if self.scope.used.is_cancelled() => {
+                    return Ok(self.give_up(db)?.map(|_| Err(error)));
+                }
+                // The rest must not run outside of the transaction.
+                Stepped::Lost(_) => return Ok(self.give_up(db)?.map(Ok)),
+                Stepped::Done(result) if result.is_err() != step.has_failed => Agreement::OtherEnd,
+                // The text of an error may depend on what the connection has cached.
+                Stepped::Done(Err(_)) => Agreement::Equal,
+                Stepped::Done(result) if has_digest(&step.statement.sql, &result, step.digest) => {
+                    Agreement::Equal
+                }
+                Stepped::Done(_) => Agreement::OtherResult,
+            });
+            if agreement == Agreement::OtherEnd && db.rules.commits_whole {
+                break;
+            }
+        }
+        if commit.row_hash.zip(self.row_hash(db)).is_some_and(|(logged, own)| logged != own) {
+            agreement = agreement.max(Agreement::OtherRows);
+        }
+        Ok(if self.is_autocommit() { Some(agreement) } else { self.give_up(db)? }.map(Ok))
+    }
+
+    /// Rolls back a transaction that cannot be committed on this replica.
+    fn give_up(&mut self, db: &mut Applier) -> Result<Option<Agreement>, Fatal> {
+        let is_intact = self.undo_transaction(db)?;
+        Ok((is_intact || self.scope.is_alone).then_some(Agreement::OtherEnd))
+    }
+}
+
+impl Writer {
+    /// Adds the rows that commits have written since the previous call.
+    #[doc(hidden)]
+    pub fn move_largest_rowids(&mut self, to: &Mutex<LargestRowids>) {
+        for (table, rowid) in std::mem::take(&mut self.applier.largest_rowids) {
+            sequences::raise(&mut to.lock(), &table, rowid);
+        }
+    }
+
+    /// The last entry since the previous call in which a write of a transaction had another result
+    /// than its client has observed.
+    #[doc(hidden)]
+    pub fn take_deviation(&mut self) -> Option<Index> {
+        self.applier.deviation.take()
+    }
+}

@@ -1,0 +1,118 @@
+//! BEGIN, COMMIT, ROLLBACK and savepoints of a session. All are savepoints in our transaction.
+
+use super::{SessionRun, Stepped, done, drop_table, failed};
+use crate::apply::applier::{Applier, SavepointStep};
+use crate::apply::statement::TEXT_FOREIGN_KEY;
+use crate::apply::temporary_objects::{Ending, refuse_leftovers};
+use crate::fatal::Fatal;
+use crate::session::kind::Control;
+use crate::session::statement;
+use ferrolite_base::command::Code;
+
+/// Each savepoint may keep a copy of every page that is changed.
+const SAVEPOINTS_MAX: usize = 256;
+
+impl SessionRun {
+    pub fn run_control(&mut self, db: &mut Applier, control: Control) -> Result<Stepped, Fatal> {
+        use SavepointStep::{Release, RollBackTo, Set};
+        let open = self.savepoints.len();
+        let (steps, at): (&[SavepointStep], usize) = match &control {
+            Control::Begin(_) if open > 0 => {
+                return Ok(failed(Code::ERROR, "cannot start a transaction within a transaction"));
+            }
+            Control::Commit | Control::Rollback if open == 0 => {
+                return Ok(Stepped::Done(Err(statement::no_transaction(&control))));
+            }
+            Control::Savepoint(_) if open == SAVEPOINTS_MAX => {
+                let text = match db.rules.explains_savepoint_limit {
+                    true => format!(
+                        "too many savepoints: the limit is {SAVEPOINTS_MAX}, and BEGIN counts as one"
+                    ),
+                    false => format!("more than {SAVEPOINTS_MAX} savepoints are open"),
+                };
+                return Ok(failed(Code::ERROR, text));
+            }
+            Control::Begin(_) | Control::Savepoint(_) => (&[Set], open),
+            Control::Commit => (&[Release], 0),
+            Control::Rollback => (&[RollBackTo, Release], 0),
+            Control::Release(name) | Control::RollbackTo(name) => {
+                let is_it = |open: &Option<String>| {
+                    open.as_ref().is_some_and(|open| open.eq_ignore_ascii_case(name))
+                };
+                let Some(at) = self.savepoints.iter().rposition(is_it) else {
+                    return Ok(Stepped::Done(Err(statement::no_transaction(&control))));
+                };
+                (
+                    if matches!(control, Control::Release(_)) { &[Release] } else { &[RollBackTo] },
+                    at,
+                )
+            }
+        };
+        if steps == [Release]
+            && at == 0
+            && let Some(refused) = self.refuse_commit(db)?
+        {
+            return Ok(refused);
+        }
+        for step in steps {
+            if let Some(text) = db.move_client_savepoint(*step, at)? {
+                db.roll_back()?;
+                return Ok(failed(Code::ERROR, text));
+            }
+        }
+        if steps == [Release] && at > 0 {
+            self.dropped.iter_mut().for_each(|dropped| dropped.depth = dropped.depth.min(at));
+        } else {
+            self.dropped.retain(|dropped| dropped.depth <= at);
+        }
+        match control {
+            Control::Begin(_) => self.savepoints.push(None),
+            Control::Savepoint(name) => self.savepoints.push(Some(name)),
+            Control::RollbackTo(_) => self.savepoints.truncate(at + 1),
+            _ => self.savepoints.truncate(at),
+        }
+        if self.is_autocommit() {
+            self.end_deferral(db)?;
+        }
+        Ok(done())
+    }
+
+    /// The result of a COMMIT that must fail. The transaction stays open.
+    fn refuse_commit(&mut self, db: &mut Applier) -> Result<Option<Stepped>, Fatal> {
+        // After a rebuild SQLite's count of violations means nothing, and the rows decide.
+        let is_miscounted = db.rules.compares_violations && !self.dropped.is_empty();
+        if !is_miscounted && db.violates_foreign_keys() {
+            return Ok(Some(failed(Code::FOREIGN_KEY, TEXT_FOREIGN_KEY)));
+        }
+        if !self.dropped.is_empty()
+            && let Err(refused) = self.run_check(db, "COMMIT", drop_table::check)?
+        {
+            return Ok(Some(refused));
+        }
+        if !self.is_whole
+            && let Some(error) = refuse_leftovers(db, &self.state, Ending::Commit)?
+        {
+            return Ok(Some(Stepped::Done(Err(error))));
+        }
+        if !self.may_commit {
+            return Ok(Some(Stepped::Done(Err(statement::conflict()))));
+        }
+        if is_miscounted {
+            db.connection.forget_violations();
+        }
+        Ok(None)
+    }
+
+    /// Rolls back the client's transaction, if it has one. False: ours was lost, and a new one is
+    /// open.
+    pub fn undo_transaction(&mut self, db: &mut Applier) -> Result<bool, Fatal> {
+        if !self.is_autocommit() {
+            self.run_control(db, Control::Rollback)?;
+        }
+        let is_intact = !db.connection.is_autocommit();
+        if !is_intact {
+            db.begin()?;
+        }
+        Ok(is_intact)
+    }
+}

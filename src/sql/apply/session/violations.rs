@@ -1,0 +1,223 @@
+//! Finds the violations of foreign keys that a transaction has caused since it dropped a parent.
+//!
+//! SQLite only counts violations. It did not count the rows that lost their parent with the table,
+//! so each parent that comes back cancels some other violation. Therefore the keys of each table
+//! are searched before the table or its parent is first written, and again for the COMMIT.
+
+use crate::apply::schema::StatementInfo;
+use crate::apply::statement::Core;
+use crate::quote::{identifier, literal};
+use crate::sqlite::{Connection, SqliteError};
+use crate::table_info::{self, ForeignKey};
+use crate::tables::TableSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// For a hash of each rowid and key without a parent, the number of rows that have them.
+type Orphans = BTreeMap<[u8; 16], u64>;
+
+/// The violations that are older than the rebuild. They do not prevent it.
+#[derive(Default)]
+pub(super) struct ExistingViolations {
+    /// By the child's rowid in the catalogue, and then in the order of its keys. A RENAME changes
+    /// neither.
+    of_tables: BTreeMap<i64, Vec<Orphans>>,
+    /// A write to these tables needs no further search.
+    watched: TableSet,
+}
+
+impl ExistingViolations {
+    /// Call it before the transaction drops its first parent.
+    pub fn before_drop(core: &mut Core<'_>, table: &str) -> Result<Self, SqliteError> {
+        let mut existing = ExistingViolations::default();
+        if core.db.violates_foreign_keys() {
+            // The transaction has caused some itself, and nothing tells which. So none may remain.
+            let tables = children(&core.db.connection)?.into_iter();
+            existing.of_tables = tables.map(|(rowid, _)| (rowid, Vec::new())).collect();
+        }
+        existing.search(core, TableSet::of(table))?;
+        Ok(existing)
+    }
+
+    /// Call it before each later write.
+    pub fn watch(&mut self, core: &mut Core<'_>, meta: &StatementInfo) -> Result<(), SqliteError> {
+        let mut watched = self.watched;
+        watched.add(meta.facts.writes);
+        if watched != self.watched {
+            self.search(core, meta.facts.writes)?;
+        }
+        self.watched = if meta.ddl { TableSet::NONE } else { watched };
+        Ok(())
+    }
+
+    fn search(&mut self, core: &mut Core<'_>, written: TableSet) -> Result<(), SqliteError> {
+        for (rowid, child) in children(&core.db.connection)? {
+            let references = references_of(&core.db.connection, &child)?;
+            let is_affected = written.may_hold(&child)
+                || references.iter().any(|it| written.may_hold(&it.parent));
+            if is_affected && !self.of_tables.contains_key(&rowid) {
+                let orphans = references.iter().map(|reference| reference.find_orphans(core));
+                self.of_tables.insert(rowid, orphans.collect::<Result<_, _>>()?);
+            }
+        }
+        Ok(())
+    }
+
+    /// A key with a violation that is not among these.
+    pub fn find_new(&self, core: &mut Core<'_>) -> Result<Option<Reference>, SqliteError> {
+        for (rowid, child) in children(&core.db.connection)? {
+            let Some(existing) = self.of_tables.get(&rowid) else { continue };
+            for (at, reference) in
+                references_of(&core.db.connection, &child)?.into_iter().enumerate()
+            {
+                let (mut left, mut is_new) = (existing.get(at).cloned().unwrap_or_default(), false);
+                reference.visit_orphans(core, |value| {
+                    match left.get_mut(&value) {
+                        Some(rows @ 1..) => *rows -= 1,
+                        _ => is_new = true,
+                    }
+                    !is_new
+                })?;
+                if is_new {
+                    return Ok(Some(reference));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A foreign key between two tables.
+pub(super) struct Reference {
+    pub child: String,
+    pub parent: String,
+    pub key: ForeignKey,
+}
+
+impl Reference {
+    /// The rows whose key is set, as the end of a query to which conditions can be added.
+    pub fn rows(&self) -> String {
+        let is_set = |column: &String| format!("child.{} IS NOT NULL", identifier(column));
+        let are_set: Vec<_> = self.key.columns.iter().map(is_set).collect();
+        format!("FROM main.{} AS child WHERE {}", identifier(&self.child), are_set.join(" AND "))
+    }
+
+    /// The same for the rows that find no parent: all, if its table or key does not exist. Unlike
+    /// `PRAGMA foreign_key_check`, it does not fail over another, malformed key of the child.
+    fn orphans(&self, connection: &Connection) -> Result<String, SqliteError> {
+        let table = &self.parent;
+        let mut columns = match has_table(connection, "main", table)? {
+            true => table_info::columns(connection, table)?,
+            false => Vec::new(),
+        };
+        columns.sort_by_key(|column| column.key);
+        let key = &self.key;
+        let targets: Vec<_> = match key.parent_columns.is_empty() {
+            true => columns.iter().filter(|it| it.key > 0).map(|it| &it.name).collect(),
+            false => key.parent_columns.iter().filter(|it| has_column(&columns, it)).collect(),
+        };
+        let mut rows = self.rows();
+        if targets.len() == key.columns.len() {
+            // As in a foreign key, the parent's affinity and collation decide.
+            let equals = |(target, column): (&String, &String)| {
+                format!("parent.{} = +child.{}", identifier(target), identifier(column))
+            };
+            let equal: Vec<_> = targets.into_iter().zip(&key.columns).map(equals).collect();
+            rows += &format!(
+                " AND NOT EXISTS (SELECT 1 FROM main.{} AS parent WHERE {})",
+                identifier(table),
+                equal.join(" AND ")
+            );
+        }
+        Ok(rows)
+    }
+
+    pub fn count_orphans(&self, core: &mut Core<'_>) -> Result<u64, SqliteError> {
+        let count = format!("SELECT CAST(count(*) AS TEXT) {}", self.orphans(&core.db.connection)?);
+        let count = core.run_part(&count)?.and_then(|digits| digits.parse().ok());
+        Ok(count.expect("count() gives one number"))
+    }
+
+    fn find_orphans(&self, core: &mut Core<'_>) -> Result<Orphans, SqliteError> {
+        let mut orphans = Orphans::new();
+        self.visit_orphans(core, |value| {
+            *orphans.entry(value).or_default() += 1;
+            true
+        })?;
+        Ok(orphans)
+    }
+
+    /// Hands `visit` the hash of each orphan's rowid and key, as long as it returns true.
+    fn visit_orphans(
+        &self,
+        core: &mut Core<'_>,
+        mut visit: impl FnMut([u8; 16]) -> bool,
+    ) -> Result<(), SqliteError> {
+        let quoted = |column: &String| format!("quote(child.{})", identifier(column));
+        let mut values: Vec<_> = self.key.columns.iter().map(quoted).collect();
+        if table_info::has_rowids(&core.db.connection, &self.child)? {
+            let columns = table_info::columns(&core.db.connection, &self.child)?;
+            let rowid = table_info::rowid_name(columns.iter().map(|it| it.name.as_str()));
+            values.extend(rowid.map(|rowid| format!("child.{rowid}")));
+        }
+        let rows = self.orphans(&core.db.connection)?;
+        core.scan_part(&format!("SELECT {} {rows}", values.join(" || ',' || ")), |row| {
+            let hash = blake3::hash(row.column_bytes(0));
+            visit(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+        })
+    }
+}
+
+/// The tables that may have foreign keys, with their rowids in the catalogue.
+fn children(connection: &Connection) -> Result<Vec<(i64, String)>, SqliteError> {
+    let sql = "SELECT rowid, name FROM main.sqlite_schema \
+               WHERE type = 'table' AND rootpage > 0 AND sql LIKE '%references%'";
+    connection
+        .query_rows(sql, |row| (row.column_integer(0).unwrap_or_default(), row.column_text(1)))
+}
+
+/// The keys of a table. SQLite lists the newest first, and here they come last.
+fn references_of(connection: &Connection, child: &str) -> Result<Vec<Reference>, SqliteError> {
+    let (mut references, mut seen) = (Vec::new(), BTreeSet::new());
+    for parent in table_info::parents(connection, child)?.into_iter().rev() {
+        if seen.insert(parent.to_ascii_lowercase()) {
+            let keys = table_info::foreign_keys(connection, child, &parent)?.into_iter().rev();
+            let with = |key| Reference { child: child.to_owned(), parent: parent.clone(), key };
+            references.extend(keys.map(with));
+        }
+    }
+    Ok(references)
+}
+
+pub(super) fn references_to(
+    connection: &Connection,
+    table: &str,
+) -> Result<Vec<Reference>, SqliteError> {
+    let tables = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage > 0";
+    let mut references = Vec::new();
+    for child in connection.query_texts(tables)? {
+        let keys = table_info::foreign_keys(connection, &child, table)?;
+        references.extend(keys.into_iter().map(|key| Reference {
+            child: child.clone(),
+            parent: table.to_owned(),
+            key,
+        }));
+    }
+    Ok(references)
+}
+
+/// Virtual tables do not count.
+pub(super) fn has_table(
+    connection: &Connection,
+    schema: &str,
+    name: &str,
+) -> Result<bool, SqliteError> {
+    let sql = format!(
+        "SELECT 1 FROM {schema}.sqlite_schema WHERE type = 'table' AND rootpage > 0 AND name = {} COLLATE NOCASE",
+        literal(name)
+    );
+    Ok(connection.query_integer(&sql)?.is_some())
+}
+
+pub(super) fn has_column(columns: &[table_info::Column], name: &str) -> bool {
+    columns.iter().any(|column| column.name.eq_ignore_ascii_case(name))
+}

@@ -1,0 +1,179 @@
+//! Compiles a client's statement under the authorizer, or takes it from the cache.
+
+use super::{Compiled, Core};
+use crate::apply::result::StatementEnd;
+use crate::apply::schema::StatementInfo;
+use crate::fatal::{ErrorCause, Fatal, error_cause};
+use crate::policy::authorizer::{self, Authority, AuthorityGuard};
+use crate::policy::{grants, shadow};
+use crate::session::kind::{self, Determinism};
+use crate::sqlite::memory::Budget;
+use crate::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code};
+use crate::tokens::{self, Leading};
+use ferrolite_base::command::Grants;
+
+impl Core<'_> {
+    /// Call it before a client's statement is compiled. False: the entry must be alone for that.
+    pub fn reset_for(&mut self, sql: &str) -> Result<bool, Fatal> {
+        self.db.observers.schema.reset_for(&self.db.connection, sql, self.scope.is_alone)
+    }
+
+    /// Takes the next statement from the script. Give an error to [`Core::compile_error`].
+    pub fn compile(&mut self, script: &mut Script<'_>) -> Result<Option<Compiled>, SqliteError> {
+        let start = script.position();
+        let Some(mut compiled) = self.compile_for_schema(script)? else { return Ok(None) };
+        if let Err(refusal) = self.check_compiled(&mut compiled) {
+            script.resume(start);
+            return Err(refusal);
+        }
+        Ok(Some(compiled))
+    }
+
+    /// The checks that the authorizer cannot make.
+    fn check_compiled(&mut self, compiled: &mut Compiled) -> Result<(), SqliteError> {
+        if let Some(grants) = grants::in_force() {
+            self.judge_grants(&grants, compiled)?;
+        }
+        if compiled.meta.dml && self.db.rules.refuses_copied_names {
+            self.check_copied_names(compiled.statement.sql())?;
+        }
+        Ok(())
+    }
+
+    fn judge_grants(&self, grants: &Grants, compiled: &mut Compiled) -> Result<(), SqliteError> {
+        // A client can bring its settings along in the state of its session.
+        let pragmas = &self.db.pragmas;
+        let is_lax =
+            pragmas.settings.unusual != 0 || pragmas.foreign_keys_usually && !pragmas.foreign_keys;
+        if is_lax && compiled.meta.dml && !grants.writes_freely() {
+            return Err(grants::needs_execute("a write under changed PRAGMAs"));
+        }
+        let _budget = Budget::begin();
+        let Compiled { statement, meta, .. } = compiled;
+        grants::judge(grants, &self.db.connection, statement, &mut meta.allowed)
+    }
+
+    fn compile_for_schema(
+        &mut self,
+        script: &mut Script<'_>,
+    ) -> Result<Option<Compiled>, SqliteError> {
+        let is_session = self.scope.policy.is_session();
+        if !self.db.rules.is_reproducible {
+            return self.take(script, !is_session);
+        }
+        let (start, mut shows_pages) = (script.position(), false);
+        loop {
+            let Some(compiled) = self.take(script, shows_pages)? else { return Ok(None) };
+            let meta = &compiled.meta;
+            // SQLite would compile it again while it runs, and its facts would be stale.
+            let is_stale = meta.was_cached
+                && (meta.flags != self.db.connection.flags() || compiled.statement.is_expired());
+            // Only a request's read may see page numbers, since nothing is decided by its result.
+            let may_see_pages = meta.facts.reads_rootpage && meta.readonly && !is_session;
+            if !is_stale && (shows_pages || !may_see_pages) {
+                return Ok(Some(compiled));
+            }
+            shows_pages = may_see_pages;
+            script.resume(start);
+        }
+    }
+
+    pub(super) fn take(
+        &mut self,
+        script: &mut Script<'_>,
+        shows_pages: bool,
+    ) -> Result<Option<Compiled>, SqliteError> {
+        let (policy, leading) = (self.scope.policy, tokens::leading(script.rest()));
+        let authority = match leading {
+            Leading::Alter => Authority::Altering,
+            Leading::Other if self.db.rules.explains_alterations && kind::alters(script.rest()) => {
+                Authority::Altering
+            }
+            _ => Authority::Client,
+        };
+        let _guard = AuthorityGuard::compiling(authority, !shows_pages, policy.allows_temporary);
+        let _budget = Budget::begin();
+        let describe = |statement: &PreparedStatement| {
+            describe(statement, leading, self.db.connection.flags())
+        };
+        let cache = self.db.observers.schema.cache(policy.is_session());
+        match policy.is_script() {
+            // Texts of this kind do not come twice.
+            true => StatementCache::new(0).next(&self.db.connection, script, describe),
+            false => cache.next(&self.db.connection, script, describe),
+        }
+    }
+
+    /// The text for the client whose statement does not compile. `None`: the entry must be alone.
+    pub fn compile_error(&mut self, error: SqliteError) -> Result<Option<String>, Fatal> {
+        if !self.scope.is_alone && error_cause(&error) == ErrorCause::Unclear {
+            return Ok(None);
+        }
+        // The schema that is in force cannot be read. No applied entry can have stored such a
+        // schema, so the file is damaged.
+        if error.primary() == code::SQLITE_CORRUPT {
+            return Err(Fatal::sqlite("reading the schema", &error));
+        }
+        self.pass_over();
+        self.sql_error(error).map(Some)
+    }
+
+    /// Counts a statement that has failed before it could be admitted.
+    pub fn pass_over(&mut self) {
+        self.scope.statements += u64::from(self.db.rules.is_reproducible);
+    }
+
+    /// Counts the statement. Gives its result if it must not run at all.
+    pub fn admit(&mut self, compiled: &Compiled) -> Result<Option<StatementEnd>, Fatal> {
+        self.scope.statements += 1;
+        let meta = &compiled.meta;
+        let refusal = self.scope.stop_reason().or(meta.refusal);
+        if refusal.is_some() || !meta.facts.writes_virtual {
+            return Ok(refusal.map(StatementEnd::failed));
+        }
+        if self.db.observers.schema.is_tampered {
+            return Ok(Some(StatementEnd::failed(shadow::TEXT_TAMPERED)));
+        }
+        let sql = compiled.statement.sql();
+        let takes = meta.ddl && shadow::takes_parents(&self.db.connection, sql)?;
+        Ok(takes.then(|| StatementEnd::failed(shadow::TEXT_SHADOW)))
+    }
+
+    /// Puts a statement that has run into the cache, if it may be used again.
+    pub fn keep(&mut self, mut compiled: Compiled) {
+        let (policy, schema) = (self.scope.policy, &mut self.db.observers.schema);
+        let facts = &compiled.meta.facts;
+        // With samples of the data, SQLite evaluates `ts > datetime('now')` to choose a plan. A
+        // cached statement would keep the plan of an earlier time, and so perhaps another order.
+        let is_dated = facts.asks_clock && facts.reads && schema.has_statistics;
+        if !policy.is_script() && !compiled.meta.ddl && !is_dated {
+            compiled.meta.was_cached = true;
+            schema.cache(policy.is_session()).put(compiled);
+        }
+    }
+}
+
+fn describe(statement: &PreparedStatement, leading: Leading, flags: u64) -> StatementInfo {
+    let readonly = statement.is_readonly();
+    let dml = leading == Leading::Dml || leading == Leading::With && !readonly;
+    let ddl = !readonly && !dml;
+    let mut facts = authorizer::facts();
+    if statement.is_explain() {
+        (facts.control, facts.setting) = (None, None);
+    }
+    let is_local = facts.reads_rootpage && readonly
+        || matches!(leading, Leading::Pragma | Leading::Other)
+            && kind::determinism(statement.sql()) != Determinism::All;
+    StatementInfo {
+        flags,
+        was_cached: false,
+        allowed: grants::Allowed::default(),
+        is_local,
+        leading,
+        dml,
+        readonly,
+        ddl,
+        refusal: if ddl { authorizer::ddl_refusal(statement.sql()) } else { None },
+        facts,
+    }
+}

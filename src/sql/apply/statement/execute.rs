@@ -1,0 +1,276 @@
+//! Runs a statement once, with its clock, random numbers, counters and limits, and reports what it
+//! has done. It decides nothing and undoes nothing.
+
+use super::{Compiled, Core, Scope, added_column, new_trigger};
+use crate::apply::changes::RowsOutcome;
+use crate::apply::result::Rows;
+use crate::apply::schema::StatementInfo;
+use crate::apply::sequences::{self, MarkedTables};
+use crate::apply::step_budget::{self, Limit, STEPS_PER_PORTION, UNLIMITED};
+use crate::apply::{rowids, supervision};
+use crate::applying::long_steps;
+use crate::builtins::vector_index;
+use crate::fatal::Fatal;
+use crate::limits::ENTRY_RESULT_BYTES_MAX;
+use crate::own_table::catalogue;
+use crate::policy::authorizer::{self, Authority, AuthorityGuard};
+use crate::policy::functions::NO_ROWID;
+use crate::policy::{captured_rows, change_counts, clock, random};
+use crate::session::{self, spool};
+use crate::sqlite::memory::Budget;
+use crate::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
+use crate::tables::TableSet;
+use crate::tokens::Leading;
+use ferrolite_base::command::{Column, Ending, VALUE_BYTES, ValueRef};
+
+/// An estimate for reading the schema again, which takes no steps of the statement.
+pub(super) fn schema_steps() -> u64 {
+    long_steps() / 5
+}
+
+/// The facts about one run of a statement.
+pub(super) struct Executed {
+    pub stepped: Result<Stepped, SqliteError>,
+    /// A limit has ended it. `stepped` means nothing then, because a virtual table may continue
+    /// after a statement of its own was stopped.
+    pub is_stopped: bool,
+    /// The leader's decision, if it was long.
+    pub ending: Ending,
+    /// Some of its writes are in the open transaction.
+    pub has_effects: bool,
+    /// Set if SQLite has failed it.
+    pub aftermath: Option<Aftermath>,
+}
+
+pub(super) enum Stepped {
+    Rows(Option<Rows>),
+    TooLarge,
+}
+
+impl Core<'_> {
+    /// Runs the bound statement that was admitted last.
+    pub(super) fn execute(&mut self, compiled: &mut Compiled) -> Result<Executed, Fatal> {
+        debug_assert!(
+            clock::is_frozen(),
+            "a statement sees the time of its entry, not of the machine"
+        );
+        let (meta, rules) = (compiled.meta, self.db.rules);
+        let marked = match meta.readonly || !rules.reserves_rowids {
+            true => MarkedTables::new(),
+            false => self.db.observers.sequences.prepare(&self.db.connection, meta.ddl)?,
+        };
+        let own_table = catalogue::hide(&self.db.connection, &meta.facts, meta.ddl)?;
+        let limit = self.limit_steps(compiled);
+        let may_be_long = limit.is_some() && rules.cancels_statements;
+        supervision::statement_begins(
+            compiled.statement.sql(),
+            self.scope.statements - 1,
+            may_be_long,
+        );
+        if may_be_long && rules.cancels_all_work && meta.changes_schema() {
+            step_budget::estimate(schema_steps());
+        }
+        let total_before = self.db.connection.total_changes();
+        let began = self.db.observers.changes.statement_begins(&self.db.connection, meta)?;
+        self.db.digest_flushes();
+
+        let mut executed = self.step(compiled);
+
+        executed.is_stopped = self.count_steps(limit);
+        let db = &mut *self.db;
+        // SQLite may have compiled the statement again while it ran, for other tables.
+        let written = authorizer::facts().writes;
+        db.observers.written.add(if meta.ddl { TableSet::ALL } else { written });
+        // Virtual tables write rows of their own when they are created.
+        if meta.dml || db.connection.total_changes() != total_before {
+            db.record.rows_affected = db.connection.changes();
+        }
+        if meta.dml {
+            change_counts::clear_override();
+        }
+        if rules.knows_effects && executed.aftermath == Some(Aftermath::Unjournaled) {
+            captured_rows::mark_last_deletion_uncertain();
+        }
+        let fate = match (&executed.stepped, rules.knows_effects) {
+            (Ok(_), _) => RowsOutcome::Succeeded,
+            (Err(_), true) if executed.has_effects => RowsOutcome::FailedPartly,
+            (Err(_), true) => RowsOutcome::FailedWholly,
+            (Err(_), false) => RowsOutcome::FailedSomehow,
+        };
+        db.observers.changes.statement_ended(&db.connection, &began, compiled, fate, rules)?;
+        catalogue::show(&db.connection, own_table)?;
+        if meta.ddl {
+            db.observers.schema.note_change();
+            // A failed statement may have left a schema that cannot be read. It is undone later.
+            if executed.stepped.is_ok() {
+                executed.stepped = self.follow_ddl(compiled, marked)?.and(executed.stepped);
+            }
+        }
+        let rowid = self.db.connection.last_insert_rowid();
+        if rowid != NO_ROWID {
+            self.db.record.last_insert_id = rowid;
+        }
+        // In a group, the limit may be smaller than what the entry has left.
+        let runs_again = executed.is_stopped && !self.scope.is_alone;
+        executed.ending = supervision::statement_ended(runs_again)?;
+        Ok(executed)
+    }
+
+    /// Nothing but the client's statement runs here, so all that changes is its doing.
+    fn step(&mut self, compiled: &mut Compiled) -> Executed {
+        let (db, scope) = (&mut *self.db, &mut *self.scope);
+        let (connection, meta, statement) =
+            (&db.connection, &compiled.meta, &mut compiled.statement);
+        if db.rules.knows_effects || db.rules.leader_decides && scope.policy.is_session() {
+            connection.set_changes(scope.changes);
+            change_counts::clear_override();
+        }
+        if db.rules.knows_effects {
+            connection.set_last_insert_rowid(scope.last_insert_rowid);
+        }
+        random::begin_statement(scope.index, scope.seed, scope.statements - 1);
+        rowids::reset_digest();
+        let hides_rootpage =
+            scope.policy.is_session() || db.rules.is_reproducible && !meta.is_local;
+        let page_writes = connection.page_writes();
+        let stepped = {
+            let authority = match meta.leading {
+                Leading::Vacuum => Authority::Vacuum,
+                Leading::Alter => Authority::Altering,
+                _ => Authority::Running,
+            };
+            let _guard = AuthorityGuard::running(authority, hides_rootpage, meta.facts);
+            let _budget = (meta.leading != Leading::Vacuum).then(Budget::begin);
+            let step = || step_through(statement, scope, meta, db.rules.hides_checks);
+            db.observers.sequences.choosing_rowids(connection, step)
+        };
+        let aftermath = stepped.is_err().then(|| statement.aftermath());
+        statement.reset();
+        if db.rules.knows_effects && !meta.readonly {
+            scope.changes = connection.changes();
+            scope.last_insert_rowid = connection.last_insert_rowid();
+        }
+        let has_written = connection.page_writes() != page_writes
+            || !meta.readonly && connection.writes_virtual();
+        let has_effects = has_written && aftermath != Some(Aftermath::Undone);
+        Executed { stepped, is_stopped: false, ending: Ending::Done, has_effects, aftermath }
+    }
+
+    /// Does what SQLite leaves undone after a change of the schema. The inner error fails it.
+    fn follow_ddl(
+        &mut self,
+        compiled: &Compiled,
+        marked: MarkedTables,
+    ) -> Result<Result<(), SqliteError>, Fatal> {
+        let (db, meta, sql) = (&mut *self.db, &compiled.meta, compiled.statement.sql());
+        db.observers.schema.follow_changes(&db.connection)?;
+        if meta.leading == Leading::Alter {
+            rowids::follow_renames(&db.connection, meta.facts.temporary)?;
+        }
+        // VACUUM may number the catalogue anew, and changes no name.
+        if meta.leading != Leading::Vacuum {
+            sequences::follow_marked_tables(db, marked)?;
+        }
+        let schema = if meta.facts.temporary && db.rules.has_temporary_in_requests {
+            "temp"
+        } else {
+            "main"
+        };
+        Ok(match added_column::table_with_new_column(sql) {
+            Some(table) => added_column::rebuild_indexes(&db.connection, schema, &table),
+            None if new_trigger::is_create_trigger(sql) => {
+                new_trigger::check(&db.connection, db.rules)
+            }
+            None if db.extensions.has_vectors => vector_index::check_new(&db.connection, sql),
+            None => Ok(()),
+        })
+    }
+
+    /// Limits the statement to the rest of the entry's step budget. VACUUM has no limit: its
+    /// duration depends on the size of the database.
+    pub(super) fn limit_steps(&mut self, compiled: &mut Compiled) -> Option<Limit> {
+        let Scope { policy, used, earlier_steps, is_alone, .. } = &*self.scope;
+        let steps_max = match policy.steps_max {
+            0 if self.db.rules.cancels_statements => UNLIMITED,
+            steps_max => steps_max,
+        };
+        if steps_max == 0 || compiled.meta.leading == Leading::Vacuum {
+            return None;
+        }
+        let left = steps_max.saturating_sub(used.steps).saturating_sub(STEPS_PER_PORTION);
+        let limit = match is_alone {
+            true => Limit::alone(left, steps_max),
+            false => Limit::in_batch(left, earlier_steps + used.steps, steps_max),
+        };
+        limit.begin(&self.db.connection, &mut compiled.statement, used.bytes);
+        Some(limit)
+    }
+
+    /// Charges the statement that has ended. True: a limit has ended it.
+    pub(super) fn count_steps(&mut self, limit: Option<Limit>) -> bool {
+        // Each statement counts as at least one portion, so that a long list of trivial statements
+        // uses up the budget as well.
+        let steps = STEPS_PER_PORTION + limit.map_or(0, |limit| limit.end(&self.db.connection));
+        self.scope.used.steps = self.scope.used.steps.saturating_add(steps);
+        limit.is_some() && step_budget::is_exceeded()
+    }
+}
+
+/// Runs a statement to its end. Collects the rows if the entry returns them.
+fn step_through(
+    statement: &mut PreparedStatement,
+    scope: &mut Scope,
+    meta: &StatementInfo,
+    hides_checks: bool,
+) -> Result<Stepped, SqliteError> {
+    let (mut collected, mut has_spooled) = (None, false);
+    let may_spool = || meta.readonly && spool::is_open();
+    while statement.step_watched()? == Step::Row {
+        let is_own_table = || statement.column_bytes(1) == authorizer::RESERVED_TABLE.as_bytes();
+        if !scope.policy.returns_rows(meta) || meta.facts.lists_tables && is_own_table() {
+            continue;
+        }
+        let columns = statement.column_count();
+        let rows = collected.get_or_insert_with(Vec::new);
+        let mut row = Vec::with_capacity(columns);
+        for index in 0..columns {
+            let value = statement.column(index);
+            scope.used.result_bytes += VALUE_BYTES;
+            if let ValueRef::Text(bytes) | ValueRef::Blob(bytes) = value {
+                scope.used.result_bytes += bytes.len();
+            }
+            if scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX && !may_spool() {
+                return Ok(Stepped::TooLarge);
+            }
+            row.push(value.to_owned());
+        }
+        rows.push(row);
+        has_spooled |= scope.used.result_bytes > ENTRY_RESULT_BYTES_MAX;
+        if has_spooled && !spool::hand_over(rows) {
+            return Ok(Stepped::TooLarge);
+        }
+    }
+    if has_spooled {
+        collected = spool::hash().map(|hash| vec![vec![hash; statement.column_count()]]);
+    }
+    let is_check = || hides_checks && meta.leading == Leading::Alter;
+    let has_shape = statement.column_count() > 0 && !is_check() || scope.policy.is_read(meta);
+    if !scope.policy.returns_rows(meta) || !has_shape {
+        return Ok(Stepped::Rows(None));
+    }
+    let qualify = scope.policy.qualifies_columns && meta.readonly;
+    let columns = match scope.policy.is_session() {
+        true => session::statement::columns(statement),
+        false => (0..statement.column_count()).map(|at| column(statement, at, qualify)).collect(),
+    };
+    Ok(Stepped::Rows(Some(Rows { columns, rows: collected.unwrap_or_default() })))
+}
+
+fn column(statement: &PreparedStatement, index: usize, qualify: bool) -> Column {
+    let bare = statement.column_name(index);
+    let name = match statement.column_table_name(index) {
+        Some(table) if qualify => format!("{table}.{bare}"),
+        _ => bare.to_owned(),
+    };
+    Column { name, decl_type: statement.column_decl_type(index).unwrap_or("").to_ascii_lowercase() }
+}

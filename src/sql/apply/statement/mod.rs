@@ -1,0 +1,373 @@
+//! The statement core. Requests and sessions run every statement through it, in the applier and on
+//! overlays. It alone owns undo, the counters, the check of foreign keys and "had effects".
+//!
+//! # When a statement fails
+//!
+//! Every statement runs inside a transaction of ours, where SQLite undoes less than it would in
+//! autocommit. So [`Core::judge`] asks SQLite what remains, and says what else must be undone:
+//!
+//! | the statement | outside of a client's transaction | inside of one |
+//! |---|---|---|
+//! | fails with `OR FAIL` or `RAISE(FAIL)` | its earlier rows stay, as in SQLite | the same |
+//! | fails otherwise | it is undone | what SQLite keeps stays |
+//! | leaves a deferred foreign key violated | it is undone | the COMMIT decides |
+//! | is DDL and fails | it is undone | it is undone |
+//! | returns too many rows | it is undone | it is undone; with a virtual table, the transaction is |
+//! | is a write that passes a limit, or is cancelled | it is undone | the transaction is undone |
+//!
+//! In a group of entries no savepoint is set. If anything must be undone there, the group is rolled
+//! back and the entry is applied alone, with the same results. The front ends see from the
+//! connection whether their transaction has ended.
+//!
+//! A client's SQL error is a result. A failure of the machine is fatal. Only [`Core::sql_error`]
+//! decides between the two.
+
+mod added_column;
+mod compile;
+mod copied_names;
+mod execute;
+mod legacy;
+mod new_trigger;
+mod parts;
+mod scope;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use scope::{BudgetUsage, Policy, Route, Scope};
+
+use crate::apply::applier::Applier;
+use crate::apply::counters::Saved;
+use crate::apply::result::{Rows, StatementEnd};
+use crate::apply::schema::{self, StatementInfo};
+use crate::apply::{large, maintenance, supervision, temporary_objects};
+use crate::fatal::{ErrorCause, Fatal, error_cause};
+use crate::limits::ENTRY_RESULT_BYTES_MAX;
+use crate::policy::{authorizer, change_counts, random};
+use crate::sqlite::{Aftermath, Cached, SqliteError, code};
+use crate::tokens::Leading;
+use crate::{digest, extensions};
+use execute::{Executed, Stepped, schema_steps};
+use ferrolite_base::command::Ending;
+
+pub const TEXT_FOREIGN_KEY: &str = ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;
+pub const TEXT_WRITE_TIMEOUT: &str = "execute timeout";
+pub(crate) const TEXT_MEMORY: &str = "the statement needs too much memory";
+pub const TEXT_TOO_LARGE: &str = "the result is larger than 16777216 bytes";
+const _: () = assert!(ENTRY_RESULT_BYTES_MAX == 16_777_216);
+pub const TEXT_READ_TIMEOUT: &str = "query timeout";
+const TEXT_CANCELLED: &str = "the statement was cancelled, and has changed nothing";
+const TEXT_TIMED_OUT: &str =
+    "execute timeout: the statement ran for longer than -db-write-timeout, and has changed nothing";
+
+/// A client's statement, and the facts from its compilation.
+pub(crate) type Compiled = Cached<StatementInfo>;
+
+/// The connection as one statement of a client finds it. A front end calls [`Core::reset_for`] and
+/// [`Core::compile`], binds the values, and then calls [`Core::admit`], [`Core::run`] and
+/// [`Core::keep`].
+pub(crate) struct Core<'a> {
+    pub db: &'a mut Applier,
+    pub scope: &'a mut Scope,
+    /// The statement is one of several that the client commits together.
+    pub in_transaction: bool,
+    /// The temporary objects of a request end with this statement.
+    pub ends_temporary: bool,
+}
+
+/// The result of a statement, before anything is undone.
+enum Verdict {
+    Done(Option<Rows>),
+    Failed(String, Undo),
+}
+
+/// What we must undo, beyond what SQLite has undone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Undo {
+    Nothing,
+    Statement,
+    Transaction,
+}
+
+impl Core<'_> {
+    /// Runs the statement that was admitted last. A transaction of ours must be open, unless it
+    /// [vacuums](Core::vacuums). After a failure, that transaction may be gone.
+    pub fn run(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
+        if !self.db.rules.knows_effects {
+            return legacy::run(self, compiled);
+        }
+        let meta = &compiled.meta;
+        debug_assert!(
+            !self.db.connection.is_autocommit()
+                || meta.readonly
+                || self.vacuums(meta)
+                || self.scope.policy.is_session(),
+            "a request's write commits only with its progress"
+        );
+        if self.db.large.refuses_statement(self.scope.statements - 1) {
+            return self.refuse(meta);
+        }
+        self.scope.has_local_result |= meta.is_local && self.scope.policy.returns_rows(meta);
+        let ran = match self.scope.is_alone {
+            true => self.run_alone(compiled)?,
+            false => self.run_in_group(compiled)?,
+        };
+        if matches!(ran, StatementEnd::Done(_)) && !compiled.meta.readonly {
+            self.add_to_digest(&compiled.meta);
+        }
+        Ok(ran)
+    }
+
+    /// The leader has found no room for the transaction that this statement begins.
+    fn refuse(&mut self, meta: &StatementInfo) -> Result<StatementEnd, Fatal> {
+        if !self.scope.is_alone {
+            return Ok(StatementEnd::NeedsAlone);
+        }
+        let before = self.db.save_counters();
+        self.scope.changes = 0;
+        self.undo_cancelled(Ending::NoSpace, &before).map(|text| self.failed(text, meta))
+    }
+
+    /// Adds what the statement has written to the digest and the row hash, unless it is undone:
+    /// replicas may have stopped it at different rows.
+    fn digest_writes(&mut self, verdict: &Verdict, has_effects: bool, meta: &StatementInfo) {
+        let written = self.db.connection.take_written();
+        let stays = match verdict {
+            Verdict::Done(_) => true,
+            Verdict::Failed(_, undo) => {
+                *undo == Undo::Nothing && has_effects && !self.db.connection.is_autocommit()
+            }
+        };
+        if !stays {
+            return;
+        }
+        self.db.record.digest.add_written(written);
+        // Others write what SQLite derives from rows, such as statistics.
+        if written.rows != 0 && (meta.dml || meta.facts.creates_table_as_select()) {
+            self.scope.row_hash = digest::chain(self.scope.row_hash, written.rows);
+        }
+    }
+
+    /// A write that fails adds no facts, because replicas may stop it at different rows. Where it
+    /// has succeeded instead, the digest differs all the same.
+    fn add_to_digest(&mut self, meta: &StatementInfo) {
+        let Scope { index, statements, changes, last_insert_rowid, .. } = *self.scope;
+        // After other statements, these show what virtual tables have flushed.
+        let (changes, rowid) = if meta.dml { (changes, last_insert_rowid) } else { (0, 0) };
+        let drawn = random::drawn();
+        self.db.record.digest.add([index, statements, changes as u64, rowid as u64, drawn]);
+    }
+
+    /// The common case, which has no savepoint and gives up if it would need one.
+    fn run_in_group(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
+        if compiled.meta.needs_own_transaction() || large::must_split() {
+            return Ok(StatementEnd::NeedsAlone);
+        }
+        let executed = self.execute(compiled)?;
+        let (connection, meta) = (&self.db.connection, &compiled.meta);
+        let has_effects = executed.has_effects;
+        // A function may have written, of which the authorizer knows nothing.
+        let is_unforeseen = has_effects && meta.readonly || connection.writes_virtual();
+        if is_unforeseen || is_fatal_to_group(&executed, meta) || connection.is_autocommit() {
+            return Ok(StatementEnd::NeedsAlone);
+        }
+        self.scope.has_effects |= has_effects;
+        let verdict = self.judge(executed, meta)?;
+        self.digest_writes(&verdict, has_effects, meta);
+        Ok(match verdict {
+            Verdict::Done(rows) => StatementEnd::Done(rows),
+            Verdict::Failed(text, Undo::Nothing) => self.failed(text, meta),
+            Verdict::Failed(..) => StatementEnd::NeedsAlone,
+        })
+    }
+
+    fn run_alone(&mut self, compiled: &mut Compiled) -> Result<StatementEnd, Fatal> {
+        let meta = &{ compiled.meta };
+        if meta.changes_schema() {
+            self.announce_schema_change(meta)?;
+        }
+        let (before, rowid_before) = (self.db.save_counters(), self.scope.last_insert_rowid);
+        if self.vacuums(meta) {
+            let ending =
+                supervision::decide_ahead("VACUUM", self.scope.statements - 1, schema_steps())?;
+            if ending != Ending::Done {
+                return self.undo_cancelled(ending, &before).map(|text| self.failed(text, meta));
+            }
+            large::before_vacuum(self.db, self.scope.statements)?;
+        }
+        let has_savepoint = self.needs_savepoint(compiled);
+        if has_savepoint && let Some(text) = self.db.try_set_savepoint()? {
+            return self.db.roll_back().map(|()| self.failed(text, meta));
+        }
+        let executed = self.execute(compiled)?;
+        self.db.observers.schema.has_set_option |= self.db.connection.take_full_text_command();
+        let (has_effects, ending) = (executed.has_effects, executed.ending);
+        let verdict = match ending {
+            Ending::Done => self.judge(executed, meta)?,
+            _ => Verdict::Failed(self.undo_cancelled(ending, &before)?, Undo::Transaction),
+        };
+        self.digest_writes(&verdict, has_effects, meta);
+        let (ran, undo) = match verdict {
+            Verdict::Done(rows) => (StatementEnd::Done(rows), Undo::Nothing),
+            Verdict::Failed(text, undo) => (self.failed(text, meta), undo),
+        };
+        match undo {
+            Undo::Nothing => self.scope.has_effects |= has_effects,
+            Undo::Statement => self.undo_statement(compiled, has_savepoint)?,
+            Undo::Transaction => {
+                // Replicas may stop at different rows, so no counter may show how far it came.
+                self.db.roll_back()?;
+                self.db.restore_counters(&before);
+                (self.scope.changes, self.scope.last_insert_rowid) = (0, rowid_before);
+            }
+        }
+        if has_savepoint
+            && !self.db.connection.is_autocommit()
+            && let Some(text) = self.db.try_release_savepoint()?
+        {
+            return Ok(self.failed(text, meta));
+        }
+        Ok(ran)
+    }
+
+    /// The table at the top of this file.
+    fn judge(&mut self, executed: Executed, meta: &StatementInfo) -> Result<Verdict, Fatal> {
+        let Executed { stepped, is_stopped, has_effects, aftermath, .. } = executed;
+        let if_written = |undo| if meta.readonly && !has_effects { Undo::Nothing } else { undo };
+        if is_stopped {
+            return Ok(Verdict::Failed(self.limit_text(meta), if_written(Undo::Transaction)));
+        }
+        let is_violated = !self.in_transaction && self.db.violates_foreign_keys();
+        let would_commit = matches!(aftermath, None | Some(Aftermath::Kept));
+        Ok(match stepped {
+            _ if is_violated && would_commit => {
+                Verdict::Failed(TEXT_FOREIGN_KEY.to_owned(), Undo::Statement)
+            }
+            Ok(Stepped::Rows(rows)) => match self.complete(meta)? {
+                None => Verdict::Done(rows),
+                Some(text) => Verdict::Failed(text, Undo::Statement),
+            },
+            Ok(Stepped::TooLarge) => {
+                Verdict::Failed(TEXT_TOO_LARGE.to_owned(), if_written(Undo::Statement))
+            }
+            Err(error) => {
+                let is_half_done = (has_effects || is_violated) && !would_commit;
+                // SQLite does not take back the text of a schema that it cannot read.
+                let must_undo = meta.ddl || is_half_done && !self.in_transaction;
+                let undo = if must_undo { Undo::Statement } else { Undo::Nothing };
+                Verdict::Failed(self.sql_error(error)?, undo)
+            }
+        })
+    }
+
+    /// Does our own part of a statement that has succeeded in SQLite. `Some`: it fails after all.
+    fn complete(&mut self, meta: &StatementInfo) -> Result<Option<String>, Fatal> {
+        match maintenance::optimize_for(self.db, meta)? {
+            None if self.ends_temporary => temporary_objects::refuse_at_end_of_request(self.db),
+            refused => Ok(refused),
+        }
+    }
+
+    /// Each savepoint makes virtual tables write the data that they have gathered, which moves the
+    /// counters. So inside a transaction only a statement that we may have to undo gets one.
+    fn needs_savepoint(&self, compiled: &Compiled) -> bool {
+        let meta = &compiled.meta;
+        match self.in_transaction {
+            false => !self.vacuums(meta),
+            true if meta.changes_schema() => true,
+            true => meta.dml && !meta.facts.writes_virtual && compiled.statement.column_count() > 0,
+        }
+    }
+
+    fn undo_statement(&mut self, compiled: &Compiled, has_savepoint: bool) -> Result<(), Fatal> {
+        if compiled.statement.counts_changes() {
+            // As in SQLite, the rows of its triggers still count, and so does its last rowid.
+            change_counts::discount(std::mem::take(&mut self.scope.changes));
+            self.db.record.rows_affected = 0;
+        }
+        match has_savepoint && !self.db.connection.is_autocommit() {
+            true => self.db.roll_back_to_savepoint(),
+            false => self.db.roll_back(),
+        }
+    }
+
+    /// Removes every trace of a cancelled statement that depends on how far it came, and gives its
+    /// error. The other statements of its request do not run.
+    fn undo_cancelled(&mut self, ending: Ending, before: &Saved) -> Result<String, Fatal> {
+        debug_assert!(ending != Ending::Done, "only a cancelled statement is undone here");
+        self.db.roll_back()?;
+        self.db.restore_counters(before);
+        self.scope.used.cancel();
+        self.scope.sqlite_code = Some(code::SQLITE_INTERRUPT);
+        let text = match ending {
+            Ending::TimedOut => TEXT_TIMED_OUT,
+            Ending::NoSpace => large::TEXT_NO_SPACE,
+            _ => TEXT_CANCELLED,
+        };
+        Ok(text.to_owned())
+    }
+
+    /// Gives the text for the client if the error is the client's. The open transaction may be
+    /// rolled back then.
+    pub fn sql_error(&mut self, error: SqliteError) -> Result<String, Fatal> {
+        self.scope.sqlite_code = Some(error.code);
+        if error.primary() == code::SQLITE_AUTH
+            && let Some(refusal) = authorizer::take_refusal()
+        {
+            self.scope.was_refused |= authorizer::facts().affects_later_statements;
+            return Ok(refusal.to_owned());
+        }
+        match error_cause(&error) {
+            ErrorCause::Statement => {}
+            ErrorCause::Unclear if self.scope.is_alone => self.db.check_machine()?,
+            ErrorCause::Unclear | ErrorCause::Machine => {
+                return Err(Fatal::sqlite(&format!("applying entry {}", self.scope.index), &error));
+            }
+        }
+        Ok(match error.primary() {
+            code::SQLITE_NOMEM => TEXT_MEMORY.to_owned(),
+            _ => extensions::explain(error.text, &self.db.extensions.refused),
+        })
+    }
+
+    fn failed(&self, text: String, meta: &StatementInfo) -> StatementEnd {
+        StatementEnd::Failed { text, is_read: self.scope.policy.is_read(meta) }
+    }
+
+    fn limit_text(&self, meta: &StatementInfo) -> String {
+        if meta.readonly { TEXT_READ_TIMEOUT } else { self.scope.limit_text() }.to_owned()
+    }
+
+    /// The statement is a VACUUM that runs outside of any transaction.
+    pub fn vacuums(&self, meta: &StatementInfo) -> bool {
+        meta.leading == Leading::Vacuum && !self.in_transaction && !self.scope.policy.is_session()
+    }
+
+    /// SQLite makes its estimates of a changed table from the estimates before, so DDL counts too.
+    fn changes_statistics(&self, meta: &StatementInfo) -> bool {
+        meta.facts.gathers_statistics()
+            || meta.ddl && self.db.observers.schema.has_statistics && !self.vacuums(meta)
+    }
+
+    fn announce_schema_change(&mut self, meta: &StatementInfo) -> Result<(), Fatal> {
+        if self.changes_statistics(meta) {
+            self.db.observers.schema.note_new_statistics();
+        }
+        self.db.observers.schema.has_temporary |= meta.facts.temporary;
+        schema::connect_virtual_tables(&self.db.connection)
+    }
+}
+
+/// Whether the transaction of a group cannot continue after this. SQLite may have rolled back more
+/// than the statement, or less. Or it is still open whether the error is the client's.
+fn is_fatal_to_group(executed: &Executed, meta: &StatementInfo) -> bool {
+    let is_fatal = |error: &SqliteError| match error_cause(error) {
+        ErrorCause::Statement => {
+            meta.ddl || [code::SQLITE_FULL, code::SQLITE_NOMEM].contains(&error.primary())
+        }
+        ErrorCause::Unclear => true,
+        ErrorCause::Machine => false,
+    };
+    executed.is_stopped
+        || executed.ending != Ending::Done
+        || executed.stepped.as_ref().is_err_and(is_fatal)
+}

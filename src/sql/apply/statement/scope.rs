@@ -1,0 +1,156 @@
+//! What the statements of one request or session share, and the policy of their route.
+
+use super::TEXT_WRITE_TIMEOUT;
+use crate::apply::disk_limit::{Bytes, TEXT_DISK_LIMIT, bytes_max};
+use crate::apply::schema::StatementInfo;
+use crate::own_table::record::STEPS_MAX;
+
+const TEXT_AFTER_CANCEL: &str = "not executed: an earlier statement of the request was cancelled";
+
+/// All that differs on purpose between the routes on which a statement can come.
+#[derive(Clone, Copy)]
+pub(crate) struct Policy {
+    pub route: Route,
+    /// Statements that only read return rows too.
+    pub returns_read_rows: bool,
+    /// Nobody gets rows: loads, queued writes and the scripts of sessions.
+    pub discards_rows: bool,
+    pub qualifies_columns: bool,
+    pub allows_temporary: bool,
+    /// The step budget of all statements together. 0: there is none.
+    pub steps_max: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    Request,
+    /// The text of a load.
+    Script,
+    /// The same, if it was stored in parts.
+    StagedScript,
+    Session,
+}
+
+impl Policy {
+    pub fn is_script(&self) -> bool {
+        matches!(self.route, Route::Script | Route::StagedScript)
+    }
+
+    pub fn is_session(&self) -> bool {
+        self.route == Route::Session
+    }
+
+    /// The result of the statement has the form of a read.
+    pub fn is_read(&self, meta: &StatementInfo) -> bool {
+        self.returns_read_rows && meta.readonly
+    }
+
+    pub fn returns_rows(&self, meta: &StatementInfo) -> bool {
+        !self.discards_rows && (self.returns_read_rows || meta.dml)
+    }
+}
+
+/// The state that one statement hands to the next.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope {
+    pub policy: Policy,
+    /// With `seed` and the number of a statement, the key of its random numbers.
+    pub index: u64,
+    pub seed: u64,
+    /// The entry has transactions of its own. Otherwise it shares one with its group.
+    pub is_alone: bool,
+    /// The statements met so far. Those inside one string are counted one by one.
+    pub statements: u64,
+    pub used: BudgetUsage,
+    /// Steps of the requests before this one, if the entry holds queued writes.
+    pub earlier_steps: u64,
+    /// What `changes()` and `last_insert_rowid()` give to the next statement.
+    pub changes: i64,
+    pub last_insert_rowid: i64,
+    /// A statement has left a write behind since the front end has cleared this.
+    pub has_effects: bool,
+    /// The hash of the rows that the statements have written, also of those that a rollback has
+    /// undone since. An overlay and the applier compute the same.
+    pub row_hash: u64,
+    /// A result describes this node, so it must not be stored.
+    pub has_local_result: bool,
+    /// A statement was refused on which the later statements of a request rely.
+    pub was_refused: bool,
+    /// SQLite's code of the last error.
+    pub sqlite_code: Option<i32>,
+    /// For `legacy`: a statement that sets `changes()` has run.
+    pub has_set_changes: bool,
+}
+
+impl Scope {
+    pub fn new(policy: Policy, index: u64, seed: u64, is_alone: bool) -> Scope {
+        Scope {
+            policy,
+            index,
+            seed,
+            is_alone,
+            statements: 0,
+            used: BudgetUsage::nothing(),
+            earlier_steps: 0,
+            changes: 0,
+            last_insert_rowid: 0,
+            has_effects: false,
+            row_hash: 0,
+            has_local_result: false,
+            was_refused: false,
+            sqlite_code: None,
+            has_set_changes: policy.is_session(),
+        }
+    }
+
+    /// Why no further statement of the request may begin.
+    pub fn stop_reason(&self) -> Option<&'static str> {
+        match self.used.is_cancelled() {
+            true => Some(TEXT_AFTER_CANCEL),
+            false => self.is_out_of_steps().then(|| self.limit_text()),
+        }
+    }
+
+    /// The error of a write that one of its limits has ended.
+    pub fn limit_text(&self) -> &'static str {
+        match self.used.bytes.are_named(bytes_max(self.policy.steps_max)) {
+            true if self.policy.steps_max > 0 => TEXT_DISK_LIMIT,
+            _ => TEXT_WRITE_TIMEOUT,
+        }
+    }
+
+    /// The request has used up its `db_timeout`: no further statement may begin.
+    pub fn is_out_of_steps(&self) -> bool {
+        let steps_max = self.policy.steps_max;
+        steps_max > 0
+            && (self.used.steps >= steps_max || self.used.bytes.exceed(bytes_max(steps_max)))
+    }
+}
+
+/// What the entry has used of its limits. What counts is equal on all nodes. For queued writes:
+/// what the client's request has used.
+#[derive(Clone, Copy)]
+pub(crate) struct BudgetUsage {
+    /// VM steps, of the budget of the request.
+    pub steps: u64,
+    /// Bytes in files.
+    pub bytes: Bytes,
+    /// Memory of the rows collected so far.
+    pub result_bytes: usize,
+}
+
+impl BudgetUsage {
+    pub fn nothing() -> BudgetUsage {
+        BudgetUsage { steps: 0, bytes: Bytes::begin(0), result_bytes: 0 }
+    }
+
+    /// Uses up the steps with a count that no request reaches. So it survives a crash like any
+    /// other count. The request collects no more rows.
+    pub fn cancel(&mut self) {
+        (self.steps, self.result_bytes) = (STEPS_MAX, 0);
+    }
+
+    pub fn is_cancelled(&self) -> bool {
+        self.steps >= STEPS_MAX
+    }
+}

@@ -1,0 +1,22 @@
+//! The number of frames in SQLite's WAL after the last commit on this thread.
+
+use crate::sqlite::Connection;
+use std::cell::Cell;
+
+thread_local! {
+    static FRAMES: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Follows the commits of this connection.
+pub(super) fn track(connection: &Connection) {
+    connection.set_wal_hook(set);
+}
+
+pub(super) fn get() -> u32 {
+    FRAMES.get()
+}
+
+/// For changes that SQLite does not report: the WAL was restarted, squashed or replaced.
+pub fn set(frames: u32) {
+    FRAMES.set(frames);
+}

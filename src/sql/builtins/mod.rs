@@ -1,0 +1,162 @@
+//! SQL functions that applications expect and that SQLite lacks. Any thread.
+//!
+//! Reads always have them. Writes have the first set from feature level 4 on, and the second from
+//! level 6 on, because an older entry that called one has failed and must fail again. From then on
+//! their results, their errors and what they charge (`policy::work`, `memory::MemoryCharge`) are
+//! part of the state machine.
+//!
+//! A name that an extension defines stays the extension's, for every number of arguments.
+
+mod aggregates;
+mod automaton;
+mod median;
+mod regexp;
+#[cfg(test)]
+mod tests;
+mod text;
+mod time;
+mod variance;
+mod vector;
+pub(crate) mod vector_index;
+
+use crate::policy::{self, work};
+use crate::sqlite::{Arguments, Connection, ScalarFunction, SqliteError, Volatility};
+use aggregates::{AND, AnyValue, Bits, OR, XOR};
+use ferrolite_base::command::Extensions;
+use ferrolite_base::sys::random;
+use ferrolite_base::tls::digest;
+use std::ffi::CStr;
+use variance::Variance;
+
+/// Name, number of arguments (-1: any), and code.
+type Scalar = (&'static CStr, i32, ScalarFunction);
+
+const GENERAL: [Scalar; 2] =
+    [(c"regexp", 2, |call| call.run(regexp::regexp)), (c"sha256", 1, |call| call.run(sha256))];
+
+const OF_VECTORS: [Scalar; 6] = [
+    (c"vector", 1, |call| call.run(vector::vector32)),
+    (c"vector32", 1, |call| call.run(vector::vector32)),
+    (c"vector_extract", 1, |call| call.run(vector::extract)),
+    (c"vector_distance_cos", 2, |call| call.run(|call| vector::distance(call, vector::cosine))),
+    (c"vector_distance_l2", 2, |call| call.run(|call| vector::distance(call, vector::euclidean))),
+    (c"libsql_vector_idx", -1, |call| call.run(vector_index::key)),
+];
+
+const SECOND_SCALARS: [Scalar; 5] = [
+    (c"convert_zone", 3, |call| call.run(time::convert_zone)),
+    (c"time_add", 2, |call| call.run(time::add)),
+    (c"time_diff", 2, |call| call.run(time::difference)),
+    (c"digest", 2, |call| call.run(text::digest)),
+    (c"reverse", 1, |call| call.run(text::reverse)),
+];
+
+type Create = fn(&Connection, &CStr) -> Result<(), SqliteError>;
+
+const SECOND_AGGREGATES: [(&CStr, Create); 8] = [
+    (c"var_pop", Connection::create_aggregate::<Variance<false, false>>),
+    (c"var_samp", Connection::create_aggregate::<Variance<true, false>>),
+    (c"stddev_pop", Connection::create_aggregate::<Variance<false, true>>),
+    (c"stddev_samp", Connection::create_aggregate::<Variance<true, true>>),
+    (c"bit_and", Connection::create_aggregate::<Bits<AND>>),
+    (c"bit_or", Connection::create_aggregate::<Bits<OR>>),
+    (c"bit_xor", Connection::create_aggregate::<Bits<XOR>>),
+    (c"any_value", Connection::create_aggregate::<AnyValue>),
+];
+
+const HASHED_BYTES_PER_STEP: usize = 8;
+
+/// Adds the functions to a connection that only reads, and that has its extensions.
+pub(crate) fn add_for_reads(
+    connection: &Connection,
+    extensions: &Extensions,
+) -> Result<(), SqliteError> {
+    let uuid4: ScalarFunction = |call| match random::bytes() {
+        Ok(bytes) => call.return_text(&uuid(bytes)),
+        Err(error) => call.return_error(&SqliteError::in_sql(&format!("uuid4: {error}"))),
+    };
+    add(connection, &names_in_use(connection, extensions)?, true, uuid4).map(drop)
+}
+
+/// The same for a connection that writes. `refused` are the names of extensions that writes may not
+/// use. Returns whether the vector functions were added.
+pub(crate) fn add_for_writes(
+    connection: &Connection,
+    extensions: &Extensions,
+    refused: &[String],
+    has_second_set: bool,
+) -> Result<bool, SqliteError> {
+    let mut taken = names_in_use(connection, extensions)?;
+    // Ours must not run in writes where the extension's runs in reads, unless both are random.
+    taken.extend(refused.iter().filter(|name| *name != "uuid4").cloned());
+    add(connection, &taken, has_second_set, |call| {
+        let mut bytes = [0; 16];
+        policy::random::fill(&mut bytes);
+        call.return_text(&uuid(bytes));
+    })
+}
+
+/// The names of functions and modules that may collide with ours.
+fn names_in_use(
+    connection: &Connection,
+    extensions: &Extensions,
+) -> Result<Vec<String>, SqliteError> {
+    if extensions.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut names = connection.modules()?;
+    names.extend(connection.functions()?.into_iter().map(|function| function.name));
+    Ok(names)
+}
+
+fn add(
+    connection: &Connection,
+    taken: &[String],
+    has_second_set: bool,
+    uuid4: ScalarFunction,
+) -> Result<bool, SqliteError> {
+    let is_free =
+        |name: &CStr| !taken.iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name.to_bytes()));
+    let create = |&(name, arguments, function): &Scalar| {
+        connection.create_metered_function(name, arguments, function)
+    };
+    GENERAL.iter().filter(|(name, ..)| is_free(name)).try_for_each(create)?;
+    if is_free(c"uuid4") {
+        connection.create_function(c"uuid4", 0, Volatility::PerRow, uuid4)?;
+    }
+    if is_free(c"median") {
+        connection.create_aggregate::<median::Median>(c"median")?;
+    }
+    if has_second_set {
+        SECOND_SCALARS.iter().filter(|(name, ..)| is_free(name)).try_for_each(create)?;
+        let mut aggregates = SECOND_AGGREGATES.iter().filter(|(name, _)| is_free(name));
+        aggregates.try_for_each(|(name, create)| create(connection, name))?;
+    }
+    // All or none, because an extension may store its vectors in another layout.
+    let has_vectors =
+        OF_VECTORS.iter().all(|(name, ..)| is_free(name)) && is_free(vector_index::TOP_K.name);
+    if has_vectors {
+        OF_VECTORS.iter().try_for_each(create)?;
+        connection.create_table_function(&vector_index::TOP_K)?;
+    }
+    Ok(has_vectors)
+}
+
+/// Random bytes as a UUID of version 4 (RFC 9562).
+fn uuid(mut bytes: [u8; 16]) -> String {
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    let mut text = hex::encode(bytes);
+    for at in [20, 16, 12, 8] {
+        text.insert(at, '-');
+    }
+    text
+}
+
+fn sha256(call: &Arguments<'_>) -> Result<(), SqliteError> {
+    if let Some(bytes) = call.bytes(0) {
+        work::charge(bytes.len() / HASHED_BYTES_PER_STEP)?;
+        call.return_blob(&digest::sha256(bytes));
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Makes a file the database where it lies, for a restore that no other replica has to repeat. It
+//! gets the checks of a load, but is not copied: so the disk needs little more than its size.
+
+use super::assemble::{FILE, remove};
+use super::error::LoadError;
+use super::{LoadSource, Upload, dump_file};
+use crate::sqlite::{Access, Connection};
+use crate::transfer::swap::{dir_of, settle};
+use crate::transfer::writer::Incoming;
+use crate::{Writer, extensions, own_table};
+use ferrolite_base::command::{Action, Command};
+use ferrolite_base::sys::clock;
+use raft::{LogId, Term};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// Where [`Writer::adopt`] takes its file from, for a database in `dir`. A start removes it.
+pub fn adopted_file(dir: &Path) -> PathBuf {
+    dir.join(FILE)
+}
+
+impl Writer {
+    /// Prepares the [`adopted_file`], a database or a dump, for [`Writer::replace_with`]. It
+    /// becomes a snapshot at the index after the applied one.
+    ///
+    /// # Errors
+    /// The file is no sound database, or the machine failed. It is removed then.
+    #[doc(hidden)]
+    pub fn adopt(&mut self) -> Result<Incoming, LoadError> {
+        let dir = dir_of(self.path()).to_owned();
+        self.prepare_adoption(&dir).inspect_err(|_| drop(remove(&dir, FILE)))
+    }
+
+    fn prepare_adoption(&mut self, dir: &Path) -> Result<Incoming, LoadError> {
+        let path = adopted_file(dir);
+        dump_file::convert(&path, &extensions::offered())?;
+        check_in_place(&path)?;
+        let last = self.applied().id;
+        let id = LogId { term: last.term.max(Term(1)), index: last.index.next() };
+        let (unix_time_us, action) = (clock::wall_us(), Action::Barrier);
+        self.add_own_table(&path, id, &Command { unix_time_us, seed: 0, action, request: None })?;
+        let connection = Connection::open(&path, Access::ReadWrite, None)?;
+        // The log does not have this entry.
+        own_table::record::write_installed(&connection, id)?;
+        // A load carries them over only from feature level 6 on.
+        if self.settings().level < ferrolite_base::command::FeatureLevel::SIXTH {
+            own_table::lost_indexes::add(&connection, &self.lost_indexes()?)?;
+        }
+        connection.checkpoint_truncate()?;
+        drop(connection);
+        settle(&path)?;
+        Ok(Incoming { path, applied: id })
+    }
+}
+
+/// Checks the file, and writes back the few pages that a load would send differently.
+fn check_in_place(path: &Path) -> Result<(), LoadError> {
+    let file = File::options().read(true).write(true).open(path)?;
+    let source = LoadSource::File { file: file.try_clone()?, bytes: file.metadata()?.len() };
+    let mut upload = Upload::check(source).map_err(LoadError::Invalid)?;
+    let (mut offset, mut found) = (0, Vec::new());
+    while let Some(chunk) = upload.next_chunk().map_err(LoadError::Invalid)? {
+        found.resize(chunk.len(), 0);
+        if file.read_exact_at(&mut found, offset).is_err() || found != chunk {
+            file.write_all_at(&chunk, offset)?;
+        }
+        offset += chunk.len() as u64;
+    }
+    Ok(file.set_len(offset)?)
+}

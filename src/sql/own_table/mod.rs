@@ -1,0 +1,86 @@
+//! The reserved table, in which a node keeps what belongs to the replicated state but not to
+//! clients. This module runs internal SQL; every failure of it is a failure of the machine.
+//!
+//! Any thread, on a connection of its own.
+
+pub mod catalogue;
+pub mod changes;
+pub mod extensions;
+pub(crate) mod lost_indexes;
+pub mod record;
+pub(crate) mod rowid_marks;
+pub mod settings;
+#[cfg(test)]
+mod tests;
+
+use crate::fatal::Fatal;
+use crate::policy::authorizer::RESERVED_TABLE;
+use crate::sqlite::{Connection, PreparedStatement, Step};
+use ferrolite_base::command::ValueRef;
+
+/// Prepares one statement.
+pub fn prepare(connection: &Connection, sql: &str) -> Result<PreparedStatement, Fatal> {
+    connection
+        .prepare_internal(sql)
+        .map_err(|error| Fatal::sqlite("preparing an internal statement", &error))
+}
+
+/// Prepares the statement that writes one row. Its parameters are the id and the value. A row with
+/// this id is replaced.
+pub fn prepare_put(connection: &Connection) -> Result<PreparedStatement, Fatal> {
+    prepare(connection, &format!("INSERT OR REPLACE INTO {RESERVED_TABLE} VALUES(?1, ?2)"))
+}
+
+/// Like [`prepare_put`], but the statement fails if the row exists.
+pub fn prepare_insert(connection: &Connection) -> Result<PreparedStatement, Fatal> {
+    prepare(connection, &format!("INSERT INTO {RESERVED_TABLE} VALUES(?1, ?2)"))
+}
+
+/// Writes one row with a statement from [`prepare_put`] or [`prepare_insert`].
+pub fn write_row(
+    statement: &mut PreparedStatement,
+    id: i64,
+    value: &[u8],
+    doing: &str,
+) -> Result<(), Fatal> {
+    run_with(statement, &[ValueRef::Integer(id), ValueRef::Blob(value)], doing)
+}
+
+/// Runs a statement that returns no rows, with these parameters.
+pub fn run_with(
+    statement: &mut PreparedStatement,
+    parameters: &[ValueRef<'_>],
+    doing: &str,
+) -> Result<(), Fatal> {
+    let mut run = || {
+        for (number, value) in parameters.iter().enumerate() {
+            statement.bind(number + 1, *value)?;
+        }
+        statement.step()
+    };
+    let result = run();
+    statement.reset();
+    statement.clear_bindings();
+    match result {
+        Ok(Step::Done | Step::Row) => Ok(()),
+        Err(error) => Err(Fatal::sqlite(doing, &error)),
+    }
+}
+
+/// The number that a PRAGMA returns.
+pub fn number<T: TryFrom<i64>>(connection: &Connection, pragma: &str) -> Result<T, Fatal> {
+    let number = connection.query_integer(pragma).map_err(|error| Fatal::sqlite(pragma, &error))?;
+    number
+        .and_then(|n| T::try_from(n).ok())
+        .ok_or_else(|| Fatal::new(format!("{pragma}: no number")))
+}
+
+/// The value of a row, if it exists.
+pub fn read_row(connection: &Connection, id: i64, doing: &str) -> Result<Option<Vec<u8>>, Fatal> {
+    let mut statement =
+        prepare(connection, &format!("SELECT value FROM {RESERVED_TABLE} WHERE id = {id}"))?;
+    match statement.step().map_err(|error| Fatal::sqlite(doing, &error))? {
+        Step::Row => Ok(Some(statement.column_bytes(0).to_vec())),
+        Step::Done => Ok(None),
+    }
+}

@@ -1,0 +1,123 @@
+//! A reader's snapshot without our own table in its catalogue, for statements that read the
+//! catalogue.
+//!
+//! Runs on the thread that holds the reader, while a transaction is open. SQLite itself deletes the
+//! row, in an overlay in memory over the snapshot (`sqlite::overlay`). So every SQL statement sees
+//! a database without that table. Few statements need this. All others run on the reader's own
+//! connection and cost nothing more.
+
+use crate::policy::authorizer::RESERVED_TABLE;
+use crate::read::policy::without_client_policy;
+use crate::read::reader::{ConnectionOptions, Reader};
+use crate::sqlite::overlay::Overlay;
+use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
+use ferrolite_base::command::ValueRef;
+
+/// The most that the overlay's page cache may use, in KiB: the connection below caches the pages as
+/// well.
+const CACHE_KIB_MAX: u32 = 256;
+
+pub struct CatalogueOverlay {
+    /// A reader on the overlay.
+    pub reader: Reader,
+    overlay: Overlay,
+    /// The data version of the snapshot below the overlay. Another number means that something was
+    /// committed since.
+    data_version: Option<i64>,
+    /// The schema that the overlay's connection has read: its version, and the number of the
+    /// statistics.
+    schema: Option<(i64, u64)>,
+}
+
+impl CatalogueOverlay {
+    /// Makes an overlay over the snapshots that the connection will hold.
+    pub fn new(
+        connection: &Connection,
+        options: &ConnectionOptions,
+    ) -> Result<CatalogueOverlay, SqliteError> {
+        let page_bytes = usize::try_from(ask(connection, "PRAGMA page_size")?.unwrap_or_default())
+            .unwrap_or_default();
+        let mut source = without_client_policy(|| {
+            connection.prepare_internal("SELECT data FROM sqlite_dbpage WHERE pgno = ?1")
+        })?;
+        let read = move |page, out: &mut [u8]| read_page(&mut source, page, out);
+        let overlay = Overlay::new(page_bytes, pages(connection)?, Box::new(read));
+        let options = ConnectionOptions {
+            cache_kib: options.cache_kib.min(CACHE_KIB_MAX),
+            ..options.clone()
+        };
+        let open = || {
+            let private = overlay.connect()?;
+            connection.interrupt_also(&private);
+            private.execute("PRAGMA journal_mode = OFF")?;
+            Reader::on(private, &options)
+        };
+        let mut reader = open().map_err(|error| overlay.failure().unwrap_or(error))?;
+        reader.lists_own_table = false;
+        Ok(CatalogueOverlay { reader, overlay, data_version: None, schema: None })
+    }
+
+    /// Moves the overlay to the snapshot that the connection holds now. `statistics` is the number
+    /// of the statistics that its schema came with.
+    pub fn follow(&mut self, connection: &Connection, statistics: u64) -> Result<(), SqliteError> {
+        let data_version = ask(connection, "PRAGMA data_version")?;
+        let schema = ask(connection, "PRAGMA schema_version")?.map(|version| (version, statistics));
+        let is_known = self.schema == schema;
+        if self.data_version == data_version && is_known {
+            return Ok(());
+        }
+        self.overlay.reset(pages(connection)?)?;
+        self.reader.ask(|private| {
+            if !is_known {
+                private.execute("PRAGMA query_only = 0")?;
+                private.allow_catalogue_writes(true)?;
+            }
+            private.execute(&format!(
+                "DELETE FROM sqlite_schema
+                 WHERE rowid = (SELECT rowid FROM sqlite_schema WHERE name = '{RESERVED_TABLE}' LIMIT 1)"
+            ))?;
+            // SQLite remembers the schema that it has read, and that still had the row.
+            if is_known {
+                return Ok(());
+            }
+            private.forget_schema()?;
+            private.allow_catalogue_writes(true)
+        })?;
+        (self.data_version, self.schema) = (data_version, schema);
+        Ok(())
+    }
+
+    /// The actual reason for an error of the overlay.
+    pub fn cause(&self, error: SqliteError) -> SqliteError {
+        self.overlay.failure().unwrap_or(error)
+    }
+}
+
+fn ask(connection: &Connection, pragma: &str) -> Result<Option<i64>, SqliteError> {
+    without_client_policy(|| connection.query_integer(pragma))
+}
+
+fn pages(connection: &Connection) -> Result<u32, SqliteError> {
+    Ok(ask(connection, "PRAGMA page_count")?
+        .and_then(|pages| u32::try_from(pages).ok())
+        .unwrap_or_default())
+}
+
+/// Reads a page with a statement on `sqlite_dbpage`.
+fn read_page(source: &mut PreparedStatement, page: u32, out: &mut [u8]) -> Result<(), SqliteError> {
+    source.bind(1, ValueRef::Integer(i64::from(page)))?;
+    let step = without_client_policy(|| source.step());
+    let is_whole = matches!(step, Ok(Step::Row)) && source.column_bytes(0).len() == out.len();
+    if is_whole {
+        out.copy_from_slice(source.column_bytes(0));
+    }
+    source.reset();
+    step?;
+    if !is_whole {
+        return Err(SqliteError {
+            code: code::SQLITE_IOERR,
+            text: format!("page {page} is missing"),
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! Finds the tables on which the result of a query depends.
+//!
+//! SQLite's authorizer names every table that a statement reads, also inside views. This module
+//! adds what the names stand for. If that is not clear, the result is "all tables".
+
+use crate::policy::shadow;
+use crate::quote::literal;
+use crate::read::policy::{self, Dependencies};
+use crate::sqlite::{Connection, Script, SqliteError, StatementCache};
+use crate::table_info;
+use crate::tables::TableSet;
+use crate::tokens::{Token, Tokens};
+
+/// The tables that the statements of a string read. The connection holds a snapshot.
+pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, SqliteError> {
+    let mut script = Script::new(sql);
+    let (prepared, Dependencies { tables, is_unclear }) = policy::noting_dependencies(|| {
+        // Without a cache, because the authorizer is asked only when a statement is compiled.
+        while StatementCache::new(0).next(connection, &mut script, |_| ())?.is_some() {}
+        Ok(())
+    });
+    prepared?;
+    if is_unclear {
+        return Ok(TableSet::ALL);
+    }
+    let mut all = TableSet::NONE;
+    for name in &tables {
+        all.add(policy::without_client_policy(|| behind(connection, name))?);
+    }
+    // A change of the schema writes all tables. It must also reach a query on a view of constants.
+    Ok(if all == TableSet::NONE { TableSet::of("sqlite_schema") } else { all })
+}
+
+/// What this name stands for in a query.
+fn behind(connection: &Connection, name: &str) -> Result<TableSet, SqliteError> {
+    let is = |other: &str| name.eq_ignore_ascii_case(other);
+    if is("sqlite_schema") || is("sqlite_master") {
+        // Every change of the schema counts as a write of all tables.
+        return Ok(TableSet::of("sqlite_schema"));
+    }
+    let begins =
+        |start: &str| name.get(..start.len()).is_some_and(|s| s.eq_ignore_ascii_case(start));
+    if begins("sqlite_") || begins("pragma_") {
+        // SQLite writes its own tables without asking the authorizer.
+        return Ok(TableSet::ALL);
+    }
+    if let Some(definition) = virtual_table(connection, name)? {
+        return of_virtual_table(connection, name, &definition);
+    }
+    if is_there(connection, "table", name)? {
+        return Ok(TableSet::of(name));
+    }
+    // A view, whose tables have names of their own here, or the name of a WITH.
+    let has_no_tables = is("json_each")
+        || is("json_tree")
+        || is_there(connection, "view", name)?
+        || !table_info::is_module(connection, name)?;
+    Ok(if has_no_tables { TableSet::NONE } else { TableSet::ALL })
+}
+
+/// Whether there is a `kind` (table or view) of this name.
+fn is_there(connection: &Connection, kind: &str, name: &str) -> Result<bool, SqliteError> {
+    let name = literal(name);
+    let sql = format!(
+        "SELECT 1 FROM sqlite_schema WHERE type = '{kind}' AND name = {name} COLLATE NOCASE"
+    );
+    Ok(connection.query_integer(&sql)?.is_some())
+}
+
+/// The text that has created this virtual table, if it is one.
+fn virtual_table(connection: &Connection, name: &str) -> Result<Option<String>, SqliteError> {
+    let sql = format!(
+        "SELECT sql FROM sqlite_schema WHERE type = 'table' AND rootpage = 0 AND name = {} COLLATE NOCASE",
+        literal(name)
+    );
+    Ok(connection.query_texts(&sql)?.pop())
+}
+
+/// A full-text index may read another table (`content=`). Modules that we do not know may read
+/// everything.
+fn of_virtual_table(
+    connection: &Connection,
+    name: &str,
+    definition: &str,
+) -> Result<TableSet, SqliteError> {
+    if !shadow::keeps_its_data(definition) {
+        return Ok(TableSet::ALL);
+    }
+    let mut tables = TableSet::of(name);
+    let tokens: Vec<_> = Tokens::new(definition).collect();
+    for option in tokens.split(|token| matches!(token, Token::Symbol('(' | ',' | ')'))) {
+        let [key, Token::Symbol('='), value @ ..] = option else { continue };
+        // FTS5 takes any prefix of an option's name.
+        if !"content".starts_with(&key.name().to_ascii_lowercase()) {
+            continue;
+        }
+        tables.add(match value {
+            [] | [Token::Quoted("")] => TableSet::NONE,
+            [content] if is_ordinary(connection, &content.name())? => {
+                behind(connection, &content.name())?
+            }
+            _ => TableSet::ALL,
+        });
+    }
+    Ok(tables)
+}
+
+fn is_ordinary(connection: &Connection, name: &str) -> Result<bool, SqliteError> {
+    Ok(virtual_table(connection, name)?.is_none() && is_there(connection, "table", name)?)
+}

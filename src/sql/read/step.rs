@@ -1,0 +1,89 @@
+//! Collects what a reader returns for a step of a session.
+
+use crate::limits::ENTRY_RESULT_BYTES_MAX;
+use crate::session::spool;
+use ferrolite_base::command::{
+    Code, Column, ResultSink, SinkFull, SqlError, StepResult, StepRows, ValueRef,
+};
+use ferrolite_base::sys::admission::{self, LARGE_RESULT_BYTES};
+
+pub struct StepSink {
+    pub result: StepResult,
+    /// The limit of the response. `None`: the step is part of a script, whose rows nobody gets.
+    response_bytes_max: Option<usize>,
+    response_bytes: usize,
+    memory_bytes: usize,
+    /// Why a row was not taken.
+    refusal: Option<SqlError>,
+    /// Large results go to the spool of a cursor.
+    may_spool: bool,
+}
+
+impl StepSink {
+    pub fn new(response_bytes_max: Option<usize>) -> StepSink {
+        StepSink {
+            result: Ok(StepRows::default()),
+            response_bytes_max,
+            response_bytes: 0,
+            memory_bytes: 0,
+            refusal: None,
+            may_spool: spool::is_open(),
+        }
+    }
+}
+
+impl ResultSink for StepSink {
+    fn begin_rows(&mut self, columns: &[Column]) {
+        self.result = Ok(StepRows { columns: columns.to_vec(), ..StepRows::default() });
+        (self.response_bytes, self.memory_bytes) = (0, 0);
+        if self.may_spool {
+            spool::restart();
+        }
+    }
+
+    fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), SinkFull> {
+        let Some(limit) = self.response_bytes_max else { return Ok(()) };
+        self.response_bytes += values.iter().map(|it| it.response_bytes_min()).sum::<usize>();
+        self.memory_bytes += ValueRef::counted_bytes(values);
+        let owned = || values.iter().map(|value| ValueRef::to_owned(*value)).collect();
+        if let Ok(result) = &mut self.result
+            && self.may_spool
+            && self.memory_bytes > spool::KEPT_BYTES_MAX
+        {
+            result.rows.push(owned());
+            (self.response_bytes, self.memory_bytes) = (0, spool::KEPT_BYTES_MAX);
+            return if spool::hand_over(&mut result.rows) { Ok(()) } else { Err(SinkFull) };
+        }
+        // This only bounds the memory. The encoder applies the exact limit.
+        if self.response_bytes > limit.max(ENTRY_RESULT_BYTES_MAX) {
+            let text = format!(
+                "result larger than {limit} bytes (-db-max-result-size): select fewer rows or \
+                 columns, or page with LIMIT"
+            );
+            self.refusal = Some(SqlError::new(Code::TOO_LARGE, text));
+        } else if self.memory_bytes > LARGE_RESULT_BYTES
+            && !admission::hold_large_rows(self.memory_bytes)
+        {
+            self.refusal = Some(SqlError::new(Code::UNAVAILABLE, admission::TEXT_RESULTS_BUSY));
+        }
+        match &mut self.result {
+            Ok(result) if self.refusal.is_none() => {
+                result.rows.push(owned());
+                Ok(())
+            }
+            _ => Err(SinkFull),
+        }
+    }
+
+    fn end_rows(&mut self, _: f64) {}
+
+    fn write(&mut self, _: i64, _: i64, _: f64) {}
+
+    fn error(&mut self, text: &str, _: bool) {
+        self.failed_read(Code::ERROR, text);
+    }
+
+    fn failed_read(&mut self, code: Code, text: &str) {
+        self.result = Err(self.refusal.take().unwrap_or_else(|| SqlError::new(code, text)));
+    }
+}

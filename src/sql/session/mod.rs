@@ -1,0 +1,32 @@
+//! What sessions need of the database.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `kind` | tells from its text how a step must be served |
+//! | `nesting` | tells from their text whether statements leave a transaction open |
+//! | `statement` | parameters, descriptions and digests of steps |
+//! | `overlay` | a private, writable view of a snapshot, on which an open transaction runs |
+//! | `overlays` | the overlays of a node, and their limits |
+//! | `steps` | the steps that a transaction keeps for its commit |
+//! | `spool` | the rows of a cursor, which wait in a file for their client |
+//! | `prefetch` | tries waiting writes on overlays, so that their pages are read side by side |
+//! | `validation` | runs transactions again on the leader, to decide whether they commit |
+//!
+//! `apply::session` runs the steps, on an overlay and in the applier alike.
+
+pub use crate::apply::assigned_rowids::rowids_in_order;
+pub use crate::apply::reserved_rowids::RowidPool;
+
+pub mod kind;
+pub mod nesting;
+mod overlay;
+pub mod overlays;
+pub mod prefetch;
+pub mod spool;
+pub mod statement;
+pub mod steps;
+#[cfg(test)]
+mod tests;
+pub mod validation;
+#[cfg(test)]
+mod validation_tests;

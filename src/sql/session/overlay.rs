@@ -1,0 +1,373 @@
+//! A private, writable view of a snapshot of the database.
+//!
+//! It is an applier of its own, on a copy-on-write file (`sqlite::overlay`). So statements run by
+//! the same code and the same policy as when their transaction is applied. One thread at a time.
+
+use super::kind;
+use crate::apply::applier::Applier;
+use crate::apply::rowids::FullTables;
+use crate::apply::session::{SessionRun, Stepped};
+use crate::apply::statement::BudgetUsage;
+use crate::fatal::{self, Fatal};
+use crate::limits;
+use crate::own_table::record::{self, Record};
+use crate::policy::{self, shadow};
+use crate::spill::{Charge, Spill};
+use crate::sqlite::checksums;
+use crate::sqlite::overlay::Overlay;
+use crate::sqlite::pages::PageReader;
+use crate::sqlite::{Interrupter, PreparedStatement, SqliteError, Step};
+use ferrolite_base::command::{
+    Code, Description, SessionState, SqlError, Statement, StepResult, time,
+};
+use parking_lot::Mutex;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The page cache while a statement runs. What is changed beyond it goes into the file.
+const CACHE_BYTES: usize = 1024 * 1024;
+/// The page cache if the budget is used up. SQLite allocates so much for any connection.
+const CACHE_BYTES_MIN: usize = 88 * 1024;
+/// What an overlay takes besides the schema, the client's statements and what it can spill: two
+/// connections with their least page caches, and its transaction's session. Measured as resident.
+const OWN_BYTES: usize = 208 * 1024;
+/// An overlay keeps no more prepared statements than this if the memory for overlays is scarce.
+const SCARCE_STATEMENT_BYTES: usize = 48 * 1024;
+/// An overlay that has spilled is closed rather than play a longer journal back.
+const ROLLBACK_BYTES_MAX: u64 = 1024 * 1024;
+/// `-disk-min-free` leaves the space for a smaller commit.
+const LARGE_COMMIT_BYTES: u64 = 8 * 1024 * 1024;
+
+/// How a transaction begins.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    pub state: SessionState,
+    pub seed: u64,
+    pub vm_steps_max: u64,
+    /// Microseconds since the Unix epoch.
+    pub time_us: i64,
+    /// The time may still be moved, so that it is not before that of the last entry.
+    pub is_new: bool,
+}
+
+/// A copy-on-write view of the database for one transaction. Between two transactions it holds no
+/// snapshot, but it keeps the schema and its prepared statements.
+pub struct SessionOverlay {
+    /// The first field: statements must be closed before their connection.
+    read_record: PreparedStatement,
+    applier: Applier,
+    file: Overlay,
+    /// The file reads from it.
+    source: Arc<Mutex<PageReader>>,
+    schema_version: i32,
+    /// Its memory without the client's prepared statements.
+    fixed_bytes: usize,
+    /// Its memory that cannot spill.
+    resident: Charge,
+    spill: Arc<Spill>,
+    /// The size to which the page cache is set.
+    cache_bytes_max: usize,
+    /// What the page cache holds between two statements.
+    cached: Charge,
+    pub session: SessionRun,
+    pub time_us: i64,
+}
+
+impl SessionOverlay {
+    /// Begins a transaction on a new overlay. `foreign_keys` is the setting of this node.
+    pub fn open(
+        path: &Path,
+        spill: &Arc<Spill>,
+        foreign_keys: bool,
+        start: Start,
+    ) -> Result<SessionOverlay, Fatal> {
+        fatal::forget_failures();
+        let (source, snapshot) = PageReader::open(path).map_err(failed)?;
+        source.use_cache();
+        let source = Arc::new(Mutex::new(source));
+        let shared = Arc::clone(&source);
+        let read = Box::new(move |page, out: &mut [u8]| shared.lock().read(page, out));
+        let file = Overlay::spilling(spill, snapshot.page_bytes as usize, snapshot.pages, read);
+        // From now on the file counts its own changes.
+        file.reset(snapshot.pages).map_err(failed)?;
+        let connection = file.connect().map_err(failed)?;
+        limits::set_all(&connection, 1);
+        // Not a journal in memory, which would keep those of savepoints there too.
+        let settings = format!("PRAGMA synchronous = OFF; {}", cache_size(CACHE_BYTES));
+        connection.execute(&settings).map_err(failed)?;
+        let mut read_record = record::prepare_read(&connection)?;
+        let record = record_from(&mut read_record)?;
+        // The allocator adds about half to the small blocks of a schema.
+        let fixed_bytes = OWN_BYTES + connection.schema_bytes() / 2 * 3;
+        let mut applier = Applier::open_private(connection, record, foreign_keys)?;
+        applier.observers.counters.uses_changes = true;
+        // The pages of the schema are not read again.
+        applier.connection.release_memory();
+        let mut overlay = SessionOverlay {
+            read_record,
+            applier,
+            file,
+            source,
+            schema_version: snapshot.schema_version,
+            fixed_bytes,
+            resident: spill.overlays.charge(),
+            spill: Arc::clone(spill),
+            cache_bytes_max: CACHE_BYTES,
+            cached: spill.held.charge(),
+            session: session_of(start),
+            time_us: 0,
+        };
+        overlay.count_memory();
+        overlay.begin(start)?;
+        Ok(overlay)
+    }
+
+    /// Begins another transaction. `None`: the schema or the feature level has changed, and a new
+    /// overlay is needed.
+    pub fn reuse(mut self, start: Start) -> Result<Option<SessionOverlay>, Fatal> {
+        debug_assert!(!self.file.is_changed(), "no page of the last transaction remains");
+        debug_assert!(!self.applier.connection.has_snapshot(), "its cache holds no old snapshot");
+        fatal::forget_failures();
+        let snapshot = self.source.lock().hold().map_err(failed)?;
+        if snapshot.schema_version != self.schema_version {
+            return Ok(None);
+        }
+        self.file.reset(snapshot.pages).map_err(failed)?;
+        if !self.applier.rules.is_reproducible {
+            self.applier.observers.full_tables = FullTables::of_overlay(&self.applier.connection)?;
+        }
+        self.session = session_of(start);
+        // The level decides which functions the connection has.
+        let level = self.applier.record.level;
+        self.begin(start)?;
+        Ok((self.applier.record.level == level).then_some(self))
+    }
+
+    fn begin(&mut self, start: Start) -> Result<(), Fatal> {
+        let (session, read_record) = (&self.session, &mut self.read_record);
+        self.applier.in_context(|applier| {
+            applier.begin()?;
+            applier.record = record_from(read_record)?;
+            session.enter(applier)
+        })?;
+        self.time_us = match start.is_new {
+            true => time::after(self.applier.record.time_us, start.time_us),
+            false => start.time_us,
+        };
+        Ok(())
+    }
+
+    /// No step may run afterwards. If it fails, so does [`SessionOverlay::end`].
+    pub fn release_snapshot(&self) {
+        let _ = self.source.lock().release();
+    }
+
+    /// Ends the transaction and gives the snapshot up. `None`: the overlay is not worth keeping.
+    pub fn end(mut self) -> Option<SessionOverlay> {
+        let is_plain = !self.applier.observers.schema.is_changed()
+            && !self.applier.connection.is_autocommit()
+            && (!self.file.is_changed() || self.file.journal_bytes() <= ROLLBACK_BYTES_MAX);
+        if !is_plain {
+            return None;
+        }
+        let session = &self.session;
+        let ended = self.applier.in_context(|applier| {
+            session.leave(applier)?;
+            applier.roll_back()
+        });
+        // SQLite does not report it if the journal could not be played back.
+        if self.file.spill_failure().is_some() {
+            return None;
+        }
+        if self.file.is_changed() {
+            self.file.reset(self.file.pages()).ok()?;
+        }
+        self.source.lock().release().ok()?;
+        self.count_memory();
+        if self.cached_bytes() > 0 {
+            self.applier.connection.release_memory();
+        }
+        self.cached.set(0);
+        // A virtual table that still reads would keep the pages of this snapshot in the cache.
+        (ended.is_ok() && !self.applier.connection.has_snapshot()).then_some(self)
+    }
+
+    /// Runs a step. The outer error means that the transaction cannot go on.
+    pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
+        fatal::forget_failures();
+        let running = self.spill.running.try_charge(CACHE_BYTES);
+        self.resize_cache(if running.is_some() { CACHE_BYTES } else { CACHE_BYTES_MIN })?;
+        let (session, time_us) = (&mut self.session, self.time_us);
+        // Each result has a limit of its own, and written bytes are counted for each thread.
+        session.scope.used =
+            BudgetUsage { steps: session.scope.used.steps, ..BudgetUsage::nothing() };
+        let run = |applier: &mut Applier| {
+            policy::clock::freeze(time_us);
+            if !kind::checks_integrity(&step.sql) {
+                return session.run_step(applier, step);
+            }
+            shadow::refresh_full_text(&applier.connection)?;
+            checksums::without_cache(|| session.run_step(applier, step))
+        };
+        let stepped = self.file.with_temporary_files(|| self.applier.in_context(run));
+        if let Some(error) = self.file.spill_failure() {
+            return Err(error.into());
+        }
+        let result = match stepped.map_err(|fatal| self.unavailable(fatal))? {
+            Stepped::Done(result) => result,
+            Stepped::Lost(error) => Err(error),
+            Stepped::NeedsAlone => unreachable!("an overlay serves one transaction"),
+        };
+        match result {
+            // The applier would not reach these limits at the same step.
+            Err(error) if error.code == Code::INTERRUPT && self.session.is_out_of_steps() => {
+                let limit = "-write-steps-max, or the db_timeout of its first request";
+                let text =
+                    format!("{}: its statements took too many steps ({limit})", error.message);
+                Err(SqlError::new(error.code, text))
+            }
+            Err(error) if [Code::INTERRUPT, Code::NOMEM].contains(&error.code) => Err(error),
+            result => self.keep_budget().map(|()| result),
+        }
+    }
+
+    fn resize_cache(&mut self, bytes: usize) -> Result<(), SqlError> {
+        if std::mem::replace(&mut self.cache_bytes_max, bytes) != bytes {
+            self.applier.connection.execute(&cache_size(bytes))?;
+        }
+        Ok(())
+    }
+
+    /// Charges what cannot spill. Prepared statements give way to further transactions.
+    fn count_memory(&mut self) {
+        let statements = self.applier.observers.schema.cache(true);
+        let mut bytes = statements.bytes();
+        if bytes > SCARCE_STATEMENT_BYTES && self.spill.overlays.is_half_full() {
+            statements.clear();
+            bytes = 0;
+        }
+        self.resident.set(self.fixed_bytes + bytes);
+    }
+
+    /// What the page cache could give up.
+    fn cached_bytes(&self) -> usize {
+        self.applier.connection.cache_bytes().saturating_sub(CACHE_BYTES_MIN)
+    }
+
+    /// Spills everything if the budget does not allow to hold it until the next statement.
+    fn keep_budget(&mut self) -> Result<(), SqlError> {
+        let cached = self.cached_bytes();
+        self.cached.set(cached);
+        if !self.spill.held.is_full() {
+            return Ok(());
+        }
+        if cached > 0 {
+            let connection = &self.applier.connection;
+            let flushed = self.file.with_temporary_files(|| connection.flush_cache());
+            flushed
+                .map_err(|error| self.file.spill_failure().map_or(error.into(), SqlError::from))?;
+            connection.release_memory();
+            self.cached.set(self.cached_bytes());
+        }
+        if self.spill.held.is_full() {
+            self.file.spill()?;
+        }
+        Ok(())
+    }
+
+    /// Fails if this node's disk cannot take the commit. The applier needs what the file has,
+    /// for its WAL and its journals, and the new pages once more in the database file. A commit
+    /// that adds no page is not refused: deletes are the way out of a full disk.
+    pub fn check_space_for_commit(&self) -> Result<(), SqlError> {
+        let growth = self.file.growth_bytes();
+        let more = self.file.memory_bytes() as u64 + growth;
+        if more >= LARGE_COMMIT_BYTES && growth > 0 {
+            self.spill.check_free(more)?;
+        }
+        Ok(())
+    }
+
+    pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
+        fatal::forget_failures();
+        let session = &mut self.session;
+        let described = self.applier.in_context(|applier| session.describe_step(applier, sql));
+        if self.applier.connection.is_autocommit() {
+            return Err(SqlError::new(Code::ERROR, "a statement could not be prepared"));
+        }
+        described.map_err(|fatal| self.unavailable(fatal))
+    }
+
+    /// Only the applier ends the process when the machine fails.
+    fn unavailable(&self, fatal: Fatal) -> SqlError {
+        let text = self.file.failure().map_or(fatal.text, |cause| cause.text);
+        SqlError::new(Code::UNAVAILABLE, text)
+    }
+
+    /// Begins another transaction on the effects of the last one, which has ended. False: the
+    /// applier would commit or reload something between the two.
+    pub fn begin_next(&mut self, start: Start) -> bool {
+        let Applier { observers, connection, rules, .. } = &self.applier;
+        if observers.schema.is_changed()
+            || observers.schema.has_temporary
+            || rules.resets_connection && connection.writes_virtual()
+            || connection.is_autocommit()
+        {
+            return false;
+        }
+        let last = std::mem::replace(&mut self.session, session_of(start));
+        self.time_us = start.time_us;
+        let next = &self.session;
+        let switch = |applier: &mut Applier| {
+            last.leave(applier)?;
+            next.enter(applier)
+        };
+        self.file.with_temporary_files(|| self.applier.in_context(switch)).is_ok()
+    }
+
+    /// What the snapshot holds.
+    pub fn record(&self) -> &Record {
+        &self.applier.record
+    }
+
+    /// Of what the transaction has written so far.
+    pub fn row_hash(&self) -> Option<u64> {
+        self.session.row_hash(&self.applier)
+    }
+
+    pub fn has_changed_schema(&self) -> bool {
+        self.applier.observers.schema.is_changed()
+    }
+
+    pub fn interrupter(&self) -> Interrupter {
+        self.applier.connection.interrupter()
+    }
+}
+
+impl Drop for SessionOverlay {
+    fn drop(&mut self) {
+        self.file.discard();
+    }
+}
+
+fn failed(error: SqliteError) -> Fatal {
+    Fatal::sqlite("opening a transaction", &error)
+}
+
+fn record_from(read: &mut PreparedStatement) -> Result<Record, Fatal> {
+    let record = match read.step() {
+        Ok(Step::Row) => Record::decode(read.column_bytes(0)),
+        Ok(Step::Done) => Err(Fatal::new("it holds no applied row")),
+        Err(error) => Err(failed(error)),
+    };
+    read.reset();
+    record
+}
+
+fn cache_size(bytes: usize) -> String {
+    format!("PRAGMA cache_size = -{}", bytes / 1024)
+}
+
+/// The index of the entry is not known yet, so the random numbers do not depend on it.
+fn session_of(start: Start) -> SessionRun {
+    SessionRun::new(start.state, 0, start.seed, start.vm_steps_max, true)
+}

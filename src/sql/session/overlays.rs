@@ -1,0 +1,640 @@
+//! The overlays of a node: one for each open transaction, and idle ones for the next. Any thread.
+//!
+//! A client may never come back, so its overlay can be taken away at any time: when a limit is
+//! reached, or before the database is replaced.
+
+use super::RowidPool;
+use super::kind::{Control, Kind, taints_schema};
+use super::overlay::SessionOverlay;
+pub use super::overlay::Start;
+use super::spool;
+use super::statement::{digest, digest_of_data, has_digest};
+use super::steps::entry_bytes;
+use crate::fatal::Fatal;
+use crate::policy::grants::is_refusal;
+use crate::read::pool::{LongRead, Readers};
+use crate::spill::{Account, Spill};
+use crate::sqlite::Interrupter;
+use crate::tokens::Tokens;
+use ferrolite_base::command::{
+    Code, CommitStep, Description, FeatureLevel, SessionState, SqlError, Statement, StepResult,
+};
+use ferrolite_base::sys::machine::memory;
+use ferrolite_base::sys::{budget, clock};
+use ferrolite_base::telemetry::metrics::OpenTransaction;
+use parking_lot::Mutex;
+use raft::Index;
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+/// The memory budget sets the limit of a node's open transactions within this range. A node keeps
+/// no more HTTP streams either.
+const OPEN_LIMITS: RangeInclusive<usize> = 256..=4096;
+/// One user must leave so many to the others.
+const OPEN_FOR_OTHERS: usize = 64;
+/// Statements of one transaction, and their bytes. They must fit into one log entry.
+const STATEMENTS_MAX: usize = 100_000;
+const STATEMENT_BYTES_MAX: usize = 12 * 1024 * 1024;
+/// A transaction is rolled back after `-transaction-idle` without a statement, and after this much
+/// of such time in all, or five times the flag if that is more. Its statements may take longer:
+/// their steps are limited.
+const IDLE_TOTAL_MAX: Duration = Duration::from_secs(300);
+/// An overlay that nobody has used for this time is closed.
+pub const SPARE_TIME: Duration = Duration::from_secs(5);
+/// The last one stays longer, so that a quiet application does not parse the schema each time.
+const LAST_SPARE_TIME: Duration = Duration::from_secs(300);
+/// The timer closes no more overlays at a time: with a large schema, each takes a millisecond.
+const CLOSED_AT_ONCE_MAX: usize = 128;
+/// An interrupt ends only one statement, so it is repeated.
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub struct Overlays {
+    pool: Mutex<Pool>,
+    spill: OnceLock<Arc<Spill>>,
+    /// `-transaction-idle`.
+    idle_max: OnceLock<Duration>,
+    /// The applier waits for the end of all snapshots.
+    wants_snapshots: AtomicBool,
+}
+
+#[derive(Default)]
+struct Pool {
+    /// The one that was used last is at the end.
+    spare: VecDeque<(SessionOverlay, Instant)>,
+    lent: Vec<Arc<Slot>>,
+    /// Rises when the overlays that exist must not be used again.
+    generation: u64,
+    is_watched: bool,
+    /// A transaction has begun since free memory was last given back to the system.
+    is_untrimmed: bool,
+}
+
+impl Pool {
+    /// How many overlays fit into their account, at the average size of those that exist.
+    fn open_max(&self, account: &Account) -> usize {
+        let each = account.used() / (self.lent.len() + self.spare.len()).max(1);
+        (account.max() / each.max(1)).clamp(*OPEN_LIMITS.start(), *OPEN_LIMITS.end())
+    }
+
+    fn check_limits(&self, user: &str, account: &Account) -> Result<(), SqlError> {
+        let open_max = self.open_max(account);
+        let user_max = open_max - OPEN_FOR_OTHERS;
+        let of_user = || self.lent.iter().filter(|slot| slot.user == user).count();
+        let why = if self.lent.len() >= open_max {
+            format!("this node has its limit of {open_max} open transactions")
+        } else if self.lent.len() >= user_max && !user.is_empty() && of_user() >= user_max {
+            format!("its user has the limit of {user_max} open transactions on this node")
+        } else {
+            return Ok(());
+        };
+        let flag = if open_max < *OPEN_LIMITS.end() { " (-memory-budget)" } else { "" };
+        Err(rolled_back(Code::LIMIT, &(why + flag)))
+    }
+
+    /// Closes the overlay that has been spare longest, if that is too long.
+    fn close_spare(&mut self, now: Instant) -> bool {
+        // Without the timer, nobody would come back for the last one.
+        let is_kept = self.spare.len() == 1 && self.is_watched;
+        let time = if is_kept { LAST_SPARE_TIME } else { SPARE_TIME };
+        self.spare.pop_front_if(|(_, since)| now - *since >= time).is_some()
+    }
+}
+
+/// The slot of an overlay while a transaction has it. It is locked while a statement runs.
+struct Slot {
+    held: Mutex<Option<ActiveOverlay>>,
+    user: String,
+    since: Instant,
+    generation: u64,
+    interrupter: OnceLock<Interrupter>,
+    long_read: OnceLock<Weak<LongRead>>,
+    /// Why the transaction was rolled back.
+    ended: OnceLock<SqlError>,
+}
+
+struct ActiveOverlay {
+    overlay: SessionOverlay,
+    /// `None`: its snapshot is released.
+    long_read: Option<Arc<LongRead>>,
+    /// See [`OpenOverlay::offer_snapshot`].
+    is_offered: bool,
+    /// See [`OpenOverlay::when_snapshot_is_wanted`].
+    when_wanted: Option<Box<dyn FnOnce() + Send>>,
+    used_at: Instant,
+    /// How long its statements have run. `None` for a validation, which waits for no client.
+    work: Option<Duration>,
+    statements: usize,
+    statement_bytes: usize,
+    _open: Option<OpenTransaction>,
+}
+
+impl ActiveOverlay {
+    fn release_if_offered(&mut self) {
+        self.when_wanted.take().into_iter().for_each(|hurry| hurry());
+        if self.is_offered && self.long_read.take().is_some() {
+            self.overlay.release_snapshot();
+        }
+    }
+}
+
+pub fn rolled_back(code: Code, why: &str) -> SqlError {
+    SqlError::new(code, format!("the transaction is rolled back: {why}"))
+}
+
+pub fn cancelled() -> SqlError {
+    rolled_back(Code::INTERRUPT, "it was cancelled")
+}
+
+pub fn timed_out() -> SqlError {
+    rolled_back(Code::INTERRUPT, "it held up other writes for longer than -db-write-timeout")
+}
+
+impl Overlays {
+    /// Sets the budget of the transactions and where they spill. Call it before the first one.
+    pub fn use_spill(&self, spill: Arc<Spill>) {
+        assert!(self.spill.set(spill).is_ok(), "no transaction has begun yet");
+    }
+
+    /// Sets `-transaction-idle`.
+    pub fn limit_idle_time(&self, idle_max: Duration) {
+        let _ = self.idle_max.set(idle_max);
+    }
+
+    pub(super) fn spill(&self, database: &Path) -> &Arc<Spill> {
+        let dir = || database.parent().unwrap_or(database);
+        self.spill.get_or_init(|| Spill::new(budget::get().transaction_bytes, dir(), 0))
+    }
+
+    /// Rolls a transaction back. False: its statement still runs after `wait`.
+    fn end(&self, slot: &Slot, why: SqlError, wait: Duration) -> bool {
+        let _ = slot.ended.set(why);
+        slot.interrupter.get().inspect(|interrupter| interrupter.interrupt());
+        slot.held.try_lock_for(wait).map(|mut held| held.take()).is_some()
+    }
+
+    /// Runs `wait`, and meanwhile releases the snapshots that transactions offer.
+    pub(crate) fn releasing_snapshots<T>(&self, wait: impl FnOnce() -> T) -> T {
+        self.wants_snapshots.store(true, Ordering::SeqCst);
+        let lent = self.pool.lock().lent.clone();
+        for slot in lent {
+            // If it is in use, its next offer sees the flag.
+            if let Some(mut held) = slot.held.try_lock() {
+                held.iter_mut().for_each(ActiveOverlay::release_if_offered);
+            }
+        }
+        let result = wait();
+        self.wants_snapshots.store(false, Ordering::SeqCst);
+        result
+    }
+
+    /// New transactions get new overlays: the extensions, settings or statistics have changed.
+    pub(crate) fn renew(&self) {
+        let mut pool = self.pool.lock();
+        pool.generation += 1;
+        pool.spare.clear();
+    }
+
+    /// Rolls all transactions back, and returns when no overlay has the database open.
+    pub(crate) fn close(&self) {
+        self.renew();
+        let lent = self.pool.lock().lent.clone();
+        for slot in lent {
+            let why = || rolled_back(Code::BUSY, "the database is being replaced");
+            while !self.end(&slot, why(), INTERRUPT_INTERVAL) {}
+        }
+    }
+
+    /// True: from now on the caller must call [`Overlays::enforce_limits`] every second.
+    pub fn needs_watching(&self) -> bool {
+        !std::mem::replace(&mut self.pool.lock().is_watched, true)
+    }
+
+    /// Ends transactions that take too long, and closes spare overlays. It does not wait. False:
+    /// nothing is left to watch.
+    pub fn enforce_limits(&self, now: Instant) -> bool {
+        let idle_max = self.idle_max.get().copied().unwrap_or(IDLE_TOTAL_MAX / 5);
+        let total_max = IDLE_TOTAL_MAX.max(5 * idle_max);
+        let lent = self.pool.lock().lent.clone();
+        for slot in lent {
+            let seen = slot
+                .held
+                .try_lock()
+                .and_then(|held| held.as_ref().map(|held| (now - held.used_at, held.work)));
+            let long_read = slot.long_read.get().and_then(Weak::upgrade);
+            let why = match seen {
+                Some((idle, _)) if idle > idle_max => {
+                    format!(
+                        "it was idle for more than {} seconds (-transaction-idle)",
+                        idle_max.as_secs_f64()
+                    )
+                }
+                Some((_, Some(work))) if now - slot.since > work + total_max => {
+                    let seconds = total_max.as_secs();
+                    format!("it was open for more than {seconds} seconds, besides its statements")
+                }
+                _ if long_read.is_some_and(|read| read.is_ended()) => {
+                    "its snapshot kept the -wal file from being reused, and other writes have \
+                     filled that to its limit of 1 GB"
+                        .to_owned()
+                }
+                _ => continue,
+            };
+            self.end(&slot, rolled_back(Code::TIMEOUT, &why), Duration::ZERO);
+        }
+        let _ = (0..CLOSED_AT_ONCE_MAX).all(|_| self.pool.lock().close_spare(now));
+        let mut pool = self.pool.lock();
+        pool.lent.retain(|slot| slot.is_in_use());
+        pool.is_watched = !pool.lent.is_empty() || !pool.spare.is_empty();
+        let is_watched = pool.is_watched;
+        let is_quiet = pool.lent.is_empty()
+            && pool.spare.len() <= 1
+            && pool.spare.iter().all(|(_, since)| now - *since >= SPARE_TIME);
+        let trims = is_quiet && std::mem::take(&mut pool.is_untrimmed);
+        drop(pool);
+        if trims || !is_watched {
+            memory::release();
+        }
+        is_watched
+    }
+
+    /// Closes the overlays that have been spare for too long.
+    pub fn close_spares(&self, now: Instant) {
+        // The lock is free in between, for transactions that begin.
+        while self.pool.lock().close_spare(now) {}
+    }
+
+    /// Counts a new transaction, and gives it a spare overlay if there is one. A validation has no
+    /// user, and is always admitted.
+    fn admit(
+        &self,
+        user: Option<&str>,
+        spill: &Spill,
+    ) -> Result<(Arc<Slot>, Option<SessionOverlay>), SqlError> {
+        let mut pool = self.pool.lock();
+        user.map_or(Ok(()), |user| pool.check_limits(user, &spill.overlays))?;
+        pool.is_untrimmed = true;
+        let slot = Arc::new(Slot {
+            held: Mutex::new(None),
+            user: user.unwrap_or_default().to_owned(),
+            since: clock::now(),
+            generation: pool.generation,
+            interrupter: OnceLock::new(),
+            long_read: OnceLock::new(),
+            ended: OnceLock::new(),
+        });
+        pool.lent.push(Arc::clone(&slot));
+        Ok((slot, pool.spare.pop_back().map(|(overlay, _)| overlay)))
+    }
+}
+
+impl Slot {
+    fn is_in_use(&self) -> bool {
+        self.ended.get().is_none() || self.held.try_lock().is_none_or(|held| held.is_some())
+    }
+}
+
+/// The state of the database below an overlay.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Base {
+    /// The last entry that it holds in whole.
+    pub index: Index,
+    pub level: FeatureLevel,
+    /// The last change, and the generation of the overlays. `None`: an entry is applied in part.
+    version: Option<(Index, u64)>,
+}
+
+impl Base {
+    /// Whether no write lies between the two, so that what was read on one holds on the other.
+    pub fn reads_like(&self, other: &Base) -> bool {
+        self.version.is_some() && (self.version, self.level) == (other.version, other.level)
+    }
+}
+
+/// The overlay of an open transaction. Dropping it rolls the transaction back.
+pub struct OpenOverlay {
+    readers: Arc<Readers>,
+    slot: Arc<Slot>,
+    /// The time that its SQL sees.
+    pub time_us: i64,
+    pub base: Base,
+    /// The key of the next step's random numbers.
+    pub number: u32,
+    /// The last step may have changed data.
+    has_just_written: bool,
+    /// The last statement that was described and has not run, if compiling it taints the schema.
+    described: Option<String>,
+    /// Such a statement was compiled here, and its commit will not have it.
+    has_unlogged_taint: bool,
+    /// Set it before a write that takes its rowids from a reservation, and take it afterwards.
+    pub supply: Option<RowidPool>,
+    /// The next steps are part of a script. Before feature level 4, they return rows nevertheless.
+    pub ignores_rows: bool,
+    /// These are as after the last step.
+    pub state: SessionState,
+    pub is_autocommit: bool,
+    pub has_written: bool,
+    pub has_changed_schema: bool,
+    pub row_hash: Option<u64>,
+}
+
+impl OpenOverlay {
+    /// Begins a transaction on the newest state of the database. `user` is empty if there is none.
+    pub fn begin(
+        readers: &Arc<Readers>,
+        user: &str,
+        start: Start,
+    ) -> Result<OpenOverlay, SqlError> {
+        OpenOverlay::begin_for(readers, Some(user), start)
+    }
+
+    /// The same for transactions that are validated.
+    pub fn begin_validation(readers: &Arc<Readers>, start: Start) -> Result<OpenOverlay, SqlError> {
+        OpenOverlay::begin_for(readers, None, start)
+    }
+
+    fn begin_for(
+        readers: &Arc<Readers>,
+        user: Option<&str>,
+        start: Start,
+    ) -> Result<OpenOverlay, SqlError> {
+        let unavailable = |why: &str| rolled_back(Code::UNAVAILABLE, why);
+        let opened = readers.as_read(|foreign_keys| {
+            let overlays = readers.overlays();
+            let (slot, spare) = overlays.admit(user, overlays.spill(readers.path()))?;
+            let long_read = Arc::new(readers.register_long_read());
+            let mut open = OpenOverlay {
+                readers: Arc::clone(readers),
+                slot,
+                time_us: 0,
+                base: Base::default(),
+                number: 0,
+                has_just_written: false,
+                described: None,
+                has_unlogged_taint: false,
+                supply: None,
+                ignores_rows: false,
+                state: start.state,
+                is_autocommit: true,
+                has_written: false,
+                has_changed_schema: false,
+                row_hash: None,
+            };
+            let begin = || -> Result<SessionOverlay, Fatal> {
+                let reused = spare.map(|overlay| overlay.reuse(start)).transpose()?.flatten();
+                let new =
+                    || SessionOverlay::open(readers.path(), open.spill(), foreign_keys, start);
+                reused.map_or_else(new, Ok)
+            };
+            let overlay = begin().map_err(|fatal| unavailable(&fatal.text))?;
+            open.time_us = overlay.time_us;
+            let record = overlay.record();
+            // At level 4, a commit whose outcome is unknown can have effects that `changed` omits.
+            let changed = if record.level == FeatureLevel::FOURTH {
+                record.applied.index
+            } else {
+                record.changed
+            };
+            let version = (changed, open.slot.generation);
+            let version = (record.progress.statements == 0).then_some(version);
+            open.base = Base { index: record.applied.index, level: record.level, version };
+            let _ = open.slot.interrupter.set(overlay.interrupter());
+            let _ = open.slot.long_read.set(Arc::downgrade(&long_read));
+            *open.slot.held.lock() = Some(ActiveOverlay {
+                overlay,
+                long_read: Some(long_read),
+                is_offered: false,
+                when_wanted: None,
+                used_at: clock::now(),
+                work: user.map(|_| Duration::ZERO),
+                statements: 0,
+                statement_bytes: 0,
+                _open: user.map(|_| OpenTransaction::begin()),
+            });
+            Ok(open)
+        });
+        opened.map_err(|error| unavailable(&error.to_string()))?
+    }
+
+    /// The budget of the node's transactions.
+    pub fn spill(&self) -> &Arc<Spill> {
+        self.readers.overlays().spill(self.readers.path())
+    }
+
+    /// See `SessionOverlay::begin_next`.
+    pub fn begin_next(&mut self, start: Start) -> bool {
+        let begun = self.with(|held| {
+            (held.statements, held.statement_bytes) = (0, 0);
+            Ok(held.overlay.begin_next(start))
+        });
+        begun == Ok(true)
+    }
+
+    /// Runs a step, and gives what its commit must know of it. After the outer error the
+    /// transaction is rolled back.
+    pub fn record(&mut self, statement: Statement) -> Result<(StepResult, CommitStep), SqlError> {
+        let number = self.number;
+        let result = self.run(&statement)?;
+        let digest = if self.base.level >= FeatureLevel::FOURTH { digest_of_data } else { digest };
+        let (digest, has_failed) = (digest(&statement.sql, &result), result.is_err());
+        let taints = self.taints(&statement.sql);
+        self.has_unlogged_taint |= self.described.take().is_some_and(|sql| sql != statement.sql)
+            || taints && result.as_ref().is_err_and(is_refusal);
+        let is_read = !self.has_just_written && !taints && only_reads(&statement.sql);
+        if !is_read && result.is_ok() && spool::hash().is_some() {
+            return Err(rolled_back(
+                Code::TOO_LARGE,
+                "a query that writes has over 16 MiB of rows",
+            ));
+        }
+        let (ignores_rows, rowids) = (self.discards_rows(), None);
+        let step =
+            CommitStep { statement, number, digest, is_read, has_failed, ignores_rows, rowids };
+        Ok((result, step))
+    }
+
+    fn taints(&self, sql: &str) -> bool {
+        self.base.level >= FeatureLevel::SIXTH && taints_schema(sql)
+    }
+
+    /// Whether the applier will find what this connection has had in memory. If not, the commit
+    /// must be validated even if no write has come between.
+    pub fn is_like_applier(&self) -> bool {
+        // New statistics may have reached the snapshot before they reached this connection.
+        !self.has_unlogged_taint
+            && self.slot.generation == self.readers.overlays().pool.lock().generation
+    }
+
+    fn discards_rows(&self) -> bool {
+        self.ignores_rows && self.base.level >= FeatureLevel::FOURTH
+    }
+
+    /// Runs a recorded step again, and says whether its result is the same.
+    pub fn repeat(&mut self, step: &CommitStep) -> Result<bool, SqlError> {
+        (self.number, self.supply) = (step.number, RowidPool::of(step));
+        self.ignores_rows = step.ignores_rows;
+        let may_be_large = step.is_read && !step.has_failed;
+        let result = spool::hashing(may_be_large, || self.run(&step.statement))?;
+        let has_rowids = self.supply.take().is_none_or(|supply| supply.missing.is_empty());
+        Ok(has_rowids && has_digest(&step.statement.sql, &result, step.digest))
+    }
+
+    /// Runs a step. After the outer error the transaction is rolled back.
+    pub fn run(&mut self, step: &Statement) -> Result<StepResult, SqlError> {
+        let mut supply = self.supply.take();
+        let (result, after, has_changed_schema, row_hash) = self.with(|held| {
+            held.statements += 1;
+            held.statement_bytes += entry_bytes(step);
+            if held.statements > STATEMENTS_MAX || held.statement_bytes > STATEMENT_BYTES_MAX {
+                let mib = STATEMENT_BYTES_MAX >> 20;
+                let why = format!(
+                    "it is over the limit of {STATEMENTS_MAX} statements, or {mib} MiB of them"
+                );
+                return Err(SqlError::new(Code::FULL, why));
+            }
+            let session = &mut held.overlay.session;
+            (session.scope.statements, session.has_written) = (self.number.into(), false);
+            (session.supply, session.state.ignores_rows) = (supply.take(), self.discards_rows());
+            let result = held.overlay.run(step)?;
+            held.overlay.session.state.ignores_rows = false;
+            supply = held.overlay.session.supply.take();
+            if supply.as_ref().is_some_and(|supply| !supply.missing.is_empty()) {
+                held.statements -= 1;
+                held.statement_bytes -= entry_bytes(step);
+            }
+            let session = &held.overlay.session;
+            if self.has_written && result.is_ok() && session.is_autocommit() && commits(&step.sql) {
+                held.overlay.check_space_for_commit()?;
+            }
+            let number = u32::try_from(session.scope.statements).expect("their number is limited");
+            let after = (session.state, session.is_autocommit(), session.has_written, number);
+            Ok((result, after, held.overlay.has_changed_schema(), held.overlay.row_hash()))
+        })?;
+        (self.state, self.is_autocommit, self.has_just_written, self.number) = after;
+        self.has_written |= self.has_just_written;
+        (self.has_changed_schema, self.row_hash) = (has_changed_schema, row_hash);
+        self.supply = supply;
+        Ok(result)
+    }
+
+    /// Prepares a statement without running it. After the outer error the transaction is rolled
+    /// back.
+    pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
+        if self.taints(sql) {
+            let earlier = self.described.replace(sql.to_owned());
+            self.has_unlogged_taint |= earlier.is_some_and(|earlier| earlier != sql);
+        }
+        self.with(|held| held.overlay.describe(sql))
+    }
+
+    /// The transaction waits for the cluster up to this time, which is no silence of its client.
+    pub fn wait_for(&mut self, time: Duration) {
+        if let Some(held) = self.slot.held.lock().as_mut() {
+            held.used_at = clock::now() + time.min(IDLE_TOTAL_MAX);
+        }
+    }
+
+    /// Until [`OpenOverlay::claim_snapshot`], the applier may release the snapshot to restart the
+    /// WAL. Transactions that overlap would prevent that for ever.
+    pub fn offer_snapshot(&mut self) {
+        let with_held =
+            |work: fn(&mut ActiveOverlay)| self.slot.held.lock().iter_mut().for_each(work);
+        with_held(|held| held.is_offered = true);
+        if self.readers.overlays().wants_snapshots.load(Ordering::SeqCst) {
+            with_held(ActiveOverlay::release_if_offered);
+        }
+    }
+
+    /// For a transaction that must keep its snapshot: until [`OpenOverlay::claim_snapshot`],
+    /// `hurry` runs if the applier waits for that snapshot. It must not block or use the overlay.
+    pub fn when_snapshot_is_wanted(&mut self, hurry: Box<dyn FnOnce() + Send>) {
+        if let Some(held) = self.slot.held.lock().as_mut() {
+            held.when_wanted = Some(hurry);
+        }
+        if self.readers.overlays().wants_snapshots.load(Ordering::SeqCst) {
+            self.slot.held.lock().iter_mut().for_each(ActiveOverlay::release_if_offered);
+        }
+    }
+
+    /// False: the snapshot is gone, and the transaction must move to another overlay.
+    pub fn claim_snapshot(&mut self) -> bool {
+        self.slot.held.lock().as_mut().is_none_or(|held| {
+            (held.is_offered, held.when_wanted) = (false, None);
+            held.long_read.is_some()
+        })
+    }
+
+    pub fn keep_alive(&mut self) {
+        let _ = self.with(|_| Ok(()));
+    }
+
+    /// Why the transaction was rolled back, if it was.
+    pub fn ended(&self) -> Option<SqlError> {
+        self.slot.ended.get().cloned()
+    }
+
+    fn with<T>(
+        &self,
+        work: impl FnOnce(&mut ActiveOverlay) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let mut guard = self.slot.held.lock();
+        if let Some(held) = guard.as_mut().filter(|_| self.slot.ended.get().is_none()) {
+            let before = held.work.map(|work| (work, clock::now()));
+            let result = work(held);
+            held.used_at = clock::now();
+            held.work = before.map(|(work, began)| work + (held.used_at - began));
+            match result {
+                Ok(result) if self.slot.ended.get().is_none() => return Ok(result),
+                Ok(_) => {}
+                Err(error) => drop(self.slot.ended.set(rolled_back(error.code, &error.message))),
+            }
+        }
+        *guard = None;
+        Err(self.ended().expect("an overlay is only taken away for a reason"))
+    }
+}
+
+impl Drop for OpenOverlay {
+    fn drop(&mut self) {
+        let overlays = self.readers.overlays();
+        // The slot stays locked and listed until the overlay is spare or closed: see
+        // `Overlays::close`.
+        let mut held = self.slot.held.lock();
+        let is_sound = self.slot.ended.get().is_none() && !std::thread::panicking();
+        let overlay =
+            held.take().map(|held| held.overlay).filter(|_| is_sound).and_then(SessionOverlay::end);
+        let mut pool = overlays.pool.lock();
+        if let Some(overlay) = overlay.filter(|_| pool.generation == self.slot.generation) {
+            pool.spare.push_back((overlay, clock::now()));
+        }
+        if let Some(at) = pool.lent.iter().rposition(|slot| Arc::ptr_eq(slot, &self.slot)) {
+            pool.lent.swap_remove(at);
+        }
+    }
+}
+
+/// Whether the statement neither writes nor sets anything of the session, as far as its text tells.
+fn only_reads(sql: &str) -> bool {
+    match Kind::of(sql) {
+        Kind::Read => true,
+        Kind::OfSession => !Tokens::new(sql).any(|token| token.is("pragma")),
+        _ => false,
+    }
+}
+
+fn commits(sql: &str) -> bool {
+    matches!(Kind::of(sql), Kind::Control(Control::Commit | Control::Release(_)))
+}
+
+#[cfg(test)]
+impl OpenOverlay {
+    /// Runs `work` as if a statement were running meanwhile.
+    pub(super) fn while_running(&self, work: impl FnOnce()) {
+        let _held = self.slot.held.lock();
+        work();
+    }
+}

@@ -1,0 +1,186 @@
+//! The rows of a cursor, which wait in a file for their client. One thread at a time.
+//!
+//! A read runs to its end at once, so a slow client holds no snapshot, connection or worker. In a
+//! transaction, the result of a read that exceeds the limit of a result is the hash of its rows.
+//! The validation computes the same without a file.
+
+use crate::read::pool::Readers;
+use crate::spill::{Spill, SpillError, SpillFile};
+use ferrolite_base::command::{Code, SqlError, StepResult, VALUE_BYTES, Value, rows};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// So many bytes of rows stay in the results of a cursor.
+pub(crate) const KEPT_BYTES_MAX: usize = 64 * 1024;
+const PART_BYTES: usize = 8 * 1024;
+const BLOCK_BYTES: usize = 32 * 1024;
+/// The free space is checked whenever the file has grown by so much.
+const CHECK_BYTES: u64 = 64 << 20;
+
+thread_local! {
+    /// Takes the rows of the read that runs.
+    static TAKER: RefCell<Option<Box<Spool>>> = const { RefCell::new(None) };
+}
+
+#[derive(Default)]
+pub struct Spool {
+    /// Parts, each of which is its length as u64 and whole rows of one step.
+    file: Option<(SpillFile, Arc<Spill>)>,
+    /// The number of rows in the file, by step.
+    counts: BTreeMap<usize, u64>,
+    kept_bytes: usize,
+    /// Where the rows of the running step begin. It overwrites those of a step that has failed.
+    step_start: u64,
+    step: Option<SpooledRows>,
+    read_bytes: u64,
+}
+
+/// The rows that a step has handed over so far.
+#[derive(Default)]
+struct SpooledRows {
+    count: u64,
+    written_bytes: u64,
+    part: Vec<u8>,
+    hasher: Box<blake3::Hasher>,
+    failure: Option<SpillError>,
+}
+
+/// Runs `read` with a spool that only hashes, or with none.
+pub(super) fn hashing<T>(is_wanted: bool, read: impl FnOnce() -> T) -> T {
+    with_taker(is_wanted.then(Box::default), read).1
+}
+
+fn with_taker<T>(taker: Option<Box<Spool>>, read: impl FnOnce() -> T) -> (Option<Box<Spool>>, T) {
+    /// Also after a panic, because the thread goes on to serve other clients.
+    struct Restores(Option<Box<Spool>>);
+    impl Drop for Restores {
+        fn drop(&mut self) {
+            TAKER.set(self.0.take());
+        }
+    }
+    let _restores = Restores(TAKER.replace(taker));
+    let result = read();
+    (TAKER.take(), result)
+}
+
+/// Whether the read on this thread may hand its rows over.
+pub(crate) fn is_open() -> bool {
+    TAKER.with_borrow(Option::is_some)
+}
+
+/// The hash of the rows that it has handed over, if it has.
+pub(crate) fn hash() -> Option<Value> {
+    TAKER.with_borrow(|spool| {
+        let taken = spool.as_ref()?.step.as_ref()?;
+        Some(Value::Blob(taken.hasher.clone().update(&taken.part).finalize().as_bytes().into()))
+    })
+}
+
+/// Takes its next rows. False: there is no room, and the read must end.
+pub(crate) fn hand_over(rows: &mut Vec<Vec<Value>>) -> bool {
+    let is_taken = TAKER.with_borrow_mut(|spool| spool.as_mut().is_some_and(|it| it.add(rows)));
+    rows.clear();
+    is_taken
+}
+
+/// The read runs again from its beginning.
+pub(crate) fn restart() {
+    TAKER.with_borrow_mut(|spool| spool.iter_mut().for_each(|spool| spool.step = None));
+}
+
+impl Spool {
+    pub fn new(readers: &Readers) -> Box<Spool> {
+        let spill = readers.overlays().spill(readers.path());
+        let file = Some((SpillFile::new(spill, BLOCK_BYTES), Arc::clone(spill)));
+        Box::new(Spool { file, ..Spool::default() })
+    }
+
+    /// Runs `read`, which may hand its rows over. [`Spool::end_step`] must follow.
+    pub fn taking_rows<T>(self: Box<Self>, read: impl FnOnce() -> T) -> (Box<Spool>, T) {
+        let (spool, result) = with_taker(Some(self), read);
+        (spool.expect("nobody else takes it"), result)
+    }
+
+    fn add(&mut self, rows: &[Vec<Value>]) -> bool {
+        let mut taken = self.step.take().unwrap_or_default();
+        for row in rows {
+            rows::encode(row, &mut taken.part);
+            taken.count += 1;
+            if taken.part.len() >= PART_BYTES {
+                self.write_part(&mut taken);
+            }
+        }
+        self.step.insert(taken).failure.is_none()
+    }
+
+    fn write_part(
+        &mut self,
+        SpooledRows { written_bytes, part, hasher, failure, .. }: &mut SpooledRows,
+    ) {
+        hasher.update(part);
+        if let (Some((file, spill)), None, false) = (&mut self.file, &*failure, part.is_empty()) {
+            let mut write = || {
+                let (at, before) = (self.step_start + *written_bytes, file.len());
+                file.write(at, &(part.len() as u64).to_le_bytes())?;
+                file.write(at + 8, part)?;
+                *written_bytes += 8 + part.len() as u64;
+                // A result leaves as much space as it takes, so that writes go on.
+                let is_due = file.len() / CHECK_BYTES > before / CHECK_BYTES;
+                if is_due { spill.check_free(file.len()) } else { Ok(()) }
+            };
+            *failure = write().err();
+        }
+        part.clear();
+    }
+
+    /// Takes the rows out of the result of a step, unless they are few.
+    pub fn end_step(&mut self, number: usize, result: &mut StepResult) {
+        let has_handed_over = self.step.is_some();
+        if let (Ok(result), false) = (&*result, has_handed_over) {
+            let bytes = result.rows.iter().flatten().map(|value| VALUE_BYTES + value.bytes());
+            self.kept_bytes += bytes.sum::<usize>();
+            if self.kept_bytes > KEPT_BYTES_MAX && !result.rows.is_empty() {
+                self.add(&result.rows);
+            }
+        }
+        let Some(mut taken) = self.step.take() else { return };
+        self.write_part(&mut taken);
+        match (taken.failure, &mut *result) {
+            (None, Ok(result)) => {
+                result.rows = Vec::new();
+                self.counts.insert(number, taken.count);
+                self.step_start += taken.written_bytes;
+            }
+            (Some(error), _) if has_handed_over => *result = Err(failed(error)),
+            // A write must not seem to have failed, so its rows stay in memory.
+            _ => {}
+        }
+    }
+
+    pub fn has_rows(&self) -> bool {
+        !self.counts.is_empty()
+    }
+
+    /// How many rows of this step are here.
+    pub fn count(&self, step: usize) -> u64 {
+        self.counts.get(&step).copied().unwrap_or(0)
+    }
+
+    /// The values of the next rows, which belong to one step.
+    pub fn next_values(&mut self) -> Result<Vec<Value>, SqlError> {
+        let (file, _) = self.file.as_ref().expect("a spool with rows has a file");
+        let mut length = [0; 8];
+        file.read(self.read_bytes, &mut length).map_err(failed)?;
+        let mut part = vec![0; u64::from_le_bytes(length).min(file.len()) as usize];
+        file.read(self.read_bytes + 8, &mut part).map_err(failed)?;
+        self.read_bytes += 8 + part.len() as u64;
+        let values = rows::decode(&part).ok().filter(|values| !values.is_empty());
+        values.ok_or_else(|| failed(SpillError::Io("its content has changed".to_owned())))
+    }
+}
+
+fn failed(error: SpillError) -> SqlError {
+    let code = if matches!(error, SpillError::Io(_)) { Code::UNAVAILABLE } else { Code::TOO_LARGE };
+    SqlError::new(code, format!("the result cannot be kept for the cursor: {error}"))
+}

@@ -1,0 +1,125 @@
+//! The steps that an open transaction keeps for its commit. One thread at a time.
+//!
+//! The last few are kept as they are. Earlier ones are encoded, and spill as changed pages do.
+
+use super::overlays::rolled_back;
+use crate::spill::{Charge, Spill, SpillError, SpillFile};
+use ferrolite_base::command::{Action, Command, Commit, CommitStep, SqlError, Statement};
+use std::sync::Arc;
+
+const RECENT_BYTES_MAX: usize = 16 * 1024;
+const BLOCK_BYTES: usize = 4096;
+/// On their way to the log, the steps exist as values, as a payload, and as a log entry.
+const COPIES_IN_A_COMMIT: usize = 3;
+
+pub struct KeptSteps {
+    earlier: Option<SpilledSteps>,
+    recent: Vec<CommitStep>,
+    recent_bytes: usize,
+    count: usize,
+}
+
+struct SpilledSteps {
+    spill: Arc<Spill>,
+    /// Parts, each of which is the command of a commit.
+    file: SpillFile,
+    part_lengths: Vec<usize>,
+    /// Their memory when they are decoded.
+    bytes: usize,
+    committing: Option<Charge>,
+}
+
+impl KeptSteps {
+    /// `opener` is BEGIN or SAVEPOINT.
+    pub fn new(opener: CommitStep) -> KeptSteps {
+        KeptSteps { earlier: None, recent: vec![opener], recent_bytes: 0, count: 1 }
+    }
+
+    pub fn has_only_opener(&self) -> bool {
+        self.count == 1
+    }
+
+    #[expect(clippy::len_without_is_empty, reason = "callers ask `has_only_opener`")]
+    pub fn len(&self) -> usize {
+        self.count
+    }
+
+    /// After an error the transaction must be rolled back.
+    pub fn push(&mut self, step: CommitStep, spill: &Arc<Spill>) -> Result<(), SqlError> {
+        let statement = &step.statement;
+        self.recent_bytes +=
+            size_of_val(&step) + size_of_val(&statement.parameters[..]) + entry_bytes(statement);
+        let rowids = step.rowids.iter().flatten();
+        self.recent_bytes += rowids.map(|it| size_of_val(it) + it.table.len()).sum::<usize>();
+        self.recent.push(step);
+        self.count += 1;
+        if self.recent_bytes <= RECENT_BYTES_MAX {
+            return Ok(());
+        }
+        let earlier = self.earlier.get_or_insert_with(|| SpilledSteps {
+            spill: Arc::clone(spill),
+            file: SpillFile::new(spill, BLOCK_BYTES),
+            part_lengths: Vec::new(),
+            bytes: 0,
+            committing: None,
+        });
+        let part = Commit { steps: std::mem::take(&mut self.recent), ..Commit::default() };
+        let part = Command::encode_unstamped(&Action::Commit(part), None);
+        earlier.bytes += std::mem::take(&mut self.recent_bytes);
+        earlier.part_lengths.push(part.len());
+        earlier.file.write(earlier.file.len(), &part).map_err(lost)
+    }
+
+    /// Visits the steps in order, with one part in memory at a time.
+    pub fn try_for_each(
+        &self,
+        mut visit: impl FnMut(&CommitStep) -> Result<(), SqlError>,
+    ) -> Result<(), SqlError> {
+        let mut offset = 0;
+        if let Some(SpilledSteps { file, part_lengths, .. }) = &self.earlier {
+            for &length in part_lengths {
+                let mut part = vec![0; length];
+                file.read(offset, &mut part).map_err(lost)?;
+                offset += length as u64;
+                let Ok(Command { action: Action::Commit(part), .. }) = Command::decode(&part)
+                else {
+                    return Err(lost(SpillError::Io("its content has changed".to_owned())));
+                };
+                part.steps.iter().try_for_each(&mut visit)?;
+            }
+        }
+        self.recent.iter().try_for_each(visit)
+    }
+
+    /// Takes the memory that [`KeptSteps::load`] and the commit need from the budget, until the
+    /// steps are dropped. False: other commits have it now.
+    pub fn reserve_for_commit(&mut self) -> bool {
+        let Some(earlier) = &mut self.earlier else { return true };
+        if earlier.committing.is_none() {
+            let bytes = earlier.bytes * COPIES_IN_A_COMMIT;
+            earlier.committing = earlier.spill.committing.try_charge(bytes);
+        }
+        earlier.committing.is_some()
+    }
+
+    pub fn load(&self) -> Result<Vec<CommitStep>, SqlError> {
+        let mut steps = Vec::with_capacity(self.recent.len());
+        self.try_for_each(|step| {
+            steps.push(step.clone());
+            Ok(())
+        })?;
+        Ok(steps)
+    }
+}
+
+fn lost(error: SpillError) -> SqlError {
+    let error = SqlError::from(error);
+    rolled_back(error.code, &error.message)
+}
+
+/// About the bytes of a step in a log entry.
+pub(super) fn entry_bytes(step: &Statement) -> usize {
+    let name = |name: &Option<String>| name.as_ref().map_or(0, String::len);
+    let parameters = step.parameters.iter().map(|p| 9 + name(&p.name) + p.value.bytes());
+    25 + step.sql.len() + parameters.sum::<usize>()
+}

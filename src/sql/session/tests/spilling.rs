@@ -1,0 +1,212 @@
+//! Transactions beyond the memory budget spill, and do the same as any other.
+
+use super::*;
+use crate::session::steps::KeptSteps;
+use crate::session::validation::Validation;
+use crate::spill::Spill;
+use ferrolite_base::command::{Commit, CommitStep, FeatureLevel, Settings};
+
+const KIB: usize = 1024;
+const MIB: usize = 1024 * KIB;
+
+/// Rows of a kilobyte.
+fn fill(table: &str, rows: usize) -> String {
+    format!(
+        "INSERT INTO {table}(v) WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c
+         WHERE n < {rows}) SELECT printf('%01000d', n * 7919 % 10007) FROM c"
+    )
+}
+
+const TABLE: &str = "CREATE TABLE t(id INTEGER PRIMARY KEY, n DEFAULT 0, v)";
+
+fn with_budget(rows: usize, memory_bytes: usize, disk_min_free: u64) -> (Db, Arc<Spill>) {
+    let mut db = Db::new(&[TABLE, &fill("t", rows)]);
+    db.node.one(Action::Configure(Settings::new(FeatureLevel::FOURTH, false)));
+    let spill = Spill::new(memory_bytes, db.node.writer.path().parent().unwrap(), disk_min_free);
+    db.readers.overlays().use_spill(Arc::clone(&spill));
+    (db, spill)
+}
+
+/// Runs the statements on an overlay, and gives their commit.
+fn commit_of(db: &Db, script: &[&str]) -> Commit {
+    let (seed, time_us, vm_steps_max) = (1, 1 << 50, 100_000_000);
+    let start = Start { state: state(), seed, vm_steps_max, time_us, is_new: false };
+    let mut overlay = OpenOverlay::begin(&db.readers, "", start).unwrap();
+    let record = |sql: &&str| {
+        let (result, step) = overlay.record(statement(sql)).unwrap();
+        assert!(result.is_ok(), "{sql}: {result:?}");
+        step
+    };
+    let steps = ["BEGIN"].iter().chain(script).chain(&["COMMIT"]).map(record).collect();
+    Commit { seed, time_us, vm_steps_max, state: state(), steps, ..Commit::default() }
+}
+
+#[test]
+fn a_transaction_that_spills_does_what_sqlite_does() {
+    let (more, scratch) = (fill("t", 400), fill("scratch", 2500));
+    let choices = [
+        &more,
+        &scratch,
+        "UPDATE t SET n = n + # WHERE id % # = 0",
+        "UPDATE t SET v = substr(v, #00) || zeroblob(#000) WHERE id % 7 = #",
+        "UPDATE t SET n = n + 1, v = iif(id > 1#00, abs(-9223372036854775807 - 1), v)",
+        "DELETE FROM t WHERE id % 9 = #",
+        "CREATE INDEX i# ON t(v, n)",
+        "DROP INDEX i#",
+        "CREATE TEMP TABLE IF NOT EXISTS scratch(v)",
+        "SELECT count(DISTINCT v), sum(length(v)) FROM scratch",
+        "SELECT sum(id * r) FROM (SELECT id, row_number() OVER (ORDER BY v, id) r FROM t)",
+        "SAVEPOINT s#",
+        "SAVEPOINT s1",
+        "ROLLBACK TO s#",
+        "ROLLBACK TO s1",
+        "RELEASE s#",
+    ];
+    let checks = ["SELECT count(*), sum(n * id), sum(length(v)) FROM t", "PRAGMA integrity_check"];
+    for (seed, budget) in [0, 512 * KIB, 4 * MIB].into_iter().enumerate() {
+        let mut random = Random::for_statement(seed as u64, 0, 0);
+        let (db, spill) = with_budget(1500, budget, 0);
+        let sqlite = Connection::open(":memory:".as_ref(), Access::ReadWrite, None).unwrap();
+        sqlite.execute(&format!("{TABLE}; {}", fill("t", 1500))).unwrap();
+        for _ in 0..3 {
+            let mut open = db.begin();
+            sqlite.execute("BEGIN").unwrap();
+            let mut sqls = vec!["UPDATE t SET n = 1".to_owned()];
+            (0..3).for_each(|_| sqls.extend(script(&mut random, &choices)));
+            for sql in sqls.iter().map(String::as_str).chain(checks) {
+                assert_eq!(open.ask(sql), ask_sqlite(&sqlite, sql), "{sql} of {sqls:#?}");
+                assert!(spill.held.used() <= budget / 2 + 16 * KIB, "{sql} of {sqls:#?}");
+            }
+            assert!(spill.disk_bytes().is_some());
+            drop(open);
+            sqlite.execute("ROLLBACK").unwrap();
+            assert_eq!((spill.held.used(), spill.disk_bytes()), (0, None));
+        }
+    }
+}
+
+#[test]
+fn small_transactions_need_no_file_beside_a_large_one_and_idle_caches_are_given_up() {
+    let (db, spill) = with_budget(5000, 16 * MIB, 0);
+    let small = |_| {
+        let mut open = db.begin();
+        open.run("UPDATE t SET n = 1 WHERE id = 77").unwrap();
+        open
+    };
+    let mut open: Vec<_> = (0..100).map(small).collect();
+    assert_eq!(spill.disk_bytes(), None);
+    open[0].run("UPDATE t SET n = 2").unwrap();
+    let spilled = spill.disk_bytes().unwrap();
+    open.extend((0..20).map(small));
+    assert_eq!(spill.disk_bytes(), Some(spilled));
+    for open in &mut open[1..] {
+        assert_eq!(open.ask("SELECT sum(n) FROM t WHERE id < 1500"), "1");
+        assert!(spill.held.used() <= 8 * MIB + 64 * KIB);
+    }
+}
+
+#[test]
+fn a_rebuild_is_validated_and_applied_however_much_it_writes() {
+    let (mut db, spill) = with_budget(30_000, 4 * MIB, 0);
+    // Together they write more than one request may in these tests.
+    let commit = commit_of(
+        &db,
+        &[
+            "CREATE TABLE new(id INTEGER PRIMARY KEY, a, b, c, d)",
+            "INSERT INTO new SELECT id, v, v, v, v FROM t",
+            "DROP TABLE t",
+            "ALTER TABLE new RENAME TO t",
+            "CREATE INDEX by_a ON t(a)",
+        ],
+    );
+    assert!(matches!(Validation::new(&db.readers).judge(&commit), Some(Ok(_))));
+    assert_eq!(spill.disk_bytes(), None);
+    let outcome = db.node.one(Action::Commit(commit));
+    assert!(Commit::has_succeeded(&outcome), "{outcome:?}");
+    assert_eq!(db.node.writer.take_deviation(), None);
+    assert_eq!(db.node.integer("SELECT count(*) FROM t INDEXED BY by_a WHERE a > ''"), 30_000);
+}
+
+#[test]
+fn a_full_disk_ends_only_the_transaction_that_needs_it() {
+    let (db, spill) = with_budget(3000, 4 * MIB, u64::MAX);
+    let mut small = db.begin();
+    small.run("UPDATE t SET n = 5 WHERE id = 1").unwrap();
+    for sql in [
+        "UPDATE t SET n = 1",
+        "CREATE INDEX i ON t(v)",
+        "CREATE TEMP TABLE scratch AS SELECT v, v FROM t",
+        "SELECT count(*) FROM (SELECT v FROM t GROUP BY v, n)",
+    ] {
+        let mut open = db.begin();
+        let error = open.overlay.run(&statement(sql)).unwrap_err();
+        assert!(error.code == Code::FULL && error.message.contains("-disk-min-free"), "{error}");
+        assert_eq!(open.overlay.run(&statement("COMMIT")), Err(error));
+        assert_eq!(spill.disk_bytes(), None);
+    }
+    assert_eq!(small.ask("SELECT sum(n) FROM t"), "5");
+    small.run("COMMIT").unwrap();
+}
+
+#[test]
+fn a_commit_that_the_disk_cannot_take_is_refused_before_it_is_sent() {
+    let (db, _) = with_budget(1, 256 * MIB, u64::MAX);
+    let mut open = db.begin();
+    open.run(&fill("t", 7000)).unwrap();
+    let error = open.overlay.run(&statement("COMMIT")).unwrap_err();
+    assert!(error.code == Code::FULL && error.message.contains("-disk-min-free"), "{error}");
+}
+
+#[test]
+fn kept_steps_spill_and_large_commits_run_one_at_a_time() {
+    let scratch = Scratch::new();
+    let spill = Spill::new(MIB, scratch.dir(), 0);
+    let step = |number: u32| {
+        let value = Value::Blob(vec![number as u8; number as usize % 7 * 2000]);
+        let parameters = vec![Parameter { name: None, value }];
+        let statement = Statement { parameters, ..statement("SELECT ?") };
+        let (digest, is_read) = (number.into(), number.is_multiple_of(2));
+        CommitStep {
+            statement,
+            number,
+            digest,
+            is_read,
+            has_failed: number.is_multiple_of(3),
+            ignores_rows: number.is_multiple_of(5),
+            rowids: None,
+        }
+    };
+    let [mut small, mut first, mut second] = [2, 500, 500].map(|count| {
+        let mut steps = KeptSteps::new(step(0));
+        (1..count).for_each(|number| steps.push(step(number), &spill).unwrap());
+        assert!(steps.load().unwrap() == (0..count).map(step).collect::<Vec<_>>());
+        steps
+    });
+    assert!(spill.held.used() <= MIB / 2);
+    assert!(first.reserve_for_commit() && first.reserve_for_commit());
+    assert!(small.reserve_for_commit() && !second.reserve_for_commit());
+    drop(first);
+    assert!(second.reserve_for_commit());
+}
+
+#[test]
+fn the_error_at_the_limit_of_steps_names_its_flag() {
+    let db = Db::new(&[TABLE]);
+    let start = Start { state: state(), seed: 1, vm_steps_max: 5000, time_us: 1, is_new: true };
+    let mut overlay = OpenOverlay::begin(&db.readers, "", start).unwrap();
+    let error = overlay.run(&statement(&fill("t", 5000))).unwrap_err();
+    assert!(error.code == Code::INTERRUPT && error.message.contains("-write-steps-max"), "{error}");
+}
+
+#[test]
+fn only_the_time_between_statements_counts_towards_the_duration() {
+    let db = Db::new(&[TABLE]);
+    let (mut open, later) = (db.begin(), || Instant::now() + Duration::from_secs(3600));
+    open.overlay.while_running(|| assert!(db.readers.overlays().enforce_limits(later())));
+    assert_eq!(open.ask("SELECT 1"), "1");
+    open.overlay.while_running(|| {
+        db.readers.interrupt_older_than(Duration::ZERO);
+        db.readers.overlays().enforce_limits(later());
+    });
+    assert!(open.overlay.ended().unwrap().message.contains("-wal file"));
+}

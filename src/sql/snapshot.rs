@@ -1,0 +1,87 @@
+//! A read-only connection that holds one snapshot of the database while writes continue.
+//!
+//! Any thread; one thread at a time. While it exists, SQLite cannot reset the WAL, so it must not
+//! exist for long. It must be dropped before the database file is replaced.
+
+use crate::checksums;
+use crate::extensions::add_for_reads;
+use crate::fatal::Fatal;
+use crate::own_table::extensions::InForce;
+use crate::own_table::record::{self, Record};
+use crate::sqlite::{Access, Connection, checking_vfs};
+use ferrolite_base::sys::machine::threads::give_way;
+use raft::Index;
+use std::path::Path;
+
+/// How long to wait for a lock. Other connections hold it only for short moments.
+const BUSY_TIMEOUT_MS: i32 = 10_000;
+/// The page cache, in KiB: everything is read once only.
+const CACHE_KIB: u32 = 256;
+/// Steps of SQLite between two chances for a check to give way.
+const STEPS_PER_CHECK: i32 = 100;
+
+/// Checks the whole database, which takes long for a large one.
+///
+/// # Errors
+/// It is damaged, or cannot be read.
+pub fn check_integrity(path: &Path) -> Result<(), Fatal> {
+    check(&pin(path)?.0, path)
+}
+
+/// The same without the checks that virtual tables make of themselves. Clients can make those fail
+/// with SQL, on every replica alike. It also verifies the checksum of every page.
+pub fn check_pages(path: &Path) -> Result<(), Fatal> {
+    let (connection, _) = pin(path)?;
+    checksums::scrub(path, &mut |_| {
+        give_way();
+        true
+    })?;
+    if let Some(found) = checksums::report(path, &checksums::damaged_pages(path)) {
+        return Err(Fatal::damaged(&found).within(path));
+    }
+    connection.drop_modules();
+    check(&connection, path)
+}
+
+/// The index of the last write in a database, and the time of its last entry. Changes nothing.
+pub fn last_write(path: &Path) -> Result<(Index, i64), Fatal> {
+    pin(path).map(|(_, record)| (record.changed, record.time_us))
+}
+
+fn check(connection: &Connection, path: &Path) -> Result<(), Fatal> {
+    connection.set_progress_handler(STEPS_PER_CHECK, |_| {
+        give_way();
+        false
+    });
+    let found = connection
+        .query_texts("PRAGMA integrity_check(1)")
+        .map_err(|e| Fatal::sqlite("checking it", &e))?;
+    match found.as_slice() {
+        [ok] if ok == "ok" => Ok(()),
+        _ => Err(Fatal::damaged(&found.join("; ")).within(path)),
+    }
+}
+
+/// Opens the database at `path`, begins a transaction, and reads which entry the snapshot has
+/// applied.
+pub(crate) fn pin(path: &Path) -> Result<(Connection, Record), Fatal> {
+    let failed = |error| Fatal::sqlite("opening it to read a snapshot", &error).within(path);
+    let connection =
+        Connection::open(path, Access::ReadOnly, Some(checking_vfs())).map_err(failed)?;
+    connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
+    let settings = format!(
+        "PRAGMA query_only = 1; PRAGMA cache_size = -{CACHE_KIB}; PRAGMA mmap_size = 0; BEGIN"
+    );
+    connection.execute(&settings).map_err(failed)?;
+    match record::read(&connection) {
+        Ok(Some(record)) => {
+            // Indexes and computed columns may need them.
+            let in_force = InForce::read(&connection).map_err(|fatal| fatal.within(path))?;
+            add_for_reads(&connection, &in_force.extensions).map_err(failed)?;
+            debug_assert!(connection.has_snapshot(), "later reads see the state of this record");
+            Ok((connection, record))
+        }
+        Ok(None) => Err(Fatal::new("it holds no applied row").within(path)),
+        Err(fatal) => Err(fatal.within(path)),
+    }
+}

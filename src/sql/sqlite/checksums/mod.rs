@@ -1,0 +1,426 @@
+//! Page checksums. A VFS computes them when pages are written to the WAL, and verifies each read.
+//! All connections of the process to one database share one [`PageChecksums`]. Any thread.
+//!
+//! Other programs may change the database, and that must never look like damage. In WAL mode they
+//! can do so only through the WAL. So:
+//! - The side file describes the database file as it was when the WAL got its salt. Pages that
+//!   have changed since have frames, and get their sums from those. This also covers a checkpoint
+//!   that a power cut has torn.
+//! - With another salt or without a WAL, the sums are unknown, and reads learn them. Where SQLite
+//!   would remove or truncate the WAL, a header stays, so that they survive a stop.
+//! - While the database is open, the WAL's index shows the commits and checkpoints of others. It
+//!   can be damaged too: see `review`.
+
+pub(super) mod appends;
+mod arena;
+mod cache;
+mod cached_reads;
+mod frames;
+mod review;
+pub(crate) mod side_file;
+mod state;
+pub(super) mod vfs;
+pub(crate) mod wal_file;
+
+use super::wal_index::{Header, Index};
+use cache::Cache;
+pub(crate) use cached_reads::without_cache;
+use parking_lot::{Mutex, RwLock};
+use review::Trust;
+use side_file::UNKNOWN;
+use state::State;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use vfs::Handle;
+use wal_file::{FRAME_HEADER_BYTES, Salt, WalFile};
+
+/// Of the side file.
+pub(crate) const SUFFIX: &str = "-sums";
+/// The size of a database that SQLite has just created.
+const NEW_DATABASE_BYTES: u64 = 4096;
+
+static OPEN: Mutex<Vec<Weak<PageChecksums>>> = Mutex::new(Vec::new());
+
+thread_local! {
+    /// The page that has last failed its checksum on this thread.
+    pub(crate) static LAST_DAMAGED: Cell<Option<u32>> = const { Cell::new(None) };
+    /// The checkpoint on this thread copies damaged frames too (`wal_damage`).
+    pub(crate) static KEEPS_DAMAGED_FRAMES: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The checksum of a page. A page in the wrong place has another.
+pub(crate) fn sum_of(page: u32, content: &[u8]) -> u32 {
+    with_number(page, crc_of(content))
+}
+
+fn crc_of(content: &[u8]) -> u32 {
+    crc32c::crc32c(content)
+}
+
+fn with_number(page: u32, crc: u32) -> u32 {
+    (crc ^ page).max(UNKNOWN + 1)
+}
+
+pub(crate) struct Paths {
+    database: PathBuf,
+    pub wal: PathBuf,
+    pub side: PathBuf,
+}
+
+impl Paths {
+    /// SQLite keeps its files beside the target of a link.
+    pub fn of(database: &Path) -> Paths {
+        let database = database.canonicalize().unwrap_or_else(|_| database.to_owned());
+        let [wal, side] = ["-wal", SUFFIX].map(|suffix| {
+            let mut path = database.clone();
+            path.as_mut_os_string().push(suffix);
+            path
+        });
+        Paths { database, wal, side }
+    }
+
+    fn is_new(&self) -> bool {
+        self.database.metadata().is_ok_and(|file| file.len() <= NEW_DATABASE_BYTES)
+    }
+
+    fn inode(&self) -> Option<u64> {
+        self.database.metadata().ok().map(|file| file.ino())
+    }
+}
+
+#[derive(Default)]
+struct Shared {
+    state: State,
+    trust: Trust,
+    /// Names this load of the state within the process.
+    load: u64,
+    /// Another process has committed while the database was open here.
+    has_other_writer: bool,
+}
+
+/// Where a connection reads.
+#[derive(Clone, Copy)]
+struct Place {
+    is_wal: bool,
+    offset: u64,
+    /// What the connection takes for the last commit, with the frames it has added since.
+    snapshot: Header,
+}
+
+/// What a read has given.
+struct Read {
+    place: Place,
+    bytes: usize,
+    crc: u32,
+    /// The page that the frame's header names, if that was read too.
+    page: Option<u32>,
+}
+
+impl Read {
+    /// `None`: it is neither a page nor a frame.
+    fn of(place: Place, bytes: &[u8]) -> Option<Read> {
+        let is_frame = place.is_wal && !bytes.len().is_power_of_two();
+        let content = bytes.get(if is_frame { FRAME_HEADER_BYTES } else { 0 }..)?;
+        (content.len() >= 512).then(|| {
+            let page = is_frame.then(|| wal_file::word(bytes, 0));
+            Read { place, bytes: content.len(), crc: crc_of(content), page }
+        })
+    }
+
+    fn sum(&self, page: u32) -> u32 {
+        with_number(self.page.unwrap_or(page), self.crc)
+    }
+
+    fn judge(&self, state: &State, index: &Index<'_>) -> Finding {
+        match state.commit {
+            None => Finding::Accepted,
+            Some(_) if self.place.is_wal => self.judge_frame(state, index),
+            Some(_) => self.judge_page(state),
+        }
+    }
+
+    fn judge_frame(&self, state: &State, index: &Index<'_>) -> Finding {
+        let number = state.frame_at(self.place.offset).map_or(0, |(number, _)| number);
+        let Some(frame) = state.frames.get(number) else { return Finding::Misled };
+        // SQLite looks up pages in the index. Whole frames are read by their position.
+        let is_wanted =
+            self.page.is_some() || state.is_in_snapshot(number, &self.place.snapshot, index);
+        let is_known = frame.sum != UNKNOWN && self.bytes == state.table.page_bytes as usize;
+        match is_known && frame.sum != self.sum(frame.page) {
+            _ if !is_wanted => Finding::Misled,
+            true => Finding::Differs(frame.page),
+            false => Finding::Accepted,
+        }
+    }
+
+    fn judge_page(&self, state: &State) -> Finding {
+        let page = (self.place.offset / self.bytes as u64) as u32 + 1;
+        let (sum, end) = (self.sum(page), state.end_of(&self.place.snapshot));
+        let version = state.frames.version(page, end);
+        let expected = version.map_or_else(|| state.table.get(page), |(_, frame)| frame.sum);
+        let is_later = |(number, frame): (u32, &frames::Frame)| {
+            // A page without a sum may simply have been written again with the same content.
+            let is_proof = expected != UNKNOWN || frame.is_copied || number <= state.checkpointed;
+            number > end && frame.sum == sum && is_proof
+        };
+        match version {
+            _ if expected == sum => Finding::Accepted,
+            // It should have come from the WAL, or a checkpoint has overtaken the snapshot.
+            Some((number, _)) if number > state.checkpointed => Finding::Misled,
+            _ if state.frames.versions(page).any(is_later) => Finding::Misled,
+            _ if expected != UNKNOWN => Finding::Differs(page),
+            Some(_) => Finding::Accepted,
+            None => Finding::Unknown(page),
+        }
+    }
+}
+
+#[derive(PartialEq, Eq)]
+enum Finding {
+    Accepted,
+    /// The page has no sum yet.
+    Unknown(u32),
+    Differs(u32),
+    /// The index has led SQLite to another version of the page, or to another page.
+    Misled,
+}
+
+/// The checksums of an open database.
+pub(crate) struct PageChecksums {
+    paths: Paths,
+    inode: Option<u64>,
+    shared: RwLock<Shared>,
+    cache: Arc<Cache>,
+    /// Held while the side file is written, so that reads need not wait. It is taken first.
+    saving: Mutex<()>,
+    /// A process that only reads leaves the side file alone.
+    has_writer: AtomicBool,
+}
+
+impl PageChecksums {
+    /// `None`: this process does not have the database open.
+    pub fn find(database: &Path) -> Option<Arc<PageChecksums>> {
+        let paths = Paths::of(database);
+        let inode = paths.inode();
+        PageChecksums::among(&OPEN.lock(), &paths, inode)
+    }
+
+    fn among(
+        open: &[Weak<PageChecksums>],
+        paths: &Paths,
+        inode: Option<u64>,
+    ) -> Option<Arc<PageChecksums>> {
+        let mut open = open.iter().filter_map(Weak::upgrade);
+        open.find(|checksums| {
+            checksums.inode == inode && checksums.paths.database == paths.database
+        })
+    }
+
+    fn open(database: &Path, is_writer: bool) -> Arc<PageChecksums> {
+        let paths = Paths::of(database);
+        let (inode, mut open) = (paths.inode(), OPEN.lock());
+        open.retain(|checksums| checksums.strong_count() > 0);
+        let checksums = PageChecksums::among(&open, &paths, inode).unwrap_or_else(|| {
+            let checksums = Arc::new(PageChecksums {
+                paths,
+                inode,
+                shared: Default::default(),
+                cache: Default::default(),
+                saving: Default::default(),
+                has_writer: Default::default(),
+            });
+            open.push(Arc::downgrade(&checksums));
+            checksums
+        });
+        checksums.has_writer.fetch_or(is_writer, Relaxed);
+        checksums
+    }
+
+    pub fn damaged(&self) -> BTreeSet<u32> {
+        let state = &self.shared.read().state;
+        &state.table.damaged | &state.damaged_in_wal
+    }
+
+    /// The database was seen in WAL mode, so its file has had a first page.
+    fn is_loaded(&self) -> bool {
+        self.shared.read().state.commit.is_some()
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.shared.read().state.table.is_complete
+    }
+
+    /// It changes whenever sums may have been forgotten.
+    pub fn load_id(&self) -> u64 {
+        self.shared.read().load
+    }
+
+    /// Every page was read since `load`. The `sound` ones were damaged before, and are not now.
+    pub fn scrubbed(&self, load: u64, sound: &BTreeSet<u32>) {
+        let mut shared = self.shared.write();
+        if shared.load != load {
+            return;
+        }
+        let state = &mut shared.state;
+        let is_news = !std::mem::replace(&mut state.table.is_complete, true) || !sound.is_empty();
+        state.table.damaged.retain(|page| !sound.contains(page));
+        state.damaged_in_wal.retain(|page| !sound.contains(page));
+        let (salt, end) = (state.salt, state.end);
+        drop(shared);
+        // The side file can rot too.
+        let saved = salt.and_then(|salt| side_file::read(&self.paths.side, salt)?.1);
+        if is_news || saved.and(end).is_none() {
+            self.shared.write().state.end = None;
+            let _ = self.save(None);
+        }
+    }
+
+    fn end_write(&self, database: &Handle, index: &Index<'_>) {
+        let mut shared = self.shared.write();
+        // Also while the index is suspect, so that its rebuild must reach this commit.
+        if !index.header().is_some_and(|header| shared.state.adopt(header)) {
+            self.catch_up(&mut shared, database, index);
+        }
+        shared.state.end_write();
+    }
+
+    /// Notes a write to the WAL. False: the index has misled SQLite, and it must not be done.
+    fn admit_write(&self, offset: u64, bytes: &[u8], database: &Handle) -> bool {
+        let mut shared = self.shared.write();
+        let state = &mut shared.state;
+        let Some((number, within)) = state.frame_at(offset) else { return true };
+        // A transaction overwrites its own frames, which it looks up in the index.
+        let is_wanted = |frame: &frames::Frame| {
+            database.snapshot().is_none_or(|snapshot| number > snapshot.frames())
+                || database.index().is_none_or(|index| index.page_of(number) == Some(frame.page))
+        };
+        let is_admitted =
+            number > state.committed && state.frames.get(number).is_none_or(is_wanted);
+        match is_admitted {
+            true => state.write(number, within, bytes),
+            false => self.mark_suspect(&mut shared),
+        }
+        is_admitted
+    }
+
+    /// A checkpoint has written what it has read at this offset of the WAL to the database file.
+    fn note_copy(&self, from: u64, page: u32) {
+        let state = &mut self.shared.write().state;
+        let frame = state.frame_at(from).and_then(|(number, _)| state.frames.get_mut(number));
+        if let Some(frame) = frame {
+            frame.is_copied |= frame.page == page;
+        }
+    }
+
+    /// The newest frame and the sum of each page that has changed after the frame `after`. `None`:
+    /// the record does not end with this header, or a checkpoint has come further.
+    pub(super) fn tail(&self, header: Header, after: u32) -> Option<Vec<(u32, u32, u32)>> {
+        let state = &self.shared.read().state;
+        let changed = state.frames.changed(after, state.committed);
+        (state.commit == Some(header) && state.checkpointed <= after)
+            .then(|| changed.map(|(number, frame)| (number, frame.page, frame.sum)).collect())
+    }
+
+    /// `write` replaces the commits after the frame `after` with one of these pages and sums.
+    pub(super) fn replace_tail<E>(
+        &self,
+        after: u32,
+        frames: &[(u32, u32)],
+        header: Header,
+        write: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut shared = self.shared.write();
+        shared.state.committed = after;
+        shared.state.end_write();
+        drop(shared);
+        write()?;
+        self.shared.write().state.replace_tail(after, frames, header);
+        Ok(())
+    }
+
+    /// The caller has a lock of SQLite under which nobody may change what it has read.
+    fn judge(&self, read: &Read, database: &Handle, index: &Index<'_>) -> Finding {
+        if read.judge(&self.shared.read().state, index) == Finding::Accepted {
+            return Finding::Accepted;
+        }
+        let mut shared = self.shared.write();
+        let is_current = self.catch_up(&mut shared, database, index) != Trust::Changing;
+        let finding = read.judge(&shared.state, index);
+        match finding {
+            Finding::Unknown(page) => shared.state.learn(page, read.sum(page), read.bytes),
+            Finding::Misled if is_current => self.mark_suspect(&mut shared),
+            _ => {}
+        }
+        finding
+    }
+
+    fn note_damage(&self, page: u32, is_wal: bool) {
+        LAST_DAMAGED.set(Some(page));
+        let mut shared = self.shared.write();
+        let (pages, file) = match is_wal {
+            true => (&mut shared.state.damaged_in_wal, &self.paths.wal),
+            false => (&mut shared.state.table.damaged, &self.paths.database),
+        };
+        // A failing disk may have thousands. The next record has them all.
+        let is_told = pages.insert(page) && pages.len().is_power_of_two();
+        drop(shared);
+        if is_told && self.has_writer.load(Relaxed) {
+            log::error!(target: "store", "{}: page {page} fails its checksum", file.display());
+            let _ = self.save(None);
+        }
+    }
+
+    /// Brings the side file up to date. `next`: the salt and the page size with which the WAL is
+    /// about to start again. A failure is logged. The file then lacks that salt, which is safe.
+    fn save(&self, next: Option<(Salt, u32)>) -> io::Result<()> {
+        let _saving = self.saving.lock();
+        let mut shared = self.shared.write();
+        let (load, state) = (shared.load, &mut shared.state);
+        let has_salt = state.salt.is_some() || next.is_some();
+        if state.commit.is_none() || !has_salt || !self.has_writer.load(Relaxed) {
+            return Ok(());
+        }
+        let (end, record) = state.unsaved();
+        let mut records = vec![record];
+        if let Some((salt, page_bytes)) = next {
+            records.push(state.begin_generation(salt, page_bytes));
+        }
+        drop(shared);
+        // The name belongs to another database once this one is replaced.
+        if self.paths.inode() != self.inode {
+            return Ok(());
+        }
+        let end = side_file::write(&self.paths.side, end, &records).inspect_err(|error| {
+            let file = self.paths.side.with_added_extension(if end.is_some() { "" } else { "tmp" });
+            log::warn!(target: "store", "{} cannot be written: {error}", file.display());
+        })?;
+        let mut shared = self.shared.write();
+        shared.state.end = Some(end).filter(|_| shared.load == load);
+        Ok(())
+    }
+
+    /// Empties a WAL that is checkpointed, but for a header. False: there are no sums to keep.
+    fn empty_wal(&self) -> io::Result<bool> {
+        let shared = self.shared.read();
+        let (salt, table) = (shared.state.salt, &shared.state.table);
+        let page_bytes = table.page_bytes;
+        if page_bytes == 0 || salt.is_none() && !table.is_complete {
+            return Ok(false);
+        }
+        drop(shared);
+        let wal = WalFile::open(&self.paths.wal);
+        if !wal.is_some_and(|wal| wal.is_empty() && Some(wal.salt) == salt) {
+            let salt = wal_file::new_salt();
+            self.save(Some((salt, page_bytes)))?;
+            let file = File::options().write(true).open(&self.paths.wal)?;
+            wal_file::write_empty(&file, salt, page_bytes)?;
+        }
+        Ok(true)
+    }
+}

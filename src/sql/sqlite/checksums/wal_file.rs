@@ -1,0 +1,118 @@
+//! Reads the `-wal` file without SQLite, and leaves an empty one. SQLite has no locks on this
+//! file, so it may be opened and closed at any time.
+
+use crate::sqlite::wal_index::checksum;
+use rusqlite::ffi;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+pub(crate) const HEADER_BYTES: u64 = 32;
+pub(super) const FRAME_HEADER_BYTES: usize = 24;
+const MAGIC: u32 = 0x377f_0682 | cfg!(target_endian = "big") as u32;
+const VERSION: u32 = 3_007_000;
+
+/// Names a generation of the WAL: the time between two starts from its beginning.
+pub(crate) type Salt = [u8; 8];
+
+pub(crate) fn new_salt() -> Salt {
+    let mut salt = [0; 8];
+    // SAFETY: the buffer has this size.
+    unsafe { ffi::sqlite3_randomness(8, salt.as_mut_ptr().cast()) };
+    salt
+}
+
+pub(super) fn word(bytes: &[u8], number: usize) -> u32 {
+    u32::from_be_bytes(bytes.as_chunks().0[number])
+}
+
+/// The salt and the page size in a header. `None`: it is damaged, or of another byte order.
+pub(super) fn parse_header(header: &[u8]) -> Option<(Salt, u32)> {
+    let is_valid = header.len() as u64 == HEADER_BYTES
+        && word(header, 0) == MAGIC
+        && checksum([0, 0], &header[..24]) == [word(header, 6), word(header, 7)];
+    is_valid.then(|| (header.as_chunks().0[2], word(header, 2)))
+}
+
+/// Leaves only a header. SQLite takes that for an empty WAL, and its first write replaces the salt.
+pub(crate) fn write_empty(file: &File, salt: Salt, page_bytes: u32) -> io::Result<()> {
+    let mut header = [MAGIC, VERSION, page_bytes, 0].map(u32::to_be_bytes).concat();
+    header.extend(salt);
+    header.extend(checksum([0, 0], &header).map(u32::to_be_bytes).concat());
+    file.write_all_at(&header, 0)?;
+    // A power cut must not leave the old salt without its frames.
+    file.sync_data()?;
+    file.set_len(HEADER_BYTES)
+}
+
+/// A WAL with a valid header, which is read frame by frame.
+pub(crate) struct WalFile {
+    file: File,
+    pub salt: Salt,
+    pub page_bytes: u32,
+    offset: u64,
+    frame: Vec<u8>,
+    /// SQLite's checksum up to the frame before this one, and up to this one.
+    checksums: [[u32; 2]; 2],
+}
+
+impl WalFile {
+    pub fn open(path: &Path) -> Option<WalFile> {
+        let (file, mut header) = (File::open(path).ok()?, [0; HEADER_BYTES as usize]);
+        file.read_exact_at(&mut header, 0).ok()?;
+        let (salt, page_bytes) = parse_header(&header)?;
+        let frame = vec![0; FRAME_HEADER_BYTES + page_bytes as usize];
+        let checksums = [[word(&header, 6), word(&header, 7)]; 2];
+        Some(WalFile { file, salt, page_bytes, offset: HEADER_BYTES, frame, checksums })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.file.metadata().is_ok_and(|file| file.len() == HEADER_BYTES)
+    }
+
+    /// Reads the next frame. False: there is none.
+    pub(super) fn advance(&mut self) -> bool {
+        let is_read = self.file.read_exact_at(&mut self.frame, self.offset).is_ok();
+        self.offset += self.frame.len() as u64;
+        self.checksums = [self.checksums[1], [word(&self.frame, 4), word(&self.frame, 5)]];
+        is_read
+    }
+
+    /// Passes over frames that end with this checksum.
+    pub(super) fn skip(&mut self, frames: u32, checksum: [u32; 2]) {
+        self.offset += u64::from(frames) * self.frame.len() as u64;
+        self.checksums[1] = checksum;
+    }
+
+    pub(super) fn last_checksum(&self) -> [u32; 2] {
+        self.checksums[1]
+    }
+
+    pub(super) fn page(&self) -> u32 {
+        word(&self.frame, 0)
+    }
+
+    pub(super) fn content(&self) -> &[u8] {
+        &self.frame[FRAME_HEADER_BYTES..]
+    }
+
+    pub(super) fn is_frame_valid(&self) -> bool {
+        let [before, stored] = self.checksums;
+        self.frame[8..16] == self.salt
+            && checksum(checksum(before, &self.frame[..8]), self.content()) == stored
+    }
+
+    /// The pages of the commits that SQLite would recover, and the size of the database after them.
+    pub fn committed(mut self) -> (Vec<u32>, Option<u32>) {
+        let (mut pages, mut frames, mut size) = (Vec::new(), 0, None);
+        while self.advance() && self.is_frame_valid() {
+            pages.push(self.page());
+            if word(&self.frame, 1) > 0 {
+                (frames, size) = (pages.len(), Some(word(&self.frame, 1)));
+            }
+        }
+        pages.truncate(frames);
+        (pages, size)
+    }
+}

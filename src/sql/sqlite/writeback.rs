@@ -1,0 +1,220 @@
+//! Starts to write SQLite's data to the disk early, in portions. The VFS calls it on the thread
+//! that writes.
+//!
+//! A checkpoint must sync the WAL first and the database file at its end. Without help, the kernel
+//! keeps all pages in memory until then. Then it writes megabytes at once, and every other sync
+//! waits. A hint after each portion spreads these writes. It guarantees nothing: SQLite's own sync
+//! is still needed.
+//!
+//! A thread that writes much, and for which no client waits, can also be slowed down with [`pace`].
+//! It waits until the disk has each portion. Then it pauses for longer than the write took, so that
+//! others can use the disk.
+
+use super::checksums::appends::GATHERED_BYTES;
+use super::journal_window::Window;
+use ferrolite_base::sys::machine::writeback::{PORTION_BYTES, begin, rest};
+use rusqlite::ffi;
+use std::cell::Cell;
+use std::ffi::{CStr, c_int};
+use std::io;
+use std::time::{Duration, Instant};
+
+/// If a portion takes longer than this (less than 16 MiB/s), the thread is slow enough already.
+const PORTION_TIME: Duration = Duration::from_millis(4);
+
+thread_local! {
+    static PACED: Cell<bool> = const { Cell::new(false) };
+    static LAST_PORTION: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Turns the slower pace for this thread on or off.
+pub fn pace(is_paced: bool) {
+    PACED.set(is_paced);
+}
+
+pub(crate) fn is_paced() -> bool {
+    PACED.get()
+}
+
+/// What was written to an open file since the last hint.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Written {
+    /// None: no hints for this file.
+    pub descriptor: Option<c_int>,
+    /// The database file itself, into which pages come from the WAL.
+    pub is_database: bool,
+    /// A temporary file, such as that of a large sort.
+    pub is_temporary: bool,
+    /// The journal of savepoints. Pages that spill enter it, so its size depends on the cache.
+    pub is_subjournal: bool,
+    /// What that file does not have yet.
+    pub window: Window,
+    /// The size of a temporary file.
+    pub temporary_bytes: u64,
+    /// The bytes that the database has on the disk, and `disk_space::TRUNCATIONS` at that time.
+    pub allocated: (u64, u64),
+    /// The size of the database after the last commit. 0: there was none.
+    pub committed: u64,
+    first: i64,
+    end: i64,
+    /// Below 0 while hints are delayed.
+    bytes: i64,
+}
+
+impl Written {
+    /// For files that need no hints.
+    pub const UNWATCHED: Written = Written {
+        descriptor: None,
+        is_database: false,
+        is_temporary: false,
+        is_subjournal: false,
+        window: Window::EMPTY,
+        temporary_bytes: 0,
+        allocated: (0, 0),
+        committed: 0,
+        first: i64::MAX,
+        end: 0,
+        bytes: 0,
+    };
+
+    /// For the file that the default VFS has just opened as `name`.
+    ///
+    /// # Safety
+    /// `file` is open and has `file_bytes` bytes, the size that the default VFS needs. `name` is
+    /// null or the path of the file.
+    pub unsafe fn of(
+        file: *const ffi::sqlite3_file,
+        file_bytes: usize,
+        name: ffi::sqlite3_filename,
+    ) -> Written {
+        // SAFETY: the caller guarantees the same conditions.
+        Written { descriptor: unsafe { descriptor(file, file_bytes, name) }, ..Written::UNWATCHED }
+    }
+
+    /// Call it after `bytes` bytes were written at `offset`.
+    ///
+    /// # Errors
+    /// The disk has refused written data. The file's next sync would not report it any more,
+    /// because the kernel reports each failure only once.
+    pub fn add(&mut self, offset: i64, bytes: c_int) -> io::Result<()> {
+        let Some(descriptor) = self.descriptor else { return Ok(()) };
+        self.first = self.first.min(offset);
+        self.end = self.end.max(offset + i64::from(bytes));
+        self.bytes += i64::from(bytes);
+        if self.bytes < i64::from(PORTION_BYTES) {
+            return Ok(());
+        }
+        debug_assert!(!self.is_subjournal, "its window would be lost");
+        let Written { first, end, is_database, .. } = *self;
+        *self = Written { descriptor: self.descriptor, is_database, ..Written::UNWATCHED };
+        // The last frames of the portion before may not have been in the file at its hint.
+        let first = if is_database { first } else { (first - GATHERED_BYTES as i64).max(0) };
+        hand_over(descriptor, first, end - first)
+    }
+
+    /// What was written after `end` is not needed any more. The next `bytes` bytes get no hint.
+    ///
+    /// # Errors
+    /// As for [`Written::add`].
+    pub fn delay_after(&mut self, end: i64, bytes: u32) -> io::Result<()> {
+        self.end = self.end.min(end);
+        self.bytes = self.end.saturating_sub(self.first).max(0);
+        if self.bytes > 0 {
+            self.add(self.end, 0)?;
+        }
+        self.bytes -= i64::from(bytes);
+        Ok(())
+    }
+}
+
+/// SQLite does not give the descriptor of a file. We must not open the file a second time: closing
+/// it would drop all locks of the process on that file. But `unixFile` of the bundled SQLite begins
+/// with three pointers and the descriptor. For every file we check that this still holds.
+///
+/// # Safety
+/// The same conditions as for [`Written::of`].
+pub(super) unsafe fn descriptor(
+    file: *const ffi::sqlite3_file,
+    file_bytes: usize,
+    name: ffi::sqlite3_filename,
+) -> Option<c_int> {
+    let at = 3 * size_of::<*const ()>();
+    if name.is_null() || at + size_of::<c_int>() > file_bytes {
+        return None;
+    }
+    // SAFETY: the object has this size, and the default VFS clears it before use. The name ends
+    // with NUL.
+    let (descriptor, name) =
+        unsafe { (file.cast::<u8>().add(at).cast::<c_int>().read(), CStr::from_ptr(name)) };
+    if descriptor < 0 {
+        return None;
+    }
+    // SAFETY: we only ask for the status of the descriptor and do not keep it, whatever it is.
+    let open = rustix::fs::fstat(unsafe { rustix::fd::BorrowedFd::borrow_raw(descriptor) }).ok()?;
+    let there = rustix::fs::stat(name).ok()?;
+    ((open.st_dev, open.st_ino) == (there.st_dev, there.st_ino)).then_some(descriptor)
+}
+
+fn hand_over(descriptor: c_int, offset: i64, bytes: i64) -> io::Result<()> {
+    let now = Instant::now();
+    let since = LAST_PORTION.replace(Some(now)).map(|last| now - last);
+    let waits = PACED.get() && since.is_some_and(|since| since < PORTION_TIME);
+    begin(descriptor, offset, bytes, waits)?;
+    if waits {
+        rest(now.elapsed());
+        LAST_PORTION.set(Some(Instant::now()));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sqlite::{Access, Connection, register_clock_vfs, vfs_name};
+    use ferrolite_base::sys::testing::Scratch;
+
+    #[test]
+    fn written_bytes_are_counted_until_a_portion_is_full() {
+        let mut written = Written { descriptor: Some(-1), ..Written::UNWATCHED };
+        written.add(4096, 1000).unwrap();
+        written.add(0, 100).unwrap();
+        assert_eq!((written.first, written.end, written.bytes), (0, 5096, 1100));
+        written.add(8192, PORTION_BYTES as c_int).unwrap();
+        assert_eq!(
+            written,
+            Written { descriptor: Some(-1), ..Written::UNWATCHED },
+            "a hint that cannot be given means nothing"
+        );
+        let mut written = Written::UNWATCHED;
+        written.add(0, 100).unwrap();
+        assert_eq!(written, Written::UNWATCHED);
+    }
+
+    /// If this fails, the bundled SQLite has changed and its files have another layout: see
+    /// `descriptor`.
+    #[test]
+    fn the_descriptors_of_database_and_wal_are_found() {
+        register_clock_vfs(|| None);
+        let scratch = Scratch::new();
+        let connection =
+            Connection::open(&scratch.file(), Access::ReadWrite, Some(vfs_name())).unwrap();
+        assert_eq!(connection.query_texts("PRAGMA journal_mode = WAL").unwrap(), ["wal"]);
+        connection.execute("CREATE TABLE t (x)").unwrap();
+        for control in [ffi::SQLITE_FCNTL_FILE_POINTER, ffi::SQLITE_FCNTL_JOURNAL_POINTER] {
+            let mut file: *mut ffi::sqlite3_file = std::ptr::null_mut();
+            // SAFETY: the connection is open, and only this test uses it. These controls store a
+            // pointer to a file of its VFS.
+            let descriptor = unsafe {
+                let rc = ffi::sqlite3_file_control(
+                    connection.db,
+                    c"main".as_ptr(),
+                    control,
+                    (&raw mut file).cast(),
+                );
+                assert_eq!(rc, ffi::SQLITE_OK);
+                super::super::vfs::written(file).descriptor
+            };
+            assert!(descriptor.is_some_and(|descriptor| descriptor > 2), "{control}");
+        }
+    }
+}

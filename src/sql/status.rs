@@ -1,0 +1,145 @@
+//! What `/status` shows of the database (`store.sqlite3`).
+
+use crate::read::pool::{ReadError, Readers};
+use crate::sqlite::{Connection, SqliteError, Step};
+use crate::transfer::swap::with_suffix;
+use ferrolite_base::command::ValueRef;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+
+/// `store.sqlite3` in `/status`. Sizes are in bytes. Pragma values are texts, as `/status` shows
+/// them.
+#[derive(Clone, Debug, Default)]
+pub struct DbStatus {
+    pub path: PathBuf,
+    pub version: String,
+    pub compile_options: Vec<String>,
+    /// page_count * page_size.
+    pub db_bytes: u64,
+    pub file_bytes: u64,
+    pub wal_bytes: u64,
+    /// Modification time of the database file, microseconds since the Unix epoch.
+    pub last_modified_us: i64,
+    pub page_bytes: u64,
+    pub page_count: u64,
+    pub max_page_count: u64,
+    pub freelist_count: u64,
+    pub cache_size: i64,
+    /// (name, value) in name order.
+    pub pragmas_ro: Vec<(String, String)>,
+    pub pragmas_rw: Vec<(String, String)>,
+    pub readers_max: u32,
+    pub readers_open: u32,
+    pub readers_in_use: u32,
+}
+
+/// What a database means for the free space of its disk, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileSpace {
+    /// Pages that the database does not use. New rows take them before the file grows.
+    pub reusable: u64,
+    /// What moving the pages of the `-wal` file into the file takes, beyond what is allocated.
+    pub owed: u64,
+}
+
+/// Pragmas that `/status` shows of each kind of connection.
+const PRAGMAS_SHOWN: [&str; 5] =
+    ["busy_timeout", "foreign_keys", "journal_mode", "synchronous", "wal_autocheckpoint"];
+
+/// The values of those pragmas on a connection, in name order.
+pub(crate) fn read_pragmas(connection: &Connection) -> Result<Vec<(String, String)>, SqliteError> {
+    let value = |name: &str| {
+        let mut statement = connection.prepare_internal(&format!("PRAGMA {name}"))?;
+        let value = match statement.step()? {
+            Step::Row => match statement.column(0) {
+                ValueRef::Integer(i) => i.to_string(),
+                ValueRef::Text(t) => String::from_utf8_lossy(t).into_owned(),
+                _ => String::new(),
+            },
+            Step::Done => String::new(),
+        };
+        Ok((name.to_owned(), value))
+    };
+    PRAGMAS_SHOWN.iter().map(|name| value(name)).collect()
+}
+
+impl Readers {
+    /// What the database file leaves free, and what it will still take. Blocks for a connection of
+    /// the pool.
+    #[doc(hidden)]
+    pub fn file_space(&self) -> Result<FileSpace, ReadError> {
+        let (reusable, needed) = self.ask(|connection| {
+            let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
+            let page_bytes = count("PRAGMA page_size")?;
+            let (free, all) = (count("PRAGMA freelist_count")?, count("PRAGMA page_count")?);
+            Ok((free * page_bytes, all * page_bytes))
+        })?;
+        let file = std::fs::metadata(self.path());
+        let file_bytes = file.map_or(needed, |file| file.len().max(file.blocks() * 512));
+        Ok(FileSpace { reusable, owed: needed.saturating_sub(file_bytes) })
+    }
+
+    /// The bytes of the pages that are in use. Blocks for a connection of the pool.
+    #[doc(hidden)]
+    pub fn used_bytes(&self) -> Result<u64, ReadError> {
+        self.ask(|connection| {
+            let count = |name| connection.query_integer(name).map(|n| n.unwrap_or(0).max(0) as u64);
+            let pages = count("PRAGMA page_count")?.saturating_sub(count("PRAGMA freelist_count")?);
+            Ok(pages * count("PRAGMA page_size")?)
+        })
+    }
+
+    /// Everything that `/status` says of the database. `pragmas_rw` are those of the writer's
+    /// connection (see `read_pragmas`), which only the applier may use. Blocks for a connection of
+    /// the pool.
+    pub fn database_status(
+        &self,
+        pragmas_rw: Vec<(String, String)>,
+    ) -> Result<DbStatus, ReadError> {
+        let mut status = self.ask(|connection| {
+            let integer = |name: &str| {
+                Ok::<i64, SqliteError>(
+                    connection.query_integer(&format!("PRAGMA {name}"))?.unwrap_or(0),
+                )
+            };
+            let count =
+                |name: &str| Ok::<u64, SqliteError>(u64::try_from(integer(name)?).unwrap_or(0));
+            let (page_bytes, page_count) = (count("page_size")?, count("page_count")?);
+            Ok(DbStatus {
+                version: rusqlite::version().to_owned(),
+                compile_options: connection.query_texts("PRAGMA compile_options")?,
+                db_bytes: page_bytes * page_count,
+                page_bytes,
+                page_count,
+                max_page_count: count("max_page_count")?,
+                freelist_count: count("freelist_count")?,
+                cache_size: integer("cache_size")?,
+                pragmas_ro: read_pragmas(connection)?,
+                ..DbStatus::default()
+            })
+        })?;
+        let pool = self.status();
+        status.path = self.path().to_owned();
+        status.pragmas_rw = pragmas_rw;
+        status.readers_max = clamp(pool.connections_max);
+        status.readers_open = clamp(pool.open);
+        status.readers_in_use = clamp(pool.in_use);
+        // Only the status of the file is read. We must never open it here: closing a file of a live
+        // database would drop SQLite's locks on it.
+        if let Ok(file) = std::fs::metadata(self.path()) {
+            status.file_bytes = file.len();
+            let modified =
+                file.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            status.last_modified_us =
+                modified.map_or(0, |since| i64::try_from(since.as_micros()).unwrap_or(i64::MAX));
+        }
+        status.wal_bytes =
+            std::fs::metadata(with_suffix(self.path(), "-wal")).map_or(0, |file| file.len());
+        Ok(status)
+    }
+}
+
+fn clamp(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}

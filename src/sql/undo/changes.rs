@@ -1,0 +1,266 @@
+//! The part of the script that changes the database, and the guards before it.
+
+use super::conflicts::{UNSETTLED, to_set_aside};
+use super::plan::Plan;
+use super::schema::{Object, Reference, Schema, Storage};
+use super::script::Script;
+use super::staging::{DELETED, INSERTED, Staged, UPDATED};
+use super::{Aside, NAMED_MAX, Options, UndoError, list};
+use crate::quote::{Literals, identifier, literal};
+use crate::sqlite::Connection;
+use crate::tokens::{self, Tokens};
+use ferrolite_base::command::ValueRef;
+use std::collections::BTreeSet;
+
+pub(super) fn aside_name(table: &str, options: &Options) -> String {
+    format!("{table}_undo_{}", options.index)
+}
+
+/// The script holds for the definitions of the tables that it changes, and of their children.
+pub(super) fn guard_schema(
+    script: &mut Script<'_>,
+    plan: &Plan,
+    options: &Options,
+) -> Result<(), UndoError> {
+    let tables = || plan.tables.iter().map(|it| it.table.name.clone());
+    let live = Schema::read(&script.live)?;
+    if let Some(name) =
+        tables().map(|it| aside_name(&it, options)).find(|it| live.table(it).is_some())
+    {
+        return Err(UndoError::Refused(format!(
+            "it was taken back already: the table {name} exists"
+        )));
+    }
+    let names = tables().flat_map(|it| [aside_name(&it, options), it]);
+    let names =
+        names.chain(plan.dropped.iter().map(|it| it.table.clone())).chain(plan.indexes.clone());
+    let names = list(names, ", ", |it| literal(&it));
+    let is_parent =
+        list(tables(), "", |it| format!(" OR instr(lower(sql), lower({}))", literal(&it)));
+    let definitions = format!(
+        "SELECT group_concat(sql, ';' ORDER BY type, name) FROM main.sqlite_schema WHERE tbl_name COLLATE NOCASE \
+         IN ({names}) OR type = 'table' AND sql LIKE '%references%' AND (0{is_parent})"
+    );
+    let (now, mut expected) = (script.live.query_texts(&definitions)?.concat(), Vec::new());
+    Literals::new(&script.live, b"\0\r\n")?.write(&mut expected, ValueRef::Text(now.as_bytes()))?;
+    let differs =
+        format!("coalesce(({definitions}), '') <> {}", String::from_utf8_lossy(&expected));
+    script.fail_if(
+        &differs,
+        "the schema has changed since this script was made, or the script has run already",
+    )
+}
+
+/// SQLite scans a table for each staged row if its statistics say that it has hardly any.
+pub(super) fn refresh_statistics(
+    script: &mut Script<'_>,
+    plan: &Plan,
+    references: &[Reference],
+) -> Result<(), UndoError> {
+    let tiny = "SELECT DISTINCT tbl FROM main.sqlite_stat1 WHERE CAST(stat AS INTEGER) < 3";
+    let is_changed =
+        |name: &str| plan.tables.iter().any(|it| it.table.name.eq_ignore_ascii_case(name));
+    let is_used = |name: &String| {
+        is_changed(name)
+            || references
+                .iter()
+                .any(|it| it.parent.eq_ignore_ascii_case(name) && is_changed(&it.child))
+    };
+    let live = Schema::read(&script.live)?;
+    let tables = script.live.query_texts(tiny).unwrap_or_default().into_iter().filter(is_used);
+    let tables = tables.filter(|name| live.table(name).is_some());
+    script.add_all(tables.map(|name| format!("ANALYZE main.{}", identifier(&name)))).map(drop)
+}
+
+/// Creates a dropped object again, unless its name is taken.
+pub(super) fn create(
+    script: &mut Script<'_>,
+    object: &Object,
+    live: &Schema,
+) -> Result<Option<String>, UndoError> {
+    if live.counterpart(object).is_some() {
+        return Ok(None);
+    }
+    script.add(&object.sql).map_err(|error| {
+        let Object { kind, name, .. } = object;
+        UndoError::Refused(format!(
+            "the {kind} {name} cannot be created again: {error}. -except {name} leaves it out"
+        ))
+    })?;
+    Ok(Some(format!("{}: create the {} again", object.name, object.kind)))
+}
+
+/// Aborts at conflicts, or else sets their rows aside. `has_aside`: the rehearsal has such rows.
+pub(super) fn guard_conflicts(
+    script: &mut Script<'_>,
+    staged: &Staged<'_>,
+    has_aside: bool,
+    options: &Options,
+) -> Result<(), UndoError> {
+    let is_fatal = match options.aside {
+        Aside::Nothing => "why <> ''".to_owned(),
+        _ if has_aside => format!("why = '{UNSETTLED}'"),
+        _ => format!("why = '{UNSETTLED}' OR {}", to_set_aside()),
+    };
+    let named = staged.name_rows(&is_fatal, NAMED_MAX);
+    script.guard(&format!("SELECT group_concat(text, '; ') FROM ({named}) HAVING count(*) > 0"))?;
+    if !has_aside {
+        return Ok(());
+    }
+    let name = format!("main.{}", identifier(&aside_name(&staged.table.name, options)));
+    let first = usize::from(staged.table.has_rowid && staged.key != [0]);
+    let columns = || (first..staged.table.columns.len()).map(|at| (at, staged.column(at)));
+    let definition =
+        list(columns(), ", ", |(_, it)| format!("{} {}", identifier(&it.name), it.affinity));
+    script.add(&format!("CREATE TABLE {name}({definition})"))?;
+    let (values, condition) = (list(columns(), ", ", |(at, _)| format!("o{at}")), to_set_aside());
+    let insert =
+        format!("INSERT INTO {name} SELECT {values} FROM {} WHERE {condition}", staged.staging);
+    change(script, staged, &insert, &condition)
+}
+
+/// Restores the rows without a conflict, and the other objects. Gives a line for each of those.
+pub(super) fn restore(
+    script: &mut Script<'_>,
+    tables: &[Staged<'_>],
+    plan: &Plan,
+    past: &Connection,
+    options: &Options,
+) -> Result<Vec<String>, UndoError> {
+    if options.aside == Aside::All {
+        return Ok(Vec::new());
+    }
+    let (live, mut summary) = (Schema::read(&script.live)?, Vec::new());
+    let mut tables = Vec::from_iter(tables.iter().filter(|it| it.obstacle.is_none()));
+    // What virtual tables write for themselves would show in `changes()` of a later statement.
+    tables.sort_by_key(|it| it.table.storage != Storage::Ordinary);
+    let is_restored = |name: &str| tables.iter().any(|it| it.table.name.eq_ignore_ascii_case(name));
+    let triggers =
+        Vec::from_iter(live.0.iter().filter(|it| it.kind == "trigger" && is_restored(&it.table)));
+    script
+        .comment("No trigger may fire, because the rows above include the effects of triggers.")?;
+    script
+        .add_all(triggers.iter().map(|it| format!("DROP TRIGGER main.{}", identifier(&it.name))))?;
+    tables.iter().try_for_each(|staged| restore_rows(script, staged))?;
+    script.add_all(triggers.iter().map(|it| it.sql.clone()))?;
+
+    let dropped = plan.dropped.iter().filter(|it| it.is_table()).map(|it| &it.name);
+    for name in BTreeSet::from_iter(dropped.chain(tables.iter().map(|it| &it.table.name))) {
+        live.table(name).map(|table| restore_sequence(script, table, past)).transpose()?;
+    }
+    let before = Schema::read(past)?;
+    for object in plan.dropped.iter().filter(|it| !it.is_table()) {
+        // An index or a trigger may not fit another table of the same name.
+        let now = Schema::read(&script.live)?;
+        let owner = before
+            .0
+            .iter()
+            .find(|it| it.kind != "trigger" && it.name.eq_ignore_ascii_case(&object.table));
+        if object.kind == "view"
+            || is_restored(&object.table)
+            || owner.is_some_and(|it| now.0.contains(it))
+        {
+            summary.extend(create(script, object, &now)?);
+        }
+    }
+    for index in live.0.iter().filter(|it| it.is_table()) {
+        let Storage::IndexOf(content) = index.storage() else { continue };
+        // An index that is younger than the difference would miss what its triggers write.
+        let is_fed = |trigger: &&Object| {
+            Tokens::new(&trigger.sql).any(|it| it.name().eq_ignore_ascii_case(&index.name))
+        };
+        let is_spared = options.excepted.iter().any(|it| it.eq_ignore_ascii_case(&index.name));
+        if plan.indexes.contains(&index.name)
+            || !is_spared && is_restored(&content) && triggers.iter().any(is_fed)
+        {
+            script.add(&format!(
+                "INSERT INTO main.{0}({0}) VALUES('rebuild')",
+                identifier(&index.name)
+            ))?;
+            summary.push(format!("{}: rebuild the full-text index", index.name));
+        }
+    }
+    Ok(summary)
+}
+
+/// `OR ABORT` overrides a table's `ON CONFLICT REPLACE`, which would destroy later rows.
+fn restore_rows(script: &mut Script<'_>, staged: &Staged<'_>) -> Result<(), UndoError> {
+    let Staged { target, staging, difference, .. } = staged;
+    let reinserts = staged.reinserts && difference.updated > 0;
+    let of_kind = |kind| match reinserts {
+        true => format!("kind IN ({kind}, {UPDATED}) AND why = ''"),
+        false => format!("kind = {kind} AND why = ''"),
+    };
+    if difference.inserted > 0 || reinserts {
+        let condition = of_kind(INSERTED);
+        let delete =
+            format!("DELETE FROM {target} AS t WHERE {}", staged.is_among("t", &condition));
+        change(script, staged, &delete, &condition)?;
+    }
+    if difference.updated > 0 && !reinserts {
+        let changed = staged.columns.iter().filter(|at| difference.changed[**at]);
+        let values =
+            list(changed, ", ", |at| format!("{} = s.o{at}", identifier(&staged.column(*at).name)));
+        let rows = format!("s.kind = {UPDATED} AND s.why = '' AND {}", staged.finds('n'));
+        let update =
+            format!("UPDATE OR ABORT {target} AS t SET {values} FROM {staging} AS s WHERE {rows}");
+        change(script, staged, &update, &of_kind(UPDATED))?;
+    }
+    if difference.deleted == 0 && !reinserts {
+        return Ok(());
+    }
+    let mut conditions = vec![of_kind(DELETED)];
+    if staged.table.has_rowid && staged.key != [0] {
+        // A row with a primary key gets a new rowid if its own is taken, after all others.
+        let is_taken =
+            format!("SELECT 1 FROM {target} AS t WHERE {} = s.o0", staged.column(0).of("t"));
+        script.add(&format!("UPDATE {staging} AS s SET o0 = NULL WHERE EXISTS ({is_taken})"))?;
+        conditions =
+            ["NOT NULL", "NULL"].map(|it| format!("{} AND o0 IS {it}", conditions[0])).into();
+    }
+    let names = list(&staged.table.columns, ", ", |it| identifier(&it.name));
+    let values = list(&staged.columns, ", ", |at| format!("o{at}"));
+    conditions.iter().try_for_each(|condition| {
+        let insert = format!("INSERT OR ABORT INTO {target}({names}) SELECT {values} FROM {staging} WHERE {condition}");
+        change(script, staged, &insert, condition)
+    })
+}
+
+/// Adds a statement that must change one row for each staged row that meets the condition.
+fn change(
+    script: &mut Script<'_>,
+    staged: &Staged<'_>,
+    sql: &str,
+    condition: &str,
+) -> Result<(), UndoError> {
+    script.add(sql).map_err(|error| match error {
+        UndoError::Database(error) => UndoError::Refused(format!(
+            "the rows of {} cannot be restored: {error}. -aside-all puts all old rows into tables of their own",
+            staged.table.name
+        )),
+        other => other,
+    })?;
+    if staged.table.storage != Storage::Ordinary {
+        return Ok(());
+    }
+    let text = format!("a change of {} has failed", staged.table.name);
+    script.fail_if(&format!("changes() <> ({})", staged.counts(condition)), &text)
+}
+
+/// `AUTOINCREMENT` must not give out a key again.
+fn restore_sequence(
+    script: &mut Script<'_>,
+    table: &Object,
+    past: &Connection,
+) -> Result<(), UndoError> {
+    if !tokens::mentions(&table.sql, "autoincrement") {
+        return Ok(());
+    }
+    let name = literal(&table.name);
+    let own = format!("main.sqlite_sequence WHERE name = {name}");
+    let Ok(Some(last)) = past.query_integer(&format!("SELECT seq FROM {own}")) else {
+        return Ok(());
+    };
+    script.add(&format!("DELETE FROM {own} AND seq < {last}"))?;
+    script.add(&format!("INSERT INTO main.sqlite_sequence SELECT {name}, {last} WHERE NOT EXISTS (SELECT 1 FROM {own})"))
+}

@@ -1,0 +1,506 @@
+//! The one connection that writes: opening, applying entries, durable commits.
+//!
+//! The applier thread owns it. Before there are threads, the code that opens the database does. It
+//! must never be interrupted, and no other connection of any process may write to its file.
+
+use crate::apply::applier::Applier;
+use crate::apply::checkpoints::{self, BUSY_TIMEOUT_MS};
+use crate::apply::client_keys::KeyRetention;
+use crate::apply::entry::Entry;
+use crate::apply::group;
+use crate::apply::item::Item;
+use crate::apply::wal_squashing::WalSquasher;
+use crate::digest::Digest;
+use crate::extensions;
+use crate::fatal::Fatal;
+use crate::own_table::extensions::InForce;
+use crate::own_table::record::{self, Record};
+use crate::policy::clock;
+use crate::read::pool::Readers;
+use crate::shortage::SpaceShortage;
+use crate::sqlite::{self, Access, Connection, disk_space};
+use crate::{build_check, limits, status};
+use ferrolite_base::command::{Command, Outcome, Settings};
+use raft::{ClusterId, Index, LogId};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// How to open. Equal on all nodes of a cluster.
+#[derive(Clone, Debug)]
+pub struct WriterOptions {
+    /// Enforce foreign keys (`-fk`), until the log has settings for the whole cluster.
+    pub foreign_keys: bool,
+    /// A database of another cluster is refused. A new one is marked with this id.
+    pub cluster: ClusterId,
+}
+
+/// What is applied to the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppliedState {
+    /// The last applied entry.
+    pub id: LogId,
+    /// The time of the last entry, microseconds since the Unix epoch.
+    pub time_us: i64,
+    /// The last entry that could change data.
+    pub changed: Index,
+    /// Entry time of the last VACUUM; 0 = never.
+    pub vacuum_us: i64,
+    /// Entry time of the last `PRAGMA optimize`; 0 = never.
+    pub optimize_us: i64,
+    /// Time of the first command; 0 before it.
+    pub created_us: i64,
+}
+
+/// The only connection that writes to the database.
+pub struct Writer {
+    path: PathBuf,
+    pub(crate) applier: Applier,
+    /// Why entries that need extensions of SQLite cannot be applied here.
+    lack: Option<String>,
+    squashing: WalSquasher,
+    pub(crate) shortage: Option<SpaceShortage>,
+    /// The entry, and its committed statements, that was last tried again with an empty WAL.
+    pub(crate) retried: Option<(Index, u64)>,
+}
+
+impl Writer {
+    /// Opens the database and creates it if it is missing. Takes as long for a large one as for a
+    /// small one.
+    ///
+    /// # Errors
+    /// The file cannot be used or belongs to another cluster, or the SQLite of this build is not
+    /// suitable.
+    pub fn open(path: &Path, options: &WriterOptions) -> Result<Writer, Fatal> {
+        Writer::open_if(path, options, |_| Ok(()))
+    }
+
+    /// Like [`Writer::open`], but only if `agree` accepts the last entry that is applied to the
+    /// database. A refused file is not changed. `agree` may be called twice.
+    pub fn open_if<E: From<Fatal>>(
+        path: &Path,
+        options: &WriterOptions,
+        agree: impl Fn(LogId) -> Result<(), E>,
+    ) -> Result<Writer, E> {
+        let within = |fatal: Fatal| fatal.or_bad_header(path).within(path);
+        if !sqlite::memory::install() {
+            return Err(
+                within(Fatal::new("SQLite was in use before its memory was limited")).into()
+            );
+        }
+        build_check::check().map_err(Fatal::new).map_err(within)?;
+        clock::install();
+        if !path.exists() {
+            agree(LogId::default())?;
+        }
+        let connection = connect(path).map_err(within)?;
+        let found = Record::read(&connection, options.cluster).map_err(within)?;
+        agree(found.as_ref().map_or(LogId::default(), |record| record.applied))?;
+        let applier = Applier::open(connection, found, options.cluster, options.foreign_keys)
+            .map_err(within)?;
+        let lack = extensions::lack(&applier.extensions.in_force.extensions);
+        let (path, squashing) = (path.to_owned(), WalSquasher::new());
+        Ok(Writer { path, applier, lack, squashing, shortage: None, retried: None })
+    }
+
+    /// The database file.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// A corrupt header can make the file read-only, which no read notices.
+    #[doc(hidden)]
+    pub fn check_writable(&mut self) -> Result<(), Fatal> {
+        // This is a write that changes no row.
+        self.applier.reset_changes().map_err(|it| it.or_bad_header(&self.path).within(&self.path))
+    }
+
+    /// The last applied entry and what is known of it.
+    pub fn applied(&self) -> AppliedState {
+        let record = &self.applier.record;
+        AppliedState {
+            id: record.applied,
+            time_us: record.time_us,
+            changed: record.changed,
+            vacuum_us: record.vacuum_us,
+            optimize_us: record.optimize_us,
+            created_us: record.created_us,
+        }
+    }
+
+    /// The result digests after the entries of the last batch, as far as they are known. The last
+    /// is that of the applied entry, unless a part of the next one is committed too.
+    #[doc(hidden)]
+    pub fn digests(&self) -> impl Iterator<Item = (LogId, Digest)> {
+        let Applier { record, digests, .. } = &self.applier;
+        let is_exact = record.has_digest() && record.progress.statements == 0;
+        let earlier = digests.iter().copied().filter(|(id, _)| id.index < record.applied.index);
+        earlier.chain(is_exact.then_some((record.applied, record.digest)))
+    }
+
+    /// The membership in force at the applied index, as the log carried it. Empty if there was
+    /// none.
+    pub fn membership(&self) -> Result<Vec<u8>, Fatal> {
+        record::read_membership(self.connection())
+    }
+
+    /// The index of the entry that holds that membership; 0: not known.
+    pub fn membership_index(&self) -> Result<Index, Fatal> {
+        record::read_membership_index(self.connection())
+    }
+
+    /// The entry up to which this database was copied from another node, if it was copied. While
+    /// that is still the applied entry, the log may end before it: the snapshot has replaced the
+    /// missing entries.
+    pub fn installed_snapshot(&self) -> Result<Option<LogId>, Fatal> {
+        record::read_installed(self.connection())
+    }
+
+    /// Replaces the membership without a log entry, durably. For recovery by an operator. Gives the
+    /// applied entry.
+    ///
+    /// # Errors
+    /// The machine failed; the process must stop.
+    pub fn force_membership(&mut self, membership: &[u8]) -> Result<LogId, Fatal> {
+        self.applier.begin()?;
+        self.applier.with_foreign_keys_off(|applier| {
+            record::write_membership(&applier.connection, applier.record.applied.index, membership)
+        })?;
+        self.applier.commit("recording the membership")?;
+        self.commit_full()
+    }
+
+    /// Makes this database the beginning of a new cluster, durably. It has no members yet.
+    ///
+    /// # Errors
+    /// The machine failed; the process must stop.
+    pub fn begin_cluster(&mut self, cluster: ClusterId) -> Result<LogId, Fatal> {
+        self.applier.record.cluster = cluster;
+        // Its members agree anew on the extensions that they use.
+        self.applier.begin()?;
+        self.applier.with_foreign_keys_off(|a| InForce::default().write(&a.connection))?;
+        self.applier.commit("beginning a cluster")?;
+        self.force_membership(&[])
+    }
+
+    /// Gives this database to another cluster, durably. Nothing else changes.
+    #[doc(hidden)]
+    pub fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), Fatal> {
+        self.applier.record.cluster = cluster;
+        self.applier.begin()?;
+        self.applier.commit("beginning an epoch")?;
+        self.commit_full().map(drop)
+    }
+
+    /// Applies entries that follow the applied one, in order, in as few SQLite transactions as
+    /// possible. When it returns, all of them are committed, but not yet durable: see
+    /// [`Writer::commit_full`]. The outcomes do not depend on how entries are divided into batches.
+    ///
+    /// # Errors
+    /// The machine failed, or the entries do not follow. The process must stop: only a new `open`
+    /// can tell what the database holds.
+    pub fn apply_batch(&mut self, entries: &[(LogId, Item)]) -> Result<Vec<Outcome>, Fatal> {
+        self.apply_batch_when(entries, &|| ())
+    }
+
+    /// The same for entries that are not durable yet. They are executed at once, but nothing is
+    /// committed before `await_durable` has returned.
+    ///
+    /// While clients wait (`Supervised`), it may apply only the first entries, and gives their
+    /// outcomes: it returns before an entry that may take long, and at an undecided statement.
+    /// If its readers know the room on the disk, it also does when that runs out.
+    #[doc(hidden)]
+    pub fn apply_batch_when(
+        &mut self,
+        entries: &[(LogId, Item)],
+        await_durable: &dyn Fn(),
+    ) -> Result<Vec<Outcome>, Fatal> {
+        let (mut outcomes, before) = (Vec::with_capacity(entries.len()), self.applied().id.index);
+        self.applier.digests.clear();
+        for part in entries.split_inclusive(|(_, item)| item.reconnects()) {
+            if let (Some(lack), Some(entry)) = (&self.lack, first_needing_extensions(part)) {
+                return Err(Fatal::of_setup(lack.clone()).at_entry(entry));
+            }
+            let expected = outcomes.len() + part.len();
+            let applied = group::apply_batch(&mut self.applier, part, &mut outcomes, await_durable);
+            match (applied, disk_space::shortfall()) {
+                (Err(_), Some(shortfall)) => {
+                    await_durable();
+                    self.recover_from(shortfall)?;
+                    outcomes.truncate((self.applied().id.index.0 - before.0) as usize);
+                }
+                (Err(fatal), None) if fatal.is_undecided() => {
+                    // As after a crash, only what is committed remains.
+                    let deviation = self.applier.deviation;
+                    self.applier.roll_back()?;
+                    self.reconnect()?;
+                    self.applier.deviation = deviation;
+                    self.trim_wal()?;
+                    outcomes.truncate((self.applied().id.index.0 - before.0) as usize);
+                }
+                (applied, _) => applied?,
+            }
+            if outcomes.len() < expected {
+                break;
+            }
+            if part.last().is_some_and(|(_, item)| item.reconnects()) {
+                self.reconnect()?;
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Says whether the next commit will have to wait for the log. If so, it first writes its pages
+    /// to the WAL, where nobody sees them yet, and has little left to do afterwards.
+    #[doc(hidden)]
+    pub fn expect_wait(&mut self, is_expected: bool) {
+        self.applier.expects_wait = is_expected;
+    }
+
+    /// Undoes what a failed call has left uncommitted, so that the database can be replaced.
+    #[doc(hidden)]
+    pub fn abandon_transaction(&mut self) {
+        // SQLite may have rolled back already, and the observers are not used again.
+        let _ = self.applier.roll_back();
+    }
+
+    /// Goes on from what is committed, after a call has failed on a damaged page.
+    #[doc(hidden)]
+    pub fn start_over(&mut self) -> Result<(), Fatal> {
+        self.abandon_transaction();
+        crate::fatal::forget_failures();
+        self.reconnect()
+    }
+
+    /// Opens the connection anew, with the settings and extensions that are now in force. SQLite
+    /// cannot unload an extension.
+    fn reconnect(&mut self) -> Result<(), Fatal> {
+        let within = |fatal: Fatal| fatal.within(&self.path);
+        self.applier.observers.checkpoints.background.finish()?;
+        let (cluster, readers) = (self.applier.record.cluster, self.readers());
+        let connection = connect(&self.path).map_err(within)?;
+        let found = Record::read(&connection, cluster).map_err(within)?;
+        let foreign_keys = self.applier.pragmas.foreign_keys_usually;
+        let mut applier =
+            Applier::open(connection, found, cluster, foreign_keys).map_err(within)?;
+        applier.observers.partial_results.cached =
+            std::mem::take(&mut self.applier.observers.partial_results.cached);
+        self.applier = applier;
+        self.lack = extensions::lack(&self.applier.extensions.in_force.extensions);
+        if let Some(readers) = readers {
+            self.attach_readers(readers);
+        }
+        Ok(())
+    }
+
+    /// The settings by which the next entry is applied.
+    #[doc(hidden)]
+    pub fn settings(&self) -> Settings {
+        let Applier { record, pragmas, observers, .. } = &self.applier;
+        let keys_max = observers.request_ids.keys_max();
+        Settings { level: record.level, foreign_keys: pragmas.foreign_keys_usually, keys_max }
+    }
+
+    /// How many keys of clients are kept, and for how long.
+    #[doc(hidden)]
+    pub fn key_retention(&self) -> KeyRetention {
+        self.applier.observers.request_ids.retention()
+    }
+
+    /// The extensions of SQLite that are in force.
+    pub fn extensions(&self) -> &InForce {
+        &self.applier.extensions.in_force
+    }
+
+    /// Why the first of these entries that needs extensions of SQLite cannot be applied here.
+    /// `None`: all can.
+    pub fn lack_for(&self, entries: &[(LogId, Item)]) -> Option<&str> {
+        self.lack.as_deref().filter(|_| first_needing_extensions(entries).is_some())
+    }
+
+    /// Why entries cannot be applied that need extensions of SQLite. `None`: they can.
+    pub fn lack(&self) -> Option<&str> {
+        self.lack.as_deref()
+    }
+
+    /// This replica is to be replaced, so it need not be right.
+    pub fn ignore_lack(&mut self) {
+        self.lack = None;
+    }
+
+    /// Skips an entry, because the nodes have agreed on it or the operator wants it
+    /// (`-skip-entry`). The entry fails, none of its SQL runs, and the applied index moves on. If
+    /// the entry ran alone, the statements that were committed before it stopped the node remain.
+    /// `command` is what the entry holds, if that can be read. Repeats of its request fail in the
+    /// same way.
+    ///
+    /// # Errors
+    /// The machine failed, or the entry does not follow; the process must stop.
+    pub fn skip(&mut self, id: LogId, command: Option<&Command>) -> Result<Outcome, Fatal> {
+        Entry { db: &mut self.applier, id }.skip(command)
+    }
+
+    /// Repeats what another node has done: it has committed `kept` statements of the entry, and has
+    /// then skipped the rest.
+    #[doc(hidden)]
+    pub fn skip_after(&mut self, id: LogId, item: Option<&Item>, kept: u64) -> Result<(), Fatal> {
+        let item = item.and_then(|item| item.open(id).ok());
+        if let Some(item) = item.as_deref()
+            && self.applier.record.progress.statements < kept
+        {
+            self.applier.statements_max = Some(kept);
+            let applied = self.applier.in_context(|db| Entry { db, id }.apply_alone(item));
+            self.applier.statements_max = None;
+            match applied {
+                Err(_) if self.applier.record.progress.statements >= kept => self.start_over()?,
+                // A comparison of the digests shows that this replica differs.
+                applied => return applied.map(drop),
+            }
+        }
+        self.skip(id, item.as_deref().and_then(Item::command)).map(drop)
+    }
+
+    /// The last skipped entries of which statements were kept, each with their number.
+    #[doc(hidden)]
+    pub fn kept_statements(&self) -> Result<Vec<(Index, u64)>, Fatal> {
+        record::read_kept(self.connection())
+    }
+
+    /// Whether this entry was skipped here. Only the last skipped entries are known.
+    pub fn has_skipped(&self, id: LogId) -> Result<bool, Fatal> {
+        Ok(self.skipped()?.contains(&id))
+    }
+
+    /// The last entries that were skipped here, oldest first.
+    pub fn skipped(&self) -> Result<Vec<LogId>, Fatal> {
+        record::read_skipped(self.connection())
+    }
+
+    /// Commits so that everything applied so far survives a power cut. Gives the last entry for
+    /// which that holds.
+    ///
+    /// # Errors
+    /// The machine failed; the process must stop.
+    pub fn commit_full(&mut self) -> Result<LogId, Fatal> {
+        let failed = |error| Fatal::sqlite("making the database durable", &error);
+        self.connection().execute("PRAGMA synchronous = FULL").map_err(failed)?;
+        self.applier.begin()?;
+        self.applier.commit("making the database durable")?;
+        self.connection().execute("PRAGMA synchronous = NORMAL").map_err(failed)?;
+        self.squashing.keep_all(&self.applier.connection);
+        Ok(self.applier.record.applied)
+    }
+
+    /// Syncs each commit before readers see it, until the connection is opened anew.
+    #[doc(hidden)]
+    pub fn sync_commits(&self) -> Result<(), Fatal> {
+        let set = self.connection().execute("PRAGMA synchronous = FULL");
+        set.map_err(|error| Fatal::sqlite("making commits durable", &error))
+    }
+
+    /// Sets the readers that may be held off when the WAL gets large, and that must use new planner
+    /// statistics and learn which tables are written.
+    pub fn attach_readers(&mut self, readers: Arc<Readers>) {
+        let in_force = &self.applier.extensions.in_force.extensions;
+        readers.use_extensions(match in_force.is_empty() {
+            true => extensions::offered(),
+            false => Arc::new(in_force.clone()),
+        });
+        readers.use_foreign_keys(self.settings().foreign_keys);
+        self.applier.observers.schema.attach_readers(Arc::clone(&readers));
+        self.applier.observers.written.attach_readers(Arc::clone(&readers));
+        self.applier.observers.checkpoints.attach_readers(readers);
+    }
+
+    /// The readers that were attached.
+    pub(crate) fn readers(&self) -> Option<Arc<Readers>> {
+        self.applier.observers.checkpoints.readers()
+    }
+
+    /// Keeps the WAL small. To be called after each batch, when its clients have their responses.
+    /// `is_pinned`: something reads an old state of the database and will do so for long.
+    ///
+    /// # Errors
+    /// The machine failed; the process must stop.
+    pub fn tidy_up(&mut self, is_pinned: bool) -> Result<(), Fatal> {
+        let Applier { observers, connection, .. } = &mut self.applier;
+        observers.checkpoints.tidy_up(connection, is_pinned)
+    }
+
+    /// Squashes the last commits in the WAL into one from time to time, so that less is written to
+    /// the disk. To be called after each batch, when its clients have their responses. If the
+    /// process ends after `may_begin` has returned true, the database may lack entries since the
+    /// last [`Writer::commit_full`], as after a power cut.
+    ///
+    /// # Errors
+    /// The machine failed; the process must stop.
+    #[doc(hidden)]
+    pub fn squash_wal(&mut self, may_begin: impl FnOnce() -> bool) -> Result<(), Fatal> {
+        if self.applier.observers.checkpoints.background.is_running() {
+            return Ok(());
+        }
+        let readers = self.readers();
+        self.squashing.squash(&self.applier.connection, readers.as_deref(), may_begin)
+    }
+
+    /// Moves the pages of the WAL into the database file, as far as readers allow.
+    ///
+    /// SQLite's own automatic checkpoint ignores errors and tries again with the next commit. But a
+    /// sync that failed once may succeed the second time although the pages never reached the disk.
+    /// Then the WAL, which still has them, would be overwritten. So we checkpoint ourselves, and a
+    /// failure is fatal.
+    ///
+    /// # Errors
+    /// The machine failed; the process must stop.
+    pub fn checkpoint(&self) -> Result<(), Fatal> {
+        self.applier.observers.checkpoints.background.finish()?;
+        checkpoints::checkpoint(self.connection())
+    }
+
+    /// The last checkpoint before a stop. It also empties the WAL, unless a reader uses it: damage
+    /// to frames that stayed would bring back old versions of their pages.
+    #[doc(hidden)]
+    pub fn checkpoint_for_stop(&self) -> Result<(), Fatal> {
+        self.checkpoint()?;
+        self.connection().set_busy_timeout_ms(0);
+        let emptied = self.connection().checkpoint_truncate();
+        emptied.map(drop).map_err(|error| Fatal::sqlite("checkpointing", &error))
+    }
+
+    /// Gives unused cache memory back, for example when there is nothing to apply.
+    pub fn release_memory(&self) {
+        self.connection().release_memory();
+    }
+
+    /// Name and value of the pragmas that `/status` shows of this connection.
+    pub fn pragmas(&self) -> Result<Vec<(String, String)>, Fatal> {
+        status::read_pragmas(self.connection())
+            .map_err(|error| Fatal::sqlite("reading the pragmas", &error))
+    }
+
+    /// For reads by this thread (dumps, hashes). Nothing may be written through it.
+    pub fn connection(&self) -> &Connection {
+        &self.applier.connection
+    }
+}
+
+/// The first entry that may need extensions of SQLite.
+fn first_needing_extensions(entries: &[(LogId, Item)]) -> Option<Index> {
+    entries.iter().find(|(_, item)| item.needs_extensions()).map(|(id, _)| id.index)
+}
+
+/// Opens a connection that has changed nothing yet, and changes nothing when it is closed.
+fn connect(path: &Path) -> Result<Connection, Fatal> {
+    let failed = |error| Fatal::sqlite("opening", &error);
+    let connection =
+        Connection::open(path, Access::ReadWrite, Some(sqlite::vfs_name())).map_err(failed)?;
+    connection.set_checkpoint_on_close(false).map_err(failed)?;
+    connection.set_busy_timeout_ms(BUSY_TIMEOUT_MS);
+    limits::set_all(&connection, 1);
+    Ok(connection)
+}
+
+/// It is opened on one thread and handed to the applier.
+const _: fn() = || {
+    fn is_send<T: Send>() {}
+    is_send::<Writer>();
+};
