@@ -5,8 +5,8 @@ use crate::engine::{Body, Response};
 use crate::front::ApiCall;
 use crate::router::{self, Route};
 use crate::{params, reply};
+use ferrolite_sql::language::split;
 use ferrolite_sql::session::kind::{Control, Kind};
-use ferrolite_sql::split;
 use serde_json::Value;
 
 /// Routes that change nothing, whatever their method, and the one that has a dry run.

@@ -12,7 +12,7 @@ use std::time::Duration;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// The default of `linearizable_timeout`.
 const LINEARIZABLE_TIMEOUT_DEFAULT: Duration =
-    ferrolite_replica::coordinator::readiness::READ_WAIT_DEFAULT;
+    ferrolite_replica::coordinator::read::readiness::READ_WAIT_DEFAULT;
 /// The meaning of a `linearizable_timeout` of 0 or less.
 const LINEARIZABLE_TIMEOUT_OF_ZERO: Duration = Duration::from_secs(1);
 

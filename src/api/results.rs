@@ -13,7 +13,7 @@ use ferrolite_base::command::{Request, StatementResult};
 use ferrolite_base::sys::budget;
 use ferrolite_replica::coordinator::{Error, ReadPermit, RequestOptions, WriteDone, Written};
 use ferrolite_sql::json::{EncodeOptions, ResponseTail, ResultEncoder};
-use ferrolite_sql::tokens::mentions;
+use ferrolite_sql::language::tokens::mentions;
 
 const TEXT_ROWS_DROPPED: &str = "the statement has run, but its rows were dropped: too many writes \
                                  return large results at once (-memory-budget)";

@@ -6,7 +6,7 @@
 //! statement. The text is split into tokens by SQLite's rules, so that strings, names and comments
 //! do not change. Pure functions.
 
-use ferrolite_sql::tokens::{Token as Kind, pieces};
+use ferrolite_sql::language::tokens::{Token as Kind, pieces};
 
 /// Most bytes of a `randomblob` that is replaced.
 const BLOB_BYTES_MAX: usize = 4096;

@@ -7,7 +7,7 @@ use ferrolite_base::config::command_line::print;
 use ferrolite_base::telemetry::logging::complain;
 use ferrolite_base::text::{escape_controls, time};
 use ferrolite_services::backup::continuous::{LoggedWrite, read_log};
-use ferrolite_sql::quote::literal;
+use ferrolite_sql::language::quote::literal;
 use serde_json::json;
 use std::fmt::Write;
 use std::ops::ControlFlow;

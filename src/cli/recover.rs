@@ -8,12 +8,13 @@ use ferrolite_base::config::command_line::print;
 use ferrolite_base::sys::random;
 use ferrolite_base::text::{size, time};
 use ferrolite_replica::cluster::identity::{self, FormingRecord, Identity};
-use ferrolite_replica::cluster::{open, peers_json, rejoin};
+use ferrolite_replica::cluster::open;
+use ferrolite_replica::cluster::recovery::{peers_json, rejoin};
 use ferrolite_replica::node::Node;
-use ferrolite_replica::node::epoch::Cause;
-use ferrolite_replica::node::inventory::{self, Inventory};
-use ferrolite_replica::node::open::DATABASE_FILE;
-use ferrolite_replica::node::retire::{self, Aside};
+use ferrolite_replica::node::history::epoch::Cause;
+use ferrolite_replica::node::startup::inventory::{self, Inventory};
+use ferrolite_replica::node::startup::open::DATABASE_FILE;
+use ferrolite_replica::node::startup::retire::{self, Aside};
 use raft::{Incarnation, Index, Member, NodeId, Suffrage};
 use std::path::{Path, PathBuf};
 
@@ -105,8 +106,8 @@ fn act(dir: &Path, action: Action) -> Result<i32> {
 
 /// Reads every page. Empty if none is damaged.
 fn damage(database: &Path) -> Result<String> {
-    let pages = ferrolite_sql::checksums::scan_closed(database)?;
-    Ok(ferrolite_sql::checksums::report(database, &pages).map_or_else(String::new, |found| {
+    let pages = ferrolite_sql::integrity::checksums::scan_closed(database)?;
+    Ok(ferrolite_sql::integrity::checksums::report(database, &pages).map_or_else(String::new, |found| {
         format!(
             "{:12}{found}\n\nThis database is damaged, and no other node can copy it. If another \
              node is intact, recover that one instead.\n",

@@ -6,7 +6,9 @@ pub mod cluster {
         LEAVE_TIME_MAX, NetAsk, NodeControl, SurvivorStanding,
     };
     pub mod claimed {
-        pub use ferrolite_replica::cluster::claimed::{CLAIM_FILE, forget, read, why_barred};
+        pub use ferrolite_replica::cluster::recovery::claimed::{
+            CLAIM_FILE, forget, read, why_barred,
+        };
     }
     pub mod disco {
         #[doc(hidden)]
@@ -30,7 +32,9 @@ pub mod cluster {
         };
     }
     pub mod peers_json {
-        pub use ferrolite_replica::cluster::peers_json::{Peers, PeersError, RECOVERY_DIR, find};
+        pub use ferrolite_replica::cluster::recovery::peers_json::{
+            Peers, PeersError, RECOVERY_DIR, find,
+        };
     }
     #[doc(hidden)]
     pub mod place {
@@ -63,10 +67,10 @@ pub mod coordinator {
         pub use ferrolite_replica::coordinator::error::Error;
     }
     pub mod inbound {
-        pub use ferrolite_replica::coordinator::inbound::Inbound;
+        pub use ferrolite_replica::coordinator::routing::inbound::Inbound;
     }
     pub mod load {
-        pub use ferrolite_replica::coordinator::load::{
+        pub use ferrolite_replica::coordinator::backup::load::{
             BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads,
         };
     }
@@ -75,7 +79,7 @@ pub mod coordinator {
         pub use ferrolite_replica::coordinator::options::{Level, ReadOptions, ReadPurpose};
     }
     pub mod peers {
-        pub use ferrolite_replica::coordinator::peers::{
+        pub use ferrolite_replica::coordinator::routing::peers::{
             LeaderDone, NodeDone, NodeReport, NodesDone, ReportNodes,
         };
     }
@@ -100,7 +104,7 @@ pub mod coordinator {
         pub use ferrolite_replica::coordinator::timer::{Timer, TimerHandle, TimerKey};
     }
     pub mod verify {
-        pub use ferrolite_replica::coordinator::verify::{ServeChecks, VerifyDone};
+        pub use ferrolite_replica::coordinator::admin::verify::{ServeChecks, VerifyDone};
     }
     pub mod write {
         pub use ferrolite_replica::coordinator::write::{ServeWrites, WriteDone, Written};
@@ -114,32 +118,34 @@ pub mod node {
         set_aside,
     };
     pub mod applied {
-        pub use ferrolite_replica::node::applied::{AppliedIndex, OnApplied, WaitKey};
+        pub use ferrolite_replica::node::state::applied::{AppliedIndex, OnApplied, WaitKey};
     }
     pub mod applier_thread {
-        pub use ferrolite_replica::node::applier_thread::{
+        pub use ferrolite_replica::node::threads::applier_thread::{
             APPLIER_INBOX_MAX, ApplierInput, ApplierThread, Committed, CompactionPolicy, now_us,
         };
     }
     pub mod backup {
-        pub use ferrolite_replica::node::backup::OwnBackup;
+        pub use ferrolite_replica::node::snapshots::backup::OwnBackup;
         #[doc(hidden)]
-        pub use ferrolite_replica::node::backup::OwnCopy;
+        pub use ferrolite_replica::node::snapshots::backup::OwnCopy;
     }
     pub mod clock {
-        pub use ferrolite_replica::node::clock::EntryClock;
+        pub use ferrolite_replica::node::history::clock::EntryClock;
     }
     pub mod crash_note {
-        pub use ferrolite_replica::node::crash_note::{CrashNote, FILE, Suspect, blame_machine};
+        pub use ferrolite_replica::node::repair::crash_note::{
+            CrashNote, FILE, Suspect, blame_machine,
+        };
     }
     pub mod database {
         pub use ferrolite_replica::node::database::Database;
     }
     pub mod extensions {
-        pub use ferrolite_replica::node::extensions::agree;
+        pub use ferrolite_replica::node::upgrade::extensions::agree;
     }
     pub mod foreign {
-        pub use ferrolite_replica::node::foreign::refusal;
+        pub use ferrolite_replica::node::startup::foreign::refusal;
     }
     pub mod handle {
         pub use ferrolite_replica::node::handle::{
@@ -148,10 +154,10 @@ pub mod node {
         };
     }
     pub mod inbox {
-        pub use ferrolite_replica::node::inbox::{Inbox, InboxSender, Quiet, inbox};
+        pub use ferrolite_replica::node::threads::inbox::{Inbox, InboxSender, Quiet, inbox};
     }
     pub mod log_read {
-        pub use ferrolite_replica::node::log_read::{LogPiece, LogReadDone, LogReadError};
+        pub use ferrolite_replica::node::history::log_read::{LogPiece, LogReadDone, LogReadError};
     }
     pub mod maintenance {
         pub use ferrolite_replica::node::maintenance::{
@@ -159,38 +165,38 @@ pub mod node {
         };
     }
     pub mod net_peers {
-        pub use ferrolite_replica::node::net_peers::NetPeers;
+        pub use ferrolite_replica::node::peers::net_peers::NetPeers;
     }
     pub mod open {
-        pub use ferrolite_replica::node::open::{
+        pub use ferrolite_replica::node::startup::open::{
             DATABASE_FILE, Lock, Node, NodeOptions, Origin, WAL_DIR, create_durably,
         };
     }
     pub mod outbox {
-        pub use ferrolite_replica::node::outbox::Outbox;
+        pub use ferrolite_replica::node::threads::outbox::Outbox;
     }
     #[doc(hidden)]
     pub mod pending {
         pub use ferrolite_replica::node::pending::Pending;
     }
     pub mod pins {
-        pub use ferrolite_replica::node::pins::{Lent, Pin, Pins};
+        pub use ferrolite_replica::node::snapshots::pins::{Lent, Pin, Pins};
     }
     pub mod quarantine {
-        pub use ferrolite_replica::node::quarantine::{Hash, Quarantine};
+        pub use ferrolite_replica::node::repair::quarantine::{Hash, Quarantine};
     }
     pub mod raft_peers {
         #[doc(hidden)]
-        pub use ferrolite_replica::node::raft_peers::ArrivedCopy;
-        pub use ferrolite_replica::node::raft_peers::{PeerNetwork, PeerNotes};
+        pub use ferrolite_replica::node::peers::raft_peers::ArrivedCopy;
+        pub use ferrolite_replica::node::peers::raft_peers::{PeerNetwork, PeerNotes};
     }
     pub mod raft_thread {
-        pub use ferrolite_replica::node::raft_thread::{
+        pub use ferrolite_replica::node::threads::raft_thread::{
             LogBounds, RAFT_INBOX_MAX, RaftInput, RaftThread,
         };
     }
     pub mod recover {
-        pub use ferrolite_replica::node::recover::{
+        pub use ferrolite_replica::node::startup::recover::{
             OpenError, Store, known_incarnation, set_aside,
         };
     }
@@ -202,7 +208,7 @@ pub mod node {
         pub use ferrolite_replica::node::slow_log::SlowLog;
     }
     pub mod snapshot_in {
-        pub use ferrolite_replica::node::snapshot_in::receive;
+        pub use ferrolite_replica::node::snapshots::snapshot_in::receive;
     }
     pub mod space {
         pub use ferrolite_replica::node::space::{Disk, Space, is_used_up, watch_for_end};
@@ -210,7 +216,7 @@ pub mod node {
         pub use ferrolite_replica::node::space::{Level, lacks_room, start_again_with_room};
     }
     pub mod spawn {
-        pub use ferrolite_replica::node::spawn::{
+        pub use ferrolite_replica::node::threads::spawn::{
             end_process, spawn_critical, stop_for_full_disk, stop_for_temporary_files, stop_process,
         };
     }
@@ -222,20 +228,20 @@ pub mod node {
         };
     }
     pub mod status {
-        pub use ferrolite_replica::node::status::{PeerContact, RaftStatus};
+        pub use ferrolite_replica::node::state::status::{PeerContact, RaftStatus};
     }
     pub mod suspect {
-        pub use ferrolite_replica::node::suspect::{fate, watch};
+        pub use ferrolite_replica::node::repair::suspect::{fate, watch};
     }
     pub mod verify {
         #[doc(hidden)]
-        pub use ferrolite_replica::node::verify::hash_in_background;
-        pub use ferrolite_replica::node::verify::{
+        pub use ferrolite_replica::node::repair::verify::hash_in_background;
+        pub use ferrolite_replica::node::repair::verify::{
             BUSY, CheckDone, Hashes, Report, Verifier, VerifierHandle,
         };
     }
     pub mod wal_thread {
-        pub use ferrolite_replica::node::wal_thread::{
+        pub use ferrolite_replica::node::threads::wal_thread::{
             ARCHIVE_LOG_BYTES_MAX, LOG_BYTES_KEPT, LOG_BYTES_KEPT_TIGHT, READ_BYTES_MAX,
             WAL_INBOX_MAX, WalInput, WalThread,
         };

@@ -22,7 +22,7 @@ pub mod db {
         pub use ferrolite_sql::changes::{Place, PlacedChange};
     }
     pub mod dump {
-        pub use ferrolite_sql::dump::{logical_dump, logical_hash};
+        pub use ferrolite_sql::integrity::dump::{logical_dump, logical_hash};
     }
     pub mod extensions {
         pub use ferrolite_sql::extensions::{
@@ -31,7 +31,7 @@ pub mod db {
         };
     }
     pub mod hash {
-        pub use ferrolite_sql::hash::{HashSource, LogicalHash, Pace, of_connection};
+        pub use ferrolite_sql::integrity::hash::{HashSource, LogicalHash, Pace, of_connection};
     }
     pub mod limits {
         pub use ferrolite_sql::limits::{
@@ -50,12 +50,12 @@ pub mod db {
         };
     }
     pub mod slow {
-        pub use ferrolite_sql::slow::{
+        pub use ferrolite_sql::monitor::slow::{
             SlowSql, beginning, stop, take_left_out, watch, without_values,
         };
     }
     pub mod split {
-        pub use ferrolite_sql::split::{first, statements};
+        pub use ferrolite_sql::language::split::{first, statements};
     }
     pub mod sqlite {
         pub use ferrolite_sql::sqlite::{
@@ -95,18 +95,18 @@ pub mod db {
         }
     }
     pub mod syntax {
-        pub use ferrolite_sql::syntax::{SyntaxChecker, SyntaxError};
+        pub use ferrolite_sql::language::syntax::{SyntaxChecker, SyntaxError};
     }
     pub mod tables {
-        pub use ferrolite_sql::tables::{TableClock, TableSet};
+        pub use ferrolite_sql::changes::tables::{TableClock, TableSet};
     }
     pub mod tokens {
-        pub use ferrolite_sql::tokens::{
+        pub use ferrolite_sql::language::tokens::{
             Leading, Token, Tokens, ends_what_it_begins, has_effect, last_name, leading, mentions,
         };
     }
     pub mod version {
-        pub use ferrolite_sql::version::sqlite_version;
+        pub use ferrolite_sql::sqlite::version::sqlite_version;
     }
 }
 

@@ -12,7 +12,7 @@ use crate::message::{Message, counted};
 use crate::target::{Sql, Target};
 use crossbeam_channel::{Sender, bounded};
 use ferrolite_base::command::Value;
-use ferrolite_sql::quote::identifier;
+use ferrolite_sql::language::quote::identifier;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

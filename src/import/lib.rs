@@ -36,8 +36,6 @@ mod dump;
 mod escape;
 mod first_pass;
 mod fuzz;
-#[cfg(test)]
-mod guess_tests;
 mod header;
 mod infer;
 mod layout;
@@ -47,8 +45,6 @@ mod message;
 mod number;
 mod options;
 mod plan;
-#[cfg(test)]
-mod property_tests;
 mod read;
 mod record;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use crate::message::Message;
 use crate::plan::Plan;
 use crate::read::TableReader;
 use crate::target::{Target, run_all};
-use ferrolite_sql::quote::identifier;
+use ferrolite_sql::language::quote::identifier;
 use std::sync::Arc;
 
 /// A longer definition of a table has a line for each column.

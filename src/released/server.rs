@@ -13,7 +13,7 @@ pub mod opening {
     use ferrolite_replica::cluster::Cluster;
     use ferrolite_replica::coordinator::Coordinator;
     use ferrolite_replica::node::Node;
-    use ferrolite_replica::node::open::Lock;
+    use ferrolite_replica::node::startup::open::Lock;
     use ferrolite_services::backup::periodic::Restore;
     use ferrolite_transport::net::Net;
     use std::sync::Arc;

@@ -29,26 +29,27 @@
 //! |---|---|---|
 //! | `raft-wal/*.wal` | 1 | the crate `raft` |
 //! | `node-identity`, and its copy | 2; reads 1 | `cluster::identity` |
-//! | `other-history`, `outlived` | 1 | `cluster::conflicts` |
-//! | `superseded` | 1 | `cluster::superseded` |
-//! | `claimed`, `reaped` | JSON | `cluster::claimed`, `cluster::reaped` |
-//! | `raft/peers.json` | as in rqlite | `cluster::peers_json` |
+//! | `other-history`, `outlived` | 1 | `cluster::histories::conflicts` |
+//! | `superseded` | 1 | `cluster::histories::superseded` |
+//! | `claimed`, `reaped` | JSON | `cluster::recovery::claimed`, `cluster::membership::reaped` |
+//! | `raft/peers.json` | as in rqlite | `cluster::recovery::peers_json` |
 //! | `last-build` | 1 | `node::upgrade::last_build` |
-//! | `backup-origin` | 1, JSON | `node::epoch` |
-//! | `applying` | 1 | `node::crash_note` |
-//! | `quarantine` | 1, also if its last line names none | `node::quarantine` |
-//! | `database-hash` | `content_format` in `last-build` | `node::quarantine` |
-//! | `set-aside`, `put-back` | none | `node::retire` |
-//! | `diverged-*/` | none | `node::diverged_database` |
-//! | `snapshot-sender` | none | `node::verify::origin` |
+//! | `backup-origin` | 1, JSON | `node::history::epoch` |
+//! | `applying` | 1 | `node::repair::crash_note` |
+//! | `quarantine` | 1, also if its last line names none | `node::repair::quarantine` |
+//! | `database-hash` | `content_format` in `last-build` | `node::repair::quarantine` |
+//! | `set-aside`, `put-back` | none | `node::startup::retire` |
+//! | `diverged-*/` | none | `node::repair::diverged_database` |
+//! | `snapshot-sender` | none | `node::repair::verify::origin` |
 //!
 //! These calls between nodes have their own formats:
 //!
-//! - `cluster::neighbours` and `coordinator::activity`: JSON. Release 0.2.0 refuses them.
-//! - `coordinator::backup_now`: text and JSON. Release 0.4.0 refuses them.
-//! - `coordinator::delegated_read`: feature level 4.
-//! - `node::verify::watch`: feature level 5.
-//! - `node::verify::agreement`, `coordinator::free_space`, and the reservation in
+//! - `cluster::histories::neighbours` and `coordinator::activity`: JSON. Release 0.2.0 refuses
+//!   them.
+//! - `coordinator::backup::backup_now`: text and JSON. Release 0.4.0 refuses them.
+//! - `coordinator::read::delegated_read`: feature level 4.
+//! - `node::repair::verify::watch`: feature level 5.
+//! - `node::repair::verify::agreement`, `coordinator::space::free_space`, and the reservation in
 //!   `coordinator::session::claim`: feature level 6.
 
 pub mod activity;

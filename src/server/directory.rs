@@ -20,9 +20,11 @@
 use ferrolite_base::config::Config;
 use ferrolite_base::sys::access;
 use ferrolite_replica::cluster::identity::IDENTITY_FILE;
-use ferrolite_replica::cluster::peers_json::RECOVERY_DIR;
-use ferrolite_replica::node::open::{DATABASE_FILE, WAL_DIR};
-use ferrolite_replica::node::{crash_note, foreign, upgrade};
+use ferrolite_replica::cluster::recovery::peers_json::RECOVERY_DIR;
+use ferrolite_replica::node::repair::crash_note;
+use ferrolite_replica::node::startup::foreign;
+use ferrolite_replica::node::startup::open::{DATABASE_FILE, WAL_DIR};
+use ferrolite_replica::node::upgrade;
 use ferrolite_services::backup::continuous;
 use ferrolite_services::backup::rqlite::first_start;
 use std::os::unix::fs::MetadataExt;

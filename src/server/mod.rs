@@ -12,20 +12,20 @@
 //! | `http-N` | `api::engine` |
 //! | `http-accept` | `api::engine::acceptor` |
 //! | `http-spare` | `api::engine::spare` |
-//! | `raft` | `node::raft_thread` |
-//! | `wal` | `node::wal_thread` |
-//! | `applier` | `node::applier_thread` |
+//! | `raft` | `node::threads::raft_thread` |
+//! | `wal` | `node::threads::wal_thread` |
+//! | `applier` | `node::threads::applier_thread` |
 //! | `checkpoint` | `sql::apply::checkpointer` |
 //! | `prefetch` | `sql::session::prefetch` |
-//! | `validate` | `node::validator` |
+//! | `validate` | `node::threads::validator` |
 //! | `disk` | `coordinator::space` |
 //! | `tabular` | `import::batches` |
 //! | `slow` | `node::slow_log` |
 //! | `otlp` | `otlp` |
 //! | `maintenance` | `node::maintenance` |
-//! | `scrub` | `node::damage::scrub` |
-//! | `repair` | `node::damage::repair` |
-//! | `verify`, `hash` | `node::verify` |
+//! | `scrub` | `node::repair::damage::scrub` |
+//! | `repair` | `node::repair::damage::repair` |
+//! | `verify`, `hash` | `node::repair::verify` |
 //! | `archive`, `archive-test`, `archive-audit`, `archive-delete` | `backup::continuous::archiver` |
 //! | `archive-base` | `backup::continuous::archiver::bases` |
 //! | `archive-gaps` | `backup::continuous::archiver::gaps` |
@@ -37,25 +37,25 @@
 //! | `cdc` | `changes::cdc::service` |
 //! | `reload` | `sys::reload` |
 //! | `revoke` | `api::revocation` |
-//! | `snapshot-<peer>` | `node::net_peers` |
-//! | `extensions` | `node::extensions` |
+//! | `snapshot-<peer>` | `node::peers::net_peers` |
+//! | `extensions` | `node::upgrade::extensions` |
 //! | `upgrade` | `node::upgrade` |
-//! | `clock` | `coordinator::clock_skew` |
-//! | `suspect` | `node::suspect` |
+//! | `clock` | `coordinator::status::clock_skew` |
+//! | `suspect` | `node::repair::suspect` |
 //! | `import` | `backup::rqlite::first_start` |
 //! | `backup`, `backup-read` | `backup::periodic::service` |
-//! | `backup-now`, `backup-last` | `coordinator::backup_now`, `backup::last` |
+//! | `backup-now`, `backup-last` | `coordinator::backup::backup_now`, `backup::last` |
 //! | `restore` | `backup::periodic::restore` |
 //! | `timer` | `coordinator::timer` |
 //! | `cancel` | `coordinator::activity` |
 //! | `queue` | `coordinator::queue::thread` |
-//! | `join`, `announce` | `cluster::announce` |
-//! | `histories` | `cluster::watch` |
-//! | `reaper` | `cluster::reaper` |
-//! | `reaped` | `cluster::reaped` |
+//! | `join`, `announce` | `cluster::formation::announce` |
+//! | `histories` | `cluster::histories::watch` |
+//! | `reaper` | `cluster::membership::reaper` |
+//! | `reaped` | `cluster::membership::reaped` |
 //! | `report` | `cluster` |
-//! | `disco`, `http-probe` | `cluster::disco::lookup_thread`, `cluster::probe` |
-//! | `cluster-admin` | `cluster::admin_threads` |
+//! | `disco`, `http-probe` | `cluster::disco::lookup_thread`, `cluster::addresses::probe` |
+//! | `cluster-admin` | `cluster::runtime::admin_threads` |
 //! | `net-*`, `peer-*`, `bulk-*`, `call-*`, `resolve` | `net` |
 //! | `fetch` | `net::fetch_out` |
 //! | `log`, `log-direct` | `telemetry::logging` |
@@ -92,9 +92,10 @@ use ferrolite_base::sys::reload::Reloader;
 use ferrolite_base::sys::{budget, busy_poll};
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::tls::{NodeCertificates, NodeTls};
-use ferrolite_replica::cluster::{self, lan_address};
+use ferrolite_replica::cluster;
+use ferrolite_replica::cluster::addresses::lan_address;
 use ferrolite_replica::coordinator::Coordinator;
-use ferrolite_replica::node::crash_note::blame_machine;
+use ferrolite_replica::node::repair::crash_note::blame_machine;
 use ferrolite_replica::node::space::{self, Disk};
 use ferrolite_services::backup::last;
 use ferrolite_services::changes::cdc::Cdc;
@@ -209,7 +210,7 @@ fn run_until_signal(config: &ServerConfig, launch: &Launch) -> Result<()> {
 enum Event {
     Signal(&'static str),
     /// The node belongs to another cluster. It joins that cluster at its next start (see
-    /// `cluster::claimed`).
+    /// `cluster::recovery::claimed`).
     Claimed,
     /// The machine has another address (`-disco-mode=lan`). The node tells the others at its next
     /// start.

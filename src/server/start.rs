@@ -17,14 +17,13 @@ use ferrolite_base::tls::NodeTls;
 use ferrolite_replica::cluster::disco::{self, Discovery};
 use ferrolite_replica::cluster::{Cluster, ClusterSettings, NetAsk};
 use ferrolite_replica::coordinator::Coordinator;
-use ferrolite_replica::coordinator::inbound::Inbound;
+use ferrolite_replica::coordinator::routing::inbound::Inbound;
 use ferrolite_replica::coordinator::space::SpaceWatch;
 use ferrolite_replica::coordinator::timer::Timer;
+use ferrolite_replica::node::history::change_list;
+use ferrolite_replica::node::repair::verify::Verifier;
 use ferrolite_replica::node::slow_log::SlowLog;
-use ferrolite_replica::node::verify::Verifier;
-use ferrolite_replica::node::{
-    Maintenance, MaintenanceOptions, Node, ReceiverOfChanges, change_list,
-};
+use ferrolite_replica::node::{Maintenance, MaintenanceOptions, Node, ReceiverOfChanges};
 use ferrolite_services::backup::continuous::{self, Archive, Archiving, History};
 use ferrolite_services::backup::last::LastBackup;
 use ferrolite_services::backup::periodic::{Backups, Plan, Restore};

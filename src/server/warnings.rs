@@ -6,7 +6,8 @@ use ferrolite_base::config::warnings::of_join_address;
 use ferrolite_base::config::{Config, NodeProtection};
 use ferrolite_base::tls::warnings as certificates;
 use ferrolite_replica::cluster::open::StartError;
-use ferrolite_replica::cluster::{FormError, disco, peers_json};
+use ferrolite_replica::cluster::recovery::peers_json;
+use ferrolite_replica::cluster::{FormError, disco};
 use ferrolite_replica::node::Node;
 use ferrolite_services::changes::cdc;
 

@@ -27,8 +27,8 @@
 //! returns it. A file that is damaged on one node is noticed in case 1, by the damage that SQLite
 //! reports, or when the schema is read again. Then the process stops. That is always safe and needs
 //! no agreement between the nodes. If an entry stops all nodes in this way, they agree to let it
-//! fail (`node::suspect`). If a machine reads wrong data without noticing, the result can still be
-//! wrong, as it can be without any error. The divergence check finds that.
+//! fail (`node::repair::suspect`). If a machine reads wrong data without noticing, the result can
+//! still be wrong, as it can be without any error. The divergence check finds that.
 //!
 //! An error that is returned leaves nothing behind. If a change of the schema fails, all of its
 //! rows in `sqlite_schema` are undone, by a savepoint or the whole transaction, before any other

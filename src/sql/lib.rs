@@ -29,8 +29,8 @@
 //! | `transfer` | the database as a snapshot for another node, out and in |
 //! | [`undo`] | the SQL that takes back the difference between two states |
 //! | `checksums` | finds pages that the disk has damaged |
-//! | [`hash`], `digest`, [`dump`] | comparing the databases of nodes |
-//! | [`tables`] | sets of tables, and when they were last written |
+//! | [`integrity::hash`], `digest`, [`integrity::dump`] | comparing the databases of nodes |
+//! | [`changes::tables`] | sets of tables, and when they were last written |
 //! | [`sqlite`] | a safe layer over SQLite's C interface |
 //!
 //! `writer` uses `apply`, which uses `policy` and `own_table`, and all of them use `sqlite`. `load`
@@ -90,51 +90,32 @@
 //! between sound replicas.
 
 mod apply;
-pub mod applying;
 pub mod backup;
-mod bind;
 pub mod build_check;
 mod builtins;
-mod change_cursor;
 pub mod changes;
-#[cfg(test)]
-mod changes_tests;
-pub mod checksums;
-pub mod digest;
-mod disk;
-pub mod dump;
 pub mod extensions;
 mod fatal;
-mod growth;
-pub mod hash;
+pub mod integrity;
 pub mod json;
+pub mod language;
 pub mod limits;
 pub mod load;
+pub mod monitor;
 mod own_table;
 pub mod policy;
-pub mod quote;
 mod read;
 mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
 pub mod session;
-mod shortage;
-pub mod slow;
 mod snapshot;
-pub mod spill;
-pub mod split;
+pub mod space;
 pub mod sqlite;
-mod status;
-mod structure;
-pub mod syntax;
 mod table_info;
-pub mod tables;
-pub mod tokens;
 pub mod transfer;
 pub mod undo;
-pub mod version;
-mod wal_damage;
 mod writer;
 
 #[doc(hidden)]
@@ -147,8 +128,9 @@ pub(crate) use apply::statement::{TEXT_MEMORY, TEXT_TOO_LARGE};
 pub use apply::supervision::Supervised;
 pub use fatal::Fatal;
 pub use ferrolite_base::command::Outcome;
-pub use growth::{begins_with_vacuum, may_grow, statements_may_grow};
-pub use hash::{HashSource, LogicalHash};
+pub use integrity::hash::{HashSource, LogicalHash};
+pub use integrity::structure::check_structure;
+pub use monitor::status::{DbStatus, FileSpace};
 pub use own_table::extensions::InForce;
 pub use own_table::record::skipped_max;
 pub use policy::grants::{Restriction, is_refusal};
@@ -156,36 +138,17 @@ pub use policy::pragma::is_disallowed_pragma;
 pub use read::pool::{LongRead, ReadError, ReaderOptions, Readers};
 pub use read::reader::TEXT_READ_CANCELLED;
 pub(crate) use read::reader::TEXT_READ_MEMORY;
-pub use shortage::SpaceShortage;
 pub use snapshot::{check_integrity, check_pages, last_write};
+pub use space::growth::{begins_with_vacuum, may_grow, statements_may_grow};
+pub use space::shortage::SpaceShortage;
 pub use sqlite::disk_space::DiskSpace;
 pub use sqlite::pace;
-pub use status::{DbStatus, FileSpace};
-pub use structure::check_structure;
 pub use transfer::delta;
 pub use transfer::reader::{SnapshotHeader, SnapshotReader};
 pub use transfer::writer::{Incoming, SnapshotWriter};
 pub use writer::{AppliedState, Writer, WriterOptions};
 
-#[cfg(test)]
-mod applying_tests;
-#[cfg(test)]
-mod checkpoints_tests;
-#[cfg(test)]
-mod checksums_tests;
-#[cfg(test)]
-mod exactness_tests;
-#[cfg(test)]
-mod grants_tests;
-#[cfg(test)]
-mod hash_tests;
-#[cfg(test)]
-mod shared_cache_tests;
-#[cfg(test)]
-mod tables_tests;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod wal_squashing_tests;

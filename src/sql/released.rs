@@ -4,12 +4,12 @@ use crate::load::Upload;
 use crate::{ReadError, Readers};
 use std::path::Path;
 
-pub use crate::status::FileSpace as FileRoom;
+pub use crate::monitor::status::FileSpace as FileRoom;
 pub use crate::transfer::reader::{SnapshotHeader as CopyMeta, SnapshotReader as CopySource};
 pub use crate::transfer::writer::SnapshotWriter as CopyTarget;
 
 pub(crate) mod changes {
-    pub use crate::change_cursor::{Cursor as Place, ListedChange as PlacedChange};
+    pub use crate::changes::cursor::{Cursor as Place, ListedChange as PlacedChange};
 }
 
 pub(crate) mod load {

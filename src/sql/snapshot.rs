@@ -3,9 +3,9 @@
 //! Any thread; one thread at a time. While it exists, SQLite cannot reset the WAL, so it must not
 //! exist for long. It must be dropped before the database file is replaced.
 
-use crate::checksums;
 use crate::extensions::add_for_reads;
 use crate::fatal::Fatal;
+use crate::integrity::checksums;
 use crate::own_table::extensions::InForce;
 use crate::own_table::record::{self, Record};
 use crate::sqlite::{Access, Connection, checking_vfs};

@@ -4,7 +4,7 @@
 //! Our own SQL must not ask `pragma_table_info(...)` and its like. If a client has a table of that
 //! name, SQLite takes the table, and the query fails.
 
-use crate::quote::literal;
+use crate::language::quote::literal;
 use crate::sqlite::{Connection, PreparedStatement, SqliteError};
 use ferrolite_base::command::ValueRef;
 

@@ -1,6 +1,7 @@
 //! A database for tests, to which they apply entries without a log.
 
-use crate::{Item, Outcome, Writer, WriterOptions, dump};
+use crate::integrity::dump;
+use crate::{Item, Outcome, Writer, WriterOptions};
 use ferrolite_base::command::{Action, Command, Request, Statement, StatementResult, Value};
 use ferrolite_base::sys::testing::Scratch;
 use raft::{ClusterId, Index, LogId, Term};

@@ -1,5 +1,5 @@
 //! Statements that once crashed the process when they were applied, and again at every start,
-//! tested against the real binary. `src/sql/poison_tests.rs` tests each case separately.
+//! tested against the real binary. `src/sql/tests/poison.rs` tests each case separately.
 //!
 //! Prevents: a log entry that makes every restart fail.
 

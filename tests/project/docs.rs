@@ -401,23 +401,26 @@ fn crates() -> impl Iterator<Item = PathBuf> {
     inner.filter(|dir| dir.join("lib.rs").exists()).chain([root().join("src")])
 }
 
-/// Whether `node::wal_thread` or `sql::load::Upload` is in `src/`. Paths of libraries pass.
+/// Whether `node::threads::wal_thread` or `sql::load::Upload` is in `src/`. Paths of libraries
+/// pass.
 fn is_in_the_code(name: &str) -> bool {
-    crates().all(|dir| fits_crate(dir, name))
+    let first = name.split("::").next().unwrap();
+    let mut homes = crates().filter(|dir| source(&dir.join(first)).is_some()).peekable();
+    homes.peek().is_none() || homes.any(|dir| fits_crate(dir, name))
 }
 
-/// False if the crate has the first module of the path, but not the rest.
+/// The text of a module or of a crate's root.
+fn source(module: &Path) -> Option<String> {
+    let files = [module.with_extension("rs"), module.join("mod.rs"), module.join("lib.rs")];
+    files.iter().find_map(|file| fs::read_to_string(file).ok())
+}
+
 fn fits_crate(mut module: PathBuf, name: &str) -> bool {
-    let source = |module: &Path| {
-        fs::read_to_string(module.with_extension("rs"))
-            .or_else(|_| fs::read_to_string(module.join("mod.rs")))
-    };
-    for (depth, part) in name.split("::").enumerate() {
-        if source(&module.join(part)).is_err() {
+    for part in name.split("::") {
+        if source(&module.join(part)).is_none() {
             let text = source(&module).unwrap_or_default();
             let mut words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
-            let is_item = part.starts_with(char::is_uppercase) && words.any(|word| word == part);
-            return depth == 0 || is_item;
+            return part.starts_with(char::is_uppercase) && words.any(|word| word == part);
         }
         module.push(part);
     }
@@ -427,6 +430,7 @@ fn fits_crate(mut module: PathBuf, name: &str) -> bool {
 #[test]
 fn the_modules_and_source_files_that_pages_name_exist() {
     assert!(is_in_the_code("sql::load") && !is_in_the_code("cluster::desk"));
+    assert!(!is_in_the_code("sql::desk"));
     let mut missing = Vec::new();
     for (page, text) in pages() {
         for name in text.split('`').filter(|name| !name.contains([' ', '\n', '*'])) {

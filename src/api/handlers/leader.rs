@@ -8,7 +8,7 @@ use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use crate::{errors, headers};
 use ferrolite_replica::coordinator::Error;
-use ferrolite_replica::coordinator::peers::NodeReport;
+use ferrolite_replica::coordinator::routing::peers::NodeReport;
 use serde_json::Value;
 
 pub fn handle(call: ApiCall, reply: ApiReply) {

@@ -8,7 +8,7 @@ use crate::params::Flag;
 use crate::reply::{self, ApiReply};
 use ferrolite_base::text::duration;
 use ferrolite_replica::coordinator::Error;
-use ferrolite_replica::coordinator::peers::NodeReport;
+use ferrolite_replica::coordinator::routing::peers::NodeReport;
 use ferrolite_sql::json::{self, ObjectWriter};
 
 pub fn handle(call: ApiCall, reply: ApiReply) {

@@ -14,7 +14,7 @@ use ferrolite_base::command::{
     Code, Column, Request, ResultSink, SinkFull, SqlError, Statement, ValueRef,
 };
 use ferrolite_base::telemetry::alarms::ActiveAlarm;
-use ferrolite_replica::coordinator::readiness::READ_WAIT_DEFAULT;
+use ferrolite_replica::coordinator::read::readiness::READ_WAIT_DEFAULT;
 use ferrolite_replica::coordinator::{Consistency, Coordinator, Error, ReadPermit, RequestOptions};
 use raft::Index;
 use std::time::Duration;

@@ -27,7 +27,7 @@ use ferrolite_base::command::{FeatureLevel, SessionState};
 use ferrolite_base::config::ServerConfig;
 use ferrolite_base::sys::admission::Permit;
 use ferrolite_base::sys::budget;
-use ferrolite_replica::coordinator::relay::{NodeTag, node_tag};
+use ferrolite_replica::coordinator::routing::relay::{NodeTag, node_tag};
 use ferrolite_replica::coordinator::{
     Answer, Coordinator, Progress, RequestOptions, ServeWrites, Session,
 };

@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ferrolite_base::auth::Credentials;
 use ferrolite_base::command::SessionState;
-use ferrolite_replica::coordinator::relay::NodeTag;
+use ferrolite_replica::coordinator::routing::relay::NodeTag;
 use raft::Index;
 
 pub(super) type StreamId = [u8; 16];

@@ -7,8 +7,8 @@
 //! users are replaced at once.
 //!
 //! Access is checked in two places: `api::front` checks a client's request, and
-//! `coordinator::inbound` checks what another node forwards. No password may reach the log, so that
-//! every type that holds one hides it in `Debug`.
+//! `coordinator::routing::inbound` checks what another node forwards. No password may reach the
+//! log, so that every type that holds one hides it in `Debug`.
 
 mod attempts;
 mod cache;

@@ -70,13 +70,13 @@ pub enum Action {
     /// Runs `PRAGMA optimize` with this mask. Every node must run it at the same index, because new
     /// statistics change query plans.
     Optimize { mask: u32 },
-    /// Computes the hash of the database's content at this index (`sql::hash`). Changes nothing,
-    /// but it ends the applier's batch, so that later entries are not in the hash.
+    /// Computes the hash of the database's content at this index (`sql::integrity::hash`). Changes
+    /// nothing, but it ends the applier's batch, so that later entries are not in the hash.
     Hash,
     /// The hash at `index` that the majority of the nodes has. Changes nothing.
     Verdict { index: Index, hash: [u8; 32] },
     /// Lets an earlier entry fail instead of being applied, because nodes crashed when they applied
-    /// it (`node::suspect`). Changes nothing itself.
+    /// it (`node::repair::suspect`). Changes nothing itself.
     Skip { entry: LogId },
     /// `/db/load` with SQL. It is executed like `Execute`, but BEGIN, COMMIT and ROLLBACK work, and
     /// `PRAGMA foreign_keys` is valid until the end. Returns the numbers of a write, never rows.
@@ -101,8 +101,8 @@ pub enum Action {
     /// An interactive transaction that the leader has decided to commit. Its outcome is like that
     /// of a batch, with the result of the COMMIT alone.
     Commit(Commit),
-    /// Says whether a long statement of an earlier entry commits (`sql::applying`). Changes nothing
-    /// itself.
+    /// Says whether a long statement of an earlier entry commits (`sql::monitor::applying`).
+    /// Changes nothing itself.
     Decide(super::Decision),
     /// Like `Script`, for SQL whose parts were stored.
     LoadScript(LoadScript),

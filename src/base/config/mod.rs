@@ -43,7 +43,7 @@ pub struct Config {
     /// Absolute path of the data directory. It may not exist yet.
     pub data_dir: PathBuf,
     /// Without `-node-id` it is the advertised Raft address. Empty only with `-disco-mode=lan`,
-    /// until `cluster::lan_address` has found a name.
+    /// until `cluster::addresses::lan_address` has found a name.
     pub node_id: String,
     pub auth: AuthConfig,
     pub http: HttpConfig,

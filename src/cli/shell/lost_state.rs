@@ -1,9 +1,9 @@
 //! Notices statements that rely on what a connection of SQLite keeps, but a node forgets at the end
 //! of a transaction: the counters of earlier writes, and temporary objects.
 
+use ferrolite_sql::language::tokens::{Token, Tokens};
 use ferrolite_sql::policy::authorizer::TEXT_TEMP;
 use ferrolite_sql::session::kind::{self, Kind};
-use ferrolite_sql::tokens::{Token, Tokens};
 
 const COUNTERS: [&str; 3] = ["last_insert_rowid", "changes", "total_changes"];
 

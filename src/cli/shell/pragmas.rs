@@ -1,9 +1,9 @@
 //! The PRAGMAs that hold for later statements. A node forgets them at the end of each request, so
 //! the shell sends them again with every request that they can affect.
 
+use ferrolite_sql::language::tokens::{Token, Tokens};
 use ferrolite_sql::policy::pragma;
 use ferrolite_sql::policy::settings::{FLAGS, PragmaSetting};
-use ferrolite_sql::tokens::{Token, Tokens};
 use std::collections::BTreeMap;
 
 /// The setting and its value, if the text is exactly one PRAGMA that sets something that holds.

@@ -1,6 +1,6 @@
 //! Recognises the statements that rebuild a table. Pure functions.
 
-use ferrolite_sql::tokens::{Token, Tokens};
+use ferrolite_sql::language::tokens::{Token, Tokens};
 
 /// What a statement does to a table.
 #[derive(PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Cuts what is typed, pasted or read from a file into statements and dot commands.
 
-use ferrolite_sql::split;
-use ferrolite_sql::tokens::Tokens;
+use ferrolite_sql::language::split;
+use ferrolite_sql::language::tokens::Tokens;
 
 /// Something to do.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 //! such as `ISOLATION LEVEL` and `READ ONLY`.
 
 use ferrolite_base::text::script::after_comments;
+use ferrolite_sql::language::tokens::pieces;
 use ferrolite_sql::session::kind::Kind;
-use ferrolite_sql::tokens::pieces;
 
 /// Clauses of other databases that the shell ignores. Every transaction is serializable.
 const IGNORED: &str = "WORK|ISOLATION LEVEL|SERIALIZABLE|REPEATABLE READ|READ COMMITTED|\

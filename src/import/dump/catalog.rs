@@ -3,7 +3,7 @@
 use crate::layout::TableColumn;
 use crate::message::Message;
 use crate::target::Database;
-use ferrolite_sql::quote::{identifier, literal};
+use ferrolite_sql::language::quote::{identifier, literal};
 use std::collections::HashMap;
 
 pub struct Existing {

@@ -6,7 +6,7 @@ use super::reader::{Field, Literal};
 use super::tokens::{Token, Words};
 use super::value::Type;
 use ferrolite_base::command::Value;
-use ferrolite_sql::quote;
+use ferrolite_sql::language::quote;
 
 /// A random UUID of version 4, in SQL that stock SQLite runs too.
 const UUID: &str = "(lower(printf('%s-%s-4%.3s-%X%.3s-%s', hex(randomblob(4)), hex(randomblob(2)), \

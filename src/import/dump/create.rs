@@ -7,7 +7,7 @@ use super::schema::{ForeignKey, Index, Table};
 use super::tokens::Name;
 use crate::layout;
 use crate::message::Message;
-use ferrolite_sql::quote::{identifier, literal};
+use ferrolite_sql::language::quote::{identifier, literal};
 use std::collections::HashSet;
 
 pub struct Creator<'a> {

@@ -9,7 +9,7 @@ use crate::batches::Insert;
 use crate::message::{Message, TEXT_CHANGED, counted};
 use crate::target::Database;
 use ferrolite_base::command::Value;
-use ferrolite_sql::quote::literal;
+use ferrolite_sql::language::quote::literal;
 use std::sync::Arc;
 
 /// How rows of one shape are written.

@@ -2,7 +2,7 @@
 //!
 //! Patterns have `|` between them. `^` is the start of a statement, and `?` a name.
 
-use ferrolite_sql::tokens::{Token, pieces};
+use ferrolite_sql::language::tokens::{Token, pieces};
 
 pub const OPENING_BYTES_MAX: usize = 4096;
 

@@ -13,7 +13,7 @@
 //! No other file tells the incarnation for certain, so a copy stands in if this one is damaged. It
 //! does not stand in for a file that was deleted.
 
-use crate::node::epoch::{Cause, Epoch};
+use crate::node::history::epoch::{Cause, Epoch};
 use ferrolite_base::sys::files::if_found;
 use ferrolite_base::sys::{durable, random};
 use raft::{ClusterId, Incarnation, Membership, NodeId};
@@ -21,7 +21,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The name of the file in the data directory.
-pub const IDENTITY_FILE: &str = crate::node::retire::IDENTITY_FILE;
+pub const IDENTITY_FILE: &str = crate::node::startup::retire::IDENTITY_FILE;
 
 const COPY_FILE: &str = "node-identity.copy";
 

@@ -29,58 +29,28 @@
 //! start, `reaper`, `report` and `histories` always. Each call that must wait runs on its own
 //! thread `cluster-admin`; their number is limited.
 
-mod admin_threads;
-mod admit;
-mod announce;
-mod ask;
-mod bootstrap;
-mod bootstrap_state;
-mod changes;
-pub mod claimed;
-mod conflicts;
-mod control;
+pub mod addresses;
 pub mod disco;
-mod driver;
-mod form;
+mod formation;
 mod histories;
 pub mod identity;
-mod jobs;
-mod join;
-pub mod lan_address;
-mod leave;
-mod lookup;
-mod neighbours;
+mod membership;
 pub mod open;
-pub mod peers_json;
-mod probe;
-mod readmit;
-mod reaped;
-mod reaper;
-mod recovery;
-mod register;
-pub mod rejoin;
-mod report;
-mod service;
-mod state;
-mod step;
-mod superseded;
-mod survivors;
-#[cfg(test)]
-pub(crate) mod tasks;
+pub mod recovery;
+pub(crate) mod runtime;
 #[cfg(test)]
 mod testing;
-mod watch;
 
-pub use ask::{Ask, Asked, NetAsk};
-pub(crate) use changes::step_down;
-pub use control::{CurrentMembership, NodeControl};
-pub use driver::Cluster;
-pub use form::{FormError, Formation};
-pub use join::JoinError;
-pub use leave::LEAVE_TIME_MAX;
-pub use state::Watched;
-pub use survivors::SurvivorStanding;
-pub(crate) use survivors::{Epochs, survey};
+pub use formation::form::{FormError, Formation};
+pub use formation::join::JoinError;
+pub(crate) use membership::changes::step_down;
+pub use membership::leave::LEAVE_TIME_MAX;
+pub use recovery::survivors::SurvivorStanding;
+pub(crate) use recovery::survivors::{Epochs, survey};
+pub use runtime::ask::{Ask, Asked, NetAsk};
+pub use runtime::control::{CurrentMembership, NodeControl};
+pub use runtime::driver::Cluster;
+pub use runtime::state::Watched;
 
 #[doc(hidden)]
 pub use crate::released::cluster::place;

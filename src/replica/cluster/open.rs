@@ -2,19 +2,23 @@
 //! operator may have decided something about them (`peers.json`, `-rejoin`), another cluster may
 //! know this node as its member, or another history may have replaced its own.
 
-use super::form::{Bootstrapper, FormError, Formation, Formed};
+use super::formation::form::{Bootstrapper, FormError, Formation, Formed};
+use super::histories::conflicts;
+use super::histories::neighbours::{HistoryRequest, Neighbour, inquire, inquire_with_leaders};
+use super::histories::superseded::Superseded;
+use super::histories::watch::Suspects;
 use super::histories::{Own, Verdict, decide};
+use super::identity;
 use super::identity::IdentityError;
-use super::neighbours::{HistoryRequest, Neighbour, inquire, inquire_with_leaders};
-use super::peers_json::{Peers, PeersError};
-use super::step::{Context, FOREVER, Step, check, look_up, sleep};
-use super::superseded::Superseded;
-use super::watch::Suspects;
-use super::{claimed, conflicts, identity};
+use super::recovery::claimed;
+use super::recovery::peers_json::{Peers, PeersError};
+use super::runtime::step::{Context, FOREVER, Step, check, look_up, sleep};
 use crate::coordinator::Coordinator;
-use crate::node::epoch::Mark;
-use crate::node::inventory::Inventory;
-use crate::node::{OpenError, Origin, Store, diverged_database, known_incarnation, retire};
+use crate::node::history::epoch::Mark;
+use crate::node::repair::diverged_database;
+use crate::node::startup::inventory::Inventory;
+use crate::node::startup::retire;
+use crate::node::{OpenError, Origin, Store, known_incarnation};
 use ferrolite_base::sys::durable;
 use ferrolite_transport::net::Claimant;
 use ferrolite_transport::net::handshake::clone_text;

@@ -1,13 +1,13 @@
 //! Helpers for the tests of this module.
 
-use super::changes::step_down;
-use super::control::LeadershipDone;
-use super::jobs::Jobs;
-use super::readmit::Removals;
-use super::service::handle_call;
-use super::state::ClusterState;
-use super::step::{Context, Step};
-use super::tasks::Tasks;
+use super::membership::changes::step_down;
+use super::membership::readmit::Removals;
+use super::membership::service::handle_call;
+use super::runtime::control::LeadershipDone;
+use super::runtime::jobs::Jobs;
+use super::runtime::state::ClusterState;
+use super::runtime::step::{Context, Step};
+use super::runtime::tasks::Tasks;
 use super::{Ask, Asked, ClusterSettings, CurrentMembership, Formation, NodeControl};
 use crate::node::Origin;
 use crate::node::PeerContact;

@@ -15,74 +15,48 @@
 mod access;
 pub mod activity;
 pub mod admin;
-mod alarms;
 pub mod backup;
-pub mod backup_now;
-pub mod clock_skew;
-mod conflicts;
-mod decision_requests;
-mod delegated_read;
+mod contention;
 pub mod error;
-mod fleet;
-mod free_space;
-mod grants;
-pub mod idempotency;
-pub mod inbound;
-mod leader;
-mod leaderless;
-mod links;
-pub mod load;
-mod lock_queue;
-mod log_fetch;
 mod machine;
 mod parts;
-mod peer_users;
-pub mod peers;
-mod pending;
 pub mod queue;
 pub mod read;
-pub mod readiness;
-pub mod relay;
 mod replica;
 pub(crate) mod request_options;
-mod restart;
-mod services;
+pub mod routing;
 mod session;
 pub mod space;
-mod statement_locks;
 pub mod status;
-mod submit;
-mod temporary_tables;
 pub mod timer;
-pub mod upgrade;
-pub mod verify;
 pub mod write;
 
+pub use admin::verify::{ServeChecks, VerifyDone};
 pub use admin::{AdminDone, AdminOptions, ServeAdmin};
+pub use backup::load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
 pub use backup::{
     BackupDone, BackupRequest, BackupStart, BackupStream, LeaderBackup, ServeBackups,
 };
 pub use error::Error;
+pub use ferrolite_sql::language::split::statements as split_statements;
+pub use ferrolite_sql::language::syntax::SyntaxChecker;
 pub use ferrolite_sql::load::upload::LoadSource;
 pub use ferrolite_sql::load::{
     ADVICE_JOINED, PACKED_START_BYTES, START_BYTES, UNPACKED_BYTES_MAX, file_bytes_max, has_magic,
     is_database, is_dump, is_joined_database, is_joined_text, is_packed, unpacked_start,
 };
-pub use ferrolite_sql::split::statements as split_statements;
-pub use ferrolite_sql::syntax::SyntaxChecker;
 pub use ferrolite_transport::net::call::ReadPurpose;
-pub use load::{BootStart, LoadDone, LoadRequest, LoadStart, ServeLoads};
-pub use peers::ReportNodes;
 pub use read::{PermitDone, ReadPermit, ServeReads};
 pub use replica::EdgeView;
 pub use request_options::{Consistency, RequestOptions};
+pub use routing::peers::ReportNodes;
 pub use session::{Answer, Progress, Ready, Session, Waiting, script_steps};
 pub use status::{ReportStatus, Service, StoreStatus};
-pub use verify::{ServeChecks, VerifyDone};
 pub use write::{ServeWrites, WriteDone, Written};
 
 use crate::node::NodeHandle;
-use crate::node::verify::VerifierHandle;
+use crate::node::repair::verify::VerifierHandle;
+use contention::statement_locks::StatementLocks;
 use ferrolite_base::command::Statement;
 use ferrolite_base::telemetry::alarms::{Alarm, AlarmRegistry};
 use ferrolite_transport::net::call::{Call, CallAnswer};
@@ -90,7 +64,6 @@ use ferrolite_transport::net::{Claimant, NetHandle};
 use parking_lot::Mutex;
 use raft::{ClusterId, LogId, Term};
 use replica::LocalReplica;
-use statement_locks::StatementLocks;
 use std::path::PathBuf;
 use std::sync::{Arc, Once, Weak};
 use std::time::{Duration, SystemTime};
@@ -170,18 +143,18 @@ pub struct Coordinator {
     #[doc(hidden)]
     pub replica: Arc<LocalReplica>,
     #[doc(hidden)]
-    pub restart: restart::Restart,
+    pub restart: routing::restart::Restart,
     #[doc(hidden)]
     pub parts: parts::Parts,
     #[doc(hidden)]
-    pub permissions: grants::Permissions,
+    pub permissions: access::grants::Permissions,
     #[doc(hidden)]
-    pub services: services::Services,
+    pub services: status::services::Services,
     #[doc(hidden)]
-    pub demands: backup_now::Demands,
+    pub demands: backup::backup_now::Demands,
     alarm_registry: AlarmRegistry,
     watches_leader: Once,
-    lag: readiness::Lag,
+    lag: read::readiness::Lag,
     cancellers: activity::Cancellers,
     contention: Contention,
     /// When a client of this node last received a whole backup.
@@ -192,8 +165,8 @@ pub struct Coordinator {
 
 /// What this node's transactions have in common, so that they get in each other's way less.
 struct Contention {
-    conflicts: conflicts::Conflicts,
-    lock_queue: lock_queue::LockQueue,
+    conflicts: contention::conflicts::Conflicts,
+    lock_queue: contention::lock_queue::LockQueue,
     single_inserts: session::SingleInserts,
     statement_locks: Arc<StatementLocks>,
 }
@@ -202,14 +175,14 @@ impl Coordinator {
     pub fn new(settings: CoordinatorSettings, timer: TimerHandle) -> Arc<Self> {
         let replica = Arc::new(LocalReplica::new(timer.clone()));
         Arc::new_cyclic(|me| Coordinator {
-            restart: restart::Restart::new(Arc::clone(&replica), settings.election_wait),
+            restart: routing::restart::Restart::new(Arc::clone(&replica), settings.election_wait),
             parts: Default::default(),
-            permissions: grants::Permissions::new(Arc::clone(&replica)),
+            permissions: access::grants::Permissions::new(Arc::clone(&replica)),
             services: Default::default(),
             demands: Default::default(),
             alarm_registry: AlarmRegistry::default(),
             watches_leader: Once::new(),
-            lag: readiness::Lag::default(),
+            lag: read::readiness::Lag::default(),
             cancellers: activity::Cancellers::new(Arc::clone(&replica)),
             contention: Contention {
                 conflicts: Default::default(),
@@ -249,16 +222,16 @@ impl Coordinator {
 
     /// The store is open: from now on requests are served.
     pub fn attach_node(&self, node: NodeHandle) {
-        decision_requests::send_reminders(self, &node);
+        write::decision_requests::send_reminders(self, &node);
         self.replica.attach(node.clone());
         self.watch_leader();
         if let Some(net) = self.parts.net.get().cloned() {
-            self.services.show(Arc::new(links::Links { node, net }), Alarm::PeerStalled);
+            self.services.show(Arc::new(status::links::Links { node, net }), Alarm::PeerStalled);
         }
     }
 
     fn watch_leader(&self) {
-        self.watches_leader.call_once(|| leaderless::Watch::default().poll_later(self));
+        self.watches_leader.call_once(|| routing::leaderless::Watch::default().poll_later(self));
     }
 
     /// Until a node is attached, this one is without a leader. Clients wait for one, and give up

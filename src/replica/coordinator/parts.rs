@@ -1,11 +1,11 @@
 //! The parts of a node that start later than its coordinator, and are attached to it then.
 
 use super::Membership;
-use super::delegated_read::Workers;
-use super::fleet::ListFleet;
-use super::log_fetch::LogServer;
-use super::relay::RelayReceiver;
-use crate::node::verify::VerifierHandle;
+use super::backup::log_fetch::LogServer;
+use super::read::delegated_read::Workers;
+use super::routing::relay::RelayReceiver;
+use super::status::fleet::ListFleet;
+use crate::node::repair::verify::VerifierHandle;
 use ferrolite_transport::net::{Calls, NetHandle};
 use std::sync::{Arc, OnceLock};
 

@@ -1,8 +1,8 @@
 //! The replica of this node as requests find it: open, or missing for a reason that depends on how
 //! far the start has come. An edge replica also refuses here what needs a leader. Any thread.
 
-use super::pending::Pending;
 use super::timer::TimerHandle;
+use super::timer::pending::Pending;
 use super::{Done, Error, ReadPermit};
 use crate::node::NodeHandle;
 use ferrolite_base::command::FeatureLevel;

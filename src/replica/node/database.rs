@@ -1,7 +1,7 @@
 //! The applier's database: a writer that can be replaced by a writer on another file.
 
-use super::diverged_database::Repair;
-use super::quarantine::Quarantine;
+use super::repair::diverged_database::Repair;
+use super::repair::quarantine::Quarantine;
 use super::space::Disk;
 use ferrolite_sql::transfer::swap::dir_of;
 use ferrolite_sql::transfer::writer::{INCOMING_FILE, discard};

@@ -4,23 +4,24 @@
 //! The layers above get an ordinary [`NodeHandle`], of a node that never has a leader. Each commit
 //! is synced before readers see it, because no log could bring it back after a power cut.
 
-use super::damage::scrub;
 use super::database::Database;
 use super::handle::NodeHandle;
-use super::inbox::inbox;
-use super::open::{DATABASE_FILE, NodeOptions, open_readers, shared_state};
-use super::spawn::{spawn_critical, stop_process};
-use super::verify::spawn_hash;
+use super::repair::damage::scrub;
+use super::repair::verify::spawn_hash;
+use super::startup::open::{DATABASE_FILE, NodeOptions, open_readers, shared_state};
+use super::threads::inbox::inbox;
+use super::threads::spawn::{spawn_critical, stop_process};
 use ferrolite_base::command::{Action, Decision, Extensions, FeatureLevel};
 use ferrolite_base::sys::clock;
-use ferrolite_sql::applying::Applying;
-use ferrolite_sql::digest::Mark;
+use ferrolite_sql::extensions;
+use ferrolite_sql::integrity::checksums;
+use ferrolite_sql::integrity::digest::Mark;
+use ferrolite_sql::monitor::applying::Applying;
 use ferrolite_sql::transfer::swap;
 use ferrolite_sql::transfer::writer::INCOMING_FILE;
 use ferrolite_sql::{
     Fatal, Incoming, Item, SnapshotReader, SpaceShortage, Supervised, Writer, WriterOptions,
 };
-use ferrolite_sql::{checksums, extensions};
 use raft::{ClusterId, Entry, LogId};
 use std::io;
 use std::path::Path;

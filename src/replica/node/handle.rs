@@ -1,9 +1,9 @@
 //! The only way to ask the node for something. Cheap to clone; any thread may call every method.
 
 use super::consensus::ReceivedSnapshot;
-use super::inbox::InboxSender;
-use super::raft_thread::RaftInput;
-use super::shared::SharedState;
+use super::state::shared::SharedState;
+use super::threads::inbox::InboxSender;
+use super::threads::raft_thread::RaftInput;
 use crossbeam_channel::{Receiver, SendTimeoutError};
 use ferrolite_base::command::{Action, Command, FeatureLevel, Repeat, RequestId, Tag, codec};
 use ferrolite_base::sys::{clock, oneshot};

@@ -2,8 +2,8 @@
 //! run at the same position in the log on every node. It also sees to it that the list of changes
 //! is as the flags want it, and closes idle read connections. Only the leader proposes something.
 
-use super::applier_thread::now_us;
-use super::change_list::for_receiver;
+use super::history::change_list::for_receiver;
+use super::threads::applier_thread::now_us;
 use super::{NodeError, NodeHandle};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
 use ferrolite_base::command::{Action, FeatureLevel, KeepChanges};

@@ -2,8 +2,8 @@
 //! into SQLite. Threads drive them, and a third writes the log to disk.
 //!
 //! Reading order: [`handle`] (the only way in), `shared` and [`state`] (what the parts show),
-//! `consensus`, `applier`, [`open`] (the start). The drivers are [`raft_thread`], [`wal_thread`]
-//! and [`applier_thread`]. They talk through bounded channels.
+//! `consensus`, `applier`, [`startup::open`] (the start). The drivers are [`threads::raft_thread`],
+//! [`threads::wal_thread`] and [`threads::applier_thread`]. They talk through bounded channels.
 //!
 //! # Channels
 //!
@@ -35,66 +35,29 @@
 //! A panic on `raft`, `wal`, `applier`, `validate` or `queue` aborts the process. A failed write or
 //! sync of the log or the database ends it with a message, unless the disk is full (`space`).
 
-pub mod applied;
 mod applier;
-pub mod applier_thread;
-pub mod backup;
-mod cancellations;
-pub mod change_list;
-mod check_schedule;
-pub mod clock;
 pub(crate) mod consensus;
-pub mod crash_note;
-pub(crate) mod damage;
 pub mod database;
-pub(crate) mod disk_state;
-pub(crate) mod diverged_database;
-mod early_apply;
 pub mod edge;
-pub mod epoch;
-pub mod extensions;
-pub mod foreign;
-pub(crate) mod free_space;
-mod freshness;
 pub mod handle;
-pub mod inbox;
-pub mod inventory;
-pub mod local_snapshot;
-pub mod log_read;
+pub mod history;
 pub mod maintenance;
-pub mod net_peers;
-pub mod open;
-pub mod outbox;
-pub mod pins;
-pub mod quarantine;
-pub mod raft_peers;
-pub mod raft_thread;
-#[cfg(test)]
-mod raft_thread_tests;
-pub mod recover;
-mod replica_mismatch;
-mod result_mismatch;
-pub mod retire;
-pub(crate) mod shared;
+pub mod peers;
+pub mod repair;
 pub mod slow_log;
-pub mod snapshot_in;
-pub(crate) mod snapshot_space;
+pub mod snapshots;
 pub mod space;
-pub mod spawn;
+pub mod startup;
 pub mod state;
-pub mod status;
-pub mod suspect;
+pub mod threads;
 pub mod upgrade;
-pub(crate) mod validator;
-pub mod verify;
-pub mod wal_thread;
 
 pub(crate) use consensus::CROWDED_WAIT_MAX;
 pub use handle::{ApplyDone, NodeError, NodeHandle};
 pub use maintenance::{Maintenance, MaintenanceOptions, ReceiverOfChanges};
-pub use open::{Node, NodeOptions, Origin};
-pub use recover::{OpenError, Store, known_incarnation, set_aside};
-pub use status::{PeerContact, RaftStatus};
+pub use startup::open::{Node, NodeOptions, Origin};
+pub use startup::recover::{OpenError, Store, known_incarnation, set_aside};
+pub use state::status::{PeerContact, RaftStatus};
 
 #[doc(hidden)]
 pub use crate::released::node::{pending, replay};

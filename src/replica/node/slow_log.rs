@@ -3,7 +3,7 @@
 
 use super::NodeHandle;
 use crossbeam_channel::Receiver;
-use ferrolite_sql::slow::{self, SlowSql};
+use ferrolite_sql::monitor::slow::{self, SlowSql};
 use std::io;
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};

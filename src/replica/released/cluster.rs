@@ -6,7 +6,7 @@ use raft::{ClusterId, LogId, Member, NodeId};
 use std::time::Instant;
 
 pub mod place {
-    pub use crate::cluster::lan_address::{POLL_INTERVAL as LOOK_INTERVAL, Watch, find};
+    pub use crate::cluster::addresses::lan_address::{POLL_INTERVAL as LOOK_INTERVAL, Watch, find};
 }
 
 pub(crate) mod disco {

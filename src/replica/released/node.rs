@@ -1,27 +1,27 @@
 //! Released names of `node`.
 
 use crate::node::NodeHandle;
-use crate::node::applier_thread::{ApplierInput, ApplierThread, CompactionPolicy, now_us};
-use crate::node::clock::EntryClock;
 use crate::node::consensus::{Effect, Effects, ReceivedSnapshot};
-use crate::node::crash_note::CrashNote;
 use crate::node::database::Database;
-use crate::node::inbox::{Inbox, InboxSender};
-use crate::node::local_snapshot::LocalSnapshot;
-use crate::node::outbox::Outbox;
-use crate::node::raft_peers::PeerNotes;
-use crate::node::raft_thread::{LogBounds, RaftInput, RaftThread};
-use crate::node::shared::SharedState;
+use crate::node::history::clock::EntryClock;
+use crate::node::peers::raft_peers::PeerNotes;
+use crate::node::repair::crash_note::CrashNote;
+use crate::node::snapshots::local_snapshot::LocalSnapshot;
 use crate::node::space::{DiskState, Space};
 use crate::node::state::NodeState;
-use crate::node::wal_thread::WalThread;
+use crate::node::state::shared::SharedState;
+use crate::node::threads::applier_thread::{ApplierInput, ApplierThread, CompactionPolicy, now_us};
+use crate::node::threads::inbox::{Inbox, InboxSender};
+use crate::node::threads::outbox::Outbox;
+use crate::node::threads::raft_thread::{LogBounds, RaftInput, RaftThread};
+use crate::node::threads::wal_thread::WalThread;
 use ferrolite_sql::{HashSource, Readers};
 use parking_lot::Mutex;
 use raft::{Index, NodeId, Replica};
 use std::sync::{Arc, Weak};
 
 pub(crate) mod backup {
-    pub use crate::node::local_snapshot::LocalSnapshot as OwnCopy;
+    pub use crate::node::snapshots::local_snapshot::LocalSnapshot as OwnCopy;
 }
 
 pub(crate) mod raft_peers {
@@ -29,7 +29,7 @@ pub(crate) mod raft_peers {
 }
 
 pub(crate) mod space {
-    pub use crate::node::disk_state::DiskState as Level;
+    pub use crate::node::space::disk_state::DiskState as Level;
 
     pub fn lacks_room() -> bool {
         crate::node::space::lacks_space()
@@ -41,7 +41,7 @@ pub(crate) mod space {
 }
 
 pub(crate) mod state {
-    pub use crate::node::shared::ReplicaState as CopyState;
+    pub use crate::node::state::shared::ReplicaState as CopyState;
 }
 
 pub(crate) mod verify {
@@ -49,10 +49,10 @@ pub(crate) mod verify {
 
     pub fn hash_in_background(
         source: HashSource,
-        pin: crate::node::pins::Pin,
+        pin: crate::node::snapshots::pins::Pin,
         state: Arc<NodeState>,
     ) {
-        crate::node::verify::spawn_hash(source, pin, shared(state));
+        crate::node::repair::verify::spawn_hash(source, pin, shared(state));
     }
 }
 
@@ -192,9 +192,9 @@ pub mod pending {
 
 pub mod replay {
     use super::at_once;
-    use crate::node::applier_thread::ApplierInput;
     use crate::node::handle::NodeError;
-    use crate::node::outbox::Outbox;
+    use crate::node::threads::applier_thread::ApplierInput;
+    use crate::node::threads::outbox::Outbox;
     use ferrolite_base::sys::clock;
     use raft::{Entry, Index, LogRange};
 

@@ -1,12 +1,12 @@
 //! Carries a snapshot of the database to a peer in one piece. The server streams it over a socket
-//! (`node::net_peers`, `node::snapshot_in`).
+//! (`node::peers::net_peers`, `node::snapshots::snapshot_in`).
 
 use super::network::Lane;
 use super::secs;
 use super::world::World;
 use crate::node::consensus::ReceivedSnapshot;
-use crate::node::open::DATABASE_FILE;
-use crate::node::raft_thread::RaftInput;
+use crate::node::startup::open::DATABASE_FILE;
+use crate::node::threads::raft_thread::RaftInput;
 use ferrolite_sql::{SnapshotHeader, SnapshotReader, SnapshotWriter};
 use raft::{Membership, NodeId, SnapshotMeta};
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::host::Host;
 use super::network::Network;
 use super::{ms, secs, us};
 use crate::node::NodeHandle;
-use crate::node::open::DATABASE_FILE;
+use crate::node::startup::open::DATABASE_FILE;
 use crate::rng::Rng;
 use ferrolite_base::command::{Action, FeatureLevel, Settings, StepResult};
 use ferrolite_base::config::{RaftTiming, SnapshotConfig, WriteLockTimes};

@@ -2,7 +2,7 @@
 //! could not restore may be the only one, so no member of this cluster overwrites it.
 
 use ferrolite_base::sys::durable;
-use ferrolite_replica::node::epoch::{self, Cause, Epoch};
+use ferrolite_replica::node::history::epoch::{self, Cause, Epoch};
 use std::io;
 use std::path::Path;
 

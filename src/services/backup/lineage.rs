@@ -1,15 +1,15 @@
 //! Which cluster has the newest data at a destination, for both kinds of backup.
 //!
 //! Within a cluster, term and log index give the order. Every restore and recovery begins a new
-//! epoch (`node::epoch`), whose backups name the clusters that it replaces and how far each had
-//! come. Clocks decide only for backups of release 0.1, which name none.
+//! epoch (`node::history::epoch`), whose backups name the clusters that it replaces and how far
+//! each had come. Clocks decide only for backups of release 0.1, which name none.
 //!
 //! A restored cluster wins over its ancestor, even if it went back in time, once its first backup
 //! is complete. A restore lists the choices and takes none if the ancestor has stored writes after
 //! that backup, or if unrelated clusters have data. Among files without metadata, such as rqlite's,
 //! it takes the one that `METADATA.json` names, or else the latest.
 
-use ferrolite_replica::node::epoch::{self, Cause, Descent, Epoch};
+use ferrolite_replica::node::history::epoch::{self, Cause, Descent, Epoch};
 use raft::{ClusterId, Index};
 use std::collections::BTreeMap;
 use std::io;

@@ -2,7 +2,7 @@
 
 use ferrolite_base::command::change::Change;
 use ferrolite_base::command::{Grants, Right};
-use ferrolite_sql::tokens::{self, Leading, Token, Tokens};
+use ferrolite_sql::language::tokens::{self, Leading, Token, Tokens};
 
 pub fn is_visible(change: &Change, grants: &Grants) -> bool {
     let may_read = |table: &str| grants.allow(table, Right::Read);

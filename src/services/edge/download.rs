@@ -5,8 +5,8 @@
 //! and any interrupted transfer goes on from what is there.
 
 use super::pages::FRAME_BYTES_MAX;
-use ferrolite_replica::node::open::DATABASE_FILE;
 use ferrolite_replica::node::space::Disk;
+use ferrolite_replica::node::startup::open::DATABASE_FILE;
 use ferrolite_sql::delta;
 use ferrolite_sql::transfer::writer::INCOMING_FILE;
 use ferrolite_sql::{Incoming, SnapshotHeader, SnapshotReader, SnapshotWriter};

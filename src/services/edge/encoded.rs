@@ -7,7 +7,7 @@ use super::segment_cache::kept_bytes_max;
 use crate::backup::continuous::{self, SegmentName};
 use ferrolite_base::sys::machine::disk;
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::epoch::Mark;
+use ferrolite_replica::node::history::epoch::Mark;
 use ferrolite_sql::skipped_max;
 use ferrolite_sql::transfer::swap::dir_of;
 use raft::Index;

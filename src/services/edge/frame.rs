@@ -4,7 +4,7 @@
 //! it does not know, and JSON keys too.
 
 use ferrolite_base::command::{Extensions, FeatureLevel};
-use ferrolite_replica::node::epoch::{EntryHash, Epoch, parse_cluster};
+use ferrolite_replica::node::history::epoch::{EntryHash, Epoch, parse_cluster};
 use raft::bytes::Reader;
 use raft::{ClusterId, Index};
 use serde_json::{Value, json};

@@ -15,7 +15,7 @@ use super::segment_cache::{self, Found};
 use super::source::{Frames, PIECE_BYTES, Source, Step, Unavailable};
 use crate::changes::Wake;
 use ferrolite_base::sys::clock;
-use ferrolite_replica::node::epoch::Mark;
+use ferrolite_replica::node::history::epoch::Mark;
 use raft::ClusterId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

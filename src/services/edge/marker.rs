@@ -2,8 +2,8 @@
 
 use super::rivals::OwnHistory;
 use ferrolite_base::sys::{durable, random};
-use ferrolite_replica::node::epoch::{EntryHash, Epoch, Mark, parse_cluster};
-use ferrolite_replica::node::open::{DATABASE_FILE, WAL_DIR};
+use ferrolite_replica::node::history::epoch::{EntryHash, Epoch, Mark, parse_cluster};
+use ferrolite_replica::node::startup::open::{DATABASE_FILE, WAL_DIR};
 use raft::{ClusterId, Index, LogId};
 use serde_json::{Value, json};
 use std::fs::File;

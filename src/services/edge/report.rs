@@ -2,7 +2,7 @@
 //! all of it has a limit. No IO.
 
 use ferrolite_base::text::percent;
-use ferrolite_replica::node::epoch::Mark;
+use ferrolite_replica::node::history::epoch::Mark;
 use raft::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

@@ -13,7 +13,7 @@
 
 use super::frame::Description;
 use super::log_stream::pace;
-use ferrolite_replica::node::epoch::{Epoch, is_of_later_epoch};
+use ferrolite_replica::node::history::epoch::{Epoch, is_of_later_epoch};
 use parking_lot::Mutex;
 use raft::{ClusterId, Index};
 use std::collections::HashMap;
@@ -228,7 +228,7 @@ mod tests {
     use super::Verdict::*;
     use super::*;
     use ferrolite_base::command::FeatureLevel;
-    use ferrolite_replica::node::epoch::Cause;
+    use ferrolite_replica::node::history::epoch::Cause;
 
     /// The indexes of cluster N begin at N millions.
     fn history(id: u128, cause: Cause, ancestors: &[u128]) -> Description {

@@ -8,7 +8,7 @@ use super::encoded::Encoded;
 use crate::changes::Wake;
 use ferrolite_base::sys::{budget, oneshot};
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::epoch::Mark;
+use ferrolite_replica::node::history::epoch::Mark;
 use parking_lot::Mutex;
 use raft::Index;
 use std::collections::{HashMap, VecDeque};

@@ -8,7 +8,7 @@ use crate::changes::Wake;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_replica::coordinator::{Coordinator, Service};
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::open::DATABASE_FILE;
+use ferrolite_replica::node::startup::open::DATABASE_FILE;
 use ferrolite_sql::delta::HASH_BYTES;
 use parking_lot::Mutex;
 use raft::ClusterId;

@@ -4,11 +4,11 @@
 //! Applier thread only, between statements.
 
 use crate::fatal::Fatal;
+use crate::language::quote::identifier;
 use crate::limits::COLUMNS_MAX;
 use crate::own_table;
 use crate::own_table::changes::CHUNK_BYTES;
 use crate::policy::captured_rows::Captured;
-use crate::quote::identifier;
 use crate::sqlite::{Connection, Step};
 use crate::table_info;
 use ferrolite_base::command::change::{

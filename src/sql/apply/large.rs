@@ -17,8 +17,8 @@
 use crate::apply::applier::Applier;
 use crate::apply::result::Applied;
 use crate::apply::supervision;
-use crate::applying::{Refusals, SpaceRequest};
 use crate::fatal::Fatal;
+use crate::monitor::applying::{Refusals, SpaceRequest};
 use crate::own_table;
 use crate::sqlite::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES};
 use ferrolite_base::command::{

@@ -3,9 +3,9 @@
 use crate::apply::applier::Applier;
 use crate::apply::schema::StatementInfo;
 use crate::apply::{large, supervision};
+use crate::changes::tables::TableSet;
 use crate::fatal::{Fatal, refusal};
 use crate::own_table::catalogue;
-use crate::tables::TableSet;
 use ferrolite_base::command::Outcome;
 
 /// Runs `PRAGMA optimize` on all tables, not only on those that this connection happened to

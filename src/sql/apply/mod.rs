@@ -77,6 +77,3 @@ mod temporary_pages;
 pub(crate) mod wal_frames;
 pub(crate) mod wal_squashing;
 mod written_tables;
-
-#[cfg(test)]
-mod request_ids_tests;

@@ -13,11 +13,11 @@
 //! set is made exact, so that it depends on the data only.
 
 use crate::apply::observer::{EntryStart, Observer};
+use crate::changes::tables::TableSet;
 use crate::fatal::{ErrorCause, Fatal, error_cause};
-use crate::quote::identifier;
+use crate::language::quote::identifier;
 use crate::sqlite::Connection;
 use crate::table_info;
-use crate::tables::TableSet;
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 

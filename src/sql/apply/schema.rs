@@ -17,15 +17,15 @@
 use crate::apply::observer::Observer;
 use crate::apply::rules::Rules;
 use crate::fatal::{ErrorCause, Fatal, error_cause};
+use crate::language::quote::identifier;
+use crate::language::tokens;
 use crate::policy::facts::StatementFacts;
 use crate::policy::grants::Allowed;
 use crate::policy::settings::PragmaSettings;
 use crate::policy::shadow::{self, Names};
-use crate::quote::identifier;
 use crate::read::pool::Readers;
 use crate::session::kind;
 use crate::sqlite::{Connection, SchemaFingerprint, StatementCache};
-use crate::tokens;
 use std::sync::Arc;
 
 const CACHED_STATEMENTS_MAX: usize = 128;

@@ -9,8 +9,10 @@
 
 use crate::apply::rules::Rules;
 use crate::apply::step_budget::STEPS_PER_PORTION;
-use crate::applying::{Applying, Refusals, Scope, SpaceRequest, SupervisionRules, long_steps};
 use crate::fatal::Fatal;
+use crate::monitor::applying::{
+    Applying, Refusals, Scope, SpaceRequest, SupervisionRules, long_steps,
+};
 use crate::sqlite::disk_space;
 use ferrolite_base::command::{Action, Command, Ending, StatementId};
 use raft::LogId;

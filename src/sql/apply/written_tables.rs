@@ -5,10 +5,10 @@
 //! `dump_catalogue`).
 
 use crate::apply::observer::Observer;
+use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
 use crate::read::pool::Readers;
 use crate::sqlite::Connection;
-use crate::tables::TableSet;
 use std::sync::Arc;
 
 #[derive(Default)]

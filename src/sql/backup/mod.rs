@@ -11,8 +11,6 @@
 //! format leaves it out. For the binary formats, SQLite drops it in an overlay over the snapshot
 //! (`pages`), so the result is a database that only SQLite has written.
 
-#[cfg(test)]
-mod any_content_tests;
 mod options;
 mod pages;
 mod rows;
@@ -23,7 +21,7 @@ mod vacuum;
 mod view_dependencies;
 
 use crate::fatal::Fatal;
-use crate::hash::LogicalHash;
+use crate::integrity::hash::LogicalHash;
 use crate::load::{LoadSource, Upload};
 use crate::snapshot;
 use crate::sqlite::overlay::JOURNAL_DELETE;

@@ -8,11 +8,11 @@
 use super::{BUFFER_BYTES, MayGoOn};
 use crate::extensions::add_for_reads;
 use crate::fatal::Fatal;
-use crate::hash::{self, LogicalHash};
+use crate::integrity::hash::{self, LogicalHash};
+use crate::language::quote::literal;
 use crate::own_table;
 use crate::own_table::extensions::InForce;
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::quote::literal;
 use crate::sqlite::overlay::{JOURNAL_BYTES, Overlay};
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use ferrolite_base::command::{Extensions, ValueRef};

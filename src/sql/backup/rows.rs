@@ -5,7 +5,7 @@
 //! choose another one: clients may use it to identify rows, and a full-text index may refer to it.
 
 use super::{BUFFER_BYTES, MayGoOn};
-use crate::quote::{Literals, identifier};
+use crate::language::quote::{Literals, identifier};
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step, code};
 use crate::table_info;
 use std::io::{self, BufWriter, Write};

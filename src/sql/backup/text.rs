@@ -14,10 +14,10 @@
 
 use super::rows::{Fault, Rows};
 use super::{MayGoOn, view_dependencies};
+use crate::language::quote::literal;
 use crate::own_table;
 use crate::policy::authorizer::{RESERVED_TABLE, belongs_to_sqlite};
 use crate::policy::shadow::Names;
-use crate::quote::literal;
 use crate::sqlite::{self, Connection, PreparedStatement, SqliteError, Step};
 use ferrolite_base::command::ValueRef;
 use std::io::{self, Write};

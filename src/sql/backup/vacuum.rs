@@ -6,8 +6,8 @@
 
 use super::pages::StrippedSnapshot;
 use super::{BUFFER_BYTES, MayGoOn};
-use crate::disk;
 use crate::fatal::Fatal;
+use crate::space::disk;
 use crate::transfer::swap::{dir_of, with_suffix};
 use std::fs::File;
 use std::io::{self, Read, Write};

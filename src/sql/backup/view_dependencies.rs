@@ -1,7 +1,7 @@
 //! Finds the tables that a view reads. SQLite reports them while it compiles a SELECT from the
 //! view.
 
-use crate::quote::identifier;
+use crate::language::quote::identifier;
 use crate::sqlite::{AuthRequest, Connection, Verdict, code};
 use std::cell::RefCell;
 use std::collections::BTreeSet;

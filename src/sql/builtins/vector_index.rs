@@ -8,12 +8,12 @@
 //! last. The options that tune libSQL's approximate search are accepted and have no effect.
 
 use super::vector::{self, DIMENSIONS_MAX};
+use crate::language::quote::{identifier, literal};
+use crate::language::tokens::{self, Token, Tokens};
 use crate::policy::grants;
 use crate::policy::work;
-use crate::quote::{identifier, literal};
 use crate::sqlite::{Arguments, Connection, PreparedStatement, SqliteError, Step, TableFunction};
 use crate::table_info;
-use crate::tokens::{self, Token, Tokens};
 use ferrolite_base::command::Right;
 use ferrolite_base::command::ValueRef;
 

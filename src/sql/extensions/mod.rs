@@ -4,8 +4,8 @@
 //! Which extensions the nodes use is part of the replicated state. An entry of the log changes it
 //! ([`ferrolite_base::command::Action::UseExtensions`]), so all nodes apply the same entries with
 //! the same libraries, also when they apply them later. The leader writes that entry when all
-//! members offer the same files (`node::extensions`). Until then the nodes go on with the files
-//! before, of which each keeps a copy.
+//! members offer the same files (`node::upgrade::extensions`). Until then the nodes go on with the
+//! files before, of which each keeps a copy.
 //!
 //! `files` finds the libraries that the flag names. `loaded` and `linker` bring them into the
 //! process. This file adds them to connections. Any thread.
@@ -81,7 +81,7 @@ impl Exports {
         let replaced = exported.iter().filter(|new| replaces(new)).map(|new| new.name.clone());
         let replaced = sorted(replaced.chain(replaced_collations(libraries)?).collect());
         let is_table = |module: &String| {
-            let query = format!("SELECT 1 FROM {}", crate::quote::identifier(module));
+            let query = format!("SELECT 1 FROM {}", crate::language::quote::identifier(module));
             // Another error comes from the module itself.
             !connection
                 .prepare(&query)

@@ -492,5 +492,5 @@ fn write_tail(out: &mut Vec<u8>, tail: &ResponseTail<'_>) {
 }
 
 #[cfg(test)]
-#[path = "result_tests.rs"]
+#[path = "tests/result.rs"]
 mod tests;

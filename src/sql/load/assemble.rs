@@ -4,8 +4,8 @@
 
 use crate::apply::load_parts;
 use crate::apply::request_ids;
-use crate::digest::Digest;
 use crate::fatal::Fatal;
+use crate::integrity::digest::Digest;
 use crate::own_table::record::{self, EntryProgress, Record};
 use crate::sqlite::{self, Access, Connection};
 use crate::transfer::swap::{dir_of, remove_database, settle, step};

@@ -1,7 +1,7 @@
 //! Recognizes files that `curl -d @FILE` has damaged: it removes line ends and zeros. Pure; any
 //! thread.
 
-use crate::tokens::Tokens;
+use crate::language::tokens::Tokens;
 
 /// Advice for the client.
 pub const ADVICE: &str =

@@ -2,7 +2,7 @@
 
 use super::upload::CHECK_TIME_MAX;
 use crate::Fatal;
-use crate::disk::SpaceError;
+use crate::space::disk::SpaceError;
 use crate::sqlite::{SqliteError, code};
 use std::io;
 use std::path::PathBuf;

@@ -27,8 +27,6 @@ mod curl_damage;
 mod dump_file;
 mod error;
 mod schema;
-#[cfg(test)]
-mod script_tests;
 mod sections;
 mod staging;
 #[cfg(test)]

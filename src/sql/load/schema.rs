@@ -15,9 +15,9 @@ use crate::policy::authorizer::{
 };
 use ferrolite_base::command::Extensions;
 
+use crate::language::quote::literal;
 use crate::policy::functions;
 use crate::policy::shadow::{self, Names};
-use crate::quote::literal;
 use crate::sqlite::{Connection, SqliteError, Step, code};
 
 /// Tables that SQLite itself keeps in a database, and their definitions.

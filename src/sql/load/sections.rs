@@ -2,9 +2,9 @@
 //! grows only with the longest statement. Runs on a thread that may block.
 
 use super::LoadSource;
+use crate::language::split;
+use crate::language::tokens::{self, Token};
 use crate::limits::SQL_BYTES_MAX;
-use crate::split;
-use crate::tokens::{self, Token};
 use encoding_rs::{Decoder, DecoderResult, UTF_8};
 use ferrolite_base::command::ScriptPart;
 use ferrolite_base::text::file::{not_utf8, utf16};

@@ -8,10 +8,10 @@
 //! another way (`read::catalogue_overlay`).
 
 use crate::fatal::Fatal;
+use crate::language::quote::literal;
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::policy::change_counts;
 use crate::policy::facts::StatementFacts;
-use crate::quote::literal;
 use crate::sqlite::Connection;
 
 /// The row that is removed while a client's statement runs.

@@ -21,8 +21,8 @@
 //! - 20: see `own_table::lost_indexes`.
 //! - 256 to 511: see `own_table::rowid_marks`.
 
-use crate::digest::Digest;
 use crate::fatal::Fatal;
+use crate::integrity::digest::Digest;
 use crate::own_table::{self, catalogue};
 use crate::policy::authorizer::RESERVED_TABLE;
 use crate::policy::settings::PragmaSettings;

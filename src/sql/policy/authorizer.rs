@@ -5,12 +5,12 @@
 //! connection. Internal SQL (`Authority::Internal`, the default of a thread) may do everything that
 //! the connection's DEFENSIVE mode allows.
 
+use crate::changes::tables::TableSet;
+use crate::language::tokens::{self, Token, Tokens};
 use crate::policy::facts::{Control, StatementFacts};
 use crate::policy::pragma::{self, Rule};
 use crate::policy::{callable, shadow};
 use crate::sqlite::{AuthRequest, Verdict, code};
-use crate::tables::TableSet;
-use crate::tokens::{self, Token, Tokens};
 use std::cell::Cell;
 
 /// The table that holds the applied index. The prefix is reserved by SQLite: no client can create,

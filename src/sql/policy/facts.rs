@@ -1,7 +1,7 @@
 //! What is known of a statement once it is compiled. The authorizer collects it.
 
+use crate::changes::tables::TableSet;
 use crate::policy::settings::PragmaSetting;
-use crate::tables::TableSet;
 
 /// What a statement does to the transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

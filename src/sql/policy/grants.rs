@@ -16,11 +16,11 @@
 //! - `EXPLAIN` needs the rights of its statement, and `PRAGMA integrity_check` and the like need
 //!   `read` on `*`.
 
+use crate::language::tokens::{self, Leading};
 use crate::policy::pragma::{self, Rule};
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{authorizer, callable};
 use crate::sqlite::{Connection, Object, PreparedStatement, SqliteError, Use, code};
-use crate::tokens::{self, Leading};
 use ferrolite_base::command::{Code, Grants, Right, SqlError};
 use std::cell::RefCell;
 use std::marker::PhantomData;

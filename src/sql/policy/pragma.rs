@@ -4,8 +4,8 @@
 //! the API promises. The authorizer uses [`rule`]: it sees the names as SQLite has parsed them, so
 //! no spelling can mislead it.
 
+use crate::language::tokens::{Token, Tokens};
 use crate::policy::settings::PragmaSetting;
-use crate::tokens::{Token, Tokens};
 
 /// What happens to a PRAGMA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

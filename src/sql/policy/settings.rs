@@ -3,7 +3,7 @@
 //!
 //! This module only holds the data; `apply::applier` applies them.
 
-use crate::tokens;
+use crate::language::tokens;
 
 /// What a PRAGMA sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

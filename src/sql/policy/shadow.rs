@@ -4,12 +4,12 @@
 //! But it allows indexes and foreign keys. With those, SQLite sets a savepoint around each write.
 //! FTS5 writes whenever a savepoint is set, so this would go on until the stack is used up.
 
+use crate::changes::tables::TableSet;
 use crate::fatal::{self, Fatal};
-use crate::quote;
+use crate::language::quote;
+use crate::language::tokens::{self, Token, Tokens};
 use crate::sqlite::{Connection, SqliteError};
 use crate::table_info;
-use crate::tables::TableSet;
-use crate::tokens::{self, Token, Tokens};
 use std::cell::RefCell;
 
 pub const TEXT_SHADOW: &str =

@@ -3,13 +3,13 @@
 //! SQLite's authorizer names every table that a statement reads, also inside views. This module
 //! adds what the names stand for. If that is not clear, the result is "all tables".
 
+use crate::changes::tables::TableSet;
+use crate::language::quote::literal;
+use crate::language::tokens::{Token, Tokens};
 use crate::policy::shadow;
-use crate::quote::literal;
 use crate::read::policy::{self, Dependencies};
 use crate::sqlite::{Connection, Script, SqliteError, StatementCache};
 use crate::table_info;
-use crate::tables::TableSet;
-use crate::tokens::{Token, Tokens};
 
 /// The tables that the statements of a string read. The connection holds a snapshot.
 pub fn tables_read(connection: &Connection, sql: &str) -> Result<TableSet, SqliteError> {

@@ -10,13 +10,13 @@
 //! few connections do most of the work and profit from their page caches and prepared statements,
 //! and the others can be closed.
 
+use crate::changes::tables::{TableClock, TableSet};
 use crate::policy::pragma::is_disallowed_pragma;
 use crate::read::reader::{ConnectionOptions, Reader};
 use crate::read::slow_reads::SlowReads;
 use crate::session::overlays::Overlays;
 use crate::sqlite::disk_space::DiskSpace;
 use crate::sqlite::{Connection, Interrupter, SqliteError, read_files};
-use crate::tables::{TableClock, TableSet};
 use ferrolite_base::command::{
     Description, Extensions, Request, ResultSink, SqlError, Statement, StepResult,
 };

@@ -5,23 +5,23 @@
 //! lends it. It must never leave a transaction, a running statement or a changed setting behind,
 //! and never judge SQL by its text.
 
-use crate::bind::{BindError, Binder};
+use crate::changes::tables::TableSet;
 use crate::extensions;
+use crate::language::bind::{BindError, Binder};
+use crate::language::tokens::{self, Leading};
 use crate::limits;
+use crate::monitor::slow;
 use crate::policy::{grants, work};
 use crate::read::catalogue_overlay::CatalogueOverlay;
 use crate::read::pool::ReadError;
 use crate::read::step::StepSink;
 use crate::read::{dependencies, policy};
 use crate::session::statement as of_session;
-use crate::slow;
 use crate::sqlite::memory::{self, Budget};
 use crate::sqlite::{
     Cached, Connection, Interrupter, PreparedStatement, Script, SqliteError, StatementCache, Step,
     checksums, code, pages, read_files,
 };
-use crate::tables::TableSet;
-use crate::tokens::{self, Leading};
 use ferrolite_base::command::{
     self, Code, Column, Description, Extensions, Request, ResultSink, SqlError, StepResult,
     ValueRef,

@@ -2,9 +2,9 @@
 //!
 //! The applier uses it too, so what it says is part of feature level 3.
 
+use crate::language::tokens::{self, Token, Tokens, statement_tokens, verb};
 use crate::policy::pragma::{self, Rule};
 use crate::policy::settings::{FLAGS, PragmaSetting, PragmaSettings};
-use crate::tokens::{self, Token, Tokens, statement_tokens, verb};
 use ferrolite_base::command::{SessionState, Step};
 
 #[derive(Clone, Debug, PartialEq, Eq)]

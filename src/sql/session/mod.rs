@@ -28,5 +28,3 @@ pub mod steps;
 #[cfg(test)]
 mod tests;
 pub mod validation;
-#[cfg(test)]
-mod validation_tests;

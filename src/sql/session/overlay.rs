@@ -12,7 +12,7 @@ use crate::fatal::{self, Fatal};
 use crate::limits;
 use crate::own_table::record::{self, Record};
 use crate::policy::{self, shadow};
-use crate::spill::{Charge, Spill};
+use crate::space::spill::{Charge, Spill};
 use crate::sqlite::checksums;
 use crate::sqlite::overlay::Overlay;
 use crate::sqlite::pages::PageReader;

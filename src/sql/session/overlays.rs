@@ -11,11 +11,11 @@ use super::spool;
 use super::statement::{digest, digest_of_data, has_digest};
 use super::steps::entry_bytes;
 use crate::fatal::Fatal;
+use crate::language::tokens::Tokens;
 use crate::policy::grants::is_refusal;
 use crate::read::pool::{LongRead, Readers};
-use crate::spill::{Account, Spill};
+use crate::space::spill::{Account, Spill};
 use crate::sqlite::Interrupter;
-use crate::tokens::Tokens;
 use ferrolite_base::command::{
     Code, CommitStep, Description, FeatureLevel, SessionState, SqlError, Statement, StepResult,
 };

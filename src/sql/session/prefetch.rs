@@ -6,10 +6,11 @@
 //! thread exists while the pages are in memory anyway.
 
 use super::overlays::{OpenOverlay, SPARE_TIME, Start};
+use crate::Item;
+use crate::language::tokens::{self, Leading};
+use crate::monitor::slow;
 use crate::read::pool::Readers;
 use crate::sqlite::memory::WRITE_BYTES_MAX;
-use crate::tokens::{self, Leading};
-use crate::{Item, slow};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ferrolite_base::command::{Action, Command, SessionState, Statement};
 use ferrolite_base::sys::clock;

@@ -5,7 +5,7 @@
 //! The validation computes the same without a file.
 
 use crate::read::pool::Readers;
-use crate::spill::{Spill, SpillError, SpillFile};
+use crate::space::spill::{Spill, SpillError, SpillFile};
 use ferrolite_base::command::{Code, SqlError, StepResult, VALUE_BYTES, Value, rows};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

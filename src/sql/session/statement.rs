@@ -1,10 +1,10 @@
 //! What is done with the statement of a step in the same way wherever it runs. Any thread.
 
 use super::kind::{self, Control, Determinism};
-use crate::bind::{BindError, Binder};
-use crate::split;
+use crate::language::bind::{BindError, Binder};
+use crate::language::split;
+use crate::language::tokens::{self, Token, Tokens};
 use crate::sqlite::{PreparedStatement, SqliteError};
-use crate::tokens::{self, Token, Tokens};
 use ferrolite_base::command::{
     Code, Column, Description, Observed, Parameter, SqlError, StepResult, StepRows,
 };

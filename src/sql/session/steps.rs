@@ -3,7 +3,7 @@
 //! The last few are kept as they are. Earlier ones are encoded, and spill as changed pages do.
 
 use super::overlays::rolled_back;
-use crate::spill::{Charge, Spill, SpillError, SpillFile};
+use crate::space::spill::{Charge, Spill, SpillError, SpillFile};
 use ferrolite_base::command::{Action, Command, Commit, CommitStep, SqlError, Statement};
 use std::sync::Arc;
 

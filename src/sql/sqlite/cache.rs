@@ -5,7 +5,7 @@
 //! run twice at the same time.
 
 use super::{Connection, PreparedStatement, SqliteError, connection::nul_in_sql};
-use crate::tokens::{self, Leading};
+use crate::language::tokens::{self, Leading};
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
 

@@ -4,7 +4,7 @@
 
 use super::error::checked;
 use super::{Message, PreparedStatement, SqliteError, Step, hooks};
-use crate::quote::identifier;
+use crate::language::quote::identifier;
 use rusqlite::ffi;
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::path::Path;

@@ -30,6 +30,7 @@ mod rowid_hook;
 mod statement;
 mod table_function;
 mod temp_dir;
+pub mod version;
 mod vfs;
 pub(crate) mod wal;
 mod wal_index;

@@ -5,7 +5,7 @@
 //! the database file is replaced.
 
 use crate::fatal::Fatal;
-use crate::hash::{self, LogicalHash, Pace};
+use crate::integrity::hash::{self, LogicalHash, Pace};
 use crate::own_table::{self, record};
 use crate::snapshot;
 use crate::sqlite::{Connection, PreparedStatement, Step};

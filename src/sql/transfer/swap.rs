@@ -9,8 +9,8 @@
 //! exchange counts as made, and [`finish_interrupted`] completes it after a crash.
 
 use crate::apply::wal_frames;
-use crate::checksums;
 use crate::fatal::Fatal;
+use crate::integrity::checksums;
 use crate::sqlite::checksums::wal_file::HEADER_BYTES;
 use crate::transfer::writer::Incoming;
 use crate::writer::{Writer, WriterOptions};

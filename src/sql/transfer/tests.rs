@@ -1,6 +1,7 @@
 //! Snapshots of a database: taken while writes continue, interrupted, damaged, and put in place
 //! with a crash at every step.
 
+use crate::integrity::{dump, hash};
 use crate::tests::{Node, Scratch, execute, open_with, request_of};
 use crate::transfer::reader::{PIECE_BYTES, SnapshotHeader, SnapshotReader};
 use crate::transfer::swap;

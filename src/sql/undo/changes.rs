@@ -6,9 +6,9 @@ use super::schema::{Object, Reference, Schema, Storage};
 use super::script::Script;
 use super::staging::{DELETED, INSERTED, Staged, UPDATED};
 use super::{Aside, NAMED_MAX, Options, UndoError, list};
-use crate::quote::{Literals, identifier, literal};
+use crate::language::quote::{Literals, identifier, literal};
+use crate::language::tokens::{self, Tokens};
 use crate::sqlite::Connection;
-use crate::tokens::{self, Tokens};
 use ferrolite_base::command::ValueRef;
 use std::collections::BTreeSet;
 

@@ -14,7 +14,7 @@ use super::schema::{Column, Reference, Unique};
 use super::staging::{DELETED, INSERTED, Staged, UPDATED};
 use super::{list, same};
 use crate::AssignedRowids;
-use crate::quote::{identifier, literal};
+use crate::language::quote::{identifier, literal};
 
 /// The reason of a row that somebody has restored. It keeps no other row from being restored.
 pub(super) const DONE: &str = "is already as it was";

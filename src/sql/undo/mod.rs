@@ -19,7 +19,7 @@ mod schema;
 mod script;
 mod staging;
 
-use crate::quote::{identifier, literal};
+use crate::language::quote::{identifier, literal};
 use crate::sqlite::{Access, Connection, SqliteError};
 use crate::{AssignedRowids, extensions, limits};
 use conflicts::Later;

@@ -6,7 +6,7 @@
 
 use super::schema::{Column, Object, Reference, Schema, Storage, Table};
 use super::{Aside, Options, UndoError, list, same};
-use crate::quote::identifier;
+use crate::language::quote::identifier;
 use crate::sqlite::{Connection, PreparedStatement, SqliteError};
 
 pub(super) struct Plan {

@@ -1,11 +1,11 @@
 //! What the script must know of a schema: its objects, how a table's rows are identified, unique
 //! indexes and foreign keys.
 
+use crate::language::quote::{identifier, literal};
+use crate::language::tokens::{self, Token, Tokens};
 use crate::policy::authorizer::RESERVED_TABLE;
-use crate::quote::{identifier, literal};
 use crate::sqlite::{Connection, SqliteError};
 use crate::table_info;
-use crate::tokens::{self, Token, Tokens};
 
 /// A row of `sqlite_schema`.
 #[derive(Clone, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! table, and the last guard rolls back if there is one.
 
 use super::UndoError;
-use crate::quote::literal;
+use crate::language::quote::literal;
 use crate::sqlite::Connection;
 use std::io::Write;
 

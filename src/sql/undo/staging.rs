@@ -7,7 +7,7 @@ use super::plan::{DefinitionChange, Difference};
 use super::schema::{Column, Reference, Schema, Storage, Table, Unique};
 use super::script::Script;
 use super::{Aside, Options, UndoError, list, same};
-use crate::quote::{Literals, identifier, literal};
+use crate::language::quote::{Literals, identifier, literal};
 use crate::sqlite::{Connection, SqliteError, Step};
 
 /// The values of `kind`.

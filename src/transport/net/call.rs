@@ -68,7 +68,7 @@ pub enum Call {
     /// Asks for the logical hash of the database at this index, if the node has computed it.
     Hash { index: Index },
     /// Asks for the result digests at the entry `since`, and at or before `index`. From feature
-    /// level 5 on. The response is a `Stream` with JSON; see `node::verify`.
+    /// level 5 on. The response is a `Stream` with JSON; see `node::repair::verify`.
     Digests { since: Index, index: Index },
     /// The verdict about this index is against the caller. For the leader, from feature level 5 on.
     Outvoted { index: Index },
@@ -90,7 +90,7 @@ pub enum Call {
     HoldWriteLock { id: u64 },
     /// About the locks of a transaction's hot statements. For the leader, from feature level 5 on.
     StatementLock { id: u64, step: StatementLockStep },
-    /// Asks which history the node has. Both texts are JSON; see `cluster::neighbours`.
+    /// Asks which history the node has. Both texts are JSON; see `cluster::histories::neighbours`.
     History(String),
     /// Asks what the node runs, or cancels some of it. The text is JSON, as are the bytes of the
     /// response, a `Stream`; see `coordinator::activity`.

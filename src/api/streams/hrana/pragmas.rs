@@ -1,7 +1,7 @@
 //! Accepts the PRAGMAs with which programs open SQLite, if a node gives what they ask for or more.
 //! They are replaced before they run or reach the log, so that `/db/*` keeps refusing them.
 
-use ferrolite_sql::tokens::{Token, statement_tokens};
+use ferrolite_sql::language::tokens::{Token, statement_tokens};
 
 /// Has no effect, and no result.
 const NOTHING: &str = "PRAGMA fullfsync = 0";

@@ -8,7 +8,7 @@ mod tests;
 
 use super::results::Value;
 use super::sanitize::for_terminal;
-use ferrolite_sql::quote;
+use ferrolite_sql::language::quote;
 use std::borrow::Cow;
 use std::io::{self, Write};
 

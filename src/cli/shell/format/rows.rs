@@ -5,7 +5,7 @@ use super::{Format, Mode, Style, literal, without_controls};
 use crate::cli::shell::results::Value;
 use crate::cli::shell::sanitize::Guarded;
 use ferrolite_import::is_blob;
-use ferrolite_sql::quote::identifier;
+use ferrolite_sql::language::quote::identifier;
 use serde_json::Value as Json;
 use std::borrow::Cow;
 use std::io::{self, Write};

@@ -10,15 +10,15 @@
 
 use super::{APPLYING, ActivityRequest, applying_id, ask_node, id_prefix, node_prefix, refs_of};
 use crate::activity::{Client, Found, Target, WriteRef};
-use crate::coordinator::leader::Route;
 use crate::coordinator::replica::LocalReplica;
+use crate::coordinator::routing::leader::Route;
 use crate::coordinator::{Coordinator, Error};
 use crate::node::NodeHandle;
 use crossbeam_channel::bounded;
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::{FeatureLevel, StatementId};
 use ferrolite_base::sys::{clock, oneshot};
-use ferrolite_sql::applying::{Cancellation, Running, Scope};
+use ferrolite_sql::monitor::applying::{Cancellation, Running, Scope};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -9,12 +9,13 @@ mod revoke;
 pub(super) use cancel::Cancellers;
 pub use cancel::{CancelTarget, Verdict};
 
-use super::{Coordinator, RequestOptions, relay};
+use super::routing::relay;
+use super::{Coordinator, RequestOptions};
 use crate::activity::{Activity, Client, Kind, WriteRef};
 use crate::node::NodeHandle;
 use ferrolite_base::auth::{AccessControl, Callers, Credentials, Operation};
 use ferrolite_base::command::Action;
-use ferrolite_sql::applying::Running;
+use ferrolite_sql::monitor::applying::Running;
 use ferrolite_transport::net::call::{
     Call, CallAnswer, CallFailure, FailureKind, not_ready, refused,
 };

@@ -288,5 +288,5 @@ fn client_key(request: &RequestId) -> Option<String> {
 }
 
 #[cfg(test)]
-#[path = "write_tests.rs"]
+#[path = "tests/write.rs"]
 mod tests;

@@ -15,7 +15,7 @@ mod waiter;
 use crate::coordinator::machine::write::lock_wait_max;
 use crate::coordinator::{Coordinator, Done, Error};
 use crate::node::CROWDED_WAIT_MAX;
-use crate::node::spawn::spawn_critical;
+use crate::node::threads::spawn::spawn_critical;
 use admission::{Admission, Arrival};
 use crossbeam_channel::{Sender, bounded};
 use ferrolite_base::auth::{Credentials, Operation};

@@ -6,14 +6,14 @@
 //! that yields reserves the rowids of its new rows as it does so, ahead of all who wait.
 
 use crate::coordinator::access::error_of;
-use crate::coordinator::leader::Route;
+use crate::coordinator::contention::statement_locks::Passed;
 use crate::coordinator::machine::lease::{Lease, RENEW_INTERVAL};
 use crate::coordinator::machine::lock_table::Pass;
-use crate::coordinator::statement_locks::Passed;
-use crate::coordinator::submit::Submission;
+use crate::coordinator::routing::leader::Route;
 use crate::coordinator::timer::TimerKey;
+use crate::coordinator::write::submit::Submission;
 use crate::coordinator::{Coordinator, Done, Error};
-use crate::node::verify::Stamp;
+use crate::node::repair::verify::Stamp;
 use ferrolite_base::auth::{Callers, Operation};
 use ferrolite_base::command::{Action, FeatureLevel, RequestId, Reservation, RowidRange};
 use ferrolite_base::sys::mutant::mutant;

@@ -10,7 +10,7 @@
 
 use super::claim::{Claim, Locks};
 use crate::coordinator::Coordinator;
-use crate::coordinator::conflicts::{Attempt, ConflictStats, Keys};
+use crate::coordinator::contention::conflicts::{Attempt, ConflictStats, Keys};
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::timer::{TimerHandle, TimerKey};
 use ferrolite_base::auth::Callers;

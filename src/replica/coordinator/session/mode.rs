@@ -4,8 +4,8 @@ use super::Session;
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::config::TransactionMode;
+use ferrolite_sql::language::tokens::Tokens;
 use ferrolite_sql::session::kind::{Control, Mode};
-use ferrolite_sql::tokens::Tokens;
 
 impl Session {
     /// The mode of the transaction that `sql` opens. `opener` is its BEGIN or SAVEPOINT.

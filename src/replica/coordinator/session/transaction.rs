@@ -22,7 +22,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::machine::lock_table::Pass;
 use crate::coordinator::timer::TimerHandle;
 use crate::node::NodeHandle;
-use crate::node::applier_thread::now_us;
+use crate::node::threads::applier_thread::now_us;
 use ferrolite_base::auth::Callers;
 use ferrolite_base::command::{
     Action, Batch, Code, Commit, CommitStep, FeatureLevel, Observed, SessionState, SqlError,
@@ -31,12 +31,12 @@ use ferrolite_base::command::{
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::sys::{cancel, clock, random};
 use ferrolite_base::telemetry::metrics::{self, Ending, OpenTransaction};
+use ferrolite_sql::language::tokens::{self, Leading};
 use ferrolite_sql::session::kind::{Kind, Mode};
 use ferrolite_sql::session::overlays::{Base, OpenOverlay, Start, cancelled, timed_out};
 use ferrolite_sql::session::rowids_in_order;
 use ferrolite_sql::session::statement::conflict;
 use ferrolite_sql::session::steps::KeptSteps;
-use ferrolite_sql::tokens::{self, Leading};
 use raft::Index;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};

@@ -11,9 +11,9 @@
 use super::schedule::Batch;
 use super::{Applier, Effect};
 use crate::node::consensus::RaftInput;
-use crate::node::crash_note::blame_machine;
-use crate::node::damage::UNARCHIVED_SKIPS_MAX;
 use crate::node::handle::{AppliedEntry, NodeError};
+use crate::node::repair::crash_note::blame_machine;
+use crate::node::repair::damage::UNARCHIVED_SKIPS_MAX;
 use ferrolite_base::command::{Outcome, Repeat};
 use ferrolite_sql::{Fatal, Item};
 use raft::{LogId, Membership};

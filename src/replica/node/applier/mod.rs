@@ -1,6 +1,6 @@
 //! The applier: owns the only SQLite connection that writes. [`Schedule`] decides what it does
 //! next, and [`Applier`] does that and leaves [`Effect`]s. Neither has a clock, a thread or a
-//! channel: `node::applier_thread` drives them, in the server and in the simulator.
+//! channel: `node::threads::applier_thread` drives them, in the server and in the simulator.
 
 mod damage;
 mod damaged_wal;
@@ -14,18 +14,20 @@ pub use schedule::CompactionPolicy;
 pub(crate) use schedule::{BATCH_ENTRIES_MAX, Schedule, Task};
 
 use super::consensus::{RaftInput, ReceivedSnapshot};
-use super::crash_note::CrashNote;
 use super::database::Database;
 use super::handle::{AppliedEntry, ApplyDone, NodeError, SnapshotDone};
-use super::pins::Pin;
-use super::shared::SharedState;
+use super::repair::crash_note::CrashNote;
+use super::snapshots::pins::Pin;
 use super::space;
-use super::spawn::{end_process, stop_for_full_disk, stop_for_temporary_files, stop_process};
+use super::state::shared::SharedState;
+use super::threads::spawn::{
+    end_process, stop_for_full_disk, stop_for_temporary_files, stop_process,
+};
 use ferrolite_base::command::{Action, Command, FeatureLevel, Outcome, Settings};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::{metrics, vars};
-use ferrolite_sql::applying::Next;
+use ferrolite_sql::monitor::applying::Next;
 use ferrolite_sql::{Fatal, HashSource, Incoming, Item, Readers, Supervised, pace};
 use raft::{Index, LogId};
 use schedule::Batch;
@@ -141,7 +143,8 @@ impl Applier {
         self.effects.extend(self.schedule.discard().map(response));
     }
 
-    /// `await_log` returns when all entries that the applier has are durable (`node::early_apply`).
+    /// `await_log` returns when all entries that the applier has are durable
+    /// (`node::threads::early_apply`).
     pub fn run(&mut self, task: Task, now: Instant, await_log: &dyn Fn()) {
         let is_halted = self.state.damage.is_halted();
         match task {

@@ -2,8 +2,8 @@
 //! database under them. Members and edge replicas share it.
 
 use crate::node::database::Database;
-use crate::node::pins::Pin;
-use crate::node::shared::SharedState;
+use crate::node::snapshots::pins::Pin;
+use crate::node::state::shared::SharedState;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_sql::transfer::swap;
 use ferrolite_sql::{Fatal, HashSource, Incoming, Readers, Writer};

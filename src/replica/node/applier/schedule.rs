@@ -3,8 +3,8 @@
 
 use super::{ApplierInput, Committed};
 use crate::node::consensus::ReceivedSnapshot;
-use crate::node::disk_state::DiskState;
 use crate::node::handle::{ApplyDone, SnapshotDone};
+use crate::node::space::disk_state::DiskState;
 use ferrolite_base::command::Action;
 use ferrolite_sql::Item;
 use raft::{Index, LogId};
@@ -71,7 +71,7 @@ pub(crate) struct Schedule {
     /// These entries fail instead of being applied: the nodes have agreed on it, or the operator
     /// wants it.
     skips: Vec<LogId>,
-    /// Entries up to here are applied one by one (`node::crash_note`).
+    /// Entries up to here are applied one by one (`node::repair::crash_note`).
     careful_to: Index,
     announced: Option<LogId>,
     needs_wal_shrink: bool,
@@ -273,5 +273,5 @@ fn is_check(item: &Item) -> bool {
 }
 
 #[cfg(test)]
-#[path = "schedule_tests.rs"]
+#[path = "tests/schedule.rs"]
 mod tests;

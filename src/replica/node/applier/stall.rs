@@ -2,13 +2,13 @@
 //! waits until there is more or the leader refuses the entry. The log goes on meanwhile.
 
 use super::{Applier, Effect};
-use crate::node::crash_note::blame_machine;
 use crate::node::handle::{ApplyDone, NodeError};
-use crate::node::snapshot_space::SpaceTask;
+use crate::node::repair::crash_note::blame_machine;
+use crate::node::space::snapshot_space::SpaceTask;
 use ferrolite_base::command::{Outcome, StatementId};
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::applying::{REMINDER_INTERVAL, SpaceRequest};
+use ferrolite_sql::monitor::applying::{REMINDER_INTERVAL, SpaceRequest};
 use ferrolite_sql::{Fatal, SpaceShortage, TEXT_NO_SPACE};
 use raft::Index;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! Decides whether a long statement commits (`sql::applying`), and reads such decisions ahead.
+//! Decides whether a long statement commits (`sql::monitor::applying`), and reads such decisions
+//! ahead.
 //!
 //! The leader logs "done" when the statement has ended in its own applier, and "cancelled" if that
 //! is wanted before. It logs nothing about a statement that its log has decided already, so each
@@ -10,7 +11,7 @@
 use super::Consensus;
 use ferrolite_base::command::{Action, Command, Decision, Ending, StatementId, codec};
 use ferrolite_base::sys::mutant::mutant;
-use ferrolite_sql::applying::{SpaceRequest, UndecidedStatement};
+use ferrolite_sql::monitor::applying::{SpaceRequest, UndecidedStatement};
 use raft::{Append, Entry, Index, NodeId};
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,7 @@
 
 use super::{Consensus, Effect};
 use crate::node::applier::{ApplierInput, Committed};
-use crate::node::wal_thread::WalInput;
+use crate::node::threads::wal_thread::WalInput;
 use ferrolite_base::command::codec;
 use raft::{Append, Entry, EntryKind, LogRange, Standing, Suffrage};
 use std::sync::atomic::Ordering;
@@ -28,7 +28,7 @@ impl Consensus {
     }
 
     /// The entries of this append for the applier, if it may have them before they are durable
-    /// (`node::early_apply`). Call it before the log gets the append.
+    /// (`node::threads::early_apply`). Call it before the log gets the append.
     fn early_entries(&mut self, append: &Append) -> Option<ApplierInput> {
         let first = append.entries.first()?.id;
         // The gate is closed only for these entries, so the applier must be done with all others.

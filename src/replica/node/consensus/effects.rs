@@ -1,8 +1,8 @@
 //! What the consensus machine asks its driver to do.
 
 use crate::node::applier::ApplierInput;
-use crate::node::validator::Group;
-use crate::node::wal_thread::WalInput;
+use crate::node::threads::validator::Group;
+use crate::node::threads::wal_thread::WalInput;
 use raft::{Contact, Envelope, NodeId};
 use std::time::Instant;
 
@@ -10,7 +10,8 @@ use std::time::Instant;
 pub(crate) enum Effect {
     Log(WalInput),
     Apply(ApplierInput),
-    /// The applier must not commit anything until this append is durable (`node::early_apply`).
+    /// The applier must not commit anything until this append is durable
+    /// (`node::threads::early_apply`).
     CloseGate {
         append: u64,
     },

@@ -3,7 +3,7 @@
 use crate::node::handle::{
     AdminError, ApplyDone, ChangeDone, NodeError, ReadDone, SnapshotDone, TransferDone,
 };
-use crate::node::log_read::LogReadDone;
+use crate::node::history::log_read::LogReadDone;
 use ferrolite_base::command::Rejection;
 use ferrolite_sql::Incoming;
 use ferrolite_transport::net::LinkFigures;

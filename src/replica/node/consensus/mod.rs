@@ -1,6 +1,6 @@
 //! The decisions of a node around its [`Replica`], as a state machine without clock, thread or
 //! socket. A round takes the time and the inputs that have arrived, and leaves [`Effect`]s.
-//! `node::raft_thread` drives it, in the server and in the simulator.
+//! `node::threads::raft_thread` drives it, in the server and in the simulator.
 //!
 //! It also reads what the other parts show in [`SharedState`], and shows its own state there before
 //! any effect of the round is carried out.
@@ -37,13 +37,13 @@ pub(crate) use proposals::CROWDED_WAIT_MAX;
 pub use skips::Skips;
 
 use super::applier::ApplierInput;
-use super::clock::EntryClock;
 use super::handle::{AdminError, NodeError, TransferDone};
-use super::shared::SharedState;
-use super::wal_thread::WalInput;
+use super::history::clock::EntryClock;
+use super::state::shared::SharedState;
+use super::threads::wal_thread::WalInput;
 use ferrolite_base::sys::mutant::mutant;
 use ferrolite_base::telemetry::alarms::Alarm;
-use ferrolite_sql::applying::Next;
+use ferrolite_sql::monitor::applying::Next;
 use raft::{Index, LogId, NodeId, Replica, RoleChange, RoleKind, Suffrage};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -90,7 +90,7 @@ pub(crate) struct Consensus {
     transferring: Option<TransferDone>,
     /// Keeps the order of what goes to the applier.
     replay: replay::Replay,
-    /// The last entry that the applier got before it was committed (`node::early_apply`).
+    /// The last entry that the applier got before it was committed (`node::threads::early_apply`).
     early_to: Index,
     /// The applied index at the start of the last round.
     applied_seen: Index,

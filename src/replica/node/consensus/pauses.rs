@@ -11,7 +11,7 @@ const PAUSE_MS_MIN: u64 = 500;
 /// So long after a pause, a message may be one that has waited.
 const DRAIN_MS: u64 = 1000;
 
-/// Times are those of `node::freshness`.
+/// Times are those of `node::state::freshness`.
 #[derive(Default)]
 pub(super) struct Pauses {
     /// The time of the current round, and the latest time for the next.

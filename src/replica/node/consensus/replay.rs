@@ -8,7 +8,7 @@
 use super::{Effect, Effects};
 use crate::node::applier::{ApplierInput, Committed};
 use crate::node::handle::NodeError;
-use crate::node::wal_thread::{READ_BYTES_MAX, WalInput};
+use crate::node::threads::wal_thread::{READ_BYTES_MAX, WalInput};
 use raft::{Entry, Index, LogRange};
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -129,9 +129,9 @@ impl Replay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::inbox::{Inbox, inbox};
-    use crate::node::outbox::Outbox;
     use crate::node::replay::Replay;
+    use crate::node::threads::inbox::{Inbox, inbox};
+    use crate::node::threads::outbox::Outbox;
     use raft::{EntryKind, LogId, Term};
 
     const ENTRY_BYTES: u64 = 100_000;

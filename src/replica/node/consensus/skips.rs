@@ -6,7 +6,7 @@
 //! it is applied). All nodes have the same log, so all of them do the same.
 
 use super::decisions::Decisions;
-use crate::node::crash_note::Suspect;
+use crate::node::repair::crash_note::Suspect;
 use ferrolite_base::command::codec;
 use raft::{Append, Entry, Index, LogId};
 

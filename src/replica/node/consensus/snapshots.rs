@@ -4,7 +4,7 @@
 use super::{Consensus, Effect, ReceivedSnapshot};
 use crate::node::applier::ApplierInput;
 use crate::node::space::DiskState;
-use crate::node::wal_thread::{LOG_BYTES_KEPT, LOG_BYTES_KEPT_TIGHT, WalInput};
+use crate::node::threads::wal_thread::{LOG_BYTES_KEPT, LOG_BYTES_KEPT_TIGHT, WalInput};
 use raft::{Index, LogId, NodeId, SnapshotMeta, Standing, Suffrage};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

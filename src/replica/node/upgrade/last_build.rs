@@ -3,7 +3,7 @@
 
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::durable;
-use ferrolite_sql::hash;
+use ferrolite_sql::integrity::hash;
 use raft::Index;
 use serde_json::{Value, json};
 use std::io;

@@ -25,6 +25,7 @@
 //! - `-changes-size` and `-changes-age` are the leader's, which also logs each scheduled vacuum.
 //! - `-write-steps-max` and `-write-queue-tx` are those of the node that receives the request.
 
+pub mod extensions;
 mod last_build;
 mod roster;
 mod transition;
@@ -33,8 +34,9 @@ pub use last_build::refusal;
 pub(crate) use roster::Roster;
 pub(crate) use transition::Transition;
 
-use super::quarantine::Quarantine;
-use super::{NodeHandle, Store, verify};
+use super::repair::quarantine::Quarantine;
+use super::repair::verify;
+use super::{NodeHandle, Store};
 use ferrolite_base::command::{Action, FeatureLevel, Settings};
 use ferrolite_base::config::ServerConfig;
 use ferrolite_sql::build_check;

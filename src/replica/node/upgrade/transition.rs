@@ -3,8 +3,8 @@
 
 use super::Roster;
 use super::roster::RosterEntry;
-use crate::node::quarantine::Hash;
-use crate::node::verify::{Report, majority};
+use crate::node::repair::quarantine::Hash;
+use crate::node::repair::verify::{Report, majority};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::clock;
 use raft::{Index, Term};

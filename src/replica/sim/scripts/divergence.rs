@@ -3,7 +3,7 @@
 
 use super::kit::cluster;
 use crate::coordinator::{Consistency, Error};
-use crate::node::open::DATABASE_FILE;
+use crate::node::startup::open::DATABASE_FILE;
 use crate::sim::client::{integers, options};
 use crate::sim::files::Image;
 use crate::sim::world::{Setup, World};

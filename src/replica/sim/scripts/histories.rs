@@ -2,9 +2,9 @@
 
 use super::membership::{assert_rows, joined};
 use crate::coordinator::Consistency;
-use crate::node::diverged_database;
-use crate::node::epoch::{Cause, Epoch};
-use crate::node::open::WAL_DIR;
+use crate::node::history::epoch::{Cause, Epoch};
+use crate::node::repair::diverged_database;
+use crate::node::startup::open::WAL_DIR;
 use crate::sim::client::options;
 use crate::sim::world::{Setup, World};
 use crate::sim::{ms, secs};

@@ -1,7 +1,7 @@
 //! A probe says what a default read would find, and states that need a person raise alarms.
 
 use super::kit::cluster;
-use crate::coordinator::readiness::READ_WAIT_DEFAULT;
+use crate::coordinator::read::readiness::READ_WAIT_DEFAULT;
 use crate::coordinator::{Consistency, ReportNodes, ReportStatus, RequestOptions};
 use crate::sim::client::options;
 use crate::sim::secs;

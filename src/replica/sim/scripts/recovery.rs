@@ -2,7 +2,7 @@
 
 use super::membership::{assert_rows, joined};
 use crate::coordinator::Consistency;
-use crate::node::epoch::Epoch;
+use crate::node::history::epoch::Epoch;
 use crate::sim::client::options;
 use crate::sim::joining::PEERS_FILE;
 use crate::sim::{ms, secs};

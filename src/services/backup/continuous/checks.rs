@@ -2,7 +2,7 @@
 //! base backup, the verdicts of divergence checks in the log, and the result digests of segments.
 
 use super::fingerprint::Fingerprint;
-use ferrolite_sql::digest::{Digest, Mark};
+use ferrolite_sql::integrity::digest::{Digest, Mark};
 use ferrolite_sql::{Fatal, HashSource, LogicalHash, Writer, build_check};
 use raft::{Index, LogId};
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ use crate::backup::periodic;
 use crate::backup::periodic::listing::PeriodicBackup;
 use crate::backup::storage::{Error, Location};
 use ferrolite_base::sys::cancel::Cancel;
-use ferrolite_replica::node::epoch;
+use ferrolite_replica::node::history::epoch;
 use raft::{ClusterId, Index};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

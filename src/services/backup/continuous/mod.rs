@@ -52,7 +52,7 @@ mod undo;
 mod unpack;
 mod verify;
 
-use ferrolite_replica::node::applier_thread::now_us;
+use ferrolite_replica::node::threads::applier_thread::now_us;
 
 pub(crate) use archiver::segment_after;
 pub use archiver::{Archive, Archiving, serve_log};

@@ -12,7 +12,7 @@ use crate::backup::storage::{Entry, Error, Kind, Location, Storage, TRANSFER_TIM
 use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::text::size::friendly;
 use ferrolite_base::text::time::utc_us;
-use ferrolite_replica::node::open::{DATABASE_FILE, WAL_DIR};
+use ferrolite_replica::node::startup::open::{DATABASE_FILE, WAL_DIR};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

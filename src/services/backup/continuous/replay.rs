@@ -13,8 +13,8 @@ use super::unpack::{free_bytes, lack_of_space};
 use crate::backup::destination::{Destination, RestoreError, fatal, on_disk};
 use ferrolite_base::command::{Action, codec};
 use ferrolite_replica::node::database::Database;
-use ferrolite_replica::node::open::DATABASE_FILE;
-use ferrolite_sql::applying::Applying;
+use ferrolite_replica::node::startup::open::DATABASE_FILE;
+use ferrolite_sql::monitor::applying::Applying;
 use ferrolite_sql::transfer::swap::{dir_of, with_suffix};
 use ferrolite_sql::{Item, LogicalHash, Supervised, Writer, WriterOptions};
 use raft::{Entry, EntryKind, LogId};
@@ -94,7 +94,7 @@ impl Replay {
         })?;
         let path = dir.join(DATABASE_FILE);
         std::fs::rename(&incoming.path, &path).map_err(on_disk)?;
-        ferrolite_sql::checksums::follow_rename(&incoming.path, &path);
+        ferrolite_sql::integrity::checksums::follow_rename(&incoming.path, &path);
         let options = WriterOptions {
             foreign_keys: description.fingerprint.foreign_keys,
             cluster: name.cluster,

@@ -5,7 +5,7 @@ use super::calls::ReportingStorage;
 use super::name::{BaseName, PAGES, SegmentName, base_of_page};
 use crate::backup::age;
 use crate::backup::storage::{Entry, Error};
-use ferrolite_replica::node::applier_thread::now_us;
+use ferrolite_replica::node::threads::applier_thread::now_us;
 use raft::{ClusterId, Index};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

@@ -22,7 +22,7 @@ use crate::backup::schedule::CLOCK_SET_US;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ferrolite_base::command::{Action, Decision, Ending, StatementId, codec};
 use ferrolite_sql::Item;
-use ferrolite_sql::digest::Mark;
+use ferrolite_sql::integrity::digest::Mark;
 use raft::{Entry, EntryKind, Index, LogId, Term};
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};

@@ -8,7 +8,8 @@ use super::settings::Keep;
 use crate::backup::age;
 use crate::backup::storage::{self, Entry, Error, Kind, Metadata, Storage};
 use ferrolite_base::text::time::{compact_utc, parse_utc};
-use ferrolite_sql::{LogicalHash, hash};
+use ferrolite_sql::LogicalHash;
+use ferrolite_sql::integrity::hash;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 #[doc(hidden)]

@@ -26,7 +26,7 @@ use ferrolite_base::text::duration;
 use ferrolite_replica::coordinator::{
     Coordinator, LoadRequest, LoadSource, START_BYTES, ServeLoads, has_magic, is_dump,
 };
-use ferrolite_replica::node::epoch::{Cause, Epoch, Forks};
+use ferrolite_replica::node::history::epoch::{Cause, Epoch, Forks};
 use ferrolite_replica::node::{NodeHandle, Store};
 use ferrolite_sql::load;
 use raft::ClusterId;

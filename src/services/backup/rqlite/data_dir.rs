@@ -105,7 +105,7 @@ impl DataDir {
         let unread = format!("{} cannot be read", dir.display());
         std::fs::read_dir(dir).context(&unread)?;
         let is_known = [LOG, DATABASE].iter().chain(&STORES).any(|name| dir.join(name).exists());
-        if dir.join(ferrolite_replica::node::open::WAL_DIR).exists() || !is_known {
+        if dir.join(ferrolite_replica::node::startup::open::WAL_DIR).exists() || !is_known {
             return Err(Failed(format!(
                 "{} is not the data directory of an rqlite node: it would have {LOG} and {DATABASE}",
                 dir.display()

@@ -10,7 +10,7 @@ use ferrolite_base::config::ExtensionsConfig;
 use ferrolite_base::config::command_line::say;
 use ferrolite_base::sys::machine::disk;
 use ferrolite_base::text::size::friendly;
-use ferrolite_replica::node::open::create_durably;
+use ferrolite_replica::node::startup::open::create_durably;
 use ferrolite_sql::extensions;
 use ferrolite_sql::load::{LoadSource, Upload};
 use ferrolite_sql::sqlite::overlay::JOURNAL_BYTES;

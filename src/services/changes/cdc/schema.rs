@@ -1,7 +1,7 @@
 //! The tables whose rows a change of the schema affects. Messages have no events for DDL, so the
 //! receiver is told to read these tables again.
 
-use ferrolite_sql::tokens::{Token, Tokens};
+use ferrolite_sql::language::tokens::{Token, Tokens};
 use ferrolite_sql::{Readers, changes};
 
 /// A table, and what has happened to it. `None`: any table.

@@ -17,8 +17,9 @@ use ferrolite_base::sys::cancel::Cancel;
 use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars::cdc_service as vars;
 use ferrolite_replica::coordinator::{Coordinator, Service};
-use ferrolite_replica::node::applier_thread::now_us;
-use ferrolite_replica::node::{NodeHandle, change_list};
+use ferrolite_replica::node::NodeHandle;
+use ferrolite_replica::node::history::change_list;
+use ferrolite_replica::node::threads::applier_thread::now_us;
 use ferrolite_sql::changes::{self, Cursor, Delivery};
 use ferrolite_transport::client::{Client, ClientSettings};
 use parking_lot::Mutex;
@@ -264,7 +265,7 @@ impl Transmitter {
         }
         let kept = changes::kept(self.node.readers()).ok()??;
         let Some(sent) = kept.sent else {
-            // The delivery begins before the next entry: see `node::change_list`.
+            // The delivery begins before the next entry: see `node::history::change_list`.
             self.propose(Action::Barrier);
             return None;
         };

@@ -11,7 +11,7 @@ use crate::edge::upstream::{FollowError, Upstream};
 use ferrolite_base::command::FeatureLevel;
 use ferrolite_base::sys::{clock, durable, random};
 use ferrolite_replica::node::edge;
-use ferrolite_replica::node::epoch::{self, Epoch};
+use ferrolite_replica::node::history::epoch::{self, Epoch};
 use ferrolite_sql::{Incoming, SnapshotHeader};
 use ferrolite_transport::client::Answer;
 use raft::ClusterId;

@@ -1,9 +1,10 @@
 //! The keys of clients at feature level 4, through the writer.
 
 use super::*;
+use crate::Item;
 use crate::apply::request_ids::{CLIENT_IDS_MAX, SERVER_IDS_KEPT_ENTRIES};
+use crate::integrity::hash;
 use crate::tests::{Node, execute, request};
-use crate::{Item, hash};
 use ferrolite_base::command::{Action, Command, FeatureLevel, Repeat, Settings};
 use std::time::Duration;
 

@@ -11,15 +11,15 @@
 
 use super::RequestRun;
 use crate::apply::restored_tables::VirtualTable;
+use crate::changes::tables::TableSet;
 use crate::fatal::{Fatal, refusal};
+use crate::language::quote::literal;
+use crate::language::tokens::{Token, Tokens};
 use crate::own_table::{self, catalogue};
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::policy::shadow::{self, Names};
-use crate::quote::literal;
 use crate::sqlite::{Connection, Script, SqliteError, code};
 use crate::table_info;
-use crate::tables::TableSet;
-use crate::tokens::{Token, Tokens};
 
 const TEXT_OUTSIDE: &str = "this is loaded between BEGIN and COMMIT only, as .dump writes it";
 
@@ -220,8 +220,9 @@ fn check(connection: &Connection, name: &str, sql: &str) -> Result<(), SqliteErr
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Item;
+    use crate::integrity::hash;
     use crate::tests::{Node, show};
-    use crate::{Item, hash};
     use ferrolite_base::command::{Action, Command, Request, Statement};
     use raft::{Index, LogId, Term};
 

@@ -3,8 +3,8 @@
 use super::RequestRun;
 use crate::apply::result::StatementEnd;
 use crate::fatal::Fatal;
+use crate::language::tokens;
 use crate::policy::settings::PragmaSetting;
-use crate::tokens;
 
 impl RequestRun<'_> {
     /// Runs a PRAGMA of this kind. If its value is already in force, it does nothing. Otherwise the

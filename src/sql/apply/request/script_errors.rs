@@ -5,8 +5,8 @@
 use super::RequestRun;
 use crate::apply::partial_results;
 use crate::fatal::Fatal;
-use crate::split;
-use crate::tokens::{self, Token, Tokens};
+use crate::language::split;
+use crate::language::tokens::{self, Token, Tokens};
 use ferrolite_base::command::{Outcome, StatementResult};
 
 pub const TEXT_ROLLED_BACK: &str = "the dump ends with ROLLBACK";

@@ -9,7 +9,7 @@ use crate::apply::partial_results::PartialString;
 use crate::apply::result::{End, PendingRows, StatementEnd};
 use crate::apply::statement::{Compiled, Scope};
 use crate::fatal::Fatal;
-use crate::tokens;
+use crate::language::tokens;
 
 /// A stretch begins only at a multiple of this number, so a short request runs nothing twice.
 const INTERVAL: u64 = 64;

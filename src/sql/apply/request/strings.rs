@@ -7,12 +7,12 @@ use crate::apply::partial_results::Position;
 use crate::apply::result::{End, PendingRows, Rows, StatementEnd};
 use crate::apply::statement::Compiled;
 use crate::apply::temporary_objects::{TEXT_UNUSED, refuse_at_end_of_request};
-use crate::bind::{BindError, Binder};
 use crate::fatal::Fatal;
+use crate::language::bind::{BindError, Binder};
+use crate::language::tokens::{self, Leading};
+use crate::monitor::slow;
 use crate::policy::facts::Control;
-use crate::slow;
 use crate::sqlite::Script;
-use crate::tokens::{self, Leading};
 use ferrolite_base::command::{self, Outcome, StatementResult};
 use std::time::Instant;
 

@@ -20,11 +20,11 @@ use crate::apply::schema::may_gather_statistics;
 use crate::apply::statement::{BudgetUsage, TEXT_FOREIGN_KEY};
 use crate::apply::temporary_objects;
 use crate::fatal::Fatal;
+use crate::language::tokens;
 use crate::policy::change_counts;
 use crate::policy::facts::Control;
 use crate::policy::functions::NO_ROWID;
 use crate::policy::settings::PragmaSettings;
-use crate::tokens;
 
 pub const TEXT_UNFINISHED: &str = "the request ends within a transaction: COMMIT is missing, and nothing that follows BEGIN was kept";
 pub const TEXT_UNDONE: &str = "rolled back: an error after it ended the transaction";

@@ -10,16 +10,16 @@
 //! breaks a constraint.
 
 use crate::apply::statement::{Core, TEXT_FOREIGN_KEY, TEXT_WRITE_TIMEOUT};
+use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
+use crate::language::quote::{identifier, literal};
+use crate::language::tokens::{self, Token, Tokens};
 use crate::own_table::{self, catalogue};
 use crate::policy::random;
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{authorizer, shadow};
-use crate::quote::{identifier, literal};
 use crate::sqlite::{Message, Script, SqliteError, code};
 use crate::table_info;
-use crate::tables::TableSet;
-use crate::tokens::{self, Token, Tokens};
 use ferrolite_base::command::Code;
 use std::ops::Range;
 

@@ -18,10 +18,10 @@
 use super::violations::{ExistingViolations, Reference, has_column, has_table, references_to};
 use crate::apply::applier::Applier;
 use crate::apply::statement::{Core, TEXT_FOREIGN_KEY};
-use crate::quote::identifier;
+use crate::language::quote::identifier;
+use crate::language::tokens::{Token, Tokens};
 use crate::sqlite::SqliteError;
 use crate::table_info;
-use crate::tokens::{Token, Tokens};
 use ferrolite_base::command::Code;
 
 /// What drizzle-kit and Alembic call the copy that will replace a table.

@@ -36,14 +36,14 @@ use ferrolite_base::command::{
     Code, Description, SessionState, SqlError, Statement, StepResult, StepRows,
 };
 
+use crate::language::tokens::{self, Leading};
+use crate::monitor::slow;
 use crate::policy::facts::StatementFacts;
 use crate::policy::settings::{PragmaSetting, PragmaSettings};
 use crate::policy::{change_counts, grants, shadow};
 use crate::session::kind::{self, Kind};
 use crate::session::statement;
-use crate::slow;
 use crate::sqlite::{Script, SqliteError};
-use crate::tokens::{self, Leading};
 use alter_column::AlterColumn;
 use drop_table::{DropPlan, DropTable, Dropped};
 

@@ -6,10 +6,10 @@
 
 use crate::apply::schema::StatementInfo;
 use crate::apply::statement::Core;
-use crate::quote::{identifier, literal};
+use crate::changes::tables::TableSet;
+use crate::language::quote::{identifier, literal};
 use crate::sqlite::{Connection, SqliteError};
 use crate::table_info::{self, ForeignKey};
-use crate::tables::TableSet;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// For a hash of each rowid and key without a parent, the number of rows that have them.

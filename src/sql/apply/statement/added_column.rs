@@ -5,10 +5,10 @@
 //! the index is wrong. The first DELETE would find it damaged, on every node and at every start. So
 //! the index is rebuilt as part of the statement.
 
-use crate::quote::{identifier, literal};
+use crate::language::quote::{identifier, literal};
+use crate::language::tokens::{Token, Tokens};
 use crate::sqlite::{Connection, SqliteError};
 use crate::table_info;
-use crate::tokens::{Token, Tokens};
 
 /// The table to which this statement adds a column (or a constraint), if it does that.
 pub fn table_with_new_column(sql: &str) -> Option<String> {

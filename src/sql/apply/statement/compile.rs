@@ -4,12 +4,12 @@ use super::{Compiled, Core};
 use crate::apply::result::StatementEnd;
 use crate::apply::schema::StatementInfo;
 use crate::fatal::{ErrorCause, Fatal, error_cause};
+use crate::language::tokens::{self, Leading};
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::policy::{grants, shadow};
 use crate::session::kind::{self, Determinism};
 use crate::sqlite::memory::Budget;
 use crate::sqlite::{PreparedStatement, Script, SqliteError, StatementCache, code};
-use crate::tokens::{self, Leading};
 use ferrolite_base::command::Grants;
 
 impl Core<'_> {

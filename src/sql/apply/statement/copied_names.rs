@@ -4,9 +4,9 @@
 //! has no column `b`, SQLite takes `"b"` for a string, and the tool goes on to drop the original.
 
 use super::Core;
+use crate::language::tokens::{self, Token};
 use crate::sqlite::{Script, SqliteError, code};
 use crate::table_info;
-use crate::tokens::{self, Token};
 
 /// A token, and where it is in the text.
 type SpannedToken<'a> = (Token<'a>, std::ops::Range<usize>);

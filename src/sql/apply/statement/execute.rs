@@ -8,10 +8,12 @@ use crate::apply::schema::StatementInfo;
 use crate::apply::sequences::{self, MarkedTables};
 use crate::apply::step_budget::{self, Limit, STEPS_PER_PORTION, UNLIMITED};
 use crate::apply::{rowids, supervision};
-use crate::applying::long_steps;
 use crate::builtins::vector_index;
+use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
+use crate::language::tokens::Leading;
 use crate::limits::ENTRY_RESULT_BYTES_MAX;
+use crate::monitor::applying::long_steps;
 use crate::own_table::catalogue;
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
 use crate::policy::functions::NO_ROWID;
@@ -19,8 +21,6 @@ use crate::policy::{captured_rows, change_counts, clock, random};
 use crate::session::{self, spool};
 use crate::sqlite::memory::Budget;
 use crate::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
-use crate::tables::TableSet;
-use crate::tokens::Leading;
 use ferrolite_base::command::{Column, Ending, VALUE_BYTES, ValueRef};
 
 /// An estimate for reading the schema again, which takes no steps of the statement.

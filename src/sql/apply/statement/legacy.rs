@@ -7,9 +7,10 @@ use crate::apply::result::StatementEnd;
 use crate::apply::schema::StatementInfo;
 use crate::apply::{maintenance, rowids};
 use crate::fatal::Fatal;
+use crate::language::tokens;
 use crate::policy::shadow;
 use crate::sqlite::{Connection, SqliteError, code};
-use crate::{table_info, tokens};
+use crate::table_info;
 use ferrolite_base::command::Ending;
 
 const TEXT_SAME_NAMES: &str = "too many columns of the same name: give them names";

@@ -40,12 +40,13 @@ use crate::apply::counters::Saved;
 use crate::apply::result::{Rows, StatementEnd};
 use crate::apply::schema::{self, StatementInfo};
 use crate::apply::{large, maintenance, supervision, temporary_objects};
+use crate::extensions;
 use crate::fatal::{ErrorCause, Fatal, error_cause};
+use crate::integrity::digest;
+use crate::language::tokens::Leading;
 use crate::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::policy::{authorizer, change_counts, random};
 use crate::sqlite::{Aftermath, Cached, SqliteError, code};
-use crate::tokens::Leading;
-use crate::{digest, extensions};
 use execute::{Executed, Stepped, schema_steps};
 use ferrolite_base::command::Ending;
 

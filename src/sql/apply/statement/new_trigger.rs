@@ -7,12 +7,12 @@
 
 use crate::apply::rules::Rules;
 use crate::fatal::{ErrorCause, error_cause};
+use crate::language::quote::identifier;
+use crate::language::tokens::{Token, Tokens};
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
-use crate::quote::identifier;
 use crate::sqlite::memory::Budget;
 use crate::sqlite::{Connection, Message, SqliteError, code};
 use crate::table_info;
-use crate::tokens::{Token, Tokens};
 
 /// Whether this is CREATE TRIGGER.
 pub fn is_create_trigger(sql: &str) -> bool {

@@ -1,9 +1,10 @@
 //! The right results for statements that went wrong up to feature level 4. Each log is applied
 //! entry by entry, in one batch, and with restarts.
 
+use crate::Item;
 use crate::changes::{ChangesFound, Cursor, find};
+use crate::integrity::hash;
 use crate::tests::{Node, execute, request, request_of, show, transaction};
-use crate::{Item, hash};
 use ferrolite_base::command::change::Change;
 use ferrolite_base::command::{
     Action, Command, Commit, CommitStep, FeatureLevel, KeepChanges, Observed, Request, RequestId,

@@ -1,7 +1,7 @@
 //! How many transactions a node can hold, and which overlays it keeps for the next ones.
 
 use super::*;
-use crate::spill::Spill;
+use crate::space::spill::Spill;
 use ferrolite_base::sys::budget::Shares;
 
 const MIB: u64 = 1 << 20;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::session::steps::KeptSteps;
 use crate::session::validation::Validation;
-use crate::spill::Spill;
+use crate::space::spill::Spill;
 use ferrolite_base::command::{Commit, CommitStep, FeatureLevel, Settings};
 
 const KIB: usize = 1024;

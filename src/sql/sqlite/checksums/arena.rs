@@ -419,5 +419,5 @@ impl Editor<'_> {
 }
 
 #[cfg(test)]
-#[path = "arena_tests.rs"]
+#[path = "tests/arena.rs"]
 mod tests;

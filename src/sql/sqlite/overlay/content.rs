@@ -1,7 +1,7 @@
 //! The files of an overlay: the database over its source, and its journals and temporary files.
 
 use super::{JOURNAL_BYTES, JOURNAL_DELETE, ReadPage};
-use crate::spill::{Spill, SpillError, SpillFile, pieces};
+use crate::space::spill::{Spill, SpillError, SpillFile, pieces};
 use crate::sqlite::{SqliteError, code};
 use std::ops::Range;
 use std::sync::Arc;

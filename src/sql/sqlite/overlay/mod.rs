@@ -8,7 +8,7 @@ mod content;
 mod vfs;
 
 use super::{Access, Connection, SqliteError};
-use crate::spill::{Spill, SpillError};
+use crate::space::spill::{Spill, SpillError};
 use content::Content;
 use parking_lot::Mutex;
 use std::path::Path;

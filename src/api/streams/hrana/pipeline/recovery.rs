@@ -10,8 +10,8 @@ use crate::streams::{ReplyTo, without_own_part};
 use ferrolite_base::command::request_id::commit_key;
 use ferrolite_base::command::{Description, Step};
 use ferrolite_replica::coordinator::Answer;
+use ferrolite_sql::language::tokens::Tokens;
 use ferrolite_sql::session::kind::{self, Control};
-use ferrolite_sql::tokens::Tokens;
 
 impl Pipeline {
     /// Whether the requests are a lone COMMIT with a key, of a transaction that may have been open.

@@ -2,7 +2,7 @@
 
 use super::{Job, Need, done};
 use crate::activity::Kind as ActivityKind;
-use crate::coordinator::delegated_read::Delegation;
+use crate::coordinator::read::delegated_read::Delegation;
 use crate::coordinator::session::hot::WantedLock;
 use crate::coordinator::session::transaction::{self, Transaction};
 use crate::coordinator::session::{Answer, Session, Stage};

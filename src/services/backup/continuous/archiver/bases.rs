@@ -17,7 +17,7 @@ use crate::backup::schedule::{Wait, backoff};
 use crate::backup::task;
 use crossbeam_channel::{Receiver, TryRecvError};
 use ferrolite_base::telemetry::vars::archive as counters;
-use ferrolite_replica::node::applier_thread::now_us;
+use ferrolite_replica::node::threads::applier_thread::now_us;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 

@@ -15,7 +15,7 @@ use crate::backup::destination::Destination;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::applier_thread::now_us;
+use ferrolite_replica::node::threads::applier_thread::now_us;
 use raft::LogId;
 use std::time::Duration;
 

@@ -51,7 +51,7 @@ use ferrolite_base::telemetry::alarms::Alarm;
 use ferrolite_base::telemetry::vars::archive as counters;
 use ferrolite_base::text::time::utc_us;
 use ferrolite_replica::coordinator::Coordinator;
-use ferrolite_replica::coordinator::backup_now::Demand;
+use ferrolite_replica::coordinator::backup::backup_now::Demand;
 use ferrolite_replica::node::NodeHandle;
 use maintenance::Maintenance;
 use raft::{Index, LogId, Term};

@@ -14,8 +14,8 @@ use crate::backup::continuous::timeline;
 use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use crate::backup::schedule::{Wait, rest_of};
-use ferrolite_replica::node::applier_thread::now_us;
-use ferrolite_replica::node::log_read::LogReadError;
+use ferrolite_replica::node::history::log_read::LogReadError;
+use ferrolite_replica::node::threads::applier_thread::now_us;
 use raft::LogRange;
 use std::time::{Duration, Instant};
 

@@ -6,7 +6,7 @@ use crate::backup::continuous::base::PART_BYTES;
 use crate::backup::continuous::name::fork_notice;
 use crate::backup::error::BackupError;
 use crate::backup::history;
-use ferrolite_replica::node::applier_thread::now_us;
+use ferrolite_replica::node::threads::applier_thread::now_us;
 use raft::Index;
 
 /// So many small objects of the log become one. A year of small objects could not be listed.

@@ -12,7 +12,7 @@ use crate::backup::error::BackupError;
 use crate::backup::history::{self, Mark};
 use ferrolite_replica::coordinator::Coordinator;
 use ferrolite_replica::node::NodeHandle;
-use ferrolite_replica::node::log_read::LogReadError;
+use ferrolite_replica::node::history::log_read::LogReadError;
 use raft::{Index, LogId, LogRange};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -1,0 +1,51 @@
+//! Responds to the calls of other nodes about the membership.
+
+use super::changes::step_down;
+use super::reaped;
+use crate::cluster::histories::neighbours::on_history;
+use crate::cluster::identity::ClusterPlan;
+use crate::cluster::runtime::jobs::Jobs;
+use crate::cluster::runtime::step::{Context, Step};
+use ferrolite_transport::net::call::{Call, CallAnswer, refused};
+use raft::NodeId;
+use std::time::Duration;
+
+/// How long the leader tries to add a node. The node asks again every second.
+const JOIN_TIME_MAX: Duration = Duration::from_secs(3);
+/// How long the leader tries to remove a node.
+const REMOVE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Responds to a call from another node, or from this node's own API if it leads.
+pub(in crate::cluster) fn handle_call(cx: &Context, jobs: &Jobs, call: Call) -> Step<CallAnswer> {
+    match call {
+        Call::History(request) => match reaped::request_in(&request) {
+            Some(request) => jobs.reaped.on_reaped(cx, &request),
+            None => on_history(cx, &jobs.suspects, &request),
+        },
+        Call::Notify(candidate) => {
+            jobs.bootstrapper.on_notify(cx, candidate, cx.now + JOIN_TIME_MAX)
+        }
+        Call::Promise { founder, cluster, membership } => {
+            let plan = ClusterPlan { cluster, membership };
+            Step::Done(
+                jobs.bootstrapper
+                    .handle_bootstrap_call(cx, |state| state.on_promise_request(&founder, plan)),
+            )
+        }
+        Call::Formed { cluster, membership } => Step::Done(match cx.control() {
+            Some(control) if control.cluster() == cluster => CallAnswer::Done,
+            Some(_) => refused("belongs to another cluster"),
+            None => jobs
+                .bootstrapper
+                .handle_bootstrap_call(cx, |state| state.on_formed(cluster, &membership)),
+        }),
+        Call::Join(_) if !cx.is_leader() => Step::Done(cx.not_leader()),
+        Call::Join(request) => jobs.admission.admit(cx, request, cx.now + JOIN_TIME_MAX),
+        Call::Readmit(request) => Step::Done(jobs.removals.on_readmission(&request, cx.now)),
+        Call::Remove { id } => {
+            jobs.removals.remove(cx, NodeId(id.into()), cx.now + REMOVE_TIME_MAX)
+        }
+        Call::StepDown { target, wait } => step_down(cx, target.map(|id| NodeId(id.into())), wait),
+        _ => Step::Done(refused("not a membership request")),
+    }
+}

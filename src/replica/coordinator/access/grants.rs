@@ -1,0 +1,127 @@
+//! Finds out under which grants the statements of a client run, and writes them into its log entry.
+//! Any thread.
+//!
+//! A read is judged by the credentials file of the node that runs it. A write is judged by what
+//! both the node that has received it and the leader grant. Replicas need only the entry.
+//!
+//! A transaction is validated under the grants at its commit. If a statement is no longer allowed,
+//! it fails as a conflict.
+
+use crate::coordinator::replica::LocalReplica;
+use crate::coordinator::{Error, access};
+use ferrolite_base::auth::{AccessControl, Callers, Operation};
+use ferrolite_base::command::{Action, Command, FeatureLevel, Grants, Sender, codec};
+use ferrolite_sql::Restriction;
+use std::sync::{Arc, OnceLock};
+
+pub struct Permissions {
+    replica: Arc<LocalReplica>,
+    /// Until it is set, everything is permitted.
+    access: OnceLock<Arc<AccessControl>>,
+}
+
+impl Permissions {
+    pub(in crate::coordinator) fn new(replica: Arc<LocalReplica>) -> Permissions {
+        Permissions { replica, access: OnceLock::new() }
+    }
+
+    pub fn enforce(&self, access: &Arc<AccessControl>) {
+        self.access.get_or_init(|| Arc::clone(access));
+    }
+
+    /// Whether callers who were let in for `operation` have lost it. May block for a slow hash.
+    pub(in crate::coordinator) fn has_revoked(
+        &self,
+        callers: &Callers,
+        operation: Operation,
+    ) -> bool {
+        self.access.get().is_some_and(|it| it.version() > 0 && !it.permits_all(callers, operation))
+    }
+
+    pub(in crate::coordinator) fn may_have_grants(&self, callers: &Callers) -> bool {
+        self.access.get().is_some_and(|access| access.may_have_grants(callers))
+    }
+
+    /// `None`: the permissions of the callers allow every statement.
+    fn grants(
+        &self,
+        callers: &Callers,
+        operation: Operation,
+    ) -> Result<Option<Arc<Grants>>, Error> {
+        let Some(access) = self.access.get() else { return Ok(None) };
+        access.grants(callers, operation).map_err(|_| Error::Unauthorized(operation))
+    }
+
+    /// Who has lost its grants meanwhile reads no table. The node's own probes need none.
+    pub(in crate::coordinator) fn restrict_reads(&self, callers: &Callers) -> Option<Restriction> {
+        let nothing = |_| Some(Arc::new(Grants::new(Default::default(), false, false)));
+        Restriction::to(self.grants(callers, Operation::Query).unwrap_or_else(nothing).as_ref())
+    }
+
+    /// The grants of a write, which only replicas at feature level 5 can enforce.
+    pub(in crate::coordinator) fn grants_to_log(
+        &self,
+        callers: &Callers,
+        operation: Operation,
+    ) -> Result<Option<Arc<Grants>>, Error> {
+        let Some(grants) = self.grants(callers, operation)? else { return Ok(None) };
+        // Its statements would hold up the applier of every node.
+        if !grants.allow_writes() {
+            return Err(Error::Unauthorized(operation));
+        }
+        match self.replica.node()?.level() {
+            level if level >= FeatureLevel::FIFTH => Ok(Some(grants)),
+            level => Err(Error::Request(format!(
+                "a user with grants on tables can write from feature level {} on, and this node \
+                 is at level {level}: upgrade all nodes, without a lower -feature-level-max",
+                FeatureLevel::FIFTH
+            ))),
+        }
+    }
+
+    /// What the log entry of this action must say about its client.
+    pub(in crate::coordinator) fn sender(
+        &self,
+        action: &Action,
+        callers: &Callers,
+        has_key: bool,
+    ) -> Result<Sender, Error> {
+        let Some(access) = self.access.get().filter(|access| access.is_on()) else {
+            return Ok(Sender::default());
+        };
+        let grants = match action {
+            Action::Execute(_) | Action::Request(_) | Action::Batch(_) | Action::Commit(_) => {
+                self.grants_to_log(callers, access::of_action(action).expect("it is a client's"))?
+            }
+            _ => None,
+        };
+        let knows_owners = has_key && self.replica.node()?.level() >= FeatureLevel::FIFTH;
+        let owner = if knows_owners { access.key_owner(callers) } else { None };
+        Ok(Sender { grants, owner })
+    }
+
+    /// Adds what this node's own file says to a write that another node has forwarded.
+    pub(in crate::coordinator) fn amend(
+        &self,
+        payload: &mut Vec<u8>,
+        callers: &Callers,
+    ) -> Result<(), Error> {
+        let Some(access) = self.access.get() else { return Ok(()) };
+        if !access.may_have_grants(callers) && !codec::lacks_owner(payload) {
+            return Ok(());
+        }
+        let mut command = Command::decode(payload).map_err(|it| Error::Request(it.to_string()))?;
+        let Some(id) = &mut command.request else { return Ok(()) };
+        let own = self.sender(&command.action, callers, id.is_from_client())?;
+        let grants = match (own.grants, &id.sender.grants) {
+            (Some(own), Some(other)) if own != *other => Some(Arc::new(own.intersection(other))),
+            (own, other) => own.or_else(|| other.clone()),
+        };
+        let sender = Sender { grants, owner: id.sender.owner.or(own.owner) };
+        if sender != id.sender {
+            id.sender = sender;
+            *payload = command.encode();
+        }
+        Ok(())
+    }
+}

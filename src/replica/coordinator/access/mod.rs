@@ -1,0 +1,233 @@
+//! Which permission a call of another node needs, and what a client gets after a refusal. Any
+//! thread.
+//!
+//! The node that calls has already checked its own credentials file. The node that is called does
+//! not rely on that: it derives the permission from the call alone.
+
+pub(super) mod grants;
+pub(super) mod peer_users;
+
+use super::Error;
+use ferrolite_base::auth::Operation;
+use ferrolite_base::command::{Action, Command, DecodeError, Step};
+use ferrolite_sql::session::kind;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallFailure, FailureKind, WriteCall};
+
+/// The operation that a call needs a permission for. `None`: it needs none, because nodes trust
+/// each other with it (snapshots and hashes of the database), or because everybody may know the
+/// response (who leads). `is_voter` says whether the member of this name votes.
+pub(super) fn operation(
+    call: &Call,
+    is_voter: impl Fn(&str) -> bool,
+) -> Result<Option<Operation>, BadWrite> {
+    Ok(match call {
+        Call::Meta
+        | Call::History(_)
+        | Call::Extensions
+        | Call::Readmit(_)
+        | Call::Hash { .. }
+        | Call::Digests { .. }
+        | Call::Outvoted { .. }
+        | Call::Fate { .. }
+        | Call::Remind { .. }
+        | Call::SendCopy { .. }
+        | Call::ShortOfSpace => None,
+        // The session checks each statement.
+        Call::Stream(_) => None,
+        // It depends on the question: `activity` checks it.
+        Call::Activity(_) => None,
+        Call::Read(_) => Some(Operation::Query),
+        // A member that joins again keeps its vote. So a client that may only add read replicas
+        // must not use the name of a voter.
+        Call::Join(request) if request.voter || is_voter(&request.id) => Some(Operation::Join),
+        Call::Join(_) => Some(Operation::JoinReadOnly),
+        Call::Notify(_) | Call::Promise { .. } | Call::Formed { .. } => Some(Operation::Join),
+        Call::Remove { .. } => Some(Operation::RemoveNode),
+        Call::StepDown { .. } => Some(Operation::StepDown),
+        Call::Write(write) => Some(write_operation(write)?),
+        Call::ReadIndex { purpose, .. } => Some((*purpose).into()),
+        Call::Turn { .. } | Call::HoldWriteLock { .. } | Call::StatementLock { .. } => {
+            Some(Operation::Execute)
+        }
+        Call::Verify { .. } => Some(Operation::Verify),
+    })
+}
+
+/// Why a forwarded write must not go into the log.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadWrite {
+    #[error("a forwarded write cannot be read: {0}")]
+    Unreadable(DecodeError),
+    #[error("a forwarded write is not a client request")]
+    NotOfClient,
+    #[error("a forwarded write carries no request id")]
+    NoRequestId,
+}
+
+/// Bytes from another node go into the log only if every node can read them.
+fn write_operation(write: &WriteCall) -> Result<Operation, BadWrite> {
+    let command = Command::decode(&write.payload).map_err(BadWrite::Unreadable)?;
+    // Other actions, such as the verdict of a divergence check, come only from the leader itself.
+    let operation = of_action(&command.action).ok_or(BadWrite::NotOfClient)?;
+    command.request.map(|_| operation).ok_or(BadWrite::NoRequestId)
+}
+
+/// The operation of a client's write; `None`: the action is never a client's.
+pub(super) fn of_action(action: &Action) -> Option<Operation> {
+    match action {
+        Action::Execute(_) | Action::Reserve(_) => Some(Operation::Execute),
+        Action::Request(_) => Some(Operation::Request),
+        Action::Batch(batch) => Some(of_steps(&batch.steps)),
+        Action::Commit(commit) => {
+            let reads = commit.steps.iter().any(|step| step.is_read);
+            Some(if reads { Operation::Request } else { Operation::Execute })
+        }
+        Action::Script(_)
+        | Action::LoadChunk(_)
+        | Action::LoadCommit(_)
+        | Action::LoadScript(_) => Some(Operation::Load),
+        Action::Barrier
+        | Action::Vacuum
+        | Action::Optimize { .. }
+        | Action::Hash
+        | Action::Verdict { .. }
+        | Action::Skip { .. }
+        | Action::Decide(_)
+        | Action::KeepChanges(_)
+        | Action::UseExtensions(_)
+        | Action::Configure(_)
+        | Action::ChangesSent(_) => None,
+    }
+}
+
+/// The operation of a log entry with these steps of a session.
+pub(super) fn of_steps(steps: &[Step]) -> Operation {
+    if kind::any_reads(steps) { Operation::Request } else { Operation::Execute }
+}
+
+/// Counts a request that the leader is asked for, or one that it did not do.
+pub(super) fn count_remote(operation: Operation, failed: bool) {
+    use ferrolite_base::telemetry::vars::proxy;
+    let (asked, lost) = match operation {
+        Operation::Execute => (&proxy::REMOTE_EXECUTIONS, &proxy::REMOTE_EXECUTIONS_FAILED),
+        Operation::Query => (&proxy::REMOTE_QUERIES, &proxy::REMOTE_QUERIES_FAILED),
+        Operation::Request => (&proxy::REMOTE_REQUESTS, &proxy::REMOTE_REQUESTS_FAILED),
+        _ => return,
+    };
+    if failed { lost.add(1) } else { asked.add(1) }
+}
+
+/// The error of a client when another node was asked to do `operation` for it and did not do it.
+pub(super) fn failed(failure: CallFailure, operation: Operation) -> Error {
+    match failure.kind {
+        FailureKind::Unauthorized => Error::Unauthorized(operation),
+        FailureKind::NoSpace => Error::NoSpace(failure.text),
+        FailureKind::Refused | FailureKind::Unknown | FailureKind::NotReady => {
+            Error::Request(failure.text)
+        }
+    }
+}
+
+/// The error of a client for whom the leader was asked to do `operation`, when the response is not
+/// the one that was hoped for.
+pub(super) fn error_of(response: Result<CallAnswer, CallError>, operation: Operation) -> Error {
+    match response {
+        Ok(CallAnswer::NotLeader { .. }) => Error::NotLeader,
+        Ok(CallAnswer::Failed(failure)) => failed(failure, operation),
+        Ok(_) => Error::Request("unexpected type of response from the leader".into()),
+        Err(error) => Error::Request(error.into_text()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ferrolite_base::command::{LoadChunk, LoadCommit, Request, RequestId};
+    use ferrolite_transport::net::call::{Candidate, JoinRequest, ReadLevel, ReadPurpose};
+    use raft::{ClusterId, Incarnation, Index, Member, Membership, NodeId, Suffrage};
+
+    fn needed(call: &Call) -> Option<Operation> {
+        operation(call, |id| id == "voter").expect("nothing is wrong with it")
+    }
+
+    fn join(id: &str, voter: bool) -> Call {
+        let (id, address) = (id.to_owned(), "h:1".to_owned());
+        Call::Join(JoinRequest { id, address, voter, incarnation: Incarnation(1), has_log: false })
+    }
+
+    fn write(action: Action, has_id: bool) -> Call {
+        let request = has_id.then(|| RequestId::from_server([1; 16], Index(0), &action));
+        Call::Write(WriteCall {
+            payload: Command { unix_time_us: 0, seed: 0, request, action }.encode(),
+        })
+    }
+
+    #[test]
+    fn every_call_has_its_operation() {
+        let id = || "x".to_owned();
+        let read = |purpose| Call::ReadIndex { level: ReadLevel::Weak, purpose };
+        let incarnation = Incarnation(1);
+        let candidate =
+            Candidate { id: id(), address: "h:1".to_owned(), incarnation, refused: Vec::new() };
+        let founder = NodeId("x".into());
+        let member = Member {
+            id: founder.clone(),
+            incarnation,
+            suffrage: Suffrage::Voter,
+            address: "h:1".into(),
+        };
+        let (cluster, membership) = (ClusterId(1), Membership::new(vec![member]).expect("valid"));
+        for (call, expected) in [
+            (Call::Meta, None),
+            (Call::Hash { index: Index(1) }, None),
+            (Call::SendCopy { id: id() }, None),
+            (Call::ShortOfSpace, None),
+            (Call::Extensions, None),
+            (join("new", true), Some(Operation::Join)),
+            (join("new", false), Some(Operation::JoinReadOnly)),
+            (join("voter", false), Some(Operation::Join)),
+            (Call::Notify(candidate), Some(Operation::Join)),
+            (
+                Call::Promise { founder, cluster, membership: membership.clone() },
+                Some(Operation::Join),
+            ),
+            (Call::Formed { cluster, membership }, Some(Operation::Join)),
+            (Call::Remove { id: id() }, Some(Operation::RemoveNode)),
+            (Call::StepDown { target: None, wait: false }, Some(Operation::StepDown)),
+            (Call::Verify { timeout: std::time::Duration::ZERO }, Some(Operation::Verify)),
+            (read(ReadPurpose::Query), Some(Operation::Query)),
+            (read(ReadPurpose::Request), Some(Operation::Request)),
+            (read(ReadPurpose::Backup), Some(Operation::Backup)),
+            (write(Action::Execute(Request::default()), true), Some(Operation::Execute)),
+            (write(Action::Request(Request::default()), true), Some(Operation::Request)),
+            (write(Action::Script(Request::default()), true), Some(Operation::Load)),
+            (
+                write(Action::LoadChunk(LoadChunk { load: 1, number: 0, bytes: vec![1] }), true),
+                Some(Operation::Load),
+            ),
+            (
+                write(
+                    Action::LoadCommit(LoadCommit { load: 1, chunks: 1, bytes: 1, hash: [0; 32] }),
+                    true,
+                ),
+                Some(Operation::Load),
+            ),
+        ] {
+            assert_eq!(needed(&call), expected, "{call:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_clients_write_with_an_id_goes_into_the_log() {
+        let error = |call: &Call| operation(call, |_| false).expect_err("it must not").to_string();
+        assert_eq!(
+            error(&write(Action::Vacuum, true)),
+            "a forwarded write is not a client request"
+        );
+        let execute = Action::Execute(Request::default());
+        assert_eq!(error(&write(execute, false)), "a forwarded write carries no request id");
+        let junk = Call::Write(WriteCall { payload: vec![0xff; 3] });
+        assert!(error(&junk).starts_with("a forwarded write cannot be read: "));
+    }
+}

@@ -1,0 +1,168 @@
+//! What operators ask for: a snapshot, another leader, the removal of a node.
+
+pub mod verify;
+
+use super::access::error_of;
+use super::routing::leader::Route;
+use super::{Coordinator, Done, Error};
+use crate::node::NodeHandle;
+use crossbeam_channel::RecvTimeoutError;
+use ferrolite_base::auth::{Credentials, Operation};
+use ferrolite_base::sys::oneshot;
+use ferrolite_base::telemetry::vars;
+use ferrolite_transport::net::CallError;
+use ferrolite_transport::net::call::{Call, CallAnswer};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a snapshot may take. It waits until everything before it is applied.
+const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// How long a change of the members waits for a leader.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How a request reaches the leader, which alone can serve it.
+#[derive(Clone, Debug)]
+pub struct AdminOptions {
+    /// The limit for calls to other nodes.
+    pub timeout: Duration,
+    /// Respond with the leader's URL instead of asking the leader.
+    pub redirect: bool,
+    /// If the leader is asked, it must permit the request to them.
+    pub caller: Credentials,
+}
+
+/// Called exactly once, on any thread. Gets the Raft address of the leader, if the leader was
+/// asked.
+pub type AdminDone = Done<Option<String>>;
+
+/// What the HTTP API asks for operators.
+pub trait ServeAdmin {
+    /// `POST /snapshot`: makes everything applied durable in the database file and drops the log
+    /// before it, except for `trailing_logs` entries (0 = the configured number). `Ok(false)`:
+    /// there was nothing new. Blocks the calling worker, for two minutes at most.
+    fn snapshot(&self, trailing_logs: u64) -> Result<bool, Error>;
+
+    /// Hands leadership to `target`, or to any voter. Without `wait`, `done` runs as soon as the
+    /// hand-over has begun.
+    fn step_down(&self, target: Option<&str>, wait: bool, options: &AdminOptions, done: AdminDone);
+
+    /// Removes a node from the cluster. It is no error if the node is not a member.
+    fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone);
+}
+
+impl ServeAdmin for Coordinator {
+    fn snapshot(&self, trailing_logs: u64) -> Result<bool, Error> {
+        let outcome = self.replica.node().and_then(|node| make_snapshot(node, trailing_logs));
+        match &outcome {
+            Ok(_) => vars::store::NUM_USER_SNAPSHOTS.add(1),
+            Err(_) => vars::store::NUM_USER_SNAPSHOTS_FAILED.add(1),
+        }
+        outcome
+    }
+
+    fn step_down(&self, target: Option<&str>, wait: bool, options: &AdminOptions, done: AdminDone) {
+        let call = Call::StepDown { target: target.map(str::to_owned), wait };
+        MembershipChange::new(self, call, Operation::StepDown, options).attempt(done);
+    }
+
+    fn remove_node(&self, id: &str, options: &AdminOptions, done: AdminDone) {
+        let call = Call::Remove { id: id.to_owned() };
+        MembershipChange::new(self, call, Operation::RemoveNode, options).attempt(done);
+    }
+}
+
+fn make_snapshot(node: &NodeHandle, trailing_logs: u64) -> Result<bool, Error> {
+    let (done, done_rx) = oneshot::channel();
+    node.snapshot((trailing_logs > 0).then_some(trailing_logs), done);
+    match done_rx.recv_timeout(SNAPSHOT_TIME_MAX) {
+        Ok(result) => result.map_err(Error::from),
+        Err(RecvTimeoutError::Timeout) => {
+            let text = format!(
+                "the snapshot has not finished after {SNAPSHOT_TIME_MAX:?}; it continues in the background"
+            );
+            Err(Error::Request(text))
+        }
+        Err(RecvTimeoutError::Disconnected) => Err(Error::Request("the node is stopping".into())),
+    }
+}
+
+/// Has the leader change something about the members. If none leads at the moment, because the
+/// last one has just stopped, the change waits for the next one.
+#[derive(Clone)]
+struct MembershipChange {
+    coordinator: Arc<Coordinator>,
+    call: Call,
+    operation: Operation,
+    options: AdminOptions,
+    deadline: Instant,
+}
+
+impl MembershipChange {
+    fn new(
+        coordinator: &Coordinator,
+        call: Call,
+        operation: Operation,
+        options: &AdminOptions,
+    ) -> Self {
+        let deadline = Instant::now() + options.timeout.min(LEADER_WAIT_MAX);
+        let (coordinator, options) = (coordinator.shared_self(), options.clone());
+        MembershipChange { coordinator, call, operation, options, deadline }
+    }
+
+    fn attempt(self, done: AdminDone) {
+        let MembershipChange { coordinator, call, operation, options, deadline } = self.clone();
+        // A leader that has just died may take a call and not respond to it. To remove a node twice
+        // does no harm.
+        let is_repeatable = matches!(call, Call::Remove { .. });
+        let done: Done<(Option<String>, Option<CallError>)> = Box::new(move |outcome| {
+            let is_temporary = match &outcome {
+                Err(Error::NotLeader | Error::LeaderNotFound)
+                | Ok((_, Some(CallError::NotSent(_)))) => true,
+                Ok((_, Some(CallError::Unknown(_)))) => is_repeatable,
+                _ => false,
+            };
+            if is_temporary && Instant::now() + RETRY_INTERVAL < deadline {
+                let timer = self.coordinator.timer().clone();
+                timer.after(RETRY_INTERVAL, move || self.attempt(done));
+                return;
+            }
+            done(outcome.and_then(|(leader, failure)| match failure {
+                None => Ok(leader),
+                Some(error) => Err(error_of(Err(error), operation)),
+            }));
+        });
+        let redirect = options.redirect.then_some(options.timeout);
+        let Some((route, done)) = coordinator.route_for_client(redirect, done) else { return };
+        let leader = match route {
+            Route::Leader(leader) => leader,
+            Route::Here(_) => {
+                // The store opens a moment before the service is attached.
+                let Some(membership) = coordinator.parts.membership.get() else {
+                    return done(Err(Error::StoreNotReady));
+                };
+                let on_response = Box::new(move |response| {
+                    done(match response {
+                        CallAnswer::Done => Ok((None, None)),
+                        response => Err(error_of(Ok(response), operation)),
+                    });
+                });
+                return membership.answer(call, on_response);
+            }
+        };
+        match &call {
+            Call::StepDown { .. } => vars::proxy::REMOTE_STEPDOWNS.add(1),
+            _ => vars::proxy::REMOTE_REMOVE_NODE.add(1),
+        }
+        let address = leader.address.clone();
+        let on_response = Box::new(move |response| {
+            done(match response {
+                Ok(CallAnswer::Done) => Ok((Some(address), None)),
+                Err(error) => Ok((None, Some(error))),
+                response => Err(error_of(response, operation)),
+            });
+        });
+        leader.call(call.in_name_of(options.caller), options.timeout, on_response);
+    }
+}

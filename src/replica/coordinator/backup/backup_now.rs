@@ -1,0 +1,184 @@
+//! An automatic backup on demand: for `POST /backups`, and for a stop that ends the cluster. The
+//! leader's thread for backups makes it. Other nodes ask with a fetch, which may take any time.
+
+use super::confirm_leader;
+use crate::coordinator::routing::leader::Route;
+use crate::coordinator::timer::pending::Pending;
+use crate::coordinator::{Coordinator, Done, Error};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use ferrolite_base::auth::{Callers, Credentials, Operation};
+use ferrolite_base::sys::admission::BACKUP_DEMANDS;
+use ferrolite_base::sys::clock;
+use ferrolite_transport::net::{Feed, NetError};
+use raft::{Member, Suffrage};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::Builder;
+use std::time::{Duration, Instant};
+
+// These begin a request. The options of a backup never do, so earlier releases refuse them.
+/// For a client. The timeout follows, in milliseconds.
+pub(in crate::coordinator) const FOR_CLIENT: &[u8] = b"backup-now\n";
+/// The same for a voter that stops. It needs no credentials, because it gets no data.
+pub(in crate::coordinator) const FOR_STOP: &[u8] = b"backup-last\n";
+pub(in crate::coordinator) const GOES_ON: &[u8] = b"goes-on\n";
+
+const WAITING_MAX: usize = 64;
+const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+/// So often the leader shows a node that waits that it is still there.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Asks that all that is applied now be at the destination.
+pub struct Demand {
+    /// Nobody waits after this.
+    pub until: Instant,
+    /// To drop it says that this node leads no longer.
+    pub done_tx: Sender<Result<(), String>>,
+}
+
+pub struct Demands {
+    tx: Sender<Demand>,
+    /// For the thread that makes backups.
+    pub rx: Receiver<Demand>,
+    is_served: AtomicBool,
+    is_stopping: AtomicBool,
+}
+
+impl Default for Demands {
+    fn default() -> Demands {
+        let ((tx, rx), (is_served, is_stopping)) = (bounded(WAITING_MAX), Default::default());
+        Demands { tx, rx, is_served, is_stopping }
+    }
+}
+
+impl Demands {
+    /// This node has `-auto-backup`. Demands wait until its thread has started.
+    pub fn accept(&self) {
+        self.is_served.store(true, Ordering::Relaxed);
+    }
+}
+
+fn failed(why: impl ToString) -> Error {
+    Error::Request(why.to_string())
+}
+
+fn too_late() -> Error {
+    failed("the backup is not finished within the timeout")
+}
+
+impl Coordinator {
+    /// For a client. Gives the index of the last write at the destination.
+    pub(super) fn demand_backup(&self, caller: Credentials, timeout: Duration, done: Done<u64>) {
+        let Some(permit) = BACKUP_DEMANDS.enter_within(Duration::ZERO) else {
+            return done(Err(failed("too many requests wait for a backup")));
+        };
+        let (pending, timeout) = (Pending::new(self.timer(), done), timeout.min(TIMEOUT_MAX));
+        pending.after(timeout, |pending| pending.finish(Err(too_late())));
+        let (coordinator, waiting) = (self.shared_self(), pending.clone());
+        let started = Builder::new().name("backup-now".into()).spawn(move || {
+            waiting.finish(coordinator.ask_leader(FOR_CLIENT, &caller.into(), timeout));
+            drop(permit);
+        });
+        if let Err(error) = started {
+            pending.finish(Err(failed(error)));
+        }
+    }
+
+    /// For a node that stops. Blocks.
+    #[doc(hidden)]
+    pub fn demand_last_backup(&self, timeout: Duration) -> Result<u64, Error> {
+        self.ask_leader(FOR_STOP, &Callers::default(), timeout)
+    }
+
+    fn ask_leader(&self, kind: &[u8], callers: &Callers, timeout: Duration) -> Result<u64, Error> {
+        let Route::Leader(leader) = self.route()? else {
+            return self.back_up_here(timeout, || Ok(()));
+        };
+        let request = [kind, timeout.as_millis().to_string().as_bytes()].concat();
+        let response =
+            self.ask_node(&leader.address, callers, &request).map_err(|error| match error {
+                NetError::Unauthorized => Error::Unauthorized(Operation::Backup),
+                error => failed(format_args!("the leader cannot be asked: {error}")),
+            })?;
+        serde_json::from_slice::<Result<u64, String>>(&response).map_err(failed)?.map_err(failed)
+    }
+
+    fn ask_node(
+        &self,
+        address: &str,
+        callers: &Callers,
+        request: &[u8],
+    ) -> Result<Vec<u8>, NetError> {
+        let (net, mut response) = (self.parts.net.get().ok_or(NetError::Silent)?, Vec::new());
+        let fetched = net.fetch(address, callers, request, CONNECT_TIME_MAX)?;
+        fetched.write_to(&mut response).map_err(|error| NetError::Lost(error.to_string()))?;
+        Ok(response)
+    }
+
+    fn back_up_here(
+        &self,
+        timeout: Duration,
+        mut tick: impl FnMut() -> io::Result<()>,
+    ) -> Result<u64, Error> {
+        if !self.demands.is_served.load(Ordering::Relaxed) {
+            return Err(failed("the leader has no -auto-backup"));
+        }
+        let (until, (done_tx, done_rx)) = (clock::now() + timeout.min(TIMEOUT_MAX), bounded(1));
+        let node = confirm_leader(&self.replica)?;
+        let index = node.shared().applier.changed_index.load(Ordering::Acquire);
+        let sent = self.demands.tx.try_send(Demand { until, done_tx });
+        sent.map_err(|_| failed("too many requests wait for a backup"))?;
+        loop {
+            match done_rx.recv_timeout(TICK) {
+                Ok(done) => return done.map(|()| index).map_err(failed),
+                Err(RecvTimeoutError::Disconnected) => return Err(Error::NotLeader),
+                Err(_) if clock::now() >= until => return Err(too_late()),
+                Err(_) => tick().map_err(failed)?,
+            }
+        }
+    }
+
+    /// Notes that this node stops, and tells whether the others lack a quorum without it. Blocks.
+    ///
+    /// Each node takes the note before it asks. So if all stop at once, a whole quorum of them
+    /// finds that the cluster ends, and stays for the last backup.
+    #[doc(hidden)]
+    pub fn stop_ends_cluster(&self) -> bool {
+        self.demands.is_stopping.store(true, Ordering::SeqCst);
+        let mut voters = self.replica.member().map(|node| node.members()).unwrap_or_default();
+        voters.retain(|member| member.suffrage == Suffrage::Voter);
+        let (count, quorum) = (voters.len(), voters.len() / 2 + 1);
+        voters.retain(|member| *member.id.0 != *self.settings.node_id);
+        let goes_on = |it: &&Member| match self.ask_node(&it.address, &Callers::default(), GOES_ON)
+        {
+            Ok(response) => response == b"true",
+            // An earlier release refuses the question.
+            Err(error) => matches!(error, NetError::Unauthorized | NetError::Failed(_)),
+        };
+        voters.len() < count && voters.iter().filter(goes_on).take(quorum).count() < quorum
+    }
+}
+
+/// Responds to [`FOR_CLIENT`] and [`FOR_STOP`].
+pub(in crate::coordinator) fn serve(
+    coordinator: &Coordinator,
+    timeout: &[u8],
+    feed: &mut dyn Feed,
+) -> io::Result<()> {
+    let timeout = Duration::from_millis(serde_json::from_slice(timeout)?);
+    feed.begin()?;
+    let done =
+        coordinator.back_up_here(timeout, || feed.write_all(b" ").and_then(|()| feed.flush()));
+    feed.write_all(&serde_json::to_vec(&done.map_err(|error| error.to_string()))?)
+}
+
+/// Responds to [`GOES_ON`].
+pub(in crate::coordinator) fn serve_goes_on(
+    coordinator: &Coordinator,
+    feed: &mut dyn Feed,
+) -> io::Result<()> {
+    let is_stopping = coordinator.demands.is_stopping.load(Ordering::SeqCst);
+    feed.begin()?;
+    write!(feed, "{}", !is_stopping && coordinator.replica.member().is_some())
+}

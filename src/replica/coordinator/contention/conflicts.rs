@@ -1,0 +1,518 @@
+//! The statements over which this node's transactions conflict. Any thread.
+//!
+//! A statement that has lost is hot for a while: concurrent transactions take its lock before they
+//! run it. If it keeps losing nevertheless, it starves, and they take the write lock too. That is
+//! only advice, because the leader validates every commit.
+//!
+//! A transaction that has taken such a lock and has not written shows that the statement does not
+//! tell writers from readers. It is then suspended: nobody takes locks for it until its next loss.
+//!
+//! A statement's shape is its text without its values. Its context is the shape of the first
+//! statement of its transaction, which tells most transactions that only read from those that lose.
+//!
+//! A statement becomes hot after one conflict, and starves after three more if over a fifth of its
+//! attempts fail. So a retry loop succeeds at its fifth attempt. A value such as a timestamp may
+//! differ in each retry. Conflicts are therefore also counted for the shape alone, and for each of
+//! the first eight values; by those counts a statement is hot after three conflicts and starves
+//! after nine.
+
+use ferrolite_base::command::Statement;
+use ferrolite_sql::language::tokens::{Token, Tokens, pieces};
+use ferrolite_sql::monitor::slow::without_values;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::time::{Duration, Instant};
+
+/// A loss adds this to a score, and a commit takes 1 away.
+const LOSS_SCORE: u32 = 4;
+/// For a statement with all its values.
+const EXACT: Limits = Limits { hot: LOSS_SCORE, starving: 4 * LOSS_SCORE };
+/// Some values differ in each retry, such as a time. So the shape as a whole and each single value
+/// have a score too.
+const PARTIAL: Limits = Limits { hot: 3 * LOSS_SCORE, starving: 9 * LOSS_SCORE };
+const SCORED_VALUES_MAX: usize = 8;
+/// How long a score lasts: this time for a client's pause, and some times that of the transaction,
+/// whose retries may go to other nodes first.
+const PAUSE: Duration = Duration::from_secs(2);
+const DURATIONS: u32 = 8;
+const HOT_MAX: Duration = Duration::from_secs(120);
+/// See [`ConflictStats::grace`]: this time, and twice that of the transaction.
+const GRACE: Duration = Duration::from_millis(100);
+/// See [`Conflicts::are_rare`].
+const WINS_MIN: u32 = 100;
+
+const STREAKS_MAX: usize = 1024;
+const SHAPES_MAX: usize = 50;
+const SHAPE_BYTES_MAX: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct Conflicts(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// By the hashes of [`Keys`].
+    streaks: BTreeMap<u64, Streak>,
+    shapes: BTreeMap<String, Shape>,
+    /// Later, there is no streak.
+    hot_until: Option<Instant>,
+    /// Commits since the last loss.
+    wins: u32,
+}
+
+/// The scores from which on a statement is hot, and starves.
+#[derive(Clone, Copy)]
+struct Limits {
+    hot: u32,
+    starving: u32,
+}
+
+/// Losses in quick succession.
+#[derive(Clone, Copy)]
+struct Streak {
+    score: u32,
+    until: Instant,
+    starves_until: Instant,
+    /// Of the longest transaction that has lost.
+    duration: Duration,
+    is_suspended: bool,
+}
+
+/// What is known of a statement that has a streak.
+pub(crate) struct ConflictStats {
+    pub keys: Keys,
+    /// `None`: it is not hot. A transaction that does not write within this time is unlike those
+    /// that have lost.
+    pub grace: Option<Duration>,
+    pub is_starving: bool,
+}
+
+/// A transaction that has committed or lost.
+pub(crate) struct Attempt<'a> {
+    pub context: u64,
+    /// The locks that it has asked for, and whether another transaction had each.
+    pub asked: &'a BTreeMap<u64, bool>,
+    /// Without its waits for locks.
+    pub duration: Duration,
+    pub now: Instant,
+}
+
+impl Attempt<'_> {
+    fn hot_time(&self) -> Duration {
+        (PAUSE + self.duration.saturating_mul(DURATIONS)).min(HOT_MAX)
+    }
+}
+
+struct Shape {
+    conflicts: u64,
+    last: Instant,
+    /// Until then it is hot with some values, or with all.
+    hot_until: Instant,
+}
+
+/// What a statement is counted under.
+#[derive(Clone)]
+pub(crate) struct Keys {
+    /// The start of its text, without comments, and with `?` for each literal.
+    shape: String,
+    /// Its text without comments, with all parameters. Nodes that hash differently only miss each
+    /// other's locks.
+    pub lock: u64,
+    /// The same in its context.
+    exact: u64,
+    /// Its shape, and its shape with each of its first values, in its context.
+    partial: Vec<u64>,
+    /// Its shape in any context. The context may differ in each retry: a numbered savepoint.
+    anywhere: u64,
+}
+
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+}
+
+impl Keys {
+    /// The context of the statements of a transaction that begins with `first`.
+    pub fn context(first: &Statement) -> u64 {
+        hash(split_literals(&first.sql).0)
+    }
+
+    fn of(statement: &Statement, context: u64) -> Keys {
+        use ferrolite_base::command::Value::{Blob, Integer, Null, Real, Text};
+        let (shape, literals) = split_literals(&statement.sql);
+        let parameters = statement.parameters.iter().map(|parameter| match &parameter.value {
+            Null => 0,
+            Integer(number) => *number as u64,
+            Real(number) => number.to_bits(),
+            Text(bytes) | Blob(bytes) => hash(bytes),
+        });
+        let values: Vec<u64> = parameters.chain(literals.into_iter().map(hash)).collect();
+        let of_shape = hash((&shape, context));
+        let of_values = values.iter().take(SCORED_VALUES_MAX).enumerate();
+        let partial = [of_shape].into_iter().chain(of_values.map(|it| hash((of_shape, it))));
+        let (partial, anywhere) = (partial.collect(), hash(&shape));
+        let words = pieces(&statement.sql).filter_map(|(token, text)| token.map(|_| text));
+        let lock = words.fold(hash(&values), |lock, word| hash((lock, word)));
+        Keys { shape, lock, exact: hash((lock, context)), partial, anywhere }
+    }
+
+    fn all(&self) -> impl Iterator<Item = (u64, Limits)> {
+        let partial = self.partial.iter().chain([&self.anywhere]).map(|key| (*key, PARTIAL));
+        [(self.exact, EXACT)].into_iter().chain(partial)
+    }
+}
+
+/// The shape of a text, and its literals.
+fn split_literals(sql: &str) -> (String, Vec<&str>) {
+    let (mut tokens, mut literals) = (Tokens::new(sql), Vec::new());
+    let mut shape = String::with_capacity(sql.len().min(SHAPE_BYTES_MAX));
+    let mut start = sql;
+    while shape.len() < SHAPE_BYTES_MAX
+        && let Some(token) = tokens.next()
+    {
+        let text = &start[..start.len() - tokens.rest().len()];
+        start = tokens.rest();
+        let begin = match token {
+            Token::Word(word) => text.len() - word.len(),
+            // Counted from the start, because the closing quote may be missing.
+            Token::Quoted(inner) => inner.as_ptr().addr() - text.as_ptr().addr() - 1,
+            Token::Symbol(symbol) => text.len() - symbol.len_utf8(),
+        };
+        if begin > 0 && !shape.is_empty() {
+            shape.push(' ');
+        }
+        let text = &text[begin..];
+        let is_literal = text.starts_with(|first: char| first == '\'' || first.is_ascii_digit());
+        literals.extend(is_literal.then_some(text));
+        shape.push_str(if is_literal { "?" } else { text });
+    }
+    shape.truncate(shape.floor_char_boundary(SHAPE_BYTES_MAX));
+    (shape, literals)
+}
+
+/// Removes the entry that ends first if the map has no capacity for `key`.
+fn evict<K: Ord + Clone, V>(map: &mut BTreeMap<K, V>, key: &K, max: usize, end: fn(&V) -> Instant) {
+    if map.len() >= max
+        && !map.contains_key(key)
+        && let Some(oldest) = map.iter().min_by_key(|(_, it)| end(it)).map(|(key, _)| key.clone())
+    {
+        map.remove(&oldest);
+    }
+}
+
+impl State {
+    fn streak(&mut self, key: u64, now: Instant) -> Option<&mut Streak> {
+        self.streaks.get_mut(&key).filter(|streak| now < streak.until)
+    }
+
+    /// Lets a streak last until then, or begins one.
+    fn extend(&mut self, key: u64, now: Instant, until: Instant) -> &mut Streak {
+        if self.streak(key, now).is_none() {
+            evict(&mut self.streaks, &key, STREAKS_MAX, |it| it.until);
+            let (duration, is_suspended) = (Duration::ZERO, false);
+            let new = Streak { score: 0, until, starves_until: now, duration, is_suspended };
+            self.streaks.insert(key, new);
+        }
+        let streak = self.streaks.get_mut(&key).expect("it is there");
+        streak.until = streak.until.max(until);
+        streak
+    }
+
+    fn note_hot(&mut self, shape: &str, until: Instant) {
+        self.hot_until = self.hot_until.max(Some(until));
+        if let Some(shape) = self.shapes.get_mut(shape) {
+            shape.hot_until = shape.hot_until.max(until);
+        }
+    }
+}
+
+impl Conflicts {
+    /// A transaction has lost over this statement. With `needs_write_lock`, nothing else can help.
+    pub fn lose(&self, statement: &Statement, needs_write_lock: bool, attempt: &Attempt<'_>) {
+        let (keys, now) = (Keys::of(statement, attempt.context), attempt.now);
+        let (until, was_locked) =
+            (now + attempt.hot_time(), attempt.asked.contains_key(&keys.lock));
+        let state = &mut *self.0.lock();
+        state.wins = 0;
+        evict(&mut state.shapes, &keys.shape, SHAPES_MAX, |it| it.last);
+        let new = Shape { conflicts: 0, last: now, hot_until: now };
+        let shape = state.shapes.entry(keys.shape.clone()).or_insert(new);
+        (shape.conflicts, shape.last) = (shape.conflicts + 1, now);
+        state.note_hot(&keys.shape, until);
+        // One hot row must not make the statement hot for all other rows, nor one context for all.
+        let scored = match [keys.exact, keys.partial[0]].map(|it| state.streak(it, now).is_some()) {
+            [is_known, _] if is_known || needs_write_lock => 1,
+            [_, true] => 1 + keys.partial.len(),
+            _ => usize::MAX,
+        };
+        for (key, limits) in keys.all().take(scored) {
+            let streak = state.extend(key, now, until);
+            streak.duration = streak.duration.max(attempt.duration);
+            // Only a loss in spite of the statement's lock shows that the lock does not help.
+            let was_locked = std::mem::take(&mut streak.is_suspended) || was_locked;
+            let max = if was_locked { limits.starving } else { limits.hot.max(streak.score) };
+            streak.score = (streak.score + LOSS_SCORE).min(max);
+            if needs_write_lock || streak.score == limits.starving {
+                // Afterwards the statement's own lock gets another chance.
+                (streak.score, streak.starves_until) = (limits.hot, until);
+                state.extend(key, now, until + PAUSE);
+                state.note_hot(&keys.shape, until + PAUSE);
+            }
+        }
+    }
+
+    /// Whether so many transactions in a row have committed that it does not pay to look for a
+    /// conflict before the commit.
+    pub fn are_rare(&self) -> bool {
+        self.0.lock().wins >= WINS_MIN
+    }
+
+    /// A transaction with these statements has committed without the write lock.
+    pub fn win<'a>(&self, statements: impl Iterator<Item = &'a Keys>, attempt: &Attempt<'_>) {
+        let (state, now) = (&mut *self.0.lock(), attempt.now);
+        state.wins = state.wins.saturating_add(1);
+        for keys in statements {
+            // The lock has prevented a conflict, so what made the statement hot must last.
+            let was_contended = attempt.asked.get(&keys.lock) == Some(&true);
+            let is_known = state.streak(keys.exact, now).is_some();
+            for (key, limits) in keys.all() {
+                let Some(streak) = state.streak(key, now) else { continue };
+                let is_hot = streak.score >= limits.hot;
+                streak.score -= u32::from(streak.score != 0 && streak.score != limits.hot);
+                if is_hot && was_contended && (key == keys.exact || !is_known) {
+                    state.extend(key, now, now + attempt.hot_time());
+                    state.note_hot(&keys.shape, now + attempt.hot_time());
+                }
+            }
+        }
+    }
+
+    /// `None`: the statement has no streak, so [`Conflicts::win`] need not hear of it.
+    pub fn heat(&self, statement: &Statement, context: u64, now: Instant) -> Option<ConflictStats> {
+        if self.0.lock().hot_until <= Some(now) {
+            return None;
+        }
+        let (keys, mut state) = (Keys::of(statement, context), self.0.lock());
+        let streaks = keys.all().filter_map(|(key, limits)| {
+            let streak = state.streak(key, now)?;
+            let is_hot = streak.score >= limits.hot && !streak.is_suspended;
+            let grace = is_hot.then(|| GRACE + 2 * streak.duration);
+            Some((is_hot && now < streak.starves_until, grace))
+        });
+        let (is_starving, grace) = streaks.max()?;
+        Some(ConflictStats { keys, grace, is_starving })
+    }
+
+    /// A transaction has taken the locks of these statements, and has only read.
+    pub fn suspend(&self, statements: &[Keys], now: Instant) {
+        let mut state = self.0.lock();
+        for (key, _) in statements.iter().flat_map(Keys::all) {
+            if let Some(streak) = state.streak(key, now) {
+                streak.is_suspended = true;
+            }
+        }
+    }
+
+    pub fn is_suspended(&self, keys: &Keys, now: Instant) -> bool {
+        let mut state = self.0.lock();
+        let hot = keys.all().filter_map(|(key, limits)| {
+            state.streak(key, now).filter(|it| it.score >= limits.hot).map(|it| it.is_suspended)
+        });
+        hot.min() == Some(true)
+    }
+
+    /// The shapes that have conflicted last, as `/db/activity` lists them.
+    pub fn list(&self, now: Instant) -> Vec<Value> {
+        let row = |(sql, shape): (&String, &Shape)| json!({"sql": sql, "count": shape.conflicts, "takes_lock": now < shape.hot_until});
+        self.0.lock().shapes.iter().map(row).collect()
+    }
+
+    /// The same for monitors. A text in double quotes is a value unless it is one of the `names` of
+    /// the schema, which may block and are fetched only if needed.
+    pub fn list_without_values(
+        &self,
+        now: Instant,
+        names: impl FnOnce() -> Option<HashSet<String>>,
+    ) -> Vec<Value> {
+        let names = LazyCell::new(|| names().unwrap_or_default());
+        let mut sums: BTreeMap<String, (u64, bool)> = BTreeMap::new();
+        for row in self.list(now) {
+            let sql = row["sql"].as_str().unwrap_or_default();
+            let sql = if sql.contains('"') { without_values(sql, &names) } else { sql.to_owned() };
+            let (count, takes_lock) = sums.entry(sql).or_default();
+            *count += row["count"].as_u64().unwrap_or_default();
+            *takes_lock |= row["takes_lock"] == true;
+        }
+        let row = |(sql, (count, lock))| json!({"sql": sql, "count": count, "takes_lock": lock});
+        sums.into_iter().map(row).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(id: u32) -> Statement {
+        Statement { sql: format!("SELECT n FROM t WHERE id = {id}"), parameters: Vec::new() }
+    }
+
+    #[test]
+    fn a_shape_has_no_values() {
+        let shape = |sql: &str| split_literals(sql).0;
+        let sql = "/* secret */ UPDATE \"t 1\"\n SET a = 'it''s', b=x'0f', c = -1.5e3 -- secret\n WHERE [d2] = :e";
+        assert_eq!(shape(sql), "UPDATE \"t 1\" SET a = ?, b=x?, c = -?.? WHERE [d2] = :e");
+        assert_eq!(shape("SELECT 1,'never closed ä"), "SELECT ?,?");
+        assert_eq!(shape(&"ä".repeat(999)).len(), SHAPE_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_comment_does_not_change_the_lock() {
+        let traced = Statement { sql: format!("{} /* trace=7 */", read(1).sql), ..read(1) };
+        let [plain, traced, other] = [read(1), traced, read(2)].map(|it| Keys::of(&it, 0).lock);
+        assert!(plain == traced && plain != other);
+    }
+
+    /// Runs transactions of one statement each, which take the locks that it asks for.
+    struct Node {
+        conflicts: Conflicts,
+        now: Instant,
+    }
+
+    impl Node {
+        fn new() -> Node {
+            Node { conflicts: Conflicts::default(), now: Instant::now() }
+        }
+
+        /// `None`: cold. `Some(true)`: starving.
+        fn heat(&self, statement: &Statement) -> Option<bool> {
+            let heat = self.conflicts.heat(statement, 0, self.now)?;
+            heat.grace.map(|_| heat.is_starving)
+        }
+
+        fn end(&self, statement: &Statement, was_contended: bool, end: impl Fn(&Attempt<'_>)) {
+            let lock = self.heat(statement).map(|_| Keys::of(statement, 0).lock);
+            let asked = lock.map(|lock| (lock, was_contended)).into_iter().collect();
+            end(&Attempt { context: 0, asked: &asked, duration: Duration::ZERO, now: self.now });
+        }
+
+        fn lose(&self, statement: &Statement) {
+            self.end(statement, false, |attempt| self.conflicts.lose(statement, false, attempt));
+        }
+
+        fn win(&self, statement: &Statement, was_contended: bool) {
+            let keys = [Keys::of(statement, 0)];
+            self.end(statement, was_contended, |attempt| self.conflicts.win(keys.iter(), attempt));
+        }
+    }
+
+    #[test]
+    fn a_row_that_has_lost_is_hot_while_its_lock_is_contended_and_other_rows_are_not() {
+        let mut node = Node::new();
+        assert_eq!(node.heat(&read(1)), None);
+        let asked = &BTreeMap::new();
+        let unlocked = Attempt { context: 0, asked, duration: Duration::ZERO, now: node.now };
+        (0..25).for_each(|_| node.conflicts.lose(&read(1), false, &unlocked));
+        let elsewhere = node.conflicts.heat(&read(1), 1, node.now);
+        assert!(elsewhere.is_none_or(|it| it.grace.is_none()), "hot in another context");
+        for was_contended in [true, true, true, false] {
+            node.now += PAUSE * 3 / 4;
+            assert_eq!((node.heat(&read(1)), node.heat(&read(2))), (Some(false), None));
+            node.win(&read(1), was_contended);
+        }
+        let listed =
+            json!({"sql": "SELECT n FROM t WHERE id = ?", "count": 25, "takes_lock": true});
+        assert_eq!(node.conflicts.list(node.now), [listed]);
+        node.now += PAUSE / 4;
+        assert_eq!(node.heat(&read(1)), None);
+        assert_eq!(node.conflicts.list(node.now)[0]["takes_lock"], false);
+    }
+
+    #[test]
+    fn a_statement_that_keeps_losing_with_its_lock_starves_for_a_while() {
+        let mut node = Node::new();
+        for heat in [None, Some(false), Some(false), Some(false)] {
+            assert_eq!(node.heat(&read(1)), heat);
+            node.lose(&read(1));
+        }
+        for heat in [Some(true), Some(false), None] {
+            assert_eq!((node.heat(&read(1)), node.heat(&read(2))), (heat, None));
+            node.now += PAUSE;
+        }
+    }
+
+    #[test]
+    fn a_statement_that_mostly_wins_with_its_lock_does_not_starve() {
+        let node = Node::new();
+        for _ in 0..50 {
+            node.lose(&read(1));
+            (0..4).for_each(|_| node.win(&read(1), true));
+        }
+        assert_eq!(node.heat(&read(1)), Some(false));
+    }
+
+    #[test]
+    fn a_statement_that_mostly_loses_is_hot_with_all_values_and_one_that_mostly_wins_is_not() {
+        for (wins, heat) in [(1, Some(false)), (4, None)] {
+            let node = Node::new();
+            for id in 0..8 {
+                node.lose(&read(id));
+                (0..wins).for_each(|_| node.win(&read(id), false));
+            }
+            assert_eq!(node.heat(&read(99)), heat);
+        }
+    }
+
+    #[test]
+    fn a_row_starves_although_another_value_differs_in_each_retry() {
+        let node = Node::new();
+        let read = |id: u32, time: u32| Statement {
+            sql: format!("SELECT n FROM t WHERE id = {id} AND expires > {time} LIMIT 1"),
+            parameters: Vec::new(),
+        };
+        for time in 0..9 {
+            assert_eq!(node.heat(&read(1, time)), (time >= 3).then_some(false));
+            node.lose(&read(1, time));
+            (2..50).for_each(|id| node.win(&read(id, time), false));
+        }
+        assert_eq!((node.heat(&read(1, 9)), node.heat(&read(2, 9))), (Some(true), None));
+    }
+
+    #[test]
+    fn a_statement_starves_although_its_context_differs_in_each_retry() {
+        let (node, statement) = (Node::new(), read(1));
+        for context in 0..9 {
+            let heat = node.conflicts.heat(&statement, context, node.now).and_then(|it| it.grace);
+            assert_eq!(heat.is_some(), context >= 3);
+            let asked = &heat.map(|_| (Keys::of(&statement, 0).lock, false)).into_iter().collect();
+            let attempt = Attempt { context, asked, duration: Duration::ZERO, now: node.now };
+            node.conflicts.lose(&statement, false, &attempt);
+        }
+        assert!(node.conflicts.heat(&statement, 9, node.now).unwrap().is_starving);
+    }
+
+    #[test]
+    fn conflicts_are_rare_after_many_commits_in_a_row() {
+        let node = Node::new();
+        (1..WINS_MIN).for_each(|id| node.win(&read(id), false));
+        assert!(!node.conflicts.are_rare());
+        node.win(&read(0), false);
+        assert!(node.conflicts.are_rare());
+        node.lose(&read(0));
+        assert!(!node.conflicts.are_rare());
+    }
+
+    #[test]
+    fn the_memory_is_bounded() {
+        let (node, asked) = (Node::new(), &BTreeMap::new());
+        for id in 0..1100 {
+            let statement = Statement { sql: format!("DELETE FROM t{id}"), parameters: Vec::new() };
+            let duration = Duration::from_millis(id);
+            let attempt = Attempt { context: 0, asked, duration, now: node.now };
+            node.conflicts.lose(&statement, true, &attempt);
+            assert_eq!(node.heat(&statement), Some(true));
+        }
+        assert_eq!(node.conflicts.list(node.now).len(), SHAPES_MAX);
+        assert_eq!(node.conflicts.0.lock().streaks.len(), STREAKS_MAX);
+    }
+}

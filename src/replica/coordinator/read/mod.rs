@@ -1,0 +1,428 @@
+//! Reads: first the permission to read, which depends on the level, then the read itself. A node
+//! reads its own replica, unless that differs from the leader's or a long write keeps it behind
+//! (`delegated_read`).
+//!
+//! `machine::read` decides what a read waits for.
+
+pub(super) mod delegated_read;
+pub mod readiness;
+
+use super::machine::read::{Read, Step, check_fresh, check_not_lost, leader_level};
+use super::routing::leader::{Leader, Route};
+use super::{Coordinator, CoordinatorSettings, Done, Error, ReadPurpose, RequestOptions, Written};
+use crate::activity::Kind;
+use crate::node::NodeHandle;
+use crate::node::history::epoch::is_of_later_epoch;
+use crate::node::repair::verify::Stamp;
+use crate::node::state::shared::SharedState;
+use delegated_read::Delegation;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::{
+    Action, Code, FeatureLevel, Request, Reservation, ResultSink, SqlError, Statement, StepResult,
+};
+use ferrolite_base::sys::{clock, oneshot};
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_sql::ReadError;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials, ReadLevel};
+use raft::Index;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Longest wait of a read with `min_index`, whatever `timeout` says. The request keeps its memory
+/// meanwhile, and the index may never come.
+const MIN_INDEX_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The permission to call [`ServeReads::read`] now.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReadPermit {
+    /// The read's position in the log; only for reads that went through it. Or, for a read that
+    /// the leader is to run, the index that it must see.
+    pub raft_index: Option<Index>,
+    /// The Raft address of the leader that was asked; `None`: nobody was asked.
+    pub served_by: Option<String>,
+}
+
+/// Called exactly once, on any thread, perhaps before the call that took it returns.
+pub type PermitDone = Done<ReadPermit>;
+
+/// What the HTTP API asks about reads.
+pub trait ServeReads {
+    /// Whether every statement of this `/db/request` only reads. Prepares them on a read-only
+    /// connection.
+    fn only_reads(&self, request: &Request) -> Result<bool, Error>;
+
+    /// Runs `done` when a local read of this level may run. That is at once for level none, and for
+    /// level weak on the leader.
+    ///
+    /// A strong read takes a position in the log, and runs when that position is applied here. So
+    /// it sees every write before it, but its SQL never runs on the applier.
+    fn permit_read(&self, options: &RequestOptions, done: PermitDone);
+
+    /// Runs a read on this node's replica, all statements on one snapshot. Blocks the calling
+    /// thread until the deadline at most.
+    ///
+    /// # Errors
+    /// Those of the whole request (e.g. `context deadline exceeded`). SQL errors go to the sink.
+    fn read(
+        &self,
+        permit: &ReadPermit,
+        request: &Request,
+        options: &RequestOptions,
+        sink: &mut dyn ResultSink,
+    ) -> Result<(), Error>;
+}
+
+impl ServeReads for Coordinator {
+    fn only_reads(&self, request: &Request) -> Result<bool, Error> {
+        Self::check_statements(&request.statements)?;
+        let readers = self.replica.node()?.readers();
+        Ok(match self.replica.is_edge() {
+            true => readers.only_reads_or_fails(request)?,
+            false => readers.only_reads(request, None)?,
+        })
+    }
+
+    fn permit_read(&self, options: &RequestOptions, done: PermitDone) {
+        self.permit(options, false, done);
+    }
+
+    fn read(
+        &self,
+        permit: &ReadPermit,
+        request: &Request,
+        options: &RequestOptions,
+        sink: &mut dyn ResultSink,
+    ) -> Result<(), Error> {
+        if let Some(index) = self.replica.leaves_to_leader(permit) {
+            let delegation = Delegation { coordinator: self, index, options };
+            if let Some(result) = delegation.read(request, sink) {
+                return result;
+            }
+            let (done, applied) = oneshot::channel();
+            self.await_own_replica(index, options, done);
+            applied.recv().unwrap_or(Err(Error::StoreNotOpen))?;
+            self.replica.readable_node()?;
+        }
+        // An edge replica may move to a history with lower indexes.
+        debug_assert!(
+            self.replica.is_edge()
+                || permit.raft_index.is_none_or(|index| index <= self.replica.applied_index()),
+            "a read is served only at or after its index"
+        );
+        self.read_here(request, options, sink)
+    }
+}
+
+impl Coordinator {
+    /// As [`ServeReads::permit_read`], for a read that only this node's replica can serve.
+    pub(super) fn permit_here(&self, options: &RequestOptions, done: PermitDone) {
+        self.permit(options, true, done);
+    }
+
+    /// The leader has not run a read that must see `index`. Runs `done` when this node may.
+    pub(crate) fn await_own_replica(&self, index: Index, options: &RequestOptions, done: Done<()>) {
+        let (me, again) =
+            (self.shared_self(), RequestOptions { redirect: false, ..options.clone() });
+        let applied = Box::new(move |applied: Result<(), Error>| match applied {
+            Ok(()) if me.replica.is_unverified(index) => {
+                me.permit_here(&again, Box::new(|permit| done(permit.map(drop))));
+            }
+            applied => done(applied),
+        });
+        self.replica.when_applied(index, options.linearizable_timeout, applied);
+    }
+
+    fn permit(&self, options: &RequestOptions, is_bound: bool, done: PermitDone) {
+        let done = self.behind_min_index(options, done);
+        let node = match self.replica.readable_node() {
+            Err(_)
+                if self.replica.is_under_repair()
+                    && self.replica.has_level(FeatureLevel::FOURTH) =>
+            {
+                self.replica.reading_node()
+            }
+            Ok(node) => node,
+            Err(error) => return done(Err(error)),
+        };
+        let Some(level) = leader_level(options.level, node.shared()) else {
+            if node.is_quarantined() {
+                return done(Err(Error::Quarantined));
+            }
+            if let Some(net) = self.parts.net.get() {
+                net.note_freshness(options.freshness);
+            }
+            return done(check_fresh(node.shared(), options).map(|()| ReadPermit::default()));
+        };
+        if let Some(refusal) = self.replica.edge_refusal(options.redirect) {
+            return done(Err(refusal));
+        }
+        let now = clock::now();
+        let mut read = Read::new(now, level, options, self.restart.election_wait());
+        if is_bound {
+            read.bind_to_replica();
+        }
+        // Most reads end here, and need no memory of their own.
+        match self.route_read(&mut read, now) {
+            (Step::Finish(permit), _) => done(permit),
+            (step, leader) => {
+                if self.may_delegate() {
+                    read.allow_delegation();
+                }
+                let (callers, purpose) = (options.callers.clone(), options.purpose);
+                let coordinator = self.shared_self();
+                Box::new(Reading { coordinator, read, callers, purpose, done })
+                    .carry_out(step, leader);
+            }
+        }
+    }
+
+    pub(super) fn read_here(
+        &self,
+        request: &Request,
+        options: &RequestOptions,
+        sink: &mut dyn ResultSink,
+    ) -> Result<(), Error> {
+        let deadline = self.settings.read_deadline(options);
+        let node = self.replica.node()?;
+        let _restriction = self.permissions.restrict_reads(&options.callers);
+        let sql = request.statements.iter().map(|statement| statement.sql.as_str());
+        let activity = node.shared().activity.begin(Kind::Read, options.client(), sql);
+        let _watching = activity.watch();
+        let read = node.readers().query(request, Some(deadline), sink);
+        if let Err(ReadError::Broken(error)) = &read {
+            let report = damage_report(node).filter(|_| !node.shared().damage.is_unguarded());
+            if let Some(report) = report {
+                return Err(Error::Request(report));
+            }
+            let text = format!("the database cannot be read: {error}");
+            if node.shared().alarms.raise(Alarm::Damaged, "", text.clone()) {
+                log::error!(target: "store", "{text}");
+            }
+            node.shared().damage.suspect();
+        }
+        read?;
+        // An edge replica may have changed to another history since the permit.
+        check_not_lost(node.shared(), Index(options.min_index))
+    }
+
+    /// Runs a step of a session that only reads. Without a size, its rows are discarded.
+    pub(super) fn read_step_here(
+        &self,
+        step: &Statement,
+        response_bytes_max: Option<usize>,
+        options: &RequestOptions,
+    ) -> StepResult {
+        let node = self.replica.readable_node()?;
+        let _restriction = self.permissions.restrict_reads(&options.callers);
+        let activity = node.shared().activity.begin(Kind::Read, options.client(), [&*step.sql]);
+        let _watching = activity.watch();
+        let read =
+            node.readers().step(step, response_bytes_max, self.settings.read_deadline(options));
+        if let Err(ReadError::Broken(_)) = read {
+            match damage_report(node) {
+                Some(report) => return Err(SqlError::new(Code::UNAVAILABLE, report)),
+                None => node.shared().damage.suspect(),
+            }
+        }
+        read?
+    }
+
+    /// A linearizable permit for the snapshot of a client who may write, but not read. The leader
+    /// would refuse it a read index. It responds to an empty reservation with the same index.
+    pub(super) fn permit_writer(&self, options: &RequestOptions, done: PermitDone) {
+        let (me, timeout) = (self.shared_self(), options.linearizable_timeout);
+        let reserved = Box::new(move |written: Result<Written, Error>| match written {
+            Ok(Written { raft_index, .. }) => {
+                let permitted =
+                    |applied: Result<_, _>| done(applied.map(|()| ReadPermit::default()));
+                me.replica.when_applied(raft_index, timeout, Box::new(permitted));
+            }
+            // Whatever has become of it, it changes nothing.
+            Err(Error::OutcomeUnknown { .. } | Error::LeadershipLost) => {
+                done(Err(Error::NotLeader))
+            }
+            Err(error) => done(Err(error)),
+        });
+        let options = RequestOptions { idempotency_key: None, ..options.clone() };
+        self.write_action(Action::Reserve(Reservation::default()), &options, false, reserved);
+    }
+
+    /// With `min_index`, a read of any level also waits until this node has applied so much. The
+    /// leader is asked for its commit index, because it announces commits only a little later.
+    fn behind_min_index(&self, options: &RequestOptions, done: PermitDone) -> PermitDone {
+        let (min_index, timeout) =
+            (Index(options.min_index), options.timeout.min(MIN_INDEX_WAIT_MAX));
+        if min_index == Index(0) {
+            return done;
+        }
+        let coordinator = self.shared_self();
+        let request = Call::ReadIndex { level: ReadLevel::Weak, purpose: options.purpose };
+        let request = request.in_name_of(options.callers.clone());
+        // Afterwards, because the wait may end with a snapshot of another history.
+        let me = self.shared_self();
+        let done = move |permit: Result<ReadPermit, Error>| {
+            let check =
+                |permit| check_not_lost(me.replica.node()?.shared(), min_index).map(|()| permit);
+            done(permit.and_then(check));
+        };
+        // A replica that has not reached the leader's epoch does not know what that has lost.
+        let is_covered = move |index: Index, applied: Index| {
+            index >= min_index && !is_of_later_epoch(index, applied.max(min_index))
+        };
+        Box::new(move |permit| match permit {
+            Ok(permit)
+                if permit
+                    .raft_index
+                    .is_some_and(|it| is_covered(it, coordinator.replica.applied_index())) =>
+            {
+                done(Ok(permit))
+            }
+            Ok(permit) => {
+                coordinator.ask_commit_index(min_index, timeout, request);
+                coordinator.replica.when_applied(
+                    min_index,
+                    timeout,
+                    Box::new(move |applied| done(applied.map(|()| permit))),
+                )
+            }
+            Err(error) => done(Err(error)),
+        })
+    }
+
+    /// A follower that has not applied `wanted` asks the leader how much is committed. Nobody waits
+    /// for the response.
+    fn ask_commit_index(&self, wanted: Index, timeout: Duration, request: CallWithCredentials) {
+        let (Ok(node), Ok(Route::Leader(leader))) = (self.replica.node(), self.route()) else {
+            return;
+        };
+        if node.applied() >= wanted {
+            return;
+        }
+        let node = node.clone();
+        let on_response = Box::new(move |response| {
+            if let Ok(CallAnswer::Readable { term, index, .. }) = Stamp::detach(response).0 {
+                node.hear_commit(term, index);
+            }
+        });
+        leader.call(request, timeout, on_response);
+    }
+
+    /// The next step of a read that must know who leads, and the leader if that is another node.
+    fn route_read(&self, read: &mut Read, now: Instant) -> (Step, Option<Leader<'_>>) {
+        let route = self.route();
+        let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
+        let step = read.routed(now, destination, self.replica.reading_node().shared());
+        (step, if let Ok(Route::Leader(leader)) = route { Some(leader) } else { None })
+    }
+}
+
+impl CoordinatorSettings {
+    /// The end of a read that begins now.
+    pub(super) fn read_deadline(&self, options: &RequestOptions) -> Instant {
+        let limit = match options.db_timeout.is_zero() {
+            true => self.read_timeout,
+            false => options.db_timeout.min(self.read_timeout),
+        };
+        clock::now() + limit
+    }
+}
+
+/// Drives a [`Read`] that has to wait.
+struct Reading {
+    coordinator: Arc<Coordinator>,
+    read: Read,
+    callers: Callers,
+    purpose: ReadPurpose,
+    done: PermitDone,
+}
+
+impl Reading {
+    fn route(mut self: Box<Self>) {
+        let coordinator = Arc::clone(&self.coordinator);
+        let (step, leader) = coordinator.route_read(&mut self.read, clock::now());
+        self.carry_out(step, leader);
+    }
+
+    /// Gives the read an event.
+    fn take(mut self: Box<Self>, event: impl FnOnce(&mut Read, &SharedState) -> Step) {
+        let step = event(&mut self.read, self.coordinator.replica.reading_node().shared());
+        self.carry_out(step, None);
+    }
+
+    fn carry_out(self: Box<Self>, step: Step, leader: Option<Leader<'_>>) {
+        let coordinator = Arc::clone(&self.coordinator);
+        let node = coordinator.replica.reading_node();
+        let leader = || leader.expect("only a read that was routed to the leader goes there");
+        match step {
+            Step::Route => self.route(),
+            Step::RouteAt(at) => drop(coordinator.timer().at(at, || self.route())),
+            Step::Redirect { timeout } => leader().redirect(timeout, self.done),
+            Step::Confirm => node.read_index(Box::new(|index| {
+                self.take(|read, node| read.confirmed(clock::now(), index, node));
+            })),
+            Step::Barrier => {
+                let passed = Box::new(|permit| {
+                    self.take(|read, _| read.barrier_passed(clock::now(), permit))
+                });
+                permit_strong(node, passed);
+            }
+            Step::Ask { level, timeout } => {
+                let (leader, call) = (leader(), Call::ReadIndex { level, purpose: self.purpose });
+                let (address, call) =
+                    (leader.address.clone(), call.in_name_of(self.callers.clone()));
+                let on_response = Box::new(|response| {
+                    self.take(|read, node| read.on_response(clock::now(), response, address, node));
+                });
+                leader.call_while_it_leads(call, timeout, on_response);
+            }
+            Step::Await { index, term, timeout } => {
+                if let Some(term) = term {
+                    node.hear_commit(term, index);
+                    // Other levels wait for more than the leader has applied.
+                    if self.read.is_weak() {
+                        coordinator.lag.note(node, index);
+                    }
+                }
+                let applied = Box::new(move |applied: Result<(), Error>| {
+                    self.take(|read, node| {
+                        debug_assert!(
+                            applied.is_err() || index <= node.applier.applied.get(),
+                            "a read goes on only when its index is applied"
+                        );
+                        read.applied(clock::now(), applied, node)
+                    })
+                });
+                coordinator.replica.when_applied(index, timeout, applied);
+            }
+            Step::Finish(permit) => (self.done)(permit),
+        }
+    }
+}
+
+/// Why a read has failed, if the database is proven to be damaged.
+fn damage_report(node: &NodeHandle) -> Option<String> {
+    node.shared().review_damage(node.readers().path());
+    node.shared().damage_report()
+}
+
+fn permit_strong(node: &NodeHandle, done: PermitDone) {
+    let at_end = node.clone();
+    node.barrier(move |entry| {
+        if let Ok(Some(id)) = entry {
+            at_end.shared().callers.strong_read_term.store(id.term.0, Ordering::Relaxed);
+        }
+        let raft_index = entry.map(|id| id.map(|id| id.index)).map_err(Error::from);
+        done(raft_index.map(|raft_index| ReadPermit { raft_index, served_by: None }));
+    });
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::DeadlineExceeded => Error::DeadlineExceeded,
+            ReadError::DisallowedPragma => Error::DisallowedPragma,
+            other => Error::Request(other.to_string()),
+        }
+    }
+}

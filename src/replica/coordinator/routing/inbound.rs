@@ -1,0 +1,422 @@
+//! What other nodes ask of this one. Runs on the network's threads: it responds at once, or passes
+//! a continuation on.
+//!
+//! A call is never passed on to a third node. A node that does not lead responds with the leader
+//! that it knows. Before anything else, this node checks whether the clients in whose name the call
+//! is made may do it.
+
+use crate::activity::{Client, Kind};
+use crate::coordinator::access::peer_users;
+use crate::coordinator::backup::{backup_now, log_fetch};
+use crate::coordinator::machine::lock_table::Pass;
+use crate::coordinator::machine::read::check_ready;
+use crate::coordinator::read::{delegated_read, readiness};
+use crate::coordinator::space::free_space;
+use crate::coordinator::status::fleet;
+use crate::coordinator::write::decision_requests;
+use crate::coordinator::{Coordinator, Error, ReportStatus, access, activity, backup};
+use crate::node::repair::verify::Stamp;
+use crate::node::repair::{suspect, verify};
+use crate::node::snapshots::snapshot_in;
+use crate::node::{NodeError, NodeHandle};
+use ferrolite_base::auth::{AccessControl, Callers, Operation};
+use ferrolite_base::command::{FeatureLevel, codec};
+use ferrolite_base::telemetry::vars;
+use ferrolite_sql::extensions;
+use ferrolite_transport::net::call::{
+    Call, CallAnswer, CallFailure, CallWithCredentials, FailureKind, LeaderHint, NodeInfo,
+    ReadLevel, UNAUTHORIZED, WriteCall, WriteLockStep, not_ready, refused,
+};
+use ferrolite_transport::net::{AnswerSender, Claimant, Feed, Service, SnapshotSource};
+use raft::{Envelope, Incarnation, Index, LogId, NodeId, Suffrage, Term};
+use std::sync::Arc;
+use std::time::Duration;
+
+const TEXT_UNLOGGED_FAILURES: &str = "the only node is damaged, and writes have failed on it that \
+    a new member would apply. Restore it from a backup first";
+
+/// A new member would replay the log, which does not hold those decisions.
+fn has_unlogged_failures(node: &NodeHandle) -> bool {
+    let state = node.shared();
+    state.damage.is_proven()
+        && node.members().len() == 1
+        && !state.applier.skipped.lock().is_empty()
+}
+
+/// The handler of calls from other nodes.
+pub struct Inbound {
+    coordinator: Arc<Coordinator>,
+    access: Arc<AccessControl>,
+}
+
+impl Inbound {
+    /// From now on the coordinator also enforces the grants in `access`.
+    pub fn new(coordinator: Arc<Coordinator>, access: Arc<AccessControl>) -> Arc<Inbound> {
+        coordinator.permissions.enforce(&access);
+        Arc::new(Inbound { coordinator, access })
+    }
+
+    /// The response to a call that is not permitted; `None`: it is permitted.
+    fn refusal(&self, call: &CallWithCredentials) -> Option<CallAnswer> {
+        match access::operation(&call.call, |id| self.is_voter(id)) {
+            Ok(Some(operation)) if !peer_users::permits(&self.access, &call.callers, operation) => {
+                Some(CallAnswer::Failed(CallFailure::unauthorized()))
+            }
+            Ok(None) if !peer_users::may_guess(&self.access, call) => {
+                Some(CallAnswer::Failed(CallFailure::unauthorized()))
+            }
+            Ok(operation) => {
+                match operation {
+                    Some(Operation::Execute) => vars::cluster::NUM_EXECUTE_REQ.add(1),
+                    Some(Operation::Query) => vars::cluster::NUM_QUERY_REQ.add(1),
+                    Some(Operation::Request) => vars::cluster::NUM_REQUEST_REQ.add(1),
+                    _ => {}
+                }
+                None
+            }
+            Err(why) => Some(refused(&why.to_string())),
+        }
+    }
+}
+
+impl Service for Inbound {
+    fn message(&self, envelope: Envelope, address: &Arc<str>) {
+        if let Some(node) = self.coordinator.replica.member() {
+            node.message(envelope, Arc::clone(address));
+        }
+    }
+
+    fn heard_of(&self, id: NodeId, incarnation: Incarnation, address: &Arc<str>) {
+        if let Some(node) = self.coordinator.replica.member() {
+            node.heard_of(id, incarnation, Arc::clone(address));
+        }
+    }
+
+    fn disconnected(&self, from: NodeId) {
+        if let Some(node) = self.coordinator.replica.member() {
+            node.lost_contact(from);
+        }
+    }
+
+    fn claimed(&self, claim: Claimant) {
+        if let Some(membership) = self.coordinator.parts.membership.get() {
+            membership.claimed(claim);
+        }
+    }
+
+    fn call(&self, from: Option<NodeId>, call: CallWithCredentials, reply: AnswerSender) {
+        if let Some(refusal) = self.refusal(&call) {
+            return reply.send(refusal);
+        }
+        let reply = peer_users::audited(&self.access, &call, reply);
+        match call.call {
+            Call::Meta => reply.send(CallAnswer::Meta(self.coordinator.meta())),
+            Call::Extensions => {
+                reply.send(CallAnswer::Extensions((*extensions::offered()).clone()))
+            }
+            Call::Write(write) => self.write(write, &call.callers, reply),
+            Call::Read(read) => delegated_read::serve(&self.coordinator, read, call.callers, reply),
+            Call::Activity(request) if request == fleet::FLEET_REQUEST => {
+                let fleet = serde_json::Value::from(fleet::own(&self.coordinator));
+                reply.send(CallAnswer::Stream(fleet.to_string().into_bytes()));
+            }
+            Call::Activity(request) if request.starts_with(free_space::PREFIX) => {
+                reply.send(free_space::respond(
+                    &self.coordinator,
+                    from,
+                    &request[free_space::PREFIX.len()..],
+                ));
+            }
+            Call::Activity(request) => {
+                activity::serve(&self.coordinator, &self.access, &call.callers, &request, reply)
+            }
+            Call::ReadIndex { level, purpose: _ } => self.read_index(level, true, reply),
+            Call::Turn { id, step } => self.write_lock(id, step, reply),
+            Call::HoldWriteLock { id } => {
+                let Some((node, reply)) = self.leading(reply) else { return };
+                node.hold_write_lock(id);
+                reply.send(CallAnswer::Done);
+            }
+            Call::StatementLock { id, step } => {
+                let Some((node, reply)) = self.leading(reply) else { return };
+                let node = node.clone();
+                let passed = Box::new(move |Pass { index, was_contended }| {
+                    let term = node.term();
+                    reply.send(CallAnswer::StatementLock { term, index, was_contended });
+                });
+                self.coordinator.contention.statement_locks.step(id, step, passed);
+            }
+            Call::Stream(request) => match self.coordinator.parts.relay.get() {
+                Some(receiver) => receiver(
+                    call.callers.as_slice().first().cloned().unwrap_or_default(),
+                    request,
+                    reply,
+                ),
+                None => reply.send(not_ready("store not open")),
+            },
+            Call::Verify { timeout } => self.verify(timeout, reply),
+            Call::SendCopy { id } => {
+                let sender =
+                    match self.coordinator.replica.member().filter(|it| it.serves_repair_of(&id)) {
+                        Some(replica) if replica.is_idle() => Some((replica, reply)),
+                        Some(_) => return reply.send(not_ready("the replica is behind")),
+                        None => self.leading(reply),
+                    };
+                let Some((node, reply)) = sender else { return };
+                if let Some(finding) = node.shared().damage.finding() {
+                    return reply.send(not_ready(&finding));
+                }
+                node.snapshot_wanted(NodeId(id.as_str().into()));
+                reply.send(CallAnswer::Done);
+            }
+            Call::Remind { entry } => {
+                if let Some(node) = self.coordinator.replica.member() {
+                    decision_requests::on_reminder(node, entry);
+                }
+                reply.send(CallAnswer::Done);
+            }
+            Call::ShortOfSpace => {
+                if let (Some(node), Some(from)) = (self.coordinator.replica.member(), from) {
+                    node.shared().space.hear_short(from);
+                }
+                reply.send(CallAnswer::Done);
+            }
+            Call::Hash { .. } | Call::Digests { .. } | Call::Outvoted { .. } => {
+                reply.send(match self.coordinator.replica.opened() {
+                    Some(node) => verify::respond(node, &call.call),
+                    None => not_ready("store not open"),
+                });
+            }
+            Call::Join(_)
+                if self.coordinator.replica.member().is_some_and(has_unlogged_failures) =>
+            {
+                reply.send(refused(TEXT_UNLOGGED_FAILURES));
+            }
+            Call::Join(_) if self.coordinator.replica.is_restoring() => {
+                let text = "the node is restoring a backup, and takes members afterwards".into();
+                reply.send(CallAnswer::Failed(CallFailure { kind: FailureKind::Unknown, text }));
+            }
+            probe @ Call::Fate { .. } if probe == readiness::PROBE => {
+                self.read_index(ReadLevel::Weak, false, reply)
+            }
+            Call::Fate { entry } => reply.send(match self.coordinator.replica.member() {
+                Some(node) => CallAnswer::Fate(suspect::fate(node, entry)),
+                None => not_ready("store not open"),
+            }),
+            other => match self.coordinator.parts.membership.get() {
+                Some(membership) => {
+                    membership.answer(other, Box::new(|response| reply.send(response)))
+                }
+                None => reply.send(not_ready("store not open")),
+            },
+        }
+    }
+
+    fn snapshot(
+        &self,
+        from: NodeId,
+        header: Vec<u8>,
+        source: &mut dyn SnapshotSource,
+    ) -> Result<Vec<u8>, String> {
+        let node =
+            self.coordinator.replica.member().ok_or_else(|| Error::StoreNotOpen.to_string())?;
+        let dir = &self.coordinator.settings.data_dir;
+        snapshot_in::receive_confirming(node, dir, &from, &header, source, &|snapshot, source| {
+            free_space::others_have(&self.coordinator, snapshot, source)
+        })
+    }
+
+    fn fetch(
+        &self,
+        from: NodeId,
+        callers: &Callers,
+        wanted: &[u8],
+        feed: &mut dyn Feed,
+    ) -> Result<(), String> {
+        if let Some(request) = wanted.strip_prefix(log_fetch::PREFIX) {
+            return log_fetch::serve(&self.coordinator, &from, request, feed);
+        }
+        let text = |error: std::io::Error| error.to_string();
+        if wanted == backup_now::GOES_ON {
+            return backup_now::serve_goes_on(&self.coordinator, feed).map_err(text);
+        }
+        let for_stop = wanted.strip_prefix(backup_now::FOR_STOP).filter(|_| self.is_voter(&from.0));
+        if for_stop.is_none() && !peer_users::permits(&self.access, callers, Operation::Backup) {
+            return Err(UNAUTHORIZED.to_owned());
+        }
+        if let Some(timeout) = for_stop.or(wanted.strip_prefix(backup_now::FOR_CLIENT)) {
+            return backup_now::serve(&self.coordinator, timeout, feed).map_err(text);
+        }
+        backup::serve(&self.coordinator, wanted, feed).map_err(|error| error.to_string())
+    }
+}
+
+impl Inbound {
+    /// This node, if it leads and can serve. `None`: the call is answered with the reason why not.
+    fn leading(&self, reply: AnswerSender) -> Option<(&NodeHandle, AnswerSender)> {
+        let refusal = match self.coordinator.replica.node() {
+            Ok(node) if !node.is_leader() => not_leader(&self.coordinator),
+            Ok(node) if node.is_quarantined() => not_ready(&Error::Quarantined.to_string()),
+            Ok(node) => return Some((node, reply)),
+            Err(error) => not_ready(&error.to_string()),
+        };
+        reply.send(refusal);
+        None
+    }
+
+    /// Whether a member of this name votes, or will vote.
+    fn is_voter(&self, id: &str) -> bool {
+        let Some(node) = self.coordinator.replica.member() else { return false };
+        let members = node.shared().raft.members.lock();
+        members.iter().any(|member| *member.id.0 == *id && member.suffrage != Suffrage::NonVoter)
+    }
+
+    fn write(&self, mut write: WriteCall, callers: &Callers, reply: AnswerSender) {
+        let Some((node, reply)) = self.leading(reply) else { return };
+        match self.coordinator.permissions.amend(&mut write.payload, callers) {
+            Ok(()) => {}
+            Err(Error::Unauthorized(_)) => {
+                return reply.send(CallAnswer::Failed(CallFailure::unauthorized()));
+            }
+            Err(error) => return reply.send(refused(&error.to_string())),
+        }
+        if codec::is_load_commit(&write.payload) {
+            vars::cluster::NUM_LOAD_REQ.add(1);
+        }
+        // The other node forgets the write when its client's time is over, but it may run on.
+        let client = Client { callers, key: None };
+        let activity = node.shared().activity.begin(Kind::Forwarded, client, []);
+        codec::set_label(&mut write.payload, activity.label());
+        let coordinator = self.coordinator.shared_self();
+        // It must not wait for capacity here: other calls of the same node wait behind this one.
+        // The node asks again.
+        node.without_waiting().propose_encoded(
+            write.payload,
+            Box::new(move |applied| {
+                drop(activity);
+                reply.send(match applied {
+                    Ok(applied) => {
+                        CallAnswer::Written { id: applied.id, outcome: applied.outcome.encode() }
+                    }
+                    Err(error) => failure(&coordinator, &error),
+                });
+            }),
+        );
+    }
+
+    fn read_index(&self, level: ReadLevel, is_stamped: bool, reply: AnswerSender) {
+        let Some((node, reply)) = self.leading(reply) else { return };
+        if let Err(error) = check_ready(node.shared()) {
+            return reply.send(not_ready(&error.to_string()));
+        }
+        let coordinator = self.coordinator.shared_self();
+        let node = &node.without_waiting();
+        // Read the term after the index: it must not be older than the term in which the index
+        // was committed.
+        let of_term = node.clone();
+        let readable = move |index, logged| {
+            let make_response = || CallAnswer::Readable { term: of_term.term(), index, logged };
+            if is_stamped { Stamp::attach(&of_term, make_response) } else { make_response() }
+        };
+        // A stamp must cover what earlier leaders have acknowledged.
+        let needs_applied = level == ReadLevel::Weak
+            || level == ReadLevel::Linearizable && node.level() >= FeatureLevel::SIXTH;
+        match level {
+            // The other node asks again.
+            _ if needs_applied && node.applied() < node.leads_from() => {
+                reply.send(not_ready(&Error::StoreNotReady.to_string()));
+            }
+            ReadLevel::Weak if node.shared().unconfirmed_lead_age().is_none() => {
+                reply.send(readable(node.applied(), None));
+            }
+            ReadLevel::Weak | ReadLevel::Linearizable => node.read_index(Box::new(move |index| {
+                reply.send(match index {
+                    Ok(index) => readable(index, None),
+                    Err(error) => failure(&coordinator, &error),
+                });
+            })),
+            ReadLevel::Strong => node.barrier(move |entry| {
+                reply.send(match entry {
+                    Ok(Some(id)) => readable(id.index, Some(id.index)),
+                    Ok(None) => readable(coordinator.replica.reading_node().applied(), None),
+                    Err(error) => failure(&coordinator, &error),
+                });
+            }),
+        }
+    }
+
+    fn write_lock(&self, id: u64, step: WriteLockStep, reply: AnswerSender) {
+        let Some((node, reply)) = self.leading(reply) else { return };
+        if step != WriteLockStep::Take {
+            node.keep_write_lock(id, step == WriteLockStep::Renew);
+            let left = node.writes_can_wait().filter(|_| node.level() >= FeatureLevel::FOURTH);
+            return reply
+                .send(left.map_or(CallAnswer::Done, |left| CallAnswer::WritesWait { left }));
+        }
+        let (coordinator, of_term) = (self.coordinator.shared_self(), node.clone());
+        let taken = Box::new(move |index| {
+            reply.send(match index {
+                Ok(index) => Stamp::attach(&of_term, || CallAnswer::Readable {
+                    term: of_term.term(),
+                    index,
+                    logged: None,
+                }),
+                Err(error) => failure(&coordinator, &error),
+            });
+        });
+        node.acquire_write_lock(id, taken);
+    }
+
+    fn verify(&self, timeout: Duration, reply: AnswerSender) {
+        let Some((_, reply)) = self.leading(reply) else { return };
+        crate::coordinator::admin::verify::check_here(
+            &self.coordinator,
+            timeout,
+            Box::new(move |report| {
+                reply.send(match report {
+                    Ok(report) => CallAnswer::Verified { report },
+                    Err(error) => refused(&error.to_string()),
+                });
+            }),
+        );
+    }
+}
+
+fn not_leader(coordinator: &Coordinator) -> CallAnswer {
+    let leader = coordinator.leader().map(|(id, address)| LeaderHint { id, address });
+    CallAnswer::NotLeader { leader }
+}
+
+fn failure(coordinator: &Coordinator, error: &NodeError) -> CallAnswer {
+    let kind = match error {
+        NodeError::NotLeader | NodeError::Overwritten => return not_leader(coordinator),
+        NodeError::LeadershipLost | NodeError::Stopped => FailureKind::Unknown,
+        NodeError::EnqueueTimeout => FailureKind::NotReady,
+        NodeError::TooLarge { .. } => FailureKind::Refused,
+        NodeError::NoSpace(_) => FailureKind::NoSpace,
+    };
+    CallAnswer::Failed(CallFailure { kind, text: error.to_string() })
+}
+
+impl Coordinator {
+    /// What this node says about itself.
+    pub fn meta(&self) -> NodeInfo {
+        let node = self.replica.opened();
+        let recovering = self.replica.recovering().filter(|_| node.is_none());
+        let raft = node.map(|node| node.shared().raft_status()).unwrap_or_default();
+        NodeInfo {
+            id: self.settings.node_id.clone(),
+            api_url: self.settings.api_url.clone(),
+            version: self.settings.version.clone(),
+            commit_index: Index(raft.commit_index),
+            is_leader: node.is_some_and(NodeHandle::is_leader),
+            cluster: self.replica.member().map(|node| node.shared().facts.cluster),
+            recovering: recovering.map(|(cluster, _)| cluster),
+            term: Term(raft.term),
+            log_end: match recovering {
+                Some((_, log_end)) => log_end,
+                None => LogId { term: Term(raft.last_log_term), index: Index(raft.last_log_index) },
+            },
+        }
+    }
+}

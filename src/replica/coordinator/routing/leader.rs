@@ -1,0 +1,136 @@
+//! Who serves a request that needs the leader: this node, if it leads; or the leader, which this
+//! node asks; or the leader, to which the client goes itself (`redirect`). Writes, reads, loads,
+//! backups, the checks and the requests of operators all decide it here.
+//!
+//! Responses of other nodes arrive on the network's threads.
+
+use crate::coordinator::machine::Destination;
+use crate::coordinator::timer::pending::Pending;
+use crate::coordinator::{Coordinator, Done, Error, ReportStatus};
+use crate::node::NodeHandle;
+use ferrolite_transport::net::call::{Call, CallAnswer, CallWithCredentials};
+use ferrolite_transport::net::{CallError, Calls, Continuation};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// While a response is awaited, this node checks so often whether the leader still leads. The time
+/// is a small part of an election, because it is added to every request that waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Who serves a request that needs the leader.
+pub(in crate::coordinator) enum Route<'a> {
+    /// This node leads.
+    Here(&'a NodeHandle),
+    /// Another node leads, and this one asks it.
+    Leader(Leader<'a>),
+}
+
+impl Route<'_> {
+    pub(in crate::coordinator) fn destination(&self) -> Destination {
+        match self {
+            Route::Here(_) => Destination::Here,
+            Route::Leader(_) => Destination::Leader,
+        }
+    }
+}
+
+/// The node that leads, as far as this one knows.
+pub(in crate::coordinator) struct Leader<'a> {
+    pub(in crate::coordinator) address: String,
+    calls: &'a dyn Calls,
+    coordinator: &'a Coordinator,
+}
+
+impl Coordinator {
+    /// Finds out who serves a request that needs the leader.
+    pub(in crate::coordinator) fn route(&self) -> Result<Route<'_>, Error> {
+        let node = self.replica.node()?;
+        if self.replica.is_fenced_off(node) {
+            return Err(Error::NotLeader);
+        }
+        if node.is_leader() {
+            return Ok(Route::Here(node));
+        }
+        match (self.leader(), self.parts.calls.get()) {
+            (Some((_, address)), Some(calls)) => {
+                Ok(Route::Leader(Leader { address, calls: &**calls, coordinator: self }))
+            }
+            _ => Err(self.replica.edge_refusal(false).unwrap_or(Error::LeaderNotFound)),
+        }
+    }
+
+    /// As [`Coordinator::route`], for a client. `redirect` is set when the client wants to go to
+    /// the leader itself: the time that it may take to ask the leader for its URL.
+    ///
+    /// `None`: nothing is left to do here. `done` gets the reason, which may be a redirect.
+    pub(in crate::coordinator) fn route_for_client<T: 'static>(
+        &self,
+        redirect: Option<Duration>,
+        done: Done<T>,
+    ) -> Option<(Route<'_>, Done<T>)> {
+        match (self.route(), redirect) {
+            (Ok(Route::Leader(leader)), Some(timeout)) => leader.redirect(timeout, done),
+            (Ok(route), _) => return Some((route, done)),
+            (Err(Error::LeaderNotFound), Some(_)) => done(Err(Error::RedirectUnknown)),
+            (Err(error), _) => {
+                done(Err(self.replica.edge_refusal(redirect.is_some()).unwrap_or(error)))
+            }
+        }
+        None
+    }
+}
+
+impl Leader<'_> {
+    /// Asks the leader. `on_response` runs when `timeout` is over at the latest.
+    pub(in crate::coordinator) fn call(
+        &self,
+        call: impl Into<CallWithCredentials>,
+        timeout: Duration,
+        on_response: Continuation,
+    ) {
+        self.calls.call(&self.address, call.into(), timeout, on_response);
+    }
+
+    /// Asks the leader, and stops waiting as soon as this node knows another leader: `on_response`
+    /// gets `CallError::Unknown` then. A leader that is frozen, or cut off while its connections
+    /// stay open, would otherwise hold up the request for the whole `timeout`.
+    pub(in crate::coordinator) fn call_while_it_leads(
+        self,
+        call: CallWithCredentials,
+        timeout: Duration,
+        on_response: Continuation,
+    ) {
+        let pending = Pending::new(self.coordinator.timer(), on_response);
+        let at_response = Arc::clone(&pending);
+        self.call(call, timeout, Box::new(move |response| at_response.finish(response)));
+        poll_later(self.coordinator.shared_self(), &pending, self.address);
+    }
+
+    /// Asks the leader for the URL of its API, and sends the client there.
+    pub(in crate::coordinator) fn redirect<T: 'static>(&self, timeout: Duration, done: Done<T>) {
+        let on_response = Box::new(move |response| {
+            done(Err(match response {
+                Ok(CallAnswer::Meta(meta)) if !meta.api_url.is_empty() => {
+                    Error::Redirect { leader_url: meta.api_url }
+                }
+                _ => Error::RedirectUnknown,
+            }));
+        });
+        self.call(Call::Meta, timeout, on_response);
+    }
+}
+
+/// Ends a call that has no response yet when another node than the one at `address` leads.
+fn poll_later(
+    coordinator: Arc<Coordinator>,
+    pending: &Arc<Pending<Result<CallAnswer, CallError>>>,
+    address: String,
+) {
+    pending.after(POLL_INTERVAL, move |pending| {
+        let other_leads = coordinator.leader().is_some_and(|(_, leader)| leader != address);
+        if !other_leads {
+            return poll_later(coordinator, &pending, address);
+        }
+        pending.finish(Err(CallError::Unknown(format!("{address} is no longer the leader"))));
+    });
+}

@@ -1,0 +1,82 @@
+//! Brings a request to the node that holds its transaction, so that a load balancer may send each
+//! request to any node. What the bytes mean is known only to the front that made them.
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::timer::pending::Pending;
+use ferrolite_base::auth::Credentials;
+use ferrolite_transport::net::call::{Call, CallAnswer, FailureKind};
+use ferrolite_transport::net::limits::CALL_TIMEOUT_MAX;
+use ferrolite_transport::net::{AnswerSender, CallError, NetHandle};
+use std::sync::Arc;
+use std::time::Duration;
+
+const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// Responds with [`CallAnswer::Stream`]. It runs on a thread of the network and must not block.
+pub(crate) type RelayReceiver = Box<dyn Fn(Credentials, Vec<u8>, AnswerSender) + Send + Sync>;
+
+/// A short name of a node, for tokens that clients hold.
+pub type NodeTag = [u8; 8];
+
+pub fn node_tag(id: &str) -> NodeTag {
+    *blake3::hash(id.as_bytes()).as_bytes().first_chunk().expect("a hash has 32 bytes")
+}
+
+impl Coordinator {
+    /// Sends `request` to the member `holder`. `done` runs on a thread of the network. A statement
+    /// may run for long, so it gives up only if the holder has not responded to a probe for
+    /// `timeout`.
+    #[doc(hidden)]
+    pub fn relay(
+        &self,
+        holder: NodeTag,
+        caller: Credentials,
+        request: Vec<u8>,
+        timeout: Duration,
+        done: impl FnOnce(Result<Vec<u8>, CallError>) + Send + 'static,
+    ) {
+        let members = self.replica.member().map(|node| node.members()).unwrap_or_default();
+        let member = members.iter().find(|member| node_tag(&member.id.0) == holder);
+        let Some((member, net)) = member.zip(self.parts.net.get()) else {
+            return done(Err(CallError::NotSent("it is not a member of the cluster".to_owned())));
+        };
+        let pending = Pending::new(self.timer(), Box::new(done));
+        let interval = (timeout / 2).clamp(PROBE_INTERVAL_MIN, CALL_TIMEOUT_MAX);
+        Probe { net: net.clone(), address: Arc::clone(&member.address), interval }.later(&pending);
+        let on_response = Box::new(move |response| {
+            let result = match response {
+                Ok(CallAnswer::Stream(response)) => Ok(response),
+                Ok(CallAnswer::Failed(failure)) if failure.kind != FailureKind::Unknown => {
+                    Err(CallError::NotSent(failure.text))
+                }
+                Ok(CallAnswer::Failed(failure)) => Err(CallError::Unknown(failure.text)),
+                Ok(_) => Err(CallError::Unknown("unexpected answer".to_owned())),
+                Err(error) => Err(error),
+            };
+            pending.finish(result);
+        });
+        let call = Call::Stream(request).in_name_of(caller);
+        net.call(&member.address, call, CALL_TIMEOUT_MAX, on_response);
+    }
+}
+
+/// Asks the holder of a request again and again whether it is alive.
+struct Probe {
+    net: NetHandle,
+    address: Arc<str>,
+    interval: Duration,
+}
+
+impl Probe {
+    fn later(self, request: &Arc<Pending<Result<Vec<u8>, CallError>>>) {
+        request.after(self.interval, move |request| {
+            let (net, address, timeout) =
+                (self.net.clone(), Arc::clone(&self.address), self.interval);
+            let on_response = Box::new(move |response: Result<_, CallError>| match response {
+                Ok(_) => self.later(&request),
+                Err(error) => request.finish(Err(CallError::Unknown(error.into_text()))),
+            });
+            net.call(&address, Call::Meta, timeout, on_response);
+        });
+    }
+}

@@ -1,0 +1,146 @@
+//! What nodes tell and ask each other about the space on their disks (`node::space::free_space`).
+//!
+//! The messages travel as `Call::Activity`: a prefix, and JSON with new keys only. They go only to
+//! builds that know feature level 6, which the handshake tells. Nodes trust each other with them.
+
+use crate::coordinator::routing::leader::Route;
+use crate::coordinator::{Coordinator, Error, ReportStatus};
+use crate::node::NodeHandle;
+use crate::node::space::free_space::SpaceReport;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_sql::SnapshotHeader;
+use ferrolite_transport::net::call::{
+    Call, CallAnswer, CallFailure, FailureKind, not_ready, refused,
+};
+use ferrolite_transport::net::{NetHandle, SnapshotSource};
+use raft::{Membership, NodeId, Suffrage};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+pub(in crate::coordinator) const PREFIX: &str = "room ";
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Between two reports of free space that has hardly changed.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// A voter may apply the snapshot's last entry a moment after the leader.
+const CONFIRM_ATTEMPTS: u32 = 3;
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(200);
+
+fn call(message: &Value) -> Call {
+    Call::Activity(format!("{PREFIX}{message}"))
+}
+
+fn understands(net: &NetHandle, id: &str) -> bool {
+    let profile = net.builds().of(&NodeId(id.into()));
+    profile.is_some_and(|it| it.level_newest >= FeatureLevel::SIXTH)
+}
+
+/// Tells the leader the space of this voter. Thread `disk`.
+#[derive(Default)]
+pub(in crate::coordinator) struct Reporter {
+    last: Option<(raft::Term, SpaceReport, Instant)>,
+}
+
+impl Reporter {
+    pub fn report(&mut self, node: &NodeHandle, net: &NetHandle) {
+        let (state, term) = (node.shared(), node.term());
+        let Some(((id, address), now)) = node.known_leader().zip(state.space.report()) else {
+            return;
+        };
+        let is_near = |told: u64, now: u64| told.abs_diff(now) <= told / 16;
+        let is_known = self.last.is_some_and(|(told_in, told, at)| {
+            (told_in, told.is_stalled) == (term, now.is_stalled)
+                && is_near(told.bytes, now.bytes)
+                && is_near(told.log_bytes, now.log_bytes)
+                && at.elapsed() < REPORT_INTERVAL
+        });
+        if !is_known && state.raft.status.lock().voter && understands(net, &id) {
+            self.last = Some((term, now, Instant::now()));
+            let report = json!({"has": now.bytes, "log": now.log_bytes, "stalled": now.is_stalled});
+            // A lost report is followed by the next one.
+            net.call(&address, call(&report), CALL_TIMEOUT, Box::new(drop));
+        }
+    }
+}
+
+/// Responds to another node. `message` follows the prefix.
+pub(in crate::coordinator) fn respond(
+    coordinator: &Coordinator,
+    from: Option<NodeId>,
+    message: &str,
+) -> CallAnswer {
+    let Some(node) = coordinator.replica.member() else { return not_ready("store not open") };
+    let message: Value = serde_json::from_str(message).unwrap_or_default();
+    if let Some((bytes, from)) = message["has"].as_u64().zip(from) {
+        let is_stalled = message["stalled"] == true;
+        let log_bytes = message["log"].as_u64().unwrap_or(bytes);
+        node.shared().free_space.hear(&from.0, SpaceReport { bytes, log_bytes, is_stalled });
+        return CallAnswer::Done;
+    }
+    if let Some(bytes) = message["load"].as_u64() {
+        let refusal = |text| CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text });
+        return node.check_space("the load", bytes).map_or_else(refusal, |()| CallAnswer::Done);
+    }
+    let Some(index) = message["applied"].as_u64() else { return refused("unknown question") };
+    let is_sound = message["node"] == coordinator.settings.node_id.as_str()
+        && !node.is_quarantined()
+        && !node.shared().damage.is_proven();
+    // A node that waits for disk space loses nothing, and may wait until the caller is back.
+    let is_in_log = node.shared().space.stall().is_some()
+        && node.shared().raft.status.lock().commit_index >= index;
+    match is_sound && (node.applied().0 >= index || is_in_log) {
+        true => CallAnswer::Done,
+        false => not_ready("not applied"),
+    }
+}
+
+/// Fails unless the leader and a quorum have space for a load that needs so many bytes. Blocks.
+pub(in crate::coordinator) fn check_load(
+    coordinator: &Coordinator,
+    bytes: u64,
+) -> Result<(), Error> {
+    let checked = match coordinator.route() {
+        Ok(Route::Here(node)) => node.check_space("the load", bytes),
+        _ => match ask_leader(coordinator, &json!({"load": bytes})) {
+            Some(CallAnswer::Failed(CallFailure { kind: FailureKind::NoSpace, text })) => Err(text),
+            // The parts find out whether there is a leader.
+            _ => Ok(()),
+        },
+    };
+    checked.map_err(Error::NoSpace)
+}
+
+fn ask_leader(coordinator: &Coordinator, message: &Value) -> Option<CallAnswer> {
+    let net = coordinator.parts.net.get()?;
+    let (_, address) = coordinator.leader().filter(|(id, _)| understands(net, id))?;
+    net.call_wait(&address, call(message), CALL_TIMEOUT).ok()
+}
+
+/// Whether a quorum of other voters is healthy and has all that the snapshot holds. Blocks.
+/// An earlier release refuses the question, and so does not count.
+pub(in crate::coordinator) fn others_have(
+    coordinator: &Coordinator,
+    snapshot: &SnapshotHeader,
+    source: &mut dyn SnapshotSource,
+) -> bool {
+    let (Some(net), Ok(membership)) =
+        (coordinator.parts.net.get(), Membership::decode(&snapshot.membership))
+    else {
+        return false;
+    };
+    let voters = || membership.members().iter().filter(|it| it.suffrage == Suffrage::Voter);
+    let others = voters().filter(|it| *it.id.0 != *coordinator.settings.node_id);
+    let confirming = others.filter(|voter| {
+        let question = json!({"applied": snapshot.applied.index.0, "node": &*voter.id.0});
+        (0..CONFIRM_ATTEMPTS).any(|attempt| {
+            std::thread::sleep(CONFIRM_INTERVAL * attempt);
+            source.keep_alive();
+            matches!(
+                net.call_wait(&voter.address, call(&question), CALL_TIMEOUT),
+                Ok(CallAnswer::Done)
+            )
+        })
+    });
+    let quorum = voters().count() / 2 + 1;
+    confirming.take(quorum).count() == quorum
+}

@@ -1,0 +1,360 @@
+//! Decides whether the cluster takes writes that make the database larger. Thread `disk`.
+//!
+//! A cluster goes on while a minority of its nodes fails, so a minority of full disks must not stop
+//! it either. The leader accepts such writes while its own disk and those of a majority of the
+//! voters have space. A leader whose own disk is short hands over to a voter with space.
+//!
+//! Followers that are short of space say so to the leader (`Call::ShortOfSpace`). If one of them
+//! gets full nevertheless, it stops taking entries until it has space (`node::space`).
+//! A node whose applier waits for space counts as short.
+//!
+//! The list of changes holds deleted rows, so it must stop growing too. Changes that wait for the
+//! webhook cannot be dropped: deletes are refused before they take the space of the log, which the
+//! cluster needs to record that the webhook has got them.
+
+pub(super) mod free_space;
+
+use super::Coordinator;
+use super::status::Service;
+use crate::node::NodeHandle;
+use crate::node::space::DiskState;
+use crossbeam_channel::{Receiver, Sender, bounded, select};
+use ferrolite_base::command::{Action, KeepChanges};
+use ferrolite_base::telemetry::alarms::Alarm;
+use ferrolite_base::text::size::friendly;
+use ferrolite_sql::changes;
+use ferrolite_transport::net::NetHandle;
+use ferrolite_transport::net::call::Call;
+use free_space::Reporter;
+use raft::{NodeId, Suffrage};
+use serde_json::{Value, json};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// Between two polls of a disk with much space.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two polls of one with little space. Writes fill at most some megabytes in this time.
+const POLL_INTERVAL_TIGHT: Duration = Duration::from_millis(100);
+/// Between two reports of a follower to the leader.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Between two attempts to hand the leadership over.
+const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
+/// A voter that has responded in this time may become the leader.
+const CONTACT_MS_MAX: u64 = 1000;
+
+const TEXT_BACKLOG: &str = "the disk is nearly full of changes that wait for the webhook: even \
+                            deletes are refused until it accepts them, or -cdc-config is off";
+
+/// The running thread.
+pub struct SpaceWatch {
+    /// Dropped to stop it.
+    stop_tx: Sender<()>,
+    join: JoinHandle<()>,
+}
+
+impl SpaceWatch {
+    pub fn start(
+        coordinator: &Coordinator,
+        node: NodeHandle,
+        net: NetHandle,
+    ) -> io::Result<SpaceWatch> {
+        coordinator.services.show(Arc::new(DiskService(node.clone())), Alarm::DiskSpace);
+        let (stop_tx, stop_rx) = bounded(1);
+        let own_id = NodeId(coordinator.settings.node_id.as_str().into());
+        let watcher = Watcher {
+            node,
+            net,
+            own_id,
+            reported: None,
+            reporter: Reporter::default(),
+            handed_over: None,
+            limiting: Arc::default(),
+            before: DiskState::Ample,
+        };
+        let join = Builder::new()
+            .name("disk".into())
+            .stack_size(256 * 1024)
+            .spawn(move || watcher.run(&stop_rx))?;
+        Ok(SpaceWatch { stop_tx, join })
+    }
+
+    pub fn stop(self) {
+        drop(self.stop_tx);
+        let _ = self.join.join();
+    }
+}
+
+struct Watcher {
+    node: NodeHandle,
+    net: NetHandle,
+    own_id: NodeId,
+    /// When the leader was last notified that this node is short of space.
+    reported: Option<Instant>,
+    reporter: Reporter,
+    /// When this node last tried to hand the leadership over.
+    handed_over: Option<Instant>,
+    /// Shared with a proposal that limits the list of changes, until that is answered.
+    limiting: Arc<()>,
+    before: DiskState,
+}
+
+impl Watcher {
+    fn run(mut self, stop_rx: &Receiver<()>) {
+        if self.node.shared().space.disk().min_bytes() == 0 {
+            return;
+        }
+        let mut pause = Duration::ZERO;
+        let heard_rx = self.node.shared().space.heard_short().clone();
+        loop {
+            select! {
+                recv(stop_rx) -> _ => return,
+                // This node may have much space, and poll rarely.
+                recv(heard_rx) -> _ => {}
+                default(pause) => {}
+            }
+            let space = &self.node.shared().space;
+            let applied = self.node.shared().applier.applied.get();
+            let level = space.poll(self.node.readers());
+            if let Err(error) = space.disk().keep_reserve(space.free_bytes(), level) {
+                log::debug!(target: "store", "the reserve on the disk cannot be changed: {error}");
+            }
+            self.log_change(level);
+            let is_short = level >= DiskState::Low || self.node.shared().space.stall().is_some();
+            match self.node.is_leader() {
+                true => self.lead(is_short),
+                false => {
+                    self.node.shared().space.refuse(None);
+                    self.report(is_short);
+                    self.reporter.report(&self.node, &self.net);
+                }
+            }
+            // After the verdict, so that a write that has waited meets it.
+            let state = self.node.shared();
+            if state.space.note_free_space(applied, state.space_of_quorum())
+                && let Some(wake) = state.applying.wake_raft.get()
+            {
+                wake(());
+            }
+            pause = if level == DiskState::Ample { POLL_INTERVAL } else { POLL_INTERVAL_TIGHT };
+        }
+    }
+
+    /// Logs when the disk gets short, and when it has space again.
+    fn log_change(&mut self, level: DiskState) {
+        let before = std::mem::replace(&mut self.before, level);
+        if (before >= DiskState::Low) != (level >= DiskState::Low) {
+            match shortage(&self.node) {
+                Some(text) => log::warn!(target: "store", "{text}"),
+                None => log::info!(target: "store", "the disk has space again"),
+            }
+        }
+    }
+
+    fn lead(&mut self, is_short: bool) {
+        let space = &self.node.shared().space;
+        let short = space.short_peers();
+        let voters: Vec<NodeId> = self
+            .node
+            .members()
+            .into_iter()
+            .filter(|member| member.suffrage == Suffrage::Voter)
+            .map(|member| member.id)
+            .collect();
+        let verdict = verdict(&self.own_id, is_short, &voters, &short);
+        let deletes_grow = verdict == Verdict::Refuse && !self.limit_changes();
+        space.deletes_grow.store(deletes_grow, Ordering::Relaxed);
+        match verdict {
+            Verdict::Accept => space.refuse(None),
+            Verdict::Refuse => {
+                space.refuse(Some(match deletes_grow {
+                    true => TEXT_BACKLOG.to_owned(),
+                    false => refusal(&self.node, is_short, &short),
+                }));
+                // Any voter that still applies the log can at least serve deletes.
+                if space.stall().is_some() {
+                    let free_space = &self.node.shared().free_space;
+                    let is_stalled =
+                        |id: &NodeId| free_space.of(&id.0).is_none_or(|it| it.is_stalled);
+                    let stalled: Vec<_> = short.into_iter().filter(is_stalled).collect();
+                    self.hand_over(&stalled);
+                }
+            }
+            Verdict::HandOver => {
+                space.refuse(Some(refusal(&self.node, true, &[])));
+                self.hand_over(&short);
+            }
+        }
+    }
+
+    /// Keeps the list of changes at about its size. False: it grows nevertheless, and has no room.
+    fn limit_changes(&self) -> bool {
+        let (state, readers) = (self.node.shared(), self.node.readers());
+        let Ok(Some(kept)) = changes::kept(readers) else { return true };
+        let Ok(bytes) = changes::kept_bytes(readers) else { return true };
+        let slack = state.space.disk().min_bytes() / 8;
+        if kept.limits.bytes_max > bytes + slack && Arc::strong_count(&self.limiting) == 1 {
+            let limits = KeepChanges { bytes_max: bytes + slack / 2, ..kept.limits };
+            let size = friendly(limits.bytes_max);
+            log::warn!(target: "store", "the disk is nearly full: the change stream keeps only {size}");
+            let limiting = Arc::clone(&self.limiting);
+            self.node.propose(Action::KeepChanges(limits), Box::new(move |_| drop(limiting)));
+        }
+        let has_backlog =
+            kept.sent.is_some() && bytes > kept.limits.bytes_max.saturating_add(slack);
+        !has_backlog
+            || state.space_of_quorum() > slack
+            || readers.file_space().is_ok_and(|file| file.reusable > slack)
+    }
+
+    /// Hands the leadership to the voter that has most of the log and enough space.
+    fn hand_over(&mut self, short: &[NodeId]) {
+        if self.handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_INTERVAL) {
+            return;
+        }
+        let peers = self.node.shared().raft.peers.lock().clone();
+        let next = peers
+            .into_iter()
+            .filter(|peer| peer.voter && peer.last_contact_ms < CONTACT_MS_MAX)
+            .map(|peer| (peer.matched.index, NodeId(peer.id.as_str().into())))
+            .filter(|(_, id)| !short.contains(id))
+            .max();
+        let Some((_, next)) = next else { return };
+        self.handed_over = Some(Instant::now());
+        log::warn!(target: "store", "the disk of this leader is nearly full: transferring leadership to node {next}");
+        self.node.transfer(
+            Some(next),
+            Box::new(|handed_over| {
+                if let Err(error) = handed_over {
+                    log::warn!(target: "store", "the leadership transfer failed: {error}");
+                }
+            }),
+        );
+    }
+
+    fn report(&mut self, is_short: bool) {
+        if !is_short || self.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
+            return;
+        }
+        if let Some((_, leader)) = self.node.known_leader() {
+            self.reported = Some(Instant::now());
+            // Nobody waits for the response. A lost report is followed by the next one.
+            self.net.call(&leader, Call::ShortOfSpace, REPORT_TIMEOUT, Box::new(|_| {}));
+        }
+    }
+}
+
+/// What the leader does with writes that make the database larger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Accept,
+    Refuse,
+    /// Refuse them until another node leads.
+    HandOver,
+}
+
+fn verdict(own_id: &NodeId, is_short: bool, voters: &[NodeId], short: &[NodeId]) -> Verdict {
+    let with_space = voters
+        .iter()
+        .filter(|id| if *id == own_id { !is_short } else { !short.contains(id) })
+        .count();
+    match with_space > voters.len() / 2 {
+        true if is_short => Verdict::HandOver,
+        true => Verdict::Accept,
+        false => Verdict::Refuse,
+    }
+}
+
+/// The error that clients get.
+fn refusal(node: &NodeHandle, is_short: bool, short: &[NodeId]) -> String {
+    let names: Vec<String> = short.iter().map(|id| format!("node {id}")).collect();
+    let whose = match (is_short, names.is_empty()) {
+        (true, true) => "the leader".to_owned(),
+        (true, false) => format!("the leader and of {}", names.join(" and ")),
+        (false, _) => names.join(" and "),
+    };
+    let space = &node.shared().space;
+    if let Some(stall) = space.stall() {
+        return format!("the disk of {whose} is nearly full, and {stall}");
+    }
+    let min = friendly(space.disk().min_bytes());
+    format!(
+        "the disk of {whose} is nearly full: only reads and deletes are accepted until {min} are free (-disk-min-free)"
+    )
+}
+
+/// Why the disk of this node is short of space; `None`: it is not.
+pub(super) fn shortage(node: &NodeHandle) -> Option<String> {
+    let space = &node.shared().space;
+    let (free, min) = (friendly(space.free_bytes()), friendly(space.disk().min_bytes()));
+    if let Some(free) = space.short_log_disk().filter(|_| space.level() >= DiskState::Low) {
+        return Some(format!(
+            "the disk of the Raft log is nearly full: {} are free",
+            friendly(free)
+        ));
+    }
+    match space.level() {
+        DiskState::Ample | DiskState::Tight => None,
+        DiskState::Low => Some(format!(
+            "the disk is nearly full: {free} are free, less than {min} (-disk-min-free)"
+        )),
+        DiskState::Full => Some(format!(
+            "the disk is full: {free} are free. This node accepts no more log entries until there \
+             is space"
+        )),
+    }
+}
+
+/// The disk in `/status` and among the alarms.
+struct DiskService(NodeHandle);
+
+impl Service for DiskService {
+    fn name(&self) -> &'static str {
+        "disk"
+    }
+
+    fn status(&self) -> Value {
+        let space = &self.0.shared().space;
+        json!({
+            "free": space.free_bytes(),
+            "min_free": space.disk().min_bytes(),
+            "refuses": space.refusal(),
+            "room": space.room().map(|room| room.bytes()),
+            "room_of_voters": self.0.shared().space_of_voters(),
+            "state": space.level().name(),
+        })
+    }
+
+    fn alarms(&self) -> Vec<String> {
+        let space = &self.0.shared().space;
+        shortage(&self.0).or_else(|| space.refusal()).into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(names: &[&str]) -> Vec<NodeId> {
+        names.iter().map(|name| NodeId((*name).into())).collect()
+    }
+
+    #[test]
+    fn a_minority_of_full_disks_stops_nothing() {
+        let decide = |voters: &[&str], is_short, short: &[&str]| {
+            verdict(&NodeId("a".into()), is_short, &ids(voters), &ids(short))
+        };
+        assert_eq!(decide(&["a"], false, &[]), Verdict::Accept);
+        assert_eq!(decide(&["a"], true, &[]), Verdict::Refuse);
+        assert_eq!(decide(&["a", "b"], false, &["b"]), Verdict::Refuse);
+        assert_eq!(decide(&["a", "b", "c"], false, &["b"]), Verdict::Accept);
+        assert_eq!(decide(&["a", "b", "c"], false, &["b", "c"]), Verdict::Refuse);
+        assert_eq!(decide(&["a", "b", "c"], true, &[]), Verdict::HandOver);
+        assert_eq!(decide(&["a", "b", "c"], true, &["b"]), Verdict::Refuse);
+        // A read replica has no vote.
+        assert_eq!(decide(&["a", "b", "c"], false, &["b", "reader"]), Verdict::Accept);
+    }
+}

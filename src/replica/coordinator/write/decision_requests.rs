@@ -1,0 +1,29 @@
+//! Gets a decision for a statement that is long on this replica but was not on the leader
+//! (`sql::monitor::applying`). Another release of SQLite may take more steps, for example.
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::routing::leader::Route;
+use crate::node::NodeHandle;
+use ferrolite_base::command::FeatureLevel;
+use ferrolite_transport::net::call::Call;
+use raft::Index;
+use std::time::Duration;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(in crate::coordinator) fn send_reminders(coordinator: &Coordinator, node: &NodeHandle) {
+    let coordinator = coordinator.me.clone();
+    let _ = node.shared().applying.remind_leader.set(Box::new(move |entry| {
+        let Some(coordinator) = coordinator.upgrade() else { return };
+        if let Ok(Route::Leader(leader)) = coordinator.route() {
+            leader.call(Call::Remind { entry }, CALL_TIMEOUT, Box::new(drop));
+        }
+    }));
+}
+
+/// An entry that is not applied here gets its decision in the usual way.
+pub(in crate::coordinator) fn on_reminder(node: &NodeHandle, entry: Index) {
+    if entry <= node.applied() && node.level() >= FeatureLevel::FOURTH {
+        node.shared().applying.remind(entry);
+    }
+}

@@ -1,0 +1,43 @@
+//! The part `idempotency` of `/status`, and its alarm: how long the keys of clients are kept.
+
+use crate::coordinator::Service;
+use crate::node::NodeHandle;
+use crate::node::threads::applier_thread::now_us;
+use ferrolite_base::command::FeatureLevel;
+use serde_json::{Value, json};
+
+/// Reads the wall clock, because the time of the last entry stands still while nobody writes.
+pub struct IdempotencyReport(pub NodeHandle);
+
+impl Service for IdempotencyReport {
+    fn name(&self) -> &'static str {
+        "idempotency"
+    }
+
+    fn status(&self) -> Value {
+        let retention = *self.0.shared().key_retention.lock();
+        json!({
+            "keys": retention.keys,
+            "keys_max": retention.keys_max,
+            "evicted": retention.evicted,
+            "retention_seconds": retention.at(now_us()).as_secs(),
+        })
+    }
+
+    fn alarms(&self) -> Vec<String> {
+        let (retention, now_us) = (*self.0.shared().key_retention.lock(), now_us());
+        if !retention.is_cut_short(now_us) {
+            return Vec::new();
+        }
+        let advice = match self.0.level() >= FeatureLevel::FOURTH {
+            true => "Raise -idempotency-keys-max on all nodes",
+            false => "A larger budget needs feature level 4",
+        };
+        vec![format!(
+            "keys are kept for {} s instead of 24 hours, because the budget of {} keys is used up: a later retry is applied again. \
+             {advice}",
+            retention.at(now_us).as_secs(),
+            retention.keys_max
+        )]
+    }
+}

@@ -1,0 +1,247 @@
+//! Writes: through the log, and answered when they are applied. The entry is applied here, or on
+//! the leader that this node asks.
+
+pub(super) mod decision_requests;
+pub mod idempotency;
+pub(super) mod submit;
+pub(super) mod temporary_tables;
+
+use super::machine::write::{lock_wait_max, written};
+use super::routing::leader::Route;
+use super::{Coordinator, CoordinatorSettings, Done, Error, RequestOptions, Session, activity};
+use crate::activity::Activity;
+use crate::node::handle::ApplyDone;
+use ferrolite_base::auth::{AccessControl, Callers};
+use ferrolite_base::command::request_id::KeyError;
+use ferrolite_base::command::{
+    Action, FeatureLevel, Request, RequestId, SessionState, StatementResult,
+};
+use raft::Index;
+use std::sync::Arc;
+use std::time::Duration;
+use submit::{Submission, random_id};
+
+/// The result of a write, or of a request that went through the log.
+pub struct Written {
+    pub results: Vec<StatementResult>,
+    pub raft_index: Index,
+    /// The Raft address of the leader that this node asked; `None`: this node leads.
+    pub served_by: Option<String>,
+}
+
+/// Called exactly once, on any thread.
+pub type WriteDone = Done<Written>;
+
+/// A client's `db_timeout` becomes a number of steps of SQLite's virtual machine before the write
+/// is logged: this many for each millisecond. Every replica then stops at the same step, whatever
+/// its clock says. A small machine runs about this many; a fast one runs more.
+const VM_STEPS_PER_MS: u64 = 20_000;
+
+/// What the HTTP API asks about writes.
+pub trait ServeWrites {
+    /// `/db/execute`: through the log.
+    fn execute(&self, request: Request, options: &RequestOptions, done: WriteDone);
+
+    /// `/db/request` with a write in it, or at level strong: through the log.
+    fn request(&self, request: Request, options: &RequestOptions, done: WriteDone);
+
+    /// `/db/load` with SQL text: through the log as one string, in which transactions may begin and
+    /// end.
+    fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone);
+
+    /// A session that has this state, and checks its callers against `access`. `None`: this backend
+    /// has no sessions.
+    fn open_session(&self, _access: &Arc<AccessControl>, _state: SessionState) -> Option<Session> {
+        None
+    }
+}
+
+impl ServeWrites for Coordinator {
+    fn execute(&self, request: Request, options: &RequestOptions, done: WriteDone) {
+        self.write(request, options, Action::Execute, done);
+    }
+
+    fn request(&self, request: Request, options: &RequestOptions, done: WriteDone) {
+        self.write(request, options, Action::Request, done);
+    }
+
+    fn load_text(&self, request: Request, options: &RequestOptions, done: WriteDone) {
+        self.write(request, options, Action::Script, done);
+    }
+
+    fn open_session(&self, access: &Arc<AccessControl>, state: SessionState) -> Option<Session> {
+        Some(Session::new(self.shared_self(), Arc::clone(access), state))
+    }
+}
+
+impl Coordinator {
+    fn write(
+        &self,
+        mut request: Request,
+        options: &RequestOptions,
+        action: fn(Request) -> Action,
+        done: WriteDone,
+    ) {
+        if let Err(error) = Self::check_statements(&request.statements) {
+            return done(Err(error));
+        }
+        request.vm_steps_max = self.settings.vm_steps_max(options);
+        let action = action(request);
+        let has_sessions = |_: &_| self.replica.has_level(FeatureLevel::THIRD);
+        let Some((batch, plan)) = temporary_tables::as_batch(&action).filter(has_sessions) else {
+            return self.write_action(action, options, options.once, done);
+        };
+        let of_request = move |mut written: Written| {
+            if let [StatementResult::Batch(result)] = &mut written.results[..] {
+                let steps = std::mem::take(&mut result.steps);
+                written.results = plan.results(steps)?;
+            }
+            Ok(written)
+        };
+        let done: WriteDone = Box::new(move |written| done(written.and_then(of_request)));
+        if self.replica.has_level(FeatureLevel::FIFTH) {
+            // The plan is still needed if its key has the stored result of an earlier level.
+            return self.write_action(action, options, options.once, done);
+        }
+        let Some(key) = &options.idempotency_key else {
+            return self.write_action(Action::Batch(batch), options, options.once, done);
+        };
+        // The id is that of the request as it was sent, which an earlier level may have applied.
+        let id = RequestId::from_client(key, Index(0), &action);
+        self.write_with_id(Action::Batch(batch), id, options, done);
+    }
+
+    pub(super) fn write_with_id(
+        &self,
+        action: Action,
+        id: Result<RequestId, KeyError>,
+        options: &RequestOptions,
+        done: WriteDone,
+    ) {
+        let id = match id {
+            Ok(id) => id,
+            Err(error) => return done(Err(Error::Request(error.to_string()))),
+        };
+        let Some((_, done)) = self.route_for_write(options, done) else { return };
+        let callers = options.callers.clone();
+        let id = match self.permissions.sender(&action, &callers, id.is_from_client()) {
+            Ok(sender) => id.sent_by(sender),
+            Err(error) => return done(Err(error)),
+        };
+        Submission::new(self.shared_self(), action, id, callers, options.timeout, done).attempt();
+    }
+
+    /// As [`Coordinator::route_for_client`]. Without a route, the write waits for the next leader.
+    fn route_for_write(
+        &self,
+        options: &RequestOptions,
+        done: WriteDone,
+    ) -> Option<(Option<Route<'_>>, WriteDone)> {
+        if !options.redirect && self.restart.expects_leader() {
+            return Some((self.route().ok(), done));
+        }
+        let redirect = options.redirect.then_some(options.timeout);
+        self.route_for_client(redirect, done).map(|(route, done)| (Some(route), done))
+    }
+
+    /// With `once`, the action gets a request id even if this node leads.
+    pub(super) fn write_action(
+        &self,
+        action: Action,
+        options: &RequestOptions,
+        once: bool,
+        done: WriteDone,
+    ) {
+        let Some((route, done)) = self.route_for_write(options, done) else { return };
+        if let Some(Route::Here(node)) = route {
+            if node.is_quarantined() {
+                // Nothing is applied before there is another snapshot: the response would not come.
+                return done(Err(Error::Quarantined));
+            }
+            // The common case: this node leads, and the client would not send the write again.
+            // A draining node is about to hand over, and must then forward the write.
+            // Grants go into the log with the id of their request.
+            let is_plain = !self.permissions.may_have_grants(&options.callers);
+            if options.idempotency_key.is_none() && !once && is_plain && !self.restart.is_draining()
+            {
+                let activity = activity::begin_write(node, options.client(), &action);
+                let (wait_max, label) = (lock_wait_max(options.timeout), activity.label());
+                return node.propose_within(action, wait_max, label, apply_done(activity, done));
+            }
+        }
+        let (callers, key) = (options.callers.clone(), options.idempotency_key.as_deref());
+        self.submit(action, callers, key, options.timeout, done);
+    }
+
+    /// Has an action applied exactly once, whichever node leads meanwhile. The request id is the
+    /// client's `key`, or drawn here. The leader must permit the action to `callers`.
+    pub(super) fn submit(
+        &self,
+        action: Action,
+        callers: Callers,
+        key: Option<&[u8]>,
+        timeout: Duration,
+        done: WriteDone,
+    ) {
+        let node = match self.replica.node() {
+            Ok(node) => node,
+            Err(error) => return done(Err(error)),
+        };
+        let id = match key {
+            Some(key) => RequestId::from_client(key, Index(0), &action)
+                .map_err(|error| Error::Request(error.to_string())),
+            // The id is new, so no entry up to the applied one can carry it.
+            None => random_id().map(|id| RequestId::from_server(id, node.applied(), &action)),
+        };
+        match id.and_then(|id| {
+            Ok(id.sent_by(self.permissions.sender(&action, &callers, key.is_some())?))
+        }) {
+            Ok(id) => {
+                Submission::new(self.shared_self(), action, id, callers, timeout, done).attempt()
+            }
+            Err(error) => done(Err(error)),
+        }
+    }
+}
+
+impl CoordinatorSettings {
+    pub(super) fn vm_steps_max(&self, options: &RequestOptions) -> u64 {
+        vm_steps(options.db_timeout, self.write_steps_max)
+    }
+}
+
+/// Turns the node's result into the coordinator's.
+fn apply_done(activity: Activity, done: WriteDone) -> ApplyDone {
+    Box::new(move |applied| {
+        drop(activity);
+        done(applied.map_err(Error::from).and_then(|entry| written(entry.id, entry.outcome)));
+    })
+}
+
+/// The limit that goes into the log entry: the client's, but never more than the server's. 0: there
+/// is no limit. A `db_timeout` of zero means that the client has none.
+fn vm_steps(db_timeout: Duration, steps_max: Option<u64>) -> u64 {
+    if db_timeout.is_zero() {
+        return steps_max.unwrap_or(0);
+    }
+    let steps = db_timeout.as_micros() * u128::from(VM_STEPS_PER_MS) / 1000;
+    u64::try_from(steps).unwrap_or(u64::MAX).clamp(1, steps_max.unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_write_has_a_limit_and_a_clients_own_never_exceeds_it() {
+        const MAX: u64 = 1_000_000;
+        let ms = Duration::from_millis;
+        assert_eq!(vm_steps(Duration::ZERO, Some(MAX)), MAX);
+        assert_eq!(vm_steps(ms(1), Some(MAX)), VM_STEPS_PER_MS);
+        assert_eq!(vm_steps(ms(3_600_000), Some(MAX)), MAX);
+        assert_eq!(vm_steps(Duration::MAX, Some(MAX)), MAX);
+        assert_eq!(vm_steps(Duration::from_nanos(1), Some(MAX)), 1);
+        assert_eq!(vm_steps(Duration::ZERO, None), 0);
+        assert_eq!(vm_steps(ms(2), None), 2 * VM_STEPS_PER_MS);
+    }
+}

@@ -1,0 +1,108 @@
+//! Drives a [`Write`] that must be applied exactly once: proposes it here, sends it to the leader,
+//! or sets the timer for its next attempt.
+
+use super::WriteDone;
+use crate::activity::{Activity, Client};
+use crate::coordinator::machine::write::{Step, Write};
+use crate::coordinator::routing::leader::Route;
+use crate::coordinator::{Coordinator, Error, activity};
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::{Action, FeatureLevel, RequestId};
+use ferrolite_base::sys::{clock, random};
+use ferrolite_transport::net::call::{Call, WriteCall};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub struct Submission {
+    coordinator: Arc<Coordinator>,
+    write: Write,
+    /// The leader must permit the action to them.
+    callers: Callers,
+    activity: Option<Activity>,
+    may_block: bool,
+    done: WriteDone,
+}
+
+impl Submission {
+    pub fn new(
+        coordinator: Arc<Coordinator>,
+        action: Action,
+        mut request: RequestId,
+        callers: Callers,
+        timeout: Duration,
+        done: WriteDone,
+    ) -> Box<Submission> {
+        let (election, applied) =
+            (coordinator.restart.election_wait(), coordinator.replica.applied_index());
+        request.is_short_lived &= coordinator.replica.has_level(FeatureLevel::SIXTH);
+        let key = request.is_from_client().then(|| &request.key()[1..]);
+        let register =
+            |node| activity::begin_write(node, Client { callers: &callers, key }, &action);
+        let activity = coordinator.replica.opened().map(register);
+        if let Some(activity) = &activity {
+            activity.sent_as(&request);
+        }
+        let write = Write::new(clock::now(), (action, request), timeout, election, applied);
+        Box::new(Submission { coordinator, write, callers, activity, may_block: true, done })
+    }
+
+    /// As [`Submission::attempt`], on a thread that must not block.
+    pub fn attempt_without_waiting(mut self: Box<Self>) {
+        self.may_block = false;
+        self.attempt();
+    }
+
+    pub fn attempt(mut self: Box<Self>) {
+        let coordinator = Arc::clone(&self.coordinator);
+        let route = coordinator.route().and_then(|route| match route {
+            Route::Here(node) if node.is_quarantined() => Err(Error::Quarantined),
+            route => Ok(route),
+        });
+        let destination = route.as_ref().map(Route::destination).map_err(Error::clone);
+        match (self.write.attempt(clock::now(), destination), route) {
+            (Step::Propose { payload, may_block }, Ok(Route::Here(node))) => {
+                // Later attempts run on the timer's thread, which must not block.
+                let node =
+                    if may_block && self.may_block { node.clone() } else { node.without_waiting() };
+                let applied = Box::new(move |applied| {
+                    let step = self.write.applied_here(clock::now(), applied);
+                    self.carry_out(step);
+                });
+                node.propose_encoded(payload, applied);
+            }
+            (Step::Forward { payload, timeout }, Ok(Route::Leader(leader))) => {
+                let address = leader.address.clone();
+                let call = Call::Write(WriteCall { payload }).in_name_of(self.callers.clone());
+                let on_response = Box::new(move |response| {
+                    let step = self.write.on_response(clock::now(), response, address);
+                    self.carry_out(step);
+                });
+                leader.call_while_it_leads(call, timeout, on_response);
+            }
+            (step, _) => self.carry_out(step),
+        }
+    }
+
+    fn carry_out(mut self: Box<Self>, step: Step) {
+        match step {
+            Step::Propose { .. } | Step::Forward { .. } => unreachable!("only an attempt sends"),
+            Step::RetryAt(at) => drop(self.coordinator.timer().clone().at(at, || self.attempt())),
+            Step::DrawId { after } => {
+                let step = self.write.renew_id(clock::now(), random_id(), after);
+                if let Some(activity) = &self.activity {
+                    activity.sent_as(self.write.request());
+                }
+                self.carry_out(step);
+            }
+            Step::Finish(result) => {
+                self.activity = None;
+                (self.done)(result);
+            }
+        }
+    }
+}
+
+pub(super) fn random_id() -> Result<[u8; 16], Error> {
+    random::bytes()
+        .map_err(|error| Error::Request(format!("cannot generate random numbers: {error}")))
+}

@@ -1,0 +1,288 @@
+//! The leader compares the result digests of all members with its own, each second in which
+//! something was written. A mismatch only raises an alarm and calls for a check.
+//!
+//! Read replicas are compared every 5 seconds, and every hour on a metered link. A digest covers
+//! the records that statements write and their outcomes. It leaves out secondary indexes, temporary
+//! tables, the schema, and changes by other programs until a write copies them.
+
+use super::{Peers, PendingCall};
+use crate::node::NodeHandle;
+use crate::node::state::shared::SharedState;
+use ferrolite_sql::integrity::digest::{Digest, Mark};
+use ferrolite_transport::net::call::{Call, CallAnswer};
+use raft::{Index, Member, Suffrage, Term};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Between two questions to a read replica, of which there may be many.
+const PAUSE_REPLICA: Duration = Duration::from_secs(5);
+/// On a metered link, where a question may need a new connection of some kilobytes.
+const PAUSE_METERED: Duration = Duration::from_secs(3600);
+
+/// The response to [`Call::Digests`].
+pub(super) struct DigestReport {
+    /// In the order of the log. A member that is behind gives those that it has.
+    marks: Vec<Mark>,
+    /// `Digest::earlier` of the last of them.
+    earlier: Option<u64>,
+    pub sender: Option<String>,
+    /// See [`has_last_hash`].
+    has_hash: Option<bool>,
+    is_metered: bool,
+    /// See [`super::LeaderHistory`].
+    pub predecessor: Option<(Term, String)>,
+}
+
+/// Whether this replica has its hash at the entry where its digest began. `false`: that entry was
+/// no check, or a restart has cut the hash short. `None`: it may come, or was never due here.
+fn has_last_hash(state: &SharedState) -> Option<bool> {
+    let since = state.digests.newest()?.digest.since;
+    let is_before_start = since <= state.facts.applied_at_start && state.origin.sender().is_none();
+    state.copy.hashes.get(since).map(|_| true).or(is_before_start.then_some(false))
+}
+
+impl DigestReport {
+    pub fn of(node: &NodeHandle, since: Index, index: Index) -> DigestReport {
+        let state = node.shared();
+        let first = state.digests.at(since).map(|digest| Mark { index: since, digest });
+        let mut marks: Vec<_> = first.into_iter().chain(state.digests.upto(index)).collect();
+        marks.sort_by_key(|mark| mark.index);
+        marks.dedup();
+        let is_metered = state.is_metered.load(Ordering::Relaxed);
+        DigestReport {
+            earlier: marks.last().map(|mark| mark.digest.earlier),
+            marks,
+            sender: state.origin.sender(),
+            has_hash: has_last_hash(state),
+            is_metered,
+            predecessor: state.leader_history.before(node.term()),
+        }
+    }
+
+    /// Whether the member has computed other results than the leader up to the mark `own`.
+    pub fn contradicts(&self, own: Mark) -> bool {
+        let last = self.marks.last().filter(|it| it.index == own.index);
+        last.and_then(|it| own.digest.agrees_with(it.digest))
+            .is_some_and(|agrees| !agrees || self.earlier != Some(own.digest.earlier))
+    }
+
+    pub fn encode(&self) -> CallAnswer {
+        let response = json!({
+            "digests": Mark::to_json(&self.marks),
+            "earlier": self.earlier,
+            "sender": self.sender,
+            "has_hash": self.has_hash,
+            "metered": self.is_metered,
+            "predecessor": self.predecessor.as_ref().map(|(term, id)| json!([term.0, id])),
+        });
+        CallAnswer::Stream(response.to_string().into_bytes())
+    }
+
+    pub fn decode(response: &CallAnswer) -> Option<DigestReport> {
+        let CallAnswer::Stream(bytes) = response else { return None };
+        let response: Value = serde_json::from_slice(bytes).ok()?;
+        let sender = response["sender"].as_str().map(str::to_owned);
+        let (has_hash, is_metered) = (response["has_hash"].as_bool(), response["metered"] == true);
+        let (marks, earlier) =
+            (Mark::from_json(&response["digests"])?, response["earlier"].as_u64());
+        let (term, id) = (response["predecessor"][0].as_u64(), response["predecessor"][1].as_str());
+        let predecessor = term.map(Term).zip(id.map(str::to_owned));
+        Some(DigestReport { marks, earlier, sender, has_hash, is_metered, predecessor })
+    }
+}
+
+/// Compares the last hash and the digests with those of another member. Both are on disk, so a
+/// restart forgets no difference. `None`: it has not responded, or is behind.
+pub(in crate::node) fn is_known_to_differ(
+    state: &SharedState,
+    ask: impl Fn(Call) -> Option<CallAnswer>,
+) -> Option<bool> {
+    if let Some((index, own)) = state.copy.hashes.newest() {
+        match ask(Call::Hash { index })? {
+            CallAnswer::Hash(None) => return None,
+            CallAnswer::Hash(Some(hash)) if hash != own => return Some(true),
+            _ => {}
+        }
+    }
+    let Some(own) = state.digests.newest() else { return Some(false) };
+    let marks =
+        DigestReport::decode(&ask(Call::Digests { since: own.index, index: own.index })?)?.marks;
+    // One that has restarted beyond this entry has no digest to compare.
+    let Some(newest) = marks.last() else { return Some(false) };
+    let agrees = state.digests.at(newest.index).and_then(|it| it.agrees_with(newest.digest));
+    // A halted applier may be so far back that the other has only an earlier landmark left.
+    let is_comparable = newest.index == own.index || state.damage.is_halted();
+    is_comparable.then_some(agrees == Some(false))
+}
+
+/// What the leader has learned in its term.
+#[derive(Default)]
+pub(super) struct Watch(BTreeMap<String, Watched>);
+
+#[derive(Default)]
+struct Watched {
+    pending: PendingCall,
+    /// The leader's mark that the question is about.
+    asked: Option<Mark>,
+    asked_at: Option<Instant>,
+    is_metered: bool,
+    /// The leader's digest at the last comparison.
+    compared: Option<Digest>,
+    has_agreed: bool,
+    /// By this its earlier digests differ from the leader's, although the content was equal.
+    gap: Option<u64>,
+    /// The last check in which it has taken part.
+    checked: Index,
+    /// A mismatch after that check.
+    differs: bool,
+    /// It has arisen in this term.
+    deviates: bool,
+    /// The last check has not settled whether it is right.
+    is_awaited: bool,
+}
+
+impl Watch {
+    /// The term has ended. Whoever has deviated from what its clients were told still does, if this
+    /// node leads again before any other.
+    pub fn end_term(&mut self) {
+        self.0.retain(|_, watched| watched.deviates);
+        for watched in self.0.values_mut() {
+            let checked = watched.checked;
+            *watched = Watched { checked, differs: true, deviates: true, ..Watched::default() };
+        }
+    }
+
+    /// `reachable` are the other members that respond to heartbeats.
+    pub fn ask(
+        &mut self,
+        node: &NodeHandle,
+        peers: &dyn Peers,
+        reachable: &[Member],
+        now: Instant,
+    ) {
+        let since = node.leads_from();
+        let Some(own) = node.shared().digests.newest().filter(|it| it.index >= since) else {
+            return;
+        };
+        for member in reachable {
+            let watched = self.0.entry(member.id.to_string()).or_default();
+            let pause = match member.suffrage {
+                Suffrage::NonVoter if watched.is_metered => PAUSE_METERED,
+                Suffrage::NonVoter => PAUSE_REPLICA,
+                _ => Duration::ZERO,
+            };
+            let is_due = watched.asked_at.is_none_or(|at| now >= at + pause);
+            if is_due && !watched.pending.is_open() && watched.compared != Some(own.digest) {
+                let call = Call::Digests { since, index: own.index };
+                watched.pending = PendingCall::ask(peers, &member.address, call);
+                (watched.asked, watched.asked_at) = (Some(own), Some(now));
+            }
+        }
+    }
+
+    /// Takes the responses. True: some are still to come.
+    pub fn listen(&mut self, node: &NodeHandle) -> bool {
+        for (id, watched) in &mut self.0 {
+            let evidence = watched.pending.take().and_then(|it| DigestReport::decode(&it.ok()?));
+            if let Some((evidence, own)) = evidence.zip(watched.asked) {
+                watched.compare(node, id, own, &evidence);
+                // The digests began anew at a check that one of the two has missed.
+                let is_current =
+                    evidence.marks.last().is_some_and(|it| it.digest.since == own.digest.since);
+                let has_hashes = evidence.has_hash.zip(has_last_hash(node.shared()));
+                watched.is_awaited |= is_current
+                    && watched.checked < own.digest.since
+                    && has_hashes.is_some_and(|(theirs, ours)| theirs != ours);
+            }
+        }
+        self.0.values().any(|watched| watched.pending.is_open())
+    }
+
+    /// Takes a response about the leader's mark `own`. True: the member has computed other results
+    /// in this term.
+    pub fn hear(
+        &mut self,
+        node: &NodeHandle,
+        id: &str,
+        own: Mark,
+        evidence: &DigestReport,
+    ) -> bool {
+        let watched = self.0.entry(id.to_owned()).or_default();
+        watched.compare(node, id, own, evidence);
+        watched.deviates
+    }
+
+    /// The member has taken part in the check at `index`.
+    pub fn settle(&mut self, id: &str, index: Index) {
+        let watched = self.0.entry(id.to_owned()).or_default();
+        (watched.checked, watched.differs, watched.deviates) = (index, false, false);
+        // It may differ in a write during the check, and no other may follow.
+        (watched.is_awaited, watched.compared, watched.gap) = (false, None, None);
+    }
+
+    /// Calls for another check when this member is back.
+    pub fn await_vote(&mut self, id: &str) {
+        self.0.entry(id.to_owned()).or_default().is_awaited = true;
+    }
+
+    pub fn wants_check(&self, reachable: &[Member]) -> bool {
+        let mut watched = reachable.iter().filter_map(|member| self.0.get(&*member.id.0));
+        watched.any(|it| it.differs || it.is_awaited)
+    }
+}
+
+impl Watched {
+    fn compare(&mut self, node: &NodeHandle, id: &str, asked: Mark, evidence: &DigestReport) {
+        let (state, term_start) = (node.shared(), node.leads_from());
+        self.is_metered = evidence.is_metered || state.is_metered.load(Ordering::Relaxed);
+        for mark in &evidence.marks {
+            // A check or a load has dealt with the earlier digests.
+            if mark.index < self.checked.max(asked.digest.since) {
+                continue;
+            }
+            let is_asked = mark.index == asked.index;
+            let own = if is_asked { Some(asked.digest) } else { state.digests.at(mark.index) };
+            let Some(agrees) = own.and_then(|own| own.agrees_with(mark.digest)) else { continue };
+            self.compared = own;
+            if agrees {
+                self.has_agreed |= mark.index >= term_start;
+                continue;
+            }
+            // All digests are equal where they begin.
+            self.deviates |= self.has_agreed || mark.digest.since >= term_start;
+            if !std::mem::replace(&mut self.differs, true) {
+                state.replica_mismatch.suspect(mark.index, id);
+            }
+        }
+        self.compare_earlier(state, id, asked.digest, evidence);
+    }
+
+    /// Finds a difference from before the digests began anew, which no check has dealt with.
+    fn compare_earlier(
+        &mut self,
+        state: &SharedState,
+        id: &str,
+        own: Digest,
+        evidence: &DigestReport,
+    ) {
+        let is_current = evidence.marks.last().is_some_and(|it| it.digest.since == own.since);
+        let Some(earlier) = evidence.earlier.filter(|_| is_current) else { return };
+        let gap = earlier ^ own.earlier;
+        let were_hashed = evidence.has_hash.zip(has_last_hash(state)) == Some((true, true));
+        match self.gap {
+            _ if gap == 0 || self.checked >= own.since => self.gap = Some(gap),
+            Some(known) if known == gap => {}
+            Some(_) => {
+                self.deviates = true;
+                if !std::mem::replace(&mut self.differs, true) {
+                    state.replica_mismatch.suspect(own.since, id);
+                }
+            }
+            // Under an earlier leader. The member compares the hashes (`replica_mismatch`).
+            None if were_hashed => self.gap = Some(gap),
+            None => self.is_awaited = true,
+        }
+    }
+}

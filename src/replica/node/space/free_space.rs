@@ -1,0 +1,190 @@
+//! What the leader knows of the space on the disks of the voters
+//! (`coordinator::space::free_space`). Any thread.
+//!
+//! A voter that has not reported, such as one of an earlier release, counts as having space.
+
+use crate::node::NodeHandle;
+use crate::node::state::shared::SharedState;
+use ferrolite_base::sys::clock;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+const REPORT_VALID: Duration = Duration::from_secs(30);
+/// A voter that has been silent for longer applies nothing, whatever space it has.
+const CONTACT_MS_MAX: u64 = 3000;
+/// Only a voter with so much more space is worth a transfer of the leadership.
+const ADVANTAGE_BYTES_MIN: u64 = 16 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpaceReport {
+    /// See [`DiskSpace::bytes`](ferrolite_sql::DiskSpace::bytes).
+    pub bytes: u64,
+    /// The same for its log, which may have a disk of its own.
+    pub log_bytes: u64,
+    /// Its applier waits for space.
+    pub is_stalled: bool,
+}
+
+impl SpaceReport {
+    fn for_database(self) -> u64 {
+        if self.is_stalled { 0 } else { self.bytes }
+    }
+
+    fn for_log(self) -> u64 {
+        self.log_bytes
+    }
+}
+
+/// Picks one of the numbers of a report.
+type Measure = fn(SpaceReport) -> u64;
+
+#[derive(Default)]
+pub struct VoterSpace(Mutex<BTreeMap<String, (SpaceReport, Instant)>>);
+
+impl VoterSpace {
+    pub fn hear(&self, id: &str, report: SpaceReport) {
+        let mut reports = self.0.lock();
+        reports.retain(|_, (_, at)| clock::since(*at) < REPORT_VALID);
+        reports.insert(id.to_owned(), (report, clock::now()));
+    }
+
+    pub fn of(&self, id: &str) -> Option<SpaceReport> {
+        let (report, at) = *self.0.lock().get(id)?;
+        (clock::since(at) < REPORT_VALID).then_some(report)
+    }
+}
+
+/// Another voter.
+struct Voter {
+    id: String,
+    room: Option<u64>,
+    is_in_contact: bool,
+}
+
+/// The voters that lack the bytes, if there is no quorum without them. The leader has the space.
+fn lacking(others: &[Voter], bytes: u64) -> Vec<&Voter> {
+    let lacks = |voter: &&Voter| voter.room.is_some_and(|room| room < bytes);
+    let able = others.iter().filter(|it| it.is_in_contact && !lacks(it)).count();
+    let has_quorum = 2 * (able + 1) > others.len() + 1;
+    others.iter().filter(|it| !has_quorum && lacks(it)).collect()
+}
+
+/// The voter with the most space, if a quorum has the bytes and clearly more than `own`.
+fn most_free(others: &[Voter], own: u64, bytes: u64) -> Option<&Voter> {
+    let least = Some(bytes.max(own + ADVANTAGE_BYTES_MIN.max(own / 4)));
+    let able = || others.iter().filter(|it| it.is_in_contact && it.room >= least);
+    able().max_by_key(|it| it.room).filter(|_| 2 * able().count() > others.len() + 1)
+}
+
+impl SharedState {
+    fn other_voters(&self, measure: Measure) -> Vec<Voter> {
+        let peers = self.raft.peers.lock();
+        let voters = peers.iter().filter(|peer| peer.voter).map(|peer| Voter {
+            id: peer.id.clone(),
+            room: self.free_space.of(&peer.id).map(measure),
+            is_in_contact: peer.last_contact_ms < CONTACT_MS_MAX,
+        });
+        voters.collect()
+    }
+
+    /// As they have told this leader.
+    pub(crate) fn space_of_voters(&self) -> BTreeMap<String, u64> {
+        let voters = self.other_voters(SpaceReport::for_database);
+        voters.into_iter().filter_map(|it| Some((it.id, it.room?))).collect()
+    }
+
+    /// The space that this leader and a quorum have at least.
+    pub(crate) fn space_of_quorum(&self) -> u64 {
+        let voters = self.other_voters(SpaceReport::for_database);
+        let mut free_space: Vec<u64> =
+            voters.iter().map(|it| it.room.unwrap_or(u64::MAX)).collect();
+        free_space.sort_unstable();
+        let own = self.space.room().map_or(u64::MAX, |room| room.bytes());
+        free_space.get(free_space.len() / 2).map_or(own, |room| own.min(*room))
+    }
+
+    /// Which other voters keep a quorum from having space for so many bytes. `None`: it has.
+    pub(in crate::node) fn lack_of_quorum(&self, bytes: u64) -> Option<String> {
+        self.lack_by(SpaceReport::for_database, bytes)
+    }
+
+    fn lack_by(&self, measure: Measure, bytes: u64) -> Option<String> {
+        let others = self.other_voters(measure);
+        let text = |it: &&Voter| format!("node {} has room for {}", it.id, it.room.unwrap_or(0));
+        let lacks: Vec<_> = lacking(&others, bytes).iter().map(text).collect();
+        (!lacks.is_empty()).then(|| lacks.join(" and "))
+    }
+
+    /// Who should lead, if this leader has no space for so many bytes.
+    pub(in crate::node) fn voter_with_more_space(&self, bytes: u64) -> Option<String> {
+        let own = self.space.room()?.bytes();
+        let others = self.other_voters(SpaceReport::for_database);
+        most_free(&others, own, bytes).map(|voter| voter.id.clone())
+    }
+}
+
+impl NodeHandle {
+    /// Fails unless this leader and a quorum have space for so many bytes. `what` needs them.
+    pub(crate) fn check_space(&self, what: &str, bytes: u64) -> Result<(), String> {
+        self.check_by(SpaceReport::for_database, what, bytes)
+    }
+
+    /// The same for a log entry.
+    pub(in crate::node) fn check_space_for_entry(&self, bytes: u64) -> Result<(), String> {
+        self.check_by(SpaceReport::for_log, "the log entry of the write", bytes)
+    }
+
+    fn check_by(&self, measure: Measure, what: &str, bytes: u64) -> Result<(), String> {
+        let own = self.state.space.report().map(measure).filter(|own| *own < bytes);
+        let own = own.map(|own| format!("the leader has room for {own}"));
+        match own.or_else(|| self.state.lack_by(measure, bytes)) {
+            Some(lack) => Err(format!("{what} needs {bytes} bytes of disk space, and {lack}")),
+            None => Ok(()),
+        }
+    }
+
+    /// The same for a VACUUM. Blocks for a connection.
+    pub(in crate::node) fn check_space_for_vacuum(&self) -> Result<(), String> {
+        let Some(room) = self.state.space.room().filter(|_| self.is_leader()) else {
+            return Ok(());
+        };
+        let used = self.readers.used_bytes().unwrap_or(0);
+        self.check_space("VACUUM", room.needed_for_vacuum(used))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// A value of 0 stands for no report, and one of 1 for a voter that is silent.
+    fn voters(free_space: &[u64]) -> Vec<Voter> {
+        let voter = |room: &u64| Voter {
+            id: room.to_string(),
+            room: (*room > 1).then_some(room * MIB),
+            is_in_contact: *room != 1,
+        };
+        free_space.iter().map(voter).collect()
+    }
+
+    #[test]
+    fn a_write_is_refused_only_if_the_reported_space_leaves_no_quorum() {
+        let count = |free_space: &[u64]| lacking(&voters(free_space), 50 * MIB).len();
+        assert_eq!([count(&[]), count(&[40, 60]), count(&[40, 0]), count(&[1, 1])], [0; 4]);
+        assert_eq!([count(&[40]), count(&[40, 30]), count(&[40, 1])], [1, 2, 1]);
+    }
+
+    #[test]
+    fn a_leader_hands_over_only_to_a_quorum_with_clearly_more_room() {
+        let next = |free_space: &[u64]| {
+            most_free(&voters(free_space), 100 * MIB, 110 * MIB).map(|it| it.id.clone())
+        };
+        assert_eq!(next(&[200, 300]).as_deref(), Some("300"));
+        for free_space in [&[][..], &[300], &[300, 120], &[300, 0], &[300, 1]] {
+            assert_eq!(next(free_space), None, "{free_space:?}");
+        }
+    }
+}

@@ -1,0 +1,477 @@
+//! What a node does when the disk of its data directory gets full.
+//!
+//! A small write that finds the disk full cannot be refused: other nodes may have applied it. So
+//! the cluster must stop growing while there is still space for the log, for SQLite's `-wal` file
+//! and for deletes. `-disk-min-free` is that space. The levels are parts of it:
+//!
+//! | free | level | what the node does |
+//! |---|---|---|
+//! | below 4 times | `Tight` | keeps less of its log and a reserve, and proposes few writes at once |
+//! | below | `Low` | as the leader, refuses what makes the database larger (`coordinator::space`) |
+//! | below a half | `Low` | deletes the reserve |
+//! | below a quarter | `Full` | as a follower, takes no more entries. Raft sends them again later |
+//!
+//! Pages that deletes have freed inside the database count as free, because new rows take them. So
+//! a cluster that is full of its own data goes on after a delete. So does what the `-wal` file and
+//! the open transaction will give back (`sql::DiskSpace`). A log on a disk of its own has these
+//! levels too, and the worse one counts.
+//!
+//! An applier without room rolls back and waits (`applier::stall`). If the log finds the disk full,
+//! its thread waits here until there is space, and starts the program again. A node whose process
+//! ended would be started by its supervisor, and end, again and again.
+
+pub(crate) mod disk_state;
+pub(crate) mod free_space;
+pub(crate) mod snapshot_space;
+
+use super::startup::open::{DATABASE_FILE, WAL_DIR};
+use crossbeam_channel::{Receiver, Sender, bounded};
+use ferrolite_base::sys::machine::{disk, unnamed};
+use ferrolite_base::text::size::friendly;
+use ferrolite_sql::{DiskSpace, FileSpace, Readers};
+use free_space::SpaceReport;
+use parking_lot::Mutex;
+use raft::{Index, NodeId};
+use rustix::fs::{FallocateFlags, fallocate};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+pub(crate) use disk_state::DiskState;
+
+#[doc(hidden)]
+pub use crate::released::node::space::*;
+
+/// The reserve, in the data directory.
+const RESERVE_FILE: &str = "disk-reserve";
+
+/// A follower that is short of space says so every second. The leader believes it for this time.
+const REPORT_VALID: Duration = Duration::from_secs(4);
+
+/// Between two polls of a full disk by a thread that cannot go on.
+const FULL_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// If the disk has space again at once, a statement has used it for temporary files. The next
+/// attempt comes after this time.
+const SCRATCH_PAUSE: Duration = Duration::from_secs(10);
+
+/// What a write may take that is too small to be refused: in the `-wal` file and in the database.
+const SMALL_WRITE_BYTES_MAX: u64 = 20 << 20;
+
+/// The disk of this process, for [`is_used_up`].
+static DISK: OnceLock<Disk> = OnceLock::new();
+
+/// The disk of a data directory.
+#[derive(Clone, Debug, Default)]
+pub struct Disk {
+    dir: PathBuf,
+    /// `-disk-min-free`; 0: no level but `Ample` is ever reached.
+    min_bytes: u64,
+}
+
+impl Disk {
+    pub fn new(dir: &Path, min_bytes: u64) -> Disk {
+        Disk { dir: dir.to_owned(), min_bytes }
+    }
+
+    pub fn min_bytes(&self) -> u64 {
+        self.min_bytes
+    }
+
+    /// `None`: the system cannot tell.
+    pub fn free_bytes(&self) -> Option<u64> {
+        disk::free_bytes(&self.dir).ok()
+    }
+
+    /// The disk of the log, if that is another one. It may be small, because it holds nothing else.
+    pub(super) fn of_log(&self) -> Option<Disk> {
+        let dir = self.dir.join(WAL_DIR);
+        if dir.metadata().ok()?.dev() == self.dir.metadata().ok()?.dev() {
+            return None;
+        }
+        let size = rustix::fs::statvfs(&dir).ok()?;
+        let min_bytes = self.min_bytes.min(size.f_blocks.saturating_mul(size.f_frsize) / 4);
+        Some(Disk { dir, min_bytes })
+    }
+
+    /// This disk or that of the log, if it has less than this part of its minimum.
+    fn below(&self, divisor: u64) -> Option<Disk> {
+        let is_below =
+            |it: &Disk| it.free_bytes().is_some_and(|free| free < it.min_bytes / divisor);
+        [Some(self.clone()), self.of_log()].into_iter().flatten().find(is_below)
+    }
+
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.dir.join(RESERVE_FILE).metadata().map_or(0, |file| file.len())
+    }
+
+    pub(super) fn release_reserve(&self) {
+        let _ = fs::remove_file(self.dir.join(RESERVE_FILE));
+    }
+
+    /// The level that follows `before`. It gets better only when there is an eighth more space than
+    /// it needs, so that it does not change all the time. `free` is without what the database owes.
+    fn level(&self, before: DiskState, free: u64, reusable: u64) -> DiskState {
+        let min = self.min_bytes;
+        let enough =
+            |level: DiskState, bytes: u64| bytes + if before >= level { bytes / 8 } else { 0 };
+        // The log and the `-wal` file cannot use the free pages of the database.
+        let inside = if free >= min / 2 { reusable } else { 0 };
+        if free < enough(DiskState::Full, min / 4) {
+            DiskState::Full
+        } else if free.saturating_add(inside) < enough(DiskState::Low, min) {
+            DiskState::Low
+        } else if free < enough(DiskState::Tight, self.tight_bytes()) {
+            DiskState::Tight
+        } else {
+            DiskState::Ample
+        }
+    }
+
+    /// The same if `spare` bytes will be free soon. The log can use only those that are free now.
+    fn level_with(&self, before: DiskState, free: u64, spare: u64, reusable: u64) -> DiskState {
+        match self.level(before, free, reusable) {
+            DiskState::Full => DiskState::Full,
+            _ => self.level(before, spare.max(free), reusable),
+        }
+    }
+
+    fn tight_bytes(&self) -> u64 {
+        self.min_bytes.saturating_mul(4)
+    }
+
+    /// Makes or deletes the reserve, as the free space demands.
+    ///
+    /// # Errors
+    /// The file cannot be changed. A node can live without it.
+    pub fn keep_reserve(&self, free: u64, level: DiskState) -> io::Result<()> {
+        let (path, bytes) = (self.dir.join(RESERVE_FILE), self.min_bytes / 2);
+        let exists = path.exists();
+        if exists && (free < self.min_bytes / 2 || level == DiskState::Ample) {
+            if level > DiskState::Tight {
+                log::warn!(target: "store", "the disk has only {} free: releasing its reserve of {}", friendly(free), friendly(bytes));
+            }
+            return fs::remove_file(path);
+        }
+        if !exists && level == DiskState::Tight && free >= self.min_bytes * 2 + bytes {
+            let file = File::create(&path)?;
+            let reserved = fallocate(&file, FallocateFlags::empty(), 0, bytes);
+            if reserved.is_err() {
+                // Not every file system can reserve space.
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What the threads of the node know of the disk. The thread `disk` writes it.
+pub struct Space {
+    disk: Disk,
+    /// `None` without a minimum.
+    room: Option<Arc<DiskSpace>>,
+    free_bytes: AtomicU64,
+    level: AtomicU8,
+    /// The level and the free bytes of the log's own disk.
+    log_disk: Mutex<Option<(DiskState, u64)>>,
+    /// Why the applier waits for space, unless the leader can still refuse that write.
+    stall: Mutex<Option<String>>,
+    /// Other nodes that are short of space, and when they last said so.
+    short: Mutex<BTreeMap<NodeId, Instant>>,
+    /// Wakes the thread `disk` when this node or another gets short of space.
+    heard: (Sender<()>, Receiver<()>),
+    refuses: AtomicBool,
+    refusal: Mutex<String>,
+    /// While it refuses what makes the database larger, deletes are among that.
+    pub(crate) deletes_grow: AtomicBool,
+    /// The entries up to this index fit, whatever they write. `u64::MAX`: there is much room.
+    fits_to: AtomicU64,
+}
+
+/// A disk that is never short.
+impl Default for Space {
+    fn default() -> Space {
+        Space::new(Disk::default())
+    }
+}
+
+impl Space {
+    pub fn new(disk: Disk) -> Space {
+        let free = disk.free_bytes().unwrap_or(u64::MAX);
+        let heard = bounded(1);
+        let room =
+            || DiskSpace::new(&disk.dir.join(DATABASE_FILE), disk.min_bytes, heard.0.clone());
+        Space {
+            room: (disk.min_bytes > 0).then(room).map(Arc::new),
+            disk,
+            log_disk: Mutex::default(),
+            stall: Mutex::default(),
+            free_bytes: AtomicU64::new(free),
+            level: AtomicU8::default(),
+            short: Mutex::default(),
+            heard,
+            refuses: AtomicBool::default(),
+            refusal: Mutex::default(),
+            deletes_grow: AtomicBool::default(),
+            fits_to: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    pub fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    /// The one measure for all that needs much space.
+    pub(crate) fn room(&self) -> Option<&Arc<DiskSpace>> {
+        self.room.as_ref()
+    }
+
+    /// What the leader needs to know of this node.
+    pub(crate) fn report(&self) -> Option<SpaceReport> {
+        let bytes = self.room()?.bytes();
+        let of_log = |disk: Disk| Some(disk.free_bytes()?.saturating_sub(disk.min_bytes / 2));
+        let log_bytes = self.disk.of_log().and_then(of_log).unwrap_or(bytes);
+        Some(SpaceReport { bytes, log_bytes, is_stalled: self.stall.lock().is_some() })
+    }
+
+    /// The free bytes of the log's own disk, if that is the one that is short of space.
+    pub(crate) fn short_log_disk(&self) -> Option<u64> {
+        let (level, free) = (*self.log_disk.lock())?;
+        (level >= self.level()).then_some(free)
+    }
+
+    pub(crate) fn stall(&self) -> Option<String> {
+        self.stall.lock().clone()
+    }
+
+    pub(super) fn set_stall(&self, why: Option<String>) {
+        let is_stalled = why.is_some();
+        if std::mem::replace(&mut *self.stall.lock(), why).is_some() != is_stalled {
+            let _ = self.heard.0.try_send(());
+        }
+    }
+
+    /// At the last poll, without what the database file will still take.
+    pub fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn level(&self) -> DiskState {
+        DiskState::ALL[usize::from(self.level.load(Ordering::Relaxed))]
+    }
+
+    /// Checks the disk, and the database if there is not much space.
+    pub(crate) fn poll(&self, readers: &Readers) -> DiskState {
+        let Some(free) = self.disk.free_bytes() else { return self.level() };
+        let space = match free < self.disk.tight_bytes().saturating_mul(2) {
+            true => readers.file_space().unwrap_or_default(),
+            false => FileSpace::default(),
+        };
+        let spare = self.room().map_or(free, |room| room.spare()).saturating_sub(space.owed);
+        let free = free.saturating_sub(space.owed);
+        let log_disk = self.disk.of_log().and_then(|disk| {
+            let before = self.log_disk.lock().unwrap_or_default().0;
+            disk.free_bytes().map(|free| (disk.level(before, free, 0), free))
+        });
+        *self.log_disk.lock() = log_disk;
+        let level = self.disk.level_with(self.level(), free, spare, space.reusable);
+        let level = level.max(log_disk.unwrap_or_default().0);
+        self.free_bytes.store(free, Ordering::Relaxed);
+        self.level.store(level as u8, Ordering::Relaxed);
+        level
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_level(&self, level: DiskState) {
+        self.level.store(level as u8, Ordering::Relaxed);
+    }
+
+    /// Another node says that it is short of space.
+    pub fn hear_short(&self, peer: NodeId) {
+        if self.short.lock().insert(peer, Instant::now()).is_none() {
+            // If the channel is full, the thread polls anyway.
+            let _ = self.heard.0.try_send(());
+        }
+    }
+
+    /// Gets a message when another node becomes short of space.
+    pub fn heard_short(&self) -> &Receiver<()> {
+        &self.heard.1
+    }
+
+    /// Nodes that have said a moment ago that they are short of space.
+    pub fn short_peers(&self) -> Vec<NodeId> {
+        let mut short = self.short.lock();
+        short.retain(|_, heard| heard.elapsed() < REPORT_VALID);
+        short.keys().cloned().collect()
+    }
+
+    /// From now on this node refuses, as the leader, what makes the database larger. `None`: not
+    /// any more.
+    pub fn refuse(&self, why: Option<String>) {
+        let refuses = why.is_some();
+        if let Some(why) = why {
+            *self.refusal.lock() = why;
+        }
+        self.refuses.store(refuses, Ordering::Release);
+    }
+
+    /// A quorum had so much room when `applied` was applied. True: more entries fit than before.
+    pub(crate) fn note_free_space(&self, applied: Index, room: u64) -> bool {
+        let above_min = room.saturating_sub(self.disk.min_bytes / 2);
+        let fits_to = match above_min.saturating_add(self.disk.min_bytes) < self.disk.tight_bytes()
+        {
+            true => applied.0 + (above_min / SMALL_WRITE_BYTES_MAX).max(1),
+            false => u64::MAX,
+        };
+        self.fits_to.swap(fits_to, Ordering::AcqRel) < fits_to
+    }
+
+    /// Whether a write is known to fit at this index. If not, the disk is polled.
+    pub(crate) fn admits(&self, index: Index) -> bool {
+        let fits = index.0 <= self.fits_to.load(Ordering::Acquire);
+        if !fits {
+            let _ = self.heard.0.try_send(());
+        }
+        fits
+    }
+
+    /// Why this leader refuses what makes the database larger. Costs a load of an atomic while
+    /// there is space.
+    pub fn refusal(&self) -> Option<String> {
+        self.refuses.load(Ordering::Acquire).then(|| self.refusal.lock().clone())
+    }
+}
+
+/// Makes the disk known to [`is_used_up`] and to background work, and gives up the reserve if the
+/// process would not have the space to start.
+pub fn watch_for_end(disk: Disk) {
+    if let Some(free) = disk.free_bytes().filter(|free| *free < disk.min_bytes / 2)
+        && let Err(error) = disk.keep_reserve(free, DiskState::Low)
+    {
+        log::warn!(target: "store", "cannot release the reserved disk space: {error}");
+    }
+    unnamed::protect(disk.min_bytes);
+    let _ = DISK.set(disk);
+}
+
+/// Whether the disk is full, so that a write has probably failed because of that.
+pub fn is_used_up() -> bool {
+    DISK.get().is_some_and(|disk| disk.below(8).is_some())
+}
+
+/// Whether the disk has less space than a new start waits for.
+pub(crate) fn lacks_space() -> bool {
+    DISK.get().is_some_and(|disk| disk.below(1).is_some())
+}
+
+/// Whether the log's disk has space for files that are not needed yet. A failed write is fatal.
+pub(super) fn has_spare_space() -> bool {
+    let disk = DISK.get().map(|disk| disk.of_log().unwrap_or_else(|| disk.clone()));
+    disk.is_none_or(|disk| disk.free_bytes().is_none_or(|free| free / 2 >= disk.min_bytes))
+}
+
+/// Waits until a full disk has space, and starts the program again, in this process. For a thread
+/// that cannot go on, after an error that is in the log already. Returns if `ends` says so, or if
+/// the program cannot be started.
+pub fn restart_when_space_is_free(ends: impl Fn(Duration) -> bool) {
+    let Some(disk) = DISK.get() else { return };
+    let mut pause = Duration::ZERO;
+    let full = disk.below(8).or_else(|| disk.below(1));
+    if let Some(full) = &full {
+        log::error!(
+            target: "ferrolite",
+            "the disk of {} is full: when space is freed, this node restarts by itself",
+            full.dir.display()
+        );
+    } else {
+        pause = SCRATCH_PAUSE;
+        log::error!(
+            target: "ferrolite",
+            "a statement has filled a disk with temporary files (SQLITE_TMPDIR names their \
+             directory): this node restarts in {} seconds",
+            pause.as_secs()
+        );
+    }
+    let began = Instant::now();
+    // The node's own data may leave less than the minimum, and only a running node can delete it.
+    let mut least = u64::MAX;
+    let mut is_full = || {
+        let Some((disk, free)) = full.as_ref().and_then(|it| Some((it, it.free_bytes()?))) else {
+            return false;
+        };
+        least = least.min(free);
+        free < disk.min_bytes.min((least + disk.min_bytes / 8).max(disk.min_bytes / 4))
+    };
+    while began.elapsed() < pause || is_full() {
+        if ends(FULL_POLL_INTERVAL) {
+            return;
+        }
+    }
+    log::info!(target: "ferrolite", "the disk has space again: restarting");
+    restart();
+}
+
+/// Starts the program again, in this process. Returns if that fails, or if the program is no server
+/// (see [`watch_for_end`]).
+pub(crate) fn restart() {
+    if DISK.get().is_some() {
+        log::logger().flush();
+        let error = disk::replace_process();
+        log::error!(target: "ferrolite", "cannot restart the program: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1_000_000;
+
+    fn disk() -> Disk {
+        Disk::new(Path::new("/"), 80 * MB)
+    }
+
+    #[test]
+    fn the_level_follows_the_free_space_and_gets_better_later_than_worse() {
+        let level = |before, free| disk().level(before, free * MB, 0);
+        assert_eq!(level(DiskState::Ample, 320), DiskState::Ample);
+        assert_eq!(level(DiskState::Ample, 319), DiskState::Tight);
+        assert_eq!(level(DiskState::Tight, 359), DiskState::Tight);
+        assert_eq!(level(DiskState::Tight, 360), DiskState::Ample);
+        assert_eq!(level(DiskState::Tight, 80), DiskState::Tight);
+        assert_eq!(level(DiskState::Tight, 79), DiskState::Low);
+        assert_eq!(level(DiskState::Low, 89), DiskState::Low);
+        assert_eq!(level(DiskState::Low, 90), DiskState::Tight);
+        assert_eq!(level(DiskState::Low, 20), DiskState::Low);
+        assert_eq!(level(DiskState::Low, 19), DiskState::Full);
+        assert_eq!(level(DiskState::Full, 22), DiskState::Full);
+        assert_eq!(level(DiskState::Full, 23), DiskState::Low);
+    }
+
+    #[test]
+    fn free_pages_of_the_database_count_unless_the_log_has_no_space() {
+        let level = |free| disk().level(DiskState::Low, free * MB, 60 * MB);
+        assert_eq!(level(40), DiskState::Tight);
+        assert_eq!(level(29), DiskState::Low);
+        assert_eq!(disk().level(DiskState::Low, 40 * MB, 49 * MB), DiskState::Low);
+    }
+
+    #[test]
+    fn what_a_transaction_will_give_back_counts_unless_the_log_has_no_space() {
+        let level = |free| disk().level_with(DiskState::Tight, free * MB, 200 * MB, 0);
+        assert_eq!((level(40), level(19)), (DiskState::Tight, DiskState::Full));
+    }
+
+    #[test]
+    fn without_a_limit_the_disk_is_never_short() {
+        let disk = Disk::new(Path::new("/"), 0);
+        assert_eq!(disk.level(DiskState::Ample, 0, 0), DiskState::Ample);
+        assert!(disk.keep_reserve(0, DiskState::Ample).is_ok());
+    }
+}

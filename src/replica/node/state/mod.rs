@@ -1,0 +1,179 @@
+//! What the threads of a node show to each other and to the rest of the process. Readers never have
+//! to ask the raft thread.
+//!
+//! The fields are grouped by the thread that writes them. Where a field has other writers, its
+//! comment says so.
+
+pub mod applied;
+pub(super) mod freshness;
+pub(crate) mod shared;
+pub mod status;
+
+use super::space::Space;
+use applied::AppliedIndex;
+use ferrolite_base::sys::admission::Capacity;
+use ferrolite_base::sys::clock;
+use ferrolite_sql::InForce;
+use parking_lot::{Condvar, Mutex};
+use raft::{ClusterId, Index, LogId, Member};
+use shared::ReplicaState;
+use status::{PeerContact, RaftStatus};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+#[doc(hidden)]
+pub use crate::released::node::state::*;
+
+/// The progress of a node's threads. It is the base of `SharedState`, where new fields go.
+#[derive(Default)]
+pub struct NodeState {
+    pub facts: Facts,
+    pub raft: RaftState,
+    pub applier: ApplierState,
+    pub callers: CallerState,
+    pub copy: ReplicaState,
+    pub signals: Signals,
+    pub space: Space,
+    /// Continuous backups still need the log from this index on; 0: there are none. Their thread
+    /// writes it.
+    pub archive_needs_from: AtomicU64,
+    /// Changes wait until they are sent on, and the flags of this node do not say to whom. The
+    /// maintenance thread writes it.
+    pub changes_stuck: AtomicBool,
+}
+
+/// Known at the start, and the same until the end.
+#[derive(Default)]
+pub struct Facts {
+    pub cluster: ClusterId,
+    pub started: Started,
+    /// What the database held before this process applied anything.
+    pub applied_at_start: Index,
+    /// The pragmas of the applier's connection.
+    pub pragmas_rw: Vec<(String, String)>,
+}
+
+/// Written by the raft thread.
+#[derive(Default)]
+pub struct RaftState {
+    pub is_leader: AtomicBool,
+    /// The first entry of the term in which this node leads. Until it is applied, the replica may
+    /// lack what earlier leaders have acknowledged. 0: it lacks nothing.
+    pub leads_from: AtomicU64,
+    /// This node's term. It is written before anything that is committed in the term can be
+    /// applied.
+    pub term: AtomicU64,
+    pub status: Mutex<RaftStatus>,
+    /// (node id, raft address) of the leader.
+    pub leader: Mutex<Option<(String, String)>>,
+    /// When the leader was last heard, in milliseconds after `started`, a suspend included; 0 =
+    /// never. It means nothing on the leader itself.
+    pub leader_heard_ms: AtomicU64,
+    /// The members in the newest configuration here, with the last address known of each. A node
+    /// that catches up sees the past here: show it, but do not act on it.
+    pub members: Mutex<Vec<Member>>,
+    /// What a leader knows of the other nodes; empty elsewhere.
+    pub peers: Mutex<Vec<PeerContact>>,
+    /// Entries are on their way to the disk. New proposals go into the next batch and need not wake
+    /// the raft thread.
+    pub gathers: AtomicBool,
+}
+
+/// Written by the applier.
+#[derive(Default)]
+pub struct ApplierState {
+    pub applied: AppliedIndex,
+    pub applied_term: AtomicU64,
+    pub applied_time_us: AtomicI64,
+    pub last_entry_time_us: AtomicI64,
+    /// Index of the last applied entry that could change data.
+    pub changed_index: AtomicU64,
+    /// Entry times of the last VACUUM and `PRAGMA optimize` by the maintenance thread; 0 = never.
+    pub last_vacuum_us: AtomicI64,
+    pub last_optimize_us: AtomicI64,
+    /// Time of the first command; 0 before it.
+    pub created_us: AtomicI64,
+    /// The last entries that were skipped instead of applied, oldest first.
+    pub skipped: Mutex<Vec<LogId>>,
+    /// The extensions of SQLite that are in force.
+    pub extensions: Mutex<InForce>,
+    /// Wakes the thread `extensions`: others are in force, or the node stops.
+    pub extensions_changed: Condvar,
+    /// Those of the flags may be in force in a moment, so clients had better wait.
+    pub extensions_pending: AtomicBool,
+    /// Why those of the flags are not in force yet. The thread `extensions` writes it.
+    pub extensions_wait: Mutex<Option<String>>,
+    /// The log that was there at the start is applied. Before that, reads would show the past. The
+    /// raft thread sets it too, on a node that is the only voter.
+    pub caught_up: AtomicBool,
+}
+
+/// Written by the threads that use a [`super::NodeHandle`].
+#[derive(Default)]
+pub struct CallerState {
+    /// Counts the bytes of large payloads, from the proposal to the response.
+    pub room: Arc<Capacity>,
+    /// The highest commit index that other nodes have reported in their responses.
+    pub commit_heard: AtomicU64,
+    /// Term of the last strong read that completed.
+    pub strong_read_term: AtomicU64,
+}
+
+/// Flags by which one thread tells another one something.
+#[derive(Default)]
+pub struct Signals {
+    /// The raft thread waits until more is applied. The applier takes the flag back and wakes it.
+    pub wants_applied: AtomicBool,
+    /// A node has taken over a snapshot of the database. The thread `verify` takes the flag back
+    /// and checks all replicas.
+    pub verify_wanted: AtomicBool,
+    /// The node stops: long work in the background ends early.
+    pub stopping: AtomicBool,
+}
+
+/// When the node was opened. Its milliseconds count from here.
+#[derive(Clone, Copy, Debug)]
+pub struct Started(pub Instant);
+
+impl Default for Started {
+    fn default() -> Self {
+        Started(clock::now())
+    }
+}
+
+impl Started {
+    pub fn elapsed(self) -> Duration {
+        clock::since(self.0)
+    }
+}
+
+impl NodeState {
+    /// What the raft thread shows. It may not have heard yet that an applied entry is committed.
+    #[doc(hidden)]
+    pub fn raft_status(&self) -> RaftStatus {
+        let mut status = self.raft.status.lock().clone();
+        status.commit_index = status.commit_index.max(self.applier.applied.get().0);
+        status.last_log_index = status.last_log_index.max(status.commit_index);
+        status
+    }
+
+    #[doc(hidden)]
+    pub fn is_stopping(&self) -> bool {
+        self.signals.stopping.load(Ordering::Acquire)
+    }
+
+    /// [`Self::leader_heard`] as a duration. On an edge replica, it is the age of the data.
+    #[doc(hidden)]
+    pub fn leader_silence(&self) -> Option<Duration> {
+        self.leader_heard().map(Duration::from_millis)
+    }
+
+    /// Milliseconds since the leader was last heard; `None`: never.
+    pub fn leader_heard(&self) -> Option<u64> {
+        match self.raft.leader_heard_ms.load(Ordering::Relaxed) {
+            0 => None,
+            heard_ms => Some(self.age_of(heard_ms).as_millis() as u64),
+        }
+    }
+}

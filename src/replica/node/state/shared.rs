@@ -1,0 +1,125 @@
+//! The state that the threads of a node share with each other and with the rest of the process.
+
+use super::NodeState;
+use super::freshness::Freshness;
+use crate::activity::Registry;
+use crate::node::history::change_list::ChangeList;
+use crate::node::repair::crash_note::Suspect;
+use crate::node::repair::damage::Damage;
+use crate::node::repair::quarantine::Quarantine;
+use crate::node::repair::replica_mismatch::ReplicaMismatch;
+use crate::node::repair::result_mismatch::ResultMismatch;
+use crate::node::repair::verify::{Agreement, Digests, Hashes, LastRepair, LeaderHistory, Origin};
+use crate::node::snapshots::pins::Pins;
+use crate::node::space::free_space::VoterSpace;
+use crate::node::space::snapshot_space::SpaceTask;
+use crate::node::threads::early_apply::Gate;
+use crate::node::upgrade::UpgradeState;
+use ferrolite_base::config::{TransactionMode, WriteLockTimes};
+use ferrolite_base::telemetry::alarms::AlarmRegistry;
+use ferrolite_sql::KeyRetention;
+use ferrolite_sql::monitor::applying::Applying;
+use parking_lot::Mutex;
+use raft::{Index, NodeId};
+use std::collections::BTreeMap;
+use std::ops::{Deref, Range};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Instant;
+
+/// It dereferences to the [`NodeState`], which has the progress of the log and of the applier.
+#[derive(Default)]
+pub struct SharedState {
+    pub base: Arc<NodeState>,
+    pub upgrade: UpgradeState,
+    pub change_list: ChangeList,
+    /// The only voter has started with a database that may lack what it had shown, as after a power
+    /// cut. It needs nobody to catch up, so no read is served before. The same holds for the
+    /// empty database of a node that has set its data aside, and for one whose damaged `-wal` file
+    /// has lost commits. The start writes it.
+    pub is_set_back: AtomicBool,
+    /// The applier writes it.
+    pub key_retention: Mutex<KeyRetention>,
+    /// The peers that lack entries and do not advance. The raft thread writes it.
+    pub stalled: Mutex<Vec<NodeId>>,
+    /// The last entry that was made durable in the database file, and the bytes of the file then.
+    pub database_size: Mutex<(Index, u64)>,
+    /// By table, the largest rowid that commits have written. `consensus::rowid_cache` empties it.
+    pub largest_rowids: Mutex<BTreeMap<String, i64>>,
+    pub gate: Gate,
+    /// The raft thread writes it.
+    pub freshness: Freshness,
+    /// The indexes of writes that were lost in a recovery or a restore. The applier writes them.
+    pub lost_indexes: Mutex<Vec<Range<Index>>>,
+    pub damage: Damage,
+    pub write_lock: WriteLockState,
+    /// From the flags, at the start.
+    pub transaction_mode: Mutex<TransactionMode>,
+    /// `-metered-link`, from the start.
+    pub is_metered: AtomicBool,
+    /// An edge replica has followed this node since its start.
+    pub is_followed: AtomicBool,
+    pub result_mismatch: ResultMismatch,
+    pub replica_mismatch: ReplicaMismatch,
+    /// The applier writes them.
+    pub digests: Digests,
+    pub agreement: Agreement,
+    /// The row hashes that belong to the validator's last verdicts. `RaftInput::Validated` is a
+    /// released item, so it cannot carry them. Only one group is validated at a time.
+    pub(crate) validated_rows: Mutex<Vec<Option<u64>>>,
+    /// See `Writer::kept_statements`. The applier writes it before `applier.skipped`.
+    pub kept_statements: Mutex<Vec<(raft::Index, u64)>>,
+    pub origin: Origin,
+    pub(crate) leader_history: LeaderHistory,
+    pub last_repair: LastRepair,
+    /// The applier is at work, and not idle or stuck. It writes this.
+    pub is_applying: AtomicBool,
+    /// Any thread raises and clears them.
+    pub alarms: AlarmRegistry,
+    /// The statement that the applier runs, and the decisions about long ones.
+    pub applying: Arc<Applying>,
+    /// The lowest index from which the log before the start was searched for cancellations.
+    pub cancellations_from: Mutex<Option<Index>>,
+    pub(crate) free_space: VoterSpace,
+    /// What the applier does for an incoming snapshot when it next makes the database durable.
+    pub(crate) space_task: Mutex<Option<SpaceTask>>,
+    /// Any thread registers what it does for a client.
+    pub activity: Arc<Registry>,
+}
+
+impl Deref for SharedState {
+    type Target = NodeState;
+
+    fn deref(&self) -> &NodeState {
+        &self.base
+    }
+}
+
+/// The raft thread writes it, except for the times.
+#[derive(Default)]
+pub struct WriteLockState {
+    /// From the flags, at the start.
+    pub times: Mutex<WriteLockTimes>,
+    /// The transaction that has the lock; 0: none.
+    pub holder: AtomicU64,
+    /// When a write that waits for the lock cannot wait any longer.
+    pub writes_wait_until: Mutex<Option<Instant>>,
+    /// Other transactions wait for the lock.
+    pub has_queue: AtomicBool,
+}
+
+/// Whether this node's replica is sound, and who reads it. Every part of it may be
+/// changed by any thread.
+#[derive(Default)]
+pub struct ReplicaState {
+    /// On while this replica differs from the others.
+    pub quarantine: Quarantine,
+    /// How many snapshots of the leader's database this process has taken over.
+    pub taken_over: AtomicU64,
+    /// Hashes of this replica, where the log asked for them.
+    pub hashes: Hashes,
+    /// The entry that has ended this process before, while it is withheld from the applier.
+    pub suspect: Mutex<Option<Suspect>>,
+    /// Snapshots that are held for long.
+    pub pins: Arc<Pins>,
+}

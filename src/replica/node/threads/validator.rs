@@ -1,0 +1,114 @@
+//! The thread `validate`: on the leader it runs the transactions that `consensus::commits` sends
+//! it, and responds with their verdicts. Writes wait meanwhile, so each validation is an
+//! activity that can be cancelled, and has a time limit.
+
+use super::inbox::InboxSender;
+use super::raft_thread::RaftInput;
+use crate::activity::{Client, Kind};
+use crate::node::state::shared::SharedState;
+use crossbeam_channel::Receiver;
+use ferrolite_base::auth::Callers;
+use ferrolite_base::command::{Code, Commit, Rejection, RequestId, SqlError};
+use ferrolite_base::sys::{cancel, clock};
+use ferrolite_sql::Readers;
+use ferrolite_sql::Restriction;
+use ferrolite_sql::session::overlays::{SPARE_TIME, cancelled, timed_out};
+use ferrolite_sql::session::validation::Validation;
+use std::cell::OnceCell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// After this time no further transaction of a group is begun. They go first in the next one.
+const GROUP_TIME_MAX: Duration = Duration::from_millis(50);
+/// For one transaction that has not asked for the write lock.
+const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Transactions in the order in which they are to commit.
+pub(crate) type Group = Vec<(Arc<Commit>, Option<RequestId>)>;
+
+thread_local! {
+    static NODE: OnceCell<Arc<SharedState>> = const { OnceCell::new() };
+}
+
+/// Whether nobody would use the verdicts.
+fn is_unwanted() -> bool {
+    let is_over = |node: &Arc<SharedState>| {
+        node.is_stopping() || !node.raft.is_leader.load(Ordering::Acquire)
+    };
+    NODE.with(|node| node.get().is_some_and(is_over))
+}
+
+/// Ends when the raft thread has ended.
+pub(in crate::node) fn run(
+    groups: &Receiver<Group>,
+    raft_tx: &InboxSender<RaftInput>,
+    readers: &Arc<Readers>,
+    state: Arc<SharedState>,
+) {
+    NODE.with(|node| drop(node.set(Arc::clone(&state))));
+    cancel::let_work_end(is_unwanted);
+    let mut next = groups.recv().ok();
+    while let Some(group) = next {
+        let _ = raft_tx.send(RaftInput::Validated(validate(&state, readers, group)));
+        next = groups.recv_timeout(SPARE_TIME).ok().or_else(|| {
+            readers.overlays().close_spares(clock::now());
+            groups.recv().ok()
+        });
+    }
+}
+
+/// The verdicts of the first transactions of the group; at least one.
+pub(crate) fn validate(
+    state: &SharedState,
+    readers: &Arc<Readers>,
+    group: Group,
+) -> Vec<Result<(), Rejection>> {
+    let (began, mut validation) = (clock::now(), Validation::new(readers));
+    let mut verdicts = Vec::with_capacity(group.len());
+    let timeout = state.applying.timeout();
+    for (commit, request) in group {
+        let now = clock::now();
+        if !verdicts.is_empty() && now - began >= GROUP_TIME_MAX {
+            break;
+        }
+        let client = Client { callers: &Callers::default(), key: None };
+        let statements = commit.steps.iter().map(|step| step.statement.sql.as_str());
+        let activity = state.activity.begin(Kind::Validation, client, statements);
+        let grants = request.inspect(|id| activity.sent_as(id)).and_then(|id| id.sender.grants);
+        let optimistic = (!commit.has_asked_for_lock).then_some(TRANSACTION_TIME_MAX);
+        let limit = optimistic.into_iter().chain(timeout).min();
+        let _watching = activity.watch().until(limit.and_then(|limit| now.checked_add(limit)));
+        let _restriction = Restriction::to(grants.as_ref());
+        let verdict = validation.judge(&commit);
+        if !activity.commits() {
+            // The overlay may hold its effects, so the others need a new one.
+            verdicts.push(Err(cancelled().into()));
+            break;
+        }
+        verdicts.push(match verdict {
+            None => break,
+            Some(Err(it)) if it.error.code == Code::INTERRUPT && cancel::is_late() => {
+                let step = commit.steps.len().saturating_sub(1);
+                Err(if limit == optimistic {
+                    Rejection { error: too_slow(), step }
+                } else {
+                    timed_out().into()
+                })
+            }
+            Some(verdict) => verdict,
+        });
+    }
+    *state.validated_rows.lock() = verdicts.iter().map(|it| *it.as_ref().ok()?).collect();
+    verdicts.into_iter().map(|verdict| verdict.map(drop)).collect()
+}
+
+fn too_slow() -> SqlError {
+    let text = format!(
+        "database is locked: other writes came between, and checking this transaction against \
+         them takes more than {} s. It is rolled back: run it again with BEGIN IMMEDIATE, \
+         or BEGIN EXCLUSIVE if -transaction-mode is concurrent",
+        TRANSACTION_TIME_MAX.as_secs()
+    );
+    SqlError::new(Code::BUSY, text)
+}

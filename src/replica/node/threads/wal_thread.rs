@@ -1,0 +1,256 @@
+//! The WAL thread: owns the log files. It writes what the raft thread asks for, and one sync serves
+//! everything that waits. It reports what is durable as (term, index): so a late report never
+//! counts for entries that have replaced others.
+//!
+//! It never decides anything. A failed write or sync ends the process: the kernel may already have
+//! dropped the pages, and a second sync would report success although they are lost.
+
+use super::early_apply::Gate;
+use super::inbox::{Inbox, InboxSender, Quiet};
+use super::raft_thread::RaftInput;
+use super::spawn::{stop_for_full_disk, stop_process};
+use crate::node::history::log_read::{LogPiece, LogReadDone, LogReadError};
+use ferrolite_base::sys::clock;
+use ferrolite_base::telemetry::metrics;
+use raft::wal::{Batch, Wal, WalError};
+use raft::{Append, Index, LogId, LogRange, LogRead};
+use std::time::{Duration, Instant};
+
+/// Appends that wait for one sync at most. More than the raft thread can produce while a sync runs:
+/// it sends one for each of its rounds.
+pub const WAL_INBOX_MAX: usize = 256;
+
+/// How much of the log one read brings into memory, in bytes of payload.
+pub const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// The same for the archive of the log. Appends wait meanwhile, so it is little.
+const ARCHIVE_READ_BYTES_MAX: u64 = 256 * 1024;
+
+/// The size of the log on disk, apart from entries that the database does not hold durably yet. A
+/// follower that needs older entries gets a snapshot of the database, which is quicker.
+pub const LOG_BYTES_KEPT: u64 = 64 * 1024 * 1024;
+/// The same while the disk has little space.
+pub const LOG_BYTES_KEPT_TIGHT: u64 = 8 * 1024 * 1024;
+
+/// The log is kept for continuous backups up to this size. If their destination cannot be reached
+/// for longer, the oldest entries are dropped, and the backups begin again with a snapshot of the
+/// database.
+pub const ARCHIVE_LOG_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// After this long without an input the log is idle.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+/// The least time between two marks. With one after each write, a write every few seconds would
+/// send three times as much to the disk.
+const MARK_INTERVAL: Duration = Duration::from_secs(30);
+
+pub enum WalInput {
+    /// Write and sync; completed by `RaftInput::Durable` with the same sequence number.
+    Append(Append),
+    /// Read entries from the first on; completed by `RaftInput::Entries` with one or more of them.
+    Read(LogRange),
+    /// The same for a peer; completed by `RaftInput::PeerEntries`.
+    ReadForPeer(LogRead),
+    /// The same for the archive of the log.
+    ReadForArchive(LogRange, LogReadDone),
+    /// Drop whole segments up to `kept_from`. While the log is larger than `bytes_kept`, also drop
+    /// those up to `needless`. Entries after `archived` are kept even then, as long as the log is
+    /// not larger than `ARCHIVE_LOG_BYTES_MAX`.
+    Purge { kept_from: Index, needless: Index, archived: Index, bytes_kept: u64 },
+    /// Finish what came before, then end.
+    Stop,
+}
+
+/// What is written and not synced yet.
+pub(crate) struct Written {
+    /// The sequence number and the last entry of the last append.
+    last: Option<(u64, LogId)>,
+    entries: u64,
+    began: Instant,
+    /// The node stops.
+    pub is_last: bool,
+}
+
+#[cfg(test)]
+impl Written {
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.last.is_some()
+    }
+}
+
+pub struct WalThread {
+    pub wal: Wal,
+    pub inbox: Inbox<WalInput>,
+    pub raft_tx: InboxSender<RaftInput>,
+}
+
+impl WalThread {
+    /// Runs until the node stops, and opens `gate` after each sync.
+    pub(crate) fn serve(mut self, gate: &Gate) {
+        let mut next_mark = Instant::now();
+        loop {
+            let first = match self.inbox.recv_deadline(next_mark.max(Instant::now() + IDLE_TIME)) {
+                Ok(input) => input,
+                Err(Quiet::Timeout) => {
+                    self.idle();
+                    next_mark = Instant::now() + MARK_INTERVAL;
+                    match self.inbox.recv() {
+                        Some(input) => input,
+                        None => break,
+                    }
+                }
+                Err(Quiet::Disconnected) => break,
+            };
+            let written = self.write(first);
+            self.sync(&written, gate);
+            if written.is_last {
+                break;
+            }
+        }
+        self.close();
+    }
+
+    /// Handles `first` and everything else that waits, so that all of it shares one sync.
+    pub(crate) fn write(&mut self, first: WalInput) -> Written {
+        let mut written = Written { last: None, entries: 0, began: clock::now(), is_last: false };
+        let mut next = Some(first);
+        while let Some(input) = next {
+            match input {
+                WalInput::Append(append) => {
+                    debug_assert!(
+                        written.last.is_none_or(|(seq, _)| seq < append.seq),
+                        "the report of a sync covers all earlier appends"
+                    );
+                    written.last = Some((append.seq, append.last));
+                    written.entries += append.entries.len() as u64;
+                    self.append(&append).unwrap_or_else(unwritable);
+                }
+                WalInput::Read(range) => self.read(range),
+                WalInput::ReadForPeer(read) => self.read_for_peer(read),
+                WalInput::ReadForArchive(range, done) => done(self.read_for_archive(range)),
+                WalInput::Purge { kept_from, needless, archived, bytes_kept } => {
+                    self.purge(kept_from, needless, archived, bytes_kept)
+                }
+                WalInput::Stop => return Written { is_last: true, ..written },
+            }
+            next = self.inbox.try_recv();
+        }
+        written
+    }
+
+    /// Does work that nobody waits for: it creates the file of the next segment, and writes a mark.
+    /// With the mark, the next start can distinguish damage in the last batch from a torn write.
+    pub(crate) fn idle(&mut self) {
+        let mut done = self.wal.mark_durable();
+        if done.is_ok() && crate::node::space::has_spare_space() {
+            done = self.wal.prepare_spare().map(drop);
+        }
+        done.unwrap_or_else(unwritable);
+    }
+
+    fn append(&mut self, append: &Append) -> Result<(), WalError> {
+        let mut hard_state = append.hard_state.as_ref();
+        if let Some(base) = append.reset_to {
+            // Term and vote first: a log must never hold an entry of a term that the hard state has
+            // not reached.
+            self.wal.append(&Batch { hard_state: hard_state.take(), ..Batch::default() })?;
+            self.wal.reset_to(base)?;
+        }
+        self.wal.append(&Batch {
+            truncate_after: append.truncate_after,
+            entries: &append.entries,
+            hard_state,
+        })
+    }
+
+    pub(crate) fn sync(&mut self, written: &Written, gate: &Gate) {
+        let Some((seq, last)) = written.last else { return };
+        match self.wal.sync() {
+            Ok(durable) => assert_eq!(durable.last, last, "the log holds what the replica gave it"),
+            Err(error) => stop("the raft log cannot be made durable", &error),
+        }
+        let durable = RaftInput::Durable { seq, last, log_bytes: self.wal.segments_bytes() };
+        // The report comes first. So the raft thread knows of the commit before any read that
+        // follows the response to the write.
+        let _ = self.raft_tx.send_before(durable, || gate.synced(seq));
+        metrics::LOG_SYNC.took(clock::since(written.began));
+        metrics::LOG_ENTRIES.record(written.entries);
+    }
+
+    fn read(&mut self, range: LogRange) {
+        let entries = self.wal.read(range.first..range.last.next(), READ_BYTES_MAX);
+        self.report(RaftInput::Entries(entries.unwrap_or_else(unreadable)));
+    }
+
+    fn read_for_peer(&mut self, LogRead { peer, range, bytes_max }: LogRead) {
+        // An empty list says that the entries were dropped meanwhile.
+        let entries = match range.first > self.wal.first().index {
+            true => self.wal.read(range.first..range.last.next(), bytes_max.min(READ_BYTES_MAX)),
+            false => Ok(Vec::new()),
+        };
+        self.report(RaftInput::PeerEntries { peer, entries: entries.unwrap_or_else(unreadable) });
+    }
+
+    fn read_for_archive(&mut self, range: LogRange) -> Result<LogPiece, LogReadError> {
+        let first = self.wal.first();
+        if range.first <= first.index {
+            return Err(LogReadError::Dropped(first));
+        }
+        let before = self.wal.id_at(Index(range.first.0 - 1)).unwrap_or_else(unreadable);
+        let entries = self
+            .wal
+            .read(range.first..range.last.next(), ARCHIVE_READ_BYTES_MAX)
+            .unwrap_or_else(unreadable);
+        debug_assert!(
+            entries.last().is_none_or(|it| it.id.index <= range.last),
+            "no entry beyond the applied range leaves the node"
+        );
+        match before {
+            Some(before) if !entries.is_empty() => Ok(LogPiece { before, entries }),
+            // A snapshot of the database was just taken over, and the log is to begin after it.
+            _ => Err(LogReadError::Dropped(first)),
+        }
+    }
+
+    fn purge(&mut self, kept_from: Index, needless: Index, archived: Index, bytes_kept: u64) {
+        let droppable = self.wal.first().index.max(kept_from).max(needless);
+        let purged = self
+            .wal
+            .purge_to(kept_from.min(archived))
+            .and_then(|()| self.wal.purge_beyond(bytes_kept, needless.min(archived)))
+            .and_then(|()| self.wal.purge_beyond(ARCHIVE_LOG_BYTES_MAX, needless));
+        if let Err(error) = purged {
+            stop("old raft log segments cannot be dropped", &error);
+        }
+        debug_assert!(self.wal.first().index <= droppable, "the log keeps what is still needed");
+        self.report(RaftInput::Purged {
+            purged_to: self.wal.first(),
+            log_bytes: self.wal.segments_bytes(),
+        });
+    }
+
+    /// The raft thread is gone only when the node stops; then nobody waits for a report.
+    fn report(&self, input: RaftInput) {
+        let _ = self.raft_tx.send(input);
+    }
+
+    pub(crate) fn close(self) {
+        if let Err(error) = self.wal.close() {
+            stop("the raft log cannot be closed", &error);
+        }
+    }
+}
+
+fn stop(what: &str, error: &WalError) -> ! {
+    match error {
+        WalError::DiskFull { .. } => stop_for_full_disk(what, error),
+        _ => stop_process(what, error),
+    }
+}
+
+fn unreadable<T>(error: WalError) -> T {
+    stop("the raft log cannot be read", &error)
+}
+
+fn unwritable(error: WalError) {
+    stop("the raft log cannot be written", &error)
+}

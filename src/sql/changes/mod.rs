@@ -1,0 +1,206 @@
+//! Reads the list of changes (`apply::changes`) for clients that follow them, and starts a new
+//! history of it. Any thread.
+
+pub(crate) mod cursor;
+pub mod tables;
+
+use crate::own_table::changes::{Chunks, ROW_CHUNK_BEHIND, Setting, index_of, row_of, unreadable};
+use crate::own_table::lost_indexes;
+use crate::own_table::record;
+use crate::read::pool::ReadError;
+use crate::sqlite::{Connection, SqliteError};
+use crate::{Fatal, Readers, Writer, table_info};
+use ferrolite_base::command::KeepChanges;
+use ferrolite_base::command::change::{Changes, ChunkHead};
+use raft::{Index, LogId};
+
+pub use crate::changes::cursor::{Cursor, ListedChange};
+#[doc(hidden)]
+pub use crate::released::changes::*;
+
+/// What was found behind a position.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ChangesFound {
+    /// No changes are kept.
+    Off,
+    /// Some changes behind this position are no longer kept. The first ones that are there come
+    /// after this entry.
+    Gone(Index),
+    /// The next changes in order, and the applied entry if these are all up to that one.
+    Next(Vec<ListedChange>, Option<Index>),
+}
+
+/// What the nodes keep of the changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Kept {
+    pub limits: KeepChanges,
+    /// The last entry whose changes were sent on, if somebody receives them.
+    pub sent: Option<Index>,
+}
+
+/// The list can hold the entries below this index.
+pub const INDEX_END: u64 = 1 << 49;
+/// A bit in the index of the last entry that was sent. It also lets all changes be removed.
+const STOPPED: u64 = 1 << 63;
+
+/// Whether somebody receives the changes in the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    Never,
+    Running,
+    /// It was turned off after this entry. From feature level 2 on.
+    Stopped(Index),
+}
+
+impl Delivery {
+    /// The value of `Action::ChangesSent` for [`Delivery::Stopped`].
+    pub fn stop_after(sent: Index) -> Index {
+        Index(sent.0 | STOPPED)
+    }
+}
+
+/// What the flags of a node ask of the list.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted {
+    pub limits: KeepChanges,
+    pub has_receiver: bool,
+}
+
+/// What a new history knows of the one that it replaces.
+#[derive(Clone, Copy, Debug)]
+pub struct ForkPoint {
+    /// The old history has reached this index at least.
+    pub used: Index,
+    /// Its writes after this index are lost. `None`: the data do not say how far they go.
+    pub kept: Option<Index>,
+    /// The list tells its readers that the data were replaced, if there are any.
+    pub is_announced: bool,
+}
+
+impl ForkPoint {
+    pub fn of_restore(used: Index, kept: Option<Index>) -> ForkPoint {
+        ForkPoint { used: used.max(kept.unwrap_or_default()), kept, is_announced: true }
+    }
+}
+
+impl Writer {
+    /// `None`: no changes are kept.
+    #[doc(hidden)]
+    pub fn delivery(&self) -> Option<Delivery> {
+        Some(match self.applier.observers.changes.setting()?.sent.0 {
+            u64::MAX => Delivery::Never,
+            sent @ STOPPED.. => Delivery::Stopped(Index(sent - STOPPED)),
+            _ => Delivery::Running,
+        })
+    }
+
+    /// Makes the database a snapshot at the later entry `id`, durably.
+    #[doc(hidden)]
+    pub fn skip_to(
+        &mut self,
+        id: LogId,
+        time_us: i64,
+        wanted: Option<Wanted>,
+        fork: ForkPoint,
+    ) -> Result<(), Fatal> {
+        let lost = fork.kept.map(|kept| kept.next()..id.index);
+        let (delivery, before) = (self.delivery(), Index(id.index.0 - 1));
+        self.applier.in_context(|applier| {
+            applier.begin()?;
+            if let Some(Wanted { limits, has_receiver }) = wanted {
+                applier.keep_changes(before, limits)?;
+                if has_receiver && matches!(delivery, None | Some(Delivery::Never)) {
+                    applier.observers.changes.note_sent(before);
+                }
+            }
+            let has_list = applier.observers.changes.setting().is_some();
+            if has_list && fork.is_announced && applier.record.applied.index > Index(0) {
+                applier.observers.changes.add_replaced(id.index, time_us);
+            }
+            applier.record.applied = id;
+            applier.with_foreign_keys_off(|it| record::write_installed(&it.connection, id))?;
+            applier
+                .with_foreign_keys_off(|it| lost_indexes::add(&it.connection, lost.as_slice()))?;
+            applier.commit("starting a new history")
+        })?;
+        self.commit_full().map(drop)
+    }
+}
+
+/// `None`: no changes are kept.
+pub fn kept(readers: &Readers) -> Result<Option<Kept>, ReadError> {
+    Ok(readers.ask(Setting::read)?.map(|setting| Kept {
+        limits: KeepChanges {
+            bytes_max: setting.bytes_max,
+            age_max: u32::try_from(setting.age_us_max / 1_000_000).unwrap_or(u32::MAX),
+        },
+        sent: Some(setting.sent).filter(|sent| sent.0 < STOPPED),
+    }))
+}
+
+/// The size of the changes that are kept.
+#[doc(hidden)]
+pub fn kept_bytes(readers: &Readers) -> Result<u64, ReadError> {
+    Ok(readers.ask(Setting::read)?.map_or(0, |setting| setting.bytes))
+}
+
+/// The tables whose rows `VACUUM` may renumber. With a primary key, they keep their rowids.
+pub fn tables_without_key(readers: &Readers) -> Result<Vec<String>, ReadError> {
+    readers.ask(|connection| {
+        let stored = "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0 \
+                      AND substr(name, 1, 7) != 'sqlite_'";
+        let mut tables = Vec::new();
+        for table in connection.query_texts(stored)? {
+            if table_info::columns(connection, &table)?.iter().all(|column| column.key == 0) {
+                tables.push(table);
+            }
+        }
+        Ok(tables)
+    })
+}
+
+/// Reads the changes behind `cursor`, until they have about `bytes_max` bytes.
+pub fn read(
+    readers: &Readers,
+    cursor: Cursor,
+    bytes_max: usize,
+) -> Result<ChangesFound, ReadError> {
+    readers.ask(|connection| {
+        connection.execute("BEGIN")?;
+        let found = find(connection, cursor, bytes_max);
+        connection.execute("COMMIT")?;
+        found
+    })
+}
+
+/// As [`read`], in an open transaction.
+pub(crate) fn find(
+    connection: &Connection,
+    cursor: Cursor,
+    bytes_max: usize,
+) -> Result<ChangesFound, SqliteError> {
+    let Some(setting) = Setting::read(connection)? else { return Ok(ChangesFound::Off) };
+    if cursor < Cursor::behind(setting.after) {
+        return Ok(ChangesFound::Gone(setting.after));
+    }
+    let mut changes = Vec::new();
+    let mut bytes = 0;
+    let mut chunks = Chunks::between(connection, row_of(cursor.index, 0), ROW_CHUNK_BEHIND)?;
+    while let Some((row, chunk)) = chunks.next()? {
+        if bytes >= bytes_max {
+            return Ok(ChangesFound::Next(changes, None));
+        }
+        let (head, records) = ChunkHead::decode(chunk).map_err(|_| unreadable())?;
+        let (index, before) = (index_of(row), changes.len());
+        for (change, number) in Changes::new(records).zip(head.first..) {
+            let change = change.map_err(|_| unreadable())?;
+            let its_cursor = Cursor { index, number };
+            if its_cursor > cursor {
+                changes.push(ListedChange { place: its_cursor, time_us: head.time_us, change });
+            }
+        }
+        bytes += if changes.len() > before { chunk.len() } else { 0 };
+    }
+    let applied = record::read(connection).ok().flatten().ok_or_else(unreadable)?.applied.index;
+    Ok(ChangesFound::Next(changes, Some(applied)))
+}

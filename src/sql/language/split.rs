@@ -1,0 +1,138 @@
+//! Splits a text into its statements, as SQLite does: at each semicolon that is not inside a
+//! string, a name, a comment or the body of a trigger. A line break ends nothing.
+//!
+//! Pure; any thread. Linear in the length of the text.
+
+use crate::language::tokens::{Token, Tokens};
+
+/// The statements of a text in order, each without its final semicolon. The text after the last
+/// semicolon counts as one too. Comments may stand between them. A statement that is empty or only
+/// a comment is left out.
+pub fn statements(sql: &str) -> Vec<&str> {
+    each(sql).collect()
+}
+
+/// As [`statements`], but it reads only as far as it is asked to.
+pub fn each(sql: &str) -> impl Iterator<Item = &str> {
+    let mut tokens = Tokens::new(sql);
+    std::iter::from_fn(move || {
+        while !tokens.rest().is_empty() {
+            let (rest, mut statement) = (tokens.rest(), Statement::default());
+            tokens.find(|token| statement.ends_with(*token));
+            let text = &rest[..rest.len() - tokens.rest().len()];
+            if !statement.is_empty {
+                return Some(text.strip_suffix(';').unwrap_or(text).trim());
+            }
+        }
+        None
+    })
+}
+
+/// Cuts behind the first semicolon that ends a statement. `None`: the text needs more lines.
+pub fn first(sql: &str) -> Option<(&str, &str)> {
+    let (mut tokens, mut statement) = (Tokens::new(sql), Statement::default());
+    while let Some(token) = tokens.next() {
+        if statement.ends_with(token) {
+            return Some(sql.split_at(sql.len() - tokens.rest().len()));
+        }
+    }
+    None
+}
+
+/// What is known of the statement that is being read.
+struct Statement {
+    is_empty: bool,
+    /// `None` while it may still turn out to create a trigger.
+    makes_trigger: Option<bool>,
+    has_create: bool,
+    /// Whether the last tokens were `;`, or `;` and `END`.
+    tail: Tail,
+}
+
+#[derive(PartialEq)]
+enum Tail {
+    Other,
+    Semicolon,
+    End,
+}
+
+impl Default for Statement {
+    fn default() -> Statement {
+        Statement { is_empty: true, makes_trigger: None, has_create: false, tail: Tail::Other }
+    }
+}
+
+impl Statement {
+    /// Takes the next token; true for the semicolon that ends the statement.
+    fn ends_with(&mut self, token: Token<'_>) -> bool {
+        if token == Token::Symbol(';') {
+            let ends = self.makes_trigger != Some(true) || self.tail == Tail::End;
+            self.tail = Tail::Semicolon;
+            return ends;
+        }
+        self.is_empty = false;
+        let is = |word: &str| token.is(word);
+        if self.makes_trigger.is_none() {
+            let goes_on = if self.has_create {
+                is("temp") || is("temporary")
+            } else {
+                self.has_create = is("create");
+                self.has_create || is("explain") || is("query") || is("plan")
+            };
+            if !goes_on {
+                self.makes_trigger = Some(self.has_create && is("trigger"));
+            }
+        }
+        self.tail = if self.tail == Tail::Semicolon && is("end") { Tail::End } else { Tail::Other };
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::ffi::CString;
+
+    #[test]
+    fn a_line_break_does_not_end_a_statement() {
+        assert_eq!(
+            statements("DELETE FROM customer\nWHERE id = 5"),
+            ["DELETE FROM customer\nWHERE id = 5"]
+        );
+        assert_eq!(statements("SELECT 1;\n\nSELECT\n2;\n"), ["SELECT 1", "SELECT\n2"]);
+    }
+
+    #[test]
+    fn the_first_statement_is_cut_off_when_it_is_complete() {
+        assert_eq!(first("SELECT ';'; SELECT 2;"), Some(("SELECT ';';", " SELECT 2;")));
+        for open in ["SELECT 1", "SELECT 'a;", "SELECT 1 -- ;", "/* ;", ""] {
+            assert_eq!(first(open), None, "{open}");
+        }
+    }
+
+    #[test]
+    fn statements_end_at_the_same_place_as_in_sqlite() {
+        let trigger = "CREATE TEMP TRIGGER a AFTER INSERT ON t BEGIN SELECT CASE WHEN 1 THEN 2 END; DELETE FROM t; END";
+        let samples = [
+            ("SELECT ';', \"a;b\", [c;d], `e;f` /* ; */ -- ;\n; SELECT 2", 2),
+            (&format!("{trigger}; SELECT 1"), 2),
+            (&format!("EXPLAIN QUERY PLAN {trigger} ;"), 1),
+            ("CREATE TABLE trigger_(a); SELECT 1; END", 3),
+            (";;; -- nothing\n ; /* x */", 0),
+            ("", 0),
+            ("SELECT 'open; SELECT 1", 1),
+            ("BEGIN; INSERT INTO t VALUES(1); END; SELECT 1", 4),
+            ("größe; SELECT 'ß;'", 2),
+        ];
+        for (text, count) in samples {
+            let found = statements(text);
+            assert_eq!(found.len(), count, "{text}: {found:?}");
+            for statement in found {
+                let whole = CString::new(format!("{statement}\n;")).unwrap();
+                // SAFETY: the text ends with a NUL.
+                let is_complete = unsafe { rusqlite::ffi::sqlite3_complete(whole.as_ptr()) } != 0;
+                assert!(is_complete || statement.contains("'open"), "{statement}");
+            }
+        }
+    }
+}

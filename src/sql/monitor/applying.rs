@@ -1,0 +1,630 @@
+//! The statement that the applier runs, and the leader's decisions about long statements. The
+//! applier, the raft thread and the threads that show or cancel a write share this.
+//!
+//! From feature level 4 on, a statement is long once it has taken `long_steps` steps of its own,
+//! which is the same on all replicas. It then commits only after the leader has logged that it is
+//! done, and the leader may log that it is cancelled instead (`node::consensus::decisions`).
+//! From level 5 on, inner steps count too, and so do some of an entry's short statements, which
+//! serve as cancellation points. `apply::supervision` is the applier's side, and has these rules.
+//!
+//! From level 6 on, a large transaction also waits for a decision before it commits
+//! (`apply::large`). That is a case of its own: a statement that is done may still be refused.
+
+use crate::monitor::slow::beginning;
+use crate::sqlite::disk_space;
+use ferrolite_base::command::{Decision, Ending, RequestId, StatementId};
+use ferrolite_base::sys::clock;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use raft::{Index, LogId};
+use std::ops::RangeInclusive;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// About 20 ms of work, or 50,000 rows. A long statement costs one more round of replication.
+/// The number is part of feature level 4.
+pub(crate) fn long_steps() -> u64 {
+    // The feature `testing` must not lower it: the program that tests start has that feature too.
+    if cfg!(test) || clock::is_simulated() { 10_000 } else { 1_000_000 }
+}
+
+/// No more of a statement's SQL is shown.
+const SQL_BYTES_MAX: usize = 1024;
+
+/// How often a replica reminds the leader that it waits for a decision.
+pub const REMINDER_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A transaction may be just large here and just small on the leader, so the first reminder about
+/// it comes early.
+const FIRST_SPACE_REMINDER: Duration = Duration::from_millis(100);
+
+/// What a request to cancel, or a timeout, refers to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Scope {
+    #[default]
+    Statement,
+    /// It takes effect at the entry's next statement that can be cancelled.
+    Entry,
+}
+
+/// How an entry is supervised.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SupervisionRules {
+    pub cancellation: Scope,
+    pub timeout: Option<Scope>,
+}
+
+/// The statement that the applier runs.
+#[derive(Clone, Debug)]
+pub struct Running {
+    pub entry: LogId,
+    pub statement: u32,
+    pub request: Option<RequestId>,
+    pub since: Instant,
+    /// When its entry began.
+    pub entry_since: Instant,
+    pub sql: String,
+    /// The leader can cancel it, or its entry has cancellation points.
+    pub is_cancellable: bool,
+    pub cancellation: Scope,
+}
+
+/// A long statement that has no committed decision.
+#[derive(Clone, Copy, Debug)]
+pub struct UndecidedStatement {
+    pub statement: StatementId,
+    pub has_ended: bool,
+    pub is_unwanted: bool,
+    /// Its entry had used up `-db-write-timeout` before it began.
+    pub is_late: bool,
+    /// When `-db-write-timeout` is over.
+    pub deadline: Option<Instant>,
+}
+
+/// A transaction that waits for the leader's word on disk space, or for space.
+#[derive(Clone, Copy, Debug)]
+pub struct SpaceRequest {
+    /// The statement after it.
+    pub commit: StatementId,
+    /// The statement that a refusal would name. `None`: it cannot be refused.
+    pub refusal: Option<StatementId>,
+    /// It needs at least so much space.
+    pub bytes: u64,
+    /// Every replica waits for the decision. Otherwise there must be no other replica.
+    pub is_large: bool,
+    /// It is rolled back, because this node has no room. Otherwise only its COMMIT is left.
+    pub is_short: bool,
+}
+
+/// What is decided about the space for an entry when it begins.
+#[derive(Default)]
+pub(crate) struct Refusals {
+    pub statements: Vec<u32>,
+    pub fits_to: Option<StatementId>,
+}
+
+/// What the applier does after it has put an entry down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    Apply,
+    /// The statement at which it stopped has no decision yet.
+    Wait,
+    /// It will get none: the node stops, or a snapshot follows.
+    Discard,
+}
+
+/// What has come of a request to cancel a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cancellation {
+    Committed,
+    NotRunning,
+    /// It is not long.
+    TooFewSteps,
+    Undecided,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// No steps are counted for it.
+    Uncounted,
+    Short,
+    Long,
+    /// It is long, and waits for its decision.
+    Ended,
+}
+
+#[derive(Clone, Copy)]
+struct Statement {
+    id: StatementId,
+    since: Instant,
+    entry_since: Instant,
+    phase: Phase,
+    /// It is so long that every replica waits for its decision.
+    is_cancellable: bool,
+}
+
+#[derive(Default)]
+struct State {
+    entry: LogId,
+    request: Option<RequestId>,
+    terms: SupervisionRules,
+    entry_since: Option<Instant>,
+    running: Option<Statement>,
+    sql: String,
+    /// The last long statement. It keeps its time if its entry is applied again, alone.
+    last_long: Option<Statement>,
+    unwanted: Option<StatementId>,
+    /// The applier has put its entry down at this statement.
+    suspended: Option<StatementId>,
+    /// A replica waits for a decision about this entry, which is applied here.
+    reminded: Option<Index>,
+    timeout: Option<Duration>,
+    /// Statements up to here are done, unless they are among the cancellations.
+    decided_to: Option<StatementId>,
+    /// They stay while their entries are in the log, for continuous backups.
+    cancellations: Vec<Decision>,
+    /// Entries up to here need not be applied any more.
+    obsolete_to: Index,
+    /// It stays so until a snapshot is installed, even if the decision comes after all.
+    is_discarding: bool,
+    /// Transactions that end before this statement may commit.
+    fits_to: Option<StatementId>,
+    space_request: Option<SpaceRequest>,
+    /// The last case, for the response to its client.
+    needed: (Index, u64),
+    /// The first size of the database that was measured within this entry.
+    size: (LogId, u64),
+    /// Something was refused that the applier may have run already. It must begin anew.
+    is_stale: bool,
+}
+
+impl State {
+    fn fits(&self, commit: StatementId) -> bool {
+        Some(commit) <= self.fits_to
+    }
+
+    /// The case, if it needs a decision.
+    fn open_space_request(&self) -> Option<SpaceRequest> {
+        let case = self.space_request.filter(|it| !self.is_stale && !self.fits(it.commit))?;
+        let refusal = case.refusal.filter(|id| {
+            self.fits_to <= Some(*id)
+                && !self.cancellations.iter().any(|it| it.rules_out_refusal(*id))
+        });
+        (refusal.is_some() || !case.is_short).then_some(SpaceRequest { refusal, ..case })
+    }
+
+    fn ending(&self, id: StatementId) -> Option<Ending> {
+        let cancellation = self.cancellations.iter().rev().find(|it| it.statement == id);
+        cancellation.map(|it| it.ending).or((Some(id) <= self.decided_to).then_some(Ending::Done))
+    }
+
+    fn undecided(&self) -> Option<Statement> {
+        let is_long = |it: &Statement| matches!(it.phase, Phase::Long | Phase::Ended);
+        self.running.filter(|it| is_long(it) && self.ending(it.id).is_none())
+    }
+
+    /// The statements at which a request to cancel this one can take effect.
+    fn reach(&self, id: StatementId) -> RangeInclusive<StatementId> {
+        match self.terms.cancellation {
+            Scope::Statement => id..=id,
+            Scope::Entry => id..=StatementId { number: u32::MAX, ..id },
+        }
+    }
+
+    fn has_cancelled(&self, reach: &RangeInclusive<StatementId>) -> bool {
+        self.cancellations.iter().any(|it| reach.contains(&it.statement))
+    }
+
+    /// A request cancels one statement: the rest of an entry of queued writes belongs to others.
+    fn is_unwanted(&self, id: StatementId) -> bool {
+        let reach = self.unwanted.map(|unwanted| self.reach(unwanted));
+        reach.is_some_and(|reach| reach.contains(&id) && !self.has_cancelled(&reach))
+    }
+
+    /// The last long statement, if it belongs to the current entry.
+    fn long_of_entry(&self) -> Option<&Statement> {
+        self.last_long.as_ref().filter(|it| it.id.entry == self.entry.index)
+    }
+
+    fn next(&mut self) -> Next {
+        let prepared = self.open_space_request().filter(|it| !it.is_short).map(|it| it.commit);
+        let undecided =
+            self.suspended.filter(|id| !self.is_stale && self.ending(*id).is_none()).or(prepared);
+        let stalled = self.space_request.filter(|it| it.is_short).map(|it| it.commit);
+        self.is_discarding |= undecided.or(stalled).is_some_and(|id| id.entry <= self.obsolete_to);
+        match undecided {
+            _ if self.is_discarding => Next::Discard,
+            Some(_) => Next::Wait,
+            None => Next::Apply,
+        }
+    }
+}
+
+type Hook<T> = OnceLock<Box<dyn Fn(T) + Send + Sync>>;
+
+/// Any thread may use it.
+#[derive(Default)]
+pub struct Applying {
+    state: Mutex<State>,
+    changed: Condvar,
+    /// A statement is long or suspended, or a replica has sent a reminder. Otherwise the raft
+    /// thread and the applier's schedule need not take the lock.
+    is_eventful: AtomicBool,
+    /// All decisions are known in advance, and no client waits.
+    is_replay: bool,
+    /// Starts a round of the raft thread.
+    pub wake_raft: Hook<()>,
+    /// Tells the leader that this replica waits for a decision about an entry.
+    pub remind_leader: Hook<Index>,
+    /// So many polls do not see a decision, as if it were still on its way.
+    #[cfg(any(test, feature = "testing"))]
+    pub blind_polls: std::sync::atomic::AtomicU64,
+}
+
+/// The applier's side.
+impl Applying {
+    pub(crate) fn is_replay(&self) -> bool {
+        self.is_replay
+    }
+
+    /// The applier begins anew from what is committed.
+    pub(crate) fn attempt_begins(&self) {
+        let mut state = self.state.lock();
+        (state.is_stale, state.suspended, state.space_request) = (false, None, None);
+    }
+
+    pub(crate) fn entry_begins(
+        &self,
+        id: LogId,
+        request: Option<&RequestId>,
+        terms: SupervisionRules,
+    ) -> Refusals {
+        let mut state = self.state.lock();
+        if std::mem::replace(&mut state.entry, id) != id {
+            state.entry_since = state.long_of_entry().map(|it| it.entry_since);
+        }
+        (state.terms, state.running) = (terms, None);
+        state.request = request.cloned();
+        let refusals = state.cancellations.iter().filter(|it| it.ending == Ending::NoSpace);
+        let statements = refusals.map(|it| it.statement).filter(|it| it.entry == id.index);
+        Refusals { statements: statements.map(|it| it.number).collect(), fits_to: state.fits_to }
+    }
+
+    /// Shows an entry whose work is no SQL, and cannot be cancelled.
+    pub fn show(&self, id: LogId, request: Option<&RequestId>, work: &str) {
+        self.entry_begins(id, request, SupervisionRules::default());
+        self.statement_begins(work, 0, false);
+    }
+
+    pub(crate) fn statement_begins(&self, sql: &str, number: u32, is_counted: bool) -> StatementId {
+        let mut state = self.state.lock();
+        let id = StatementId { entry: state.entry.index, number };
+        let earlier = state.last_long.filter(|it| it.id == id);
+        let since = earlier.map_or_else(clock::now, |it| it.since);
+        let entry_since = *state.entry_since.get_or_insert(since);
+        let phase = if is_counted { Phase::Short } else { Phase::Uncounted };
+        state.running = Some(Statement { id, since, entry_since, phase, is_cancellable: false });
+        state.sql.clear();
+        state.sql.push_str(beginning(sql, SQL_BYTES_MAX));
+        id
+    }
+
+    pub(crate) fn statement_is_long(&self, is_cancellable: bool) {
+        self.advance(|it| (it.phase, it.is_cancellable) = (Phase::Long, is_cancellable));
+    }
+
+    fn advance(&self, change: impl FnMut(&mut Statement)) {
+        let mut state = self.state.lock();
+        state.running.iter_mut().for_each(change);
+        state.last_long = state.running;
+        self.is_eventful.store(true, Ordering::Release);
+        drop(state);
+        self.wake_raft.get().inspect(|wake| wake(()));
+    }
+
+    /// The decision about a long statement, or else whether its entry must be put down.
+    pub(crate) fn poll(&self, id: StatementId) -> Result<Ending, bool> {
+        #[cfg(any(test, feature = "testing"))]
+        if self
+            .blind_polls
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1))
+            .is_ok()
+        {
+            return Err(false);
+        }
+        let state = self.state.lock();
+        if state.is_stale {
+            return Err(true);
+        }
+        state.ending(id).ok_or(id.entry <= state.obsolete_to)
+    }
+
+    /// Waits for the decision about a long statement that has ended. `None`: none will come.
+    pub(crate) fn await_ending(&self, id: StatementId) -> Option<Ending> {
+        // The simulator has one thread. There the statement seems to run until `end_statement`.
+        if self.is_replay || clock::is_simulated() {
+            let state = self.state.lock();
+            return if state.is_stale { None } else { state.ending(id) };
+        }
+        self.end_statement();
+        self.await_decision(id.entry, REMINDER_INTERVAL, |state| state.ending(id))
+    }
+
+    fn await_decision<T>(
+        &self,
+        entry: Index,
+        mut pause: Duration,
+        decision: impl Fn(&State) -> Option<T>,
+    ) -> Option<T> {
+        loop {
+            let mut state = self.state.lock();
+            let is_open =
+                |it: &mut State| !it.is_stale && decision(it).is_none() && entry > it.obsolete_to;
+            self.changed.wait_while_for(&mut state, is_open, pause);
+            if !is_open(&mut state) {
+                return if state.is_stale { None } else { decision(&state) };
+            }
+            drop(state);
+            if pause == REMINDER_INTERVAL && disk_space::starves_log() {
+                return None;
+            }
+            self.send_reminder(entry);
+            pause = REMINDER_INTERVAL.min(2 * pause);
+        }
+    }
+
+    /// Waits until a large transaction may commit. False: it must not.
+    pub(crate) fn await_fit(&self, case: SpaceRequest) -> bool {
+        self.open(case);
+        let fits = |state: &State| (state.fits(case.commit) && !state.is_stale).then_some(());
+        if clock::is_simulated() {
+            return fits(&self.state.lock()).is_some();
+        }
+        let fits = self.await_decision(case.commit.entry, FIRST_SPACE_REMINDER, fits).is_some();
+        let mut state = self.state.lock();
+        // If a snapshot has ended the wait, the entries are discarded from now on.
+        state.next();
+        state.space_request = None;
+        fits
+    }
+
+    /// How much larger the database is than at the first call for this entry. A new attempt
+    /// continues the count.
+    pub(crate) fn growth(&self, id: LogId, bytes: u64) -> u64 {
+        let size = &mut self.state.lock().size;
+        if size.0 != id {
+            *size = (id, bytes);
+        }
+        bytes.saturating_sub(size.1)
+    }
+
+    /// Shows the case to the raft thread, until the applier begins anew.
+    pub fn open(&self, case: SpaceRequest) {
+        let mut state = self.state.lock();
+        (state.space_request, state.needed) = (Some(case), (case.commit.entry, case.bytes));
+        self.is_eventful.store(true, Ordering::Release);
+        drop(state);
+        self.wake_raft.get().inspect(|wake| wake(()));
+    }
+
+    /// Whether an entry was refused since the applier has begun with it.
+    pub fn is_stale(&self) -> bool {
+        self.state.lock().is_stale
+    }
+
+    /// Waits for any decision, or for a snapshot or a stop.
+    pub fn await_change(&self, timeout: Duration) {
+        self.changed.wait_for(&mut self.state.lock(), timeout);
+    }
+
+    /// The space that this node has found the entry to need.
+    pub fn needed_for(&self, entry: Index) -> Option<u64> {
+        let (last, bytes) = self.state.lock().needed;
+        (last == entry).then_some(bytes)
+    }
+
+    pub fn send_reminder(&self, entry: Index) {
+        self.remind_leader.get().inspect(|remind| remind(entry));
+    }
+
+    pub fn end_statement(&self) {
+        self.advance(|it| it.phase = Phase::Ended);
+    }
+
+    pub(crate) fn suspend(&self, id: StatementId) {
+        self.state.lock().suspended = Some(id);
+    }
+
+    pub fn next(&self) -> Next {
+        match self.is_eventful.load(Ordering::Acquire) {
+            true => self.state.lock().next(),
+            false => Next::Apply,
+        }
+    }
+
+    /// The applier has finished a task. A suspended statement still counts as running.
+    pub fn task_ended(&self) {
+        let mut state = self.state.lock();
+        if state.next() == Next::Apply {
+            (state.running, state.suspended) = (None, None);
+            let is_eventful = state.reminded.is_some() || state.space_request.is_some();
+            self.is_eventful.store(is_eventful, Ordering::Release);
+        }
+        if state.unwanted.is_some() {
+            self.changed.notify_all();
+        }
+    }
+
+    /// A snapshot has replaced the entries that were discarded.
+    pub fn snapshot_installed(&self) {
+        let mut state = self.state.lock();
+        (state.running, state.suspended, state.is_discarding) = (None, None, false);
+        state.space_request = None;
+    }
+}
+
+/// The side of the raft thread, and of the others.
+impl Applying {
+    /// For entries whose cancellations are all known. Every other statement is done.
+    pub fn of_replay(cancellations: impl IntoIterator<Item = Decision>) -> Applying {
+        let applying = Applying { is_replay: true, ..Applying::default() };
+        let last = StatementId { entry: Index(u64::MAX), number: u32::MAX };
+        applying.decided([Decision { statement: last, ending: Ending::Done }]);
+        applying.decided(cancellations);
+        applying
+    }
+
+    pub fn current(&self) -> Option<Running> {
+        let state = self.state.lock();
+        let cancellation = state.terms.cancellation;
+        let has_points = cancellation == Scope::Entry && state.long_of_entry().is_some();
+        state.running.map(|running| Running {
+            entry: state.entry,
+            statement: running.id.number,
+            request: state.request.clone(),
+            since: running.since,
+            entry_since: running.entry_since,
+            sql: state.sql.clone(),
+            is_cancellable: state.undecided().is_some_and(|it| it.is_cancellable)
+                || has_points && running.phase != Phase::Uncounted
+// A cancelled entry runs again, alone, up to its cancellation.
+&& !state.has_cancelled(&state.reach(running.id)),
+            cancellation,
+        })
+    }
+
+    /// `-db-write-timeout`.
+    pub fn set_timeout(&self, timeout: Option<Duration>) {
+        self.state.lock().timeout = timeout;
+    }
+
+    pub fn timeout(&self) -> Option<Duration> {
+        self.state.lock().timeout
+    }
+
+    pub fn undecided_statement(&self) -> Option<UndecidedStatement> {
+        let state = self.lock_if_eventful()?;
+        if state.is_stale {
+            return None;
+        }
+        let running = state.undecided()?;
+        let since =
+            state.terms.timeout.filter(|_| running.is_cancellable).map(|scope| match scope {
+                Scope::Statement => running.since,
+                Scope::Entry => running.entry_since,
+            });
+        let deadline = since.and_then(|since| since.checked_add(state.timeout?));
+        Some(UndecidedStatement {
+            statement: running.id,
+            has_ended: running.phase == Phase::Ended,
+            is_unwanted: running.is_cancellable && state.is_unwanted(running.id),
+            is_late: deadline.is_some_and(|deadline| deadline <= running.since),
+            deadline,
+        })
+    }
+
+    pub fn open_space_request(&self) -> Option<SpaceRequest> {
+        self.lock_if_eventful()?.open_space_request()
+    }
+
+    /// Usually there is nothing to see, and then no lock is taken.
+    fn lock_if_eventful(&self) -> Option<MutexGuard<'_, State>> {
+        if self.is_eventful.load(Ordering::Acquire) { Some(self.state.lock()) } else { None }
+    }
+
+    /// These decisions are final.
+    pub fn decided(&self, decisions: impl IntoIterator<Item = Decision>) {
+        let mut state = self.state.lock();
+        for decision in decisions {
+            let Decision { statement, ending } = decision;
+            state.fits_to = state.fits_to.max(decision.fits_to());
+            if ending != Ending::Fits {
+                state.decided_to = state.decided_to.max(Some(statement));
+            }
+            if ending.cancels() && !state.cancellations.contains(&decision) {
+                state.is_stale |= ending == Ending::NoSpace && statement.entry <= state.entry.index;
+                state.cancellations.push(decision);
+            }
+        }
+        self.changed.notify_all();
+    }
+
+    /// The known cancellations of these entries.
+    pub fn cancellations(&self, entries: RangeInclusive<Index>) -> Vec<Decision> {
+        let state = self.state.lock();
+        state
+            .cancellations
+            .iter()
+            .filter(|it| entries.contains(&it.statement.entry))
+            .copied()
+            .collect()
+    }
+
+    /// The log has dropped the entries up to here, all of which are applied.
+    pub fn purged(&self, upto: Index) {
+        self.state.lock().cancellations.retain(|it| it.statement.entry > upto);
+    }
+
+    /// The applier must not wait for decisions about entries up to here.
+    pub fn give_up(&self, upto: Index) {
+        let mut state = self.state.lock();
+        state.obsolete_to = state.obsolete_to.max(upto);
+        self.changed.notify_all();
+    }
+
+    /// A replica waits for a decision about an entry that this node has applied.
+    pub fn remind(&self, entry: Index) {
+        let mut state = self.state.lock();
+        state.reminded = state.reminded.max(Some(entry));
+        self.is_eventful.store(true, Ordering::Release);
+        drop(state);
+        self.wake_raft.get().inspect(|wake| wake(()));
+    }
+
+    pub fn take_reminder(&self) -> Option<Index> {
+        self.lock_if_eventful()?.reminded.take()
+    }
+
+    /// Asks the leader's raft thread to cancel the statement as soon as it can.
+    pub fn ask_to_cancel(&self, id: StatementId) {
+        let mut state = self.state.lock();
+        let reach = state.reach(id);
+        if state.running.is_some_and(|it| reach.contains(&it.id)) && !state.has_cancelled(&reach) {
+            state.unwanted = Some(id);
+            self.wake_raft.get().inspect(|wake| wake(()));
+        }
+    }
+
+    /// The same, and waits for the result: up to `wait_max` while one statement stays short, and
+    /// up to `timeout` in all. After [`Cancellation::Undecided`] the request stands.
+    pub fn cancel(&self, id: StatementId, wait_max: Duration, timeout: Duration) -> Cancellation {
+        self.ask_to_cancel(id);
+        let (began, mut state) = (Instant::now(), self.state.lock());
+        let reach = state.reach(id);
+        loop {
+            if state.has_cancelled(&reach) {
+                return Cancellation::Committed;
+            }
+            if state.ending(*reach.end()).is_some() {
+                return Cancellation::NotRunning;
+            }
+            let is_open = |it: Statement| reach.contains(&it.id) && state.ending(it.id).is_none();
+            let is_asked = state.unwanted.is_some_and(|it| state.reach(it).end() == reach.end());
+            match state.running {
+                _ if state.last_long.is_some_and(is_open) => {}
+                // Statements before it run again if its entry is applied alone.
+                Some(running) if is_asked && running.id <= *reach.end() => {
+                    if began.max(running.since).elapsed() >= wait_max {
+                        state.unwanted = None;
+                        return Cancellation::TooFewSteps;
+                    }
+                }
+                _ => return Cancellation::NotRunning,
+            }
+            if began.elapsed() >= timeout {
+                return Cancellation::Undecided;
+            }
+            self.changed.wait_for(&mut state, wait_max / 10);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Tells which writes make the database larger. While the disk is nearly full, only the others are
+//! accepted.
+//!
+//! Pure; any thread. Only the leader decides, before a write gets into the log. So nodes need not
+//! agree.
+
+use crate::language::split;
+use crate::language::tokens::verb;
+use ferrolite_base::command::{Action, Statement};
+
+/// The verbs of statements that need space.
+const GROWING: [&str; 8] =
+    ["insert", "replace", "update", "create", "alter", "vacuum", "reindex", "analyze"];
+
+/// Whether the action may need more space than a delete.
+pub fn may_grow(action: &Action) -> bool {
+    match action {
+        Action::Execute(request) | Action::Request(request) | Action::Script(request) => {
+            statements_may_grow(&request.statements)
+        }
+        Action::Batch(batch) => batch.steps.iter().any(|step| any_grows(&step.statement)),
+        Action::Commit(commit) => commit.steps.iter().any(|step| any_grows(&step.statement)),
+        Action::Vacuum
+        | Action::Optimize { .. }
+        | Action::LoadChunk(_)
+        | Action::LoadCommit(_)
+        | Action::LoadScript(_) => true,
+        Action::Barrier
+        | Action::Hash
+        | Action::Verdict { .. }
+        | Action::Skip { .. }
+        | Action::Decide(_)
+        | Action::Reserve(_)
+        | Action::KeepChanges(_)
+        | Action::UseExtensions(_)
+        | Action::Configure(_)
+        | Action::ChangesSent(_) => false,
+    }
+}
+
+/// The same for statements.
+pub fn statements_may_grow(statements: &[Statement]) -> bool {
+    statements.iter().any(any_grows)
+}
+
+/// Whether the first thing that the action does is a VACUUM.
+pub fn begins_with_vacuum(action: &Action) -> bool {
+    let first = match action {
+        Action::Batch(batch) => batch.steps.first().map(|step| &step.statement),
+        _ => action.request().and_then(|request| request.statements.first()),
+    };
+    first.and_then(|first| verb(&first.sql)).is_some_and(|verb| verb.is("vacuum"))
+}
+
+fn any_grows(string: &Statement) -> bool {
+    split::each(&string.sql).any(grows)
+}
+
+/// Checks the verb of a single statement. What triggers do does not count: a full-text index is
+/// changed by triggers that insert, and its rows must be deletable.
+fn grows(statement: &str) -> bool {
+    verb(statement).is_some_and(|verb| GROWING.iter().any(|keyword| verb.is(keyword)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ferrolite_base::command::Request;
+
+    #[test]
+    fn reads_and_deletes_do_not_grow() {
+        let may = |sql: &str| {
+            let statement = Statement { sql: sql.to_owned(), parameters: Vec::new() };
+            may_grow(&Action::Execute(Request {
+                statements: vec![statement],
+                ..Request::default()
+            }))
+        };
+        for sql in [
+            "",
+            "DELETE FROM t WHERE x IN (SELECT y FROM u)",
+            "/* a */ delete from t; DROP TABLE u;",
+            "WITH old(a, b) AS (SELECT 1, 2), \"insert\" AS (VALUES(1)) DELETE FROM t",
+            "WITH a AS (SELECT 1) SELECT * FROM a",
+            "BEGIN; DELETE FROM t; COMMIT",
+            "EXPLAIN INSERT INTO t VALUES(1)",
+            "PRAGMA foreign_keys=1",
+            "SELECT replace(x, 'a', 'b') FROM t",
+            "nonsense",
+        ] {
+            assert!(!may(sql), "{sql}");
+        }
+        for sql in [
+            "insert into t values(1)",
+            "REPLACE INTO t VALUES(1)",
+            "UPDATE t SET x = 1",
+            "DELETE FROM t; INSERT INTO t VALUES(1)",
+            "WITH a AS (DELETE) INSERT INTO t SELECT * FROM a",
+            "WITH a AS (SELECT 1) UPDATE t SET x = 1",
+            "CREATE TRIGGER d AFTER DELETE ON t BEGIN DELETE FROM u; END",
+            "VACUUM",
+        ] {
+            assert!(may(sql), "{sql}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! What the writer does when the disk has no room for a write (`sqlite::disk_space`): it rolls
+//! back, gives back all the space that it can, and says how much it needs. Nothing is lost, because
+//! the log still has the entry.
+
+use crate::apply::item::Item;
+use crate::fatal::Fatal;
+use crate::sqlite::disk_space::Shortfall;
+use crate::writer::Writer;
+use ferrolite_base::command::{Action, StatementId};
+use raft::Index;
+use std::fmt;
+
+/// Why the next entry cannot be applied.
+#[derive(Clone, Copy, Debug)]
+pub struct SpaceShortage {
+    pub entry: Index,
+    /// The free space that it needs at least.
+    pub bytes: u64,
+    /// It is needed for temporary files, on another disk than the database's.
+    pub is_elsewhere: bool,
+    /// See [`SpaceRequest`](crate::monitor::applying::SpaceRequest).
+    pub refusal: Option<StatementId>,
+    pub is_large: bool,
+    /// Its clients were told that it is accepted.
+    pub is_queued: bool,
+}
+
+impl fmt::Display for SpaceShortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SpaceShortage { entry, bytes, .. } = self;
+        match self.is_elsewhere {
+            false => write!(f, "entry {entry} needs at least {bytes} bytes of free disk space"),
+            true => write!(
+                f,
+                "entry {entry} has filled a disk with temporary files (SQLITE_TMPDIR names their \
+                 directory), and needs at least {bytes} bytes there"
+            ),
+        }
+    }
+}
+
+impl Writer {
+    /// Set if the last call has applied only some of its entries because of the disk.
+    #[doc(hidden)]
+    pub fn take_shortage(&mut self) -> Option<SpaceShortage> {
+        self.shortage.take()
+    }
+
+    /// Goes on from what is committed. There is no shortage yet if another attempt has better
+    /// chances.
+    pub(crate) fn recover_from(&mut self, shortfall: Shortfall) -> Result<(), Fatal> {
+        let (large, deviation) = (std::mem::take(&mut self.applier.large), self.applier.deviation);
+        self.start_over()?;
+        self.applier.deviation = deviation;
+        let Shortfall { bytes, is_elsewhere, is_refusable, earlier_wal_bytes } = shortfall;
+        let has_gained = self.truncate_wal()?
+            && !is_elsewhere
+            && earlier_wal_bytes > if is_refusable { bytes / 8 } else { 0 };
+        let record = &self.applier.record;
+        let (entry, done) = (record.applied.index.next(), record.progress.statements);
+        if let Some(last) = large.shared_to {
+            self.applier.singly_to = last;
+        } else if let Some(id) = large.needs_alone().filter(|_| is_refusable) {
+            self.applier.needs_alone = Some(id);
+        } else if has_gained && self.retried.replace((entry, done)) != Some((entry, done)) {
+            self.applier.singly_to = entry;
+        } else {
+            let (refusal, is_large, is_queued) = (large.refusal(), is_refusable, large.is_queued());
+            self.shortage =
+                Some(SpaceShortage { entry, bytes, is_elsewhere, refusal, is_large, is_queued });
+        }
+        Ok(())
+    }
+
+    /// False, with a shortage, if this entry makes a file of a load and the disk has no room.
+    #[doc(hidden)]
+    pub fn has_space_for(&mut self, entry: Index, item: &Item) -> Result<bool, Fatal> {
+        let Some(Action::LoadCommit(commit)) = item.command().map(|it| &it.action) else {
+            return Ok(true);
+        };
+        let observers = &self.applier.observers;
+        let disk_space =
+            observers.checkpoints.disk_space().filter(|_| observers.load_parts.has(commit));
+        let Some(disk_space) = disk_space.cloned() else { return Ok(true) };
+        let file_bytes = commit.bytes + self.key_retention().bytes;
+        let bytes = file_bytes + file_bytes / 100 + disk_space.min_bytes() / 8;
+        if disk_space.free() < bytes {
+            self.truncate_wal()?;
+        }
+        self.shortage = (disk_space.free() < bytes).then_some(SpaceShortage {
+            entry,
+            bytes,
+            is_elsewhere: false,
+            refusal: None,
+            is_large: false,
+            is_queued: false,
+        });
+        Ok(self.shortage.is_none())
+    }
+
+    /// Empties the `-wal` file, and ends long reads if the disk needs that. False: it is in use.
+    #[doc(hidden)]
+    pub fn truncate_wal(&mut self) -> Result<bool, Fatal> {
+        self.applier.observers.checkpoints.truncate(&self.applier.connection)
+    }
+
+    /// The same, but only if the file is long and the disk has little room.
+    #[doc(hidden)]
+    pub fn trim_wal(&mut self) -> Result<(), Fatal> {
+        self.applier.observers.checkpoints.trim(&self.applier.connection)
+    }
+}
