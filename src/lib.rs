@@ -11,20 +11,22 @@
 //! | directory | modules | what it does |
 //! |---|---|---|
 //! | `src` | [`cli`], [`server`] | the commands of the program; builds every part of a node, starts and stops its threads |
-//! | `src/api` | `http` | the HTTP API, Hrana and the console |
+//! | `src/api` | `handlers`, `streams`, `engine` and others | the HTTP API, Hrana and the console |
 //! | `src/services` | `edge`, `changes`, `backup` | edge replicas, the change stream, backups and restores |
-//! | `src/import` | `tabular` | reads CSV, JSON, workbooks and foreign dumps |
+//! | `src/import` | `read`, `plan`, `load` and others | reads CSV, JSON, workbooks and foreign dumps |
 //! | `src/replica` | `cluster`, `coordinator`, `node`, `activity` | membership, the routing of requests, one replica; the simulator |
 //! | `src/transport` | `otlp`, `client`, `net` | connections to HTTP services and between nodes |
-//! | `src/sql` | `json`, `db` | SQLite: applies log entries, reads, makes snapshots |
+//! | `src/sql` | `apply`, `read`, `session`, `sqlite` and others | SQLite: applies log entries, reads, makes snapshots |
 //! | `src/base` | `auth`, `command`, `config`, `tls`, `telemetry`, `text`, `sys` | users, log entries, flags, the operating system |
 //! | `raft` | | the consensus algorithm and its log files, without SQL, threads or sockets |
+//!
+//! An import names its crate, as in `ferrolite_sql::Writer`. Comments shorten that to `sql`.
 //!
 //! The way in is [`cli::run`]. Only this crate knows the Git commit, so a commit rebuilds no other.
 //!
 //! # A write in short
 //!
-//! `http` passes it to `coordinator::write`, which proposes it here or forwards it to the leader.
+//! `api` passes it to `coordinator::write`, which proposes it here or forwards it to the leader.
 //! `node::consensus` has it written to the logs of a quorum, and hands it to `node::applier`, which
 //! runs it in SQLite and responds. No HTTP worker waits meanwhile.
 //!
@@ -34,7 +36,7 @@
 //! # What is missing on purpose
 //!
 //! - There is no async runtime.
-//! - `unsafe` is only in `db`, and around single calls of the C library.
+//! - `unsafe` is only in `sql`, and around single calls of the C library.
 //! - The raft crate reads no clock and no random numbers. It starts no thread.
 //! - There is no second copy of the database on disk.
 //! - SQL text is never rewritten. A failed sync is never tried again.

@@ -20,9 +20,8 @@
 //! `https` encrypts the connections of the engine. `revocation` ends the requests of removed users,
 //! and `audit` logs who has done what. `program` holds the facts that the top crate passes in.
 //!
-//! All of it runs on the engine's workers. The API reaches SQLite and Raft only through that.
-//! From the modules `db` and `raft` it uses only a few data types, for the options of a backup, the
-//! status, and indexes of the log.
+//! All of it runs on the engine's workers. The API reaches SQLite and Raft only through the
+//! coordinator, and takes little more than data types from their crates.
 //!
 //! # Invariants
 //!
@@ -36,7 +35,7 @@
 //! can abort the process, and neither threads nor time are bounded. It also takes about twice the
 //! CPU time for a GET (`tests/bench/engine.rs`). So the default engine is built on `httparse`. The
 //! feature `tiny-http` selects the other one, for trusted networks and without HTTPS;
-//! `http/engine/tiny.rs` lists its faults.
+//! `engine/tiny.rs` lists its faults.
 //!
 //! # Formats
 //!

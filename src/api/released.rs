@@ -1,4 +1,4 @@
-//! Released names in `http`.
+//! Released names in `ferrolite::http`.
 
 pub(crate) mod engine_config {
     use crate::engine::config;

@@ -4,8 +4,7 @@
 //!
 //! # The way in
 //!
-//! [`tabular`] describes the passes over a file. The shell and the HTTP API each give it a target
-//! that runs the statements.
+//! The shell and the HTTP API each call [`load()`] with a [`Target`] that runs the statements.
 //!
 //! A file is streamed twice. The first pass sees every value and makes a `Plan`, so an unreadable
 //! or ambiguous file stores nothing. The second pass writes ordinary INSERTs to a `Target`.

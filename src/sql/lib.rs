@@ -6,21 +6,16 @@
 //!
 //! [`Writer`] applies log entries, and [`Readers`] runs reads beside it.
 //!
-//! | module, from the highest | what it does |
-//! |---|---|
-//! | [`json`] | results and changes as JSON |
-//! | [`db`] | SQLite: applies log entries, reads, makes backups |
-//!
 //! | module | what it does |
 //! |---|---|
 //! | `writer` | the one connection that writes: the interface for the applier thread |
 //! | `apply` | applies log entries; its `mod.rs` explains the flow |
-//! | `applying` | the statement that is being applied, and whether a long one may commit |
-//! | `shortage` | what the writer does when the disk has no room for a write |
 //! | `read` | the pool of read-only connections for clients' reads |
 //! | `session` | the private overlays on which open transactions run |
-//! | `spill` | the memory budget of those transactions, and the file to which they spill |
-//! | [`changes`] | reads the list of what has changed |
+//! | [`space`] | disk space: which writes need it, what happens without it, where transactions spill |
+//! | [`integrity`] | finds damaged pages, and compares the databases of replicas |
+//! | [`monitor`] | the running statement and whether a long one may commit; slow SQL; the status |
+//! | [`changes`] | reads the list of what has changed, and when each table was last written |
 //! | `policy` | what clients' SQL may do, and what keeps its results equal on all nodes |
 //! | `builtins` | SQL functions that SQLite lacks: vectors, `REGEXP`, time zones, hashes, statistics |
 //! | [`extensions`] | shared libraries that extend SQLite |
@@ -28,9 +23,8 @@
 //! | [`backup`], [`load`] | the database as a file for clients, out and in |
 //! | `transfer` | the database as a snapshot for another node, out and in |
 //! | [`undo`] | the SQL that takes back the difference between two states |
-//! | `checksums` | finds pages that the disk has damaged |
-//! | [`integrity::hash`], `digest`, [`integrity::dump`] | comparing the databases of nodes |
-//! | [`changes::tables`] | sets of tables, and when they were last written |
+//! | [`json`] | results and changes as JSON |
+//! | [`language`] | SQL as text: tokens, statements, quoting, placeholders |
 //! | [`sqlite`] | a safe layer over SQLite's C interface |
 //!
 //! `writer` uses `apply`, which uses `policy` and `own_table`, and all of them use `sqlite`. `load`
@@ -45,13 +39,12 @@
 //!
 //! # Formats
 //!
-//! Paths are below `db`.
-//!
 //! - `own_table::record`: the table `sqlite_ferrolite`. Its version is the feature level plus 1,
 //!   and also covers the settings, the result digest, the parts of a load, reserved rowids and the
 //!   progress of a request. A node converts version 1 when it starts.
 //! - `own_table::lost_indexes`: no version. Releases up to 0.4.0 ignore it.
-//! - `apply::request_ids`, `apply::client_keys`, `hash` and `backup::options`: version 1.
+//! - `apply::request_ids`, `apply::client_keys`, `integrity::hash` and `backup::options`: version
+//!   1.
 //! - `sqlite::checksums::side_file`: `db.sqlite-sums`, version 1. A file of another version is
 //!   replaced.
 //! - `transfer::progress`: version 2. `transfer::delta` needs the feature bit `DELTA`.

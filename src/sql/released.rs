@@ -1,4 +1,4 @@
-//! Released names of `db`, and released forms of its functions.
+//! Released names of `ferrolite::db`, and released forms of its functions.
 
 use crate::load::Upload;
 use crate::{ReadError, Readers};

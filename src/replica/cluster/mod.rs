@@ -1,29 +1,17 @@
 //! The membership of the cluster: how a node finds or forms its cluster, how nodes are added and
 //! removed, and what happens when members fail.
 //!
-//! The decisions are state machines without clock, thread or socket. Read `step` first: it is the
-//! protocol between them and their driver. `state` is the little that all of them share, and
-//! `control` their view of the running node. All other state belongs to one job each, and `jobs`
-//! connects those. Then, in this order:
+//! The decisions are state machines without clock, thread or socket. Read `runtime` first.
 //!
-//! - A node starts: `open` (what its directory holds, and what an operator has decided), `identity`
-//!   (which node a directory belongs to), `form` (how it finds its cluster), `join` (`-join`),
-//!   `bootstrap` and `bootstrap_state` (`-bootstrap-expect`), `register` (a key-value service),
-//!   `announce`, `lookup` (where a running node finds others).
-//! - The leader changes the membership: `service` (calls from other nodes), `changes` (one change
-//!   at a time), `admit`, `readmit` (removes nodes and keeps them out), `reaper` (removes dead
-//!   members), `reaped` (brings them back), `leave` (a graceful stop).
-//! - Recovery: `peers_json` (by hand), `survivors` (which log is used then), `recovery` (the new
-//!   epoch), `claimed` (a member that has lost its data and forgot its cluster), `rejoin`.
-//! - Other histories: `neighbours` (how nodes ask each other), `histories` (who gives way),
-//!   `superseded` (a node that has), `watch` (the same while the node runs), `conflicts` (the
-//!   alarm).
-//!
-//! `driver` runs a machine on the calling thread and performs its effects, with the help of `ask`
-//! (calls to other nodes), `disco` (discovery) and `probe` (finds wrong `-join` addresses). In
-//! tests, `tasks` runs the same machines in virtual time. `report` keeps the key of a key-value
-//! service up to date, and `lan_address` finds the address and name of a node that was given
-//! neither.
+//! | module, in reading order | what it does |
+//! |---|---|
+//! | `runtime` | the protocol of the state machines, and their driver |
+//! | [`open`], [`identity`] | a node starts: what its directory holds, and to which node it belongs |
+//! | `formation` | it finds its cluster: `-join`, `-bootstrap-expect` or a key-value service |
+//! | [`addresses`], [`disco`] | its own address, and those of other nodes |
+//! | `membership` | the leader adds, removes and reaps members, one change at a time |
+//! | [`recovery`] | `peers.json`, `-rejoin`, and a member that has lost its data |
+//! | `histories` | who gives way when nodes have different histories |
 //!
 //! Threads: `open` and `leave` run on the main thread. `join` and `announce` run once after a
 //! start, `reaper`, `report` and `histories` always. Each call that must wait runs on its own

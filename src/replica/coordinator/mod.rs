@@ -1,12 +1,21 @@
 //! The service layer between the fronts (HTTP, queued writes, other nodes) and the node. The fronts
 //! ask here; only this module and `cluster` ask the node.
 //!
-//! Reading order: [`leader`](self) (who serves a request), `machine` (the decisions about writes
-//! and reads), their drivers `write`, `submit` and `read`, then one file for each other kind of
-//! request. `inbound` responds to other nodes.
+//! | module, in reading order | what it does |
+//! |---|---|
+//! | [`routing`] | who serves a request, and the responses to other nodes |
+//! | `machine` | the decisions about writes and reads |
+//! | [`mod@write`], [`read`], [`queue`] | their drivers, and queued writes |
+//! | `session`, `contention` | transactions, and their conflicts and locks |
+//! | `access` | permissions and grants |
+//! | [`space`] | whether the disks of the cluster have room for a write |
+//! | [`backup`] | backups and loads |
+//! | [`admin`], [`activity`] | what operators ask for, and what they can list and cancel |
+//! | [`status`] | what a node reports about itself, and its alarms |
 //!
 //! Each job keeps its state in a type of its own, which is a field of [`Coordinator`]: `replica`,
-//! `restart`, `parts`, `grants` and `services` are those that other modules use too.
+//! `parts`, `routing::restart`, `access::grants` and `status::services` are those that other
+//! modules use too.
 //!
 //! A call that waits for the log or for another node takes a continuation and returns at once. The
 //! continuation runs on the thread that has the response. It must not block and must not do real

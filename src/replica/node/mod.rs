@@ -1,9 +1,19 @@
 //! One replica. Two state machines decide: `consensus` what is committed, and `applier` how it gets
 //! into SQLite. Threads drive them, and a third writes the log to disk.
 //!
-//! Reading order: [`handle`] (the only way in), `shared` and [`state`] (what the parts show),
-//! `consensus`, `applier`, [`startup::open`] (the start). The drivers are [`threads::raft_thread`],
-//! [`threads::wal_thread`] and [`threads::applier_thread`]. They talk through bounded channels.
+//! | module, in reading order | what it does |
+//! |---|---|
+//! | [`handle`] | the only way in |
+//! | [`state`] | what the parts show to each other |
+//! | `consensus`, `applier` | the two state machines |
+//! | [`threads`], [`peers`] | their drivers, which talk through bounded channels, and the network |
+//! | [`startup`] | opens the data directory, and starts and stops the threads |
+//! | [`snapshots`] | holds, backs up and receives snapshots of the database |
+//! | [`space`] | what a node does when its disk gets full |
+//! | [`repair`] | damaged pages, replicas that differ, and entries that end the process |
+//! | [`history`] | epochs, the time of entries, and reading the log back |
+//! | [`upgrade`] | the feature level and the extensions on which the nodes agree |
+//! | [`edge`] | the replica of an edge node, which has no log |
 //!
 //! # Channels
 //!

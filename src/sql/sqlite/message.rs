@@ -1,6 +1,6 @@
-//! Classifies the errors for which SQLite has no distinct result code, so that the rest of `db`
-//! need not know its wording. Results of log entries depend on it, so a new SQLite must pass the
-//! test below.
+//! Classifies the errors for which SQLite has no distinct result code, so that the rest of this
+//! crate need not know its wording. Results of log entries depend on it, so a new SQLite must pass
+//! the test below.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Message<'a> {
