@@ -5,12 +5,13 @@
 //! An error needs an operator, or ends the process. A warning is a fault that the node gets over by
 //! itself, or a risky setting.
 //!
-//! Logging never waits for the program that reads stderr: a line goes into a bounded queue
-//! (`queue`), and the thread `log` writes it. A line that cannot be written is dropped, because a
-//! problem with the log must not stop a node.
+//! Logging never waits for the program that reads stderr: `env_logger` puts a line into a bounded
+//! queue (`queue`), and the thread `log` writes it. A line that cannot be written is dropped,
+//! because a problem with the log must not stop a node.
 
 mod filter;
 mod line;
+mod logger;
 mod queue;
 mod rate_limit;
 
@@ -24,11 +25,12 @@ use std::thread::Builder;
 use std::time::Duration;
 
 use crossbeam_channel::bounded;
-use log::{Level, LevelFilter, Log, Metadata, Record};
+use log::{Level, LevelFilter};
 
 use crate::text::escape_controls;
 use filter::Filter;
 use line::{Event, Style};
+use logger::Logger;
 use queue::LogQueue;
 
 pub use rate_limit::Rarely;
@@ -85,7 +87,7 @@ pub fn start(raft_level: LevelFilter) -> io::Result<()> {
     let level_max = filter.level_max();
     let queue = Arc::new(LogQueue::new(style()));
     // This fails only if a logger is set already, for example by a test. That logger then stays.
-    if log::set_boxed_logger(Box::new(Logger { filter, queue: Arc::clone(&queue) })).is_err() {
+    if log::set_boxed_logger(Box::new(Logger::new(filter, style(), &queue))).is_err() {
         return Ok(());
     }
     log::set_max_level(level_max);
@@ -99,31 +101,6 @@ pub fn start(raft_level: LevelFilter) -> io::Result<()> {
         log::warn!(target: PROCESS, "RUST_LOG is ignored: {error}");
     }
     Ok(())
-}
-
-struct Logger {
-    filter: Filter,
-    queue: Arc<LogQueue>,
-}
-
-impl Log for Logger {
-    fn enabled(&self, metadata: &Metadata) -> bool {
-        self.filter.enables(metadata)
-    }
-
-    fn log(&self, record: &Record) {
-        if self.filter.shows(record) {
-            let message = record.args().to_string();
-            let line = style().line(&Event::now(record.level(), record.target(), &message));
-            self.queue.put(&line, record.level() == Level::Error);
-        }
-    }
-
-    /// Waits until everything is written, for [`FINAL_WAIT_MAX`] at most. To be called before the
-    /// process ends.
-    fn flush(&self) {
-        self.queue.flush(FINAL_WAIT_MAX);
-    }
 }
 
 /// Logs a panic. It replaces the hook of the standard library, which writes to stderr itself: that

@@ -87,7 +87,7 @@ impl LogQueue {
     }
 
     /// Waits for lines and takes them. The caller has written all lines that it took before.
-    fn next_lines(&self) -> Vec<u8> {
+    pub(super) fn next_lines(&self) -> Vec<u8> {
         let mut state = self.state.lock();
         state.is_writing = false;
         self.changed.notify_all();
