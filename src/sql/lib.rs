@@ -67,6 +67,8 @@
 //!
 //! `apply::schema` has the rules for the schema in memory and for virtual tables. The others are:
 //!
+//! - No entry sees what another has left on its thread. `apply::entry_guard` and
+//!   `apply::statement::guard` set and restore the state of SQLite's callbacks.
 //! - A cached statement is used only under the policy and the PRAGMAs with which it was compiled.
 //! - The random numbers of a statement depend on its position, which counts statements that do not
 //!   compile. Random rowids come from those numbers, and generated column names from the position.
@@ -102,6 +104,7 @@ mod released;
 #[cfg(test)]
 #[path = "../../tests/support/rng.rs"]
 mod rng;
+mod scoped;
 pub mod session;
 mod snapshot;
 pub mod space;

@@ -3,4 +3,5 @@
 mod dependencies;
 mod docs;
 mod reference;
+mod thread_locals;
 mod tidy;

@@ -155,15 +155,15 @@ const PARTS: &[(&str, &[&str])] = &[
 /// How a module offers again what a release had there. Nothing else may name `released`.
 const OLD_PATHS: &str = "#[doc(hidden)]\npub use crate::released::";
 
-struct Source {
+pub(super) struct Source {
     /// Path from the root of the project, with slashes.
-    path: String,
+    pub(super) path: String,
     text: String,
 }
 
 impl Source {
     /// Returns the lines that are neither comments nor tests, each with its number.
-    fn code(&self) -> Vec<(usize, &str)> {
+    pub(super) fn code(&self) -> Vec<(usize, &str)> {
         if is_test_file(&self.path) { Vec::new() } else { without_tests(&self.text) }
     }
 }
@@ -173,7 +173,7 @@ fn root() -> &'static Path {
 }
 
 /// Returns all Rust sources below the given directories, sorted by path.
-fn sources(dirs: &[&str]) -> Vec<Source> {
+pub(super) fn sources(dirs: &[&str]) -> Vec<Source> {
     let mut paths = Vec::new();
     for dir in dirs {
         collect(&root().join(dir), &mut paths);
@@ -413,6 +413,15 @@ fn no_module_uses_a_module_of_a_higher_layer() {
         }
     }
     report(&breaches);
+}
+
+/// Such an import would make a module of another crate look like `crate::module`.
+#[test]
+fn no_crate_root_has_an_alias_for_another_crate() {
+    let is_alias =
+        |it: &Source| it.path.ends_with("/lib.rs") && it.text.contains("\nuse ferrolite_");
+    let breach = |it: Source| format!("{}: name the crate in the file that needs it", it.path);
+    report(&Vec::from_iter(sources(&["src"]).into_iter().filter(is_alias).map(breach)));
 }
 
 #[test]

@@ -31,7 +31,7 @@ use crate::own_table::record::Record;
 use crate::own_table::{self, catalogue};
 use crate::policy::authorizer::{self, Authority};
 use crate::policy::settings::{FLAGS, PragmaSettings};
-use crate::policy::{change_counts, clock, functions, random, work};
+use crate::policy::{change_counts, functions, random, shadow, work};
 use crate::sqlite::page_cache::PageCache;
 use crate::sqlite::{Connection, PreparedStatement};
 use ferrolite_base::command::{Command, KeepChanges, Outcome};
@@ -333,7 +333,7 @@ impl Applier {
         })
     }
 
-    /// Runs `apply` with everything in place that SQLite's callbacks look up in thread-locals.
+    /// Lends to this thread what SQLite's callbacks must know of the database, while `apply` runs.
     /// Between batches it is kept here, because a writer may move to another thread.
     pub fn in_context<T>(&mut self, apply: impl FnOnce(&mut Applier) -> T) -> T {
         debug_assert_eq!(
@@ -342,13 +342,11 @@ impl Applier {
             "no client's statement is under way"
         );
         let _cache = self.page_cache.map(PageCache::enter);
-        self.observers.full_tables.enter_context();
-        self.observers.schema.enter_context();
+        let full_tables = rowids::scoped(std::mem::take(&mut self.observers.full_tables.0));
+        let names = shadow::scoped(std::mem::take(&mut self.observers.schema.names));
         let result = apply(self);
-        self.observers.full_tables.leave_context();
-        self.observers.schema.leave_context();
-        clock::unfreeze();
-        authorizer::reset_settings();
+        self.observers.full_tables.0 = full_tables.take();
+        self.observers.schema.names = names.take();
         result
     }
 

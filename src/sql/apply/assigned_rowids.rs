@@ -3,6 +3,7 @@
 //! that may lose the write lock, to keep its rowids.
 
 use super::reserved_rowids::append;
+use crate::scoped::Scoped;
 use ferrolite_base::command::RowidRange;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,8 +25,8 @@ pub struct AssignedRowids(BTreeMap<String, Vec<(i64, i64)>>);
 impl AssignedRowids {
     /// Those of the entries that `apply` applies on this thread.
     pub fn during<T>(apply: impl FnOnce() -> T) -> (T, AssignedRowids) {
-        RECORD.set(Some(AssignedRowids::default()));
-        (apply(), RECORD.take().unwrap_or_default())
+        let record = Scoped::set(&RECORD, Some(AssignedRowids::default()));
+        (apply(), record.take().unwrap_or_default())
     }
 
     pub(crate) fn of(&self, table: &str) -> &[(i64, i64)] {
@@ -51,8 +52,8 @@ impl AssignedRowids {
 /// The rowids that `write` assigns on this thread, as a `RowidPool` would have to supply them.
 /// `None`: they are too scattered.
 pub fn rowids_in_order<T>(write: impl FnOnce() -> T) -> (T, Option<Vec<RowidRange>>) {
-    IN_ORDER.set(Some(Vec::new()));
-    (write(), IN_ORDER.take())
+    let ranges = Scoped::set(&IN_ORDER, Some(Vec::new()));
+    (write(), ranges.take())
 }
 
 pub(super) fn are_recorded() -> bool {

@@ -148,6 +148,14 @@ impl Changes {
         }
     }
 
+    /// How many bytes of changed rows the next statement may list.
+    pub(super) fn capacity(&self) -> usize {
+        match self.list {
+            Some(_) => ENTRY_BYTES_MAX.saturating_sub(self.entry.listed().bytes),
+            None => 0,
+        }
+    }
+
     /// To be called before each statement of a client.
     pub fn statement_begins(
         &self,
@@ -157,8 +165,6 @@ impl Changes {
         if self.list.is_none() {
             return Ok(BeforeStatement::default());
         }
-        let capacity = ENTRY_BYTES_MAX.saturating_sub(self.entry.listed().bytes);
-        captured_rows::begin(capacity);
         let copies = info.facts.creates_table_as_select();
         Ok(BeforeStatement {
             total_changes: connection.total_changes(),
@@ -172,11 +178,11 @@ impl Changes {
         connection: &Connection,
         began: &BeforeStatement,
         compiled: &Cached<StatementInfo>,
+        captured: captured_rows::Captured,
         fate: RowsOutcome,
         rules: Rules,
     ) -> Result<(), Fatal> {
         let Some(list) = &mut self.list else { return Ok(()) };
-        let captured = captured_rows::take();
         let (statement, info) = (&compiled.statement, &compiled.meta);
         let has_failed = fate != RowsOutcome::Succeeded;
         if fate == RowsOutcome::FailedWholly || has_failed && connection.is_autocommit() {

@@ -21,8 +21,9 @@
 use crate::fatal::Fatal;
 use crate::own_table;
 use crate::own_table::record::WRITTEN_UNIT_BYTES;
+use crate::scoped::Scoped;
 use crate::sqlite::{self, Connection, bytes_written, page_cache};
-use std::cell::Cell;
+use std::cell::RefCell;
 
 pub const TEXT_DISK_LIMIT: &str = "execute timeout: the request needs more than 2 GB of disk space \
     (or a fifth of -write-steps-max in bytes, if that is more)";
@@ -34,12 +35,24 @@ const BYTES_MAX_LEAST: u64 = if cfg!(test) { 100_000_000 } else { 2_000_000_000 
 /// A request that has passed the limit counts as this far beyond it, which a crash cannot hide.
 const BEYOND_BYTES: u64 = 32 * 1024 * 1024;
 
+/// What is counted from level 4 on.
+pub(super) struct Usage {
+    /// What the entry has used up for good.
+    used: u64,
+    /// The size of the database when `used` last followed it.
+    database_bytes: u64,
+    was_passed: bool,
+}
+
+const UNUSED: Usage = Usage { used: 0, database_bytes: 0, was_passed: false };
+
 thread_local! {
-    /// Level 4: what requests on this thread have used up for good.
-    static USED: Cell<u64> = const { Cell::new(0) };
-    /// Level 4: the size of the database when `USED` last followed it.
-    static DATABASE_BYTES: Cell<u64> = const { Cell::new(0) };
-    static WAS_PASSED: Cell<bool> = const { Cell::new(false) };
+    static USAGE: RefCell<Usage> = const { RefCell::new(UNUSED) };
+}
+
+/// Begins the count of an entry.
+pub(super) fn scoped() -> Scoped<Usage> {
+    Scoped::set(&USAGE, UNUSED)
 }
 
 /// Only the applier at level 4 enters its cache.
@@ -47,9 +60,9 @@ fn counts_occupied() -> bool {
     page_cache::is_entered()
 }
 
-/// A number that never falls.
+/// A number that never falls within an entry.
 fn used() -> u64 {
-    if counts_occupied() { USED.get() } else { bytes_written() }
+    if counts_occupied() { USAGE.with_borrow(|it| it.used) } else { bytes_written() }
 }
 
 /// The number of bytes that a request with this step budget may use.
@@ -110,21 +123,23 @@ pub(super) fn passes(used_max: u64) -> bool {
     let passes = counts_occupied()
         && (sqlite::occupied().temporary_bytes > left || page_cache::changed_pages_exceed(left));
     if passes {
-        USED.set(used_max + BEYOND_BYTES);
-        WAS_PASSED.set(true);
+        USAGE.with_borrow_mut(|usage| {
+            usage.used = used_max + BEYOND_BYTES;
+            usage.was_passed = true;
+        });
     }
     passes
 }
 
-/// Level 4: whether the transaction has passed the limit of one of its entries.
+/// Level 4: whether the transaction has passed the limit of the running entry.
 pub fn was_passed() -> bool {
-    WAS_PASSED.get()
+    USAGE.with_borrow(|it| it.was_passed)
 }
 
 /// A transaction has begun or ended.
 pub fn reset_transaction() {
     sqlite::forget_occupied();
-    WAS_PASSED.set(false);
+    USAGE.with_borrow_mut(|it| it.was_passed = false);
 }
 
 /// An entry begins that commits its statements one by one.
@@ -135,7 +150,8 @@ pub fn entry_begins(connection: &Connection) -> Result<(), Fatal> {
 
 /// To be called before such a commit.
 pub fn count_growth(connection: &Connection) -> Result<(), Fatal> {
-    USED.set(USED.get() + measure_growth(connection)?);
+    let growth = measure_growth(connection)?;
+    USAGE.with_borrow_mut(|it| it.used += growth);
     Ok(())
 }
 
@@ -147,7 +163,8 @@ fn measure_growth(connection: &Connection) -> Result<u64, Fatal> {
     let bytes = pages * own_table::number::<u64>(connection, "PRAGMA page_size")?;
     // In the units that survive a crash, so that a node which goes on after one counts alike.
     let bytes = bytes / WRITTEN_UNIT_BYTES * WRITTEN_UNIT_BYTES;
-    Ok(bytes.saturating_sub(DATABASE_BYTES.replace(bytes)))
+    let before = USAGE.with_borrow_mut(|it| std::mem::replace(&mut it.database_bytes, bytes));
+    Ok(bytes.saturating_sub(before))
 }
 
 #[cfg(test)]

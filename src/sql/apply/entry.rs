@@ -1,6 +1,7 @@
 //! Applies one entry: inside the transaction of its group, or alone in transactions of its own.
 
 use crate::apply::applier::Applier;
+use crate::apply::entry_guard::{EntryGuard, EntryInputs};
 use crate::apply::item::Item;
 use crate::apply::load_parts::TEXT_GIVEN_UP;
 use crate::apply::observer::{EntryEnd, EntryStart, Observer};
@@ -14,8 +15,6 @@ use crate::fatal::Fatal;
 use crate::own_table::extensions::InForce;
 use crate::own_table::record::{self, EntryProgress};
 use crate::own_table::settings;
-use crate::policy;
-use crate::policy::grants::Restriction;
 use crate::session::kind::{self, Determinism};
 use ferrolite_base::command::{
     Action, Batch, Command, LoadScript, Outcome, Repeat, StatementResult, time,
@@ -31,18 +30,40 @@ pub(crate) struct Entry<'a> {
     pub id: LogId,
 }
 
+/// How an entry has fared in its group. Unless it is applied, the caller must roll back.
+pub(super) enum InGroup {
+    Applied(Outcome),
+    NeedsAlone,
+    /// With it, the transaction takes too much disk space.
+    TooLarge,
+}
+
 impl Entry<'_> {
-    /// Applies the entry inside the open transaction. `None`: it must be applied alone, and the
-    /// caller must roll back.
-    pub fn apply_in_group(&mut self, item: &Item) -> Result<Option<Outcome>, Fatal> {
+    /// Applies the entry inside the open transaction. See [`EntryInputs::may_split`].
+    pub(super) fn apply_in_group(
+        &mut self,
+        item: &Item,
+        may_split: bool,
+    ) -> Result<InGroup, Fatal> {
+        let item = item.open(self.id)?;
+        let inputs = EntryInputs::of(&self.db.record, item.command());
+        let guard = EntryGuard::enter(EntryInputs { may_split, ..inputs });
+        Ok(match self.try_in_group(&item)? {
+            _ if guard.has_outgrown_group() => InGroup::TooLarge,
+            Some(outcome) => InGroup::Applied(outcome),
+            None => InGroup::NeedsAlone,
+        })
+    }
+
+    fn try_in_group(&mut self, item: &Item) -> Result<Option<Outcome>, Fatal> {
         debug_assert_eq!(
             self.id.index,
             self.db.record.applied.index.next(),
             "entries apply in order"
         );
         debug_assert!(!self.db.connection.is_autocommit(), "the group has a transaction");
-        let (item, index) = (item.open(self.id)?, self.id.index);
-        let applied = match &*item {
+        let index = self.id.index;
+        let applied = match item {
             Item::Noop => Applied::default(),
             Item::Encoded(_) => unreachable!("it is decoded"),
             Item::Membership(bytes) => {
@@ -78,7 +99,6 @@ impl Entry<'_> {
         if !matches!(command.action, Action::Configure(_)) {
             self.start(command, false)?;
         }
-        let _restriction = Restriction::to(command.grants());
         let (db, id) = (&mut *self.db, self.id);
         let applied = match &command.action {
             _ if db.large.refuses_entry() => Some(large::refuse(db, command)?),
@@ -252,6 +272,7 @@ impl Entry<'_> {
         {
             self.db.observers.schema.reload(&self.db.connection)?;
         }
+        let _guard = EntryGuard::enter(EntryInputs::of(&self.db.record, Some(command)));
         self.start(command, true)?;
         let mut applied = self.run_alone(command)?;
         let (lost, changed) = (self.db.observers.partial_results.lost(), self.db.record.changed);
@@ -272,7 +293,6 @@ impl Entry<'_> {
 
     /// Leaves the last transaction of the entry open.
     fn run_alone(&mut self, command: &Command) -> Result<Applied, Fatal> {
-        let _restriction = Restriction::to(command.grants());
         let (db, id) = (&mut *self.db, self.id);
         Ok(match &command.action {
             _ if db.large.refuses_entry() => {
@@ -354,7 +374,7 @@ impl Entry<'_> {
         }
     }
 
-    /// Sets the clock and the state of the connection to what the entry may know.
+    /// Sets the state of the connection to what the entry may know.
     fn start(&mut self, command: &Command, is_alone: bool) -> Result<(), Fatal> {
         debug_assert_eq!(
             self.db.rules.level, self.db.record.level,
@@ -372,7 +392,6 @@ impl Entry<'_> {
         if !matches!(command.action, Action::Batch(_) | Action::Commit(_) | Action::Reserve(_)) {
             self.db.switch_settings(progress.settings)?;
         }
-        policy::clock::freeze(self.db.record.time_us);
         let time_us = self.db.record.time_us;
         let entry = EntryStart { index: id.index, time_us, command, progress: &progress, is_alone };
         self.db.observers.entry_began(&self.db.connection, &entry)?;

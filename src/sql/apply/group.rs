@@ -1,8 +1,7 @@
 //! Applies a batch of entries in as few groups as possible. A group has one transaction.
 
 use crate::apply::applier::Applier;
-use crate::apply::disk_limit;
-use crate::apply::entry::Entry;
+use crate::apply::entry::{Entry, InGroup};
 use crate::apply::item::Item;
 use crate::apply::{large, supervision};
 use crate::fatal::{self, Fatal};
@@ -126,19 +125,22 @@ impl Groups<'_> {
             let (mut done, mut rows) = (0, 0);
             for (id, item) in &entries[..upto] {
                 let may_split = round == 0 && self.db.rules.asks_for_space;
-                self.db.large.join(*id, done == 0, may_split);
-                let outcome = Entry { db: self.db, id: *id }.apply_in_group(item);
-                let must_split = large::must_split();
-                large::group_ends();
-                let outcome = outcome.map_err(|fatal| fatal.at_entry(id.index))?;
-                if disk_limit::was_passed() || must_split {
-                    // The count includes the entries before it, so it is tried as the first.
-                    next = if done > 0 { Next::More } else { Next::Alone };
+                self.db.large.join(*id, done == 0);
+                let tried =
+                    Entry { db: self.db, id: *id }.apply_in_group(item, may_split && done > 0);
+                let outcome = match tried.map_err(|fatal| fatal.at_entry(id.index))? {
+                    InGroup::Applied(outcome) => outcome,
+                    InGroup::NeedsAlone => break,
+                    InGroup::TooLarge => {
+                        // The count includes the entries before it, so it is tried as the first.
+                        next = if done > 0 { Next::More } else { Next::Alone };
+                        break;
+                    }
+                };
+                // The next entry must not inherit a count: replicas group entries differently.
+                if self.db.connection.counts_deferred_violations() {
                     break;
                 }
-                // The next entry must not inherit a count: replicas group entries differently.
-                let is_settled = !self.db.connection.counts_deferred_violations();
-                let Some(outcome) = outcome.filter(|_| is_settled) else { break };
                 if self.db.connection.is_autocommit() {
                     return Err(Fatal::new(format!("entry {id} ended the transaction unnoticed")));
                 }

@@ -20,6 +20,7 @@ use crate::apply::supervision;
 use crate::fatal::Fatal;
 use crate::monitor::applying::{Refusals, SpaceRequest};
 use crate::own_table;
+use crate::scoped::Scoped;
 use crate::sqlite::disk_space::{self, LARGE_BYTES, REFUSABLE_BYTES};
 use ferrolite_base::command::{
     Action, Code, Command, Commit, LoadScript, Outcome, Repeat, SqlError,
@@ -27,7 +28,7 @@ use ferrolite_base::command::{
 use ferrolite_base::command::{StatementId, Tag};
 use ferrolite_base::sys::mutant::mutant;
 use raft::{Index, LogId};
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::ops::Range;
 
 /// The error of a refused write. Outcomes have no code for it, so this text is part of their
@@ -39,7 +40,7 @@ const POINT_BYTES: Range<u64> = 64 << 10..2 << 20;
 
 thread_local! {
     /// The running entry shares its transaction, and must leave it if that gets large.
-    static SPLITS: Cell<bool> = const { Cell::new(false) };
+    static SPLITS: RefCell<bool> = const { RefCell::new(false) };
 }
 
 /// What is known of the open transaction.
@@ -69,9 +70,8 @@ struct Subject {
 }
 
 impl LargeTransaction {
-    /// The entry is the next in the transaction of a group. With `may_split`, it can still be taken
-    /// out again.
-    pub(super) fn join(&mut self, id: LogId, is_first: bool, may_split: bool) {
+    /// The entry is the next in the transaction of a group.
+    pub(super) fn join(&mut self, id: LogId, is_first: bool) {
         if is_first {
             (self.subject, self.was_large) = (None, false);
             disk_space::restart();
@@ -79,7 +79,6 @@ impl LargeTransaction {
         }
         self.refused.clear();
         self.shared_to = (!is_first).then_some(id.index);
-        SPLITS.set(!is_first && may_split);
     }
 
     /// The first entry of a group is rolled back, and will be applied alone.
@@ -142,7 +141,7 @@ fn is_large() -> bool {
 
 /// Whether the running entry must be taken out of its group.
 pub(super) fn must_split() -> bool {
-    SPLITS.get() && is_large()
+    SPLITS.with_borrow(|splits| *splits) && is_large()
 }
 
 /// Whether a group should take no further entries, so that it seldom has to be split.
@@ -150,9 +149,9 @@ pub(super) fn is_half_full() -> bool {
     disk_space::bytes_max() > LARGE_BYTES / 2
 }
 
-/// Whatever this thread runs next shares no transaction.
-pub(super) fn group_ends() {
-    SPLITS.set(false);
+/// Says whether the running entry can still be taken out of its group.
+pub(super) fn scoped(may_split: bool) -> Scoped<bool> {
+    Scoped::set(&SPLITS, may_split)
 }
 
 pub(super) fn entry_begins(

@@ -36,7 +36,7 @@ pub(super) fn optimize_for(
 
 /// Applies such an entry, and undoes all of it after a failure. Leaves a transaction open.
 pub(super) fn apply_optimize(db: &mut Applier, mask: u32) -> Result<Outcome, Fatal> {
-    supervision::show("PRAGMA optimize", 0);
+    supervision::show("PRAGMA optimize");
     db.begin()?;
     db.set_savepoint()?;
     let request_error = optimize(db, mask)?;
@@ -58,7 +58,7 @@ pub(super) fn apply_optimize(db: &mut Applier, mask: u32) -> Result<Outcome, Fat
 /// Rebuilds the database file, and then leaves a transaction open. A second run changes nothing.
 /// If the content makes it fail (a virtual table, for example), it does so on every node alike.
 pub(super) fn apply_vacuum(db: &mut Applier) -> Result<Outcome, Fatal> {
-    supervision::show("VACUUM", 0);
+    supervision::show("VACUUM");
     large::before_vacuum(db, u64::MAX)?;
     db.observers.written.add(TableSet::ALL);
     let request_error = refusal("rebuilding the database", db.connection.execute("VACUUM"))?;

@@ -17,6 +17,12 @@
 //!
 //! A module uses those that come later in this list, and not the earlier ones.
 //!
+//! # Who owns the state of the thread
+//!
+//! SQLite's callbacks read thread-local variables. `entry_guard` sets and restores those of an
+//! entry, and `statement::guard` those of a statement. What describes the database belongs to the
+//! `applier`, which lends it to the thread. `tests/project/thread_locals.rs` lists every variable.
+//!
 //! # Which modules follow transactions
 //!
 //! `applier` tells every [`observer::Observer`] when an entry begins and ends, and when a
@@ -50,6 +56,7 @@ mod counters;
 mod disk_limit;
 pub(crate) mod entry;
 mod entry_changes;
+pub(super) mod entry_guard;
 pub(crate) mod group;
 pub mod item;
 pub(crate) mod large;

@@ -16,10 +16,11 @@ use crate::apply::observer::{EntryStart, Observer};
 use crate::changes::tables::TableSet;
 use crate::fatal::{ErrorCause, Fatal, error_cause};
 use crate::language::quote::identifier;
+use crate::scoped::Scoped;
 use crate::sqlite::Connection;
 use crate::table_info;
 use parking_lot::Mutex;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 
 /// The tables in which a connection of this process has found or written the largest rowid. A table
 /// is added before the commit, so that whoever can read the row also sees this.
@@ -28,7 +29,7 @@ static SUSPECTS: Mutex<TableSet> = Mutex::new(TableSet::NONE);
 thread_local! {
     /// During a batch: the ordinary tables that hold the largest rowid, or may hold it.
     static FULL_TABLES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
-    static DIGEST: Cell<u64> = const { Cell::new(0) };
+    static DIGEST: RefCell<u64> = const { RefCell::new(0) };
 }
 
 /// The write hook of the applier's connection.
@@ -43,25 +44,26 @@ pub fn on_write(table: &[u8], rowid: i64) {
             }
         } else if is_full {
             // FNV-1a over the rowids; never 0, which stands for "none".
-            let digest = DIGEST.get() ^ rowid as u64;
+            let digest = DIGEST.take() ^ rowid as u64;
             DIGEST.set(digest.wrapping_mul(0x0000_0100_0000_01b3) | 1 << 63);
         }
     });
 }
 
-/// A digest of the other rowids that the last statement has written into full tables; 0: none.
-pub(super) fn digest() -> u64 {
-    DIGEST.get()
+/// Makes a digest of the other rowids that a statement writes into full tables; 0: none.
+pub(super) fn scoped_digest() -> Scoped<u64> {
+    Scoped::set(&DIGEST, 0)
 }
 
-pub(super) fn reset_digest() {
-    DIGEST.set(0);
+/// Shows these full tables to the write hook.
+pub(super) fn scoped(full_tables: Vec<String>) -> Scoped<Vec<String>> {
+    Scoped::set(&FULL_TABLES, full_tables)
 }
 
 /// The tables that hold the largest rowid. During a batch they are in a thread-local, where the
 /// write hook finds them.
 #[derive(Default)]
-pub struct FullTables(Vec<String>);
+pub struct FullTables(pub(super) Vec<String>);
 
 impl FullTables {
     /// Checks all ordinary tables, with one seek for each.
@@ -90,14 +92,6 @@ impl FullTables {
         with_largest_rowid(connection, names).map(FullTables)
     }
 
-    pub fn enter_context(&mut self) {
-        FULL_TABLES.replace(std::mem::take(&mut self.0));
-    }
-
-    pub fn leave_context(&mut self) {
-        self.0 = FULL_TABLES.take();
-    }
-
     /// Some table may hold the largest rowid. Only during a batch.
     pub fn is_any(&self) -> bool {
         FULL_TABLES.with_borrow(|full| !full.is_empty())
@@ -111,7 +105,6 @@ impl Observer for FullTables {
             let tables = FULL_TABLES.take();
             let tables = with_largest_rowid(connection, tables)?;
             FULL_TABLES.replace(tables);
-            reset_digest();
         }
         Ok(())
     }

@@ -107,8 +107,8 @@ pub struct SchemaMemory {
     /// They belong to a request. Otherwise they end with the open transaction.
     pub(super) keeps_temporary: bool,
     /// Virtual tables and their shadow tables. During a batch they are in force on the thread:
-    /// see [`shadow::replace_names`].
-    names: Names,
+    /// see `Applier::in_context`.
+    pub(super) names: Names,
     /// There is an index or a foreign key on a shadow table. Clients can no longer make them, but a
     /// database from elsewhere may hold some.
     pub is_tampered: bool,
@@ -214,14 +214,6 @@ impl SchemaMemory {
             !self.fingerprint.zip(earlier).is_some_and(|(now, then)| now.has_drifted_from(then)),
             "a statement has changed a field of SQLite's schema that resets.c does not list"
         );
-    }
-
-    pub fn enter_context(&mut self) {
-        shadow::replace_names(std::mem::take(&mut self.names));
-    }
-
-    pub fn leave_context(&mut self) {
-        self.names = shadow::replace_names(Names::NONE);
     }
 
     /// The open transaction has changed the schema, or has tried to.

@@ -13,6 +13,7 @@ use crate::fatal::{ErrorCause, Fatal, error_cause};
 use crate::language::quote::identifier;
 use crate::own_table;
 use crate::own_table::rowid_marks::Marks;
+use crate::scoped::Scoped;
 use crate::sqlite::{Connection, PreparedStatement, SqliteError, Step};
 use crate::table_info;
 use ferrolite_base::command::{Outcome, Reservation, ValueRef};
@@ -30,9 +31,9 @@ thread_local! {
 
 /// Runs `work`, and adds the rows that it writes to [`Applier::largest_rowids`].
 pub(super) fn noting_rowids<T>(db: &mut Applier, work: impl FnOnce(&mut Applier) -> T) -> T {
-    LARGEST.set(Some(std::mem::take(&mut db.largest_rowids)));
+    let largest = Scoped::set(&LARGEST, Some(std::mem::take(&mut db.largest_rowids)));
     let result = work(db);
-    db.largest_rowids = LARGEST.take().unwrap_or_default();
+    db.largest_rowids = largest.take().unwrap_or_default();
     result
 }
 

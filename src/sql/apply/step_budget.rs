@@ -19,9 +19,10 @@ use crate::apply::disk_limit::{self, Bytes, bytes_max};
 use crate::apply::{large, supervision};
 use crate::fatal::Fatal;
 use crate::policy::work;
-use crate::sqlite::{Connection, PreparedStatement, Step};
+use crate::scoped::Scoped;
+use crate::sqlite::{Connection, Step};
 use ferrolite_base::sys::cancel;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::OnceLock;
 
 /// Steps are counted in portions of this many.
@@ -45,38 +46,30 @@ const BATCHED_STEPS_MAX: u64 = 100_000_000;
 /// alone, each statement costs a commit.
 const BATCHED_ENTRY_STEPS_MAX: u64 = 1_000_000_000;
 
-/// The stack depth below [`PreparedStatement::step_watched`] at which SQLite calls the progress
+/// The stack depth below `PreparedStatement::step_watched` at which SQLite calls the progress
 /// handler for the statement itself.
 static OWN_DEPTH: OnceLock<usize> = OnceLock::new();
 
 /// What the running statement may still use.
 struct Meter {
-    steps_left: Cell<u64>,
+    steps_left: u64,
     /// For the statements inside it.
-    inner_steps_left: Cell<u64>,
+    inner_steps_left: u64,
     /// See [`Bytes::used_max`].
-    bytes_used_max: Cell<u64>,
-    is_exceeded: Cell<bool>,
+    bytes_used_max: u64,
+    is_exceeded: bool,
     /// It is a step of a session. Only those run on a thread that has a client.
-    is_session: Cell<bool>,
+    is_session: bool,
 }
 
 impl Meter {
     fn has_client_gone(&self) -> bool {
-        self.is_session.get() && cancel::is_work_unwanted()
+        self.is_session && cancel::is_work_unwanted()
     }
 }
 
 thread_local! {
-    static METER: Meter = const {
-        Meter {
-            steps_left: Cell::new(0),
-            inner_steps_left: Cell::new(0),
-            bytes_used_max: Cell::new(u64::MAX),
-            is_exceeded: Cell::new(false),
-            is_session: Cell::new(false),
-        }
-    };
+    static METER: RefCell<Option<Meter>> = const { RefCell::new(None) };
     /// The least and the greatest depth seen while measuring.
     static DEPTHS: Cell<(usize, usize)> = const { Cell::new((usize::MAX, 0)) };
 }
@@ -145,80 +138,75 @@ impl Limit {
         Limit { steps: steps.min(most), inner_steps: BATCHED_STEPS_MAX, bytes }
     }
 
-    /// `bytes`: of the entry so far.
-    pub fn begin(self, connection: &Connection, statement: &mut PreparedStatement, bytes: Bytes) {
-        METER.with(|meter| {
-            meter.bytes_used_max.set(bytes.used_max(self.bytes));
-            meter.steps_left.set(self.steps);
-            meter.inner_steps_left.set(self.inner_steps);
-            meter.is_exceeded.set(false);
-        });
-        statement.forget_steps();
+    /// `bytes`: of the entry so far. The step of a session also ends when its client has gone.
+    pub fn begin(self, connection: &Connection, bytes: Bytes, is_session: bool) -> Metering {
+        let meter = Meter {
+            steps_left: self.steps,
+            inner_steps_left: self.inner_steps,
+            bytes_used_max: bytes.used_max(self.bytes),
+            is_exceeded: false,
+            is_session,
+        };
         connection.set_progress_handler(STEPS_PER_PORTION as i32, |depth| {
             count(depth == *OWN_DEPTH.get().expect("measured when the database was opened"))
         });
-        work::start_metering(STEPS_PER_PORTION, || count(true));
-        work::send_estimates_to(estimate);
+        Metering {
+            steps_max: self.steps,
+            meter: Scoped::set(&METER, Some(meter)),
+            _work: work::scoped(STEPS_PER_PORTION, || count(true), Some(estimate)),
+        }
     }
+}
 
-    /// The statement has ended; gives the steps that it took.
-    pub fn end(self, connection: &Connection) -> u64 {
+/// Steps are counted while it exists.
+pub struct Metering {
+    steps_max: u64,
+    meter: Scoped<Option<Meter>>,
+    _work: Scoped<Option<work::Meter>>,
+}
+
+/// What a statement has used of its [`Limit`].
+#[derive(Default)]
+pub struct Metered {
+    pub steps: u64,
+    /// The limit has ended it.
+    pub is_exceeded: bool,
+}
+
+impl Metering {
+    pub fn end(self, connection: &Connection) -> Metered {
         connection.remove_progress_handler();
-        work::stop_metering();
-        self.steps - METER.with(|meter| meter.steps_left.get())
+        let meter = self.meter.take().expect("it was set at the beginning");
+        Metered { steps: self.steps_max - meter.steps_left, is_exceeded: meter.is_exceeded }
     }
 }
 
-/// Whether a limit has ended the last statement that had one.
-pub(super) fn is_exceeded() -> bool {
-    METER.with(|meter| meter.is_exceeded.get())
-}
-
-/// While it exists, statements are steps of a session, and end when their client has gone.
-pub(super) struct SessionGuard(());
-
-impl SessionGuard {
-    pub(super) fn begin() -> SessionGuard {
-        let was_session = METER.with(|meter| meter.is_session.replace(true));
-        debug_assert!(!was_session, "the steps of sessions do not nest");
-        SessionGuard(())
-    }
-}
-
-impl Drop for SessionGuard {
-    fn drop(&mut self) {
-        METER.with(|meter| meter.is_session.set(false));
-    }
+/// Whether the statement must end. Once it must, `exceeds` is not asked again.
+fn must_end(exceeds: impl FnOnce(&mut Meter) -> bool) -> bool {
+    METER.with_borrow_mut(|meter| {
+        let Some(meter) = meter else { return false };
+        meter.is_exceeded = meter.is_exceeded || exceeds(meter);
+        meter.is_exceeded
+    })
 }
 
 /// Counts a portion of steps. True ends the statement.
 fn count(is_own: bool) -> bool {
-    METER.with(|meter| {
-        if meter.is_exceeded.get() {
-            return true;
-        }
-        let counter = if is_own { &meter.steps_left } else { &meter.inner_steps_left };
-        let left = counter.get();
-        counter.set(left.saturating_sub(STEPS_PER_PORTION));
+    must_end(|meter| {
+        let counter = if is_own { &mut meter.steps_left } else { &mut meter.inner_steps_left };
+        let left = *counter;
+        *counter = left.saturating_sub(STEPS_PER_PORTION);
         let is_unwanted = left % STEPS_PER_CHECK < STEPS_PER_PORTION && meter.has_client_gone();
-        let exceeded = left < STEPS_PER_PORTION
-            || disk_limit::passes(meter.bytes_used_max.get())
+        left < STEPS_PER_PORTION
+            || disk_limit::passes(meter.bytes_used_max)
             || large::must_split()
             || is_unwanted
-            || supervision::count(is_own);
-        meter.is_exceeded.set(exceeded);
-        exceeded
+            || supervision::count(is_own)
     })
 }
 
 /// Counts work that may have taken so many steps. It brings the statement closer to being
 /// cancellable, but uses no budget, because it may have taken far fewer. True ends the statement.
 pub(super) fn estimate(steps: u64) -> bool {
-    METER.with(|meter| {
-        let exceeded = meter.is_exceeded.get()
-            || meter.has_client_gone()
-            || (0..steps / STEPS_PER_PORTION).any(|_| supervision::count(true));
-        meter.is_exceeded.set(exceeded);
-        exceeded
-    })
+    must_end(|meter| meter.has_client_gone() || supervision::count_steps(steps))
 }

@@ -13,10 +13,11 @@ use crate::fatal::Fatal;
 use crate::monitor::applying::{
     Applying, Refusals, Scope, SpaceRequest, SupervisionRules, long_steps,
 };
+use crate::scoped::Scoped;
 use crate::sqlite::disk_space;
 use ferrolite_base::command::{Action, Command, Ending, StatementId};
 use raft::LogId;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::sync::Arc;
 
 const PORTIONS_PER_POLL: u64 = 50;
@@ -29,8 +30,9 @@ fn point_distance() -> u64 {
 
 /// What a statement counts for besides its steps. In a load it is a tenth, because each
 /// cancellation point costs a round of replication.
-fn statement_steps() -> u64 {
-    long_steps() / 2000
+pub(super) fn statement_steps(is_load: bool) -> u64 {
+    let steps = long_steps() / 2000;
+    if is_load { steps.div_ceil(10) } else { steps }
 }
 
 /// Inner steps depend on what virtual tables have cached (`step_budget`). So it takes this many
@@ -43,8 +45,6 @@ fn inner_steps_min() -> u64 {
 
 thread_local! {
     static APPLYING: RefCell<Option<Arc<Applying>>> = const { RefCell::new(None) };
-    /// [`statement_steps`] for the current entry. `None` below feature level 5.
-    static WEIGHT: Cell<Option<u64>> = const { Cell::new(None) };
     /// The statement that runs on this thread, if it may become long.
     static WATCH: RefCell<Option<Watch>> = const { RefCell::new(None) };
 }
@@ -72,7 +72,7 @@ impl Countdown {
     }
 }
 
-struct Watch {
+pub(super) struct Watch {
     id: StatementId,
     to_long: Countdown,
     to_cancellable: Countdown,
@@ -136,20 +136,14 @@ pub(super) fn spread(number: u32, end: u64) -> u64 {
 }
 
 /// Entries that this thread applies are supervised until the value is dropped.
-pub struct Supervised(());
+pub struct Supervised {
+    _applying: Scoped<Option<Arc<Applying>>>,
+}
 
 impl Supervised {
     pub fn by(applying: &Arc<Applying>) -> Supervised {
         applying.attempt_begins();
-        APPLYING.set(Some(Arc::clone(applying)));
-        Supervised(())
-    }
-}
-
-impl Drop for Supervised {
-    fn drop(&mut self) {
-        APPLYING.set(None);
-        WATCH.set(None);
+        Supervised { _applying: Scoped::set(&APPLYING, Some(Arc::clone(applying))) }
     }
 }
 
@@ -172,8 +166,6 @@ pub(super) fn entry_begins(id: LogId, command: &Command, rules: Rules) -> Refusa
         Some(request) if request.queued => Some(Scope::Statement),
         _ => Some(cancellation),
     };
-    let weight = if is_load { statement_steps().div_ceil(10) } else { statement_steps() };
-    WEIGHT.set((cancellation == Scope::Entry).then_some(weight));
     let terms = SupervisionRules { cancellation, timeout };
     with(|applying| applying.entry_begins(id, command.request.as_ref(), terms)).unwrap_or_default()
 }
@@ -188,25 +180,29 @@ pub(super) fn growth(id: LogId, bytes: u64) -> u64 {
     with(|applying| applying.growth(id, bytes)).unwrap_or(0)
 }
 
-/// Work begins that cannot be cancelled.
-pub fn show(sql: &str, number: u64) {
-    statement_begins(sql, number, false);
+/// Work of our own begins, which cannot be cancelled.
+pub fn show(sql: &str) {
+    with(|applying| applying.statement_begins(sql, 0, false));
 }
 
-/// Lets the leader decide beforehand about a statement that cannot be stopped once it runs, as
-/// often as about one that takes so many steps.
-pub(super) fn decide_ahead(sql: &str, number: u64, steps: u64) -> Result<Ending, Fatal> {
-    statement_begins(sql, number, true);
-    let _ = (0..steps / STEPS_PER_PORTION).any(|_| count(true));
-    statement_ended(false)
-}
-
-pub fn statement_begins(sql: &str, number: u64, may_be_long: bool) {
+/// Shows a statement, and watches it if it may be long. `weight` is its [`statement_steps`], or
+/// `None` below feature level 5.
+pub(super) fn scoped(
+    sql: &str,
+    number: u64,
+    may_be_long: bool,
+    weight: Option<u64>,
+) -> Scoped<Option<Watch>> {
     let number = u32::try_from(number).unwrap_or(u32::MAX);
     let id = with(|applying| applying.statement_begins(sql, number, may_be_long));
-    let watch = id.filter(|_| may_be_long).map(|id| Watch::new(id, WEIGHT.get()));
+    let watch = id.filter(|_| may_be_long).map(|id| Watch::new(id, weight));
     watch.iter().filter(|watch| watch.to_long.is_over()).for_each(Watch::announce);
-    WATCH.set(watch);
+    Scoped::set(&WATCH, watch)
+}
+
+/// Counts so many steps of the statement itself. True ends it.
+pub(super) fn count_steps(steps: u64) -> bool {
+    (0..steps / STEPS_PER_PORTION).any(|_| count(true))
 }
 
 /// Counts a portion of steps. True ends the statement.
@@ -219,8 +215,8 @@ pub fn count(is_own: bool) -> bool {
 ///
 /// # Errors
 /// No decision will come, so the entry must be put down ([`Fatal::is_undecided`]).
-pub fn statement_ended(runs_again: bool) -> Result<Ending, Fatal> {
-    let Some(Watch { id, to_long, is_abandoned, .. }) = WATCH.take() else {
+pub(super) fn statement_ended(watch: Option<Watch>, runs_again: bool) -> Result<Ending, Fatal> {
+    let Some(Watch { id, to_long, is_abandoned, .. }) = watch else {
         return Ok(Ending::Done);
     };
     // A restore may have a later release of SQLite, which needs fewer steps.

@@ -80,11 +80,9 @@ pub(super) fn check(connection: &Connection, extensions: &Extensions) -> Result<
         .collect();
     let made = {
         // Shadow tables are created with their virtual tables, and are checked above.
-        let before = shadow::replace_names(Names::NONE);
-        let made = recreate(&wanted, &names, extensions);
-        shadow::replace_names(before);
-        authorizer::clear_findings();
-        made?
+        let _names = shadow::scoped(Names::NONE);
+        let _authorizer = authorizer::scoped();
+        recreate(&wanted, &names, extensions)?
     };
     let listed = |objects: Vec<Object>| {
         let mut listed: Vec<_> = objects.into_iter().map(|o| (o.kind, o.name, o.table)).collect();

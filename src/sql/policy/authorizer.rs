@@ -10,8 +10,9 @@ use crate::language::tokens::{self, Token, Tokens};
 use crate::policy::facts::{Control, StatementFacts};
 use crate::policy::pragma::{self, Rule};
 use crate::policy::{callable, shadow};
+use crate::scoped::Scoped;
 use crate::sqlite::{AuthRequest, Verdict, code};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 /// The table that holds the applied index. The prefix is reserved by SQLite: no client can create,
 /// index or alter it.
@@ -66,7 +67,7 @@ pub enum Authority {
 }
 
 /// The settings of the thread's authorizer, and what it has found in the current statement.
-struct Authorizer {
+pub(crate) struct Authorizer {
     authority: Cell<Authority>,
     /// The statement may use the temporary database.
     allows_temporary: Cell<bool>,
@@ -78,7 +79,16 @@ struct Authorizer {
 }
 
 thread_local! {
-    static AUTHORIZER: Authorizer = const {
+    static AUTHORIZER: RefCell<Authorizer> = const { RefCell::new(Authorizer::new()) };
+}
+
+/// An authorizer that knows nothing of earlier statements.
+pub(crate) fn scoped() -> Scoped<Authorizer> {
+    Scoped::set(&AUTHORIZER, Authorizer::new())
+}
+
+impl Authorizer {
+    const fn new() -> Authorizer {
         Authorizer {
             authority: Cell::new(Authority::Internal),
             allows_temporary: Cell::new(false),
@@ -86,23 +96,21 @@ thread_local! {
             refusal: Cell::new(None),
             facts: Cell::new(StatementFacts::NOTHING),
         }
-    };
-}
+    }
 
-impl Authorizer {
     fn begin_statement(&self, facts: StatementFacts) {
         self.refusal.set(None);
         self.facts.set(facts);
     }
 }
 
-/// Gives the thread an authority. Dropping it restores the previous one. The other settings stay
-/// until `reset_settings`, and the findings until the next statement.
+/// Gives the thread an authority. Dropping it restores the previous one. The other settings and
+/// the findings stay until the next statement, or until the entry ends.
 pub struct AuthorityGuard(Authority);
 
 impl AuthorityGuard {
     pub fn new(authority: Authority) -> AuthorityGuard {
-        AuthorityGuard(AUTHORIZER.with(|state| state.authority.replace(authority)))
+        AuthorityGuard(AUTHORIZER.with_borrow(|state| state.authority.replace(authority)))
     }
 
     /// For a client's statement that is about to be compiled.
@@ -111,7 +119,7 @@ impl AuthorityGuard {
         hides_rootpage: bool,
         allows_temporary: bool,
     ) -> AuthorityGuard {
-        AUTHORIZER.with(|state| {
+        AUTHORIZER.with_borrow(|state| {
             debug_assert_eq!(
                 state.authority.get(),
                 Authority::Internal,
@@ -131,7 +139,7 @@ impl AuthorityGuard {
         hides_rootpage: bool,
         facts: StatementFacts,
     ) -> AuthorityGuard {
-        AUTHORIZER.with(|state| {
+        AUTHORIZER.with_borrow(|state| {
             debug_assert_eq!(
                 state.authority.get(),
                 Authority::Internal,
@@ -146,40 +154,32 @@ impl AuthorityGuard {
 
 impl Drop for AuthorityGuard {
     fn drop(&mut self) {
-        AUTHORIZER.with(|state| state.authority.set(self.0));
+        AUTHORIZER.with_borrow(|state| state.authority.set(self.0));
     }
 }
 
 /// For whom this thread compiles SQL now.
 pub(crate) fn authority() -> Authority {
-    AUTHORIZER.with(|state| state.authority.get())
+    AUTHORIZER.with_borrow(|state| state.authority.get())
 }
 
 /// The facts of the statement that was compiled or run last.
 pub(crate) fn facts() -> StatementFacts {
-    AUTHORIZER.with(|state| state.facts.get())
+    AUTHORIZER.with_borrow(|state| state.facts.get())
 }
 
 /// Why the authorizer has refused, if it has a text of its own for that.
 pub(crate) fn take_refusal() -> Option<&'static str> {
-    AUTHORIZER.with(|state| state.refusal.take())
+    AUTHORIZER.with_borrow(|state| state.refusal.take())
 }
 
 pub(crate) fn clear_refusal() {
-    AUTHORIZER.with(|state| state.refusal.set(None));
+    AUTHORIZER.with_borrow(|state| state.refusal.set(None));
 }
 
 /// Clears both the facts and the refusal.
 pub(crate) fn clear_findings() {
-    AUTHORIZER.with(|state| state.begin_statement(StatementFacts::NOTHING));
-}
-
-/// Takes back the settings of the last client's statement.
-pub(crate) fn reset_settings() {
-    AUTHORIZER.with(|state| {
-        state.hides_rootpage.set(false);
-        state.allows_temporary.set(false);
-    });
+    AUTHORIZER.with_borrow(|state| state.begin_statement(StatementFacts::NOTHING));
 }
 
 fn is_one_of(name: &str, names: &[&str]) -> bool {
@@ -188,7 +188,7 @@ fn is_one_of(name: &str, names: &[&str]) -> bool {
 
 /// For the connection that applies entries.
 pub fn authorize_write(request: &AuthRequest<'_>) -> Verdict {
-    AUTHORIZER.with(|state| match state.authority.get() {
+    AUTHORIZER.with_borrow(|state| match state.authority.get() {
         Authority::Internal => Verdict::Allow,
         Authority::Vacuum => vacuum(state, request),
         Authority::Client | Authority::Running | Authority::Altering => client(state, request),

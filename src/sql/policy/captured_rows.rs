@@ -3,6 +3,7 @@
 
 use crate::policy::authorizer::{self, Authority};
 use crate::policy::shadow;
+use crate::scoped::Scoped;
 use crate::sqlite::RowAccess;
 use ferrolite_base::command::change::{EncodeRow, encode_row};
 use std::cell::RefCell;
@@ -41,6 +42,17 @@ impl Captured {
         ends_with_deletion: false,
     };
 
+    /// For a statement that an unforeseen error has ended. REPLACE announces the deletion of a row
+    /// before it checks the one that will overwrite it, so that may never have happened.
+    pub(crate) fn mark_last_deletion_uncertain(&mut self) {
+        if self.ends_with_deletion {
+            self.rows.clear();
+            for run in std::mem::take(&mut self.runs) {
+                self.note_unlisted(&run.table);
+            }
+        }
+    }
+
     fn note_unlisted(&mut self, table: &str) {
         if !self.unlisted.iter().any(|noted| noted == table) {
             self.unlisted.push(table.to_owned());
@@ -67,27 +79,9 @@ impl Captured {
     }
 }
 
-/// Begins to capture the rows of the next statement, which may list changes up to this size.
-pub(crate) fn begin(bytes_max: usize) {
-    CAPTURED.with(|captured| captured.replace(Captured { bytes_max, ..Captured::NOTHING }));
-}
-
-/// The rows of the statement that has ended.
-pub(crate) fn take() -> Captured {
-    CAPTURED.take()
-}
-
-/// For a statement that an unforeseen error has ended. REPLACE announces the deletion of a row
-/// before it checks the one that will overwrite it, so that may never have happened.
-pub(crate) fn mark_last_deletion_uncertain() {
-    CAPTURED.with_borrow_mut(|captured| {
-        if captured.ends_with_deletion {
-            captured.rows.clear();
-            for run in std::mem::take(&mut captured.runs) {
-                captured.note_unlisted(&run.table);
-            }
-        }
-    });
+/// Captures the rows of a statement, which may list changes up to this size.
+pub(crate) fn scoped(bytes_max: usize) -> Scoped<Captured> {
+    Scoped::set(&CAPTURED, Captured { bytes_max, ..Captured::NOTHING })
 }
 
 /// The hook for rows. What internal SQL changes does not count.

@@ -4,31 +4,27 @@
 //! `datetime('now')`, `CURRENT_TIMESTAMP`, defaults, triggers and generated values get it through
 //! the VFS, which SQLite asks once per statement.
 
+use crate::scoped::Scoped;
 use crate::sqlite;
-use std::cell::Cell;
+use std::cell::RefCell;
 
 thread_local! {
     /// The database's `now` in microseconds since the Unix epoch; `None`: the time of the machine.
-    static NOW_US: Cell<Option<i64>> = const { Cell::new(None) };
+    static NOW_US: RefCell<Option<i64>> = const { RefCell::new(None) };
 }
 
 /// Registers the clock with SQLite, and UTC as the meaning of `localtime`. May be called any number
 /// of times, from any thread.
 pub fn install() {
-    sqlite::register_clock_vfs(|| NOW_US.get());
+    sqlite::register_clock_vfs(|| NOW_US.with_borrow(|now| *now));
     sqlite::localtime_is_utc();
 }
 
-/// SQL on this thread sees this time until [`unfreeze`].
-pub(crate) fn freeze(time_us: i64) {
-    NOW_US.set(Some(time_us));
-}
-
-/// SQL on this thread sees the time of the machine again.
-pub(crate) fn unfreeze() {
-    NOW_US.set(None);
+/// SQL on this thread sees this time.
+pub(crate) fn scoped(time_us: i64) -> Scoped<Option<i64>> {
+    Scoped::set(&NOW_US, Some(time_us))
 }
 
 pub(crate) fn is_frozen() -> bool {
-    NOW_US.get().is_some()
+    NOW_US.with_borrow(Option::is_some)
 }

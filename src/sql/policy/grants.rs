@@ -20,10 +20,10 @@ use crate::language::tokens::{self, Leading};
 use crate::policy::pragma::{self, Rule};
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{authorizer, callable};
+use crate::scoped::Scoped;
 use crate::sqlite::{Connection, Object, PreparedStatement, SqliteError, Use, code};
 use ferrolite_base::command::{Code, Grants, Right, SqlError};
 use std::cell::RefCell;
-use std::marker::PhantomData;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
@@ -50,22 +50,19 @@ thread_local! {
 
 /// Limits the SQL that this thread runs for clients, until it is dropped.
 pub struct Restriction {
-    before: Option<Arc<Grants>>,
-    stays_on_thread: PhantomData<*const ()>,
+    _grants: Scoped<Option<Arc<Grants>>>,
 }
 
 impl Restriction {
     /// Without grants there is nothing to limit.
     pub fn to(grants: Option<&Arc<Grants>>) -> Option<Restriction> {
-        let before = IN_FORCE.replace(Some(Arc::clone(grants?)));
-        Some(Restriction { before, stays_on_thread: PhantomData })
+        grants.map(|grants| Restriction { _grants: scoped(Some(Arc::clone(grants))) })
     }
 }
 
-impl Drop for Restriction {
-    fn drop(&mut self) {
-        IN_FORCE.set(self.before.take());
-    }
+/// Puts exactly these grants in force. `None` lifts those that were.
+pub(crate) fn scoped(grants: Option<Arc<Grants>>) -> Scoped<Option<Arc<Grants>>> {
+    Scoped::set(&IN_FORCE, grants)
 }
 
 /// The grants under which a cached statement was last allowed.

@@ -1,7 +1,8 @@
 //! What a client's SQL may do, and what keeps its results equal on all nodes.
 //!
 //! SQLite's callbacks run on the thread that steps a statement. So each module that has callbacks
-//! keeps their state in a thread-local of its own, which the applier sets through that module.
+//! keeps their state in a thread-local of its own, and the guards of an entry and of a statement
+//! set and restore it (`scoped`).
 
 pub mod authorizer;
 pub mod callable;

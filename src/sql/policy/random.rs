@@ -4,6 +4,7 @@
 //! The numbers are the same on every node, and one number reveals nothing about the others.
 //! Source: Bernstein, "ChaCha, a variant of Salsa20" (2008); 8 rounds, 64-bit block counter.
 
+use crate::scoped::Scoped;
 use std::cell::RefCell;
 
 const CONSTANTS: [u32; 4] = [0x6170_7865, 0x3320_646e, 0x7962_2d32, 0x6b20_6574];
@@ -15,9 +16,14 @@ thread_local! {
     static GENERATOR: RefCell<Random> = const { RefCell::new(Random::new([0; 8])) };
 }
 
-/// Starts the random numbers of one statement of one entry.
-pub(crate) fn begin_statement(index: u64, seed: u64, statement: u64) {
-    GENERATOR.with(|generator| generator.replace(Random::for_statement(index, seed, statement)));
+/// A generator with a fixed key, until the first statement restarts it.
+pub(crate) fn scoped() -> Scoped<Random> {
+    Scoped::set(&GENERATOR, Random::new([0; 8]))
+}
+
+/// Starts the random numbers of a statement.
+pub(crate) fn restart(generator: Random) {
+    GENERATOR.set(generator);
 }
 
 /// The next random number of the statement. SQLite calls it too, for a random rowid.

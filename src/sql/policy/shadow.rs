@@ -8,6 +8,7 @@ use crate::changes::tables::TableSet;
 use crate::fatal::{self, Fatal};
 use crate::language::quote;
 use crate::language::tokens::{self, Token, Tokens};
+use crate::scoped::Scoped;
 use crate::sqlite::{Connection, SqliteError};
 use crate::table_info;
 use std::cell::RefCell;
@@ -103,9 +104,14 @@ thread_local! {
     static NAMES: RefCell<Names> = const { RefCell::new(Names::NONE) };
 }
 
-/// Puts these names in force on this thread. Returns the previous ones.
-pub(crate) fn replace_names(names: Names) -> Names {
-    NAMES.with(|current| current.replace(names))
+/// Puts these names in force on this thread.
+pub(crate) fn scoped(names: Names) -> Scoped<Names> {
+    Scoped::set(&NAMES, names)
+}
+
+/// The schema has changed, and now has these names.
+pub(crate) fn replace_names(names: Names) {
+    NAMES.set(names);
 }
 
 /// Reads the names that are in force.

@@ -4,12 +4,13 @@
 //! do, and the budget of a write or the deadline of a read can end the statement before that. The
 //! charges depend only on the arguments, and are part of feature level 4.
 
+use crate::scoped::Scoped;
 use crate::sqlite::{SqliteError, code};
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::ffi::c_int;
 
 #[derive(Clone, Copy)]
-struct Meter {
+pub(crate) struct Meter {
     steps_per_call: u64,
     must_stop: fn() -> bool,
     on_estimate: Option<fn(u64) -> bool>,
@@ -18,21 +19,17 @@ struct Meter {
 }
 
 thread_local! {
-    static METER: Cell<Option<Meter>> = const { Cell::new(None) };
+    static METER: RefCell<Option<Meter>> = const { RefCell::new(None) };
 }
 
-/// From now on, `must_stop` is called after every so many steps that are charged on this thread.
-pub fn start_metering(steps_per_call: u64, must_stop: fn() -> bool) {
-    METER.set(Some(Meter { steps_per_call, must_stop, on_estimate: None, steps: 0 }));
-}
-
-/// Estimates of work go there instead of being charged. It returns true to end the statement.
-pub(crate) fn send_estimates_to(on_estimate: fn(u64) -> bool) {
-    METER.set(METER.get().map(|meter| Meter { on_estimate: Some(on_estimate), ..meter }));
-}
-
-pub fn stop_metering() {
-    METER.set(None);
+/// Has `must_stop` called after every so many steps that are charged on this thread. Estimates of
+/// work go to `on_estimate` instead, if there is one. Both return true to end the statement.
+pub(crate) fn scoped(
+    steps_per_call: u64,
+    must_stop: fn() -> bool,
+    on_estimate: Option<fn(u64) -> bool>,
+) -> Scoped<Option<Meter>> {
+    Scoped::set(&METER, Some(Meter { steps_per_call, must_stop, on_estimate, steps: 0 }))
 }
 
 /// Charges work that takes about as long as so many steps.
@@ -40,7 +37,7 @@ pub fn stop_metering() {
 /// # Errors
 /// `SQLITE_INTERRUPT` if the statement must end.
 pub fn charge(steps: usize) -> Result<(), SqliteError> {
-    let Some(mut meter) = METER.get() else { return Ok(()) };
+    let Some(mut meter) = METER.with_borrow(|meter| *meter) else { return Ok(()) };
     meter.steps += steps as u64;
     while meter.steps >= meter.steps_per_call {
         meter.steps -= meter.steps_per_call;
@@ -54,7 +51,7 @@ pub fn charge(steps: usize) -> Result<(), SqliteError> {
 
 /// [`charge`] for SQLite's own functions. 1 ends the statement.
 pub(crate) extern "C" fn charge_for_sqlite(steps: u32, is_estimate: c_int) -> c_int {
-    match METER.get().and_then(|meter| meter.on_estimate) {
+    match METER.with_borrow(|meter| *meter).and_then(|meter| meter.on_estimate) {
         Some(on_estimate) if is_estimate != 0 => on_estimate(steps.into()).into(),
         _ => charge(steps as usize).is_err().into(),
     }

@@ -16,6 +16,7 @@ use crate::read::catalogue_overlay::CatalogueOverlay;
 use crate::read::pool::ReadError;
 use crate::read::step::StepSink;
 use crate::read::{dependencies, policy};
+use crate::scoped::Scoped;
 use crate::session::statement as of_session;
 use crate::sqlite::memory::{self, Budget};
 use crate::sqlite::{
@@ -152,20 +153,20 @@ thread_local! {
 
 /// Sets the deadline until it is dropped, also after a panic, because the thread then serves other
 /// clients.
-struct Deadline;
+struct Deadline {
+    _work: Scoped<Option<work::Meter>>,
+}
 
 impl Deadline {
     fn set(deadline: Instant) -> Deadline {
         DEADLINE.set(Some(deadline));
-        work::start_metering(STEPS_PER_CHECK as u64, must_stop);
-        Deadline
+        Deadline { _work: work::scoped(STEPS_PER_CHECK as u64, must_stop, None) }
     }
 }
 
 impl Drop for Deadline {
     fn drop(&mut self) {
         DEADLINE.set(None);
-        work::stop_metering();
     }
 }
 

@@ -5,13 +5,14 @@
 
 use super::kind;
 use crate::apply::applier::Applier;
+use crate::apply::entry_guard::{EntryGuard, EntryInputs};
 use crate::apply::rowids::FullTables;
 use crate::apply::session::{SessionRun, Stepped};
 use crate::apply::statement::BudgetUsage;
 use crate::fatal::{self, Fatal};
 use crate::limits;
 use crate::own_table::record::{self, Record};
-use crate::policy::{self, shadow};
+use crate::policy::{grants, shadow};
 use crate::space::spill::{Charge, Spill};
 use crate::sqlite::checksums;
 use crate::sqlite::overlay::Overlay;
@@ -197,12 +198,12 @@ impl SessionOverlay {
         fatal::forget_failures();
         let running = self.spill.running.try_charge(CACHE_BYTES);
         self.resize_cache(if running.is_some() { CACHE_BYTES } else { CACHE_BYTES_MIN })?;
-        let (session, time_us) = (&mut self.session, self.time_us);
+        let _guard = self.enter_step();
+        let session = &mut self.session;
         // Each result has a limit of its own, and written bytes are counted for each thread.
         session.scope.used =
             BudgetUsage { steps: session.scope.used.steps, ..BudgetUsage::nothing() };
         let run = |applier: &mut Applier| {
-            policy::clock::freeze(time_us);
             if !kind::checks_integrity(&step.sql) {
                 return session.run_step(applier, step);
             }
@@ -229,6 +230,12 @@ impl SessionOverlay {
             Err(error) if [Code::INTERRUPT, Code::NOMEM].contains(&error.code) => Err(error),
             result => self.keep_budget().map(|()| result),
         }
+    }
+
+    /// The caller has put the grants of the client in force.
+    fn enter_step(&self) -> EntryGuard {
+        let grants = grants::in_force();
+        EntryGuard::enter(EntryInputs { time_us: self.time_us, grants, may_split: false })
     }
 
     fn resize_cache(&mut self, bytes: usize) -> Result<(), SqlError> {
@@ -289,6 +296,7 @@ impl SessionOverlay {
 
     pub fn describe(&mut self, sql: &str) -> Result<Result<Description, SqlError>, SqlError> {
         fatal::forget_failures();
+        let _guard = self.enter_step();
         let session = &mut self.session;
         let described = self.applier.in_context(|applier| session.describe_step(applier, sql));
         if self.applier.connection.is_autocommit() {

@@ -5,6 +5,7 @@
 //! The validation computes the same without a file.
 
 use crate::read::pool::Readers;
+use crate::scoped::Scoped;
 use crate::space::spill::{Spill, SpillError, SpillFile};
 use ferrolite_base::command::{Code, SqlError, StepResult, VALUE_BYTES, Value, rows};
 use std::cell::RefCell;
@@ -52,16 +53,9 @@ pub(super) fn hashing<T>(is_wanted: bool, read: impl FnOnce() -> T) -> T {
 }
 
 fn with_taker<T>(taker: Option<Box<Spool>>, read: impl FnOnce() -> T) -> (Option<Box<Spool>>, T) {
-    /// Also after a panic, because the thread goes on to serve other clients.
-    struct Restores(Option<Box<Spool>>);
-    impl Drop for Restores {
-        fn drop(&mut self) {
-            TAKER.set(self.0.take());
-        }
-    }
-    let _restores = Restores(TAKER.replace(taker));
+    let taker = Scoped::set(&TAKER, taker);
     let result = read();
-    (TAKER.take(), result)
+    (taker.take(), result)
 }
 
 /// Whether the read on this thread may hand its rows over.

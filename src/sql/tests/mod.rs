@@ -7,6 +7,7 @@ mod checksums;
 mod exactness;
 mod forms;
 mod grants;
+mod guards;
 mod hash;
 mod poison;
 mod request_ids;

@@ -15,7 +15,6 @@ use crate::fatal::Fatal;
 use crate::language::quote::{identifier, literal};
 use crate::language::tokens::{self, Token, Tokens};
 use crate::own_table::{self, catalogue};
-use crate::policy::random;
 use crate::policy::settings::PragmaSetting;
 use crate::policy::{authorizer, shadow};
 use crate::sqlite::{Message, Script, SqliteError, code};
@@ -126,9 +125,6 @@ impl AlterColumn<'_> {
     /// Runs the statement, or leaves nothing of it. The entry must be alone. `Some`: it has failed,
     /// with this text as its result.
     pub(super) fn run(&self, core: &mut Core<'_>) -> Result<Option<String>, Fatal> {
-        random::begin_statement(core.scope.index, core.scope.seed, core.scope.statements);
-
-        core.scope.statements += 1;
         if core.scope.is_out_of_steps() {
             return Ok(Some(TEXT_WRITE_TIMEOUT.to_owned()));
         }

@@ -4,7 +4,6 @@
 use super::{SessionRun, Stepped, begin_entry, whole_batch};
 use crate::apply::applier::Applier;
 use crate::fatal::Fatal;
-use crate::policy;
 use crate::session::statement::{conflict, matches_observed};
 use ferrolite_base::command::{
     Batch, BatchResult, Code, Observed, Outcome, SqlError, StatementResult, StepResult, StepRows,
@@ -55,7 +54,6 @@ impl SessionRun {
             // Its node had not heard of the new level yet, at which no replica decides.
             return Ok(Some(Err(conflict())));
         }
-        policy::clock::freeze(observed.time_us);
         for (number, (step, digest)) in batch.steps.iter().zip(&observed.digests).enumerate() {
             let is_last = number + 1 == batch.steps.len();
             // An earlier COMMIT has failed for the client, and must not succeed now.

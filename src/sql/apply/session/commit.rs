@@ -10,7 +10,6 @@ use crate::apply::reserved_rowids::RowidPool;
 use crate::apply::result::Applied;
 use crate::apply::sequences::{self, LargestRowids};
 use crate::fatal::Fatal;
-use crate::policy;
 use crate::session::statement::{conflict, has_digest};
 use crate::writer::Writer;
 use ferrolite_base::command::{Code, Commit, SqlError};
@@ -78,7 +77,6 @@ impl SessionRun {
         db: &mut Applier,
         commit: &Commit,
     ) -> Result<Option<Result<Agreement, SqlError>>, Fatal> {
-        policy::clock::freeze(commit.time_us);
         let mut agreement = Agreement::Equal;
         for (at, step) in commit.steps.iter().enumerate() {
             // An earlier COMMIT has failed for the client, and must not succeed now.

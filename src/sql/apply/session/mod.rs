@@ -27,10 +27,10 @@ use crate::apply::reserved_rowids::RowidPool;
 use crate::apply::result::{Rows, StatementEnd};
 use crate::apply::schema::{StatementInfo, may_gather_statistics};
 use crate::apply::statement::{
-    Compiled, Core, Policy, Route, Scope, TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT, TEXT_TOO_LARGE,
-    TEXT_WRITE_TIMEOUT,
+    Compiled, Core, Parts, Policy, Route, Scope, TEXT_FOREIGN_KEY, TEXT_READ_TIMEOUT,
+    TEXT_TOO_LARGE, TEXT_WRITE_TIMEOUT,
 };
-use crate::apply::step_budget::{STEPS_PER_PORTION, SessionGuard};
+use crate::apply::step_budget::STEPS_PER_PORTION;
 use crate::fatal::Fatal;
 use ferrolite_base::command::{
     Code, Description, SessionState, SqlError, Statement, StepResult, StepRows,
@@ -231,7 +231,6 @@ impl SessionRun {
     }
 
     fn run_step_as_it_is(&mut self, db: &mut Applier, step: &Statement) -> Result<Stepped, Fatal> {
-        let _session = SessionGuard::begin();
         (self.scope.sqlite_code, self.scope.has_effects) = (None, false);
         self.scope.policy.discards_rows = self.state.ignores_rows;
         let total_before = db.connection.total_changes();
@@ -289,7 +288,6 @@ impl SessionRun {
         if AlterColumn::parse(sql).is_some() {
             return Ok(Ok(Description::default()));
         }
-        let _session = SessionGuard::begin();
         self.core(db).reset_for(sql)?;
         Ok(match self.prepare_step(db, sql)? {
             Ok(compiled) => Ok(statement::describe(&compiled.statement)),
@@ -443,8 +441,9 @@ impl SessionRun {
             return Ok(Stepped::NeedsAlone);
         }
         self.show_counters(db);
-        let altered =
-            self.core(db).with_parts(&step.sql, |core| Ok(alter.run(core)?.map_or(Ok(()), Err)))?;
+        let altered = self
+            .core(db)
+            .with_parts(&step.sql, Parts::Write, |core| Ok(alter.run(core)?.map_or(Ok(()), Err)))?;
         Ok(altered.map_or_else(|text| self.error_of(text), |()| done()))
     }
 
@@ -481,9 +480,11 @@ impl SessionRun {
         check: impl FnOnce(&mut Core<'_>, &mut [Dropped]) -> Result<T, SqliteError>,
     ) -> Result<Result<T, Stepped>, Fatal> {
         let mut dropped = std::mem::take(&mut self.dropped);
-        let checked = self.core(db).with_parts(sql, |core| match check(core, &mut dropped) {
-            Ok(value) => Ok(Ok(value)),
-            Err(error) => core.sql_error(error).map(Err),
+        let checked = self.core(db).with_parts(sql, Parts::Check, |core| {
+            match check(core, &mut dropped) {
+                Ok(value) => Ok(Ok(value)),
+                Err(error) => core.sql_error(error).map(Err),
+            }
         })?;
         self.dropped = dropped;
         Ok(checked.map_err(|text| self.error_of(text)))

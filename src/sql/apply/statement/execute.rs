@@ -1,13 +1,14 @@
 //! Runs a statement once, with its clock, random numbers, counters and limits, and reports what it
 //! has done. It decides nothing and undoes nothing.
 
+use super::guard::{StatementGuard, StatementInputs};
 use super::{Compiled, Core, Scope, added_column, new_trigger};
 use crate::apply::changes::RowsOutcome;
 use crate::apply::result::Rows;
+use crate::apply::rowids;
 use crate::apply::schema::StatementInfo;
 use crate::apply::sequences::{self, MarkedTables};
-use crate::apply::step_budget::{self, Limit, STEPS_PER_PORTION, UNLIMITED};
-use crate::apply::{rowids, supervision};
+use crate::apply::step_budget::{self, Limit, Metered, Metering, STEPS_PER_PORTION, UNLIMITED};
 use crate::builtins::vector_index;
 use crate::changes::tables::TableSet;
 use crate::fatal::Fatal;
@@ -16,8 +17,8 @@ use crate::limits::ENTRY_RESULT_BYTES_MAX;
 use crate::monitor::applying::long_steps;
 use crate::own_table::catalogue;
 use crate::policy::authorizer::{self, Authority, AuthorityGuard};
+use crate::policy::change_counts;
 use crate::policy::functions::NO_ROWID;
-use crate::policy::{captured_rows, change_counts, clock, random};
 use crate::session::{self, spool};
 use crate::sqlite::memory::Budget;
 use crate::sqlite::{Aftermath, PreparedStatement, SqliteError, Step};
@@ -36,6 +37,8 @@ pub(super) struct Executed {
     pub is_stopped: bool,
     /// The leader's decision, if it was long.
     pub ending: Ending,
+    /// See [`rowids::scoped_digest`].
+    pub rowid_digest: u64,
     /// Some of its writes are in the open transaction.
     pub has_effects: bool,
     /// Set if SQLite has failed it.
@@ -50,10 +53,6 @@ pub(super) enum Stepped {
 impl Core<'_> {
     /// Runs the bound statement that was admitted last.
     pub(super) fn execute(&mut self, compiled: &mut Compiled) -> Result<Executed, Fatal> {
-        debug_assert!(
-            clock::is_frozen(),
-            "a statement sees the time of its entry, not of the machine"
-        );
         let (meta, rules) = (compiled.meta, self.db.rules);
         let marked = match meta.readonly || !rules.reserves_rowids {
             true => MarkedTables::new(),
@@ -62,11 +61,11 @@ impl Core<'_> {
         let own_table = catalogue::hide(&self.db.connection, &meta.facts, meta.ddl)?;
         let limit = self.limit_steps(compiled);
         let may_be_long = limit.is_some() && rules.cancels_statements;
-        supervision::statement_begins(
-            compiled.statement.sql(),
-            self.scope.statements - 1,
-            may_be_long,
-        );
+        let number = self.scope.statements - 1;
+        let sql = compiled.statement.sql();
+        let inputs =
+            StatementInputs { sql, number, may_be_long, random_position: Some(number), limit };
+        let mut guard = StatementGuard::enter(self, inputs);
         if may_be_long && rules.cancels_all_work && meta.changes_schema() {
             step_budget::estimate(schema_steps());
         }
@@ -76,7 +75,8 @@ impl Core<'_> {
 
         let mut executed = self.step(compiled);
 
-        executed.is_stopped = self.count_steps(limit);
+        let (metered, mut captured) = guard.end_run(&self.db.connection);
+        executed.is_stopped = self.count_steps(metered);
         let db = &mut *self.db;
         // SQLite may have compiled the statement again while it ran, for other tables.
         let written = authorizer::facts().writes;
@@ -89,7 +89,7 @@ impl Core<'_> {
             change_counts::clear_override();
         }
         if rules.knows_effects && executed.aftermath == Some(Aftermath::Unjournaled) {
-            captured_rows::mark_last_deletion_uncertain();
+            captured.mark_last_deletion_uncertain();
         }
         let fate = match (&executed.stepped, rules.knows_effects) {
             (Ok(_), _) => RowsOutcome::Succeeded,
@@ -97,7 +97,14 @@ impl Core<'_> {
             (Err(_), true) => RowsOutcome::FailedWholly,
             (Err(_), false) => RowsOutcome::FailedSomehow,
         };
-        db.observers.changes.statement_ended(&db.connection, &began, compiled, fate, rules)?;
+        db.observers.changes.statement_ended(
+            &db.connection,
+            &began,
+            compiled,
+            captured,
+            fate,
+            rules,
+        )?;
         catalogue::show(&db.connection, own_table)?;
         if meta.ddl {
             db.observers.schema.note_change();
@@ -112,8 +119,8 @@ impl Core<'_> {
         }
         // In a group, the limit may be smaller than what the entry has left.
         let runs_again = executed.is_stopped && !self.scope.is_alone;
-        executed.ending = supervision::statement_ended(runs_again)?;
-        Ok(executed)
+        let effects = guard.finish(runs_again)?;
+        Ok(Executed { ending: effects.ending, rowid_digest: effects.rowid_digest, ..executed })
     }
 
     /// Nothing but the client's statement runs here, so all that changes is its doing.
@@ -128,8 +135,6 @@ impl Core<'_> {
         if db.rules.knows_effects {
             connection.set_last_insert_rowid(scope.last_insert_rowid);
         }
-        random::begin_statement(scope.index, scope.seed, scope.statements - 1);
-        rowids::reset_digest();
         let hides_rootpage =
             scope.policy.is_session() || db.rules.is_reproducible && !meta.is_local;
         let page_writes = connection.page_writes();
@@ -153,7 +158,14 @@ impl Core<'_> {
         let has_written = connection.page_writes() != page_writes
             || !meta.readonly && connection.writes_virtual();
         let has_effects = has_written && aftermath != Some(Aftermath::Undone);
-        Executed { stepped, is_stopped: false, ending: Ending::Done, has_effects, aftermath }
+        Executed {
+            stepped,
+            is_stopped: false,
+            ending: Ending::Done,
+            rowid_digest: 0,
+            has_effects,
+            aftermath,
+        }
     }
 
     /// Does what SQLite leaves undone after a change of the schema. The inner error fails it.
@@ -188,7 +200,7 @@ impl Core<'_> {
 
     /// Limits the statement to the rest of the entry's step budget. VACUUM has no limit: its
     /// duration depends on the size of the database.
-    pub(super) fn limit_steps(&mut self, compiled: &mut Compiled) -> Option<Limit> {
+    pub(super) fn limit_steps(&self, compiled: &mut Compiled) -> Option<Limit> {
         let Scope { policy, used, earlier_steps, is_alone, .. } = &*self.scope;
         let steps_max = match policy.steps_max {
             0 if self.db.rules.cancels_statements => UNLIMITED,
@@ -202,17 +214,21 @@ impl Core<'_> {
             true => Limit::alone(left, steps_max),
             false => Limit::in_batch(left, earlier_steps + used.steps, steps_max),
         };
-        limit.begin(&self.db.connection, &mut compiled.statement, used.bytes);
+        compiled.statement.forget_steps();
         Some(limit)
     }
 
+    pub(super) fn begin_metering(&self, limit: Limit) -> Metering {
+        limit.begin(&self.db.connection, self.scope.used.bytes, self.scope.policy.is_session())
+    }
+
     /// Charges the statement that has ended. True: a limit has ended it.
-    pub(super) fn count_steps(&mut self, limit: Option<Limit>) -> bool {
+    pub(super) fn count_steps(&mut self, metered: Metered) -> bool {
         // Each statement counts as at least one portion, so that a long list of trivial statements
         // uses up the budget as well.
-        let steps = STEPS_PER_PORTION + limit.map_or(0, |limit| limit.end(&self.db.connection));
+        let steps = STEPS_PER_PORTION + metered.steps;
         self.scope.used.steps = self.scope.used.steps.saturating_add(steps);
-        limit.is_some() && step_budget::is_exceeded()
+        metered.is_exceeded
     }
 }
 

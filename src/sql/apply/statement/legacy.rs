@@ -21,6 +21,8 @@ struct Legacy<'a, 'b> {
     compiled: &'a mut Compiled,
     /// The leader's decision about its last run.
     ending: Ending,
+    /// The [`rowids::scoped_digest`] of its last run.
+    rowid_digest: u64,
     /// It has failed, and its effects must still be undone.
     must_undo: bool,
 }
@@ -45,7 +47,8 @@ pub(super) fn run(core: &mut Core<'_>, compiled: &mut Compiled) -> Result<Statem
         schema.wants_reload |= facts.gathers_statistics();
         return Ok(StatementEnd::NeedsAlone);
     }
-    let mut legacy = Legacy { core, compiled, ending: Ending::Done, must_undo: false };
+    let mut legacy =
+        Legacy { core, compiled, ending: Ending::Done, rowid_digest: 0, must_undo: false };
     let ran = match is_alone {
         false => legacy.run_in_group()?,
         true if vacuums => legacy.run_once()?,
@@ -65,7 +68,7 @@ impl Legacy<'_, '_> {
         let ran = self.run_once()?;
         let Core { db, scope, in_transaction, .. } = &*self.core;
         let gone = db.connection.is_autocommit();
-        let chosen = rowids::digest() != 0;
+        let chosen = self.rowid_digest != 0;
         // A request that is a transaction is undone as a whole.
         let undo = self.must_undo && (scope.policy.is_session() || !in_transaction);
         let violated = !in_transaction && db.connection.counts_deferred_violations();
@@ -88,7 +91,7 @@ impl Legacy<'_, '_> {
         }
         let steps_before = self.core.scope.used.steps;
         let mut ran = self.run_once()?;
-        let digest = rowids::digest();
+        let digest = self.rowid_digest;
         if digest != 0 && self.ending == Ending::Done {
             // SQLite may have chosen rowids at random. Then it chooses others in a second run. If a
             // second run is impossible because the transaction is gone, the rowids count as random:
@@ -99,7 +102,7 @@ impl Legacy<'_, '_> {
                 before.forget_changes(&self.core.db.connection);
                 self.core.scope.used.steps = steps_before;
                 ran = self.run_once()?;
-                chosen = rowids::digest() != digest;
+                chosen = self.rowid_digest != digest;
             }
             if chosen {
                 self.core.db.restore_counters(&before);
@@ -183,7 +186,9 @@ impl Legacy<'_, '_> {
         let core = &mut *self.core;
         let executed = core.execute(self.compiled)?;
         core.scope.has_set_changes |= meta.dml;
-        (self.ending, self.must_undo) = (executed.ending, false);
+        self.ending = executed.ending;
+        self.rowid_digest = executed.rowid_digest;
+        self.must_undo = false;
         if !core.scope.is_alone && is_fatal_to_group(&executed, &meta) {
             return Ok(StatementEnd::NeedsAlone);
         }

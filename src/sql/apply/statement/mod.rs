@@ -26,6 +26,7 @@ mod added_column;
 mod compile;
 mod copied_names;
 mod execute;
+mod guard;
 mod legacy;
 mod new_trigger;
 mod parts;
@@ -33,6 +34,7 @@ mod scope;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use parts::Parts;
 pub(crate) use scope::{BudgetUsage, Policy, Route, Scope};
 
 use crate::apply::applier::Applier;
@@ -49,6 +51,7 @@ use crate::policy::{authorizer, change_counts, random};
 use crate::sqlite::{Aftermath, Cached, SqliteError, code};
 use execute::{Executed, Stepped, schema_steps};
 use ferrolite_base::command::Ending;
+use guard::{StatementGuard, StatementInputs};
 
 pub const TEXT_FOREIGN_KEY: &str = ferrolite_base::command::outcome::TEXT_FOREIGN_KEY;
 pub const TEXT_WRITE_TIMEOUT: &str = "execute timeout";
@@ -188,8 +191,7 @@ impl Core<'_> {
         }
         let (before, rowid_before) = (self.db.save_counters(), self.scope.last_insert_rowid);
         if self.vacuums(meta) {
-            let ending =
-                supervision::decide_ahead("VACUUM", self.scope.statements - 1, schema_steps())?;
+            let ending = self.decide_about_vacuum()?;
             if ending != Ending::Done {
                 return self.undo_cancelled(ending, &before).map(|text| self.failed(text, meta));
             }
@@ -228,6 +230,17 @@ impl Core<'_> {
             return Ok(self.failed(text, meta));
         }
         Ok(ran)
+    }
+
+    /// A VACUUM cannot be stopped once it runs. So the leader decides about it beforehand, as often
+    /// as about a change of the schema.
+    fn decide_about_vacuum(&self) -> Result<Ending, Fatal> {
+        let number = self.scope.statements - 1;
+        let inputs =
+            StatementInputs { sql: "VACUUM", number, may_be_long: true, ..Default::default() };
+        let guard = StatementGuard::enter(self, inputs);
+        supervision::count_steps(schema_steps());
+        Ok(guard.finish(false)?.ending)
     }
 
     /// The table at the top of this file.

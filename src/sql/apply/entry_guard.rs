@@ -1,0 +1,70 @@
+//! Owns the thread's state for one entry, or for one step of a transaction on an overlay.
+//!
+//! Replicas restart at different entries, and an overlay moves between threads. So all of this
+//! state begins anew from [`EntryInputs`], and is restored when the guard is dropped. What lasts
+//! for only one statement belongs to `statement::guard`.
+
+use crate::apply::disk_limit::{self, Usage};
+use crate::apply::large;
+use crate::own_table::record::Record;
+use crate::policy::authorizer::{self, Authorizer};
+use crate::policy::change_counts::{self, Corrections};
+use crate::policy::random::{self, Random};
+use crate::policy::{clock, grants};
+use crate::scoped::Scoped;
+use ferrolite_base::command::{Action, Batch, Command, Grants, time};
+use std::sync::Arc;
+
+pub(crate) struct EntryInputs {
+    /// What SQL sees as `now`, in microseconds since the Unix epoch.
+    pub time_us: i64,
+    pub grants: Option<Arc<Grants>>,
+    /// The entry shares its transaction, and must leave it if that gets large.
+    pub may_split: bool,
+}
+
+impl EntryInputs {
+    /// For the entry that follows `applied`, and holds this command.
+    pub(super) fn of(applied: &Record, command: Option<&Command>) -> EntryInputs {
+        let time_us = command.map_or(applied.time_us, |command| match &command.action {
+            // A transaction keeps the time that its client has seen.
+            Action::Commit(commit) => commit.time_us,
+            Action::Batch(Batch { told: Some(observed), .. }) => observed.time_us,
+            _ => time::after_at(applied.level, applied.time_us, command.unix_time_us),
+        });
+        let grants = command.and_then(Command::grants).cloned();
+        EntryInputs { time_us, grants, may_split: false }
+    }
+}
+
+pub(crate) struct EntryGuard {
+    _clock: Scoped<Option<i64>>,
+    _grants: Scoped<Option<Arc<Grants>>>,
+    /// Each statement restarts it. What SQLite writes later for that statement, such as statistics,
+    /// goes on with its numbers.
+    _random: Scoped<Random>,
+    /// It carries the findings from the compilation of a statement to its run and its error.
+    _authorizer: Scoped<Authorizer>,
+    _change_counts: Scoped<Corrections>,
+    _disk_usage: Scoped<Usage>,
+    _may_split: Scoped<bool>,
+}
+
+impl EntryGuard {
+    pub fn enter(inputs: EntryInputs) -> EntryGuard {
+        EntryGuard {
+            _clock: clock::scoped(inputs.time_us),
+            _grants: grants::scoped(inputs.grants),
+            _random: random::scoped(),
+            _authorizer: authorizer::scoped(),
+            _change_counts: change_counts::scoped(),
+            _disk_usage: disk_limit::scoped(),
+            _may_split: large::scoped(inputs.may_split),
+        }
+    }
+
+    /// Whether the entry has made the transaction of its group too large.
+    pub(super) fn has_outgrown_group(&self) -> bool {
+        disk_limit::was_passed() || large::must_split()
+    }
+}

@@ -1,0 +1,79 @@
+//! Every thread-local variable of `src/sql`, by its owner. What one entry leaves in such a variable
+//! for the next makes replicas differ, so no further one may appear unnoticed.
+
+use super::tidy::sources;
+use std::collections::BTreeSet;
+
+/// Each line names a file and its variables.
+const VARIABLES: &[&str] = &[
+    // `EntryGuard` sets and restores these.
+    "apply/disk_limit USAGE",
+    "apply/large SPLITS",
+    "policy/authorizer AUTHORIZER",
+    "policy/change_counts CORRECTIONS",
+    "policy/clock NOW_US",
+    "policy/grants IN_FORCE",
+    "policy/random GENERATOR",
+    // `StatementGuard` sets and restores these.
+    "apply/rowids DIGEST",
+    "apply/step_budget METER",
+    "apply/supervision WATCH",
+    "policy/captured_rows CAPTURED",
+    "policy/work METER",
+    // These belong to a connection, and `Applier::in_context` lends them to the thread.
+    "apply/rowids FULL_TABLES",
+    "policy/shadow NAMES",
+    "sqlite/page_cache ENTERED",
+    // A caller lends these for one call, to follow the work or to receive its output.
+    "apply/assigned_rowids IN_ORDER RECORD",
+    "apply/sequences LARGEST",
+    "apply/supervision APPLYING",
+    "session/spool TAKER",
+    // The allocator, the VFS and the page cache count and configure the work of the machine.
+    "apply/wal_frames FRAMES",
+    "sqlite/checksums/cached_reads IS_BYPASSED",
+    "sqlite/checksums/mod KEEPS_DAMAGED_FRAMES LAST_DAMAGED",
+    "sqlite/descriptors IS_SHARING",
+    "sqlite/disk_space METER SHORTFALL",
+    "sqlite/memory ACCOUNT IS_EXCEEDED IS_LARGE IS_REFUSED WRITE_BYTES_MAX",
+    "sqlite/overlay/vfs OWNER",
+    "sqlite/page_cache RESIZED SCAN",
+    "sqlite/vfs BYTES_WRITTEN DISK_FAILED LOCK_REFUSED OCCUPIED TEMPORARY_FULL",
+    "sqlite/writeback LAST_PORTION PACED",
+    // These carry nothing from one use to the next.
+    "apply/step_budget DEPTHS",
+    "policy/geopoly ORIGINALS",
+    "sqlite/hooks WATCHED",
+    // Reads, checks and the log of slow SQL use these, and no result of an entry does.
+    "backup/view_dependencies READ",
+    "integrity/structure MAY_GO_ON",
+    "load/upload CHECK_ENDS",
+    "monitor/slow IS_MUTED",
+    "read/policy DEPENDENCIES FACTS IS_OURS RANDOM REFUSAL",
+    "read/reader DEADLINE HOLDS_TRANSACTIONS",
+    "sqlite/read_files IS_REFUSED OPEN",
+];
+
+#[test]
+fn every_thread_local_variable_of_the_state_machine_has_an_owner() {
+    let mut listed = BTreeSet::new();
+    for (file, names) in VARIABLES.iter().map(|line| line.split_once(' ').unwrap()) {
+        listed.extend(names.split(' ').map(|name| format!("src/sql/{file}.rs {name}")));
+    }
+    let mut found = BTreeSet::new();
+    for source in sources(&["src/sql"]) {
+        let mut depth = 0;
+        for (_, line) in source.code() {
+            if depth == 0 && !line.contains("thread_local!") {
+                continue;
+            }
+            depth = depth + line.matches(['{', '(']).count() - line.matches(['}', ')']).count();
+            let declared = line.split_once("static ").and_then(|(_, rest)| rest.split_once(':'));
+            found.extend(declared.map(|(name, _)| format!("{} {name}", source.path)));
+        }
+    }
+    let new = Vec::from_iter(found.difference(&listed));
+    assert!(new.is_empty(), "pass a value, or add a field to the state that a guard owns: {new:?}");
+    let gone = Vec::from_iter(listed.difference(&found));
+    assert!(gone.is_empty(), "remove these from the list: {gone:?}");
+}
